@@ -1,7 +1,7 @@
 //! Listeners and the loop that drives protocol sessions.
 //!
-//! What the bytes mean is [`posthouse_amqp`]'s business, what the broker does with
-//! messages is [`posthouse_node`]'s; a session in `amqp` ties the two, and `net` drives it.
+//! [`posthouse_amqp`] decodes the bytes and [`posthouse_node`] handles the messages; a session in `amqp` connects the
+//! two, and `net` drives it.
 
 pub mod amqp;
 pub mod control;

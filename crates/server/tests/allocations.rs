@@ -1,11 +1,10 @@
 //! Nothing is allocated per message in the steady state: not for publishing, routing, queueing, delivering, confirming
 //! or acknowledging 16 bytes.
 //!
-//! The broker runs in this process and is spoken to over loopback sockets. Every allocation of any thread but the
-//! clients' counts, growing included. What there is belongs to batches: a chunk and its buffer for what one read
-//! brought, once per target queue. How many messages a batch has depends on how the sockets' bytes happen to come, so
-//! the bound is one allocation per [`MESSAGES_PER_ALLOCATION`] messages; a single one per message would exceed it a
-//! hundred times.
+//! The broker runs in this process and is reached over loopback sockets. Every allocation of any thread but the
+//! clients' counts, reallocations included. The remaining allocations are per batch: a chunk and its buffer for each
+//! read, once per target queue. The size of a batch depends on how the bytes arrive, so the bound is one allocation per
+//! [`MESSAGES_PER_ALLOCATION`] messages; a single one per message would exceed it a hundred times.
 //!
 //! One test, since the counter is the process's.
 
@@ -91,7 +90,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
-/// What is asked of the broker.
+/// A test scenario.
 #[derive(Clone, Copy, Debug)]
 struct Case {
     name: &'static str,

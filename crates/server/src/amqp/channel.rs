@@ -10,12 +10,12 @@ use posthouse_node::publish::publishing::Source;
 use posthouse_node::session::channel_counts::PublishCounts;
 use posthouse_node::session::consuming::deliveries::Deliveries;
 
-/// A message whose frames have not all come.
+/// A partly received message.
 #[derive(Debug)]
 pub(crate) struct Incoming {
     /// The `basic.publish` method frame's payload.
     pub publish: Vec<u8>,
-    /// The content header as it came, once it came.
+    /// The raw content header, once received.
     pub header: Vec<u8>,
     /// The body so far.
     pub body: Vec<u8>,
@@ -44,7 +44,7 @@ pub(crate) struct Channel {
     pub deliveries: Deliveries,
     /// Set in confirm mode.
     pub confirms: Option<Box<Confirms>>,
-    /// The messages that it published.
+    /// Counts of the messages published on it.
     pub published: PublishCounts,
     /// Whether the session has it on its list of channels with confirms due.
     pub is_confirming: bool,
@@ -82,7 +82,7 @@ impl Channel {
         Self { is_closing: true, ..Self::open(number) }
     }
 
-    /// Its last publish.
+    /// Returns the source of the channel's last publish.
     #[inline]
     pub(crate) fn source(&self) -> Source<'_> {
         let last = self.confirms.as_ref().map_or(0, |confirms| confirms.last_published());
@@ -93,7 +93,7 @@ impl Channel {
         }
     }
 
-    /// The failure that a method frame is while content is awaited.
+    /// Returns the failure for a method frame that arrives while content is expected.
     pub(crate) fn unexpected_method(&mut self, payload: &[u8]) -> Option<Failure> {
         use posthouse_amqp::frame::{Frame, FrameKind};
         if self.is_closing || !self.assembler.in_content() {

@@ -13,8 +13,7 @@ use super::channel;
 use super::session::Session;
 
 impl Session {
-    /// Answers what was handed over since the last call, as far as it can be answered, and notes what the rest waits
-    /// for.
+    /// Confirms the publishes since the last call where possible, and records the positions that the rest wait for.
     pub(crate) fn note_confirms(&mut self) {
         let Answers { refused, needs } = self.publishing.take_answers(&self.client);
         self.send_nacks(refused);
@@ -30,7 +29,7 @@ impl Session {
         self.send_confirms();
     }
 
-    /// Answers publishes for which a queue had no room. Without confirms the client is not told.
+    /// Nacks publishes that a full queue refused. Without confirm mode the client is not notified.
     pub(crate) fn send_nacks(&mut self, refused: Vec<Origin>) {
         for (number, publish) in refused {
             let Some(channel) = channel::find(&mut self.channels, number) else { continue };

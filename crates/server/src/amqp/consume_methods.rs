@@ -65,7 +65,7 @@ impl Session {
             return Err(errors::too_many_consumers(limit));
         }
         let queue = if *queue == REPLY_QUEUE {
-            // Before there is a queue that nothing would delete if this failed.
+            // Validate first: on a failure, nothing would delete the reply queue.
             let resource = Resource::queue(self.client.vhost.name(), queue);
             ConsumerArguments::parse(arguments.clone(), QueueKind::Classic, resource)?;
             self.reply_queue(number, *no_ack)?
@@ -120,7 +120,7 @@ impl Session {
         }
     }
 
-    /// A consumer's queue is gone.
+    /// Handles the loss of a consumer's queue.
     pub(crate) fn on_queue_gone(&mut self, slot: u32) {
         // The slot may have been taken by another consumer since.
         let broker = &self.client.broker;
@@ -130,7 +130,7 @@ impl Session {
         }
     }
 
-    /// Ends a consumer and tells a client that wants to know.
+    /// Cancels a consumer, and notifies the client if it has the capability.
     pub(crate) fn cancel_consumer(&mut self, slot: u32) -> Option<Box<Consumer>> {
         let consumer = self.end_consumer(slot)?;
         if self.peer.consumer_cancel_notify {
@@ -158,7 +158,7 @@ impl Session {
         self.settle_deliveries(number, tag, multiple, Verdict::Acknowledge)
     }
 
-    /// `basic.nack` and `basic.reject`, with the reason for which messages leave that are not to be requeued.
+    /// `basic.nack` and `basic.reject`, with the dead-letter reason for messages that are not requeued.
     pub(crate) fn basic_nack(
         &mut self,
         number: u16,
@@ -175,7 +175,7 @@ impl Session {
         self.settle_deliveries(number, tag, multiple, verdict)
     }
 
-    /// Settles deliveries, or notes in a transaction that they are to be.
+    /// Settles deliveries, or defers that to the commit in a transaction.
     fn settle_deliveries(
         &mut self,
         number: u16,
@@ -204,7 +204,7 @@ impl Session {
         if is_known { Ok(()) } else { Err(errors::unknown_delivery_tag(tag)) }
     }
 
-    /// `basic.recover`: everything outstanding goes back to its queue.
+    /// `basic.recover`: requeues all outstanding deliveries.
     pub(crate) fn basic_recover(
         &mut self,
         number: u16,
@@ -243,7 +243,7 @@ impl Session {
                         self.cancel_consumer(consumer.slot);
                     }
                 }
-                // Nothing else tells such a client that its consumer has ended.
+                // Closing the channel is the only way to notify such a client that its consumer has ended.
                 Some(timeout_ms) => {
                     self.fail(number, Failure::general(errors::delivery_timeout(number, timeout_ms)))?;
                 }

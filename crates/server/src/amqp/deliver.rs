@@ -21,7 +21,7 @@ use crate::net::outbox::{BY_REFERENCE_BYTES, Outbox};
 pub(crate) type Consumer = consumers::Consumer<DeliverPrefix>;
 
 impl Session {
-    /// Serves the consumers that wait for it while there is room.
+    /// Serves the ready consumers while the out-buffer has capacity.
     pub(crate) fn deliver(&mut self) {
         while self.out.room() > 0 {
             let Some((slot, number)) = self.consuming.next_ready() else { break };
@@ -80,7 +80,7 @@ impl Delivery<'_> {
         }
     }
 
-    /// With another content header than the stored one: apart, so that the usual way has nothing to free.
+    /// Encodes a delivery with a modified content header. Separate, so that the common path has nothing to free.
     #[cold]
     fn encode_changed(&self, out: &mut Outbox, consumer: &Consumer, frame_max: u32) {
         let header = with_attempts(&self.record, self.run.attempts, frame_max);

@@ -1,5 +1,4 @@
-//! Content headers of deliveries that differ from the stored ones: with what the broker adds, and no longer than a
-//! frame.
+//! Content headers that are modified for a delivery: extended by the broker's headers, and limited to one frame.
 //!
 //! A content header cannot be split over frames. When one is too long for the client, headers that the broker has added
 //! are left out, the least important first, as few as possible; those of the publisher never. A header that is too long
@@ -28,7 +27,7 @@ const OF_DEATHS: [&str; 7] = [
     "x-death",
 ];
 
-/// The same of the broker's own messages, which may have all properties of another message in their headers.
+/// Likewise for the broker's own messages, whose headers may hold all properties of another message.
 const OF_TRACES: [&str; 3] = ["properties", "routed_queues", "routing_keys"];
 const OF_EVENTS: [&str; 1] = ["arguments"];
 
@@ -36,7 +35,7 @@ const OF_EVENTS: [&str; 1] = ["arguments"];
 #[cold]
 pub(super) fn with_attempts<'a>(record: &Record<'a>, attempts: Attempts, frame_max: u32) -> Cow<'a, [u8]> {
     let Attempts { failed, acquired } = attempts;
-    // Failures in other queues are all that is known of a dead letter's deliveries before its first one here.
+    // Before a dead letter's first delivery here, only its failures in other queues are known.
     let acquired = if acquired == 0 { failed } else { acquired };
     let counts = [("x-acquired-count", acquired.into()), ("x-delivery-count", failed.into())];
     let known = match (acquired, failed) {

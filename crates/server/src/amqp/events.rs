@@ -3,7 +3,7 @@
 use super::session::Session;
 
 impl Session {
-    /// A channel is open.
+    /// Emits `channel.created`.
     pub(super) fn tell_channel_created(&self, number: u16) {
         self.client.emit("channel.created", |fields| {
             let info = &self.client.info;
@@ -17,7 +17,7 @@ impl Session {
         });
     }
 
-    /// A channel has ended.
+    /// Emits `channel.closed`.
     pub(super) fn tell_channel_closed(&self, number: u16) {
         self.client.emit("channel.closed", |fields| fields.text("pid", &self.client.channel_pid(number)));
     }

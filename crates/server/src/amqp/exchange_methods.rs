@@ -12,7 +12,7 @@ use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, 
 use super::session::Session;
 
 impl Session {
-    /// Carries out an exchange method.
+    /// Handles an exchange method.
     pub(crate) fn on_exchange_method(&mut self, number: u16, method: &Method<'_>) -> Result<(), ReplyError> {
         match method {
             Method::ExchangeDeclare { exchange, passive, nowait, .. } => {
@@ -62,7 +62,7 @@ impl Session {
         self.client.declare_exchange(exchange)
     }
 
-    /// Sends a reply to a method that changed definitions: it must not be seen before they are kept.
+    /// Sends the reply to a method that changed definitions. The reply is held until they are persisted.
     pub(crate) fn reply(&mut self, number: u16, nowait: bool, method: &Method<'_>) {
         self.gate.meta = self.gate.meta.max(self.client.broker.meta_applied());
         if !nowait {

@@ -40,7 +40,7 @@ impl Session {
         push_body(&mut self.out, number, &run.chunk, run.offset, &record, self.peer.frame_max);
     }
 
-    /// Tries again what waited for a message to be read.
+    /// Retries a `basic.get` that waited for its message to be paged in.
     pub(crate) fn retry_deferred(&mut self) -> Result<(), Failure> {
         let Some(DeferredGet { channel, queue, no_ack }) = self.deferred.take() else { return Ok(()) };
         match self.basic_get(channel, &queue, no_ack) {

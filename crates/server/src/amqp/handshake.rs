@@ -67,7 +67,7 @@ pub(crate) struct Handshake {
 }
 
 impl Handshake {
-    /// A connection of which nothing was read yet.
+    /// Creates the handshake of a new connection.
     pub(crate) fn new(broker: Arc<Broker>, settings: &AmqpSettings) -> Self {
         Self {
             broker,
@@ -107,7 +107,7 @@ impl Opening for Handshake {
 
     fn refused(&mut self, refusal: &Refusal, out: &mut Vec<u8>) -> Step {
         self.state = State::Done;
-        // As in RabbitMQ, no client is told of other mistakes.
+        // As in RabbitMQ, other errors are not reported to the client.
         if refusal.is_for_credentials() && self.traits.authentication_failure_close {
             write_close(out, &Failure::general(errors::login_refused(&self.mechanism)));
         }
@@ -252,7 +252,7 @@ impl Handshake {
     }
 }
 
-/// Encodes the `connection.close` that tells of a failure.
+/// Encodes the `connection.close` for a failure.
 pub(crate) fn write_close(out: &mut Vec<u8>, failure: &Failure) {
     let text = failure.error.reply_text();
     let (class_id, method_id) = failure.ids;

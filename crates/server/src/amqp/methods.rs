@@ -12,7 +12,7 @@ use super::channel::Channel;
 use super::session::Session;
 
 impl Session {
-    /// Carries out a method of a channel.
+    /// Handles a method on a channel.
     pub(crate) fn on_channel_method(&mut self, number: u16, method: &Method<'_>) -> Result<(), ReplyError> {
         let is_closing = match self.channel(number) {
             Some(channel) => channel.is_closing,
@@ -31,7 +31,7 @@ impl Session {
         let settles =
             matches!(method, Method::BasicAck { .. } | Method::BasicNack { .. } | Method::BasicReject { .. });
         let outcome = if settles {
-            // It leaves gathered messages alone, and is no event.
+            // This method needs no flush of batched messages, and emits no event.
             self.on_open_channel(number, method)
         } else {
             self.consuming.flush(&self.client);

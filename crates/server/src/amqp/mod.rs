@@ -28,7 +28,7 @@ use posthouse_tls::handed_over::Entrance;
 
 use crate::net::listen::{Listener, ListenerSettings, Server};
 
-/// How AMQP is spoken.
+/// The AMQP settings.
 #[derive(Clone, Debug)]
 pub struct AmqpSettings {
     /// Limits proposed to clients.
@@ -38,12 +38,12 @@ pub struct AmqpSettings {
 }
 
 impl Server {
-    /// Accepts the clients of a listener from now on; they speak AMQP 0-9-1.
+    /// Starts accepting AMQP 0-9-1 clients on a listener.
     pub fn accept_amqp(&mut self, listener: Listener, settings: AmqpSettings) {
         self.accept(listener, move |broker| handshake::Handshake::new(broker, &settings));
     }
 
-    /// Returns where clients come in that speak AMQP 0-9-1 by WebSocket.
+    /// Returns the entry point for AMQP 0-9-1 over WebSocket.
     pub fn amqp_entrance(&self, listener: ListenerSettings, settings: AmqpSettings) -> Entrance {
         self.entrance(listener, move |broker| handshake::Handshake::new(broker, &settings))
     }

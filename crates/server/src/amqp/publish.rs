@@ -16,15 +16,15 @@ use super::session::{Failure, Session};
 /// Class and method id of `basic.publish`.
 pub(crate) const PUBLISH_IDS: (u16, u16) = (60, 40);
 
-/// So many messages of the largest size may have been received in part on one connection.
+/// Limit on a connection's partly received messages, in multiples of the maximum message size.
 const UNFINISHED_MESSAGES_MAX: usize = 4;
 
-/// Bytes that may have been received in part where messages may only be small: a frame or two on every channel.
+/// The lower bound of that limit in bytes, for a small maximum message size: a frame or two on every channel.
 const UNFINISHED_BYTES_MIN: usize = 16 << 20;
 
 impl Session {
-    /// Takes a `basic.publish` frame and, when they follow whole in `rest`, its header and body; how many bytes of
-    /// `rest` they took.
+    /// Handles a `basic.publish` frame, and its header and body if they are complete in `rest`. Returns the bytes of
+    /// `rest` consumed.
     pub(crate) fn on_publish(&mut self, number: u16, payload: &[u8], rest: &[u8]) -> Result<usize, Failure> {
         let max_payload = self.max_payload();
         let Some(channel) = self.channel(number) else {
@@ -53,7 +53,7 @@ impl Session {
         Ok(0)
     }
 
-    /// Takes a content frame of a message that came in pieces, or whose headers cannot go on as they are.
+    /// Handles a content frame of a message that arrives in pieces, or whose headers must be rewritten.
     pub(crate) fn on_content(&mut self, frame: &Frame<'_>) -> Result<usize, Failure> {
         let Some(channel) = channel::find(&mut self.channels, frame.channel) else {
             return Err(Failure::general(errors::expected_channel_open()));
@@ -88,8 +88,8 @@ impl Session {
         Ok(0)
     }
 
-    /// Notes that so much more was received of messages whose rest has not come. A client could start one on every
-    /// channel and finish none.
+    /// Counts more bytes of partly received messages against the limit. A client could start a message on every channel
+    /// and finish none.
     fn count_unfinished(&mut self, bytes: usize) -> Result<(), Failure> {
         self.unfinished_bytes += bytes;
         let one = self.client.broker.settings().max_message_bytes as usize;
@@ -114,7 +114,7 @@ impl Session {
         outcome.or_else(|error| self.fail(number, Failure { error, ids: PUBLISH_IDS }))
     }
 
-    /// A whole message is there: keeps it for the transaction, or publishes it.
+    /// Handles a complete message: adds it to the transaction, or publishes it.
     fn message(
         &mut self,
         number: u16,
@@ -150,7 +150,7 @@ impl Session {
         outcome
     }
 
-    /// Publishes a message by its route, and returns it when it is mandatory and goes nowhere.
+    /// Publishes a message by its route, and returns it to the client if it is mandatory and unroutable.
     #[inline]
     pub(crate) fn publish(
         &mut self,
@@ -173,7 +173,8 @@ impl Session {
         Ok(())
     }
 
-    /// The route of a `basic.publish` payload, found now if it is new. Valid until the next one is found.
+    /// Returns the cached route of a `basic.publish` payload, resolving it if new. Valid until the next route is
+    /// resolved.
     #[inline]
     pub(crate) fn route_of(&mut self, payload: &[u8]) -> Result<RouteId, ReplyError> {
         match self.publishing.get(&self.client).find_route(payload) {
@@ -193,8 +194,8 @@ impl Session {
     }
 }
 
-/// The content header and the body at the start of `rest`, when they are there whole, well-formed, on this channel,
-/// with the body in one frame at most; and how many bytes they take.
+/// Returns the content header and body at the start of `rest`, and their size, if they are complete, well-formed and on
+/// this channel, with at most one body frame.
 #[inline]
 fn whole_content(number: u16, rest: &[u8], max_payload: usize) -> Option<(HeaderView<'_>, &[u8], usize)> {
     let (header_frame, header_bytes) = frame::next_frame(rest, max_payload).ok()??;

@@ -15,7 +15,7 @@ use posthouse_queue::topology::{BindingRecord, DestinationName, sorted_arguments
 use super::session::Session;
 
 impl Session {
-    /// Carries out a queue method.
+    /// Handles a queue method.
     pub(crate) fn on_queue_method(&mut self, number: u16, method: &Method<'_>) -> Result<(), ReplyError> {
         match method {
             Method::QueueDeclare { queue, nowait, .. } => {
@@ -57,7 +57,7 @@ impl Session {
         Ok(())
     }
 
-    /// Declares a queue; its name, ready messages and consumers.
+    /// Declares a queue. Returns its name and its counts of ready messages and consumers.
     fn queue_declare(
         &mut self,
         number: u16,
@@ -84,7 +84,7 @@ impl Session {
         let declared = self.client.declare_queue(declaration)?;
         if *exclusive && !self.exclusive.iter().any(|queue| Arc::ptr_eq(queue, &declared.queue)) {
             if self.exclusive.len() == self.exclusive.capacity() {
-                // Those deleted otherwise, such as with their last consumer, must not pile up.
+                // Queues deleted in other ways, such as with their last consumer, must not accumulate.
                 self.exclusive.retain(|queue| !queue.lock().deleted);
             }
             self.exclusive.push(declared.queue.clone());
@@ -92,7 +92,7 @@ impl Session {
         Ok(counts(declared))
     }
 
-    /// Declaring a reply queue says whether it is there; the name that stands for the channel's own always is.
+    /// Handles the declaration of a reply queue, which only checks that it exists. The channel's own always does.
     fn check_reply_queue(&mut self, name: &str) -> Result<(String, u64, u64), BrokerError> {
         if name == REPLY_QUEUE || self.client.vhost.find_queue(name).is_some() {
             Ok((name.to_owned(), 0, 1))

@@ -9,7 +9,7 @@ use super::channel::Channel;
 use super::session::Session;
 
 impl Session {
-    /// Its channels and consumers, now, and which of the `wanted` messages they have.
+    /// Reports the session's channels and consumers, and which of the `wanted` messages they hold.
     pub(crate) fn report(&self, wanted: Option<&Wanted>) -> SessionReport {
         let open = self.channels.iter().flatten().filter(|channel| !channel.is_closing);
         SessionReport {

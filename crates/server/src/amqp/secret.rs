@@ -1,4 +1,4 @@
-//! `connection.update-secret`: what the user may do is looked at anew.
+//! `connection.update-secret`: re-evaluates the user's permissions.
 
 use posthouse_amqp::method::Method;
 use posthouse_model::errors::{Permission, ResourceKind};
@@ -8,8 +8,8 @@ use tracing::warn;
 use super::session::{Failure, Session};
 
 impl Session {
-    /// Takes a new secret. As in RabbitMQ it is not compared with anything: a password that was right at the login does
-    /// not expire. Consumers of queues that the user may not read any more are cancelled.
+    /// Handles a new secret. As in RabbitMQ it is not verified: a password that was valid at login does not expire.
+    /// Consumers of queues that the user may no longer read are cancelled.
     ///
     /// # Errors
     /// When the user has no access to the virtual host any more.
@@ -21,7 +21,7 @@ impl Session {
                 continue;
             };
             let name = &queue.definition.name;
-            // Nobody needs a permission for the replies to their own requests.
+            // A client needs no permission for the replies to its own requests.
             if name.starts_with(REPLY_QUEUE_PREFIX) {
                 continue;
             }
@@ -29,7 +29,7 @@ impl Session {
                 continue;
             };
             if !self.peer.consumer_cancel_notify {
-                // Nothing else tells such a client that its consumer has ended.
+                // Closing the channel is the only way to notify such a client that its consumer has ended.
                 if let Some(channel) = self.consuming.consumer(slot).map(|consumer| consumer.channel) {
                     self.fail(channel, Failure::general(refusal.into()))?;
                 }

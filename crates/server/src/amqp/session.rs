@@ -1,7 +1,7 @@
 //! One open AMQP connection: its channels, consumers and buffers. Bytes in, bytes out; the socket is elsewhere.
 //!
-//! Work is done per batch: what one read brought is processed whole, then messages are handed to their queues,
-//! acknowledgements settled, confirms noted, and consumers served, each once.
+//! Work is done per batch: all input of one read is processed, then messages are enqueued, acknowledgements settled,
+//! confirms recorded, and consumers served, each once.
 
 use std::fmt;
 use std::sync::Arc;
@@ -50,9 +50,9 @@ pub(crate) struct Peer {
     pub channel_max: u16,
     /// Largest frame, head and end included.
     pub frame_max: u32,
-    /// Whether it wants `basic.cancel` when its queue goes.
+    /// Whether the client wants `basic.cancel` when a consumer's queue is deleted.
     pub consumer_cancel_notify: bool,
-    /// Whether it wants `connection.blocked`.
+    /// Whether the client wants `connection.blocked`.
     pub connection_blocked: bool,
     /// Whether `basic.qos` without `global` is to change the prefetch of consumers that have started, too.
     pub qos_of_specification: bool,
@@ -89,7 +89,7 @@ pub(crate) struct Session {
     pub(crate) confirming: Vec<u16>,
     /// Channels whose `tx.commit` waits to be durable.
     pub(crate) committing: Vec<u16>,
-    /// Nothing may be written before this position is passed: replies promise durable definitions.
+    /// Output is held until these positions have passed: replies promise durable definitions.
     pub(crate) gate: Positions,
     /// Stops the input while it waits.
     pub(crate) deferred: Option<DeferredGet>,
@@ -99,11 +99,11 @@ pub(crate) struct Session {
     pub(crate) unfinished_bytes: usize,
     /// Bytes that transactions hold, on all channels.
     pub(crate) transaction_bytes: usize,
-    /// Memory lent to acknowledgements.
+    /// A reusable buffer for acknowledgements.
     pub(crate) acked: Vec<Outstanding>,
-    /// The broker ends the connection of its own accord: what comes back by that has not failed.
+    /// The broker initiated the close, so requeued messages do not count as failed deliveries.
     pub(crate) forced: bool,
-    /// The client has closed the connection in good order.
+    /// The client has closed the connection normally.
     is_closed: bool,
 }
 
@@ -169,7 +169,7 @@ impl Session {
         match self.on_channel_method(number, &method) {
             Ok(()) => Ok(0),
             Err(error) => {
-                // No method is blamed for there being too many channels.
+                // The channel limit error names no method.
                 let blamed = error.code != ReplyCode::NotAllowed || !matches!(method, Method::ChannelOpen {});
                 let ids = if blamed { method.ids() } else { (0, 0) };
                 self.fail(number, Failure { error, ids }).map(|()| 0)
@@ -201,7 +201,7 @@ impl Session {
             Method::ConnectionClose { .. } => {
                 self.is_closed = true;
                 self.end_batch();
-                // Whoever sees the answer may rely on the exclusive queues being gone.
+                // A client that sees close-ok may rely on the exclusive queues being deleted.
                 self.release();
                 self.send(0, &Method::ConnectionCloseOk {});
                 Ok(())
@@ -214,7 +214,7 @@ impl Session {
         }
     }
 
-    /// Ends every channel and the exclusive queues; nothing is left to do when it is called again.
+    /// Closes every channel and deletes the exclusive queues. Idempotent.
     fn release(&mut self) {
         self.publishing.flush();
         for number in 0..self.channels.len() {
@@ -223,12 +223,12 @@ impl Session {
         self.channels.clear();
         let vhost = self.client.vhost.clone();
         for queue in std::mem::take(&mut self.exclusive) {
-            // Without conditions nothing is refused.
+            // An unconditional delete cannot fail.
             let _ = self.client.broker.remove_queue(&vhost, &queue, DeleteIf::default());
         }
     }
 
-    /// Tells a client that wants to know that an alarm blocks it, or does not any more.
+    /// Sends `connection.blocked` or `connection.unblocked` to a client with the capability.
     pub(crate) fn tell_alarm(&mut self, alarm: Alarm) {
         if !self.peer.connection_blocked {
             return;
@@ -373,8 +373,8 @@ impl protocol::Session for Session {
     }
 }
 
-/// Looks for `connection.close-ok`, or a `connection.close` that crossed ours: how many bytes are done with, and
-/// whether it was there.
+/// Looks for `connection.close-ok`, or a `connection.close` that crossed ours. Returns the bytes consumed, and whether
+/// it was found.
 fn find_close(input: &[u8], frame_max: usize) -> (usize, bool) {
     let mut at = 0;
     while let Ok(Some((frame, bytes))) = frame::next_frame(&input[at..], frame_max - frame::OVERHEAD_BYTES) {
@@ -384,7 +384,7 @@ fn find_close(input: &[u8], frame_max: usize) -> (usize, bool) {
             return (at, true);
         }
     }
-    // Bytes after an error need not be frames: they are bounded by dropping what cannot be one.
+    // Input after an error need not be frames: drop input too long for a frame, to bound the buffer.
     (if at == 0 && input.len() > frame_max { input.len() } else { at }, false)
 }
 

@@ -1,4 +1,4 @@
-//! `tx`: publishes and acknowledgements kept until they are committed or rolled back.
+//! `tx`: buffers publishes and acknowledgements until they are committed or rolled back.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::session::{Failure, Session};
 /// Bytes that the transactions of one connection may hold: more is refused rather than let a client fill the memory.
 const MAX_BYTES: usize = 256 << 20;
 
-/// Gathered while a commit publishes, before it is handed over: about as much as one read brings.
+/// Bytes that a commit batches before it enqueues them: about the size of one read.
 const GATHERED_BYTES_MAX: usize = 1 << 20;
 
 /// Class and method of `tx.commit`.
@@ -45,7 +45,7 @@ pub(crate) struct Transaction {
 }
 
 impl Transaction {
-    /// Keeps a publish; the bytes it takes.
+    /// Buffers a publish. Returns the bytes that it takes.
     pub(crate) fn publish(&mut self, publish: &[u8], header: &[u8], body: &[u8]) -> usize {
         let bytes = size_of::<Publish>() + publish.len() + header.len() + body.len();
         self.bytes += bytes;
@@ -79,12 +79,12 @@ impl Transaction {
         self.bytes
     }
 
-    /// Keeps what becomes of deliveries.
+    /// Buffers the verdict on deliveries.
     pub(crate) fn settle(&mut self, run: Outstanding, verdict: Verdict) {
         self.verdicts.push((run, verdict));
     }
 
-    /// A consumer has ended: its slot may be another's soon. How many of its deliveries are held.
+    /// Detaches deliveries from an ended consumer, whose slot may be reused. Returns how many the transaction holds.
     pub(crate) fn forget_consumer(&mut self, slot: u32) -> u32 {
         let mut count = 0;
         for (run, _) in self.verdicts.iter_mut().filter(|(run, _)| run.consumer == Some(slot)) {
@@ -94,14 +94,14 @@ impl Transaction {
         count
     }
 
-    /// The deliveries that it holds, which it forgets.
+    /// Takes the held deliveries out of the transaction.
     pub(crate) fn take_deliveries(&mut self) -> Vec<Outstanding> {
         self.verdicts.drain(..).map(|(run, _)| run).collect()
     }
 }
 
 impl Session {
-    /// Notes that a transaction holds so much more.
+    /// Counts more transaction bytes against the connection's limit.
     pub(crate) fn count_transaction(&mut self, bytes: usize) -> Result<(), ReplyError> {
         self.transaction_bytes += bytes;
         match self.transaction_bytes {
@@ -112,7 +112,7 @@ impl Session {
 
     /// `tx.select`
     pub(crate) fn tx_select(&mut self, number: u16) -> Result<(), ReplyError> {
-        // Messages published before are no part of it, whatever becomes of it.
+        // Earlier publishes are not part of the transaction, whatever its outcome.
         self.publishing.flush();
         self.note_confirms();
         let Some(channel) = self.channel(number) else { return Ok(()) };
@@ -131,7 +131,8 @@ impl Session {
         let publishes = std::mem::take(&mut transaction.publishes);
         let bytes = std::mem::take(&mut transaction.bytes);
         self.transaction_bytes -= bytes;
-        // All or nothing: an exchange may have gone since. Deliveries are the transaction's until nothing can fail.
+        // All or nothing: an exchange may have been deleted since. The transaction keeps its deliveries until nothing
+        // can fail.
         for Publish { publish, header, .. } in &publishes {
             let route = self.route_of(publish)?;
             if let Ok(header) = HeaderView::parse(header) {
@@ -159,7 +160,7 @@ impl Session {
         Ok(())
     }
 
-    /// Publishes what a transaction held; whether there was a route for everything, still.
+    /// Publishes a transaction's messages. Returns whether all of them still had a route.
     fn publish_committed(&mut self, number: u16, publishes: Vec<Publish>) -> bool {
         let (mut all_routed, mut gathered) = (true, 0);
         for Publish { publish, header, body } in publishes {
@@ -168,7 +169,7 @@ impl Session {
             all_routed &= routed.and_then(|route| self.publish(number, route, header, &body)).is_ok();
             gathered += publish.len() + header.payload().len() + body.len();
             if gathered >= GATHERED_BYTES_MAX {
-                // Otherwise messages for many queues would be there twice, here and gathered.
+                // Otherwise messages for many queues would be in memory twice, here and in the batch.
                 self.publishing.flush();
                 gathered = 0;
             }
@@ -177,7 +178,7 @@ impl Session {
         all_routed
     }
 
-    /// Settles what a transaction held. Returns the positions that must pass until that is safe.
+    /// Settles a transaction's deliveries. Returns the positions at which that is durable.
     fn settle_committed(&mut self, number: u16) -> Positions {
         let transaction = self.channel(number).and_then(|c| c.transaction.as_mut());
         let verdicts = transaction.map(|transaction| std::mem::take(&mut transaction.verdicts));

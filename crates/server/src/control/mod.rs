@@ -45,20 +45,20 @@ const MAX_CONNECTIONS: usize = 16;
 /// How long a connection may send nothing, or not read its answer.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What `status` says beyond what the broker knows of itself.
+/// Process information for `status` that the broker itself does not have.
 #[derive(Clone, Debug)]
 pub struct Facts {
     /// The program's version.
     pub version: &'static str,
-    /// What is listened on, such as `AMQP 0-9-1 on 127.0.0.1:5672`.
+    /// The listeners, such as `AMQP 0-9-1 on 127.0.0.1:5672`.
     pub listeners: Vec<String>,
-    /// Where data is kept; none when nothing is.
+    /// The data directory; none if nothing is persisted.
     pub data_dir: Option<PathBuf>,
-    /// Changes what is logged, or says what was expected.
+    /// Changes the log filter, or returns an error text.
     pub set_log_filter: fn(&str) -> Result<(), String>,
 }
 
-/// What all control connections share.
+/// State shared by all control connections.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) broker: Arc<Broker>,
@@ -66,7 +66,7 @@ pub(crate) struct Shared {
     pub(crate) started: Instant,
     stop: Notify,
     places: Semaphore,
-    /// One for each command that is being carried out; closed when the broker stops.
+    /// One permit per running command; closed when the broker stops.
     running: Semaphore,
 }
 
@@ -98,12 +98,12 @@ impl Control {
         Ok(Self { shared, path: path.to_owned(), task })
     }
 
-    /// Waits until somebody asks the broker to stop. Cancel-safe.
+    /// Waits for a `stop` command. Cancel-safe.
     pub async fn stop_requested(&self) {
         self.shared.stop.notified().await;
     }
 
-    /// Takes no commands any more, and waits until those that came before are carried out, `patience` at most.
+    /// Stops accepting commands, and waits at most `patience` for running ones to finish.
     pub async fn stop(&self, patience: Duration) {
         self.task.abort();
         let all = self.shared.running.acquire_many(MAX_CONNECTIONS as u32);
@@ -117,7 +117,7 @@ impl Control {
 impl Drop for Control {
     fn drop(&mut self) {
         self.task.abort();
-        // One that is left behind is replaced at the next start.
+        // A leftover socket file is replaced at the next start.
         let _ = std::fs::remove_file(&self.path);
     }
 }
@@ -143,7 +143,7 @@ async fn accept(listener: UnixListener, shared: Arc<Shared>) {
                 });
             }
             Err(problem) => {
-                // Out of file descriptors or memory: what is open may end and make room.
+                // Out of file descriptors or memory: open connections may end and free some.
                 error!(%problem, "cannot accept a control connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
@@ -180,7 +180,7 @@ async fn serve(socket: UnixStream, shared: &Arc<Shared>) -> io::Result<()> {
         if matches!(outcome, Ok(Outcome::Stop)) {
             tracing::info!("asked to stop over the control socket");
             shared.stop.notify_one();
-            // The peer sees the end when the process comes to its own.
+            // The connection stays open until the process exits.
             return std::future::pending().await;
         }
         if !complete || !fits {
@@ -195,7 +195,7 @@ fn not_a_line(read: usize) -> Failure {
     ))
 }
 
-/// Reads what follows a line. Memory grows with what has come, not with what was announced.
+/// Reads the payload after a line. Memory grows with the bytes received, not with the announced size.
 async fn read_payload(input: &mut (impl AsyncRead + Unpin), bytes: usize) -> io::Result<Vec<u8>> {
     let mut payload = Vec::new();
     let mut limited = input.take(bytes as u64);
@@ -213,7 +213,7 @@ async fn answer(command: Command, payload: Vec<u8>, shared: &Arc<Shared>) -> Res
         return Err(Failure::state("the broker is stopping"));
     };
     let shared = shared.clone();
-    // Passwords are hashed and definitions waited for.
+    // Commands may block, to hash passwords or persist definitions.
     let done = tokio::task::spawn_blocking(move || commands::run(&shared, command, &payload)).await;
     done.unwrap_or_else(|_| Err(Failure::state("the broker failed at this command, see its log")))
 }

@@ -1,4 +1,4 @@
-//! The socket itself: who may use it, what is answered to bad lines, and what becomes of an old one.
+//! The socket itself: its permissions, responses to bad lines, and the replacement of a stale socket.
 
 use std::os::unix::fs::PermissionsExt;
 

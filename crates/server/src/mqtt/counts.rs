@@ -1,4 +1,4 @@
-//! Counts of packets and deliveries. A session gathers its own, and adds them to those of all once per batch.
+//! Packet and delivery counters. Each session counts locally and adds to the totals once per batch.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,11 +12,11 @@ pub(super) struct Packets {
     received: AtomicU64,
     sent: AtomicU64,
     payload_bytes_sent: AtomicU64,
-    /// Bytes received from and sent to clients that have gone.
+    /// Bytes received and sent on closed connections.
     closed: [AtomicU64; 2],
 }
 
-/// What a session has counted since it added the last counts.
+/// A session's counts since the last flush.
 #[derive(Default, Debug)]
 pub(super) struct Counts {
     /// Packets that were received.
@@ -30,7 +30,7 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    /// Adds the counts to those of all clients, and of this client's virtual host. Begins anew.
+    /// Adds the counts to the broker's and the virtual host's totals, and resets them.
     pub(super) fn flush(&mut self, packets: &Packets, client: &Client) {
         for (count, all) in [
             (&mut self.received, &packets.received),
@@ -57,7 +57,7 @@ impl Packets {
         self.closed[1].fetch_add(traffic.sent_bytes, Ordering::Relaxed);
     }
 
-    /// Bytes received from and sent to clients that have gone.
+    /// Returns the bytes received and sent on closed connections.
     pub(super) fn closed_traffic(&self) -> [u64; 2] {
         [&self.closed[0], &self.closed[1]].map(|bytes| bytes.load(Ordering::Relaxed))
     }

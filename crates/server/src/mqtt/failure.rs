@@ -6,17 +6,17 @@ use posthouse_model::errors::{BrokerError, ErrorKind};
 use posthouse_mqtt::errors::PacketError;
 use posthouse_mqtt::reason::Reason;
 
-/// Most bytes of a CONNACK or DISCONNECT beside its text.
+/// Maximum size of a CONNACK or DISCONNECT without its reason string.
 const AROUND_TEXT_BYTES: usize = 12;
 
 /// Why a connection ends with an error.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
-    /// What a client of 5.0 is told.
+    /// The reason code for a 5.0 client.
     pub(super) reason: Reason,
-    /// The same in words.
+    /// The reason string.
     pub(super) text: String,
-    /// What only operators are told.
+    /// Details for the log only.
     pub(super) aside: String,
 }
 
@@ -25,7 +25,7 @@ impl Failure {
         Self { reason, text: text.into(), aside: String::new() }
     }
 
-    /// The client does not accept a packet that it must get.
+    /// Creates the failure for a required packet that exceeds the client's maximum packet size.
     pub(super) fn too_large(bytes: usize) -> Self {
         Self::new(
             Reason::PACKET_TOO_LARGE,
@@ -33,12 +33,12 @@ impl Failure {
         )
     }
 
-    /// The text, unless a CONNACK or DISCONNECT that has it is larger than the client accepts.
+    /// Returns the reason string, or "" if it would make CONNACK or DISCONNECT too large for the client.
     pub(super) fn text_within(&self, packet_bytes_max: usize) -> &str {
         if self.text.len() + AROUND_TEXT_BYTES <= packet_bytes_max { &self.text } else { "" }
     }
 
-    /// The first packet is another one.
+    /// Creates the failure for a first packet that is not CONNECT.
     pub(super) fn expected_connect() -> Self {
         Self::new(Reason::PROTOCOL_ERROR, "expected CONNECT first")
     }
@@ -62,12 +62,12 @@ impl From<BrokerError> for Failure {
     }
 }
 
-/// The reason code for what the broker refuses.
+/// Maps a broker error to a reason code.
 fn reason_of(error: &BrokerError) -> Reason {
     match (error, error.kind()) {
         (BrokerError::Shutdown, _) => Reason::SERVER_SHUTTING_DOWN,
         (BrokerError::MessageTooLarge { .. }, _) => Reason::PACKET_TOO_LARGE,
-        // Nobody learns which virtual hosts there are.
+        // Do not reveal which virtual hosts exist.
         (BrokerError::VhostNotFound(_), _) | (_, ErrorKind::Refused) => Reason::NOT_AUTHORIZED,
         (_, ErrorKind::Limit) => Reason::QUOTA_EXCEEDED,
         (_, ErrorKind::Closed) => Reason::ADMINISTRATIVE_ACTION,

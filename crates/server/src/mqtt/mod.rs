@@ -1,8 +1,8 @@
-//! MQTT 3.1, 3.1.1 and 5.0: logins, sessions, and how their messages become the broker's and back.
+//! MQTT 3.1, 3.1.1 and 5.0: logins, sessions, and the mapping between MQTT messages and the broker's.
 //!
-//! A session's messages wait in queues named after its client, its subscriptions are bindings of these queues to the
-//! exchange `amq.topic`, and what must survive a crash besides is in a queue too. So sessions have no files and no
-//! records of their own: `docs/design/mqtt.md`.
+//! A session's messages are in queues named after its client, its subscriptions are bindings of these queues to the
+//! exchange `amq.topic`, and its other persistent state is in a queue too. So sessions have no files and no records of
+//! their own: `docs/design/mqtt.md`.
 
 mod bridge;
 mod clients;
@@ -30,7 +30,7 @@ pub use bridge::BridgeSettings;
 pub use shared::{Mqtt, MqttSettings, SessionLimits};
 
 impl Server {
-    /// Accepts the clients of a listener from now on; they speak MQTT.
+    /// Starts accepting MQTT clients on a listener.
     pub fn accept_mqtt(&mut self, listener: Listener, mqtt: &Arc<Mqtt>) {
         let mqtt = mqtt.clone();
         let port = match listener.address() {
@@ -40,7 +40,7 @@ impl Server {
         self.accept(listener, move |_| Login::new(mqtt.clone(), port));
     }
 
-    /// Returns where clients come in that speak MQTT by WebSocket.
+    /// Returns the entry point for MQTT over WebSocket.
     pub fn mqtt_entrance(&self, listener: ListenerSettings, mqtt: &Arc<Mqtt>) -> Entrance {
         let mqtt = mqtt.clone();
         self.entrance(listener, move |_| Login::new(mqtt.clone(), None))

@@ -1,4 +1,4 @@
-//! Durable queues in which the broker keeps messages that are not delivered from there: retained ones, and wills.
+//! Internal durable queues that store retained messages and wills. They have no consumers.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ use posthouse_node::vhost::declare::QueueDeclaration;
 use posthouse_queue::queue::browse::Which;
 use posthouse_storage::StorageError;
 
-/// How often a message is looked up again that was moved meanwhile.
+/// Maximum retries of a read whose message was moved on disk meanwhile.
 pub(super) const TRIES_MAX: u32 = 10;
 
-/// Opens the queue, and makes it if there is none. In a cluster, all nodes have it.
+/// Opens the queue, declaring it if needed. In a cluster it is replicated.
 pub(super) fn open(client: &Client, name: &str) -> Result<Arc<QueueHandle>, BrokerError> {
     let (kind, name) = match client.broker.is_in_cluster() {
         true => (QueueKind::Quorum, of_cluster(name.to_owned())),
@@ -31,12 +31,13 @@ pub(super) fn open(client: &Client, name: &str) -> Result<Arc<QueueHandle>, Brok
     Ok(client.broker.declare_queue(&client.vhost, declaration, 0)?.queue)
 }
 
-/// The number of the last message that entered. It is the caller's own only under a lock that all who store there take.
+/// Returns the number of the last enqueued message. It is the caller's message only under a lock that all writers to
+/// the queue take.
 pub(super) fn last_number(queue: &QueueHandle) -> Option<Seq> {
     queue.lock().machine.next_seqs().first().copied().unwrap_or_default().checked_sub(1)
 }
 
-/// Shows every message, some of them again when they were moved meanwhile.
+/// Visits every message. A message that is moved meanwhile may be visited twice.
 ///
 /// # Errors
 /// Messages cannot be read from disk.
@@ -48,7 +49,7 @@ pub(super) fn read_all(
     read_from(broker, queue, None, look)
 }
 
-/// The same from a number on.
+/// Like [`read_all`], starting at message `first`.
 ///
 /// # Errors
 /// Messages cannot be read from disk.

@@ -1,4 +1,4 @@
-//! What all MQTT clients of a broker share.
+//! State shared by all MQTT clients of a broker.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -17,7 +17,7 @@ use crate::mqtt::sys_topics::SysTopics;
 use crate::mqtt::wills::delayed::DelayedWills;
 use crate::mqtt::wills::of_all::WillsOfAll;
 
-/// How MQTT is spoken.
+/// The MQTT settings.
 #[derive(Clone, Debug)]
 pub struct MqttSettings {
     /// The virtual host of clients whose user name names none.
@@ -28,21 +28,21 @@ pub struct MqttSettings {
     pub max_session_expiry_s: u32,
     /// Whether clients may connect without a user name or a certificate.
     pub allow_anonymous: bool,
-    /// Whether a client's certificate says which client identifier it must have.
+    /// Whether the client identifier must match the client's certificate.
     pub certified_client_id: bool,
-    /// Whether a client is disconnected that publishes or subscribes to what it may not.
+    /// Whether an unauthorized publish or subscribe disconnects the client.
     pub disconnect_on_unauthorized: bool,
-    /// Deliveries that a client may have at a time, unless it wants fewer.
+    /// Maximum unacknowledged deliveries per client, unless it asks for fewer.
     pub prefetch: u16,
     /// Topic aliases that a client may use, and that it gets.
     pub topic_alias_maximum: u16,
-    /// The type of queues for sessions that stay.
+    /// The queue type of persistent sessions.
     pub durable_queue_type: QueueKind,
-    /// Most topics with a retained message in a virtual host.
+    /// Maximum topics with a retained message per virtual host.
     pub max_retained_messages: usize,
-    /// Most bytes of their payloads.
+    /// Maximum payload bytes of retained messages per virtual host.
     pub max_retained_bytes: u64,
-    /// What a session may have.
+    /// The limits of a session.
     pub session_limits: SessionLimits,
 }
 
@@ -53,22 +53,22 @@ pub struct SessionLimits {
     pub messages: u64,
     /// Bytes of their bodies, for which each message takes four bytes of memory; none for any number.
     pub bytes: Option<u64>,
-    /// What gives way: the oldest message with `drop-head`, the newest with `reject-publish`.
+    /// The overflow mode: `drop-head` drops the oldest message, `reject-publish` refuses the newest.
     pub overflow: &'static str,
 }
 
-/// What holds for a session, whatever its client asks for.
+/// Limits and modes of a session that its client cannot override.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     /// Seconds for which it is kept at most while its client is absent.
     pub(crate) max_expiry_s: u32,
-    /// Deliveries that the client may have at a time, unless it wants fewer.
+    /// Maximum unacknowledged deliveries, unless the client asks for fewer.
     pub(crate) prefetch: u16,
     /// Limits of each of its queues.
     pub(crate) limits: SessionLimits,
-    /// Whether the client gets messages. If not, it only says what is to be kept for it.
+    /// Whether the client gets messages. If not, it only sets up subscriptions.
     pub(crate) delivers: bool,
-    /// Whether packet identifiers that the client has used before stand for other messages now.
+    /// Whether the client has lost its state and reuses packet identifiers for new messages.
     pub(crate) begins_anew: bool,
 }
 
@@ -84,7 +84,7 @@ impl MqttSettings {
     }
 }
 
-/// What all MQTT clients of a broker share.
+/// State shared by all MQTT clients of a broker.
 #[derive(Debug)]
 pub struct Mqtt {
     pub(super) broker: Arc<Broker>,
@@ -104,8 +104,8 @@ pub struct Mqtt {
 }
 
 impl Mqtt {
-    /// Reads which retained messages there are, and the wills that a crash has left. Takes time in proportion to their
-    /// bytes. To be called within a runtime.
+    /// Loads the retained messages, and the wills left by a crash. Takes time in proportion to their size. Must be
+    /// called within a runtime.
     pub fn new(broker: Arc<Broker>, settings: MqttSettings) -> Arc<Self> {
         let limits = Limits { topics: settings.max_retained_messages, bytes: settings.max_retained_bytes };
         let retained = Retained::load(&broker, limits);
@@ -143,7 +143,7 @@ impl Mqtt {
         &self.broker
     }
 
-    /// Publishes the wills that wait for their time, because the broker stops. Sessions have ended by now.
+    /// Publishes the delayed wills at shutdown, after all sessions have ended.
     pub fn publish_wills(&self) {
         for will in self.wills.take_all() {
             will.publish(self);

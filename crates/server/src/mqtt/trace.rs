@@ -16,7 +16,7 @@ pub(super) fn log(info: &Arc<ConnectionInfo>, direction: &str, packet: impl Disp
     }
 }
 
-/// Shows what a packet says; made only when it is logged.
+/// Formats a packet lazily, only when it is logged.
 pub(super) struct Shown<'a, 'p>(pub(super) &'a Packet<'p>);
 
 /// Shows a PUBLISH.

@@ -1,4 +1,4 @@
-//! A connection until somebody has logged in on it: TLS, and the opening of its protocol.
+//! A connection before login: TLS, and the protocol's handshake.
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::io::Io;
 use super::listen::{Ends, ListenerSettings, Shared};
 use super::protocol::{Opened, Opening, Session, Step};
 
-/// A connection that nobody has logged in on.
+/// A connection that is not authenticated yet.
 pub(super) struct Accepted<O> {
     /// Its socket.
     pub(super) io: Box<Io>,
@@ -28,7 +28,7 @@ pub(super) struct Accepted<O> {
     pub(super) opening: O,
 }
 
-/// A connection that somebody has logged in on.
+/// An authenticated connection.
 pub(super) struct Open<S: Session> {
     pub(super) io: Box<Io>,
     pub(super) name: String,
@@ -61,7 +61,7 @@ pub(super) async fn open<O: Opening>(
     None
 }
 
-/// The same without a limit of time.
+/// Runs the TLS and protocol handshakes, without a timeout.
 async fn shake_hands<O: Opening>(
     io: &mut Io,
     name: &str,

@@ -33,18 +33,19 @@ use super::protocol::{Farewell, FindAnswer, Opened, Session};
 /// How long a peer is waited for after an error.
 const CLOSE_WAIT: Duration = Duration::from_secs(3);
 
-/// A connection that is woken again this soon lets others run first. Waiting costs a lone message more than it saves.
+/// A connection that is woken again this soon yields to other tasks first. For a lone message, yielding costs more than
+/// it saves.
 const BUSY_INTERVAL: Duration = Duration::from_micros(600);
 
-/// Checked for memory to give back when heartbeats are off.
+/// The interval for shrinking buffers when heartbeats are off.
 const QUIET_PERIOD: Duration = Duration::from_secs(30);
 
-/// Where to encode what is written while no session does that.
+/// Returns the output buffer of a connection without a session.
 pub(super) fn out(outbox: &mut Option<Box<Outbox>>) -> &mut Vec<u8> {
     &mut outbox.get_or_insert_default().bytes
 }
 
-/// Lists the connection, and begins its session. No part of [`run`], whose task would have room for all of this.
+/// Registers the connection and begins its session. Separate from [`run`], whose future would grow by these locals.
 fn begin_session<S: Session>(open: Open<S>, shared: &Shared) -> (Box<Io>, S, Heartbeat) {
     let Open { mut io, name, opened, tls } = open;
     let Opened { protocol, admitted, client_properties, client_id, terms, agreed } = *opened;
@@ -61,7 +62,7 @@ fn begin_session<S: Session>(open: Open<S>, shared: &Shared) -> (Box<Io>, S, Hea
     let info = Arc::new(ConnectionInfo { client_properties, client_id, terms, tls, ..info });
     broker.connections().add(info.clone());
     if let Err(why) = vhost.check_not_deleted() {
-        // It was when this connection was not yet on the list of those to close.
+        // The close was requested before this connection was registered.
         info.waker.close(why);
     }
     if shared.is_stopping() {
@@ -78,11 +79,11 @@ fn begin_session<S: Session>(open: Open<S>, shared: &Shared) -> (Box<Io>, S, Hea
 pub(super) async fn run<S: Session>(open: Box<Open<S>>, shared: &Shared) {
     let (mut io, mut session, heartbeat) = begin_session(*open, shared);
     let outcome = drive(&mut io, &mut session, heartbeat).await;
-    // Boxed, so that open connections have no room for it.
+    // Boxed, to keep the future of open connections small.
     Box::pin(finish(io, session, outcome, shared)).await;
 }
 
-/// Ends a connection: writes what may still be written, and says why if that is for the peer to know.
+/// Ends a connection: flushes the output that may be sent, and reports an error to the peer if there is one.
 async fn finish<S: Session>(
     mut io: Box<Io>,
     mut session: S,
@@ -90,7 +91,7 @@ async fn finish<S: Session>(
     shared: &Shared,
 ) {
     if !matches!(outcome, Err(End::Lost(_))) {
-        // Out of time, the peer is not told what may not be kept.
+        // On timeout, discard replies that promise state which may not be persisted.
         if timeout(CLOSE_WAIT, pass_gate(&mut session)).await.is_err() {
             *session.out() = Outbox::default();
         }
@@ -106,7 +107,7 @@ async fn finish<S: Session>(
     broker.connections().departures().note(&info, &describe(&outcome), now_ms());
     match outcome {
         Ok(()) => {
-            // The rest, with the answer to the peer's closing at its end, is written as far as the peer takes it.
+            // Best effort: write the remaining output, which ends with the reply to the peer's close.
             let _ = timeout(CLOSE_WAIT, io.write_all()).await;
         }
         Err(End::Failed(error)) => {
@@ -120,8 +121,7 @@ async fn finish<S: Session>(
         out(&mut io.out).extend_from_slice(&bytes);
         if matches!(timeout(CLOSE_WAIT, io.write_all()).await, Ok(Ok(()))) {
             if is_last {
-                // What follows is read all the same: a socket that is closed with input makes the peer lose what was
-                // written.
+                // Keep reading: closing a socket with unread input makes the peer lose our last output.
                 let _ = io.socket().end_writing();
             }
             wait_for_answer(&mut io, find_answer).await;
@@ -129,7 +129,7 @@ async fn finish<S: Session>(
     }
 }
 
-/// Says why a connection ended.
+/// Describes why a connection ended.
 fn describe<F: Display>(outcome: &Result<(), End<F>>) -> String {
     match outcome {
         Ok(()) => departures::BY_ITSELF.to_owned(),
@@ -162,11 +162,11 @@ pub(super) async fn wait_for_answer(io: &mut Io, mut find_answer: FindAnswer) {
             }
         }
     };
-    // Running out of time is as good an end as the answer.
+    // A timeout ends the wait just as the reply does.
     let _ = timeout(CLOSE_WAIT, answered).await;
 }
 
-/// Why a connection ended without being closed in good order.
+/// Why a connection ended abnormally.
 enum End<F> {
     Failed(F),
     Lost(io::Error),
@@ -211,7 +211,7 @@ async fn drive<S: Session>(
             if session.client().waker().has_mail() {
                 session.on_inbox(&mut inbox).map_err(End::Failed)?;
             }
-            // A busy connection never waits below, where time is looked at otherwise.
+            // A busy connection never reaches the wait below, where the timer is normally checked.
             if Instant::now() >= beat.deadline() {
                 beat.as_mut().reset(Instant::now() + period(&heartbeat));
                 on_beat(io, session, &mut heartbeat, reads)?;
@@ -225,7 +225,8 @@ async fn drive<S: Session>(
         tokio::select! {
             biased;
             () = session.client().waker().notified() => {
-                // In busy times whoever else is about to run has more for this connection: it is served once for all.
+                // Under load, other runnable tasks have more work for this connection: yield, and handle it in one
+                // batch.
                 let now = Instant::now();
                 if now.duration_since(notified_at) < BUSY_INTERVAL {
                     tokio::task::yield_now().await;
@@ -242,7 +243,7 @@ async fn drive<S: Session>(
             }
             () = over(paused_until) => {
                 paused_until = resume(io, session, false);
-                // Readiness was not waited for meanwhile: while the log stays congested it never would be.
+                // Readiness was not polled during the pause, and never would be while the log stays congested.
                 io.may_have_more = true;
             }
             () = &mut beat => {
@@ -253,18 +254,18 @@ async fn drive<S: Session>(
     }
 }
 
-/// How often a connection is looked after.
+/// Returns the interval of a connection's housekeeping timer.
 fn period(heartbeat: &Heartbeat) -> Duration {
     heartbeat.period().unwrap_or(QUIET_PERIOD)
 }
 
-/// Lets paused publishing go on; when it may, if it has to wait longer.
+/// Resumes throttled publishing. Returns the next deadline if it must stay throttled.
 fn resume(io: &mut Io, session: &mut impl Session, has_capacity: bool) -> Option<Instant> {
     let (publishing, client) = session.publishing();
     publishing.resume(client, has_capacity).map(|pause| begin(pause, io))
 }
 
-/// Begins a pause; when it ends.
+/// Begins a pause. Returns when it ends.
 fn begin(pause: Pause, io: &mut Io) -> Instant {
     if pause.reason == ConnectionState::Throttled {
         io.read_little();
@@ -275,7 +276,7 @@ fn begin(pause: Pause, io: &mut Io) -> Instant {
 /// Waits until the end of a pause; for ever when there is none. Cancel-safe.
 async fn over(paused_until: Option<Instant>) {
     match paused_until {
-        // Boxed, so that the many connections that never pause have no room for it.
+        // Boxed, to keep the future small for the many connections that never pause.
         Some(until) => Box::pin(sleep_until(until)).await,
         None => std::future::pending().await,
     }
@@ -294,7 +295,7 @@ async fn ready(socket: &Stream, reads: bool, writes: bool) -> io::Result<()> {
     }
 }
 
-/// Processes what the socket has.
+/// Reads and processes the socket's input.
 fn take_in<S: Session>(
     io: &mut Io,
     session: &mut S,
@@ -323,12 +324,12 @@ fn step<S: Session>(io: &mut Io, session: &mut S) -> Result<(), End<S::Failure>>
     }
     let bytes = session.input(&io.input, now_ms()).map_err(End::Failed)?;
     io.consume(bytes);
-    // It may have stopped before the end of what is there.
+    // The session may have stopped before the end of the input.
     io.may_have_more |= session.refuses_input();
     Ok(())
 }
 
-/// Writes what may be written; whether nothing is left.
+/// Writes the output that may be sent. Returns whether nothing is left.
 fn flush<S: Session>(
     io: &mut Io,
     session: &mut S,
@@ -348,7 +349,7 @@ fn flush<S: Session>(
         if sent_bytes > 0 {
             session.client().info.traffic.sent(sent_bytes);
             if io.is_write_blocked {
-                // The peer takes more.
+                // The peer is reading.
                 heartbeat.taken();
             }
         }
@@ -356,7 +357,7 @@ fn flush<S: Session>(
         if !written {
             return Ok(false);
         }
-        // There is room again: those in line are served before anything new is read, up to a socket's worth.
+        // There is capacity again: waiting consumers are served before more is read, up to a socket's worth.
         if !session.serve_waiting() || session.out().is_empty() {
             return Ok(true);
         }

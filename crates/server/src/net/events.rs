@@ -13,7 +13,7 @@ fn addresses(fields: Fields, name: &str) -> Fields {
     fields.text("host", host).number("port", port.into())
 }
 
-/// Somebody has logged in, or was refused.
+/// Emits the event for a successful or refused login.
 pub(super) fn login(
     broker: &Broker,
     (connection, protocol, is_encrypted): (&str, &str, bool),
@@ -36,7 +36,7 @@ pub(super) fn login(
     });
 }
 
-/// A connection is open.
+/// Emits `connection.created`.
 pub(super) fn connection_created(client: &Client) {
     let (info, terms) = (&client.info, &client.info.terms);
     client.emit("connection.created", |fields| {
@@ -58,7 +58,7 @@ pub(super) fn connection_created(client: &Client) {
     });
 }
 
-/// A connection has ended.
+/// Emits `connection.closed`.
 pub(super) fn connection_closed(broker: &Broker, info: &ConnectionInfo) {
     broker.events().emit("connection.closed", |fields| {
         fields

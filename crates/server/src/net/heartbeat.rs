@@ -1,4 +1,4 @@
-//! Signs of life both ways.
+//! Heartbeats in both directions.
 
 use std::time::Duration;
 
@@ -11,23 +11,23 @@ pub(crate) struct Heartbeat {
     sent: bool,
     received: bool,
     taken: bool,
-    /// Bytes that waited to be read when it was last looked at.
+    /// Unread bytes in the socket at the last check.
     unread: u32,
     silent: u16,
 }
 
-/// The signs of life of the peer at the end of a half interval.
+/// The state of reading from the peer at the end of a half interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ear {
-    /// Its bytes are read.
+    /// The broker is reading.
     Open,
-    /// Its bytes are not read, and it was sent something: that it takes some of that, or that more of its bytes wait to
-    /// be read (so many now), is a sign of life.
+    /// The broker is not reading because output is backed up. The peer counts as alive if it accepts output or if its
+    /// unread bytes grow.
     Full {
         /// Bytes that wait to be read.
         unread: u32,
     },
-    /// Its bytes are not read, for reasons of the broker's own: silence says nothing.
+    /// The broker has paused reading for its own reasons, so silence is not counted.
     Shut,
 }
 
@@ -53,22 +53,22 @@ impl Heartbeat {
         (self.interval_s > 0).then(|| Duration::from_millis(u64::from(self.interval_s) * 500))
     }
 
-    /// Something was sent, or waits to be.
+    /// Records that output was sent or queued.
     pub(crate) fn sent(&mut self) {
         self.sent = true;
     }
 
-    /// Something was read.
+    /// Records that input was read.
     pub(crate) fn received(&mut self) {
         self.received = true;
     }
 
-    /// Some of what had been waiting was taken by the peer.
+    /// Records that the peer accepted some pending output.
     pub(crate) fn taken(&mut self) {
         self.taken = true;
     }
 
-    /// Half an interval has passed.
+    /// Advances by half an interval and returns the action to take.
     pub(crate) fn tick(&mut self, ear: Ear) -> Beat {
         let unread_before = std::mem::take(&mut self.unread);
         let received = std::mem::take(&mut self.received);

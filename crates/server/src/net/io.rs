@@ -1,5 +1,4 @@
-//! A connection's socket and its buffers: how much is read at a time, and when memory is given back. What the bytes
-//! mean is not known here.
+//! A connection's socket and its buffers: read sizes, and when memory is released. Independent of the protocol.
 
 use std::future::Future;
 use std::io;
@@ -13,10 +12,10 @@ use tokio::io::Interest;
 use super::outbox::Outbox;
 use super::transport::{Received, Transport};
 
-/// Read at first, and kept while a connection is quiet.
+/// The initial read size, also used while a connection is idle.
 const READ_BYTES_MIN: usize = 4 << 10;
 
-/// Read at most at a time.
+/// The maximum read size.
 const READ_BYTES_MAX: usize = 256 << 10;
 
 /// A socket with its buffers.
@@ -34,7 +33,7 @@ pub(super) struct Io {
 }
 
 impl Io {
-    /// Nothing read yet.
+    /// Creates the buffers of a new connection.
     pub(super) fn new(transport: Transport) -> Self {
         Self {
             transport,
@@ -59,7 +58,7 @@ impl Io {
         &self.transport.socket
     }
 
-    /// Reads what is there now; `None` when there is nothing. 0 is the end of the stream.
+    /// Reads without blocking; `None` if there is no input. 0 is the end of the stream.
     pub(super) fn try_read(&mut self) -> io::Result<Option<usize>> {
         let Received { bytes, may_have_more } = self.transport.read(&mut self.input, self.read_bytes)?;
         self.may_have_more = may_have_more;
@@ -70,14 +69,14 @@ impl Io {
         Ok(Some(bytes))
     }
 
-    /// Reads no more than at first from now on: what comes in one read is charged to a quota at once, and the less it
-    /// is the more evenly it comes.
+    /// Resets the read size to the minimum: each read is charged to a quota at once, so smaller reads throttle more
+    /// evenly.
     pub(super) fn read_little(&mut self) {
         self.read_bytes = READ_BYTES_MIN;
         self.input.shrink_to(self.input.len() + READ_BYTES_MIN);
     }
 
-    /// Drops what was processed from the front of the input.
+    /// Drops processed bytes from the front of the input.
     pub(super) fn consume(&mut self, bytes: usize) {
         if bytes == self.input.len() {
             self.input.clear();
@@ -86,7 +85,7 @@ impl Io {
         }
     }
 
-    /// Before waiting: a connection that is not busy holds no buffer, which is most of what an idle one would take.
+    /// Frees an idle connection's buffer before waiting; it would be most of that connection's memory.
     pub(super) fn rest(&mut self) {
         if self.input.is_empty() && self.read_bytes == READ_BYTES_MIN {
             self.input = Vec::new();
@@ -94,7 +93,7 @@ impl Io {
         }
     }
 
-    /// Gives back memory that a burst took.
+    /// Shrinks the buffers after a burst.
     pub(super) fn shrink(&mut self) {
         if self.input.is_empty() {
             self.input = Vec::new();

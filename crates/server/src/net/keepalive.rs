@@ -1,5 +1,5 @@
-//! TCP keepalive for connections without heartbeats: nothing else tells that the other host has vanished, and its
-//! unacknowledged messages would stay with it.
+//! TCP keepalive for connections without heartbeats: otherwise a vanished host is never detected, and its
+//! unacknowledged messages are never requeued.
 
 use std::io;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const INTERVAL: Duration = Duration::from_secs(15);
 /// Probes without an answer that end the connection: two minutes after the last sign of life.
 const PROBES: u32 = 4;
 
-/// Has the kernel ask now and then whether the peer is there. The end of a process on this machine is noticed anyway.
+/// Enables TCP keepalive. Unix sockets need none: the exit of a local process is detected anyway.
 pub(super) fn enable(socket: &Stream) -> io::Result<()> {
     let Stream::Tcp(socket) = socket else { return Ok(()) };
     let keepalive = TcpKeepalive::new().with_time(IDLE).with_interval(INTERVAL).with_retries(PROBES);

@@ -28,7 +28,7 @@ use super::transport::Transport;
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
 
-/// Until a part of the broker has opened its connection.
+/// The handshake timeout of internal connections.
 const HANDSHAKE_INSIDE: Duration = Duration::from_secs(60);
 
 /// The settings for a listener's connections before they are open, whatever their protocol.
@@ -50,7 +50,7 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Listens on an address that was taken.
+    /// Listens on a bound address.
     ///
     /// # Errors
     /// When another process took the address at the same time, and listens there.
@@ -99,7 +99,7 @@ impl Shared {
         }
     }
 
-    /// Counts a client that is not served, with a line in the log now and then.
+    /// Counts a refused connection, with a rate-limited log line.
     fn turn_away(&self, peer: Source, reason: &str) {
         self.broker.connections().count_turned_away();
         if let Some(times) = self.turned_away.count(clock::now_ms()) {
@@ -116,8 +116,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// A server without listeners. It has `max_sockets` on all of them together, those being opened included; more are
-    /// closed unheard.
+    /// Creates a server without listeners. `max_sockets` limits all listeners together, handshakes included; further
+    /// connections are closed at once.
     pub fn new(broker: Arc<Broker>, max_sockets: usize) -> Self {
         let shared = Shared {
             broker,
@@ -133,8 +133,8 @@ impl Server {
         Self { shared: Arc::new(shared), tasks: Vec::new() }
     }
 
-    /// Accepts the clients of a listener from now on. `begin` makes what opens a connection; each protocol has a method
-    /// that calls this with its own.
+    /// Starts accepting clients on a listener. `begin` creates the handshake; each protocol has a method that passes
+    /// its own.
     pub(crate) fn accept<O: Opening + 'static>(
         &mut self,
         listener: Listener,
@@ -143,8 +143,7 @@ impl Server {
         self.tasks.push(tokio::spawn(accept(listener, begin, self.shared.clone())));
     }
 
-    /// Returns where clients come in that begin with HTTP and change to WebSocket. `begin` makes what opens a
-    /// connection.
+    /// Returns the entry point for HTTP connections upgraded to WebSocket. `begin` creates the handshake.
     pub(crate) fn entrance<O: Opening + 'static>(
         &self,
         settings: ListenerSettings,
@@ -166,7 +165,7 @@ impl Server {
         })
     }
 
-    /// The way in for parts of the broker that connect as clients do.
+    /// Returns the entry point for internal clients, such as bridges.
     pub(crate) fn inside(&self) -> Inside {
         Inside(self.shared.clone())
     }
@@ -262,10 +261,10 @@ fn start<O: Opening + 'static>(
     }
 }
 
-/// Serves a connection until it ends, unless too many from there have not logged in.
+/// Serves a connection until it ends, unless its address has too many pending logins.
 ///
-/// A task keeps room for what any of its functions needs, for the life of the connection. So opening it is a task
-/// within the task, boxed and dropped, and what is passed on is boxed too.
+/// A task's future is as large as its largest state, for the life of the connection. So the handshake is a nested
+/// future, boxed and then dropped, and the values passed on are boxed too.
 async fn serve<O: Opening>(accepted: Box<Accepted<O>>, count: OpenCount) {
     let shared = &count.0;
     // This socket is counted as open.
@@ -291,7 +290,7 @@ pub(crate) fn task_bytes<O: Opening>() -> usize {
     of(serve::<O>)
 }
 
-/// Learns the addresses of the client and of the server from a proxy. None when it tells nothing.
+/// Reads the client's and the server's addresses from the PROXY header. None if no valid header arrives.
 async fn learn_ends<O>(mut accepted: Box<Accepted<O>>, shared: &Shared) -> Option<Box<Accepted<O>>> {
     let peer = accepted.ends.0;
     let header = proxy::read_header(&mut accepted.io.transport.socket);
@@ -315,7 +314,7 @@ async fn learn_ends<O>(mut accepted: Box<Accepted<O>>, shared: &Shared) -> Optio
 struct OpenCount(Arc<Shared>);
 
 impl OpenCount {
-    /// Counts the socket of a client; none when there are as many as there may be.
+    /// Counts a client's socket; none if the limit is reached.
     fn begin(shared: &Arc<Shared>, peer: Source) -> Option<Self> {
         if shared.open.load(Ordering::Relaxed) >= shared.max_sockets {
             shared.turn_away(peer, "too many sockets are open");

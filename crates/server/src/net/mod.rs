@@ -1,4 +1,4 @@
-//! Sockets: listening, accepting, and the loop of one connection, whatever is spoken on it.
+//! Sockets: listening, accepting, and the loop of one connection, for any protocol.
 //!
 //! A protocol is two state machines, one that opens a connection and one for an open one (`protocol.rs`). They get
 //! bytes and leave bytes in an outbox (`outbox.rs`); `connection.rs` drives them, and nothing else touches the socket.

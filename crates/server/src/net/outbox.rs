@@ -13,19 +13,19 @@ use super::transport::Transport;
 /// Deliveries stop being added at this size. Its memory then has 256 KiB, unless the last one is large.
 const FULL_BYTES: usize = (256 << 10) - BY_REFERENCE_BYTES;
 
-/// The same while clients that do not read have left little of [`HELD_MAX`].
+/// The lower bound of that size, reached when slow clients have used up most of [`HELD_MAX`].
 const FULL_BYTES_MIN: usize = 8 << 10;
 
 /// Memory that all outboxes together may hold, beside [`FULL_BYTES_MIN`] each.
 const HELD_MAX: usize = 64 << 20;
 
-/// An outbox gets this part of what is left at most.
+/// An outbox gets at most this fraction (1/n) of the remaining budget.
 const PART_OF_REST: usize = 64;
 
 /// The connection stops reading at this size: a client that does not read its replies is not served more.
 pub(crate) const STOP_READING_BYTES: usize = 1 << 20;
 
-/// Bodies from this size on are sent from where they lie; smaller ones are copied.
+/// Bodies of at least this size are sent by reference; smaller ones are copied.
 pub(crate) const BY_REFERENCE_BYTES: usize = 16 << 10;
 
 /// Memory kept while nothing is to be written.
@@ -59,13 +59,13 @@ pub(crate) struct Outbox {
     held: usize,
 }
 
-/// The size at which deliveries stop being added when all outboxes hold so much.
+/// Returns the size at which deliveries stop being added, when all outboxes together hold `held` bytes.
 fn full_bytes(held: usize) -> usize {
     (HELD_MAX.saturating_sub(held) / PART_OF_REST).clamp(FULL_BYTES_MIN, FULL_BYTES)
 }
 
 impl Outbox {
-    /// How much more may be encoded for consumers.
+    /// Returns the remaining capacity for deliveries, in bytes.
     pub(crate) fn room(&self) -> usize {
         full_bytes(HELD.load(Ordering::Relaxed)).saturating_sub(self.pending())
     }
@@ -86,7 +86,7 @@ impl Outbox {
         self.pieces.push_back(Piece { at: self.bytes.len(), chunk: chunk.clone(), from, to });
     }
 
-    /// Writes as much as the connection takes now; whether everything is written.
+    /// Writes as much as the connection accepts. Returns whether everything is written.
     pub(crate) fn write_to(&mut self, transport: &mut Transport) -> io::Result<bool> {
         while !self.is_empty() {
             let written = if self.pieces.is_empty() {
@@ -109,8 +109,7 @@ impl Outbox {
         transport.flush()
     }
 
-    /// Before waiting: gives back the little memory of a connection that is not busy, and more if all together hold
-    /// much.
+    /// Frees memory before waiting: the small buffer of an idle connection, and larger ones if the total is high.
     pub(crate) fn rest(&mut self) {
         if self.bytes.capacity() <= KEEP_BYTES || HELD.load(Ordering::Relaxed) > HELD_MAX / 2 {
             self.shrink_to(0);
@@ -118,13 +117,13 @@ impl Outbox {
         self.note_held();
     }
 
-    /// Gives back memory that a burst took. Called when the connection is quiet.
+    /// Shrinks the buffer after a burst. Called when the connection is quiet.
     pub(crate) fn shrink(&mut self) {
         self.shrink_to(KEEP_BYTES);
         self.note_held();
     }
 
-    /// Counts its memory. Most connections have the same whenever they wait.
+    /// Updates its share of [`HELD`]. For most connections it is the same at every wait.
     fn note_held(&mut self) {
         let held = Some(self.bytes.capacity()).filter(|bytes| *bytes > KEEP_BYTES).unwrap_or_default();
         if held != self.held {

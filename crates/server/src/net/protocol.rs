@@ -21,17 +21,18 @@ pub(crate) trait Opening: Send {
     /// The session that it becomes.
     type Session: Session;
 
-    /// TLS was agreed on, and the client's certificate has these names: [`Proof::Certificate`] logs in as the user.
+    /// Called after the TLS handshake with the names in the client's certificate: [`Proof::Certificate`] logs in as the
+    /// user.
     fn certified(&mut self, names: PeerNames);
 
-    /// Looks at the input; how many bytes were taken, and what comes next. Replies are appended to `out`.
+    /// Processes input. Returns the bytes consumed and the next step. Replies are appended to `out`.
     fn input(&mut self, input: &[u8], out: &mut Vec<u8>) -> (usize, Step<Agreed<Self>>);
 
-    /// The login was right. What is left to the protocol is to admit the user to a virtual host
-    /// ([`admit`](posthouse_node::session::logins::admission::admit)), and to return [`Step::Open`].
+    /// Called after a successful login. The protocol must then admit the user to a virtual host
+    /// ([`admit`](posthouse_node::session::logins::admission::admit)), and return [`Step::Open`].
     fn logged_in(&mut self, identity: Arc<Identity>, out: &mut Vec<u8>);
 
-    /// The login was wrong.
+    /// Called after a refused login.
     fn refused(&mut self, refusal: &Refusal, out: &mut Vec<u8>) -> Step<Agreed<Self>>;
 }
 
@@ -71,15 +72,15 @@ pub(crate) struct Opened<A> {
     pub agreed: A,
 }
 
-/// An open connection. Bytes in, bytes out, and what the broker has to say.
+/// An open connection. Turns input bytes and the broker's notifications into output bytes.
 pub(crate) trait Session: Sized + Send {
     /// Its name, before its version is known.
     const PROTOCOL: &'static str;
 
-    /// The same as metrics name it.
+    /// The protocol's name in metrics.
     const METRICS_NAME: &'static str;
 
-    /// A peer that gave no sign of life for so many half intervals is gone.
+    /// Half heartbeat intervals of silence after which the peer counts as dead.
     const SILENCE_MAX: u16;
 
     /// The terms that were agreed on while the connection was opened.
@@ -91,55 +92,55 @@ pub(crate) trait Session: Sized + Send {
     /// Begins a session.
     fn begin(client: Client, place: Place, agreed: Self::Agreed) -> Self;
 
-    /// Who is at the other end.
+    /// Returns the connection's client.
     fn client(&self) -> &Client;
 
-    /// The publishing side, and who publishes.
+    /// Returns the publishing state and the client.
     fn publishing(&mut self) -> (&mut LazyPublishing, &Client);
 
     /// The bytes to be written.
     fn out(&mut self) -> &mut Outbox;
 
-    /// Processes what is whole at the start of `input`; how many bytes that took.
+    /// Processes the complete frames at the start of `input`. Returns the bytes consumed.
     fn input(&mut self, input: &[u8], now_ms: u64) -> Result<usize, Self::Failure>;
 
-    /// Ends a batch: hands over messages, settles, confirms, and serves consumers while there is room.
+    /// Ends a batch: enqueues messages, settles, confirms, and serves consumers while the outbox has capacity.
     fn end_batch(&mut self);
 
-    /// Takes what the broker has to say.
+    /// Handles the broker's notifications.
     fn on_inbox(&mut self, inbox: &mut Inbox) -> Result<(), Self::Failure>;
 
     /// Whether no input is to be processed now.
     fn refuses_input(&self) -> bool;
 
-    /// Whether the client has closed the connection in good order: write what is pending, then close the socket.
+    /// Whether the client has closed the connection normally: flush the output, then close the socket.
     fn is_closed(&self) -> bool;
 
     /// Whether everything in [`Self::out`] may be written. If not, the session is woken when it may.
     fn may_write(&mut self) -> bool;
 
-    /// The socket has room again: serves consumers that wait for it. False when none does.
+    /// Serves waiting consumers once the socket is writable again. Returns false if there are none.
     fn serve_waiting(&mut self) -> bool;
 
-    /// The socket takes nothing: consumers leave their turns to others.
+    /// Suspends consumers while the socket is full, so that other consumers get their messages.
     fn suspend_consumers(&mut self);
 
-    /// Encodes a sign of life.
+    /// Encodes a heartbeat.
     fn write_heartbeat(&mut self);
 
-    /// How the client is told of a failure.
+    /// Encodes the error that is sent to the client for a failure.
     fn farewell(&self, failure: &Self::Failure) -> Farewell;
 }
 
-/// The last that is written on a connection that failed.
+/// The final output of a failed connection.
 pub(crate) struct Farewell {
     /// The bytes that are written.
     pub bytes: Vec<u8>,
-    /// Whether the client is told that nothing follows, because it is to close the connection and not to answer.
+    /// Whether to shut down writing afterwards, because the client is expected to close rather than reply.
     pub is_last: bool,
     /// Looks for the client's answer.
     pub find_answer: FindAnswer,
 }
 
-/// Looks at input: how many of its bytes are done with, and whether what was looked for was there.
+/// Scans input for the client's reply. Returns the bytes consumed, and whether it was found.
 pub(crate) type FindAnswer = Box<dyn FnMut(&[u8]) -> (usize, bool) + Send>;

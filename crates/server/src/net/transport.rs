@@ -33,11 +33,11 @@ pub(crate) struct Transport {
 
 #[derive(Debug)]
 struct Secured {
-    /// It has the encrypted bytes that wait for the socket.
+    /// The TLS state, which also buffers encrypted output.
     connection: ServerConnection,
     /// Encrypted bytes that were read.
     received: Vec<u8>,
-    /// How the stream ended, until that is told: what came before goes first.
+    /// How the stream ended; reported after all earlier data.
     end: Option<io::Result<()>>,
 }
 
@@ -61,8 +61,8 @@ impl Transport {
         Self { socket, secured, web_socket: Some(Box::default()) }
     }
 
-    /// Agrees on TLS with the client. Returns the terms, and the user that its certificate names. What the client sends
-    /// with its last word on TLS is appended to `input`.
+    /// Runs the TLS handshake. Returns the terms, and the user that the client's certificate names. Data that arrives
+    /// with the end of the handshake is appended to `input`.
     pub(super) async fn secure(
         &mut self,
         tls: &Tls,
@@ -87,7 +87,7 @@ impl Transport {
         }
     }
 
-    /// Appends what is there now to `input`, about `wanted` bytes at most.
+    /// Appends the available input to `input`, about `wanted` bytes at most.
     pub(super) fn read(&mut self, input: &mut Vec<u8>, wanted: usize) -> io::Result<Received> {
         if self.web_socket.as_ref().is_some_and(|web_socket| web_socket.has_ended()) {
             return Ok(Received { bytes: Some(0), may_have_more: false });
@@ -104,7 +104,7 @@ impl Transport {
         }
     }
 
-    /// Takes the bytes that the client sent before this was its connection.
+    /// Decodes the bytes that the client sent before the connection was handed over.
     pub(super) fn take_early(&mut self, input: &mut Vec<u8>) -> io::Result<()> {
         self.web_socket.as_mut().map_or(Ok(()), |web_socket| web_socket.decode(input, 0))
     }
@@ -123,7 +123,7 @@ impl Transport {
         }
     }
 
-    /// Writes parts of bytes in order; how many the connection takes now.
+    /// Writes slices in order. Returns how many bytes the connection accepted.
     pub(crate) fn write(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         let Self { socket, secured, web_socket } = self;
         match web_socket {
@@ -132,7 +132,7 @@ impl Transport {
         }
     }
 
-    /// Writes what TLS holds back, and answers of WebSocket; whether nothing is left.
+    /// Flushes buffered TLS records and WebSocket control frames. Returns whether nothing is left.
     pub(crate) fn flush(&mut self) -> io::Result<bool> {
         let Self { socket, secured, web_socket } = self;
         if let Some(web_socket) = web_socket
@@ -152,7 +152,7 @@ impl Transport {
             || self.web_socket.as_ref().is_some_and(|web_socket| web_socket.has_pending())
     }
 
-    /// Gives back memory that a burst took.
+    /// Shrinks the buffers after a burst.
     pub(super) fn shrink(&mut self) {
         if let Some(secured) = &mut self.secured {
             secured.received = Vec::new();
@@ -160,7 +160,7 @@ impl Transport {
     }
 }
 
-/// Writes parts of bytes in order, encrypted where that was agreed on; how many are taken now.
+/// Writes slices in order, encrypted if TLS is on. Returns how many bytes were accepted.
 fn write(socket: &Stream, secured: &mut Option<Box<Secured>>, parts: &[IoSlice<'_>]) -> io::Result<usize> {
     match secured {
         None if parts.len() == 1 => socket.try_write(&parts[0]),
@@ -183,7 +183,7 @@ impl Drop for Transport {
     }
 }
 
-/// A socket that is written to as far as it has room.
+/// A non-blocking [`Write`] adapter for a socket.
 struct Unwaiting<'a>(&'a Stream);
 
 impl Write for Unwaiting<'_> {
@@ -200,10 +200,9 @@ impl Write for Unwaiting<'_> {
     }
 }
 
-/// Reads what is there now; none when there is nothing.
+/// Reads without blocking; none if there is no input.
 fn poll_read(socket: &mut Stream, into: &mut Vec<u8>) -> io::Result<Option<usize>> {
-    // Polled rather than tried: a read that leaves room then counts as having found the end of what is there, which
-    // saves asking the socket again.
+    // Polled rather than tried: a short read then clears readiness, which saves another system call.
     let mut context = Context::from_waker(Waker::noop());
     match pin!(socket.read_buf(into)).poll(&mut context) {
         Poll::Ready(bytes) => bytes.map(Some),
@@ -249,7 +248,7 @@ impl Secured {
         }
     }
 
-    /// Appends to `input` what was received; the end, if the client has said that nothing more follows.
+    /// Appends decrypted bytes to `input`. Returns `Some` if the client has sent close_notify.
     fn decrypt(&mut self, input: &mut Vec<u8>) -> io::Result<Option<()>> {
         let mut encrypted = &self.received[..];
         while !encrypted.is_empty() {
@@ -278,7 +277,7 @@ impl Secured {
         }
     }
 
-    /// Writes what is encrypted; whether nothing is left.
+    /// Writes buffered records. Returns whether nothing is left.
     fn flush(&mut self, socket: &Stream) -> io::Result<bool> {
         while self.connection.wants_write() {
             match self.connection.write_tls(&mut Unwaiting(socket)) {
@@ -306,7 +305,7 @@ mod tests {
 
     use super::*;
 
-    /// A certificate that was made for it.
+    /// Returns TLS with a newly generated certificate.
     fn tls() -> Tls {
         let directory = tempfile::tempdir().unwrap();
         make_certificates(directory.path(), vec!["localhost".to_owned()], "guest").unwrap();
@@ -409,7 +408,7 @@ mod tests {
         while !transport.flush().unwrap() {
             transport.socket.writable().await.unwrap();
         }
-        // The end is told as far as there is room for it.
+        // close_notify is sent only if the socket has capacity for it.
         SockRef::from(&transport.socket).set_send_buffer_size(1 << 20).unwrap();
         drop(transport);
         assert!(client.join().unwrap() == expected);

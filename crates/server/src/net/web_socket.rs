@@ -1,5 +1,5 @@
-//! WebSocket between a connection and its session (RFC 6455). What a client sends in binary messages is one stream of
-//! bytes, wherever its messages begin and end; what the session writes at once is one message.
+//! WebSocket between a connection and its session (RFC 6455). A client's binary messages form one byte stream, whatever
+//! their boundaries; each write of the session is one message.
 
 use std::io::{self, ErrorKind, IoSlice};
 
@@ -13,10 +13,10 @@ const PONG: u8 = 10;
 /// Set in the first byte of the last frame of a message, and in the second byte of a frame whose payload is masked.
 const HIGHEST_BIT: u8 = 0x80;
 
-/// Bytes of the payload of a frame that is not a message's.
+/// Maximum payload of a control frame.
 const CONTROL_BYTES_MAX: u64 = 125;
 
-/// Why a connection is closed, as its client is told.
+/// The status code of a close frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u16)]
 enum Status {
@@ -29,9 +29,9 @@ enum Status {
 pub(super) struct WebSocket {
     /// The start of a frame, until its header is whole.
     header: Vec<u8>,
-    /// The frame whose payload comes.
+    /// The frame whose payload is being received.
     frame: Option<Frame>,
-    /// The payload of a frame that is not a message's.
+    /// The payload of a control frame.
     control: Vec<u8>,
     /// Whether more frames of a message follow.
     in_message: bool,
@@ -39,23 +39,23 @@ pub(super) struct WebSocket {
     has_ended: bool,
     /// The payload of the last ping, until it is answered.
     ping: Option<Vec<u8>>,
-    /// Why the connection is closed, until the client is told.
+    /// The close status, until it is sent.
     closing: Option<Status>,
     is_closed: bool,
     /// Bytes that go before anything else: whole frames, and the header of a message.
     head: Vec<u8>,
-    /// Bytes of the message that is being written which the connection has not taken.
+    /// Unwritten bytes of the current outgoing message.
     promised: usize,
 }
 
-/// A frame that comes.
+/// An incoming frame.
 #[derive(Debug)]
 struct Frame {
     opcode: u8,
     is_last: bool,
     /// Bytes of its payload that have not come.
     remaining: u64,
-    /// For the next four bytes.
+    /// The mask for the next four bytes.
     mask: [u8; 4],
 }
 
@@ -65,7 +65,7 @@ impl WebSocket {
         self.has_ended
     }
 
-    /// Turns what was read, `input` from `start` on, into the payload of messages.
+    /// Decodes the frames in `input[start..]` in place, leaving their message payloads.
     pub(super) fn decode(&mut self, input: &mut Vec<u8>, start: usize) -> io::Result<()> {
         let (mut read, mut written) = (start, start);
         let outcome = loop {
@@ -117,7 +117,7 @@ impl WebSocket {
         }
     }
 
-    /// Says that nothing more follows, once.
+    /// Queues a normal close frame, once.
     pub(super) fn say_goodbye(&mut self) {
         self.close(Status::Normal);
     }
@@ -128,7 +128,7 @@ impl WebSocket {
         }
     }
 
-    /// Writes parts as one message; how many of their bytes were taken. Those that were not come first the next time.
+    /// Writes slices as one message. Returns how many bytes were accepted; the next call must start with the rest.
     pub(super) fn write(
         &mut self,
         parts: &[IoSlice<'_>],
@@ -157,7 +157,7 @@ impl WebSocket {
         }
     }
 
-    /// Writes answers to the client's frames; whether nothing is left. The rest of a message is the session's to write.
+    /// Writes control frames. Returns whether nothing is left. The session writes the rest of a partly written message.
     pub(super) fn flush(
         &mut self,
         mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,

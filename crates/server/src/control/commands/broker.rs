@@ -22,12 +22,12 @@ pub(super) enum Command {
     ForgetClusterNode { node: String },
 }
 
-/// How long nodes are awaited: less than clients wait for an answer.
+/// How long to wait for nodes: less than the clients' response timeout.
 const PATIENCE: Duration = Duration::from_secs(110);
-/// How often the others are asked meanwhile.
+/// The polling interval while waiting.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Carries it out.
+/// Runs the command.
 pub(super) fn run(shared: &Shared, command: &Command) -> Result<Outcome, Failure> {
     Ok(match command {
         Command::Status {} => Outcome::Done(status(shared)),
@@ -67,7 +67,7 @@ fn cluster_status(shared: &Shared) -> Value {
     nodes.into_iter().map(row).collect()
 }
 
-/// A node joins by being started. So this waits until it has.
+/// Waits until this node has joined. A node starts joining when it is started, not by this command.
 fn join_cluster(shared: &Shared, node: &str) -> Result<Value, Failure> {
     let Some(members) = shared.broker.membership() else {
         let how = "this broker is in no cluster: start it with an empty data directory and --cluster, --cluster-peers \

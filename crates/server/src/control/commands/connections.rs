@@ -29,7 +29,7 @@ pub(super) enum Command {
     },
 }
 
-/// Carries it out.
+/// Runs the command.
 pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError> {
     match command {
         Command::CloseConnection { name, reason } => admin::close_connection(broker, &name, &reason)?,

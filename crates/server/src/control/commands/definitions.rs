@@ -16,7 +16,7 @@ pub(super) enum Command {
     ImportDefinitions {
         /// How many bytes follow.
         bytes: usize,
-        /// The virtual host into which everything goes; none for those that the document names.
+        /// The target virtual host of all definitions; none to use the ones in the document.
         vhost: Option<String>,
     },
 }
@@ -31,12 +31,12 @@ impl Command {
     }
 }
 
-/// Carries out an export.
+/// Runs an export.
 pub(super) fn export(shared: &Shared) -> Value {
     definitions::export(&shared.broker, COMPATIBLE_VERSION, shared.facts.version)
 }
 
-/// Carries out an import.
+/// Runs an import.
 pub(super) fn import(broker: &Broker, command: &Command, document: &[u8]) -> Result<Value, AdminError> {
     let vhost = match command {
         Command::ImportDefinitions { vhost, .. } => vhost.as_deref(),

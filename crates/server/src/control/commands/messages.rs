@@ -41,14 +41,14 @@ pub(super) struct Import {
     #[serde(default = "root")]
     vhost: String,
     name: String,
-    /// What came of the lines before.
+    /// The result of the earlier lines.
     #[serde(default)]
     before: Option<Imported>,
     /// How many bytes follow.
     bytes: usize,
 }
 
-/// What is published. The bodies follow the request's line.
+/// A publish request. The bodies follow the request's line.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Publish {
@@ -61,7 +61,7 @@ pub(super) struct Publish {
     routing_key: String,
     #[serde(default)]
     properties: Map<String, Value>,
-    /// How often.
+    /// How many times each body is published.
     #[serde(default = "once")]
     count: usize,
     /// Whether each line that follows is a message.
@@ -71,7 +71,7 @@ pub(super) struct Publish {
     bytes: usize,
 }
 
-/// Which messages of a queue are got, and whether they leave it.
+/// Which messages to get from a queue, and whether to remove them.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Get {
@@ -99,7 +99,7 @@ impl Command {
     }
 }
 
-/// Which scheduled messages are meant: by identity, by what is written on them, or both.
+/// Selects scheduled messages: by id, by a filter, or both.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Scheduled {
@@ -170,7 +170,7 @@ fn publish(broker: &Arc<Broker>, publish: Publish, payload: &[u8]) -> Result<Val
     let whole = (!lines).then_some(payload);
     let text = payload.strip_suffix(b"\n").unwrap_or(payload);
     let lines = text.split(|&byte| byte == b'\n').filter(|_| lines && !payload.is_empty());
-    // As Windows ends lines.
+    // Accept Windows line endings.
     let lines = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));
     let bodies = whole.into_iter().chain(lines).flat_map(|body| std::iter::repeat_n(body, count));
     let outgoing = bodies.map(|body| Outgoing { routing_key: &routing_key, properties: &properties, body });
@@ -199,7 +199,7 @@ fn import(broker: &Arc<Broker>, import: Import, lines: &[u8]) -> Result<Value, F
     Ok(rows(import_lines::import(client, &name, lines, &before.unwrap_or_default())?))
 }
 
-/// Carries it out.
+/// Runs the command.
 pub(super) fn run(broker: &Arc<Broker>, command: Command, payload: &[u8]) -> Result<Value, Failure> {
     let (step, action) = match command {
         Command::Publish(message) => return publish(broker, message, payload),

@@ -1,5 +1,5 @@
-//! The commands of the control socket: from a line to a call on the broker, and from its outcome to a line. What there
-//! is to ask is in files by subject, below this module.
+//! The commands of the control socket: parses a request line, calls the broker, and encodes the response. The commands
+//! are in submodules, by subject.
 
 mod broker;
 mod connections;
@@ -27,7 +27,7 @@ use super::Shared;
 /// The version of requests and answers.
 pub const VERSION: u64 = 1;
 
-/// What is asked, with its arguments. A request names it in `command` and its fields in `args`.
+/// A command with its arguments. A request names it in `command` and its fields in `args`.
 pub struct Command(Subject);
 
 /// The commands of each subject.
@@ -87,7 +87,7 @@ impl Command {
         }
     }
 
-    /// Why so many bytes are not taken.
+    /// Returns the failure for a payload that is too large.
     pub(crate) fn refuse_payload(&self, bytes: usize) -> Failure {
         Failure::usage(match &self.0 {
             Subject::Definitions(_) => DefinitionsError::TooLong(bytes).to_string(),
@@ -96,7 +96,7 @@ impl Command {
     }
 }
 
-/// What is wrong with a command's arguments. Shows their names only: the values may be secrets.
+/// Describes the error in a command's arguments. Shows their names only: the values may be secrets.
 fn complaint(error: &serde_json::Error, args: &Value) -> String {
     let given: Vec<&String> = args.as_object().into_iter().flat_map(Map::keys).collect();
     let text = error.to_string();
@@ -106,15 +106,15 @@ fn complaint(error: &serde_json::Error, args: &Value) -> String {
     }
 }
 
-/// What came of a command.
+/// The result of a command.
 pub(crate) enum Outcome {
-    /// It was done; this is the answer.
+    /// The command succeeded with this response.
     Done(Value),
     /// The broker is to stop.
     Stop,
 }
 
-/// Why a command was not done.
+/// Why a command failed.
 #[derive(Debug)]
 pub struct Failure {
     /// `usage` when the request is wrong, `state` when the broker's state forbids it.
@@ -164,7 +164,7 @@ pub(crate) fn encode(outcome: &Result<Outcome, Failure>) -> String {
 
 /// Reads a request.
 pub(crate) fn parse(line: &[u8]) -> Result<Command, Failure> {
-    // The parser's text may quote what was sent, a password included; its place is enough.
+    // The parser's error may quote the input, a password included; the position is enough.
     let bad = |error: serde_json::Error| {
         Failure::usage(format!(
             "expected a JSON object on one line, got an error at column {}",
@@ -179,7 +179,7 @@ pub(crate) fn parse(line: &[u8]) -> Result<Command, Failure> {
     Command::new(name, request.get("args").unwrap_or(&json!({})))
 }
 
-/// Carries a command out, with the payload that followed it. May block for as long as the disk takes.
+/// Runs a command with the payload that followed it. May block on the disk.
 pub(crate) fn run(shared: &Shared, command: Command, payload: &[u8]) -> Result<Outcome, Failure> {
     match command.0 {
         Subject::Broker(command) => broker::run(shared, &command),
@@ -207,7 +207,7 @@ fn change(broker: &Broker, subject: Subject, payload: &[u8]) -> Result<Value, Ad
         Subject::Policies(command) => policies::run(broker, command),
         Subject::Parameters(command) => parameters::run(broker, command),
         Subject::Definitions(command) => definitions::import(broker, &command, payload),
-        // They change no definitions and were carried out before.
+        // These commands change no definitions and were handled above.
         Subject::Broker(_) | Subject::Reading(_) | Subject::Messages(_) => Ok(Value::Null),
     }
 }

@@ -38,7 +38,7 @@ pub(super) enum Command {
     },
 }
 
-/// Carries it out.
+/// Runs the command.
 pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError> {
     match command {
         Command::SetParameter { vhost, component, name, value } => {

@@ -27,7 +27,7 @@ pub(super) enum Command {
     },
 }
 
-/// Carries it out.
+/// Runs the command.
 pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError> {
     match command {
         Command::SetPolicy(args) => set_policy(broker, PolicyKind::User, &args)?,

@@ -62,7 +62,7 @@ pub(super) enum Command {
     },
 }
 
-/// Carries it out.
+/// Runs the command.
 pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError> {
     match command {
         Command::DeclareQueue { vhost, name, kind, arguments, transient, auto_delete } => {

@@ -1,4 +1,4 @@
-//! What is looked at and changes nothing.
+//! Read-only commands.
 
 use posthouse_model::policy::PolicyKind;
 use posthouse_node::admin;
@@ -152,7 +152,7 @@ impl ChosenSessions {
     }
 }
 
-/// Carries it out.
+/// Runs the command.
 pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
     let value = match command {
         Command::AuthenticateUser { name, password } => {

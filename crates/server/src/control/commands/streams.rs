@@ -1,4 +1,4 @@
-//! Streams and what they remember.
+//! Streams and their tracking data.
 
 use posthouse_node::admin::AdminError;
 use posthouse_node::admin::queues::super_streams;
@@ -46,7 +46,7 @@ pub(super) enum Command {
     },
 }
 
-/// Carries it out.
+/// Runs the command.
 pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError> {
     match command {
         Command::ListStreamTracking { vhost, name, all, offset, writer } => {

@@ -16,7 +16,7 @@ pub(super) struct SuperStreamOptions {
     max_length_bytes: Option<String>,
     /// Age that it keeps, such as `PT24H` or `7D`.
     max_age: Option<String>,
-    /// Bytes that it gives up at once.
+    /// Bytes per segment, the unit of removal.
     stream_max_segment_size_bytes: Option<String>,
     leader_locator: Option<String>,
     initial_cluster_size: Option<i64>,

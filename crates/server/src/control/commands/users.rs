@@ -1,4 +1,4 @@
-//! Changes of users, what they may do, and their limits.
+//! Changes of users, their permissions and their limits.
 
 use posthouse_model::limits::UserLimits;
 use posthouse_node::admin::{self, AdminError};
@@ -68,7 +68,7 @@ pub(super) enum Command {
     },
 }
 
-/// Carries it out.
+/// Runs the command.
 pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError> {
     match command {
         Command::AddUser { name, password } => admin::add_user(broker, &name, password.as_bytes())?,

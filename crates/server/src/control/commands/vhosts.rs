@@ -46,7 +46,7 @@ pub(super) enum Command {
     },
 }
 
-/// Carries it out.
+/// Runs the command.
 pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError> {
     match command {
         Command::SetVhostLimits { vhost, limits } => {
@@ -74,7 +74,7 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
     Ok(Value::Null)
 }
 
-/// A virtual host and what to note about it.
+/// A virtual host and its metadata.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct VhostNotes {

@@ -1,4 +1,4 @@
-//! The session that keeps what is to go to the other broker.
+//! The local persistent session that buffers messages for the remote broker.
 
 use std::io;
 
@@ -14,8 +14,7 @@ use super::{Bridge, subscribe_options};
 use crate::mqtt::opening;
 use crate::mqtt::shared::Rules;
 
-/// Messages at a time for a broker of 3.1.1, which cannot say how many it takes. Mosquitto ends the connection after
-/// more.
+/// In-flight window for a 3.1.1 broker, which has no Receive Maximum. Mosquitto disconnects a client that exceeds it.
 const UNTOLD_MAX: u16 = 20;
 
 /// Returns the client identifier of a bridge's session.
@@ -24,7 +23,7 @@ pub(super) fn client_id(bridge: &str) -> String {
 }
 
 impl Bridge {
-    /// Has the session get what the settings say, from now on. Returns whether it existed.
+    /// Applies the configured subscriptions and limits to the session. Returns whether the session existed.
     pub(super) async fn prepare(&self) -> Result<bool, String> {
         self.try_to_prepare().await.map_err(|problem| format!("cannot prepare the session: {problem}"))
     }
@@ -55,7 +54,7 @@ impl Bridge {
 
     /// Opens the session for a link to a broker with these terms.
     pub(super) async fn open(&mut self, remote: &Terms) -> Result<UnixStream, String> {
-        // The other broker forgot which messages it was sending, so that their identifiers stand for others.
+        // The remote broker lost its session, so it reuses packet identifiers for new messages.
         let rules = Rules { begins_anew: !remote.session_present, ..self.rules() };
         let taken = if self.settings.version < Version::V5 { UNTOLD_MAX } else { remote.receive_max };
         let opened = Connection::open(self, self.settings.window.min(taken), rules).await;
@@ -86,7 +85,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// Opens the session of a bridge, with so many messages at a time. Nothing that follows CONNACK is read.
+    /// Opens a bridge's session with `window` messages in flight at most. Reads nothing after CONNACK.
     async fn open(bridge: &Bridge, window: u16, rules: Rules) -> io::Result<Self> {
         let login = opening::Login::of_broker(bridge.mqtt.clone(), bridge.settings.vhost.clone(), rules);
         let mut socket = bridge.inside.connect(format!("bridge {}", bridge.settings.name), login)?;
@@ -114,7 +113,7 @@ impl Connection {
         }
     }
 
-    /// Asks for something that is answered with results.
+    /// Sends SUBSCRIBE or UNSUBSCRIBE and waits for the response.
     async fn ask(&mut self, write: impl FnOnce(&mut Client, &mut Vec<u8>) -> u16) -> io::Result<()> {
         let mut out = Vec::new();
         write(&mut self.client, &mut out);

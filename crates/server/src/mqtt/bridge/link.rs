@@ -16,17 +16,17 @@ use tracing::warn;
 use super::Bridge;
 use super::remote::Remote;
 
-/// Read at a time.
+/// Bytes per read.
 const READ_BYTES: usize = 32 << 10;
 
-/// A side that has so much to take is not given more.
+/// Output buffered for one side, at which reading from the other side stops.
 const FULL_BYTES: usize = 64 << 10;
 
-/// Half keep alives without a word, after which the other broker is gone.
+/// Half keep-alive intervals without input, after which the remote broker counts as dead.
 const SILENCE_MAX: u32 = 3;
 
 impl Bridge {
-    /// Passes packets on. Returns why the link is over.
+    /// Forwards packets in both directions. Returns why the link ended.
     pub(super) async fn pass(
         &self,
         local: UnixStream,
@@ -76,7 +76,7 @@ impl Bridge {
                     if silence > SILENCE_MAX {
                         return Err("the link was lost: no sign of life from the other broker".to_owned());
                     }
-                    // While this broker takes nothing, the other one is not read from either.
+                    // Silence does not count while backpressure from this broker stops reads from the remote one.
                     silence += u32::from(out.local.len() < FULL_BYTES);
                     write_ping(&mut out.remote);
                 }
@@ -84,11 +84,11 @@ impl Bridge {
         }
     }
 
-    /// Shows operators what was forwarded and refused.
+    /// Updates the bridge's counters and logs refusals.
     fn note(&self, forwarding: &mut Forwarding<'_>, counted: &mut Counts) {
         let counts = forwarding.counts();
         if let Some(problem) = forwarding.take_refusal() {
-            // The first one of a kind; the count has the others.
+            // A repeated refusal is only counted.
             if self.info.note_problem(&problem) {
                 warn!(bridge = self.settings.name, problem, "a bridge goes on without something");
             }
@@ -105,7 +105,7 @@ impl Bridge {
     }
 }
 
-/// Reads what there is, at least a byte.
+/// Reads the available bytes, at least one.
 async fn read(socket: &mut (impl AsyncRead + Unpin), input: &mut Vec<u8>) -> std::io::Result<()> {
     input.reserve(READ_BYTES);
     match socket.read_buf(input).await? {
@@ -114,7 +114,7 @@ async fn read(socket: &mut (impl AsyncRead + Unpin), input: &mut Vec<u8>) -> std
     }
 }
 
-/// Writes what there is space for. Without bytes it has TLS write what it holds back.
+/// Writes as much as the socket accepts. With no bytes, flushes the TLS buffer.
 async fn write(socket: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> std::io::Result<usize> {
     match bytes {
         [] => socket.flush().await.map(|()| 0),
@@ -122,7 +122,7 @@ async fn write(socket: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> std::io:
     }
 }
 
-/// Removes what was dealt with, and gives back what a large packet took.
+/// Removes processed bytes, and shrinks the buffer after a large packet.
 fn consume(bytes: &mut Vec<u8>, taken: usize) {
     if taken < bytes.len() {
         bytes.drain(..taken);
@@ -132,8 +132,8 @@ fn consume(bytes: &mut Vec<u8>, taken: usize) {
     bytes.shrink_to(READ_BYTES);
 }
 
-/// Releases the identifiers of a session here that is gone: the other broker would take new messages with them for
-/// repeated ones.
+/// Sends PUBREL for all packet identifiers of a lost local session: the remote broker would otherwise treat new
+/// messages with these identifiers as duplicates.
 fn release_all(version: Version, out: &mut Vec<u8>) {
     (1..=OWN_MAX).for_each(|id| write_ack(out, Kind::PubRel, id, version, Reason::SUCCESS));
 }

@@ -1,9 +1,9 @@
-//! Bridges: what is published here goes to another MQTT broker, and the reverse.
+//! Bridges: forward messages between this broker and a remote MQTT broker, in both directions.
 //!
-//! What is to go there is in the queues of an ordinary session of this broker, [`keeping`], whether there is a link or
-//! not. A link connects that session with one at the other broker and passes packets between the two, [`link`]: each
-//! broker answers the other, so nothing is settled before it has arrived, and the task of a bridge has no messages of
-//! its own.
+//! Outgoing messages are buffered in the queues of an ordinary local session, [`keeping`], whether the link is up or
+//! not. A link connects that session to a session at the remote broker and forwards packets between them, [`link`].
+//! Acknowledgements are end to end, so no message is settled before it has arrived, and the bridge's task holds no
+//! messages.
 
 mod keeping;
 mod link;
@@ -25,7 +25,7 @@ use tracing::{debug, info, warn};
 use crate::mqtt::shared::{Mqtt, SessionLimits};
 use crate::net::listen::{Inside, Server};
 
-/// A bridge, as the settings have it.
+/// The settings of a bridge.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BridgeSettings {
     /// Its name.
@@ -34,33 +34,33 @@ pub struct BridgeSettings {
     pub host: String,
     /// Its port.
     pub port: u16,
-    /// TLS, if it is spoken there.
+    /// TLS settings, if the remote broker uses TLS.
     pub tls: Option<OutgoingTls>,
-    /// The version that is spoken.
+    /// The protocol version used with the remote broker.
     pub version: Version,
-    /// The client identifier there.
+    /// The client identifier at the remote broker.
     pub client_id: String,
-    /// The user name there.
+    /// The user name at the remote broker.
     pub user: Option<String>,
     /// The file with the password.
     pub password_file: Option<PathBuf>,
-    /// The virtual host here.
+    /// The local virtual host.
     pub vhost: String,
-    /// What goes where.
+    /// The forwarded topics and their directions.
     pub topics: Topics,
-    /// Messages that a broker has not answered for, each way.
+    /// Maximum unacknowledged messages in each direction.
     pub window: u16,
-    /// Limits of what is kept for the other broker.
+    /// Limits on the messages buffered for the remote broker.
     pub limits: SessionLimits,
-    /// Seconds between two signs of life.
+    /// The keep-alive interval in seconds.
     pub keep_alive_s: u16,
-    /// Between two attempts to connect: at first, and at most.
+    /// The initial and the maximum delay between connection attempts.
     pub retry: RangeInclusive<Duration>,
-    /// The topic at the other broker that says whether there is a link.
+    /// The topic at the remote broker that shows the link's state.
     pub notification_topic: Option<String>,
 }
 
-/// How a bridge subscribes, so that nothing comes back to where it was published and retained messages stay retained.
+/// Returns a bridge's subscription options: messages do not loop back, and the retain flag is preserved.
 fn subscribe_options(qos: Qos) -> SubscribeOptions {
     SubscribeOptions {
         qos,
@@ -70,7 +70,7 @@ fn subscribe_options(qos: Qos) -> SubscribeOptions {
     }
 }
 
-/// What the task of a bridge knows.
+/// The state of a bridge's task.
 struct Bridge {
     mqtt: Arc<Mqtt>,
     inside: Inside,
@@ -80,7 +80,7 @@ struct Bridge {
     is_prepared: bool,
     /// Whether the session here is new, and none of its messages has gone to the other broker.
     is_new: bool,
-    /// Whether the other broker understands that a client of 3.x is a bridge.
+    /// Whether the remote broker accepts the bridge flag in a 3.x CONNECT.
     knows_bridges: bool,
 }
 
@@ -104,7 +104,7 @@ impl Bridge {
         let mut wait = first;
         loop {
             let began = Instant::now();
-            // Boxed, so that a bridge without a link needs little.
+            // Boxed, so that a disconnected bridge uses little memory.
             let Err(problem) = Box::pin(self.link()).await;
             let was_up = self.info.link().is_up;
             let (bridge, retry_in) = (&*self.settings.name, spread(wait));
@@ -123,7 +123,7 @@ impl Bridge {
         }
     }
 
-    /// Has a link until it ends. Returns why.
+    /// Connects and runs a link until it ends. Returns the reason.
     async fn link(&mut self) -> Result<std::convert::Infallible, String> {
         if !self.is_prepared {
             self.is_new |= !self.prepare().await?;
@@ -138,7 +138,7 @@ impl Bridge {
     }
 }
 
-/// Some time up to this one, so that many bridges do not return at once.
+/// Adds jitter: returns a random time from half of `wait` to `wait`, so that bridges do not all reconnect at once.
 fn spread(wait: Duration) -> Duration {
     let part = RandomState::new().hash_one(0) % 512;
     wait / 1024 * (512 + part as u32)

@@ -18,13 +18,13 @@ use tokio::time::timeout;
 
 use super::{Bridge, subscribe_options};
 
-/// Until the other broker has answered CONNECT.
+/// Timeout for connecting, up to the remote broker's CONNACK.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The identifier of SUBSCRIBE. Messages get it only when tens of thousands are in flight.
 const SUBSCRIBE_ID: u16 = u16::MAX;
 
-/// Bytes of a password's file at most.
+/// Maximum size of a password file.
 const PASSWORD_BYTES_MAX: u64 = 65_535;
 
 /// A socket, with TLS or without it.
@@ -36,9 +36,9 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 pub(super) struct Remote {
     pub(super) socket: Box<dyn Socket>,
     pub(super) terms: Terms,
-    /// What followed its CONNACK.
+    /// Bytes received after CONNACK.
     pub(super) input: Vec<u8>,
-    /// What is to be written first.
+    /// Bytes to send first.
     pub(super) out: Vec<u8>,
 }
 
@@ -108,7 +108,7 @@ impl Bridge {
         }
     }
 
-    /// In 5.0 options of subscriptions say all that being a bridge does.
+    /// Whether CONNECT sets the bridge flag. In 5.0, subscription options make the flag unnecessary.
     fn is_shown_as_bridge(&self) -> bool {
         self.knows_bridges && self.settings.version < Version::V5
     }
@@ -155,7 +155,7 @@ impl Bridge {
         Ok(out)
     }
 
-    /// The largest packet that this broker takes for sure.
+    /// Returns the largest packet size that this broker always accepts.
     fn packet_bytes_max(&self) -> u32 {
         u32::try_from(self.mqtt.broker.settings().max_message_bytes).unwrap_or(u32::MAX)
     }
@@ -174,7 +174,7 @@ impl Bridge {
     }
 }
 
-/// Reads a password. A line end behind it is not part of it.
+/// Reads a password, without trailing line breaks.
 fn read_password(path: &Path) -> Result<Vec<u8>, String> {
     use std::io::Read;
     let mut password = Vec::new();

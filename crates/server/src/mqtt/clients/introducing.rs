@@ -1,8 +1,8 @@
-//! A client that connects to a node of a cluster: first, the other nodes end its earlier connection, and this one
-//! learns of sessions that were made there.
+//! Client takeover in a cluster: before a client is accepted, the other nodes close its earlier connection, and this
+//! node catches up on sessions created there.
 //!
-//! All that connect while others are asked go together, so that a node whose clients all come at once does not ask for
-//! each.
+//! Clients that connect while a request is pending share the next request, so a reconnect storm does not cause one
+//! request per client.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use crate::mqtt::clients::newcomers::Newcomer;
 use crate::mqtt::shared::Mqtt;
 
 impl Mqtt {
-    /// Has a client wait for the other nodes. Returns what must pass; the session is woken then.
+    /// Queues a client for takeover from the other nodes. Returns the positions to wait for; the session is woken when
+    /// they have passed.
     pub(in crate::mqtt) fn introduce(
         self: &Arc<Self>,
         key: Option<ClientKey>,
@@ -32,7 +33,7 @@ impl Mqtt {
         positions
     }
 
-    /// Asks the other nodes until no client waits for them.
+    /// Sends takeover requests to the other nodes until no client is pending.
     fn ask_others(&self) {
         loop {
             let mut newcomers = self.newcomers.take();
@@ -45,14 +46,14 @@ impl Mqtt {
                 self.broker.take_mqtt_clients(named);
             }
             for vhost in self.broker.vhosts() {
-                // Another node may have gone with a will of theirs.
+                // A failed node may have left a will of one of these clients.
                 self.follow_wills(&vhost);
                 let clients = newcomers.iter().filter_map(|newcomer| newcomer.key.as_ref());
                 self.check_lost_wills(&vhost, clients);
             }
             newcomers.retain(|newcomer| newcomer.stays);
             if !newcomers.is_empty() {
-                // Afterwards, because the end of a connection may change its session.
+                // Catch up after the takeover, because closing a connection may change its session.
                 self.broker.catch_up_then(Box::new(move || drop(newcomers)));
             }
         }

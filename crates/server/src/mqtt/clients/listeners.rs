@@ -1,4 +1,4 @@
-//! Which virtual hosts have clients whose queues only this node of the cluster has.
+//! Tracks which virtual hosts have clients with node-local queues.
 
 use std::collections::HashMap;
 

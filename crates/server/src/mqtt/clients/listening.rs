@@ -1,17 +1,17 @@
-//! Other nodes of the cluster send messages for clients whose queues only this one has, as long as there are any.
+//! Other nodes forward messages to this node as long as it has clients with node-local queues.
 
 use posthouse_model::errors::BrokerError;
 
 use crate::mqtt::session::Session;
 
 impl Session {
-    /// Has messages come from other nodes, too, if only this one has the session's queues.
+    /// Asks the other nodes to forward messages here, if the session's queues are node-local.
     pub(in crate::mqtt) fn listen(&mut self) -> Result<(), BrokerError> {
         let broker = &self.client.broker;
         if self.listens || self.is_of_cluster || !broker.is_in_cluster() {
             return Ok(());
         }
-        // Held all the time, so that the last one does not end it for the next.
+        // Held throughout, so that the last client to disconnect cannot stop forwarding for a new client.
         let mut listeners = self.mqtt.listeners.lock();
         broker.listen(&self.client.vhost, &self.mqtt.settings.exchange)?;
         *listeners.entry(self.client.vhost.name().clone()).or_default() += 1;
@@ -19,7 +19,7 @@ impl Session {
         Ok(())
     }
 
-    /// The connection ends.
+    /// Unregisters a closing connection. Forwarding stops with the last one of the virtual host.
     pub(in crate::mqtt) fn stop_listening(&mut self) {
         if !std::mem::take(&mut self.listens) {
             return;

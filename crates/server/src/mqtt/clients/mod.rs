@@ -1,6 +1,7 @@
-//! Which connection has which client identifier. A later one takes it over: the earlier one is closed first.
+//! Maps client identifiers to connections. A new connection takes the identifier over, after the old one is closed.
 //!
-//! Two devices with one identifier do that to each other without end, because each reconnects. That is worth a warning.
+//! Two devices with the same identifier disconnect each other endlessly, because each reconnects. This is logged as a
+//! warning.
 
 mod introducing;
 pub(super) mod listeners;
@@ -18,9 +19,9 @@ use posthouse_node::clock::now_ms;
 use posthouse_node::session::connections::ConnectionInfo;
 use tracing::warn;
 
-/// An identifier that is taken over so often,
+/// Takeovers within [`TAKEOVERS_WITHIN_MS`] that indicate a duplicate client identifier.
 const TAKEOVERS_MAX: u32 = 3;
-/// within this time, belongs to more than one device.
+/// The window in which takeovers are counted.
 const TAKEOVERS_WITHIN_MS: u64 = 60_000;
 
 /// How long a connection may take to end before the client is accepted at another node.
@@ -45,12 +46,12 @@ struct Holder {
 
 #[derive(Debug, Default)]
 struct Contest {
-    /// Waits for the current connection to end.
+    /// The connection that waits for the current one to end.
     next: Option<Arc<ConnectionInfo>>,
     takeovers: Takeovers,
-    /// Whether other nodes are asked to give up the client at this moment.
+    /// Whether a takeover request to the other nodes is pending.
     is_asking: bool,
-    /// The node that the client has connected to, after it had made this connection.
+    /// The node that the client has moved to, and the id of its last connection here.
     lost_to: Option<(String, u64)>,
 }
 
@@ -62,7 +63,7 @@ struct Takeovers {
 }
 
 impl Takeovers {
-    /// Counts one. Returns whether it is time for a warning, which is once within [`TAKEOVERS_WITHIN_MS`] at most.
+    /// Counts a takeover. Returns whether to log a warning, at most once per [`TAKEOVERS_WITHIN_MS`].
     fn count(&mut self, now_ms: u64) -> bool {
         if now_ms.abs_diff(self.since_ms) > TAKEOVERS_WITHIN_MS {
             *self = Self { since_ms: now_ms, count: 0 };
@@ -73,8 +74,8 @@ impl Takeovers {
 }
 
 impl Clients {
-    /// Takes a client identifier for a connection. Returns false while another connection has it: that one is closed,
-    /// and this one is notified when it is gone.
+    /// Claims a client identifier for a connection. Returns false while another connection holds it: the holder is
+    /// closed, and the caller is notified when it has ended.
     pub(in crate::mqtt) fn take(&self, key: &ClientKey, info: &Arc<ConnectionInfo>) -> bool {
         let mut holders = self.holders.lock();
         let Some(holder) = holders.get_mut(key) else {
@@ -100,7 +101,7 @@ impl Clients {
         false
     }
 
-    /// Releases what a connection has taken, or waits for.
+    /// Releases the identifier that a connection holds or waits for.
     pub(in crate::mqtt) fn release(&self, key: &ClientKey, connection: u64) {
         let mut holders = self.holders.lock();
         let Some(holder) = holders.get_mut(key) else { return };
@@ -122,34 +123,34 @@ impl Clients {
         self.released.notify_all();
     }
 
-    /// Notes whether other nodes are being asked to give up the client.
+    /// Records whether a takeover request to the other nodes is pending.
     pub(in crate::mqtt) fn note_asking(&self, key: &ClientKey, is_asking: bool) {
         if let Some(holder) = self.holders.lock().get_mut(key) {
             holder.contest.get_or_insert_default().is_asking = is_asking;
-            // Most clients have nothing else there.
+            // Most clients have no other takeover state, so the allocation is freed.
             holder.contest.take_if(|contest| !is_asking && contest.is_over());
         }
     }
 
-    /// These clients have connected to the node `to`: their connections here are closed. Returns when they have ended,
-    /// or after a second.
+    /// Closes the local connections of clients that have connected to node `to`. Returns when they have ended, or after
+    /// a second.
     pub(in crate::mqtt) fn give_up(&self, clients: impl Iterator<Item = ClientKey>, to: &str, own: &str) {
         let lost: Vec<ClientKey> = clients.filter(|key| self.lose(key, to, own)).collect();
         let is_there = |holders: &mut HashMap<ClientKey, Holder>| {
             lost.iter().any(|key| holders.get(key).is_some_and(Holder::is_lost))
         };
-        // After that time, the client goes on all the same.
+        // After the timeout the client is accepted anyway.
         drop(self.released.wait_timeout_while(self.holders.lock(), CLOSE_TIME, is_there));
     }
 
-    /// A client has connected to another node: its connection here is closed. Returns false if there is none, or it
-    /// stays.
+    /// Closes the local connection of a client that has moved to another node. Returns false if there is no connection,
+    /// or if it wins the takeover.
     fn lose(&self, key: &ClientKey, to: &str, own: &str) -> bool {
         let mut holders = self.holders.lock();
         let Some(holder) = holders.get_mut(key) else { return false };
         let contest = holder.contest.get_or_insert_default();
         if contest.is_asking && own > to {
-            // Both nodes ask each other at this moment, and one of them must win.
+            // Both nodes request a takeover at once; the node name breaks the tie.
             return false;
         }
         let latest = contest.next.as_ref().unwrap_or(&holder.current);
@@ -160,7 +161,7 @@ impl Clients {
         true
     }
 
-    /// The name of the connection for which another one with its identifier was closed, or is about to be.
+    /// Returns the name of the connection that has taken over this connection's identifier, or is about to.
     pub(in crate::mqtt) fn taken_over_by(&self, key: &ClientKey, connection: u64) -> Option<String> {
         let holders = self.holders.lock();
         let holder = holders.get(key)?;
@@ -199,7 +200,7 @@ mod tests {
         Arc::new(ConnectionInfo::new(id, String::new(), Protocol::Mqtt50, "guest", "/"))
     }
 
-    /// Whether the connection was notified that it is its turn, and whether it is to close.
+    /// Returns whether the connection was resumed, and whether it was asked to close.
     fn told(info: &ConnectionInfo) -> (bool, bool) {
         let mut inbox = Inbox::default();
         info.waker.take(&mut inbox);

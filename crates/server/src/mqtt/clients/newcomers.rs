@@ -1,4 +1,4 @@
-//! Clients that have connected to a node of a cluster, and wait for the others.
+//! Newly connected clients that wait for takeover from the other nodes.
 
 use posthouse_model::sync::Mutex;
 use posthouse_node::session::waker::Pending;
@@ -11,30 +11,30 @@ pub(in crate::mqtt) struct Newcomers(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     waiting: Vec<Newcomer>,
-    /// Whether others are being asked.
+    /// Whether a task is sending takeover requests.
     is_busy: bool,
 }
 
 /// A client that has connected.
 #[derive(Debug)]
 pub(in crate::mqtt) struct Newcomer {
-    /// Its name; none if nobody else can have it.
+    /// Its client identifier; none if the broker assigned it, so that no other connection can have it.
     pub(in crate::mqtt) key: Option<ClientKey>,
-    /// Whether it may have a session that stays.
+    /// Whether it may have a persistent session.
     pub(in crate::mqtt) stays: bool,
-    /// Its session goes on when this is dropped.
+    /// Dropping this resumes the session.
     pub(in crate::mqtt) _pending: Pending,
 }
 
 impl Newcomers {
-    /// Adds a client. Returns whether nobody asks the other nodes now.
+    /// Adds a client. Returns whether the caller must start the task that sends the requests.
     pub(in crate::mqtt) fn add(&self, newcomer: Newcomer) -> bool {
         let mut state = self.0.lock();
         state.waiting.push(newcomer);
         !std::mem::replace(&mut state.is_busy, true)
     }
 
-    /// Takes those that wait. After none, the next one must be asked for anew.
+    /// Takes the pending clients. If there are none, the task ends and the next client starts a new one.
     pub(in crate::mqtt) fn take(&self) -> Vec<Newcomer> {
         let mut state = self.0.lock();
         state.is_busy = !state.waiting.is_empty();

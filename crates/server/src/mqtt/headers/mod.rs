@@ -1,5 +1,4 @@
-//! What is said of a message beside its payload: properties of MQTT as a content header, which is how messages have
-//! them in queues.
+//! Maps MQTT properties to a content header, the form in which queues store message metadata.
 //!
 //! | MQTT | content header |
 //! |---|---|
@@ -42,13 +41,13 @@ pub(in crate::mqtt) const USER_PROPERTIES: &str = "x-mqtt-user-properties";
 /// [`crate::mqtt::session::exactly_once`].
 pub(in crate::mqtt) const PACKET_ID: &str = "x-mqtt-packet-id";
 
-/// Topics of messages for queues of AMQP programs begin so.
+/// The prefix of topics that address an AMQP queue.
 pub(in crate::mqtt) const TO_QUEUE: &str = "$queue/";
 
 /// The header of a [scheduled](posthouse_model::headers::delay) message.
 const DELAY: &str = "x-delay";
 
-/// Most bytes of a short string.
+/// Maximum length of a short string.
 const SHORT_MAX: usize = 255;
 
 /// Where the size of the body is in a content header.
@@ -59,13 +58,13 @@ const BODY_SIZE: std::ops::Range<usize> = 4..12;
 pub(in crate::mqtt) enum Retain {
     #[default]
     No,
-    /// It is to be retained: subscribers may want to know.
+    /// The publisher set the retain flag, which subscribers may ask to see.
     Wanted,
-    /// It is the one that new subscribers get.
+    /// The stored copy that new subscribers get.
     Retained,
 }
 
-/// What a header says beside the properties of MQTT.
+/// Header data other than MQTT properties.
 #[derive(Clone, Copy, Default, Debug)]
 pub(in crate::mqtt) struct About {
     pub(in crate::mqtt) qos: Qos,
@@ -82,7 +81,7 @@ pub(in crate::mqtt) struct Headers {
     /// Headers of messages without properties, by QoS and whether they are to be retained. Nearly all messages have one
     /// of these.
     plain: [Vec<u8>; 6],
-    /// Any other one.
+    /// The buffer for all other headers.
     other: Vec<u8>,
 }
 
@@ -91,7 +90,7 @@ impl Headers {
         Self { client_id, ..Self::default() }
     }
 
-    /// Returns the header of a message with a payload of so many bytes.
+    /// Returns the header of a message with a payload of `payload_bytes`.
     #[inline]
     pub(in crate::mqtt) fn encode(
         &mut self,

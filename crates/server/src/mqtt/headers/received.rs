@@ -1,4 +1,4 @@
-//! The other way: what a message's content header says to MQTT clients, whatever protocol its publisher spoke.
+//! Maps a content header to MQTT properties, whichever protocol the publisher used.
 
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::props::HeaderView;
@@ -12,24 +12,24 @@ use crate::mqtt::headers::{
     USER_PROPERTIES, UTF8, can_be_header,
 };
 
-/// Most bytes of a text in MQTT.
+/// Maximum length of an MQTT string.
 const TEXT_MAX: usize = 65_535;
 
-/// What a content header says.
+/// A content header in MQTT terms.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(in crate::mqtt) struct Described {
     /// The QoS that it was published with.
     pub(in crate::mqtt) qos: Qos,
     pub(in crate::mqtt) retain: Retain,
-    /// Whether the client that gets it has published it.
+    /// Whether the receiving client is the publisher.
     pub(in crate::mqtt) is_own: bool,
     /// Milliseconds after its arrival at which it expires.
     pub(in crate::mqtt) expiration_ms: Option<u64>,
-    /// Other properties, as 5.0 has them.
+    /// The other properties, encoded for 5.0.
     pub(in crate::mqtt) properties: Vec<u8>,
 }
 
-/// Remembers what the last header said, because most publishers send the same one with every message.
+/// Caches the last decoded header, because most publishers send the same header with every message.
 #[derive(Debug, Default)]
 pub(in crate::mqtt) struct Reader {
     last: Vec<u8>,
@@ -113,7 +113,7 @@ fn describe(header: HeaderView<'_>, client_id: &str) -> Described {
     described
 }
 
-/// Writes user properties: those that an MQTT client sent, or the headers of another one.
+/// Writes user properties: the ones an MQTT publisher sent, or else the message's headers.
 fn write_users(header: HeaderView<'_>, properties: &mut PropertyWriter<'_>) {
     let Some(headers) = header.headers() else { return };
     if let Some(RawValue::Array(texts)) = headers.get(USER_PROPERTIES.as_bytes()) {
@@ -130,7 +130,7 @@ fn write_users(header: HeaderView<'_>, properties: &mut PropertyWriter<'_>) {
     named.take(USER_PROPERTIES_MAX).for_each(|(name, value)| properties.user(name, &value));
 }
 
-/// A header's value as text; none where that makes no sense.
+/// Formats a header value as text; none for values without a text form.
 fn shown(value: RawValue<'_>) -> Option<String> {
     let number: i64 = match value {
         RawValue::LongStr(text) => {
@@ -153,7 +153,7 @@ fn shown(value: RawValue<'_>) -> Option<String> {
     Some(number.to_string())
 }
 
-/// Whether MQTT can have the text.
+/// Whether the text is a valid MQTT string.
 fn is_text(text: &str) -> bool {
     !text.contains('\0')
 }
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
     use crate::mqtt::headers::{About, Headers};
 
-    /// Has a message published with properties, and returns what a client of 5.0 gets.
+    /// Encodes a message with properties, and returns what a 5.0 client receives.
     fn pass_on(write: impl FnOnce(&mut PropertyWriter<'_>), about: About) -> (Described, Vec<String>) {
         let (mut written, mut packet) = (Vec::new(), Vec::new());
         write(&mut PropertyWriter::new(&mut written));

@@ -1,10 +1,10 @@
-//! The CONNECT packet of a client, kept for what it says of the session and the will.
+//! A client's CONNECT packet, kept for its session settings and will.
 
 use posthouse_mqtt::packet::{Connect, Packet, Version, next_frame};
 
 use crate::mqtt::failure::Failure;
 
-/// The largest CONNECT: nobody has logged in yet.
+/// Maximum size of CONNECT, which arrives before authentication.
 pub(in crate::mqtt) const CONNECT_BYTES_MAX: usize = 64 << 10;
 
 /// A CONNECT packet that was read once, so that it can be read again.

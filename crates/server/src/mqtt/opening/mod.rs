@@ -1,4 +1,4 @@
-//! CONNECT up to the login: who the user is, and which virtual host they want.
+//! Handles CONNECT up to the login: determines the user and the virtual host.
 
 pub(super) mod connect_bytes;
 mod reauthentication;
@@ -38,7 +38,7 @@ type Step = protocol::Step<Agreed>;
 pub(crate) struct Login {
     mqtt: Arc<Mqtt>,
     origin: Origin,
-    /// The identifier in the client's certificate, if it has shown one that is to have it.
+    /// The client identifier in the certificate, if the client presented one and the identifier must match it.
     certified_id: Option<Option<String>>,
     connect: Option<ConnectBytes>,
     version: Version,
@@ -46,13 +46,13 @@ pub(crate) struct Login {
     packet_bytes_max: usize,
     vhost: String,
     mechanism: String,
-    /// A login of several steps, from the first one on.
+    /// The state of a SCRAM login in progress.
     scram: Option<Exchange>,
-    /// What ends it.
+    /// The final SCRAM message, with the server signature.
     signature: Option<String>,
     identity: Option<Arc<Identity>>,
     rules: Arc<Rules>,
-    /// Whether it is a part of the broker, which needs no login.
+    /// Whether the client is internal to the broker and needs no login.
     is_trusted: bool,
 }
 
@@ -79,14 +79,14 @@ impl Login {
         }
     }
 
-    /// Begins with a part of the broker that connects as a client does, to this virtual host.
+    /// Creates the login of an internal client, such as a bridge, for this virtual host.
     pub(crate) fn of_broker(mqtt: Arc<Mqtt>, vhost: String, rules: Rules) -> Self {
         Self { vhost, rules: Arc::new(rules), is_trusted: true, ..Self::new(mqtt, None) }
     }
 
     fn connect(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<(usize, Step), Failure> {
         let Some((frame, bytes)) = next_frame(input, CONNECT_BYTES_MAX)? else { return Ok((0, Step::More)) };
-        // A malformed one is refused in its version, too.
+        // Even a malformed CONNECT is refused in its own protocol version.
         self.version = frame.connect_version().unwrap_or(self.version);
         let Packet::Connect(connect) = frame.read(Version::V5)? else {
             return Err(Failure::expected_connect());
@@ -115,7 +115,7 @@ impl Login {
         Ok((bytes, Step::Login(proof)))
     }
 
-    /// What the client logs in with.
+    /// Extracts the client's credentials.
     fn proof(&mut self, connect: &Connect<'_>) -> Result<Proof, Failure> {
         let named = connect.login.user.map(virtual_host::split);
         self.vhost = self.vhost_of(named.and_then(|(vhost, _)| vhost));
@@ -210,7 +210,7 @@ impl Opening for Login {
         let step = match self.scram.take() {
             Some(exchange) => {
                 let step = self.prove(&exchange, input);
-                // It has not come whole.
+                // The packet is incomplete.
                 self.scram = Some(exchange).filter(|_| matches!(step, Ok((0, _))));
                 step
             }
@@ -218,7 +218,7 @@ impl Opening for Login {
         };
         match step {
             Ok(taken) => taken,
-            // Whatever speaks another protocol is told nothing.
+            // A client of another protocol gets no response.
             Err(failure) if self.connect.is_none() && !looks_like_connect(input) => {
                 (input.len(), Step::Close { reason: failure.to_string(), after_error: false })
             }
@@ -231,15 +231,15 @@ impl Opening for Login {
     }
 
     fn refused(&mut self, refusal: &Refusal, out: &mut Vec<u8>) -> Step {
-        // Nobody is told more than that.
+        // The client gets no details.
         let failure = Failure::new(Reason::BAD_USER_NAME_OR_PASSWORD, "the login was refused");
         self.fail(&failure, out);
         Step::Close { reason: refusal.to_string(), after_error: true }
     }
 }
 
-/// The client's identifier, or a new one for a client that has none. `certified` is what its certificate says, if it
-/// must be that.
+/// Returns the client's identifier, or generates one if it is empty. `certified` is the identifier in the certificate,
+/// if the two must match.
 fn client_id(connect: &Connect<'_>, certified: Option<&Option<String>>) -> Result<Arc<str>, Failure> {
     let id: &str = match (connect.client_id, certified) {
         (id, None) => id,
@@ -275,7 +275,7 @@ fn client_id(connect: &Connect<'_>, certified: Option<&Option<String>>) -> Resul
     }
 }
 
-/// Whether the input begins like a CONNECT, so that an answer in MQTT is understood.
+/// Whether the input starts like CONNECT, so that the client understands an MQTT response.
 fn looks_like_connect(input: &[u8]) -> bool {
     input.first().is_some_and(|first| first >> 4 == Kind::Connect as u8)
 }

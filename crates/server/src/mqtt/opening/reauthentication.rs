@@ -1,4 +1,4 @@
-//! AUTH of an open connection: a client that has logged in by SCRAM does so again, when it wants to.
+//! Re-authentication: a client that logged in by SCRAM may repeat the login with AUTH at any time.
 
 use posthouse_auth::scram::SCRAM;
 use posthouse_mqtt::errors::PacketError;
@@ -12,7 +12,7 @@ use crate::mqtt::opening::virtual_host;
 use crate::mqtt::session::Session;
 
 impl Session {
-    /// Takes an AUTH.
+    /// Handles AUTH.
     pub(in crate::mqtt) fn on_auth(&mut self, auth: &Disconnect<'_>) -> Result<(), Failure> {
         match std::mem::replace(&mut self.logged_in, LoggedIn::ByScram) {
             // Without an authentication method in CONNECT there is no AUTH (MQTT-4.12.0-6).

@@ -1,5 +1,4 @@
-//! Logins by SCRAM-SHA-256 as the enhanced authentication of 5.0: the steps that a new connection and an open one
-//! share.
+//! SCRAM-SHA-256 as the enhanced authentication of 5.0: the steps shared by login and re-authentication.
 
 use posthouse_auth::authorities::Refusal;
 use posthouse_auth::scram::{Exchange, Outcome, SCRAM};
@@ -14,11 +13,11 @@ use crate::mqtt::opening::virtual_host;
 /// How a client has logged in.
 #[derive(Debug)]
 pub(in crate::mqtt) enum LoggedIn {
-    /// In a way that has no AUTH.
+    /// By a single-step mechanism, without AUTH.
     AtOnce,
     /// By SCRAM.
     ByScram,
-    /// By SCRAM, and it is doing so again.
+    /// By SCRAM, with a re-authentication in progress.
     Again(Box<Exchange>),
 }
 

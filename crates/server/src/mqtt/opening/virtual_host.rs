@@ -11,7 +11,7 @@ use posthouse_node::broker::Broker;
 const BY_CERTIFICATE: &str = "mqtt_default_vhosts";
 const BY_PORT: &str = "mqtt_port_to_vhost_mapping";
 
-/// What is known of a client before it has logged in.
+/// Facts about a client that are known before login.
 #[derive(Clone, Debug, Default)]
 pub(in crate::mqtt) struct Origin {
     /// The user whom the client's certificate names.
@@ -28,7 +28,7 @@ pub(in crate::mqtt) fn split(name: &str) -> (Option<&str>, &str) {
     }
 }
 
-/// The virtual host of a client whose user name does not say it.
+/// Returns the virtual host of a client whose user name does not include one.
 pub(in crate::mqtt) fn of(broker: &Broker, origin: &Origin, default: &str) -> String {
     let find = |parameter, key: &str| {
         let found = broker.with_global_parameter(parameter, |map| Some(map.get(key)?.as_str()?.to_owned()));

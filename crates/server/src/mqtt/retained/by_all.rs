@@ -1,6 +1,5 @@
-//! Retained messages in a cluster: all nodes have their queue, and each learns from its messages which topics have one.
-//! A message without a payload says that its topic has none any more. The node that leads the queue removes what is out
-//! of date.
+//! Retained messages in a cluster: their queue is replicated, and each node builds its topic index from it. A message
+//! without a payload is a tombstone for its topic. The queue's leader removes outdated messages.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -24,11 +23,11 @@ use crate::mqtt::own_queue;
 use crate::mqtt::retained::{Kept, Retained, Topics};
 use crate::mqtt::shared::Mqtt;
 
-/// How often a node looks for what others have retained, although no client wants to know.
+/// How often a node polls for messages retained on other nodes, even without a new subscription.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 impl Retained {
-    /// Learns what was retained since the last call. Reads from disk, while no session waits for the topics.
+    /// Indexes the messages retained since the last call. Reads from disk without holding the topics' lock.
     pub(in crate::mqtt) fn follow(broker: &Broker, vhost: &VirtualHost, topics: &Mutex<Topics>) {
         let Some(queue) = vhost.find_queue(&of_cluster(RETAINED.to_owned())) else { return };
         let next = {
@@ -50,13 +49,13 @@ impl Retained {
         let mut outdated = {
             let mut topics = Self::lock(topics);
             if topics.queue.as_ref().is_none_or(|known| known.id != queue.id) {
-                // Another queue has taken its place.
+                // The queue was replaced.
                 return;
             }
             topics.learn(found)
         };
         if !outdated.is_empty() && vhost.home_elsewhere(queue.id).is_none() {
-            // In their order, so that no topic has its former message again.
+            // Remove in order, so that no topic reverts to an older message.
             outdated.sort_unstable();
             operations::remove(broker.services(), &queue, &outdated);
         }
@@ -64,11 +63,11 @@ impl Retained {
 }
 
 impl Topics {
-    /// Takes messages that other nodes may have retained, unless it has them. Returns those that are out of date.
+    /// Indexes messages that are not yet known. Returns the outdated ones.
     fn learn(&mut self, found: Vec<(String, Kept)>) -> Vec<(Seq, Seq)> {
         let mut outdated = Vec::new();
         for (name, message) in found {
-            // Another thread may have learnt of it meanwhile.
+            // Another thread may have indexed it meanwhile.
             if self.next.is_some_and(|next| message.number < next) {
                 continue;
             }
@@ -85,7 +84,7 @@ impl Topics {
         outdated
     }
 
-    /// Says on all nodes that a topic has no message any more.
+    /// Clears a topic's retained message on all nodes, by storing a tombstone.
     pub(in crate::mqtt) fn clear(&mut self, client: &Client, exchange: &str, name: &str) {
         let Ok(queue) = self.queue(client) else { return };
         let (mut header, mut publishing) = (Vec::new(), Publishing::new(client));
@@ -102,10 +101,10 @@ impl Topics {
 }
 
 impl Retained {
-    /// Learns everything that was retained on any node before the call. Blocks.
+    /// Indexes all messages retained on any node before the call. Blocks.
     pub(in crate::mqtt) fn catch_up(broker: &Broker, vhost: &VirtualHost, topics: &Mutex<Topics>) {
         if let Some(queue) = vhost.find_queue(&of_cluster(RETAINED.to_owned())) {
-            // Without a leader, what is known here must do.
+            // Without a leader, the local state is used.
             broker.catch_up_queue(&queue);
             Self::follow(broker, vhost, topics);
         }
@@ -113,7 +112,8 @@ impl Retained {
 }
 
 impl Mqtt {
-    /// Gives all nodes what an earlier release has retained on this one, except for topics that have a newer message.
+    /// Migrates node-local retained messages of an earlier release to the replicated queue, except for topics that have
+    /// a newer message.
     fn share_retained(&self, vhost: &Arc<VirtualHost>) {
         let Some(former) = vhost.find_queue(RETAINED) else { return };
         let mut client = Client::operator(self.broker.clone(), vhost.clone());
@@ -149,7 +149,7 @@ impl Mqtt {
         }
     }
 
-    /// Follows what other nodes retain, and which wills they have, as long as somebody speaks MQTT.
+    /// Polls for other nodes' retained messages and wills until `self` is dropped.
     pub(in crate::mqtt) fn follow_nodes(self: &Arc<Self>) {
         let mqtt = Arc::downgrade(self);
         tokio::spawn(async move {

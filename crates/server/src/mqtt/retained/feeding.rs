@@ -1,4 +1,4 @@
-//! Has new subscriptions get retained messages, a portion whenever the session's queue has little left.
+//! Sends retained messages to new subscriptions, one batch whenever the session's queue is nearly empty.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,21 +10,21 @@ use posthouse_node::session::waker::SessionWaker;
 use crate::mqtt::retained::{Feeding, Wanted};
 use crate::mqtt::session::Session;
 
-/// The next portion comes when a session's queue has fewer ready messages.
+/// The next batch is copied when the session's queue has fewer ready messages than this.
 const NEARLY_EMPTY: u64 = 100;
 
 impl Session {
-    /// Has a new subscription get the retained messages that match it and have lower numbers than `until`.
+    /// Schedules the matching retained messages with numbers below `until` for a new subscription.
     pub(in crate::mqtt) fn feed_retained(&mut self, filter: &str, queue: Arc<QueueHandle>, until: Seq) {
         let wanted = Wanted { filter: filter.into(), queue, until, after: None, is_over: false };
         let delivered = self.delivered();
         let mut all = self.feeding.get_or_insert_with(|| Feeding::after(delivered).into()).lock();
-        // It begins anew, so that what waits does not grow with a client's requests.
+        // A repeated subscription starts over, so that a client cannot grow the pending list.
         all.retain(|earlier| *earlier.filter != *filter);
         all.push_back(wanted);
     }
 
-    /// Has the next portion copied, if the session's queue has little left.
+    /// Starts copying the next batch if the session's queue is nearly empty.
     pub(in crate::mqtt) fn feed(&mut self) {
         let Some(feeding) = &self.feeding else { return };
         if feeding.is_busy.load(Ordering::Acquire) {
@@ -33,7 +33,7 @@ impl Session {
         let queue = feeding.lock().front().map(|wanted| wanted.queue.clone());
         let ready = queue.map(|queue| match queue.definition.group {
             None => queue.lock().machine.ready(),
-            // Only its leader knows. All that was delivered counts, so this is too little rather than too much.
+            // Only the leader knows the count. All deliveries are subtracted, so this estimate errs low.
             Some(_) => feeding.copied.load(Ordering::Acquire).saturating_sub(self.delivered()),
         });
         match ready {
@@ -50,7 +50,7 @@ impl Session {
         self.deliveries.counts.deliver + self.deliveries.counts.deliver_no_ack
     }
 
-    /// The connection ends: a session that stays gets all that is left.
+    /// Copies all remaining messages when the connection of a persistent session ends.
     pub(in crate::mqtt) fn finish_feeding(&mut self) {
         if let Some(feeding) = self.feeding.take().filter(|_| self.expiry_s > 0) {
             self.copy_retained(feeding, None);

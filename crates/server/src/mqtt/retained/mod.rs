@@ -1,9 +1,8 @@
-//! Retained messages: the last message of each topic that its publisher wanted to be kept, for clients that subscribe
-//! later.
+//! Retained messages: the last message with the retain flag of each topic, for clients that subscribe later.
 //!
-//! They are in a durable queue of each virtual host, which pages, limits and replicates them like any queue. What is
-//! kept here is the number of each topic's message there. A client that subscribes gets copies in its session's queue,
-//! a portion at a time: the next one when that is nearly empty, so a slow client costs no more than a portion.
+//! They are stored in a durable queue per virtual host, which pages, limits and replicates them like any queue. This
+//! module indexes the number of each topic's message. A new subscriber gets copies in its session's queue, in batches:
+//! the next batch when that queue is nearly empty, so a slow client costs no more than one batch.
 
 mod by_all;
 mod feeding;
@@ -39,16 +38,16 @@ use tracing::warn;
 use crate::mqtt::failure::Failure;
 use crate::mqtt::own_queue::{self, TRIES_MAX};
 
-/// Topics of a portion: few enough for sessions whose queues are limited to some hundred messages.
+/// Topics per batch: few enough for sessions whose queues are limited to some hundred messages.
 const PORTION_TOPICS: usize = 500;
 
-/// Bytes of records of a portion, unless one message has more.
+/// Record bytes per batch, unless a single message is larger.
 const PORTION_BYTES: usize = 1 << 20;
 
-/// Topics that are compared with a filter for one portion.
+/// Maximum topics compared with a filter per batch.
 const COMPARED_MAX: usize = 100_000;
 
-/// Messages that may lie between two wanted ones that are read in one go.
+/// The largest gap between two wanted messages that are still read in one pass.
 const GAP_MAX: Seq = 1_000;
 
 /// Retained messages by virtual host.
@@ -61,7 +60,7 @@ pub(in crate::mqtt) struct Retained {
 /// Limits of the retained messages of a virtual host.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::mqtt) struct Limits {
-    /// Topics that have one.
+    /// Topics with a retained message.
     pub(in crate::mqtt) topics: usize,
     /// Bytes of their payloads.
     pub(in crate::mqtt) bytes: u64,
@@ -74,7 +73,7 @@ pub(in crate::mqtt) struct Topics {
     pub(in crate::mqtt) kept: BTreeMap<Box<str>, Kept>,
     /// Bytes of all payloads.
     bytes: u64,
-    /// The first message of a cluster's queue that was not looked at; none before any was.
+    /// The next message to index from the replicated queue; none before the first.
     pub(in crate::mqtt) next: Option<Seq>,
 }
 
@@ -89,7 +88,7 @@ impl Retained {
     /// Finds the messages that were retained before the start.
     pub(in crate::mqtt) fn load(broker: &Arc<Broker>, limits: Limits) -> Self {
         let retained = Self { vhosts: Mutex::default(), limits };
-        // In a cluster, all nodes have others.
+        // In a cluster, the replicated queue is used instead.
         for vhost in broker.vhosts().into_iter().filter(|_| !broker.is_in_cluster()) {
             if let Some(queue) = vhost.find_queue(QUEUE) {
                 let topics = Topics::load(broker, queue);
@@ -110,7 +109,7 @@ impl Retained {
         self.vhosts.lock().entry(vhost.clone()).or_default().clone()
     }
 
-    /// Locks the topics of a virtual host. No queue and no log is locked by then.
+    /// Locks the topics of a virtual host. The caller must hold no lock of a queue or a log.
     pub(in crate::mqtt) fn lock(topics: &Mutex<Topics>) -> MutexGuard<'_, Topics> {
         let mut topics = topics.lock();
         if topics.queue.as_ref().is_some_and(|queue| queue.lock().deleted) {
@@ -139,7 +138,7 @@ impl Topics {
         Self { queue: Some(queue), kept, bytes, next: None }
     }
 
-    /// The queue, made if there is none. One that an operator has deleted took the messages with it.
+    /// Returns the queue, declaring it if needed. If an operator deleted it, its messages are lost.
     pub(in crate::mqtt) fn queue(&mut self, client: &Client) -> Result<Arc<QueueHandle>, BrokerError> {
         if let Some(queue) = &self.queue
             && !queue.lock().deleted
@@ -160,7 +159,7 @@ impl Topics {
         last.map_or(0, |last| last + 1)
     }
 
-    /// Refuses one topic or byte too many.
+    /// Refuses a message that would exceed the topic or byte limit.
     pub(in crate::mqtt) fn check_capacity(
         &self,
         name: &str,
@@ -180,7 +179,7 @@ impl Topics {
         Err(Failure::new(Reason::QUOTA_EXCEEDED, text))
     }
 
-    /// Notes the last message of the queue as that of a topic.
+    /// Records the queue's last message as the retained message of a topic.
     pub(in crate::mqtt) fn insert(
         &mut self,
         client: &Client,
@@ -195,7 +194,7 @@ impl Topics {
         }
     }
 
-    /// Notes the message of a topic. Returns the number of another one that it replaces.
+    /// Records the message of a topic. Returns the number of the message that it replaces.
     pub(in crate::mqtt) fn note(&mut self, name: &str, message: Kept) -> Option<Seq> {
         self.bytes += u64::from(message.payload_bytes);
         let former = self.kept.insert(name.into(), message)?;
@@ -217,7 +216,7 @@ impl Topics {
         }
     }
 
-    /// The next topics that a subscription matches, as the numbers of their messages in order.
+    /// Returns the sorted message numbers of the next batch of topics that match a subscription.
     fn next_portion(&self, wanted: &mut Wanted) -> Vec<Seq> {
         if !wanted.filter.contains(['+', '#']) {
             wanted.is_over = true;
@@ -261,25 +260,25 @@ pub(in crate::mqtt) struct Wanted {
     pub(in crate::mqtt) filter: Box<str>,
     /// The session's queue that gets them.
     pub(in crate::mqtt) queue: Arc<QueueHandle>,
-    /// Later messages have come by the subscription itself.
+    /// Messages from this number on arrive through the subscription itself.
     pub(in crate::mqtt) until: Seq,
     /// The last topic that was looked at.
     pub(in crate::mqtt) after: Option<Box<str>>,
     pub(in crate::mqtt) is_over: bool,
 }
 
-/// What a session's new subscriptions are still to get.
+/// Pending retained messages of a session's new subscriptions.
 #[derive(Debug)]
 pub(in crate::mqtt) struct Feeding {
     wanted: Mutex<VecDeque<Wanted>>,
-    /// How many messages were copied, and had been delivered before.
+    /// Messages copied, plus the session's deliveries before copying began.
     pub(in crate::mqtt) copied: AtomicU64,
     /// Whether a portion is being copied.
     pub(in crate::mqtt) is_busy: AtomicBool,
 }
 
 impl Feeding {
-    /// For a session that has had so many messages delivered.
+    /// Creates the state for a session with `delivered` deliveries so far.
     pub(in crate::mqtt) fn after(delivered: u64) -> Self {
         Self { wanted: Mutex::default(), copied: AtomicU64::new(delivered), is_busy: AtomicBool::new(false) }
     }
@@ -333,7 +332,7 @@ impl Wanted {
                 }
             };
             rest = &rest[read..];
-            // A topic whose message was replaced since: the subscription has brought the new one.
+            // Skip messages replaced meanwhile: the subscription has delivered the new one.
             let topics = Retained::lock(topics);
             for record in chunk.iter().flat_map(|chunk| chunk.records()) {
                 let (exchange, key) = record.exchange_and_key();
@@ -343,7 +342,7 @@ impl Wanted {
                 if let Ok(header) = HeaderView::parse(record.header())
                     && is_current
                 {
-                    // One that expires has waited since it came.
+                    // A message with an expiry keeps its original arrival time.
                     let expires = record.flags() & FLAG_EXPIRES != 0;
                     publishing.begin_batch(client, if expires { record.received_ms() } else { now_ms() });
                     let message = Message { header, body: record.body() };
@@ -359,7 +358,7 @@ impl Wanted {
     }
 }
 
-/// Copies the first of these messages; and how many of the numbers that covers.
+/// Copies a prefix of these messages. Also returns how many of the numbers it covers.
 fn read_some(
     broker: &Broker,
     queue: &QueueHandle,

@@ -17,7 +17,7 @@ use crate::mqtt::retained::{Kept, Retained};
 /// The character after `/`: topics from `a/` to `a0` are those below `a`.
 const AFTER_SLASH: char = '0';
 
-/// Topics that are compared with a text under one lock, under which no message is retained.
+/// Topics compared per hold of the lock, which blocks the storing of retained messages.
 const COMPARED_MAX: usize = 10_000;
 
 type Topics = BTreeMap<Box<str>, Kept>;
@@ -70,7 +70,7 @@ impl RetainedTopics for Mqtt {
     }
 }
 
-/// The topics that begin with `prefix`, cut behind their next level; from the one behind `after` on.
+/// Lists the topics that begin with `prefix`, truncated to the next level, starting after `after`.
 fn level(topics: &Topics, prefix: &str, after: Option<&str>, count: usize) -> Vec<TopicRow> {
     let below = |topic: &str| (format!("{topic}/"), format!("{topic}{AFTER_SLASH}"));
     let mut next = match after {
@@ -86,7 +86,7 @@ fn level(topics: &Topics, prefix: &str, after: Option<&str>, count: usize) -> Ve
         let end = found[prefix.len()..].find('/').map(|length| prefix.len() + length);
         let topic = &found[..end.unwrap_or(found.len())];
         let (first, last) = below(topic);
-        // One with a message of its own comes before those below it, though not always right before.
+        // A topic with its own message sorts before its children, though not always directly before.
         if end.is_none() || !topics.contains_key(topic) {
             let range = (Bound::Included(&*first), Bound::Excluded(&*last));
             let counted = topics.range::<str, _>(range).take(COUNTED_MAX).count();

@@ -1,4 +1,4 @@
-//! PUBACK, PUBREC, PUBREL and PUBCOMP, in the order of what they answer, once it is safe.
+//! Sends PUBACK, PUBREC, PUBREL and PUBCOMP in request order, once the state they confirm is persisted.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,7 +16,7 @@ use crate::mqtt::session::Session;
 use crate::mqtt::session::deliver::Delivering;
 use crate::mqtt::trace;
 
-/// A client that has so many answers to come is not read from. It has no more packet identifiers then.
+/// Pending acknowledgements at which reading from the client stops. It has used all packet identifiers by then.
 const ANSWERS_MAX: usize = 65_535;
 
 #[derive(Clone, Copy, Debug)]
@@ -24,12 +24,12 @@ struct Answer {
     kind: Kind,
     id: u16,
     reason: Reason,
-    /// It answers a message with QoS 2 whose mark is to be stored first, now that the message is safe.
+    /// Whether the QoS 2 mark must be stored, after the message is persisted and before this is sent.
     needs_mark: bool,
 }
 
 impl Answer {
-    /// Whether it answers a message, and not what follows one.
+    /// Whether this is PUBACK or PUBREC, rather than a later step of QoS 2.
     fn is_of_publish(&self) -> bool {
         matches!(self.kind, Kind::PubAck | Kind::PubRec)
     }
@@ -43,24 +43,24 @@ impl fmt::Display for Answer {
 
 #[derive(Debug, Default)]
 pub(in crate::mqtt) struct Answers {
-    /// Those of what the last batches brought, whose positions are not known yet.
+    /// Acknowledgements of the latest batches, whose positions are not known yet.
     undecided: Vec<Answer>,
     /// Answers that may be sent after these positions, in order.
     decided: VecDeque<(Positions, Vec<Answer>)>,
     /// Number of answers in `decided`.
     count: usize,
-    /// Whether one of the undecided waits for everything that was logged.
+    /// Whether an undecided acknowledgement waits for the whole log.
     needs_log: bool,
     /// Whether a message was refused without an answer.
     any_silent: bool,
-    /// Whether the log has that a message was dropped for its topic.
+    /// Whether a message dropped for its topic was logged.
     is_drop_told: bool,
-    /// What all later ones wait for besides. Only PUBRELs for sessions that stay set it.
+    /// Positions that all later acknowledgements also wait for. Only PUBRELs of persistent sessions set it.
     needs: Rare<Positions>,
 }
 
 impl Answers {
-    /// Whether the log has that a message of this connection was dropped for its topic. From now on it has.
+    /// Returns whether a drop for an invalid topic was already logged on this connection, and sets the flag.
     pub(in crate::mqtt) fn is_drop_told(&mut self) -> bool {
         std::mem::replace(&mut self.is_drop_told, true)
     }
@@ -71,19 +71,19 @@ impl Answers {
         self.undecided.push(Answer { kind, id, reason, needs_mark: false });
     }
 
-    /// Has the last answer wait until the message is safe, and then a mark that it has come.
+    /// Delays the last acknowledgement until the message, and then its mark, are persisted.
     pub(in crate::mqtt) fn mark_first(&mut self) {
         if let Some(last) = self.undecided.last_mut() {
             last.needs_mark = true;
         }
     }
 
-    /// The answers of this batch wait for these positions, too.
+    /// Makes this batch's acknowledgements wait for these positions, too.
     pub(in crate::mqtt) fn wait_for(&mut self, positions: Positions) {
         *self.needs = positions.max(*self.needs);
     }
 
-    /// The answers of this batch wait for all that was logged until its end.
+    /// Makes this batch's acknowledgements wait for everything logged up to its end.
     pub(in crate::mqtt) fn wait_for_log(&mut self) {
         self.needs_log = true;
     }
@@ -93,7 +93,7 @@ impl Answers {
         self.count + self.undecided.len() >= ANSWERS_MAX
     }
 
-    /// A full queue refused the message.
+    /// Marks the message as refused by a full queue.
     fn refuse(&mut self, id: u16) {
         let of_message = |answer: &&mut Answer| answer.id == id && answer.is_of_publish();
         let decided = self.decided.iter_mut().rev().flat_map(|(_, answers)| answers.iter_mut().rev());
@@ -103,8 +103,8 @@ impl Answers {
     }
 }
 
-/// Writes answers. One of 3.x cannot say that a message was refused, so there is none: the client sends it again when
-/// it reconnects.
+/// Writes acknowledgements. 3.x has no negative acknowledgement, so a refused message gets none: the client resends it
+/// when it reconnects.
 fn write(out: &mut Vec<u8>, version: Version, answers: &[Answer], delivering: &mut Delivering) {
     for answer in answers {
         if version == Version::V5 || !(answer.is_of_publish() && answer.reason.is_error()) {
@@ -120,7 +120,7 @@ fn count_publishes(answers: &[Answer]) -> u64 {
 }
 
 impl Session {
-    /// Finds out what the answers to this batch wait for, after its messages were enqueued.
+    /// Determines the positions that this batch's acknowledgements wait for, after its messages were enqueued.
     pub(in crate::mqtt) fn note_answers(&mut self) {
         let publishing::Answers { refused, needs } = self.publishing.take_answers(&self.client);
         self.note_refused(refused);
@@ -144,7 +144,7 @@ impl Session {
         self.send_answers();
     }
 
-    /// Full queues refused these messages.
+    /// Records that full queues refused these messages.
     fn note_refused(&mut self, mut refused: Vec<Origin>) {
         // With QoS 0 there is no answer.
         refused.retain(|(_, id)| *id != 0);

@@ -1,4 +1,4 @@
-//! What the consumers of a session are for.
+//! The consumers of a session and their sources.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use posthouse_node::session::consuming::{Consuming, Others, Subscription, consum
 /// A consumer with the subscriptions that it serves.
 pub(in crate::mqtt) type Consumer = consumers::Consumer<Feed>;
 
-/// What a consumer is for.
+/// The source of a consumer's messages.
 #[derive(Clone, Debug)]
 pub(in crate::mqtt) struct Feed {
     pub(in crate::mqtt) source: Source,
@@ -37,7 +37,7 @@ pub(in crate::mqtt) enum Source {
     Marks,
 }
 
-/// What a subscription to a named queue delivers.
+/// The topic and options of deliveries from a named queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::mqtt) struct Delivered {
     /// The topic of all deliveries.
@@ -56,7 +56,7 @@ pub(in crate::mqtt) fn consume(
     (queue, tag): (Arc<QueueHandle>, &str),
     source: Source,
 ) -> Result<u32, BrokerError> {
-    // At another node, it may still seem to be in use by the client.
+    // Another node may still have the client's previous consumer.
     let is_of_session = !matches!(source, Source::Shared(_) | Source::Named(_));
     let others = match queue.definition.group {
         Some(_) if is_of_session => Others::Ended { since: client.broker.definitions_known() },

@@ -35,19 +35,19 @@ const ALIAS_BYTES: usize = 5;
 /// A delivery that the client has not acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::mqtt) struct Sent {
-    /// Its tag; 0 when there is none, because the client had it before it reconnected.
+    /// Its tag; 0 if it was delivered before the client reconnected.
     pub(in crate::mqtt) tag: u64,
     /// The message's number in the session's queue.
     pub(in crate::mqtt) number: Seq,
 }
 
-/// What it takes to write deliveries.
+/// The state needed to write deliveries.
 #[derive(Debug)]
 pub(in crate::mqtt) struct Delivering {
     pub(in crate::mqtt) version: Version,
     pub(in crate::mqtt) subscriptions: Subscriptions,
     pub(in crate::mqtt) in_flight: InFlight<Sent>,
-    /// None for a client that wants none.
+    /// None if the client accepts no topic aliases.
     pub(in crate::mqtt) aliases: Option<Box<SentAliases>>,
     /// The largest packet that the client accepts.
     pub(in crate::mqtt) packet_bytes_max: usize,
@@ -60,7 +60,7 @@ pub(in crate::mqtt) struct Delivering {
     settled: Vec<u64>,
 }
 
-/// What is remembered of the last delivery, because the next one is often like it.
+/// Data cached from the last delivery, because the next one is often similar.
 #[derive(Debug, Default)]
 struct Writing {
     headers: Reader,
@@ -73,7 +73,7 @@ struct Writing {
 }
 
 impl Session {
-    /// Serves the consumers that wait for it while there is room.
+    /// Serves the ready consumers while the out-buffer has capacity.
     pub(in crate::mqtt) fn deliver(&mut self) {
         if self.stage == Stage::Resuming {
             return;
@@ -102,7 +102,7 @@ impl Session {
         }
     }
 
-    /// A consumer's queue is gone. A session without its queue would miss messages, so it ends.
+    /// Handles the loss of a consumer's queue. The connection ends, because the session would miss messages.
     pub(in crate::mqtt) fn on_queue_gone(&mut self, slot: u32) -> Result<(), Failure> {
         let Some(Consumer { id, queue, .. }) = self.consuming.consumer(slot) else { return Ok(()) };
         if !self.client.broker.has_ended(queue, *id) {
@@ -120,7 +120,7 @@ impl Session {
 }
 
 impl Delivering {
-    /// Delivers to a client by the terms of its CONNECT.
+    /// Creates the state with default limits, for a client of this version.
     pub(in crate::mqtt) fn new(version: Version, info: Arc<ConnectionInfo>) -> Self {
         Self {
             version,
@@ -219,8 +219,7 @@ impl Delivering {
         qos != Qos::AtMostOnce
     }
 
-    /// Returns the QoS of a delivery, and whether it is marked as retained; none when the client is not to get it.
-    /// Writes its properties.
+    /// Returns a delivery's QoS and retain flag, or none if the client must not get it. Writes its properties.
     fn agree(&mut self, writing: &mut Writing, source: &Source, record: &Record<'_>) -> Option<(Qos, bool)> {
         let Writing { headers, topic, properties, .. } = writing;
         let described = headers.read(record.header(), self.info.client_id().unwrap_or_default());
@@ -234,10 +233,10 @@ impl Delivering {
         let is_retained = described.retain == Retain::Retained;
         let of_qos_0 = matches!(source, Source::AtMostOnce);
         let (granted, retain_as_published, ids) = match terms {
-            // The other queue has it, too.
+            // The QoS 1 and 2 queue delivers it instead.
             Some(terms) if of_qos_0 && terms.qos > Qos::AtMostOnce && !is_retained => return None,
             Some(terms) => (terms.qos, terms.retain_as_published, &terms.ids[..]),
-            // The client's own, which it does not want, or the broker's.
+            // The client's own message under No Local, or one of the broker's `$` topics.
             None if described.is_own || topic.starts_with('$') => return None,
             // The client has unsubscribed since, or an AMQP client has published to the queue itself.
             None => (Qos::AtLeastOnce, false, &[][..]),
@@ -254,7 +253,7 @@ impl Delivering {
         }
         let qos = match source {
             Source::AtMostOnce => Qos::AtMostOnce,
-            // Not to be lost, whatever its publisher thought of it.
+            // Use the granted QoS whatever the publisher's was, so that the message is not lost.
             Source::Named(_) => granted,
             _ => described.qos.min(granted),
         };

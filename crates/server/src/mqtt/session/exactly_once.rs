@@ -1,12 +1,11 @@
 //! QoS 2 over reconnects and crashes: marks in a durable queue of the session's own.
 //!
-//! * *To the broker.* A message enters this queue together with those that it is published to, in one record of the
-//!   log. It is there until PUBREL, and says that its packet identifier is in use. A client that does not know whether
-//!   its message has arrived sends it again, and it is not published again.
-//! * *To the client.* When PUBREC says that the client has a message, a mark is published here before PUBREL is sent.
-//!   It is there until PUBCOMP. After a crash PUBREL is sent again, and not the message.
+//! * *To the broker.* A message enters this queue together with its target queues, in one log record. It stays until
+//!   PUBREL and marks its packet identifier as in use. If the client resends the message, it is not published again.
+//! * *To the client.* On PUBREC, a mark is published here before PUBREL is sent. It stays until PUBCOMP. After a crash
+//!   PUBREL is resent instead of the message.
 //!
-//! A session that ends with its connection remembers the same in memory.
+//! A clean session keeps the same state in memory.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -35,13 +34,13 @@ use crate::mqtt::session::{Session, Stage};
 /// The header of a mark for a message that the client has: the message's number.
 const RELEASED: &str = "x-mqtt-released";
 
-/// Deliveries are apart from the client's.
+/// The channel of the marks' consumer, separate from the client's deliveries.
 pub(in crate::mqtt) const CHANNEL: u16 = 1;
 
-/// The tag of a mark that is not known, or of none.
+/// The tag of a mark that has not been delivered yet, or does not exist.
 const NO_TAG: u64 = 0;
 
-/// The tag of a mark that is to be removed as soon as it comes.
+/// The tag of a mark that is to be removed as soon as it is delivered.
 const UNWANTED: u64 = u64::MAX;
 
 /// Absent until a message has QoS 2, which few clients use.
@@ -58,9 +57,9 @@ struct Marks {
     received: HashMap<u16, u64, RandomState>,
     /// Identifiers of messages that the client has, with the tags of their marks.
     released: HashMap<u16, u64, RandomState>,
-    /// Marks that were published, or were there before, and have not come from the queue.
+    /// Marks that are in the queue, or on their way there, and have not been delivered yet.
     expected: u64,
-    /// Whether there may be more of them from before: the leader of the queue has not said that it is empty.
+    /// Whether older marks may remain: the queue's leader has not yet reported it empty.
     is_reading: bool,
 }
 
@@ -114,12 +113,12 @@ impl ExactlyOnce {
         marks.expected += u64::from(has_mark);
     }
 
-    /// Gives up the queue of marks.
+    /// Takes the queue of marks out of the state.
     pub(in crate::mqtt) fn take_queue(&mut self) -> Option<Arc<QueueHandle>> {
         self.0.as_mut()?.queue.take().map(|(queue, _)| queue)
     }
 
-    /// The marks that its consumer has, if there are any.
+    /// Returns the unacknowledged marks, if QoS 2 was used.
     pub(in crate::mqtt) fn deliveries(&mut self) -> Option<&mut Deliveries> {
         self.0.as_mut().map(|marks| &mut marks.deliveries)
     }
@@ -129,14 +128,14 @@ impl ExactlyOnce {
         self.0.as_ref().is_some_and(|marks| marks.expected > 0 || marks.is_reading)
     }
 
-    /// The message with this identifier is released, or was refused. Returns the tag of its mark.
+    /// Forgets a released or refused message. Returns the tag of its mark.
     fn forget_received(&mut self, id: u16) -> Option<u64> {
         self.0.as_mut()?.received.remove(&id)
     }
 }
 
 impl Session {
-    /// The queue of marks, made if there is none.
+    /// Returns the queue of marks, declaring it if needed.
     pub(in crate::mqtt) fn marks_queue(&mut self) -> Result<Arc<QueueHandle>, Failure> {
         if let Some((queue, _)) = &self.exactly_once.marks().queue {
             return Ok(queue.clone());
@@ -153,7 +152,7 @@ impl Session {
         let marks = self.exactly_once.marks();
         match queue.definition.group {
             None => marks.expected = queue.lock().machine.ready(),
-            // This node may not have what the leader has.
+            // This replica may lag behind the leader.
             Some(_) => marks.is_reading = self.stage == Stage::Resuming,
         }
         let (consuming, deliveries) = (&mut self.consuming, &mut marks.deliveries);
@@ -162,8 +161,8 @@ impl Session {
         Ok(queue)
     }
 
-    /// Takes marks that have been enqueued. Those of an earlier connection may have to be read from disk, and those of
-    /// a cluster come from their leader: then the session is woken.
+    /// Collects enqueued marks. If they must be read from disk or fetched from the queue's leader, the session is woken
+    /// when they arrive.
     pub(in crate::mqtt) fn collect_marks(&mut self) {
         while self.exactly_once.is_behind() {
             let marks = self.exactly_once.marks();
@@ -173,7 +172,7 @@ impl Session {
             };
             let mut got = Vec::new();
             if marks.is_reading {
-                // When there is none, all others have come.
+                // An empty response means that all marks have arrived.
                 let (publishing, deliveries) = (&mut self.publishing, &mut marks.deliveries);
                 match self.consuming.get(&self.client, publishing, deliveries, &queue, false) {
                     Ok(Got::NotYet) => {}
@@ -210,7 +209,7 @@ impl Session {
         }
     }
 
-    /// A message was refused: the client may send it again.
+    /// Forgets a refused message, so that the client may resend it.
     pub(in crate::mqtt) fn forget_received(&mut self, id: u16) {
         if let Some(tag) = self.exactly_once.forget_received(id) {
             self.drop_received(id, tag);
@@ -256,7 +255,7 @@ impl Session {
     /// PUBREL: the client does not send the message again, and may use its identifier for another one.
     pub(in crate::mqtt) fn on_release(&mut self, id: u16) {
         if self.exactly_once.is_behind() {
-            // It did not wait for PUBREC.
+            // The client did not wait for PUBREC.
             self.publishing.flush();
             self.collect_marks();
         }
@@ -269,7 +268,7 @@ impl Session {
         };
         let queue = self.exactly_once.0.as_ref().and_then(|marks| marks.queue.as_ref());
         if let Some((queue, _)) = queue.filter(|_| self.is_durable) {
-            // Found again after a crash, the mark would swallow the next message with this identifier.
+            // If recovered after a crash, the mark would suppress the next message with this identifier.
             self.consuming.flush(&self.client);
             self.answers.wait_for(self.client.broker.settled_at(queue, self.client.waker()));
         }

@@ -50,29 +50,29 @@ use crate::mqtt::wills::stored::StoredWill;
 use crate::net::outbox::{Outbox, STOP_READING_BYTES};
 use crate::net::protocol::{self, Farewell};
 
-/// Bytes of a packet beside its payload: topic and properties.
+/// Allowance for a packet's topic and properties, on top of its payload.
 const HEAD_BYTES_MAX: usize = 256 << 10;
 
-/// What a session begins with.
+/// The result of the handshake, from which a session starts.
 pub(crate) struct Agreed {
     pub(in crate::mqtt) mqtt: Arc<Mqtt>,
     /// The CONNECT packet.
     pub(in crate::mqtt) connect: ConnectBytes,
     /// The client identifier.
     pub(in crate::mqtt) client_id: Arc<str>,
-    /// What ends a login by SCRAM.
+    /// The final SCRAM message, with the server signature.
     pub(in crate::mqtt) signature: Option<String>,
     pub(in crate::mqtt) rules: Arc<Rules>,
 }
 
-/// What the session does at present.
+/// The stage of a session's life cycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::mqtt) enum Stage {
-    /// It waits for another connection with its client identifier to end.
+    /// Waiting for another connection with the same client identifier to end.
     Waiting,
-    /// It reads from disk what it was in the middle of.
+    /// Restoring in-flight state from disk.
     Resuming,
-    /// It is open.
+    /// Processing packets.
     Open,
     /// The client has disconnected.
     Closed,
@@ -87,23 +87,23 @@ pub(crate) struct Session {
     pub(in crate::mqtt) rules: Arc<Rules>,
     /// Whether the client is a bridge, whose subscriptions leave out its own messages.
     pub(in crate::mqtt) is_bridge: bool,
-    /// The packet that has the will; none once the client has disconnected in good order.
+    /// The packet with the will; none after a normal disconnect.
     pub(in crate::mqtt) connect: Option<ConnectBytes>,
     /// The will on disk.
     pub(in crate::mqtt) stored_will: Option<StoredWill>,
     pub(in crate::mqtt) logged_in: LoggedIn,
-    /// What ends a login by SCRAM, until it was sent.
+    /// The final SCRAM message, until it is sent.
     pub(in crate::mqtt) signature: Option<String>,
     /// Seconds for which the session outlives its connection.
     pub(in crate::mqtt) expiry_s: u32,
     /// Whether its queues are durable.
     pub(in crate::mqtt) is_durable: bool,
-    /// Whether all nodes of the cluster have them.
+    /// Whether its queues are replicated.
     pub(in crate::mqtt) is_of_cluster: bool,
-    /// Whether it has other nodes send messages.
+    /// Whether it has asked other nodes to forward messages.
     pub(in crate::mqtt) listens: bool,
     pub(in crate::mqtt) publishing: LazyPublishing,
-    /// Absent until the client publishes, as what follows: many clients only subscribe.
+    /// Allocated on the first publish, like the next field: many clients only subscribe.
     pub(in crate::mqtt) headers: Option<Box<Headers>>,
     pub(in crate::mqtt) received_aliases: Option<Box<ReceivedAliases>>,
     pub(in crate::mqtt) answers: Answers,
@@ -117,7 +117,7 @@ pub(crate) struct Session {
     /// Retained messages that new subscriptions are still to get.
     pub(in crate::mqtt) feeding: Option<Arc<Feeding>>,
     pub(in crate::mqtt) out: Outbox,
-    /// Nothing may be written before this position is passed: subscriptions are promised to be durable.
+    /// Output is held until these positions have passed, so that acknowledged subscriptions are durable.
     pub(in crate::mqtt) gate: Positions,
     /// Its place among the connections of its user and virtual host.
     _place: Place,
@@ -130,7 +130,7 @@ impl Session {
         trace::log(&self.client.info, "sent", packet);
     }
 
-    /// Takes the last packet back if it is larger than the client accepts. There is no smaller one that says the same.
+    /// Removes the last packet and fails if it exceeds the client's maximum size; it has no shorter form.
     pub(in crate::mqtt) fn check_size(&mut self, packet_start: usize) -> Result<(), Failure> {
         let bytes = self.out.bytes.len() - packet_start;
         if bytes <= self.delivering.packet_bytes_max {
@@ -174,7 +174,7 @@ impl Session {
             self.expiry_s = expiry_s.min(self.rules.max_expiry_s);
         }
         if disconnect.reason == Reason::SUCCESS {
-            // Any other reason has the will published (MQTT-3.14.4-3).
+            // With any other reason the will is published (MQTT-3.14.4-3).
             self.connect = None;
         }
         self.stage = Stage::Closed;
@@ -182,7 +182,7 @@ impl Session {
         Ok(())
     }
 
-    /// An acknowledgement of a delivery, or PUBREL for a message of the client.
+    /// Handles the acknowledgement of a delivery, or PUBREL for a message of the client.
     fn on_ack(&mut self, ack: Ack<'_>) {
         let Ack { kind, id, reason, .. } = ack;
         if kind == Kind::PubRel {
@@ -192,7 +192,7 @@ impl Session {
             Acknowledged::Done(sent) => {
                 self.settle(sent.tag);
                 if kind == Kind::PubComp {
-                    // First of all the message: without the mark it would be sent again after a crash.
+                    // Remove the message first: without the mark it would be resent after a crash.
                     self.consuming.flush(&self.client);
                     self.complete(id);
                 }
@@ -203,7 +203,7 @@ impl Session {
                 }
                 self.answers.add(Kind::PubRel, id, Reason::SUCCESS);
             }
-            // The client has a message that the session does not know any more: it is to forget it.
+            // The session no longer knows this message; PUBREL lets the client release it.
             Acknowledged::Unknown if kind == Kind::PubRec && !reason.is_error() => {
                 self.answers.add(Kind::PubRel, id, Reason::PACKET_ID_NOT_FOUND);
             }
@@ -222,7 +222,7 @@ impl Session {
         }
     }
 
-    /// Describes it for a listing, and which of the `wanted` messages it has.
+    /// Reports the session for a listing, including which of the `wanted` messages it holds.
     fn report(&self, wanted: Option<&Wanted>) -> SessionReport {
         let channel = ChannelReport {
             consumers: self.deliveries.consumers() as u32,
@@ -254,7 +254,7 @@ impl protocol::Session for Session {
         let Agreed { mqtt, connect, client_id, signature, rules } = agreed;
         mqtt.connects.fetch_add(1, Ordering::Relaxed);
         let delivering = Delivering::new(Version::V311, client.info.clone());
-        // It goes on in `on_inbox`, which can refuse the client.
+        // Setup continues in `on_inbox`, which can refuse the client.
         client.waker().resume();
         Self {
             key: (client.vhost.name().clone(), client_id),
@@ -356,7 +356,7 @@ impl protocol::Session for Session {
             self.note_answers();
         }
         if inbox.alarms_changed {
-            // MQTT has no way to tell the client.
+            // MQTT has no way to notify the client.
             let _ = self.publishing.look_at_alarms(&self.client);
         }
         if inbox.overdue {
@@ -396,7 +396,7 @@ impl protocol::Session for Session {
     }
 
     fn write_heartbeat(&mut self) {
-        // Only clients send signs of life.
+        // In MQTT only clients send pings.
     }
 
     fn farewell(&self, failure: &Failure) -> Farewell {
@@ -406,7 +406,7 @@ impl protocol::Session for Session {
                 properties.reason(text);
             }),
             _ if self.version == Version::V5 => write_disconnect(&mut bytes, failure.reason, text),
-            // Earlier versions have no word for it.
+            // Before 5.0, a server cannot send DISCONNECT.
             _ => {}
         }
         Farewell { bytes, is_last: true, find_answer: Box::new(|input| (input.len(), false)) }

@@ -1,7 +1,7 @@
 //! `$queue/NAME` and `$stream/NAME`: clients publish to the queues of AMQP programs, and consume from them.
 //!
-//! A delivery has the topic that the client has subscribed to, as MQTT demands. Where the message was published is in
-//! user properties.
+//! A delivery has the topic that the client subscribed to, as MQTT requires. The original exchange and routing key are
+//! in user properties.
 
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::queue_kind::QueueKind;
@@ -37,7 +37,7 @@ impl<'a> NamedQueue<'a> {
     /// Reads a topic filter; none when it names no queue.
     ///
     /// # Errors
-    /// It has no name, or wildcards.
+    /// The filter has no queue name, or has wildcards.
     pub(in crate::mqtt) fn read(filter: &'a str) -> Result<Option<Self>, Failure> {
         let named = match (filter.strip_prefix(QUEUE), filter.strip_prefix(STREAM)) {
             (Some(name), _) => Self { name, is_stream: false, offset: None },
@@ -102,7 +102,8 @@ impl Session {
         Ok(())
     }
 
-    /// A session that stays goes on where it has stopped: the stream stores that under the client identifier.
+    /// Builds the consumer arguments. A persistent session resumes at its last offset, which the stream stores under
+    /// the client identifier.
     fn stream_arguments(&self, named: NamedQueue<'_>) -> FieldTable {
         let mut arguments = Vec::new();
         if let Some(offset) = named.offset {

@@ -26,13 +26,13 @@ use crate::mqtt::shared::Mqtt;
 /// Topics that are the broker's own.
 const RESERVED: [&str; 2] = ["$SYS/", "$share/"];
 
-/// Mosquitto's bridges publish there whether they have a link.
+/// The prefix under which Mosquitto's bridges publish their link state.
 const BRIDGES: &str = "$SYS/broker/connection/";
 
-/// Messages whose topic begins so are published later.
+/// The prefix of topics whose messages are delayed.
 const DELAYED: &str = "$delayed/";
 
-/// Who publishes, and by what.
+/// A publishing client and the state needed to publish.
 pub(in crate::mqtt) struct Publisher<'a> {
     pub(in crate::mqtt) client: &'a mut Client,
     pub(in crate::mqtt) publishing: &'a mut Publishing,
@@ -41,7 +41,7 @@ pub(in crate::mqtt) struct Publisher<'a> {
 }
 
 impl Session {
-    /// Takes a PUBLISH.
+    /// Handles PUBLISH.
     pub(in crate::mqtt) fn on_publish(&mut self, publish: &Publish<'_>) -> Result<(), Failure> {
         if publish.properties.number(Property::SubscriptionId).is_some() {
             // MQTT-3.3.4-6
@@ -88,7 +88,7 @@ impl Session {
         let also = also.filter(|_| delay_ms.is_none() && !expires);
         self.published.publish += 1;
         let publishing = self.publishing.get(&self.client);
-        // MQTT has no way to tell the client of an alarm.
+        // MQTT has no way to notify the client of an alarm.
         let _ = publishing.note_publish(&self.client);
         let mut publisher = Publisher {
             client: &mut self.client,
@@ -108,7 +108,7 @@ impl Session {
         if qos == Qos::ExactlyOnce && !reason.is_error() {
             self.exactly_once.note_received(id, is_marked);
         }
-        // In a cluster, a mark could survive a crash that the message has not.
+        // In a cluster, a mark could survive a crash in which the message is lost.
         let is_marked_later = self.client.broker.is_in_cluster();
         let is_unmarked = qos == Qos::ExactlyOnce && !reason.is_error() && self.is_durable && !is_marked;
         if is_unmarked && !is_marked_later {
@@ -127,7 +127,7 @@ impl Session {
     /// Returns the answer to a message that is refused.
     ///
     /// # Errors
-    /// The connection ends, because nothing else tells the client.
+    /// The connection ends, because there is no other way to notify the client.
     fn refuse_publish(&mut self, failure: Failure, qos: Qos) -> Result<Reason, Failure> {
         let (client_id, is_v5) = (&*self.key.1, self.version == Version::V5);
         match failure.reason {
@@ -140,7 +140,7 @@ impl Session {
             reason if is_v5 && qos != Qos::AtMostOnce => {
                 Reason::read(reason.code(), answer_to(qos)).map_err(|_| failure)
             }
-            // The client would send it again after each new connection, and get no further.
+            // Otherwise the client would resend it after every reconnect, and make no progress.
             Reason::TOPIC_NAME_INVALID => {
                 if !self.answers.is_drop_told() {
                     warn!(client_id, %failure, "message dropped; more of this connection are not told");
@@ -153,8 +153,8 @@ impl Session {
 }
 
 impl Publisher<'_> {
-    /// Publishes a message, and retains it if that is wanted. Its queues have it after the next flush. Returns whether
-    /// the one that is to get it besides does: not if a crash could leave it there alone.
+    /// Publishes a message, and retains it if requested. It is in its queues after the next flush. Returns whether the
+    /// queue `also` gets it too: not if a crash could leave it in that queue alone.
     pub(in crate::mqtt) fn publish(
         &mut self,
         (name, delay_ms): (&str, Option<i64>),
@@ -163,7 +163,7 @@ impl Publisher<'_> {
     ) -> Result<bool, Failure> {
         if let Some(bridge) = name.strip_prefix(BRIDGES) {
             let key = topic_keys::translate(name);
-            // Accepted from everybody: the bridge would be disconnected each time.
+            // Accepted from any user: a refusal would disconnect the bridge each time.
             if self.client.check_route(Permission::Write, &self.mqtt.settings.exchange, &key).is_ok() {
                 self.mqtt.note_bridge(bridge, publish.payload);
             }
@@ -189,7 +189,7 @@ impl Publisher<'_> {
             topics.remove(self.client, name);
             return Ok(has_also);
         }
-        // First what may fail: a message is either refused, or published and retained.
+        // Fallible steps first: a message is either refused, or both published and retained.
         if !publish.payload.is_empty() {
             topics.check_capacity(name, publish.payload.len(), self.mqtt.retained.limits)?;
         }
@@ -235,12 +235,12 @@ impl Publisher<'_> {
         Ok(also.is_some())
     }
 
-    /// Finds the route of a topic, and of a queue that gets the messages besides.
+    /// Finds the route of a topic, with the additional queue `also`.
     fn route(&mut self, name: &str, also: Option<QueueId>) -> Result<RouteId, Failure> {
         let marked;
         let sent = match also {
             None => name.as_bytes(),
-            // No topic has this byte: the same topic without the other queue has another route.
+            // No topic contains this byte, so the route is cached apart from the one without the additional queue.
             Some(_) => {
                 marked = [name.as_bytes(), b"\xff"].concat();
                 &marked
@@ -264,7 +264,7 @@ impl Publisher<'_> {
         Ok(self.publishing.add_route_and(self.client, sent, to, also)?)
     }
 
-    /// Whether clients may publish to a queue by its name. Those of replies may be on other nodes.
+    /// Whether clients may publish to a queue by its name. Reply queues may be on other nodes.
     fn has_queue(&self, name: &str) -> bool {
         let is_there = || self.client.vhost.find_queue(name).is_some() && !mqtt_names::is_of_mqtt(name);
         name.starts_with(REPLY_QUEUE_PREFIX) || is_there()

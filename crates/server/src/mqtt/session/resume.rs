@@ -1,4 +1,4 @@
-//! How a session begins, goes on and ends: whose it is, its queues, and what was in flight.
+//! The life cycle of a session: takeover, its queues, in-flight state, and its end.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use crate::mqtt::shared::SessionLimits;
 use crate::mqtt::trace::{self, ShownConnect};
 use crate::mqtt::wills::stored::StoredWill;
 
-/// The session ends only when its client says so.
+/// The expiry interval of a session that never expires.
 const NEVER_S: u32 = u32::MAX;
 
 impl Session {
@@ -75,7 +75,7 @@ impl Session {
             self.queues[1] = Some(self.declare_queue(1)?);
         }
         if !self.rules.delivers {
-            // What the session may have is a setting, which may have changed.
+            // The configured limits may have changed.
             for queue in self.queues.iter().flatten() {
                 let (vhost, new) = (&self.client.vhost, limits(self.rules.limits));
                 self.client.broker.set_queue_arguments(vhost, queue, &LIMITS, new);
@@ -97,7 +97,7 @@ impl Session {
         self.note_sent(format_args!("CONNACK: {what}"));
         self.stage = Stage::Resuming;
         if self.is_of_cluster {
-            // First, so that their leader takes back what the client had at another node.
+            // Consume first, so that the leader requeues the client's deliveries from another node.
             self.consume_own()?;
         }
         if let Some(marks) = marks {
@@ -106,8 +106,8 @@ impl Session {
         self.resume()
     }
 
-    /// Has the other nodes of a cluster end the client's earlier connections, and learns of its session. Returns
-    /// whether that is done; if not, this session is woken when it is.
+    /// Asks the other nodes to close the client's earlier connections, and catches up on its session. Returns whether
+    /// that is done; if not, the session is woken when it is.
     fn introduce(&mut self, connect: &Connect<'_>) -> bool {
         let stays = !connect.clean || self.expiry_s > 0;
         let key = (!connect.client_id.is_empty()).then(|| self.key.clone());
@@ -125,10 +125,10 @@ impl Session {
         is_introduced
     }
 
-    /// The queues of an earlier connection, unless the client does not want its session.
+    /// Finds the queues of an earlier connection. A clean start deletes them instead.
     fn find_queues(&mut self, clean: bool) -> Result<[Option<Arc<QueueHandle>>; 3], Failure> {
         let is_in_cluster = self.client.broker.is_in_cluster();
-        // A session that an earlier release has made is on this node only, and stays so.
+        // A session created by an earlier release stays node-local.
         let scopes: &[bool] = if is_in_cluster { &[false, true] } else { &[false] };
         for &is_of_cluster in scopes {
             self.is_of_cluster = is_of_cluster;
@@ -214,7 +214,7 @@ impl Session {
         greeting
     }
 
-    /// Goes on when all that was in flight is known.
+    /// Opens the session once its in-flight state is restored.
     pub(in crate::mqtt) fn resume(&mut self) -> Result<(), Failure> {
         self.collect_marks();
         if self.exactly_once.is_behind() {
@@ -284,7 +284,7 @@ impl Session {
             add("x-expires", FieldValue::I64(lifetime_ms as i64));
         }
         if self.is_of_cluster {
-            // However often a node fails.
+            // Node failures must not exhaust a delivery limit.
             add("x-delivery-limit", FieldValue::I64(-1));
         }
         if is_limited {
@@ -293,13 +293,13 @@ impl Session {
         FieldTable(arguments)
     }
 
-    /// Has what is written from now on wait until definitions are on disk.
+    /// Holds further output until definitions are persisted.
     pub(in crate::mqtt) fn wait_for_definitions(&mut self) {
         let meta = self.client.broker.meta_applied();
         self.gate = self.gate.max(Positions { meta, ..Positions::default() });
     }
 
-    /// Ends the connection: what is not acknowledged returns to the session's queues, and the session stays or ends.
+    /// Ends the connection: requeues unacknowledged messages, and keeps or deletes the session.
     pub(in crate::mqtt) fn release(&mut self) {
         let connection = self.client.info.id;
         if self.stage != Stage::Waiting {
@@ -332,7 +332,7 @@ impl Session {
         let queues = self.queues.iter_mut().filter_map(Option::take).chain(self.exactly_once.take_queue());
         for queue in queues {
             match lifetime_ms(self.expiry_s) {
-                // Without conditions nothing is refused.
+                // An unconditional delete cannot fail.
                 Some(0) => drop(self.client.broker.remove_queue(&vhost, &queue, DeleteIf::default())),
                 lifetime_ms => self.client.broker.set_queue_lifetime(&vhost, &queue, lifetime_ms),
             }

@@ -33,11 +33,10 @@ use crate::mqtt::trace::ShownResults;
 /// The argument with the subscription identifier.
 const IDENTIFIER: &str = "x-mqtt-subscription-id";
 
-/// How long the replicated queue of a group stays after its last client, if the first one had a session that ends with
-/// its connection.
+/// How long a group's replicated queue outlives its last client, if the first client had a clean session.
 const GROUP_EXPIRY_MS: i64 = 60_000;
 
-/// Most subscriptions of a client.
+/// Maximum subscriptions per client.
 const SUBSCRIPTIONS_MAX: usize = 65_536;
 
 impl Session {
@@ -62,7 +61,7 @@ impl Session {
         Ok(())
     }
 
-    /// Whether a refusal ends the connection: the client breaks the protocol, or wants what it may not.
+    /// Whether a refusal ends the connection: a protocol error, or missing permission if so configured.
     pub(in crate::mqtt) fn ends_with(&self, failure: &Failure) -> bool {
         failure.reason == Reason::PROTOCOL_ERROR
             || failure.reason == Reason::NOT_AUTHORIZED && self.mqtt.settings.disconnect_on_unauthorized
@@ -86,7 +85,7 @@ impl Session {
         Ok(())
     }
 
-    /// Logs why a filter is refused, and returns what the client is told.
+    /// Logs why a filter is refused, and returns the reason code for the client.
     fn note_refusal(&self, filter: &str, failure: &Failure, answer: Kind) -> Reason {
         let name = &self.client.info.name;
         info!(name, client_id = &*self.key.1, filter, %failure, "{answer} with a refusal");
@@ -119,7 +118,7 @@ impl Session {
             }
         }
         if shared.is_some() || named.is_some() {
-            // A message that its client leaves unacknowledged goes to another one, which QoS 2 would forbid.
+            // An unacknowledged message is redelivered to another client, which QoS 2 would forbid.
             subscription.options.qos = wanted.options.qos.min(Qos::AtLeastOnce);
         }
         let qos = subscription.options.qos;
@@ -135,7 +134,7 @@ impl Session {
             topics.next_number(&self.client.broker)
         };
         if before.is_some_and(|before| before != subscription) {
-            // Only now, so that no message is missed.
+            // Unbind after binding, so that no message is missed.
             self.unbind(&binding_key, Some((&*queue, subscription)))?;
         }
         self.delivering.subscriptions.insert(filter, subscription);
@@ -173,7 +172,7 @@ impl Session {
         Ok(true)
     }
 
-    /// The session's queue for subscriptions with this QoS, made if there is none.
+    /// Returns the session's queue for subscriptions with this QoS, declaring it if needed.
     fn queue_of(&mut self, qos: Qos) -> Result<Arc<QueueHandle>, Failure> {
         let index = usize::from(qos != Qos::AtMostOnce);
         if let Some(queue) = &self.queues[index] {
@@ -237,7 +236,7 @@ impl Session {
         Ok(())
     }
 
-    /// The queue of a shared subscription, made if there is none. In a cluster, groups have clients on any node.
+    /// Returns the queue of a shared subscription, declaring it if needed. In a cluster, groups span nodes.
     fn shared_queue(&mut self, own: String) -> Result<Arc<QueueHandle>, Failure> {
         if self.client.vhost.find_queue(&own).is_some() {
             return Ok(self.client.queue_to_read(&own)?);
@@ -263,7 +262,7 @@ impl Session {
         Ok(self.client.declare_queue(declaration)?.queue)
     }
 
-    /// Reads the subscriptions of a session that goes on.
+    /// Restores the subscriptions of a resumed session from its bindings.
     pub(in crate::mqtt) fn restore_subscriptions(&mut self) {
         for queue in self.queues.iter().flatten() {
             let destination = DestinationName::Queue(queue.definition.name.clone());
@@ -275,7 +274,7 @@ impl Session {
         }
     }
 
-    /// Consumes from the queues of others that the session consumed from before.
+    /// Resumes the session's shared subscriptions and those to named queues.
     pub(in crate::mqtt) fn consume_from_others(&mut self) -> Result<(), Failure> {
         let all: Vec<(String, Subscription)> = self
             .delivering
@@ -291,7 +290,7 @@ impl Session {
                 (None, None) => continue,
             };
             if let Err(failure) = outcome {
-                // The queue is gone, or somebody else's. The client would never get in again.
+                // The queue is deleted or not accessible. Failing here would lock the client out for good.
                 self.note_refusal(&filter, &failure, Kind::SubAck);
                 self.unsubscribe(&filter)?;
             }
@@ -300,7 +299,7 @@ impl Session {
     }
 }
 
-/// Reads the arguments of a binding. One that was made by other means has QoS 1.
+/// Reads the arguments of a binding. A binding not created through MQTT has QoS 1.
 fn read(arguments: &FieldTable) -> Subscription {
     let number = |name| arguments.get(name).and_then(FieldValue::as_int);
     let options = number(OPTIONS).and_then(|byte| u8::try_from(byte).ok());
@@ -310,7 +309,7 @@ fn read(arguments: &FieldTable) -> Subscription {
     Subscription { options: options.unwrap_or(default), id }
 }
 
-/// The binding key of a filter. That of a shared subscription matches no topic: it says that the session has it.
+/// Returns the binding key of a filter. A shared subscription's key matches no topic and only records the subscription.
 fn binding_key(filter: &str) -> Result<String, Failure> {
     let key = topic_keys::translate(filter);
     if key.len() > Name::MAX_BYTES {

@@ -1,7 +1,7 @@
 //! `$SYS/broker/...`: the broker's state as topics.
 //!
-//! They are no messages of the exchange, where AMQP clients that want everything would get them. Whoever has subscribed
-//! gets them in a queue of the session, unless that has many messages. An absent client gets none.
+//! Updates bypass the exchange, where AMQP clients bound to everything would get them. They go straight into a
+//! subscriber's session queue, unless it has a backlog. An offline client gets none.
 
 mod subscribed;
 mod values;
@@ -26,13 +26,13 @@ use crate::mqtt::headers::{About, Headers, Retain};
 use crate::mqtt::shared::Mqtt;
 use values::{History, Value};
 
-/// Between two updates, as in Mosquitto.
+/// The update interval, as in Mosquitto.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// So many bridges of other brokers are shown.
+/// Maximum number of other brokers' bridges that are shown.
 const BRIDGES_MAX: usize = 1_000;
 
-/// A client that has so many messages to read gets no more.
+/// A client with this many ready messages gets no updates.
 const BEHIND_MIN: u64 = 1_000;
 
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ pub(in crate::mqtt) struct SysTopics {
     /// By connection and topic filter.
     subscribers: Mutex<HashMap<(u64, Box<str>), Subscriber>>,
     values: Mutex<Vec<Value>>,
-    /// What other brokers say of their bridges to this one.
+    /// Link states published by other brokers' bridges.
     bridges: Mutex<BTreeMap<String, String>>,
 }
 
@@ -59,7 +59,7 @@ impl SysTopics {
         self.values.lock()
     }
 
-    /// What other brokers say of their bridges to this one.
+    /// Returns the link states published by other brokers' bridges.
     fn bridges(&self) -> Vec<Value> {
         self.bridges.lock().iter().map(|(topic, state)| (topic.clone(), state.clone())).collect()
     }
@@ -83,7 +83,7 @@ impl Mqtt {
                     mqtt.update_sys_topics(&mut history, uptime_s);
                     history
                 };
-                // It looks at every session's queue.
+                // The update visits every session's queue.
                 match tokio::task::spawn_blocking(update).await {
                     Ok(same) => history = same,
                     Err(_) => return,
@@ -99,7 +99,7 @@ impl Mqtt {
         self.tell_subscribers(&changed);
     }
 
-    /// Shows what another broker publishes of its bridge, `NAME/state`, from now on.
+    /// Records the link state that another broker's bridge publishes as `NAME/state`.
     pub(in crate::mqtt) fn note_bridge(&self, topic: &str, state: &[u8]) {
         let (Some(name), Ok(state)) = (topic.strip_suffix("/state"), str::from_utf8(state)) else { return };
         let is_own = self.broker.connections().bridges().list().iter().any(|bridge| *bridge.name == *name);

@@ -11,7 +11,7 @@ use crate::mqtt::sys_topics::Subscriber;
 use crate::mqtt::sys_topics::values::PREFIX;
 
 impl Session {
-    /// Has a subscription get the topics, if it is one to them. Returns whether it is.
+    /// Registers a subscription if its filter is for `$SYS` topics. Returns whether it is.
     pub(in crate::mqtt) fn subscribe_to_sys(
         &self,
         filter: &str,
@@ -30,7 +30,7 @@ impl Session {
         true
     }
 
-    /// Has the subscriptions of a session that goes on get the topics when they change.
+    /// Registers the `$SYS` subscriptions of a resumed session for updates.
     pub(in crate::mqtt) fn resume_sys_topics(&self) {
         for (filter, subscription) in self.delivering.subscriptions.iter() {
             let index = usize::from(subscription.options.qos != Qos::AtMostOnce);

@@ -40,7 +40,7 @@ struct Load {
 }
 
 impl Load {
-    /// Takes the count after some more seconds.
+    /// Updates the averages with the count after another `seconds`.
     fn next(&mut self, count: u64, seconds: f64) {
         let per_minute = count.saturating_sub(self.before) as f64 * 60.0 / seconds;
         self.before = count;
@@ -51,7 +51,7 @@ impl Load {
     }
 }
 
-/// What has to be remembered from one time to the next.
+/// State kept between updates.
 #[derive(Debug, Default)]
 pub(in crate::mqtt) struct History {
     loads: [Load; LOADS.len()],
@@ -91,7 +91,7 @@ impl History {
     }
 }
 
-/// Queues of subscriptions whose clients are absent: one for each durable session.
+/// Whether the queue belongs to an offline persistent session. One queue per session matches.
 fn is_of_absent(stats: &QueueStats) -> bool {
     let definition = &stats.queue.definition;
     is_session(&definition.name) && definition.durable && stats.consumers == 0

@@ -1,4 +1,4 @@
-//! Wills that wait for their time, or for the return of their clients.
+//! Delayed wills, which wait until their delay ends or their client reconnects.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(in crate::mqtt) struct DelayedWill {
     pub(in crate::mqtt) stored: Option<StoredWill>,
     /// Whether it is published even if the client returns: it had no delay when the broker crashed.
     pub(in crate::mqtt) is_owed: bool,
-    /// Whether it is that of another node which is gone. If that is back, the will is its business.
+    /// Whether it was adopted from a failed node. If that node returns, it handles the will itself.
     pub(in crate::mqtt) is_lost: bool,
 }
 

@@ -1,4 +1,4 @@
-//! In a cluster, another node publishes the wills of one that is gone.
+//! In a cluster, a surviving node publishes the wills of a failed node.
 
 use posthouse_model::ids::Seq;
 use posthouse_model::props::HeaderView;
@@ -15,7 +15,7 @@ use crate::mqtt::wills::of_all::Latest;
 use crate::mqtt::wills::stored::{FoundWill, StoredWill};
 
 impl Mqtt {
-    /// Learns which wills there are on all nodes. Reads from disk.
+    /// Updates the index of all nodes' wills. Reads from disk.
     pub(in crate::mqtt) fn follow_wills(&self, vhost: &VirtualHost) {
         if let Some(queue) = vhost.find_queue(&of_cluster(WILLS.to_owned())) {
             let mut all = self.wills_of_all.lock();
@@ -23,8 +23,8 @@ impl Mqtt {
         }
     }
 
-    /// The wills that this node is to publish, because it leads their queue and their own one is gone, or because it
-    /// was killed itself.
+    /// Returns the wills that this node must publish: those of failed nodes if it leads the queue, and its own from
+    /// before a crash.
     pub(in crate::mqtt) fn lost_wills(&self, vhost: &VirtualHost) -> Vec<FoundWill> {
         let Some(queue) = vhost.find_queue(&of_cluster(WILLS.to_owned())) else { return Vec::new() };
         let (leads, own) = (vhost.home_elsewhere(queue.id).is_none(), &self.broker.settings().node_name);
@@ -40,13 +40,13 @@ impl Mqtt {
                 .map(|(id, _)| (vhost.name().clone(), id.clone()))
                 .collect()
         };
-        // Others wait for their clients already.
+        // Skip wills that are already scheduled.
         lost.retain(|key| !self.wills.lock().contains_key(key));
         lost.iter().filter_map(|key| self.lost_will(key)).collect()
     }
 
-    /// Learns everything that was said of wills on any node before the call, if one of these clients seems to have one
-    /// whose node is gone: a node that was away does not know yet that another has published it. Blocks.
+    /// Catches up on all nodes' wills if one of these clients seems to have a will from a failed node: a node that was
+    /// offline may not know that the will is already published. Blocks.
     pub(in crate::mqtt) fn check_lost_wills<'a>(
         &self,
         vhost: &VirtualHost,
@@ -55,7 +55,7 @@ impl Mqtt {
         if clients.any(|key| key.0 == *vhost.name() && self.place_of_lost(key).is_some())
             && let Some(queue) = vhost.find_queue(&of_cluster(WILLS.to_owned()))
         {
-            // Without a leader, what is known here must do.
+            // Without a leader, the local state is used.
             self.broker.catch_up_queue(&queue);
             self.follow_wills(vhost);
         }

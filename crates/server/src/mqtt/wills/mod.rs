@@ -32,14 +32,14 @@ use crate::mqtt::shared::Mqtt;
 use crate::mqtt::wills::delayed::DelayedWill;
 use crate::mqtt::wills::stored::FoundWill;
 
-/// Most wills that wait. Others are published at once.
+/// Maximum delayed wills. Further wills are published at once.
 const WILLS_MAX: usize = 10_000;
 
-/// Seconds after a crash of the broker in which subscribers return.
+/// Seconds that subscribers get to reconnect after a crash of the broker.
 const RETURN_S: u32 = 10;
 
 impl DelayedWill {
-    /// Publishes it on behalf of its user, as they are permitted by now.
+    /// Publishes the will on behalf of its user, under the user's current permissions.
     pub(in crate::mqtt) fn publish(self, mqtt: &Mqtt) {
         if self.is_lost && mqtt.lost_will(&self.key).is_none() {
             return;
@@ -50,20 +50,20 @@ impl DelayedWill {
         self.discard(mqtt);
     }
 
-    /// Forgets it.
+    /// Discards the will without publishing it.
     fn discard(self, mqtt: &Mqtt) {
         if let Some(stored) = self.stored {
             stored.remove(&mqtt.broker);
         }
     }
 
-    /// Its client has returned; `is_clean` when it does not want its former session.
+    /// Handles the client's reconnect; `is_clean` if it asked for a clean start.
     pub(in crate::mqtt) fn client_returned(self, mqtt: &Mqtt, is_clean: bool) {
-        // The session that it belongs to ends before its time.
+        // A clean start ends the will's session before the delay is over.
         if is_clean || self.is_owed { self.publish(mqtt) } else { self.discard(mqtt) }
     }
 
-    /// Has it published after some seconds, unless its client returns.
+    /// Schedules the will for publishing after `delay_s`, unless its client reconnects.
     fn wait(self, mqtt: &Arc<Mqtt>, delay_s: u32) {
         let (key, connection) = (self.key.clone(), self.connection);
         {
@@ -111,7 +111,7 @@ impl DelayedWill {
 }
 
 impl Mqtt {
-    /// Has the wills published that a crash of the broker has left.
+    /// Schedules the wills left by a crash of the broker.
     pub(in crate::mqtt) fn restore_wills(self: &Arc<Self>) {
         for found in stored::find_all(&self.broker) {
             let (will, delay_s) = self.delay(found, false);
@@ -119,7 +119,7 @@ impl Mqtt {
         }
     }
 
-    /// Has the wills published of clients whose node is gone.
+    /// Schedules the wills of clients whose node has failed.
     pub(in crate::mqtt) fn adopt_wills(self: &Arc<Self>, vhost: &VirtualHost) {
         self.follow_wills(vhost);
         for found in self.lost_wills(vhost) {
@@ -134,7 +134,7 @@ impl Mqtt {
         self.wills.take(key).or_else(|| lost().map(|found| self.delay(found, true).0))
     }
 
-    /// A will that was found, and the seconds that it waits.
+    /// Converts a recovered will to a delayed one. Also returns its delay in seconds.
     fn delay(&self, found: FoundWill, is_lost: bool) -> (DelayedWill, u32) {
         let FoundWill { key, identity, connect, stored } = found;
         let delay_s = connect.read().map_or(0, |connect| delay_of(&connect));
@@ -151,7 +151,7 @@ fn delay_of(connect: &Connect<'_>) -> u32 {
 }
 
 impl Session {
-    /// Publishes the will, now or later, unless the client has disconnected in good order.
+    /// Publishes the will, now or later, unless the client has disconnected normally.
     pub(in crate::mqtt) fn publish_will(&mut self) {
         let Some(bytes) = self.connect.take() else { return };
         let mut delay_s = 0;

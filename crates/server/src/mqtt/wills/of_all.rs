@@ -1,8 +1,7 @@
-//! Wills in a cluster: all nodes have their queue, so that one publishes the wills of another that is gone.
+//! Wills in a cluster: their queue is replicated, so that a surviving node can publish the wills of a failed one.
 //!
-//! A message has a will, or without a body says that a client's will is over. The client's identifier is its routing
-//! key, and its connection is where an exchange would be: `run/connection/node`, where the run differs after each start
-//! of the node.
+//! A message holds a will, or is a tombstone if it has no body. Its routing key is the client identifier, and its
+//! exchange field names the connection: `run/connection/node`, where the run differs after each start of the node.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,11 +29,11 @@ pub(in crate::mqtt) struct WillsOfAll {
     run: u64,
 }
 
-/// Those of a virtual host.
+/// The will index of one virtual host.
 #[derive(Debug, Default)]
 pub(in crate::mqtt) struct Known {
     queue: Option<QueueId>,
-    /// The first message that was not looked at.
+    /// The next message to index.
     next: Option<Seq>,
     /// The last will of each client.
     pub(in crate::mqtt) latest: HashMap<Arc<str>, Latest>,
@@ -62,7 +61,7 @@ impl WillsOfAll {
         format!("{}/{}/{}", self.run, client.info.id, client.broker.settings().node_name)
     }
 
-    /// Whether a connection has ended without a word, because its node was killed or cannot be reached.
+    /// Whether a connection was lost because its node was killed or is unreachable.
     pub(in crate::mqtt) fn is_lost(&self, broker: &Broker, connection: &str) -> bool {
         let mut parts = connection.splitn(3, '/');
         let (run, node) = (parts.next(), parts.nth(1).unwrap_or_default());
@@ -74,7 +73,7 @@ impl WillsOfAll {
 }
 
 impl Known {
-    /// Learns what is new. The node that leads the queue removes what is out of date.
+    /// Indexes new messages. The queue's leader removes outdated ones.
     pub(in crate::mqtt) fn follow(&mut self, broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>) {
         if self.queue != Some(queue.id) {
             *self = Self { queue: Some(queue.id), ..Self::default() };
@@ -109,7 +108,7 @@ impl Known {
     }
 }
 
-/// Says on all nodes that a will is over.
+/// Cancels a will on all nodes, by storing a tombstone.
 pub(in crate::mqtt) fn end(broker: &Arc<Broker>, queue: &QueueHandle, client_id: &str, connection: &str) {
     let Ok(vhost) = broker.vhost(&queue.definition.vhost) else { return };
     let client = Client::operator(broker.clone(), vhost);

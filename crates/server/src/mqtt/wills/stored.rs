@@ -28,7 +28,7 @@ use crate::mqtt::opening::connect_bytes::ConnectBytes;
 use crate::mqtt::own_queue;
 use crate::mqtt::wills::of_all::{self, WillsOfAll};
 
-/// Taken while a will is stored, whose number is that of the queue's last message then.
+/// Held while a will is stored, so that the queue's last message is that will.
 static STORING: Mutex<()> = Mutex::new(());
 
 /// A will's place on disk.
@@ -40,9 +40,9 @@ pub(in crate::mqtt) struct StoredWill {
 
 #[derive(Debug)]
 enum Place {
-    /// Only this node has it, as the message with this number.
+    /// Node-local, as the message with this number.
     Number(Seq),
-    /// All nodes have it, as that of this client and connection.
+    /// Replicated, under this client identifier and connection.
     OfAll(Box<(Arc<str>, String)>),
 }
 
@@ -109,7 +109,7 @@ impl StoredWill {
     }
 }
 
-/// Reads the wills that a crash has left. Of two of one client the later one holds; users who were deleted have none.
+/// Reads the wills left by a crash. A client's latest will wins; wills of deleted users are dropped.
 pub(in crate::mqtt) fn find_all(broker: &Arc<Broker>) -> Vec<FoundWill> {
     let (mut latest, mut unwanted): (HashMap<ClientKey, (Seq, FoundWill)>, Vec<StoredWill>) =
         Default::default();
@@ -126,7 +126,7 @@ pub(in crate::mqtt) fn find_all(broker: &Arc<Broker>) -> Vec<FoundWill> {
                 return unwanted.push(stored);
             };
             let key = (vhost.name().clone(), client_id);
-            // A message may be shown again.
+            // A message may be visited twice.
             if latest.get(&key).is_none_or(|(known, _)| *known < number) {
                 let will = FoundWill { key: key.clone(), identity, connect, stored };
                 unwanted.extend(latest.insert(key, (number, will)).map(|(_, former)| former.stored));

@@ -4,18 +4,18 @@ use crate::packet::Kind;
 use crate::property::Property;
 use crate::reason::Reason;
 
-/// What is wrong with a packet. The connection ends: in 5.0 with [`Self::reason`], in 3.x without a word.
+/// A malformed or invalid packet. The connection ends: in 5.0 with [`Self::reason`], in 3.x silently.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PacketError {
-    /// It ends within a field.
+    /// The packet ends within a field.
     #[error("the packet ends within its {0}")]
     Truncated(&'static str),
-    /// Something follows its last field.
+    /// Bytes follow the last field.
     #[error("expected the end of {kind}, got {bytes} more bytes")]
     TrailingBytes {
         /// The packet.
         kind: Kind,
-        /// How much follows.
+        /// The number of extra bytes.
         bytes: usize,
     },
     /// A length has too many bytes.
@@ -40,9 +40,9 @@ pub enum PacketError {
     BadFlags {
         /// The packet.
         kind: Kind,
-        /// What the specification reserves.
+        /// The flags that the specification requires.
         expected: u8,
-        /// What came.
+        /// The flags received.
         got: u8,
     },
     /// Reserved bits within the packet are set, or flags contradict each other.
@@ -50,7 +50,7 @@ pub enum PacketError {
     BadBits {
         /// The field.
         field: &'static str,
-        /// What came.
+        /// The bits received.
         got: u8,
     },
     /// There is no such QoS.
@@ -81,10 +81,10 @@ pub enum PacketError {
         /// Its value.
         got: u32,
     },
-    /// There are more of them than a packet may have.
+    /// The packet has too many filters or user properties.
     #[error("expected at most {max} {what} in a packet")]
     TooMany {
-        /// What there are too many of.
+        /// The name of the items.
         what: &'static str,
         /// The largest number.
         max: usize,
@@ -94,7 +94,7 @@ pub enum PacketError {
     BadReason {
         /// The packet.
         kind: Kind,
-        /// What came.
+        /// The code received.
         code: u8,
     },
     /// A packet identifier is 0.
@@ -115,7 +115,7 @@ pub enum PacketError {
 }
 
 impl PacketError {
-    /// The reason code that tells the other side.
+    /// Returns the reason code to send to the peer.
     pub fn reason(&self) -> Reason {
         match self {
             Self::TooLarge { .. } => Reason::PACKET_TOO_LARGE,

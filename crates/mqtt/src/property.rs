@@ -1,4 +1,4 @@
-//! Properties of 5.0: checked once, and read where they lie.
+//! Properties of 5.0: validated once, and read in place.
 
 use std::fmt;
 

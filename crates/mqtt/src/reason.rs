@@ -101,8 +101,8 @@ impl Reason {
         }
     }
 
-    /// The return code of a CONNACK of 3.1 and 3.1.1 that says nearly the same. There is none for a CONNECT that breaks
-    /// the protocol: the connection is closed without an answer (MQTT-3.1.4-1 of 3.1.1).
+    /// Returns the closest CONNACK return code of 3.1 and 3.1.1. There is none for a CONNECT that breaks the protocol:
+    /// the connection is closed without a response (MQTT-3.1.4-1 of 3.1.1).
     pub fn connect_return_code(self) -> Option<u8> {
         Some(match self {
             Self::SUCCESS => 0,
@@ -118,7 +118,7 @@ impl Reason {
         })
     }
 
-    /// The reason as a CONNACK of 5.0 can have it.
+    /// Maps the reason to one that a 5.0 CONNACK may carry.
     pub(crate) fn of_conn_ack(self) -> Self {
         match Self::read(self.0, Kind::ConnAck) {
             Ok(reason) => reason,

@@ -4,13 +4,13 @@
 
 use crate::errors::PacketError;
 
-/// Subscriptions that share a queue begin so.
+/// The prefix of shared subscriptions.
 const SHARED: &str = "$share/";
 
 /// Checks a topic name: not empty, and no wildcards (MQTT-3.3.2-2, MQTT-4.7.3-1).
 ///
 /// # Errors
-/// It is none.
+/// It is invalid.
 #[inline]
 pub fn check_name(name: &str) -> Result<(), PacketError> {
     let has_wildcard = || name.bytes().any(|byte| matches!(byte, b'+' | b'#'));
@@ -20,7 +20,7 @@ pub fn check_name(name: &str) -> Result<(), PacketError> {
 /// Checks a topic filter: wildcards stand for whole levels, `#` for the last (MQTT-4.7.1-1 and -2).
 ///
 /// # Errors
-/// It is none.
+/// It is invalid.
 pub fn check_filter(filter: &str) -> Result<(), PacketError> {
     let mut levels = filter.split('/').peekable();
     while let Some(level) = levels.next() {

@@ -1,5 +1,5 @@
-//! Reading and writing the fields of packets: big-endian integers, text and bytes behind a length u16, and integers of
-//! one to four bytes with seven bits each, the lowest first.
+//! Reads and writes packet fields: big-endian integers, text and bytes with a u16 length prefix, and variable-length
+//! integers of one to four bytes with seven bits each, the lowest first.
 
 use crate::errors::PacketError;
 
@@ -42,14 +42,14 @@ impl<'a> Reader<'a> {
         self.array(field).map(u32::from_be_bytes)
     }
 
-    /// Bytes behind their length.
+    /// Reads length-prefixed bytes.
     #[inline]
     pub(crate) fn binary(&mut self, field: &'static str) -> Result<&'a [u8], PacketError> {
         let length = self.u16(field)?;
         self.bytes(usize::from(length), field)
     }
 
-    /// Text behind its length. U+0000 is refused, as the specifications want (MQTT-1.5.4-2).
+    /// Reads length-prefixed text. U+0000 is refused, as the specifications require (MQTT-1.5.4-2).
     #[inline]
     pub(crate) fn text(&mut self, field: &'static str) -> Result<&'a str, PacketError> {
         let bytes = self.binary(field)?;
@@ -59,7 +59,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// An integer of variable length.
+    /// Reads a variable-length integer.
     #[inline]
     pub(crate) fn variable(&mut self, field: &'static str) -> Result<u32, PacketError> {
         match read_variable(self.rest)? {
@@ -109,7 +109,7 @@ pub(crate) fn variable_bytes(value: u32) -> usize {
     }
 }
 
-/// Appends bytes behind their length. More than 65,535 are cut; callers check what users give them.
+/// Appends length-prefixed bytes, truncated to 65,535; callers validate user input.
 #[inline]
 pub(crate) fn put_binary(out: &mut Vec<u8>, bytes: &[u8]) {
     let bytes = &bytes[..bytes.len().min(usize::from(u16::MAX))];
@@ -117,7 +117,7 @@ pub(crate) fn put_binary(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Appends what `write` writes behind its length as an integer of variable length.
+/// Appends the output of `write`, prefixed with its length as a variable-length integer.
 pub(crate) fn put_with_length(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let at = out.len();
     // Nearly always one byte is enough.

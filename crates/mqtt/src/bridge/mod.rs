@@ -1,8 +1,7 @@
 //! The parts of a bridge to another broker that need no socket.
 //!
-//! What is to go to the other broker is in a session of this one, and the reverse. So a bridge has no messages of its
-//! own: it passes packets from one session to the other, with their identifiers, and each side answers for what it has
-//! taken.
+//! Each broker buffers its outgoing messages in a session. So a bridge holds no messages: it forwards packets between
+//! the two sessions with their identifiers, and each side acknowledges the messages it has accepted.
 //!
 //! ```text
 //! this broker                            the other broker

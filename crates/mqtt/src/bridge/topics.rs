@@ -12,7 +12,7 @@ use std::str::FromStr;
 use crate::packet::Qos;
 use crate::topic;
 
-/// What is expected of a line.
+/// The syntax of a line.
 pub const EXPECTED: &str = "PATTERN [out|in|both [QOS [LOCAL-PREFIX REMOTE-PREFIX]]]";
 
 /// Where messages go.
@@ -78,7 +78,7 @@ impl FromStr for Line {
         if line.prefixes.iter().any(has_wildcard) || filters.iter().any(is_bad) {
             return Err(LineError("which make a topic filter with each prefix"));
         }
-        // Those of the other broker may be read, and go to topics of another name.
+        // The other broker's `$` topics may be read, under another local name.
         let written = if line.direction == Direction::In { 1 } else { 2 };
         if filters[..written].iter().any(|filter| filter.starts_with('$')) {
             return Err(LineError("and no topics that are a broker's own"));
@@ -132,12 +132,12 @@ impl Topics {
         self.0.iter().map(|entry| &entry.line)
     }
 
-    /// What is subscribed to at this broker, for the other one. Of filters that are there twice the higher QoS holds.
+    /// Returns the filters to subscribe to at this broker. Of duplicate filters the higher QoS wins.
     pub fn local_filters(&self) -> Vec<(&str, Qos)> {
         self.filters(Direction::Out, 0)
     }
 
-    /// What is subscribed to at the other broker.
+    /// Returns the filters to subscribe to at the other broker.
     pub fn remote_filters(&self) -> Vec<(&str, Qos)> {
         self.filters(Direction::In, 1)
     }

@@ -32,9 +32,9 @@ pub enum ClientError {
     /// CONNACK with an error.
     #[error("the server refused the connection: {reason}{}", shown(text))]
     Refused {
-        /// Why; for 3.x the code of 5.0 that says the same.
+        /// The reason code; for 3.x its 5.0 equivalent.
         reason: Reason,
-        /// What the server adds, or empty.
+        /// The server's reason string, or empty.
         text: String,
     },
     /// DISCONNECT by the server.
@@ -42,7 +42,7 @@ pub enum ClientError {
     Disconnected {
         /// Why.
         reason: Reason,
-        /// What the server adds, or empty.
+        /// The server's reason string, or empty.
         text: String,
     },
 }
@@ -51,7 +51,7 @@ fn shown(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!(", {text:?}") }
 }
 
-/// What the server has sent.
+/// An event from the server.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Event<'a> {
     /// The connection is open.
@@ -60,7 +60,7 @@ pub enum Event<'a> {
     Message(Publish<'a>),
     /// The server is done with a message that was published with QoS 1 or 2.
     Acknowledged {
-        /// What [`Client::publish`] has returned.
+        /// The number that [`Client::publish`] returned.
         number: u64,
         /// An error if the server did not take it.
         reason: Reason,
@@ -92,7 +92,7 @@ pub struct Message<'a> {
 #[derive(Debug)]
 pub struct Client {
     version: Version,
-    /// Most messages with QoS 1 or 2 that the server takes before it answers.
+    /// Maximum unacknowledged messages with QoS 1 or 2 that the server accepts.
     window: usize,
     in_flight: InFlight<u64>,
     /// Messages that were published.
@@ -116,8 +116,8 @@ impl Client {
         }
     }
 
-    /// Looks for the next event in `input`. Returns how many bytes are done with, and the event; without one, more
-    /// input is needed. Answers are appended to `out`.
+    /// Decodes the next event from `input`. Returns the bytes consumed and the event; without an event, more input is
+    /// needed. Responses are appended to `out`.
     ///
     /// # Errors
     /// The connection is over.
@@ -149,7 +149,7 @@ impl Client {
                 Event::Connected(terms)
             }
             Packet::Publish(publish) if self.received.contains(&publish.head.id) => {
-                // The server has not seen that it was received.
+                // A duplicate: the server has not seen the PUBREC.
                 write_ack(out, Kind::PubRec, publish.head.id, self.version, Reason::SUCCESS);
                 return Ok(None);
             }
@@ -187,7 +187,7 @@ impl Client {
         None
     }
 
-    /// Publishes a message. Returns its number, from 0; none while the server takes no more before it has answered.
+    /// Publishes a message. Returns its number, from 0; none while the in-flight window is full.
     pub fn publish(&mut self, message: &Message<'_>, out: &mut Vec<u8>) -> Option<u64> {
         let Message { topic, qos, retain, properties, payload } = *message;
         let number = self.published;
@@ -239,7 +239,7 @@ impl Client {
         id
     }
 
-    /// An identifier that no message in flight has: those have others as long as few are in flight.
+    /// Returns a packet identifier that is not in flight. Counts down, away from the identifiers of messages.
     fn next_request(&mut self) -> u16 {
         loop {
             self.request = self.request.checked_sub(1).filter(|id| *id > 0).unwrap_or(u16::MAX);

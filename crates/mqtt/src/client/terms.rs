@@ -5,12 +5,12 @@ use crate::packet::{ConnAck, PACKET_BYTES_MAX, Qos, Version};
 use crate::property::{Properties, Property};
 use crate::reason::Reason;
 
-/// What a server takes. 3.x cannot say most of it.
+/// A server's limits and capabilities. 3.x cannot express most of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Terms {
-    /// Whether a former session goes on.
+    /// Whether an earlier session is resumed.
     pub session_present: bool,
-    /// Most messages with QoS 1 or 2 before it answers.
+    /// Maximum unacknowledged messages with QoS 1 or 2.
     pub receive_max: u16,
     /// The highest QoS.
     pub qos_max: Qos,
@@ -18,14 +18,14 @@ pub struct Terms {
     pub retains: bool,
     /// The largest packet.
     pub packet_bytes_max: usize,
-    /// Seconds that hold instead of the keep alive in CONNECT.
+    /// The server's override of the keep alive in CONNECT, in seconds.
     pub keep_alive_s: Option<u16>,
     /// The highest topic alias.
     pub topic_alias_max: u16,
 }
 
 impl Terms {
-    /// Reads them.
+    /// Reads the terms from CONNACK.
     ///
     /// # Errors
     /// The server refuses the connection.
@@ -57,7 +57,7 @@ impl Terms {
     }
 }
 
-/// What a server adds to a reason code, or nothing.
+/// Returns the reason string, or an empty one.
 pub(super) fn text(properties: Properties<'_>) -> String {
     properties.text(Property::ReasonString).unwrap_or_default().to_owned()
 }

@@ -11,7 +11,7 @@ fn connected(version: Version) -> Client {
     });
     let (bytes, event) = client.receive(&input, &mut out).unwrap();
     let Some(Event::Connected(terms)) = event else { panic!("{event:?}") };
-    // 3.1 cannot say that there is a session.
+    // 3.1 has no session-present flag.
     let is_present = version > Version::V31;
     assert_eq!((bytes, terms.session_present, out.is_empty()), (input.len(), is_present, true));
     if version == Version::V5 {

@@ -9,7 +9,7 @@ use crate::wire::Reader;
 /// CONNACK
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct ConnAck<'a> {
-    /// Whether a session goes on.
+    /// Whether an earlier session is resumed.
     pub session_present: bool,
     /// Reason code of 5.0, or return code of 3.x.
     pub code: u8,
@@ -35,7 +35,7 @@ impl<'a> ConnAck<'a> {
     }
 }
 
-/// Appends a CONNACK. 3.x gets the return code that says nearly the same, and nothing where there is none.
+/// Appends a CONNACK. 3.x gets the closest return code, or no packet if there is none.
 pub fn write_conn_ack(
     out: &mut Vec<u8>,
     version: Version,
@@ -78,7 +78,7 @@ impl<'a> Ack<'a> {
     }
 }
 
-/// Appends PUBACK, PUBREC, PUBREL or PUBCOMP. 3.x cannot say a reason.
+/// Appends PUBACK, PUBREC, PUBREL or PUBCOMP. 3.x has no reason code.
 #[inline]
 pub fn write_ack(out: &mut Vec<u8>, kind: Kind, id: u16, version: Version, reason: Reason) {
     let [high, low] = id.to_be_bytes();
@@ -130,7 +130,7 @@ pub fn write_auth(out: &mut Vec<u8>, reason: Reason, method: &str, data: &[u8]) 
     });
 }
 
-/// Reads a reason code and properties, which may be left out from behind.
+/// Reads a reason code and properties; trailing fields may be omitted.
 fn read_result<'a>(
     reader: &mut Reader<'a>,
     kind: Kind,

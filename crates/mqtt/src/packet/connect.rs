@@ -14,7 +14,7 @@ const WILL_RETAIN: u8 = 1 << 5;
 const PASSWORD: u8 = 1 << 6;
 const USER_NAME: u8 = 1 << 7;
 
-/// In the protocol level.
+/// The bridge flag in the protocol level.
 const BRIDGE: u8 = 1 << 7;
 
 /// The first packet of a connection.
@@ -22,8 +22,8 @@ const BRIDGE: u8 = 1 << 7;
 pub struct Connect<'a> {
     /// The version that the client speaks.
     pub version: Version,
-    /// Whether the client is a bridge: a broker that wants none of its own messages back, and to know which are to be
-    /// retained. Mosquitto's say so in the highest bit of the protocol level.
+    /// Whether the client is a bridge: a broker that does not want its own messages back, and wants the retain flag
+    /// preserved. Mosquitto signals this in the highest bit of the protocol level.
     pub is_bridge: bool,
     /// Whether a former session is discarded.
     pub clean: bool,
@@ -39,7 +39,7 @@ pub struct Connect<'a> {
     pub properties: Properties<'a>,
 }
 
-/// What a client logs in with.
+/// A client's credentials.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub struct Login<'a> {
     /// The user name.

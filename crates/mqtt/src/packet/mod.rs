@@ -160,7 +160,7 @@ impl fmt::Display for Kind {
 /// A packet.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Packet<'a> {
-    /// CONNECT, which says the version of all others.
+    /// CONNECT, which sets the version of all later packets.
     Connect(Box<Connect<'a>>),
     /// CONNACK
     ConnAck(ConnAck<'a>),
@@ -182,18 +182,18 @@ pub enum Packet<'a> {
     Disconnect(Disconnect<'a>),
 }
 
-/// A packet's bytes, whole and not looked into.
+/// A complete packet that is not decoded yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Frame<'a> {
     /// Its type.
     pub kind: Kind,
     /// The lower half of its first byte.
     pub flags: u8,
-    /// What follows the fixed header.
+    /// The bytes after the fixed header.
     pub body: &'a [u8],
 }
 
-/// Finds the packet at the start of `input`, and how many bytes it takes; `None` when it is not there whole.
+/// Finds the packet at the start of `input`, and its length; `None` if it is incomplete.
 ///
 /// # Errors
 /// Its type or length is malformed, or it has more than `max` bytes: that is known before it is there.
@@ -213,7 +213,7 @@ pub fn next_frame(input: &[u8], max: usize) -> Result<Option<(Frame<'_>, usize)>
 }
 
 impl<'a> Frame<'a> {
-    /// Reads the packet. All but CONNECT have the `version` that CONNECT has said.
+    /// Decodes the packet. All but CONNECT are read in the `version` that CONNECT has set.
     ///
     /// # Errors
     /// It is malformed, or breaks a rule that can be seen in it alone.

@@ -20,7 +20,7 @@ pub struct Publish<'a> {
     pub payload: &'a [u8],
 }
 
-/// What precedes the properties of a message.
+/// The fields before the properties of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PublishHead<'a> {
     /// The topic; empty when an alias stands for it.
@@ -36,7 +36,7 @@ pub struct PublishHead<'a> {
 }
 
 impl PublishHead<'_> {
-    /// Bytes of the packet behind its fixed header.
+    /// Returns the size of the packet without its fixed header.
     #[inline]
     fn body_bytes(&self, version: Version, property_bytes: usize, payload_bytes: usize) -> usize {
         let id_bytes = if self.qos == Qos::AtMostOnce { 0 } else { 2 };
@@ -47,7 +47,7 @@ impl PublishHead<'_> {
         2 + self.topic.len() + id_bytes + property_bytes + payload_bytes
     }
 
-    /// Bytes of the packet with so many bytes of properties and payload.
+    /// Returns the size of the packet with these sizes of properties and payload.
     #[inline]
     pub fn packet_bytes(&self, version: Version, property_bytes: usize, payload_bytes: usize) -> usize {
         let body_bytes = self.body_bytes(version, property_bytes, payload_bytes);

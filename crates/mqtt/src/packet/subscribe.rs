@@ -21,7 +21,7 @@ pub enum RetainHandling {
     Never,
 }
 
-/// What a client wants of a subscription.
+/// The options of a subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct SubscribeOptions {
     /// The highest QoS of its deliveries.
@@ -57,7 +57,7 @@ impl SubscribeOptions {
         })
     }
 
-    /// The same as a byte.
+    /// Encodes the options as a byte.
     pub fn byte(self) -> u8 {
         self.qos as u8
             | u8::from(self.no_local) << 2
@@ -73,7 +73,7 @@ pub struct Subscribe<'a> {
     pub id: u16,
     /// Properties of 5.0.
     pub properties: Properties<'a>,
-    /// What is subscribed to.
+    /// The filters to subscribe to.
     pub filters: Filters<'a>,
 }
 
@@ -84,7 +84,7 @@ pub struct Unsubscribe<'a> {
     pub id: u16,
     /// Properties of 5.0.
     pub properties: Properties<'a>,
-    /// What is unsubscribed from. Options are the default.
+    /// The filters to unsubscribe from, with default options.
     pub filters: Filters<'a>,
 }
 
@@ -230,7 +230,7 @@ pub fn write_sub_ack(out: &mut Vec<u8>, id: u16, version: Version, reasons: &[Re
     });
 }
 
-/// Appends an UNSUBACK. 3.x says no results.
+/// Appends an UNSUBACK. 3.x has no reason codes.
 pub fn write_unsub_ack(out: &mut Vec<u8>, id: u16, version: Version, reasons: &[Reason]) {
     put_packet(out, Kind::UnsubAck.first_byte(), |out| {
         put_head(out, id, version, |_| {});

@@ -180,7 +180,7 @@ fn answers_are_read_as_written() {
             properties.number(Property::ReceiveMaximum, 10);
         });
         let Ok(Packet::ConnAck(ack)) = read(&out, version) else { panic!() };
-        // 3.1 cannot say it.
+        // 3.1 has no session-present flag.
         assert_eq!((ack.session_present, ack.code), (version > Version::V31, 0));
     }
     let mut out = Vec::new();
@@ -244,7 +244,7 @@ proptest! {
         if let Ok(Some((frame, taken))) = next_frame(&bytes, 64) {
             prop_assert_eq!(taken, bytes.len());
             if let Ok(packet) = frame.read(version) {
-                // What was read can be written, and is the same when it is read again.
+                // A decoded packet survives a round trip.
                 let version = if let Packet::Connect(connect) = &packet { connect.version } else { version };
                 if let Some(again) = rewrite(&packet, version) {
                     let same = read(&again, version).map(|packet| rewrite(&packet, version));

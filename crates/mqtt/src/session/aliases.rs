@@ -40,7 +40,7 @@ impl ReceivedAliases {
     }
 }
 
-/// Aliases for topics that are sent: the first ones get them.
+/// Aliases for outgoing topics, assigned first come, first served.
 #[derive(Debug, Default)]
 pub struct SentAliases {
     aliases: HashMap<Box<str>, u16, RandomState>,

@@ -19,7 +19,7 @@ pub fn id_of(number: u64) -> u16 {
     (number % u64::from(OWN_MAX)) as u16 + 1
 }
 
-/// Messages that were sent and are not acknowledged. `T` is what the session knows of one.
+/// Messages that were sent and are not acknowledged. `T` is the session's data for each.
 #[derive(Debug)]
 pub struct InFlight<T> {
     messages: HashMap<u16, Sent<T>, RandomState>,
@@ -35,12 +35,12 @@ struct Sent<T> {
     is_released: bool,
 }
 
-/// What an acknowledgement leads to.
+/// The result of an acknowledgement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Acknowledged<T> {
-    /// The message is acknowledged for good.
+    /// The acknowledgement flow is complete.
     Done(T),
-    /// The client has the message: PUBREL is due. False when it was sent before.
+    /// The client has the message: send PUBREL. The flag is false if PUBREL was sent before.
     Release(T, bool),
     /// There is no such message, or not in this state.
     Unknown,
@@ -85,7 +85,7 @@ impl<T: Copy> InFlight<T> {
         self.messages.insert(id, Sent { message, qos: Qos::ExactlyOnce, is_released: true });
     }
 
-    /// Takes PUBACK, PUBREC or PUBCOMP; `is_refused` when the client does not want the message.
+    /// Handles PUBACK, PUBREC or PUBCOMP; `is_refused` if it has an error code.
     #[inline]
     pub fn acknowledge(&mut self, kind: Kind, id: u16, is_refused: bool) -> Acknowledged<T> {
         let Entry::Occupied(mut entry) = self.messages.entry(id) else { return Acknowledged::Unknown };
@@ -103,7 +103,7 @@ impl<T: Copy> InFlight<T> {
         Acknowledged::Done(entry.remove().message)
     }
 
-    /// Removes the messages that `is_gone` names.
+    /// Removes the messages for which `is_gone` returns true.
     pub fn forget(&mut self, is_gone: impl Fn(&T) -> bool) {
         self.messages.retain(|_, sent| !is_gone(&sent.message));
     }

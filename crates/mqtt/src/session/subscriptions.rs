@@ -1,4 +1,4 @@
-//! What a client has subscribed to, and the terms on which it gets a message.
+//! A client's subscriptions, and the options with which it gets a message.
 
 use std::collections::HashMap;
 
@@ -7,24 +7,24 @@ use foldhash::quality::RandomState;
 use crate::packet::{Qos, SubscribeOptions};
 use crate::topic;
 
-/// Topics whose terms are remembered.
+/// Maximum topics whose terms are cached.
 const REMEMBERED_MAX: usize = 4_096;
 
 /// A subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Subscription {
-    /// What the client wants, with the QoS that it was granted.
+    /// The client's options, with the granted QoS.
     pub options: SubscribeOptions,
     /// The identifier that deliveries have.
     pub id: Option<u32>,
 }
 
-/// What all subscriptions that match a topic say together.
+/// The combined options of all subscriptions that match a topic.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Terms {
-    /// The highest QoS of them.
+    /// Their highest QoS.
     pub qos: Qos,
-    /// Whether one wants to know that a message is to be retained.
+    /// Whether any of them preserves the retain flag.
     pub retain_as_published: bool,
     /// Their identifiers.
     pub ids: Vec<u32>,
@@ -33,13 +33,13 @@ pub struct Terms {
 /// For messages of others, and for those of the client itself.
 type OfTopic = [Option<Terms>; 2];
 
-/// Subscriptions that are looked up one by one. Most clients have fewer, which take less memory so.
+/// Maximum subscriptions in a linear list, which uses less memory than a map. Most clients have fewer.
 const LISTED_MAX: usize = 8;
 
 /// The subscriptions of a client.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
-    /// All of them, or none while there are more than [`LISTED_MAX`].
+    /// All subscriptions; empty while there are more than [`LISTED_MAX`].
     list: Vec<(Box<str>, Subscription)>,
     #[expect(clippy::box_collection, reason = "few clients have it, and it is large")]
     map: Option<Box<HashMap<Box<str>, Subscription, RandomState>>>,
@@ -84,7 +84,7 @@ impl Subscriptions {
         }
     }
 
-    /// All of them, in no order.
+    /// Returns all subscriptions, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, Subscription)> {
         let mapped = self.map.iter().flat_map(|map| map.iter());
         let all = self.list.iter().map(|(filter, subscription)| (filter, subscription)).chain(mapped);

@@ -1,7 +1,7 @@
 //! Passes packets between this broker, which speaks 5.0, and the other one.
 //!
-//! Identifiers stay as they are, so that a message which is sent again after a broken link or a crash is recognised.
-//! Only what one side cannot take is answered here.
+//! Packet identifiers are preserved, so that a message resent after a broken link or a crash is recognised. The bridge
+//! itself acknowledges only messages that one side cannot accept.
 
 #[cfg(test)]
 mod tests;
@@ -34,7 +34,7 @@ pub enum LinkError {
     /// This broker ended it.
     #[error("this broker ended the session of the bridge: {0}")]
     Local(Reason),
-    /// A side is full. It gets the message again, later.
+    /// One broker is full. The message is resent later.
     #[error("{0} has no capacity for a message: {reason}", reason = Reason::QUOTA_EXCEEDED)]
     Full(&'static str),
 }
@@ -42,15 +42,15 @@ pub enum LinkError {
 /// Counts of messages.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Counts {
-    /// To the other broker, which has answered for those with QoS 1 and 2.
+    /// Sent to the other broker, and acknowledged if their QoS is 1 or 2.
     pub sent: u64,
     /// From the other broker.
     pub received: u64,
-    /// That one of the brokers does not take: too large, or not permitted. They are dropped.
+    /// Dropped because a broker refused them: too large, or not permitted.
     pub refused: u64,
 }
 
-/// What is to be written.
+/// Pending output.
 #[derive(Debug, Default)]
 pub struct Outputs {
     /// To this broker.
@@ -67,7 +67,7 @@ pub struct Forwarding<'t> {
     terms: Terms,
     /// The largest payload that this broker takes.
     payload_bytes_max: usize,
-    /// Messages with QoS 2 here that went with QoS 1, because the other broker has no more.
+    /// QoS 2 messages that were downgraded to QoS 1, the other broker's maximum.
     lowered: HashSet<u16, RandomState>,
     counts: Counts,
     /// Why something was refused, since the last [`Self::take_refusal`].
@@ -103,10 +103,10 @@ impl<'t> Forwarding<'t> {
         self.refusal.take()
     }
 
-    /// Passes on what this broker has sent, as far as it is whole. Returns how many bytes were taken.
+    /// Forwards the complete packets from this broker. Returns the number of bytes consumed.
     ///
     /// # Errors
-    /// The link is over.
+    /// The link has ended.
     pub fn on_local(&mut self, input: &[u8], out: &mut Outputs) -> Result<usize, LinkError> {
         let mut at = 0;
         while let Some((frame, bytes)) = next(&input[at..])? {
@@ -115,17 +115,17 @@ impl<'t> Forwarding<'t> {
                 Packet::Publish(publish) => self.send(&publish, out),
                 Packet::Ack(ack) => self.answer_remote(ack, out)?,
                 Packet::Disconnect(disconnect) => return Err(LinkError::Local(disconnect.reason)),
-                // Answers to what opened the session.
+                // Responses to the session's setup.
                 _ => {}
             }
         }
         Ok(at)
     }
 
-    /// Passes on what the other broker has sent, as far as it is whole. Returns how many bytes were taken.
+    /// Forwards the complete packets from the other broker. Returns the number of bytes consumed.
     ///
     /// # Errors
-    /// The link is over.
+    /// The link has ended.
     pub fn on_remote(&mut self, input: &[u8], out: &mut Outputs) -> Result<usize, LinkError> {
         let mut at = 0;
         while let Some((frame, bytes)) = next(&input[at..])? {
@@ -157,7 +157,7 @@ impl<'t> Forwarding<'t> {
             PropertyWriter::new(&mut self.properties).all(*properties);
         }
         if !self.topics.to_remote(head.topic, &mut self.name) {
-            // Subscribed to by settings of before.
+            // The subscription stems from earlier settings.
             return accept(head, LOCAL, &mut out.local);
         }
         let bytes = HEAD_BYTES_MAX + self.name.len() + self.properties.len() + payload.len();
@@ -216,11 +216,11 @@ impl<'t> Forwarding<'t> {
         out.local.extend_from_slice(payload);
     }
 
-    /// This broker has taken a message of the other one, or releases an identifier.
+    /// Forwards this broker's acknowledgement or PUBREL to the other broker.
     fn answer_remote(&mut self, ack: Ack<'_>, out: &mut Outputs) -> Result<(), LinkError> {
         let Ack { kind, id, reason, .. } = ack;
         if kind == Kind::PubRel && self.terms.qos_max < Qos::ExactlyOnce {
-            // The other broker does not know what that is.
+            // The other broker does not support QoS 2.
             write_ack(&mut out.local, Kind::PubComp, id, LOCAL, Reason::SUCCESS);
             return Ok(());
         }
@@ -229,7 +229,7 @@ impl<'t> Forwarding<'t> {
         Ok(())
     }
 
-    /// The other broker has taken a message, or releases an identifier.
+    /// Forwards the other broker's acknowledgement or PUBREL to this broker.
     fn answer_local(&mut self, ack: Ack<'_>, out: &mut Outputs) -> Result<(), LinkError> {
         let Ack { mut kind, id, reason, .. } = ack;
         self.check(ack, "the other broker")?;
@@ -241,7 +241,7 @@ impl<'t> Forwarding<'t> {
         Ok(())
     }
 
-    /// Looks at the answer to a message: one that may be taken later must not be acknowledged now.
+    /// Checks an acknowledgement: a message refused only temporarily must stay unacknowledged.
     fn check(&mut self, Ack { kind, reason, .. }: Ack<'_>, who: &'static str) -> Result<(), LinkError> {
         if !reason.is_error() || !matches!(kind, Kind::PubAck | Kind::PubRec) {
             return Ok(());
@@ -264,7 +264,7 @@ fn next(input: &[u8]) -> Result<Option<(crate::packet::Frame<'_>, usize)>, LinkE
     Ok(next_frame(input, crate::packet::PACKET_BYTES_MAX).map_err(ClientError::Packet)?)
 }
 
-/// Answers a message that goes no further.
+/// Acknowledges a message that is not forwarded.
 fn accept(head: &PublishHead<'_>, version: Version, out: &mut Vec<u8>) {
     let kind = match head.qos {
         Qos::AtMostOnce => return,

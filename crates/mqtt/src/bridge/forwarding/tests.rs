@@ -61,7 +61,7 @@ fn packets_go_on_with_their_identifiers() {
         let mut link = Forwarding::new(&topics, version, TERMS, 100);
         let mut out = Outputs::default();
         let sent = publish("up/x", Qos::ExactlyOnce, Version::V5, b"x");
-        // What is not whole waits.
+        // An incomplete packet is not consumed.
         let beginning = [&sent[..], &sent[..5]].concat();
         assert_eq!(link.on_local(&beginning, &mut out), Ok(sent.len()));
         let released = ack(Kind::PubRel, Version::V5, Reason::SUCCESS);

@@ -10,7 +10,7 @@ use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, Error, Signa
 use crate::outgoing::OutgoingTls;
 use crate::server::TlsError;
 
-/// Whom a client trusts, and what it shows.
+/// A client's trusted authorities and its own certificate.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ClientSettings {
     /// Authorities and the client's certificate.
@@ -46,7 +46,7 @@ pub(crate) fn for_anybody(files: &OutgoingTls) -> Result<Arc<ClientConfig>, TlsE
     files.show_own(builder)
 }
 
-/// Accepts every certificate; its key must be the server's all the same.
+/// Accepts every certificate, but still verifies that the server holds its key.
 #[derive(Debug)]
 struct Anybody(Arc<CryptoProvider>);
 

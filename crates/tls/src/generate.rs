@@ -17,7 +17,7 @@ const VALID_DAYS: i64 = 825;
 /// Why certificates were not made.
 #[derive(Debug, thiserror::Error)]
 pub enum GenerateError {
-    /// A name is none that a certificate can have.
+    /// A name is not valid in a certificate.
     #[error("cannot make a certificate: {0}")]
     Library(#[from] rcgen::Error),
     /// A file cannot be written, or exists.
@@ -72,7 +72,7 @@ fn params(common_name: &str, hosts: Vec<String>) -> Result<CertificateParams, rc
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
     let now = OffsetDateTime::now_utc();
-    // Clocks differ.
+    // Allow for clock skew.
     (params.not_before, params.not_after) = (now - Duration::HOUR, now + Duration::days(VALID_DAYS));
     Ok(params)
 }

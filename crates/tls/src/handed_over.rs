@@ -6,7 +6,7 @@ use std::sync::Arc;
 use posthouse_sockets::{Source, Stream};
 use rustls::ServerConnection;
 
-/// A connection that is spoken on in another way from now on.
+/// A connection that switches to another protocol.
 #[derive(Debug)]
 pub struct HandedOver {
     /// Its socket.

@@ -1,7 +1,7 @@
 //! TLS for every listener: certificates and keys from PEM files, which are read anew when they change, and the names in
 //! clients' certificates. All types of the TLS library stay behind this crate, but for the connections themselves.
 //!
-//! The header of a proxy before that is read here, too.
+//! The PROXY header that precedes TLS is read here, too.
 
 pub mod client;
 pub mod generate;
@@ -25,8 +25,7 @@ pub use rustls::{ClientConfig, ClientConnection, Error as ProtocolError, ServerC
 pub use tokio_rustls::TlsAcceptor;
 pub use tokio_rustls::server::TlsStream;
 
-/// The library's cryptography, which prefers AES-128 to AES-256: no one can break either, and it takes a third less
-/// time.
+/// Returns the crypto provider, which prefers AES-128 to AES-256: both are secure, and AES-128 takes a third less time.
 #[cfg_attr(
     not(feature = "aws-lc"),
     expect(deprecated, reason = "it is for having no post-quantum key exchange")

@@ -1,6 +1,6 @@
-//! TLS between the nodes of a cluster. They trust each other because of a secret that both know, so any certificate
-//! will do. What proves the secret must also cover the binding: 32 bytes that only the two ends of a connection know.
-//! Otherwise somebody could sit between them.
+//! TLS between the nodes of a cluster. They authenticate with a shared secret, so any certificate is accepted. The
+//! proof of the secret must also cover the channel binding: 32 bytes that only the two ends of a connection know. This
+//! prevents a man-in-the-middle attack.
 
 use std::io;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub struct NodeTls {
 }
 
 impl NodeTls {
-    /// With the certificates of the listeners.
+    /// Creates it with the listeners' certificates.
     ///
     /// # Errors
     /// The library refuses its settings.

@@ -12,7 +12,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::server::{TlsError, authorities, certificates, private_key};
 
-/// Where systems have the authorities that they trust.
+/// The usual paths of the system's CA bundle.
 const SYSTEM: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -25,7 +25,7 @@ const SYSTEM: [&str; 4] = [
 pub struct OutgoingTls {
     /// The authorities that may have signed the server's certificate; those that the system trusts when it is left out.
     pub ca_file: Option<PathBuf>,
-    /// The certificate and the key that are shown to the server.
+    /// The client certificate and its key.
     pub own: Option<(PathBuf, PathBuf)>,
 }
 
@@ -58,7 +58,7 @@ impl OutgoingTls {
     }
 }
 
-/// Agrees on TLS with a server of this name or address, whose certificate must have it.
+/// Runs the TLS handshake with a server, whose certificate must match this name or address.
 ///
 /// # Errors
 /// The server is another one, or the connection was lost.

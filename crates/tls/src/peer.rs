@@ -39,7 +39,7 @@ pub enum AlternativeName {
 pub struct PeerCertificate {
     /// The subject's distinguished name.
     pub subject: String,
-    /// The issuer's.
+    /// The issuer's distinguished name.
     pub issuer: String,
     /// The days on which it begins and ceases to be valid.
     pub validity: String,
@@ -130,7 +130,7 @@ const ATTRIBUTES: [(Oid<'static>, &str); 16] = [
     (oid!(1.2.840.113549.1.9.1), "EMAILADDRESS"),
 ];
 
-/// A name by RFC 4514, the most special part first.
+/// Formats a name by RFC 4514, the most specific part first.
 fn distinguished(name: &X509Name<'_>) -> String {
     let parts: Vec<String> = name
         .iter_rdn()

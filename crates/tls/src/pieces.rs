@@ -1,8 +1,8 @@
 //! Copies plaintext to and from a connection in small pieces.
 //!
-//! The C library copies more than 2,112 bytes with `rep movsb`. For that AMD's Zen 3 and 4 take fifteen times as long
-//! when the target is 1 to 31 bytes further into its page than the source. A record's content is: it follows 5 bytes of
-//! header, and large buffers begin with a page.
+//! The C library copies more than 2,112 bytes with `rep movsb`. AMD's Zen 3 and 4 take fifteen times as long for that
+//! when the target is 1 to 31 bytes further into its page than the source. This holds for a record's content: it
+//! follows 5 bytes of header, and large buffers are page-aligned.
 
 use std::io::{self, IoSlice, Write};
 
@@ -12,10 +12,10 @@ const PIECE_BYTES: usize = 2 << 10;
 /// Pieces of a full record.
 const RECORD_PIECES: usize = (16 << 10) / PIECE_BYTES;
 
-/// Has the writer of a connection encrypt parts of bytes in order. Returns how many it takes now.
+/// Writes slices to a TLS connection's writer, in order. Returns how many bytes it accepted.
 ///
 /// # Errors
-/// Those of the writer.
+/// The writer fails.
 pub fn write(mut writer: impl Write, parts: &[IoSlice<'_>]) -> io::Result<usize> {
     let mut pieces = parts.iter().flat_map(|part| part.chunks(PIECE_BYTES));
     let mut written = 0;
@@ -43,7 +43,7 @@ pub fn append(to: &mut Vec<u8>, bytes: &[u8]) {
 mod tests {
     use super::*;
 
-    /// Takes so many bytes, at most a record at a time.
+    /// A writer with a limited capacity, which accepts at most one record per call.
     struct Limited {
         taken: Vec<u8>,
         room: usize,

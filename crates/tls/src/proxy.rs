@@ -1,4 +1,4 @@
-//! The PROXY protocol, versions 1 and 2: a proxy says in front of a connection who its client is.
+//! The PROXY protocol, versions 1 and 2: a proxy sends the client's address at the start of a connection.
 //!
 //! ```text
 //! 1   PROXY TCP4 203.0.113.7 192.0.2.1 40000 5672\r\n           or TCP6, or UNKNOWN and anything
@@ -22,7 +22,7 @@ const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
 /// Addresses of a client, and of the server as the client sees it.
 pub type Ends = (SocketAddr, SocketAddr);
 
-/// Reads a header, and nothing behind it. Returns none when the proxy speaks for itself, or knows no address.
+/// Reads a header, and nothing after it. Returns none for the proxy's own connections and for unknown addresses.
 ///
 /// # Errors
 /// The connection fails, or begins with something else.
@@ -83,7 +83,7 @@ fn text(line: &[u8]) -> io::Result<Option<Ends>> {
 fn binary(command: u8, family: u8, addresses: &[u8]) -> io::Result<Option<Ends>> {
     const SHORT: &str = "the PROXY header is too short for its addresses";
     match (command, family) {
-        // The proxy checks whether anybody listens.
+        // LOCAL: the proxy's health check.
         (0x20, _) => Ok(None),
         (0x21, 0x11) => {
             let ([client, server], ports) = split::<4>(addresses).ok_or_else(|| invalid(SHORT))?;
@@ -93,7 +93,7 @@ fn binary(command: u8, family: u8, addresses: &[u8]) -> io::Result<Option<Ends>>
             let ([client, server], ports) = split::<16>(addresses).ok_or_else(|| invalid(SHORT))?;
             Ok(Some(ends([client, server].map(|ip| IpAddr::V6(Ipv6Addr::from(ip))), ports)))
         }
-        // Unix sockets, and what the proxy does not tell.
+        // Unix sockets, and unspecified addresses.
         (0x21, _) => Ok(None),
         _ => Err(invalid("expected version 2 of the PROXY protocol")),
     }

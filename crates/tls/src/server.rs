@@ -1,4 +1,4 @@
-//! The server's side: which certificates it shows, and which it wants to see.
+//! The server's side: its certificates, and the verification of clients' certificates.
 
 use std::fs::Metadata;
 use std::io;
@@ -20,8 +20,7 @@ use crate::peer::{LoginFrom, Names, PeerCertificate};
 /// Settings of all TLS listeners.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TlsSettings {
-    /// Files with a certificate and those that lead to its authority. The first one is for clients that ask for no
-    /// known name.
+    /// Files with a certificate chain each. The first is the default for clients that ask for no known name.
     pub cert_files: Vec<PathBuf>,
     /// The private key of each.
     pub key_files: Vec<PathBuf>,
@@ -54,7 +53,7 @@ pub enum TlsError {
     /// A file cannot be read.
     #[error("cannot read {path}: {problem}", path = .0.display(), problem = .1)]
     File(PathBuf, io::Error),
-    /// A file has something else.
+    /// A file lacks the expected content.
     #[error("{path}: expected {expected}, got none", path = .0.display(), expected = .1)]
     Missing(PathBuf, &'static str),
     /// A file is no PEM, or what is in it is damaged.
@@ -63,10 +62,10 @@ pub enum TlsError {
     /// There are more certificates than keys, or fewer.
     #[error("expected a key file for each of {0} certificate files, got {1}")]
     Unpaired(usize, usize),
-    /// Clients' certificates are wanted, and nothing says which to trust.
+    /// Client certificates are requested, but no CA file is set.
     #[error("expected a file of authorities to verify clients' certificates with")]
     NoAuthorities,
-    /// A server's certificate is to be verified, and nothing says whom to trust.
+    /// A server's certificate must be verified, but there is no CA file.
     #[error("expected a file of authorities to verify the server's certificate with: the system has none")]
     NoSystemAuthorities,
     /// The library refuses the settings.
@@ -84,7 +83,7 @@ pub struct Tls {
 #[derive(Debug)]
 struct Current {
     config: Arc<ServerConfig>,
-    /// The same certificates for other nodes, who have none of their own.
+    /// The same certificates for other nodes, which present no client certificate.
     for_nodes: Arc<ServerConfig>,
     /// When the first certificate expires, in seconds since the Unix epoch.
     expires_at_s: i64,
@@ -93,7 +92,7 @@ struct Current {
     stamps: Vec<Stamp>,
 }
 
-/// Tells whether a file was changed.
+/// A file's size and modification time, to detect changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Stamp(Option<(u64, SystemTime)>);
 
@@ -114,7 +113,7 @@ impl Tls {
         Ok(Self { settings, current: ArcSwap::from_pointee(current) })
     }
 
-    /// Reads the files again if they were changed. Open connections keep what they have. Returns whether they were.
+    /// Reloads the files if they have changed, and returns whether they had. Open connections are not affected.
     ///
     /// # Errors
     /// As [`Self::load`]; the former certificates stay in use.
@@ -149,12 +148,12 @@ impl Tls {
         ServerConnection::new(self.current.load().config.clone())
     }
 
-    /// The same for asynchronous streams.
+    /// Returns an acceptor for asynchronous streams.
     pub fn acceptor(&self) -> tokio_rustls::TlsAcceptor {
         self.current.load().config.clone().into()
     }
 
-    /// The same for other nodes.
+    /// Returns an acceptor for links from other nodes.
     pub(crate) fn node_acceptor(&self) -> tokio_rustls::TlsAcceptor {
         self.current.load().for_nodes.clone().into()
     }
@@ -178,7 +177,7 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// Reads them.
+    /// Reads the terms of a connection.
     pub fn of(connection: &ServerConnection) -> Self {
         let protocol = match connection.protocol_version() {
             Some(ProtocolVersion::TLSv1_3) => "TLSv1.3",
@@ -235,7 +234,7 @@ impl Current {
             .with_no_client_auth()
             .with_cert_resolver(by_name.clone());
         let mut config = builder.with_cert_resolver(by_name);
-        // Most clients name AES-256 first, by no choice of their users.
+        // Most clients list AES-256 first, by their library's default.
         config.ignore_client_order = true;
         config.ticketer = crate::library::Ticketer::new()?;
         Ok(Self {

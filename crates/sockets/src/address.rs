@@ -72,9 +72,9 @@ pub enum Source {
     Tcp(SocketAddr),
     /// A program on this machine that uses a Unix socket.
     Unix {
-        /// Its process identifier; 0 when the system does not tell.
+        /// Its process identifier; 0 if unknown.
         process: i32,
-        /// Tells its connections apart.
+        /// Distinguishes the connections of one process.
         number: u16,
     },
 }

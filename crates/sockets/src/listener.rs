@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, UnixListener};
 
 use crate::{Address, Source, Stream, unix};
 
-/// An address that was taken. Clients are refused until [`Self::listen`].
+/// A bound address. Clients are refused until [`Self::listen`].
 #[derive(Debug)]
 pub struct Bound {
     socket: Socket,
@@ -24,12 +24,12 @@ struct SocketFile(PathBuf);
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        // One that is left behind is replaced at the next start.
+        // A leftover socket file is replaced at the next start.
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-/// Takes an address. The file of a Unix socket has this mode.
+/// Binds an address. The file of a Unix socket has this mode.
 ///
 /// # Errors
 /// The address is in use, is none of this machine's, or may not be used. For Unix sockets see [`unix::bind`].
@@ -52,7 +52,7 @@ impl Bound {
         &self.address
     }
 
-    /// Listens. So many connections may wait until they are accepted.
+    /// Listens, with at most `backlog` connections waiting to be accepted.
     ///
     /// # Errors
     /// Another process took the address at the same time, and listens there.

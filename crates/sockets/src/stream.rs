@@ -45,7 +45,7 @@ impl Stream {
         either!(self, socket => socket.ready(interest).await)
     }
 
-    /// The same for input, or with `writes` for space for output too. Only the latest caller is woken.
+    /// Polls for input, and with `writes` also for space for output. Only the latest caller is woken.
     pub fn poll_ready(&self, context: &mut Context<'_>, writes: bool) -> Poll<io::Result<()>> {
         either!(self, socket => match socket.poll_read_ready(context) {
             Poll::Pending if writes => socket.poll_write_ready(context),
@@ -53,17 +53,17 @@ impl Stream {
         })
     }
 
-    /// Says that nothing more will be written. What the peer has sent can still be read.
+    /// Shuts down writing. The peer's data can still be read.
     pub fn end_writing(&self) -> io::Result<()> {
         SockRef::from(self).shutdown(Shutdown::Write)
     }
 
-    /// Writes what there is space for.
+    /// Writes without blocking.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         either!(self, socket => socket.try_write(bytes))
     }
 
-    /// Writes what there is space for, from several slices.
+    /// Writes several slices without blocking.
     pub fn try_write_vectored(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         either!(self, socket => socket.try_write_vectored(parts))
     }

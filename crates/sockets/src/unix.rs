@@ -28,12 +28,12 @@ pub fn bind(path: &Path, mode: u32) -> io::Result<Socket> {
         Err(problem) => return Err(problem),
     }
     socket.bind(&address)?;
-    // Nobody can connect before the socket listens, so nobody can before this.
+    // No client can connect before the socket listens, so there is no race with setting the mode.
     std::fs::set_permissions(path, Permissions::from_mode(mode))?;
     Ok(socket)
 }
 
-/// Whether a process has the socket, even one that accepts nobody now.
+/// Whether a process listens on the socket, even if it is not accepting now.
 fn is_used(address: &SockAddr) -> io::Result<bool> {
     let client = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     client.set_nonblocking(true)?;

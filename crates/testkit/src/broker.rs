@@ -119,7 +119,7 @@ struct HttpAddresses {
     metrics: SocketAddr,
 }
 
-/// A running broker. What it wrote to standard error is shown when the test fails.
+/// A running broker. Its standard error is shown when the test fails.
 pub struct Broker {
     options: Options,
     data_dir: TempDir,
@@ -306,7 +306,7 @@ fn launch(options: &Options, data_dir: &TempDir) -> (Process, Addresses) {
     };
     command.args(["serve", "--amqp", "127.0.0.1:0", "--storage", storage, "--data-dir"]).arg(data_dir.path());
     if options.storage == Storage::Memory {
-        // It has none by itself.
+        // With memory storage the broker has no default control socket.
         command.arg("--control-socket").arg(data_dir.path().join("control.sock"));
     }
     let or_off = if options.http { "127.0.0.1:0" } else { "off" };
@@ -322,7 +322,7 @@ fn launch(options: &Options, data_dir: &TempDir) -> (Process, Addresses) {
     (process, Addresses { amqp, mqtt: Some(mqtt), http })
 }
 
-/// Waits until the broker says where it listens.
+/// Waits until the broker prints its listening address.
 fn listening(process: &Process, prefix: &str) -> SocketAddr {
     while let Some(line) = process.line(TIMEOUT) {
         if let Some(address) = line.trim().strip_prefix(prefix) {

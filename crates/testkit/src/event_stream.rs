@@ -9,14 +9,14 @@ use serde_json::Value;
 #[derive(Debug)]
 pub struct EventStream {
     socket: BufReader<TcpStream>,
-    /// What has come of the next event.
+    /// The partly received next event.
     text: String,
     /// The id of the last event that had one.
     pub last_id: String,
 }
 
 impl EventStream {
-    /// Reads the head of the answer, which must be a stream, and its first sign of life.
+    /// Reads the response head, which must start a stream, and the first keep-alive.
     #[track_caller]
     pub(crate) fn begin(socket: TcpStream) -> Self {
         let mut stream = Self { socket: BufReader::new(socket), text: String::new(), last_id: String::new() };
@@ -30,7 +30,7 @@ impl EventStream {
         stream
     }
 
-    /// The next event: its name, which most have not, and its data. None at the end. Comments are left out.
+    /// Returns the next event's name, usually empty, and its data; none at the end. Comments are skipped.
     #[track_caller]
     pub fn next_event(&mut self) -> Option<(String, Value)> {
         loop {

@@ -8,7 +8,7 @@ use posthouse_amqp::method::Method;
 use crate::TIMEOUT;
 use crate::peer::{Arrival, Peer};
 
-/// What the broker writes in `connection.close` and `channel.close`.
+/// The fields of `connection.close` and `channel.close`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Close {
     /// The reply code.

@@ -11,7 +11,7 @@ use crate::expect_method;
 use crate::peer::Peer;
 use crate::{table, text};
 
-/// What a client can ask for beyond the specification.
+/// Client capabilities beyond the specification.
 const CAPABILITIES: [&str; 6] = [
     "publisher_confirms",
     "exchange_exchange_bindings",

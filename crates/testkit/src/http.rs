@@ -15,11 +15,11 @@ pub struct HttpClient {
     address: SocketAddr,
     /// Lines of every request's head.
     headers: String,
-    /// What a proxy says before every request.
+    /// The PROXY header sent before every request.
     preface: String,
 }
 
-/// An answer.
+/// A response.
 #[derive(Clone, PartialEq, Debug)]
 pub struct HttpAnswer {
     /// The status.
@@ -31,32 +31,32 @@ pub struct HttpAnswer {
 }
 
 impl HttpClient {
-    /// Somebody who does not log in.
+    /// Creates a client without credentials.
     pub fn stranger(address: SocketAddr) -> Self {
         Self { address, headers: String::new(), preface: String::new() }
     }
 
-    /// A user.
+    /// Creates a client that logs in as this user.
     pub fn new(address: SocketAddr, user: &str, password: &str) -> Self {
         let login = STANDARD.encode(format!("{user}:{password}"));
         Self { headers: format!("Authorization: Basic {login}\r\n"), ..Self::stranger(address) }
     }
 
-    /// The same with another line in each request's head.
+    /// Adds a header line to every request.
     #[must_use]
     pub fn with_header(mut self, line: &str) -> Self {
         self.headers += &format!("{line}\r\n");
         self
     }
 
-    /// The same behind a proxy that says this first.
+    /// Sends this PROXY header before every request.
     #[must_use]
     pub fn behind(mut self, preface: &str) -> Self {
         preface.clone_into(&mut self.preface);
         self
     }
 
-    /// What is at a path below `/api/`, which must be there.
+    /// Gets a path below `/api/`, which must exist.
     #[track_caller]
     pub fn get(&self, path: &str) -> Value {
         let answer = self.call("GET", path, None);
@@ -104,7 +104,7 @@ impl HttpClient {
         answer
     }
 
-    /// Sends a request; the socket has the answer.
+    /// Sends a request and returns the socket to read the response from.
     fn ask_for(&self, method: &str, path: &str, body: Option<(&str, &str)>) -> TcpStream {
         let Self { preface, headers, .. } = self;
         let mut head =

@@ -66,7 +66,7 @@ impl MqttPeer {
         peer
     }
 
-    /// Connects, and must be accepted. Returns whether a session goes on.
+    /// Connects, and must be accepted. Returns whether a session was present.
     #[track_caller]
     pub fn open(address: SocketAddr, connect: &Connect<'_>) -> (Self, bool) {
         let mut peer = Self::new(address, connect);
@@ -185,7 +185,7 @@ impl MqttPeer {
         self.send(|out| write_ack(out, kind, id, version, Reason::SUCCESS));
     }
 
-    /// Waits for an acknowledgement, and returns what it says.
+    /// Waits for an acknowledgement, and returns its reason code.
     #[track_caller]
     pub fn acknowledged(&mut self, kind: Kind, id: u16) -> Reason {
         self.packet(|packet| match packet {
@@ -194,7 +194,7 @@ impl MqttPeer {
         })
     }
 
-    /// Says good-bye, and waits until the connection is closed.
+    /// Sends DISCONNECT, and waits until the connection is closed.
     #[track_caller]
     pub fn disconnect(mut self) {
         self.send(|out| out.extend_from_slice(&[0xe0, 0]));

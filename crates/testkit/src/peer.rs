@@ -37,7 +37,7 @@ pub enum Arrival {
 /// A frame with its own memory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OwnedFrame {
-    /// What it carries.
+    /// Its type.
     pub kind: FrameKind,
     /// Its channel.
     pub channel: u16,

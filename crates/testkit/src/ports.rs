@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::process;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The system gives none of these to whoever asks for any port, as other brokers do at the same time.
+/// Below the ephemeral range, from which concurrent brokers get their ports.
 const PORTS: Range<u32> = 10_000..32_768;
 
 static NEXT: AtomicU32 = AtomicU32::new(0);

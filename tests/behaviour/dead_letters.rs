@@ -81,7 +81,7 @@ fn deaths(message: &Received) -> Vec<String> {
     deaths.into_iter().map(one).collect()
 }
 
-/// What `list_queues` says of a queue on its way out.
+/// Returns the number of messages that `list_queues` shows as being dead-lettered.
 fn leaving(broker: &Broker, queue: &str) -> u64 {
     let rows = broker.ctl(&["list_queues", "name,messages_dlx"]);
     let row = rows.lines().find_map(|row| row.strip_prefix(queue)?.strip_prefix('\t'));

@@ -239,8 +239,8 @@ fn dead_letters_in_a_cycle_of_full_queues_are_exchanged() {
             }
         }
         peer.send(1, &Method::BasicNack { delivery_tag: last, multiple: true, requeue: false });
-        // From all in turn: some may have moved before the others were rejected, and a queue full of these holds up
-        // what goes there until it is read.
+        // Read the queues in turn: some messages may have moved before the others were rejected, and a queue full of
+        // them blocks further dead letters until it is read.
         for number in 0..2 * LIMIT {
             for (queue, target) in pairs() {
                 assert_eq!(number_of(&mut peer, target), format!("{queue} {number}"));

@@ -1,4 +1,4 @@
-//! The profile for networks with strangers.
+//! The profile for untrusted networks.
 
 use posthouse_testkit::broker::program;
 use posthouse_testkit::{Broker, Handshake, Options, TIMEOUT};

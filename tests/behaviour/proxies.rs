@@ -24,7 +24,7 @@ fn client_behind_a_proxy_is_the_one_that_it_names() {
     let mut far = behind_proxy(&broker, "203.0.113.7");
     far.log_in(&handshake);
     assert_eq!(far.connection_closed().reply_code, 403);
-    // Without a header nobody is let in.
+    // A connection without a header is refused.
     let mut direct = broker.socket();
     direct.send_bytes(b"AMQP\0\0\x09\x01");
     direct.expect_end();

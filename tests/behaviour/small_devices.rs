@@ -23,7 +23,7 @@ fn idle_broker_takes_little_memory_and_disk() {
     drop(broker.peer());
     assert!(disk_bytes(broker.data_dir()) < 4_000_000);
     let status = format!("/proc/{}/status", broker.process().id());
-    // What is not the program's file, whose share depends on the build. Without the profile it is above 9,000.
+    // Memory without the program's file, whose share depends on the build. Without the profile it is above 9,000.
     eventually(|| {
         let status = std::fs::read_to_string(&status).unwrap();
         let own = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.trim().strip_suffix(" kB"));

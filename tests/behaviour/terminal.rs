@@ -74,7 +74,7 @@ fn new_password_is_asked_for_twice_and_not_shown() {
     for words in ["add_user alice", "change_password alice"] {
         let mut terminal = Terminal::run(&broker, words);
         terminal.answer("Password for user \"alice\": ", words);
-        terminal.answer("The same again: ", words);
+        terminal.answer("Repeat password: ", words);
         let (code, shown) = terminal.end();
         assert_eq!(code, 0, "{shown}");
         assert!(!shown.contains(words), "{shown}");
@@ -82,7 +82,7 @@ fn new_password_is_asked_for_twice_and_not_shown() {
     }
     let mut terminal = Terminal::run(&broker, "change_password alice");
     terminal.answer("Password for user \"alice\": ", "one");
-    terminal.answer("The same again: ", "another");
+    terminal.answer("Repeat password: ", "another");
     let (code, shown) = terminal.end();
     assert!(code == 2 && shown.contains("the passwords differ, nothing was changed"), "{code} {shown}");
     // An existing password is asked for once.

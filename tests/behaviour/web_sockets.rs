@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use posthouse_testkit::{Broker, Options, TIMEOUT};
 
-/// Asks for WebSocket; the connection, and the head of the answer.
+/// Requests a WebSocket upgrade. Returns the connection and the response head.
 fn ask(broker: &Broker, path: &str, more: &str) -> (TcpStream, String) {
     let mut socket = TcpStream::connect(broker.http_address()).unwrap();
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();

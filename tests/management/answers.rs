@@ -1,4 +1,4 @@
-//! What is shown has the names and types that RabbitMQ's tools read.
+//! Responses have the field names and types that RabbitMQ's tools read.
 
 use posthouse_testkit::{Broker, Consume, Peer, Queue};
 use serde_json::{Value, json};

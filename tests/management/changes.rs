@@ -1,11 +1,11 @@
-//! What is put is there, comes back as it was put, and is gone when it is deleted.
+//! An object that is put can be read back unchanged, and is gone after it is deleted.
 
 use posthouse_testkit::Consume;
 use serde_json::{Value, json};
 
 use super::broker;
 
-/// Puts an object twice and deletes it twice; between that it must have what was put.
+/// Puts an object twice and deletes it twice; in between it must have the values that were put.
 #[track_caller]
 fn expect_kept(http: &posthouse_testkit::HttpClient, path: &str, body: &Value) {
     assert_eq!(http.ask("GET", path).0, 404, "{path}");

@@ -1,4 +1,4 @@
-//! What the web console needs beside RabbitMQ's API: sessions, problems, and answers to its questions.
+//! The web console's additions to RabbitMQ's API: sessions, problems, and diagnostic queries.
 
 use posthouse_testkit::http::HttpClient;
 use posthouse_testkit::{Broker, Consume, Options, Publish, Queue};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{broker, eventually};
 
-/// Logs in as a browser does. Returns the one that sends the cookie with this header.
+/// Logs in as a browser does. Returns a client that sends the session cookie and this header.
 fn in_session(broker: &Broker, user: &str, password: &str, header: &str) -> HttpClient {
     let answer = HttpClient::new(broker.http_address(), user, password).call("POST", "session", None);
     assert_eq!(answer.status, 200, "{answer:?}");

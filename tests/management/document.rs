@@ -1,4 +1,4 @@
-//! The API's own document says what the API does.
+//! The API's own document matches its behaviour.
 
 use posthouse_testkit::HttpClient;
 use serde_json::Value;

@@ -69,7 +69,7 @@ fn wrong_line_is_named_and_those_before_it_are_published() {
     assert_eq!(broker.http().ask("POST", "queues/%2F/nosuch/messages/import").0, 404);
 }
 
-/// More than the API takes in any other body goes in and out, and is never in memory as a whole.
+/// Files larger than the API's body limit are streamed in and out, and are never in memory as a whole.
 #[test]
 fn files_may_be_longer_than_any_other_body() {
     const LINES: usize = 90;

@@ -24,7 +24,7 @@ fn broker() -> Broker {
     Broker::start(Options::memory().http())
 }
 
-/// Looks again and again until there is what is expected: statistics are taken once a second.
+/// Polls until the expected state appears: statistics are sampled once a second.
 #[track_caller]
 pub(crate) fn eventually<T>(mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + TIMEOUT;

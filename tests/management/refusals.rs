@@ -1,4 +1,4 @@
-//! What is wrong is answered with RabbitMQ's status and error, and a reason.
+//! Invalid requests get RabbitMQ's status and error, and a reason.
 
 use std::net::TcpStream;
 
@@ -63,7 +63,7 @@ fn body_must_say_that_it_is_json() {
     assert_eq!(http.call("PUT", "queues/%2F/q", typed).status, 201);
 }
 
-/// A field that nobody reads could be the one that says not to purge.
+/// An ignored misspelt field could be the one that prevents a purge.
 #[test]
 fn misspelt_fields_of_calls_that_change_messages_are_refused() {
     let broker = broker();

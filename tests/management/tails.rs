@@ -18,7 +18,7 @@ fn exchange_shows_what_passes_it_without_a_binding() {
     let (http, mut peer) = (broker.http(), broker.peer());
     peer.declare_exchange(1, &Exchange::named("inner", "fanout"));
     peer.bind_exchange(1, "inner", "amq.topic", "order.#");
-    // This route is remembered from before.
+    // This route is already cached.
     peer.publish(1, "amq.topic", "order.new", "too early");
     peer.counts(1, &peer_queue(&http));
     let mut orders = http.stream("exchanges/%2F/amq.topic/tail?routing_key=*.new");

@@ -1,4 +1,4 @@
-//! Unacknowledged messages are listed with who has them and since when.
+//! Unacknowledged messages are listed with their holder and delivery time.
 
 use posthouse_testkit::{Broker, Consume, Method, Options, Queue, table, text};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! What users may see and do depends on their tags and permissions.
+//! A user's tags and permissions determine what the user may see and do.
 
 use posthouse_testkit::{Broker, HttpClient};
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ fn management_user_does_what_a_client_could() {
     assert_eq!(ann.send("PUT", "policies/%2F/p", &json!({})).0, 401);
     assert_eq!(ann.ask("GET", "users").0, 401);
     assert_eq!(ann.ask("GET", "nodes").0, 401);
-    // Connections of others are theirs.
+    // Other users' connections are not accessible.
     let _peer = broker.peer();
     assert_eq!(ann.get("connections"), json!([]));
     assert_eq!(ann.get("overview")["object_totals"]["connections"], json!(0));

@@ -188,7 +188,7 @@ fn publishing_to_many_queues_takes_little_memory_for_each() {
         peer.send(1, &Method::QueuePurge { queue: name, nowait: false });
         expect_method!(peer, 1, Method::QueuePurgeOk { message_count: 1 });
     }
-    // The broker returns free memory to the kernel every few seconds. What it keeps for each queue stays.
+    // The broker returns free memory to the kernel every few seconds. Per-queue state stays.
     eventually(|| (broker.process().resident_bytes() < before + 25 * MIB).then_some(()));
     assert_well(&mut broker);
 }

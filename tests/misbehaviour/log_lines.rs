@@ -1,4 +1,4 @@
-//! What the broker logs, and that names which clients choose cannot forge lines of it.
+//! The broker's log lines, which names chosen by clients cannot forge.
 
 use posthouse_testkit::process::Signal;
 use posthouse_testkit::{Broker, FieldValue, Handshake, Method, Options, Queue, TIMEOUT, table};

@@ -1,4 +1,4 @@
-//! Bridges to another broker: what was published at the edge arrives once and in order, whatever breaks in between.
+//! Bridges to another broker: messages published at the edge arrive once and in order, despite failures in between.
 
 use posthouse_mqtt::packet::{Connect, Kind, Packet, PublishHead, Qos, Version};
 use posthouse_mqtt::reason::Reason;
@@ -18,13 +18,13 @@ fn edge(address: &str, settings: &str) -> (Broker, TempDir) {
     let text = format!("[bridge.far]\naddress = \"{address}\"\n{common}\n{settings}\n");
     std::fs::write(&path, text).unwrap();
     let broker = Broker::start(Options::log().http().flag("--config", path.display()));
-    // From then on the session gets what is published.
+    // From then on the session receives published messages.
     let is_ready = || !broker.ctl(&["list_mqtt_disconnects", "-s", "--client", "bridge-far"]).is_empty();
     eventually(|| is_ready().then_some(()));
     (broker, directory)
 }
 
-/// Opens a session that stays.
+/// Opens a persistent session.
 fn durable(broker: &Broker, id: &str, version: Version) -> MqttPeer {
     MqttPeer::open(broker.mqtt_address(), &Connect { clean: false, ..connect(id, version, false) }).0
 }
@@ -35,7 +35,7 @@ fn await_column(edge: &Broker, column: &str, expected: &str) {
     eventually(|| (edge.ctl(&["list_mqtt_bridges", "-s", column]).trim() == expected).then_some(()));
 }
 
-/// Takes messages with QoS 2 until so many are released; the payloads of all that came.
+/// Receives QoS 2 messages until the given number is released. Returns the payloads of all that arrived.
 #[track_caller]
 fn take(reader: &mut MqttPeer, count: usize) -> Vec<String> {
     let (mut payloads, mut released) = (Vec::new(), 0);
@@ -110,7 +110,7 @@ fn messages_of_the_other_broker_come_once() {
         publisher.publish("plant/down/x", id.to_string().as_bytes(), Qos::ExactlyOnce, id);
         publisher.acknowledged(Kind::PubRec, id);
     }
-    // What goes to the other broker now are answers.
+    // Only acknowledgements go to the other broker now.
     relay.cut_after(&[200, 201, 202]);
     relay.lead_to(Some(far.mqtt_address()));
     relay.await_cut();

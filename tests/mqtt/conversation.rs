@@ -4,12 +4,12 @@
 //! |---|---|
 //! | `>` | the client sends what follows |
 //! | `<` | the broker answers exactly what follows |
-//! | `~` | the broker closes the connection without a word |
-//! | `~82` | it says this reason before. Reasons from 80 on are not said in 3.1.1 |
+//! | `~` | the broker closes the connection silently |
+//! | `~82` | the broker sends this reason first. Reasons from 80 on are not sent in 3.1.1 |
 //! | `00 0102` | bytes |
-//! | `'text'` | text behind its length |
+//! | `'text'` | length-prefixed text |
 //! | `=text` | the same without its length |
-//! | `[...]` | what is between the brackets, behind its length |
+//! | `[...]` | the bytes between the brackets, length-prefixed |
 //! | `{}` | a zero that only 5.0 has: no properties, or success |
 //! | `{server}` | the properties of a CONNACK |
 //! | `{session}` | no properties, but in 5.0 a session that stays for 100 s |
@@ -56,7 +56,7 @@ impl Talk {
         talk
     }
 
-    /// Goes on with a script.
+    /// Continues with a script.
     pub(super) fn go(&mut self, script: &str) {
         let starts: Vec<usize> = script.match_indices(['>', '<', '~']).map(|(at, _)| at).collect();
         for (&start, end) in starts.iter().zip(starts.iter().skip(1).chain([&script.len()])) {
@@ -104,14 +104,14 @@ impl Talk {
     }
 }
 
-/// Has each conversation on a connection of its own, in both versions.
+/// Runs each script on its own connection, in both versions.
 pub(super) fn each(broker: &Broker, scripts: &[&str]) {
     for version in [Version::V311, Version::V5] {
         scripts.iter().for_each(|script| Talk::open(broker, version).go(script));
     }
 }
 
-/// Has each conversation on a connection of its own in 5.0.
+/// Runs each script on its own connection, in 5.0.
 pub(super) fn each_of_5(broker: &Broker, scripts: &[&str]) {
     scripts.iter().for_each(|script| Talk::open(broker, Version::V5).go(script));
 }
@@ -173,7 +173,7 @@ fn named(name: &str, version: Version) -> &'static [u8] {
     }
 }
 
-/// Appends an integer of variable length, apart from the broker's own way to do so.
+/// Appends a variable-length integer, independently of the broker's encoder.
 fn put_length(out: &mut Vec<u8>, mut length: usize) {
     while length > 127 {
         out.push((length % 128) as u8 | 128);

@@ -1,4 +1,4 @@
-//! What QoS 1 and 2 promise when the broker is killed.
+//! The guarantees of QoS 1 and 2 when the broker is killed.
 
 use posthouse_mqtt::packet::{Connect, Kind, Packet, PublishHead, Qos, Version, Will};
 use posthouse_mqtt::property::{Properties, Property, PropertyWriter};
@@ -144,16 +144,16 @@ fn wills_are_published_once_after_a_crash_unless_their_clients_return_in_time() 
     parted.acknowledged(Kind::PubAck, 1);
     broker.kill();
     broker.start_again();
-    // One without a delay is due, although its client is back.
+    // A will without a delay is published even though its client has reconnected.
     for id in ["late", "in time"] {
         let back = Connect { clean: false, ..connect(id, Version::V5, false) };
         MqttPeer::open(broker.mqtt_address(), &back).0.disconnect();
     }
     assert_eq!(waiting(&broker, "watcher"), ["late"]);
-    // An orderly stop waits for nobody.
+    // A clean stop does not wait for will delays.
     broker.restart();
     assert_eq!(waiting(&broker, "watcher"), ["absent"]);
-    // What the first start might find would be published by the stop after it.
+    // Any will recovered by the first start would be published by the following stop.
     broker.restart();
     broker.restart();
     assert_eq!(waiting(&broker, "watcher"), [""; 0]);

@@ -49,7 +49,7 @@ fn malformed_packets_end_the_connection() {
             // No filters: v3:3.8.3-3,3.10.3-2 v5:3.8.3-2,3.10.3-2
             "> 82[0001 {}] ~82",
             "> a2[0001 {}] ~82",
-            // What only servers send: v3:4.8.0-1 v5:3.14.2-1,3.14.4-1,3.14.4-2,4.13.1-1,4.13.2-1
+            // Packets that only servers send: v3:4.8.0-1 v5:3.14.2-1,3.14.4-1,3.14.4-2,4.13.1-1,4.13.2-1
             "> 20[00 00 {}] ~82",
             "> 90[0001 {} 00] ~82",
             "> d0[] ~82",
@@ -111,7 +111,7 @@ fn first_packet_must_be_a_connect() {
     let broker = Broker::start(Options::memory());
     // v3:3.1.0-1,3.2.0-1 v5:3.1.0-1,3.14.0-1
     for script in ["> c0[] ~", "> e0[] ~", "> 82[0001 'a' 00] ~"] {
-        // Whatever speaks another protocol gets no answer.
+        // A client of another protocol gets no response.
         Talk::connect(&broker, Version::V311).go(script);
     }
 }
@@ -121,7 +121,7 @@ fn refused_clients_are_told_why_and_disconnected() {
     let broker = Broker::start(Options::memory());
     let long = format!("> 10[{{version}} 02 0000 {{}} '{}']", "c".repeat(240));
     let refused = [
-        // What is malformed. The first column is the end in 3.1.1, where it has no answer; the second in 5.0.
+        // Malformed packets. The first column is the end in 3.1.1, where it has no answer; the second in 5.0.
         // Reserved flag, will, user name and password that are not as the flags say:
         // v3:3.1.2-3,3.1.2-9,3.1.2-11,3.1.2-13,3.1.2-14,3.1.2-15,3.1.2-18,3.1.2-19,3.1.2-20,3.1.2-21,3.1.4-1,3.2.2-6
         // v5:3.1.2-3,3.1.2-9,3.1.2-11,3.1.2-12,3.1.2-13,3.1.2-16,3.1.2-17,3.1.2-18,3.1.2-19,3.1.4-1
@@ -150,7 +150,7 @@ fn refused_clients_are_told_why_and_disconnected() {
         // Logins: v5:3.1.4-2,4.12.0-1
         ("", "8c", "> 10[{version} 02 0000 [15 'unknown'] 'c']"),
         ("04", "86", "> 10[{version} c2 0000 {} 'c' 'guest' 'wrong']"),
-        // What follows is not looked at: v3:3.1.4-5 v5:3.1.4-6
+        // Later packets are ignored: v3:3.1.4-5 v5:3.1.4-6
         ("04", "86", "> 10[{version} c2 0000 {} 'c' 'guest' 'wrong'] 31['unseen' {} =x]"),
     ];
     // The broker waits for a moment before it closes: all at once.

@@ -1,4 +1,4 @@
-//! What clients get who may not, or who break the protocol.
+//! Responses to unauthorized clients and to protocol violations.
 
 use posthouse_mqtt::packet::{Connect, Kind, Login, Packet, PublishHead, Qos, SubscribeOptions, Version};
 use posthouse_mqtt::reason::Reason;

@@ -19,7 +19,7 @@ pub(super) struct Relay {
 
 #[derive(Default)]
 struct State {
-    /// None while nothing is connected to anything.
+    /// None while the relay forwards nowhere.
     target: Option<SocketAddr>,
     /// After how many bytes to the target the next connections are cut.
     limits: VecDeque<usize>,
@@ -27,7 +27,7 @@ struct State {
 }
 
 impl Relay {
-    /// Listens, and leads nowhere.
+    /// Starts listening, without a target.
     pub(super) fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (address, state, (cut, cuts)) =
@@ -42,7 +42,7 @@ impl Relay {
         Self { address, state, cuts }
     }
 
-    /// Leads to this address, or nowhere; what is open is cut.
+    /// Sets or clears the target, and cuts open connections.
     pub(super) fn lead_to(&self, target: Option<SocketAddr>) {
         let mut state = self.state.lock();
         state.target = target;
@@ -52,7 +52,7 @@ impl Relay {
         }
     }
 
-    /// Cuts the next connections after so many bytes each.
+    /// Cuts the next connections after these byte counts, one each.
     pub(super) fn cut_after(&self, bytes: &[usize]) {
         self.state.lock().limits.extend(bytes);
     }

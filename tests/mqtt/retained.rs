@@ -111,7 +111,7 @@ fn last_message_that_was_to_be_retained_is_the_one_that_is() {
         talk.go(&format!("> 31['{t}' {{}} =2] < 30['{t}' {{}} =2]"));
         // v3:3.3.1-12 v5:3.3.1-8
         talk.go(&format!("> 30['{t}' {{}} =live] < 30['{t}' {{}} =live]"));
-        // Who subscribes anew gets it anew: v3:3.8.4-3 v5:3.8.4-3,3.8.4-4
+        // A repeated subscription gets it again: v3:3.8.4-3 v5:3.8.4-3,3.8.4-4
         talk.go(&format!("{subscribe} 31['{t}' {{}} =2]"));
         // The publisher's session is over: v3:3.1.2-7
         talk.go("> e0[] ~");

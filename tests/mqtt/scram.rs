@@ -68,7 +68,7 @@ fn client_logs_in_by_scram_and_does_so_again() {
         });
         if password == b"guest" {
             assert_eq!((kind, reason, signature), (Kind::Auth, Reason::SUCCESS, Some(expected.into_bytes())));
-            // The connection goes on.
+            // The connection stays open.
             assert_eq!(peer.subscribe("t", Qos::AtMostOnce), Reason::SUCCESS);
         } else {
             assert_eq!((kind, reason), (Kind::Disconnect, Reason::NOT_AUTHORIZED), "MQTT-4.12.1-2");

@@ -63,7 +63,7 @@ fn later_client_takes_the_session_over() {
     }
 }
 
-/// Connects as a client whose session stays, unless it is `clean`.
+/// Connects with a persistent session, unless `clean` is set.
 #[track_caller]
 fn return_as(broker: &Broker, version: Version, id: &str, is_clean: bool, is_present: bool) -> Talk {
     let (clean, present) = (u8::from(is_clean) * 2, u8::from(is_present));

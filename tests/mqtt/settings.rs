@@ -1,4 +1,4 @@
-//! What operators can set.
+//! MQTT settings.
 
 use posthouse_mqtt::packet::{Connect, Kind, Login, Packet, PublishHead, Qos, Version};
 use posthouse_mqtt::reason::Reason;

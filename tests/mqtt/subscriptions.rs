@@ -82,7 +82,7 @@ fn shared_subscription_gives_each_message_to_one_client() {
         publisher.publish(&topic, &[number as u8], Qos::AtLeastOnce, number);
         publisher.acknowledged(Kind::PubAck, number);
     }
-    // Each may have so many unacknowledged, so that neither can have all.
+    // Each has a limit of unacknowledged messages, so that neither can get all.
     let mut seen: Vec<u8> = Vec::new();
     for worker in &mut workers {
         for _ in 0..100 {
@@ -132,7 +132,7 @@ fn message_that_a_member_refuses_goes_to_no_other() {
     let mut publisher = Talk::open(&broker, Version::V5);
     one.go(&format!("> 82[0001 {{}} '$share/g/{t}' 01] < 90[0001 {{}} 01]"));
     publisher.go(&format!("> 32['{t}' 0001 {{}} =refused] < 40[0001]"));
-    // Identifiers of what is shared are apart from those of the session's own messages.
+    // Shared subscriptions use other packet identifiers than the session's own messages.
     one.go(&format!("< 32['{t}' c000 {{}} =refused]"));
     other.go(&format!("> 82[0001 {{}} '$share/g/{t}' 00] < 90[0001 {{}} 00]"));
     // v5:4.8.2-3,4.8.2-6

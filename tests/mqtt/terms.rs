@@ -1,5 +1,4 @@
-//! What clients of 5.0 ask for when they connect: sizes, quotas and aliases. The notation is that of
-//! [`super::conversation`].
+//! Limits that 5.0 clients set in CONNECT: sizes, quotas and aliases. The notation is that of [`super::conversation`].
 
 use posthouse_mqtt::packet::Version;
 use posthouse_testkit::{Broker, Options};

@@ -1,4 +1,4 @@
-//! What happens in time. All of it waits for one event: that a silent client is taken for gone.
+//! Timeouts and expiry. All checks share one wait: until a silent client is disconnected.
 
 use posthouse_mqtt::packet::{Packet, Version};
 use posthouse_mqtt::property::Property;

@@ -1,4 +1,4 @@
-//! What documents say of files: readers follow it.
+//! File paths named in documents must exist.
 
 use std::path::{Path, PathBuf};
 

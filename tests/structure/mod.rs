@@ -1,5 +1,4 @@
-//! How the modules of each crate depend on each other: few of them may form a cycle, or nobody can read one without the
-//! others.
+//! Dependencies between each crate's modules: cycles must stay small, so that modules can be read on their own.
 
 mod documents;
 mod lines;
@@ -7,7 +6,7 @@ mod lines;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// So many modules may depend on each other.
+/// Maximum modules in a dependency cycle.
 const CYCLE_MAX: usize = 6;
 
 /// A module's path within its crate.

@@ -1,4 +1,4 @@
-//! Messages that programs without a client library have leased, until they settle them or their time is over.
+//! Messages leased over HTTP, held until they are settled or the lease expires.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -7,21 +7,21 @@ use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_node::admin::messages::take::Lease;
 use posthouse_node::session::survey::{Lender, Lent, Wanted};
 
-/// Messages that programs have taken and not settled yet.
+/// All open leases.
 #[derive(Debug, Default)]
 pub(crate) struct Leases(Mutex<HashMap<u64, Held>>);
 
-/// Messages that one call has taken.
+/// The messages leased by one call.
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) user: String,
-    /// Absent while some of them are settled.
+    /// `None` while a call is settling some of the messages.
     pub(crate) lease: Option<Lease>,
     pub(crate) until: Instant,
 }
 
 impl Leases {
-    /// Returns the messages whose time is over to their queues.
+    /// Requeues the messages of expired leases.
     pub(crate) fn end_overdue(&self) {
         let now = Instant::now();
         let overdue: Vec<Held> = self
@@ -29,11 +29,11 @@ impl Leases {
             .extract_if(|_, held| held.until <= now && held.lease.is_some())
             .map(|(_, held)| held)
             .collect();
-        // Without the lock: it may wait for a queue.
+        // Drop outside of the lock: requeueing may wait for a queue.
         drop(overdue);
     }
 
-    /// Locks them, by their ids.
+    /// Locks the map of leases by id.
     pub(crate) fn lock(&self) -> MutexGuard<'_, HashMap<u64, Held>> {
         self.0.lock()
     }

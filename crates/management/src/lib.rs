@@ -1,10 +1,10 @@
-//! The HTTP API of a running broker: RabbitMQ's management API, without what only Erlang has.
+//! The HTTP API of a running broker: RabbitMQ's management API, without its Erlang-specific parts.
 //!
-//! A request is admitted and read ([`http::server`]), and answered on a blocking thread. `http/dispatch.rs` finds the
-//! function that answers it in the tables of `api/`, one file for each subject, and `http/access.rs` checks before that
-//! who asks. Names, numbers and errors are RabbitMQ's, because its tools read them.
+//! A request is admitted and read ([`http::server`]), then handled on a blocking thread. `http/dispatch.rs` finds the
+//! handler in the tables of `api/`, one file per subject, and `http/access.rs` authorises the caller first. Names,
+//! numbers and errors are RabbitMQ's, because its tools read them.
 //!
-//! Beside the API the server has the web console: its files in `console/`, and sessions for browsers.
+//! The server also hosts the web console: its files in `console/`, and browser sessions.
 
 mod api;
 #[cfg(feature = "console")]

@@ -1,4 +1,4 @@
-//! Lists as callers want them: filtered by name, sorted, with some columns, one page at a time.
+//! Filtering by name, sorting, column selection and pagination of lists.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -11,7 +11,7 @@ use crate::http::call::Request;
 use crate::http::reply::{Answer, Refusal, Reply};
 use crate::http::route::field::Field;
 
-/// Objects of a page unless another number is asked for, and at most.
+/// Default and maximum page size.
 const PAGE_SIZE: usize = 100;
 const PAGE_SIZE_MAX: usize = 500;
 
@@ -29,44 +29,44 @@ pub(crate) const LIST: &[Field] = &[
 /// Parameters of one object.
 pub(crate) const OBJECT: &[Field] = &[Field::text("columns", "Shows only these fields, separated by commas")];
 
-/// The objects of a list, by place. They are made into JSON only where they are shown.
+/// The objects of a list, by position. Only the objects in the response are converted to JSON.
 pub(crate) trait Objects: Send + 'static {
-    /// How many there are.
+    /// Returns the number of objects.
     fn count(&self) -> usize;
 
-    /// The name of one, where it has one.
+    /// Returns an object's name, if it has one.
     fn name(&self, place: usize) -> Option<&str>;
 
-    /// Finds what they are sorted by: the field at a path of names with dots between them.
+    /// Returns the sort keys for the field at a dotted path.
     fn keys<'a>(&'a self, path: &'a str) -> Keys<'a>;
 
-    /// The field by which they are sorted unless a request names another one; none where they are in order.
+    /// Returns the default sort field; `None` if the objects are sorted already.
     fn order(&self) -> Option<&'static str> {
         None
     }
 
-    /// Gets ready for those at these places, which are taken next.
+    /// Prepares the objects at these positions, which are taken next.
     fn prepare(&mut self, _places: &[usize]) {}
 
-    /// All of one, which is asked for once.
+    /// Takes an object's full JSON. Called at most once per object.
     fn take(&mut self, place: usize) -> Value;
 }
 
-/// Returns the sort key of the object at a place.
+/// Returns the sort key of the object at a position.
 pub(crate) type Keys<'a> = Box<dyn Fn(usize) -> Key<'a> + 'a>;
 
-/// An object of a list that is not long enough to do more for it.
+/// An object of a short list, which needs no optimised access.
 pub(crate) trait Row: Send + 'static {
     /// See [`Objects::order`].
     const ORDER: Option<&'static str> = None;
 
-    /// Its name, where it has one.
+    /// Returns the row's name, if it has one.
     fn name(&self) -> Option<&str>;
 
-    /// The field at a path of names with dots between them, for sorting.
+    /// Returns the field at a dotted path, for sorting.
     fn field(&self, path: &str) -> Value;
 
-    /// All of it, once.
+    /// Takes the row's full JSON. Called at most once.
     fn take(&mut self) -> Value;
 }
 
@@ -76,7 +76,7 @@ impl Row for Value {
     }
 
     fn field(&self, path: &str) -> Value {
-        // RabbitMQ sorts what is missing as 0.
+        // RabbitMQ sorts a missing field as 0.
         find(self, path).cloned().unwrap_or_else(|| 0.into())
     }
 
@@ -107,7 +107,7 @@ impl<R: Row> Objects for Vec<R> {
     }
 }
 
-/// Orders values as RabbitMQ does: numbers, truth values and null, objects, lists, texts.
+/// Orders values as RabbitMQ does: numbers, booleans and null, objects, lists, strings.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Key<'a> {
     Number(f64),
@@ -123,7 +123,7 @@ impl<'a> Key<'a> {
         Self::Text(text.into())
     }
 
-    /// The key of a field's value.
+    /// Returns the key of a field's value.
     pub(crate) fn of(value: Value) -> Self {
         match value {
             Value::Number(number) => Self::Number(number.as_f64().unwrap_or_default()),
@@ -155,7 +155,7 @@ impl<'a> Key<'a> {
     }
 }
 
-/// One object as its caller wants it.
+/// Responds with one object, reduced to the requested columns.
 pub(crate) fn shown(request: &Request, object: Value) -> Answer {
     Ok(Reply::Json(match columns(request) {
         Some(columns) => only(&object, &columns),
@@ -167,17 +167,17 @@ fn columns(request: &Request) -> Option<Vec<String>> {
     request.query("columns").map(|columns| columns.split(',').map(str::to_owned).collect())
 }
 
-/// A list as its caller wants it.
+/// Responds with a list, filtered, sorted and paginated as requested.
 pub(crate) fn listed<R: Row>(request: &Request, rows: Vec<R>) -> Answer {
     listed_objects(request, rows)
 }
 
-/// The same for a list that may be long.
+/// Works like [`listed`] for a list that may be long.
 pub(crate) fn listed_objects(request: &Request, mut objects: impl Objects) -> Answer {
     let page = page(request)?;
     let all = objects.count();
     let mut places: Vec<usize> = (0..all).collect();
-    // Without pages RabbitMQ does not look at names.
+    // RabbitMQ filters by name only in paginated requests.
     if let Some(wanted) = Names::of(request).filter(|_| page.is_some()) {
         let wanted = wanted?;
         places.retain(|place| wanted.has(objects.name(*place)));
@@ -214,14 +214,14 @@ pub(crate) fn listed_objects(request: &Request, mut objects: impl Objects) -> An
     })))
 }
 
-/// Which names are wanted.
+/// A filter on names.
 enum Names {
     Containing(String),
     Matching(Box<Pattern>),
 }
 
 impl Names {
-    /// Those that a request wants; none when it wants all.
+    /// Parses a request's name filter; `None` if it has none.
     fn of(request: &Request) -> Option<Result<Self, Refusal>> {
         let name = request.query("name").filter(|name| !name.is_empty())?;
         if !request.is_set("use_regex") {
@@ -236,13 +236,13 @@ impl Names {
     fn has(&self, name: Option<&str>) -> bool {
         name.is_some_and(|name| match self {
             Self::Containing(part) => contains(name, part),
-            // One for which that takes too long to find out does not.
+            // A match that takes too long counts as no match.
             Self::Matching(pattern) => pattern.matches(name).unwrap_or(false),
         })
     }
 }
 
-/// Whether a name contains a text in lower case. Names are hardly ever anything but ASCII, and there may be very many.
+/// Returns whether a name contains the lower-case `part`, ignoring case. Optimised for many names, nearly all ASCII.
 fn contains(name: &str, part: &str) -> bool {
     match name.is_ascii() {
         true => name.as_bytes().windows(part.len()).any(|some| some.eq_ignore_ascii_case(part.as_bytes())),
@@ -250,7 +250,7 @@ fn contains(name: &str, part: &str) -> bool {
     }
 }
 
-/// The page that is wanted, from 1.
+/// The requested page, counted from 1.
 #[derive(Clone, Copy)]
 struct Page {
     number: usize,
@@ -258,7 +258,7 @@ struct Page {
 }
 
 impl Page {
-    /// Returns the range of objects on it.
+    /// Returns the range of objects on this page.
     fn range(self, objects: usize) -> Result<Range<usize>, Refusal> {
         let start = (self.number - 1).saturating_mul(self.size);
         if start > objects {
@@ -270,7 +270,7 @@ impl Page {
     }
 }
 
-/// The page that a request wants; none when it wants everything at once.
+/// Parses the requested page; `None` for an unpaginated request.
 fn page(request: &Request) -> Result<Option<Page>, Refusal> {
     let number = |name: &str, default: usize, most: usize| match request.query(name) {
         None => Ok(default),
@@ -287,7 +287,7 @@ fn page(request: &Request) -> Result<Option<Page>, Refusal> {
     Ok(Some(Page { number, size }))
 }
 
-/// Leaves the first `count` places by their keys. Where these are equal they keep their order.
+/// Sorts positions by key and keeps the first `count`. Equal keys keep their order.
 fn sort(places: &mut Vec<usize>, keys: &Keys<'_>, is_reversed: bool, count: usize) {
     let mut keyed: Vec<_> = places.iter().map(|&place| (keys(place), place)).collect();
     let order = |a: &(Key<'_>, usize), b: &(Key<'_>, usize)| {
@@ -308,7 +308,7 @@ fn find<'a>(row: &'a Value, path: &str) -> Option<&'a Value> {
     path.split('.').try_fold(row, |value, name| value.get(name))
 }
 
-/// The columns of an object, given as paths.
+/// Returns the columns of an object, given as paths.
 fn only(row: &Value, columns: &[String]) -> Value {
     let mut shown = Map::new();
     for column in columns {
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_looked_at_in_pages_only() {
+    fn name_filter_applies_only_with_pagination() {
         assert_eq!(list("name=b").unwrap().as_array().unwrap().len(), 3);
         let page = list("name=b&page=2&page_size=1").unwrap();
         assert_eq!(names(&page["items"]), ["B2"]);
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn page_that_is_not_there_is_refused() {
+    fn page_out_of_range_is_refused() {
         for query in ["page=2", "page=0", "page=x", "page=1&page_size=501", "page=1&name=(&use_regex=true"] {
             assert!(list(query).is_err(), "{query}");
         }

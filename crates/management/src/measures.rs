@@ -14,7 +14,7 @@ use crate::series::Series;
 /// A count and its name.
 pub(crate) type Measure<C> = (&'static str, fn(&C) -> u64);
 
-/// How many messages there are.
+/// Message counts.
 pub(crate) const LENGTHS: &[Measure<Counts>] = &[
     ("messages", Counts::messages),
     ("messages_ready", |counts| counts.ready),
@@ -93,11 +93,11 @@ pub(crate) const LOG: &[Measure<LogCounts>] = &[
     ("io_write_count", |log| log.writes),
     ("io_write_bytes", |log| log.written_bytes),
     ("io_sync_count", |log| log.syncs),
-    // RabbitMQ has their average only, of which nothing follows for other times.
+    // RabbitMQ reports only the average, from which averages over other periods cannot be derived.
     ("io_sync_time_us", |log| log.sync_us),
 ];
 
-/// Adds the sums of several histories with their rates, and earlier ones where they are wanted.
+/// Adds the sums of several histories with their rates, and historical samples if requested.
 pub(crate) fn put<'a, C: Copy + PartialEq + 'a>(
     object: &mut Map<String, Value>,
     histories: impl Iterator<Item = &'a History<C>> + Clone,
@@ -112,7 +112,7 @@ pub(crate) fn put<'a, C: Copy + PartialEq + 'a>(
         object.insert((*name).to_owned(), all.into());
         let mut details = Map::from_iter([("rate".to_owned(), rate.into())]);
         if let Some(series) = series {
-            // Some may be younger than others.
+            // Some histories may not go back as far as others.
             let at =
                 |at_ms| histories.clone().filter_map(|h| h.at(at_ms, count)).reduce(|all, one| all + one);
             series.put(&mut details, taken_ms, at);
@@ -134,9 +134,9 @@ pub(crate) fn number<C: Copy + PartialEq>(
     })
 }
 
-/// How far behind a queue's consumers are: its length, arrivals and departures per second over 1, 5 and 60 seconds, how
-/// long a message that arrives now has to wait, and in how long the queue is empty. These are null while nothing
-/// departs, or the queue grows. Streams have none.
+/// Returns how far a queue's consumers are behind: its length, arrivals and removals per second over 1, 5 and 60
+/// seconds, the wait of a message that arrives now, and the time until the queue is empty. The two times are null while
+/// nothing is removed or the queue grows, respectively. Streams have no delay.
 pub(crate) fn delay(stats: &QueueStats) -> Value {
     let Some(pace) = stats.pace() else { return Value::Null };
     let rates = |count: fn(&Counts) -> u64| {

@@ -5,7 +5,7 @@ use hyper::{Method, Response};
 
 use crate::http::body::ResponseBody;
 
-/// The response to a request for a file, of which there is none.
+/// Returns `None`: this build has no console files.
 pub(crate) fn response(_: &Method, _: &str, _: &HeaderMap) -> Option<Response<ResponseBody>> {
     None
 }

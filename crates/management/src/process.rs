@@ -1,4 +1,4 @@
-//! Memory, threads and files of the process: what it uses, and what it may use.
+//! Memory, threads and files of the process: usage and limits.
 
 use posthouse_node::monitoring::statistics::history::History;
 use posthouse_node::monitoring::statistics::process::ProcessCounts;
@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use crate::measures::{self, Measure};
 use crate::series::Series;
 
-/// Limit of open files where the process has none: the kernel's.
+/// The kernel's limit of open files, used when the process has none.
 const FILES_MAX: u64 = 1 << 20;
 
 const MEASURES: &[Measure<ProcessCounts>] = &[
@@ -25,12 +25,12 @@ pub(crate) fn put(object: &mut Map<String, Value>, history: &History<ProcessCoun
     object.insert("proc_total".to_owned(), threads_max().into());
 }
 
-/// Files that the process may have open.
+/// Returns the limit of open files.
 pub(crate) fn files_max() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(FILES_MAX)
 }
 
-/// Threads that the process may have.
+/// Returns the limit of threads.
 pub(crate) fn threads_max() -> u64 {
     let machine = std::fs::read_to_string("/proc/sys/kernel/threads-max");
     let machine = machine.ok().and_then(|max| max.trim().parse().ok()).unwrap_or(u64::from(u32::MAX));
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_may_have_files_and_threads() {
+    fn process_has_limits_of_files_and_threads() {
         assert!(files_max() > 2 && threads_max() > 1);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use posthouse_model::sync::Mutex;
 
-/// Limits of what is remembered.
+/// Limits of the buffer.
 const LINES_MAX: usize = 1_000;
 const LINE_BYTES_MAX: usize = 4_096;
 
@@ -13,11 +13,11 @@ const LINE_BYTES_MAX: usize = 4_096;
 pub struct RecentLog(Mutex<VecDeque<String>>);
 
 impl RecentLog {
-    /// Adds a line. Colours are left out, and so is the end of a very long line.
+    /// Adds a line. Strips colours and truncates a very long line.
     pub fn add(&self, line: &[u8]) {
         let text = String::from_utf8_lossy(line);
         let mut plain = String::with_capacity(text.len());
-        // A colour is an escape character and all up to the letter m.
+        // A colour sequence runs from an escape character to the letter m.
         for (place, part) in text.trim_end().split('\u{1b}').enumerate() {
             plain += if place == 0 { part } else { part.split_once('m').map_or("", |(_, rest)| rest) };
         }

@@ -1,4 +1,4 @@
-//! Earlier counts, for charts: `samples` in `_details`, as RabbitMQ gives them for `lengths_age=60&lengths_incr=5`.
+//! Historical samples, for charts: `samples` in `_details`, as RabbitMQ gives them for `lengths_age=60&lengths_incr=5`.
 
 use posthouse_node::clock;
 use serde_json::{Map, Value, json};
@@ -7,7 +7,7 @@ use crate::http::call::Request;
 use crate::http::reply::Refusal;
 use crate::http::route::field::Field;
 
-/// Parameters of a query, for each kind of counts how far back they go and how far apart they are.
+/// Query parameters: for each kind of count, the age and interval of the samples.
 pub(crate) const PARAMETERS: &[Field] = &[
     Field::number("lengths_age", "Adds numbers of messages of so many seconds, up to a day"),
     Field::number("lengths_incr", "Seconds between two of them"),
@@ -19,10 +19,10 @@ pub(crate) const PARAMETERS: &[Field] = &[
     Field::number("node_stats_incr", "Seconds between two of them"),
 ];
 
-/// Samples of a series.
+/// Maximum number of samples in a series.
 const SAMPLES_MAX: u64 = 1_000;
 
-/// Which earlier counts are wanted.
+/// The requested range and interval of samples.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Series {
     age_ms: u64,
@@ -50,7 +50,7 @@ impl Wanted {
 }
 
 impl Series {
-    /// None unless both parameters are there, as in RabbitMQ.
+    /// Parses a series; `None` unless both parameters are present, as in RabbitMQ.
     fn of(request: &Request, names: [&str; 2]) -> Result<Option<Self>, Refusal> {
         let [Some(age), Some(step)] = names.map(|name| request.query(name)) else { return Ok(None) };
         let (age_s, step_s) = (age.parse::<u32>(), step.parse::<u32>());
@@ -66,8 +66,8 @@ impl Series {
         Ok(Some(Self { age_ms: u64::from(age_s) * 1_000, step_ms: u64::from(step_s) * 1_000 }))
     }
 
-    /// Adds the samples of a count to its details, the latest first, and their averages. `count` knows it at a time of
-    /// [`clock::uptime_ms`], as long as it goes back; `taken_ms` is when it was taken last.
+    /// Adds the samples of a count to its details, latest first, and their averages. `count` returns the value at a
+    /// time of [`clock::uptime_ms`], as far back as the history goes; `taken_ms` is the time of the latest sample.
     pub(crate) fn put(
         self,
         details: &mut Map<String, Value>,
@@ -75,7 +75,7 @@ impl Series {
         count: impl Fn(u64) -> Option<u64>,
     ) {
         let taken_at_ms = clock::now_ms() - (clock::uptime_ms().saturating_sub(taken_ms));
-        // At the same times in every answer, so that a chart moves as a whole.
+        // Align the sample times across responses, so that a chart scrolls as a whole.
         let latest_ms = taken_at_ms - taken_at_ms % self.step_ms;
         let times = (0..=self.age_ms / self.step_ms).map(|step| latest_ms - step * self.step_ms);
         let samples = times.map_while(|at_ms| {
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn samples_are_as_far_apart_as_wanted_and_end_where_nothing_is_known() {
+    fn samples_have_the_requested_interval_and_end_with_the_history() {
         let series = Series { age_ms: 60_000, step_ms: 5_000 };
         let mut details = Map::new();
         let taken_ms = 1_000_000;

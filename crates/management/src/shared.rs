@@ -1,4 +1,4 @@
-//! Shared by the HTTP server and the functions that answer its requests.
+//! State shared by the HTTP server and its handlers.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,10 +17,9 @@ use crate::http::web_socket::WebSockets;
 use crate::leases::Leases;
 use crate::recent_log::RecentLog;
 
-/// Connections to the listeners for metrics; more are closed unheard.
+/// Maximum number of connections to the metrics listeners; further ones are closed unread.
 pub const SCRAPES_MAX: usize = 50;
-/// How long a client may take for a request's head, a connection without requests included; for its body; and for
-/// taking what is written.
+/// Timeout for a request's head (which also bounds idle connections), for its body, and for reading the response.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Facts about the process that the broker does not know.
 #[derive(Clone, Debug)]
@@ -29,30 +28,30 @@ pub struct Facts {
     pub version: &'static str,
     /// The RabbitMQ version whose behaviour is followed.
     pub rabbitmq_version: &'static str,
-    /// Where clients are listened for.
+    /// The client listeners.
     pub listeners: Vec<ListenerFacts>,
     /// The last lines of the log.
     pub log: Arc<RecentLog>,
-    /// Where data is kept; none when nothing is.
+    /// The data directory; `None` with in-memory storage.
     pub data_dir: Option<PathBuf>,
     /// How many sockets clients of other protocols may have.
     pub max_sockets: usize,
-    /// Connections to the API at a time; more are closed unheard.
+    /// Maximum number of connections to the API; further ones are closed unread.
     pub max_connections: usize,
     /// Which connections begin with a header of the PROXY protocol.
     pub proxies: Proxies,
     /// TLS of the listeners that have it.
     pub tls: Option<Arc<Tls>>,
-    /// The protocols that clients may speak by WebSocket.
+    /// The protocols available over WebSocket.
     pub web_sockets: WebSockets,
 }
 
 /// Which connections begin with a header of the PROXY protocol.
 #[derive(Clone, Copy, Debug)]
 pub struct Proxies {
-    /// Those to the API.
+    /// Connections to the API.
     pub api: bool,
-    /// Those to the listeners for metrics.
+    /// Connections to the metrics listeners.
     pub metrics: bool,
 }
 
@@ -61,7 +60,7 @@ pub struct Proxies {
 pub struct ListenerFacts {
     /// RabbitMQ's name of the protocol, such as `amqp`.
     pub protocol: &'static str,
-    /// Where.
+    /// The listening address.
     pub address: Address,
 }
 
@@ -73,41 +72,41 @@ pub(crate) struct Shared {
     pub(crate) started: Instant,
     /// Messages that programs have leased.
     pub(crate) leases: Arc<Leases>,
-    /// Of the web console.
+    /// Sessions of the web console.
     pub(crate) sessions: Sessions,
-    /// Turns to answer a request.
+    /// Permits for running a handler.
     pub(crate) answering: Arc<Semaphore>,
-    /// Places for streams of events; closed when the server stops.
+    /// Permits for event streams; closed when the server stops.
     pub(crate) streams: Arc<Semaphore>,
-    /// KiB for bodies.
+    /// Capacity for request bodies, in KiB.
     pub(crate) bodies: Semaphore,
-    /// Places for connections to the API.
+    /// Permits for connections to the API.
     pub(crate) connections: Arc<Semaphore>,
-    /// Places for those that read metrics without a login: however many clients the API has, they are served.
+    /// Permits for metrics connections without a login, separate so that API clients cannot starve them.
     pub(crate) scrapes: Arc<Semaphore>,
-    /// Connections without a request that had a login.
+    /// Connections that have not sent an authenticated request yet.
     pub(crate) pending_logins: Arc<PendingLogins>,
     pub(crate) turned_away: Tally,
 }
 
 impl Shared {
-    /// Open connections to the API.
+    /// Returns the number of open connections to the API.
     pub(crate) fn open_connections(&self) -> usize {
         self.facts.max_connections - self.connections.available_permits()
     }
 
-    /// Counts a client that is not served, with a line in the log now and then.
+    /// Counts a refused client and logs it, rate-limited.
     pub(crate) fn turn_away(&self, peer: Source, reason: &str) {
         self.broker.connections().count_turned_away();
         if let Some(times) = self.turned_away.count(clock::now_ms()) {
             let limit = self.facts.max_connections;
-            tracing::warn!(%peer, times, limit, "HTTP client turned away: {reason}");
+            tracing::warn!(%peer, times, limit, "HTTP connection refused: {reason}");
         }
     }
 }
 
-/// Runs blocking work on a thread for it. The work continues when its client disconnects. A panic ends this connection
-/// only.
+/// Runs blocking work on a blocking thread. The work continues when its client disconnects. A panic ends this
+/// connection only.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,

@@ -1,7 +1,7 @@
 //! Sends spans of messages to an OpenTelemetry collector: OTLP by HTTP, in JSON.
 //!
-//! They wait for a second, so that many travel together. A collector that cannot be reached or is busy is asked again
-//! twice; then they are lost, and the log says so once.
+//! Spans are batched for a second. If the collector is unreachable or busy, the request is retried twice; then the
+//! spans are dropped, which is logged once.
 
 use std::error::Error;
 use std::fmt;
@@ -22,13 +22,13 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-/// How long spans are gathered.
+/// How long spans are batched.
 const GATHERING: Duration = Duration::from_secs(1);
-/// Spans in a request.
+/// Maximum number of spans in a request.
 const REQUEST_MAX: usize = 512;
 /// How long a request may take.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Pauses before a request is sent again.
+/// Pauses before retries.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
 
 /// Where a collector listens.
@@ -60,7 +60,7 @@ pub struct Exporter {
 }
 
 impl Exporter {
-    /// Has messages observed whose clients connect from now on.
+    /// Starts exporting spans for clients that connect from now on.
     pub fn start(broker: &Broker, collector: Collector, version: &str) -> Self {
         let (sink, spans) = SpanSink::new();
         broker.send_spans_to(sink.clone());
@@ -75,11 +75,11 @@ impl Exporter {
         Self { task: tokio::spawn(send_all(sending, sink, spans)), stop }
     }
 
-    /// Sends what there is, and ends.
+    /// Flushes the pending spans and stops.
     pub async fn stop(self, patience: Duration) {
         self.stop.send_replace(true);
         if timeout(patience, self.task).await.is_err() {
-            warn!("the last spans were not sent in time");
+            warn!("timed out flushing spans at shutdown");
         }
     }
 }
@@ -88,7 +88,7 @@ struct Sending {
     collector: Collector,
     resource: Value,
     stop: watch::Receiver<bool>,
-    /// The last request was in vain.
+    /// Whether the last request failed.
     has_failed: bool,
 }
 
@@ -102,7 +102,7 @@ async fn send_all(mut sending: Sending, sink: SpanSink, mut spans: mpsc::Receive
         };
         let is_stopping = first.is_none() || timeout(GATHERING, &mut stops).await.is_ok();
         let mut gathered: Vec<Span> = first.into_iter().collect();
-        // Not those that come meanwhile, of which there may be no end.
+        // Take only the spans queued now: new ones may never stop arriving.
         let waiting = spans.len();
         spans.recv_many(&mut gathered, waiting).await;
         let mut lost = sink.take_lost();
@@ -112,7 +112,7 @@ async fn send_all(mut sending: Sending, sink: SpanSink, mut spans: mpsc::Receive
             }
         }
         if lost > 0 {
-            tracing::debug!(lost, "spans were lost");
+            tracing::debug!(lost, "spans dropped");
         }
         if is_stopping {
             return;
@@ -121,7 +121,7 @@ async fn send_all(mut sending: Sending, sink: SpanSink, mut spans: mpsc::Receive
 }
 
 impl Sending {
-    /// Sends spans, again if that may help; whether the collector has them.
+    /// Sends spans, retrying transient failures. Returns whether the collector accepted them.
     async fn send(&mut self, spans: &[Span]) -> bool {
         let Some(body) = document(&self.resource, spans) else { return false };
         let mut pauses = PAUSES.into_iter();
@@ -130,12 +130,12 @@ impl Sending {
                 match timeout(PATIENCE, post(&self.collector, body.clone())).await {
                     Ok(Ok(status)) if status.is_success() => {
                         if std::mem::take(&mut self.has_failed) {
-                            info!(collector = %self.collector, "spans are sent again");
+                            info!(collector = %self.collector, "span export resumed");
                         }
                         return true;
                     }
-                    Ok(Ok(status)) if !may_pass(status) => break format!("it answered {status}").into(),
-                    Ok(Ok(status)) => format!("it answered {status}").into(),
+                    Ok(Ok(status)) if !may_pass(status) => break format!("HTTP status {status}").into(),
+                    Ok(Ok(status)) => format!("HTTP status {status}").into(),
                     Ok(Err(problem)) => problem,
                     Err(late) => late.into(),
                 };
@@ -145,13 +145,13 @@ impl Sending {
             }
         };
         if !std::mem::replace(&mut self.has_failed, true) {
-            warn!(collector = %self.collector, %problem, "spans are lost: the collector does not take them");
+            warn!(collector = %self.collector, %problem, "span export failed; spans are dropped");
         }
         false
     }
 }
 
-/// Whether a request that was answered so should be sent again.
+/// Returns whether a status is transient, so that a retry may succeed.
 fn may_pass(status: StatusCode) -> bool {
     matches!(status.as_u16(), 429 | 502 | 503 | 504)
 }
@@ -161,7 +161,7 @@ async fn post(collector: &Collector, body: Bytes) -> Result<StatusCode, Box<dyn 
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     let socket = TcpStream::connect((host, uri.port_u16().unwrap_or(80))).await?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
-    // It ends with the sender.
+    // The task ends when the sender is dropped.
     tokio::spawn(connection);
     let request = Request::post(format!("{}/v1/traces", uri.path().trim_end_matches('/')))
         .header(HOST, uri.authority().map_or("", |authority| authority.as_str()))
@@ -170,7 +170,7 @@ async fn post(collector: &Collector, body: Bytes) -> Result<StatusCode, Box<dyn 
     Ok(sender.send_request(request).await?.status())
 }
 
-/// The request's body; none when the system has no random numbers for the spans' ids.
+/// Builds the request body; `None` if random span ids cannot be generated.
 fn document(resource: &Value, spans: &[Span]) -> Option<Bytes> {
     let mut ids = vec![[0; 8]; spans.len()];
     getrandom::fill(ids.as_flattened_mut()).ok()?;
@@ -181,7 +181,7 @@ fn document(resource: &Value, spans: &[Span]) -> Option<Bytes> {
     Some(document.to_string().into())
 }
 
-/// A span by OpenTelemetry's conventions for messaging.
+/// Encodes a span by OpenTelemetry's conventions for messaging.
 fn value(span: &Span, id: u64) -> Value {
     /// `SPAN_KIND_SERVER` and `SPAN_KIND_PRODUCER`.
     const KINDS: [u8; 2] = [2, 4];
@@ -218,7 +218,7 @@ fn value(span: &Span, id: u64) -> Value {
     })
 }
 
-/// An attribute in OTLP's form, where integers are texts.
+/// Encodes an attribute for OTLP, where integers are strings.
 fn attribute(key: &str, value: Value) -> Value {
     let value = match value {
         Value::Number(number) => json!({ "intValue": number.to_string() }),

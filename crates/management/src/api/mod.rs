@@ -1,4 +1,4 @@
-//! The functions of the API, a file for each subject, which has a table of its routes.
+//! The API's handlers: one file per subject, each with a table of its routes.
 
 mod accounts;
 mod clients;
@@ -65,7 +65,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("This document", document::ROUTES),
 ];
 
-/// Answers with a stream of events.
+/// Responds with an event stream.
 fn live(call: &Call<'_>, source: impl Source + 'static) -> Answer {
     match Live::new(&call.shared.streams, Box::new(source)) {
         Some(live) => Ok(Reply::Live(Box::new(live))),
@@ -73,12 +73,12 @@ fn live(call: &Call<'_>, source: impl Source + 'static) -> Answer {
     }
 }
 
-/// The name of an object in a path or a body. Line ends are ignored, as in AMQP.
+/// Parses an object name from a path or a body. Line breaks are ignored, as in AMQP.
 fn name(text: &str) -> Result<Name, Refusal> {
     Name::new(&strip_cr_lf(text)).map_err(|problem| Refusal::bad_request(problem.to_string()))
 }
 
-/// Waits until the changes of definitions that were made survive a restart.
+/// Waits until all definition changes so far are persisted.
 fn wait_until_kept(call: &Call<'_>) -> Result<(), Refusal> {
     let kept = call.broker().store().meta().flush();
     Ok(kept.map_err(AdminError::from)?)
@@ -95,7 +95,7 @@ fn flag(body: &Map<String, Value>, name: &str) -> Result<bool, Refusal> {
     }
 }
 
-/// A text of a body; empty when it is missing.
+/// Returns a string field of the body; empty when it is missing.
 fn text<'a>(body: &'a Map<String, Value>, name: &str) -> Result<&'a str, Refusal> {
     match body.get(name) {
         None | Some(Value::Null) => Ok(""),
@@ -104,7 +104,7 @@ fn text<'a>(body: &'a Map<String, Value>, name: &str) -> Result<&'a str, Refusal
     }
 }
 
-/// The arguments of an object that a body declares.
+/// Returns the arguments of an object that a body declares.
 fn table(body: &Map<String, Value>) -> Result<FieldTable, Refusal> {
     match body.get("arguments") {
         None | Some(Value::Null) => Ok(FieldTable::default()),

@@ -1,5 +1,5 @@
-//! The web console's files, as they are in the folder `console/`: no build changes them. Builds for development read
-//! them at each request, others contain them.
+//! Serves the web console's files from `console/`, without a build step. Development builds read them on each request;
+//! other builds embed them.
 
 mod page;
 
@@ -27,14 +27,14 @@ use crate::http::body::ResponseBody;
 #[folder = "console/"]
 struct Files;
 
-/// The page that loads all others.
+/// The entry page, which loads all other files.
 const PAGE: &str = "index.html";
 
-/// The cookie with the colours that the user has chosen, and what they can be. Without it they are the browser's.
+/// The cookie with the user's colour scheme, and its values. Without the cookie the browser's preference applies.
 const COLOURS: (&str, [&str; 2]) = ("posthouse-colours=", ["light", "dark"]);
 
 const HEADERS: [(HeaderName, &str); 5] = [
-    // Browsers ask whether a file has changed, so that a new version of the broker is seen at once.
+    // Browsers revalidate each file, so that a broker upgrade takes effect at once.
     (CACHE_CONTROL, "no-cache"),
     (REFERRER_POLICY, "no-referrer"),
     (VARY, "accept-encoding"),
@@ -42,7 +42,7 @@ const HEADERS: [(HeaderName, &str); 5] = [
     (X_FRAME_OPTIONS, "DENY"),
 ];
 
-/// The rights of the console in browsers: nothing from other hosts, and no script that is written into a page.
+/// Returns the console's Content-Security-Policy: no resources from other hosts, and no inline scripts.
 fn policy(style_source: &str) -> String {
     format!(
         "default-src 'none'; script-src 'self'; style-src 'self' {style_source}; img-src 'self' data:; connect-src \
@@ -50,7 +50,7 @@ fn policy(style_source: &str) -> String {
     )
 }
 
-/// A file as it is sent.
+/// A file prepared for sending.
 #[derive(Clone)]
 struct Sent {
     plain: Bytes,
@@ -76,7 +76,7 @@ impl Sent {
         let hash: String = Sha256::digest(&data)[..12].iter().map(|byte| format!("{byte:02x}")).collect();
         Some(Self {
             compressed: compress(&data)?.into(),
-            // Weak, because it is the same for the compressed file.
+            // A weak ETag, because the compressed file shares it.
             tag: HeaderValue::try_from(format!("W/\"{hash}\"")).ok()?,
             policy: HeaderValue::try_from(policy(&style_source)).ok()?,
             plain: match data {
@@ -86,7 +86,7 @@ impl Sent {
         })
     }
 
-    /// The same, made once for as long as files cannot change.
+    /// Returns a file like [`Self::read`], cached in builds whose files cannot change.
     fn find(name: &str, colours: &str) -> Option<Self> {
         static MADE: LazyLock<Mutex<HashMap<(String, String), Sent>>> = LazyLock::new(Mutex::default);
         if cfg!(debug_assertions) {
@@ -97,14 +97,14 @@ impl Sent {
         if let Some(known) = made().get(&key) {
             return Some(known.clone());
         }
-        // Others may be made meanwhile.
+        // Read without the lock, so that other files can be prepared meanwhile.
         let sent = Self::read(name, colours)?;
         made().insert(key, sent.clone());
         Some(sent)
     }
 }
 
-/// The response to a request for a file; none when there is no such file.
+/// Returns the response to a request for a file; none when there is no such file.
 pub(crate) fn response(method: &Method, path: &str, headers: &HeaderMap) -> Option<Response<ResponseBody>> {
     let name = Some(path.trim_start_matches('/')).filter(|name| !name.is_empty()).unwrap_or(PAGE);
     if !matches!(*method, Method::GET | Method::HEAD) {
@@ -157,7 +157,7 @@ fn media_type(name: &str) -> &'static str {
 mod tests {
     use super::*;
 
-    /// KiB that a browser loads to see everything.
+    /// Size limit of the whole console as a browser loads it, in KiB.
     const TOTAL_KIB_MAX: usize = 300;
 
     fn get(path: &str, headers: &[(HeaderName, &str)]) -> Option<Response<ResponseBody>> {

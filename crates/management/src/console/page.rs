@@ -1,6 +1,5 @@
-//! The page that loads all others, in one answer with everything that its first paint needs: its styles are in it, and
-//! so are the colours that the user has chosen. It also names the modules that it is going to load, which a browser
-//! would otherwise find one after the other.
+//! The entry page, with everything that its first paint needs in one response: inlined styles and the user's colour
+//! scheme. It also preloads its modules, which a browser would otherwise discover one after another.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -9,13 +8,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest, Sha256};
 
-/// The module that starts the console, the page that is shown first, and what draws its charts.
+/// The module that starts the console, the page that is shown first, and the chart library.
 const MODULES: [&str; 3] = ["js/main.js", "js/pages/overview.js", "vendor/uplot.js"];
 
-/// A link to a style sheet begins so, and ends its line.
+/// The start of a style sheet link, which extends to the end of its line.
 const STYLE: &str = "<link rel=\"stylesheet\" href=\"";
 
-/// Links to modules come before it.
+/// Preload links are inserted before this tag.
 const SCRIPT: &str = "<script type=\"module\"";
 
 /// The page, and the source of its styles for a Content-Security-Policy.
@@ -24,7 +23,7 @@ pub(super) struct Page {
     pub(super) style_source: String,
 }
 
-/// Makes the page of its template. `read` returns the text of a file by its name.
+/// Builds the page from its template. `read` returns the text of a file by its name.
 pub(super) fn page(template: &str, colours: &str, read: impl Fn(&str) -> String) -> Page {
     let (mut html, mut style, mut has_style) = (String::new(), String::new(), false);
     let names = template.lines().filter_map(|line| line.strip_prefix(STYLE)?.split('"').next());
@@ -50,7 +49,7 @@ pub(super) fn page(template: &str, colours: &str, read: impl Fn(&str) -> String)
     Page { html, style_source: format!("'sha256-{}'", STANDARD.encode(Sha256::digest(&style))) }
 }
 
-/// The modules that are needed at once: those of [`MODULES`], and what they import.
+/// Returns the modules needed at start: [`MODULES`] and their imports.
 fn modules(read: &impl Fn(&str) -> String) -> Vec<String> {
     let mut found: Vec<String> = MODULES.map(str::to_owned).into();
     let mut known: BTreeSet<String> = found.iter().cloned().collect();
@@ -67,7 +66,7 @@ fn modules(read: &impl Fn(&str) -> String) -> Vec<String> {
     found
 }
 
-/// The paths that a module imports from. Those that are imported when they are needed have no `from`.
+/// Returns the paths of a module's static imports. Dynamic imports have no `from`.
 fn imports(text: &str) -> impl Iterator<Item = &str> {
     text.split("from").skip(1).filter_map(|rest| {
         let rest = rest.trim_start_matches(' ');
@@ -76,7 +75,7 @@ fn imports(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The name of the file at a path that is relative to another file.
+/// Resolves a path relative to another file.
 fn resolve(from: &str, path: &str) -> String {
     let mut parts: Vec<&str> = from.split('/').collect();
     parts.pop();

@@ -1,6 +1,6 @@
 //! Authentication, and authorisation by RabbitMQ's user tags: `administrator` for everything, `monitoring` to see
-//! everything, `policymaker` for policies and parameters of the user's own virtual hosts, `management` for what a
-//! client may do there.
+//! everything, `policymaker` for policies and parameters of the user's own virtual hosts, `management` for the
+//! operations of a client there.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,16 +22,16 @@ pub(crate) enum Needs {
     Nothing,
     /// Any of the four tags.
     Management,
-    /// To see all virtual hosts.
+    /// Read access to all virtual hosts.
     Monitoring,
-    /// To set policies and parameters.
+    /// Setting policies and parameters.
     Policymaker,
-    /// Everything.
+    /// Full access.
     Administrator,
 }
 
 impl Needs {
-    /// Tags of which one is enough.
+    /// Returns the tags that grant this permission; any one is enough.
     fn tags(self) -> &'static [&'static str] {
         match self {
             Self::Nothing => &[],
@@ -58,14 +58,14 @@ impl Needs {
     }
 }
 
-/// The user whose name and password the headers have, or whose session in the web console.
+/// Authenticates a request by the user name and password in its headers, or by its web console session.
 pub(crate) async fn log_in(
     shared: &Shared,
     headers: &HeaderMap,
     address: IpAddr,
 ) -> Result<Arc<Identity>, Refusal> {
     let Some(header) = headers.get(AUTHORIZATION) else {
-        // A browser asks for a password itself when it is asked for one. The console has a page for that.
+        // A challenge would open the browser's own password prompt. The console has a login page instead.
         if !headers.contains_key(CONSOLE) {
             return Err(Refusal::no_login());
         }
@@ -88,7 +88,7 @@ pub(crate) async fn log_in(
     )
 }
 
-/// The login of a `Basic` header in the form of the mechanism PLAIN.
+/// Converts a `Basic` header to a SASL PLAIN response.
 fn credentials(header: &[u8]) -> Option<Vec<u8>> {
     let (scheme, encoded) = header.split_at_checked("Basic ".len())?;
     if !scheme.eq_ignore_ascii_case(b"Basic ") {

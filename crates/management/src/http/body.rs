@@ -1,5 +1,5 @@
-//! The bodies of responses. A list is written row by row as the client takes it, so a long one takes no memory, and a
-//! slow client no thread.
+//! Response bodies. A list is written row by row as the client reads it, so a long list needs no memory and a slow
+//! client holds no thread.
 
 use std::io;
 use std::pin::Pin;
@@ -18,7 +18,7 @@ pub(crate) type Rows = Box<dyn Iterator<Item = Value> + Send>;
 /// The parts of a text. None is empty.
 pub(crate) type Parts = Box<dyn Iterator<Item = String> + Send>;
 
-/// Bytes of rows that are written at a time, but for the last row: little enough for a thread that serves connections.
+/// Bytes of rows written at a time, plus the last row. Small enough not to stall a thread that serves connections.
 const CHUNK_BYTES: usize = 32 << 10;
 
 /// The body of a response.
@@ -27,26 +27,26 @@ pub(crate) enum ResponseBody {
     Whole(Bytes),
     /// The remaining rows of a JSON list, and the character before the next one.
     List(Rows, u8),
-    /// A text that is made as the client takes it.
+    /// Text that is generated as the client reads it.
     Text(Parts),
-    /// A text that takes a thread to be made.
+    /// Text that is generated on a blocking thread.
     Steps(Box<Steps>),
     /// Events as they occur.
     Live(Box<Live>),
 }
 
 impl ResponseBody {
-    /// A JSON list.
+    /// Creates the body of a JSON list.
     pub(crate) fn list(rows: Rows) -> Self {
         Self::List(rows, b'[')
     }
 
-    /// The next part; empty at the end.
+    /// Returns the next part; empty at the end.
     fn next_part(&mut self) -> Bytes {
         let (rows, before) = match self {
             Self::Whole(bytes) => return std::mem::take(bytes),
             Self::Text(parts) => return parts.next().unwrap_or_default().into(),
-            // They have no next part before something happens.
+            // These bodies yield parts only asynchronously.
             Self::Steps(_) | Self::Live(_) => return Bytes::new(),
             Self::List(rows, before) => (rows, before),
         };

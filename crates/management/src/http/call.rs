@@ -1,4 +1,4 @@
-//! One call of the API: the request as the functions that answer it see it.
+//! One API call: the request as handlers see it.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -31,13 +31,13 @@ pub(crate) struct Request {
     /// The parts of the path between its slashes, decoded.
     pub(crate) path: Vec<String>,
     query: Vec<(String, String)>,
-    /// Who answers it, once that is known.
+    /// The matching route, once it is resolved.
     pub(crate) route: Option<&'static Route>,
 }
 
 impl Request {
     pub(crate) fn new(method: Method, uri: &Uri, headers: HeaderMap) -> Self {
-        // Within a path an empty part is a name: some programs call the default exchange so.
+        // An empty segment inside a path is a name: some programs use it for the default exchange.
         let path = Some(uri.path().trim_matches('/')).filter(|path| !path.is_empty());
         let path = path.into_iter().flat_map(|path| path.split('/'));
         let pairs = uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
@@ -49,25 +49,25 @@ impl Request {
         Self { method, headers, path: path.map(decode).collect(), query: query.collect(), route: None }
     }
 
-    /// A parameter of the query.
+    /// Returns a parameter of the query.
     pub(crate) fn query(&self, name: &str) -> Option<&str> {
         self.queries(name).next()
     }
 
-    /// All values of a parameter of the query.
+    /// Returns all values of a parameter of the query.
     pub(crate) fn queries(&self, name: &str) -> impl Iterator<Item = &str> {
         let is_known = |route: &Route| route.parameters().any(|parameter| parameter.name == name);
         debug_assert!(self.route.is_none_or(is_known), "{name} is missing in the query of {:?}", self.route);
         self.query.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// Whether a parameter of the query is `true`.
+    /// Returns whether a parameter of the query is `true`.
     pub(crate) fn is_set(&self, name: &str) -> bool {
         self.query(name) == Some("true")
     }
 }
 
-/// Text with `%XX` sequences resolved; those that are none stay as they are.
+/// Decodes `%XX` sequences; invalid ones stay as they are.
 pub(crate) fn decode(text: &str) -> String {
     let (bytes, mut decoded, mut at) = (text.as_bytes(), Vec::with_capacity(text.len()), 0);
     while let Some(&byte) = bytes.get(at) {
@@ -87,51 +87,51 @@ pub(crate) struct Call<'a> {
     pub(crate) before: &'a Imported,
     /// When the request was read.
     pub(crate) since: Instant,
-    /// The user; none where nobody needs to log in.
+    /// The user; `None` on routes that need no login.
     pub(crate) caller: Option<&'a Arc<Identity>>,
     /// Values of the route's variable parts.
     pub(crate) parts: Vec<&'a str>,
 }
 
 impl<'a> Call<'a> {
-    /// The broker.
+    /// Returns the broker.
     pub(crate) fn broker(&self) -> &'a Arc<Broker> {
         &self.shared.broker
     }
 
-    /// The name of the user.
+    /// Returns the name of the user.
     pub(crate) fn user(&self) -> &'a str {
         self.caller.map_or("", |caller| caller.user.as_str())
     }
 
-    /// A variable part of the path.
+    /// Returns a variable part of the path.
     pub(crate) fn part(&self, place: usize) -> &'a str {
         self.parts.get(place).copied().unwrap_or_default()
     }
 
-    /// The exchange that a variable part names.
+    /// Returns the exchange that a variable part names.
     pub(crate) fn exchange(&self, place: usize) -> &'a str {
         Some(self.part(place)).filter(|name| *name != DEFAULT_EXCHANGE).unwrap_or_default()
     }
 
-    /// The virtual host that the first variable part names: not found for a user who may not see it.
+    /// Returns the virtual host that the first variable part names, or "not found" if the user may not see it.
     pub(crate) fn vhost(&self) -> Result<Arc<VirtualHost>, Refusal> {
         self.visible_vhost(self.part(0))
     }
 
-    /// The virtual host of that name: not found for a user who may not see it.
+    /// Returns the named virtual host, or "not found" if the user may not see it.
     pub(crate) fn visible_vhost(&self, name: &str) -> Result<Arc<VirtualHost>, Refusal> {
         let vhost = self.broker().vhost(name).map_err(|_| Refusal::not_found())?;
         if self.sees(name) { Ok(vhost) } else { Err(Refusal::not_found()) }
     }
 
-    /// The virtual hosts that the call is about: the one that the first variable part names, or all that the user may
-    /// see.
+    /// Returns the virtual hosts that the call is about: the one that the first variable part names, or all that the
+    /// user may see.
     pub(crate) fn vhosts(&self) -> Result<Vec<Arc<VirtualHost>>, Refusal> {
         self.vhosts_at(0)
     }
 
-    /// The same for another variable part.
+    /// Works like [`Self::vhosts`] for the variable part at `place`.
     pub(crate) fn vhosts_at(&self, place: usize) -> Result<Vec<Arc<VirtualHost>>, Refusal> {
         match self.parts.get(place) {
             Some(name) => Ok(vec![self.visible_vhost(name)?]),
@@ -139,17 +139,17 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Whether the user may do everything.
+    /// Returns whether the user may do everything.
     pub(crate) fn is_administrator(&self) -> bool {
         self.caller.is_some_and(|caller| caller.has_tag("administrator"))
     }
 
-    /// Whether the user may see everything.
+    /// Returns whether the user may see everything.
     pub(crate) fn sees_all(&self) -> bool {
         self.is_administrator() || self.caller.is_some_and(|caller| caller.has_tag("monitoring"))
     }
 
-    /// Whether the user may see the objects of a virtual host.
+    /// Returns whether the user may see the objects of a virtual host.
     pub(crate) fn sees(&self, vhost: &str) -> bool {
         self.sees_all() || self.broker().authorities().access(self.user(), vhost).is_ok()
     }
@@ -159,7 +159,7 @@ impl<'a> Call<'a> {
         Ok(self.broker().authorities().access(self.user(), vhost.name())?)
     }
 
-    /// The user as a client of a virtual host.
+    /// Returns the user as a client of a virtual host.
     pub(crate) fn client(&self, vhost: &Arc<VirtualHost>) -> Result<Client, Refusal> {
         let caller = self.caller.ok_or_else(Refusal::no_login)?;
         let (broker, access) = (self.broker(), self.access(vhost)?);
@@ -169,7 +169,7 @@ impl<'a> Call<'a> {
         Ok(Client::new(broker.clone(), caller.clone(), vhost.clone(), access, Arc::new(info)))
     }
 
-    /// The body as a JSON object with the fields that the route requires. An empty one counts as `{}`.
+    /// Parses the body as a JSON object with the fields that the route requires. An empty body counts as `{}`.
     pub(crate) fn body(&self) -> Result<Map<String, Value>, Refusal> {
         let expected = self.request.route.map(|route| route.body).unwrap_or_default();
         if let Some((name, _)) = self.request.query.first().filter(|_| expected.is_exact) {
@@ -200,7 +200,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Refuses a request that a page of another site made a browser send.
+    /// Refuses a cross-site browser request.
     pub(crate) fn refuse_other_site(&self) -> Result<(), Refusal> {
         let header = |name| self.request.headers.get(name).and_then(|value| value.to_str().ok());
         let origin = header(ORIGIN).and_then(|origin| origin.split_once("://"));
@@ -210,8 +210,8 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Refuses a body of another type, which a page of another site could make a browser send. Some programs name no
-    /// type; browsers say then from where they send it.
+    /// Refuses a body that is not JSON, which a cross-site page could make a browser send. Some programs send no
+    /// content type; a browser that sends none still reports the request's origin.
     pub(crate) fn expect_json(&self) -> Result<(), Refusal> {
         let given = self.request.headers.get(CONTENT_TYPE).and_then(|given| given.to_str().ok());
         let given = given.unwrap_or_default();
@@ -225,7 +225,7 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Refuses an object that has other fields than these.
+/// Refuses an object with fields other than `fields`.
 pub(crate) fn refuse_unknown(object: &Map<String, Value>, fields: &[&str]) -> Result<(), Refusal> {
     let Some(unknown) = object.keys().find(|field| !fields.contains(&field.as_str())) else { return Ok(()) };
     let all = || format!("there are {}", fields.join(", "));

@@ -1,4 +1,4 @@
-//! Finding the function that answers a request, and checking who asks.
+//! Routes requests to their handlers and authorises the callers.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use crate::http::route::{Route, Verb};
 use crate::metrics;
 use crate::shared::Shared;
 
-/// Paths of the API begin with it.
+/// The first segment of API paths.
 const PREFIX: &str = "api";
 
-/// The routes of a path, the one that is meant first.
+/// Returns the routes that match a path, best match first.
 fn find(path: &[String]) -> Vec<&'static Route> {
-    // Metrics are beside the API.
+    // Metrics are outside of `/api`.
     let (subjects, path) = match path {
         [first, below @ ..] if first == PREFIX => (api::SUBJECTS, below),
         _ => (&[metrics::SUBJECT][..], path),
@@ -35,7 +35,7 @@ fn find(path: &[String]) -> Vec<&'static Route> {
     fitting
 }
 
-/// A request that its sender may make, without its body.
+/// An authorised request, without its body.
 #[derive(Debug)]
 pub(crate) struct Admitted {
     request: Request,
@@ -43,18 +43,18 @@ pub(crate) struct Admitted {
     caller: Option<Arc<Identity>>,
 }
 
-/// The functions that a listener serves.
+/// The service that a listener provides.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Service {
     /// Everything, to users who log in.
     Api,
-    /// Metrics, to anybody.
+    /// Metrics, without a login.
     Metrics,
-    /// WebSocket, to users who log in by what they speak there.
+    /// WebSocket only. Clients log in through the tunnelled protocol.
     WebSocket,
 }
 
-/// Finds out who answers a request, and whether its sender may ask.
+/// Resolves a request's route and authorises its sender.
 pub(crate) async fn admit(
     shared: &Shared,
     mut request: Request,
@@ -66,7 +66,7 @@ pub(crate) async fn admit(
     }
     let routes = find(&request.path);
     let route = routes.iter().copied().find(|route| route.verb.is(&request.method));
-    // Nobody learns what there is without logging in.
+    // Unknown paths need a login too, so that anonymous clients cannot discover routes.
     let needs = route.map_or(Needs::Management, |route| route.needs);
     let caller = match needs {
         Needs::Nothing => None,
@@ -87,23 +87,22 @@ pub(crate) async fn admit(
 }
 
 impl Admitted {
-    /// Whether the sender has logged in.
+    /// Returns whether the sender has logged in.
     pub(crate) fn has_login(&self) -> bool {
         self.caller.is_some()
     }
 
-    /// Whether its body means anything.
+    /// Returns whether the route uses the request body.
     pub(crate) fn reads_body(&self) -> bool {
         self.route.verb != Verb::Get
     }
 
-    /// Whether its body is lines, of any number.
+    /// Returns whether the body is an unbounded sequence of lines.
     pub(crate) fn takes_lines(&self) -> bool {
         self.route.verb == Verb::Import
     }
 
-    /// Answers it, or one piece of its lines after what came of those `before`. May block for as long as the disk
-    /// takes.
+    /// Handles the request, or one batch of its lines given the result of the batches `before`. May block on disk I/O.
     pub(crate) fn answer(
         &self,
         shared: &Arc<Shared>,
@@ -124,7 +123,7 @@ impl Admitted {
         };
         debug_assert!(
             self.route.may_give(&answer),
-            "the API's document says something else: {:?}",
+            "response differs from the API reference: {:?}",
             self.route
         );
         answer

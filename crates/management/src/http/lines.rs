@@ -1,5 +1,5 @@
-//! Bodies that are lines, as many as there are: each piece of them is handed on as soon as it has come, so that a file
-//! of any length takes little memory, and a slow client no thread.
+//! Request bodies with any number of lines. Each piece is processed as soon as it arrives, so a file of any length
+//! needs little memory and a slow client holds no thread.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,7 +18,7 @@ use crate::shared::{PATIENCE, Shared, blocking};
 /// Bytes of lines in a piece, unless one line has more.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Bytes that have come.
+/// Bytes received and not yet processed.
 #[derive(Debug, Default)]
 struct Pending {
     bytes: Vec<u8>,
@@ -46,7 +46,7 @@ impl Pending {
     }
 }
 
-/// Answers a call whose body is lines.
+/// Handles a call whose body is lines.
 pub(crate) async fn answer(mut body: Incoming, admitted: Arc<Admitted>, shared: &Arc<Shared>) -> Answer {
     let (mut pending, mut done, since) = (Pending::default(), Imported::default(), Instant::now());
     let mut room = None;
@@ -64,7 +64,7 @@ pub(crate) async fn answer(mut body: Incoming, admitted: Arc<Admitted>, shared: 
             )));
         }
         if pending.bytes.len() > 2 * PIECE_BYTES && room.is_none() {
-            // Nobody waits for it, because others with a part of a long line might wait, too.
+            // Do not wait for capacity: requests that each hold part of a long line could deadlock.
             let long = shared.bodies.try_acquire_many((MAX_BYTES >> 10) as u32);
             room =
                 Some(long.map_err(|_| Refusal::bad_request("other long lines are being read: try again"))?);
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_end_where_lines_do() {
+    fn pieces_end_at_line_boundaries() {
         let mut pending = Pending::default();
         pending.add(b"a\nb");
         assert_eq!(pending.take(false), None);

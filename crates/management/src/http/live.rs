@@ -1,5 +1,5 @@
-//! Streams of server-sent events. Their source is looked at several times a second while the client takes what is
-//! written; no thread waits, and nothing gathers for a client that is slow.
+//! Server-sent event streams. The source is polled several times a second as long as the client keeps reading, so no
+//! thread blocks and nothing is buffered for a slow client.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -10,23 +10,23 @@ use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-/// Streams at a time.
+/// Maximum number of concurrent streams.
 pub(crate) const STREAMS_MAX: usize = 32;
 
-/// Time between two looks at a source.
+/// Interval between polls of a source.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Looks between two checks whether a stream is to end, and looks without an event after which a comment is written, so
-/// that proxies keep the connection and a client that has gone is noticed.
+/// Polls between two checks whether a stream must end, and polls without an event after which a comment is written, so
+/// that proxies keep the connection open and a disconnected client is detected.
 const CHECK_LOOKS: u32 = 10;
 const QUIET_LOOKS: u32 = 150;
 
 /// The source of a stream.
 pub(crate) trait Source: Send {
-    /// Writes what has happened since the last call.
+    /// Writes the events since the last call.
     fn write(&mut self, stream: &mut Events);
 
-    /// Says why the stream is to end; none while it goes on.
+    /// Returns the reason to end the stream, or `None` to continue.
     fn end(&mut self) -> Option<String>;
 }
 
@@ -35,22 +35,22 @@ pub(crate) trait Source: Send {
 pub(crate) struct Events(String);
 
 impl Events {
-    /// Writes an event. One without a name is what the stream is about.
+    /// Writes an event. Unnamed events carry the stream's main content.
     pub(crate) fn write(&mut self, name: Option<&str>, data: &Value) {
         if let Some(name) = name {
             self.0 += &format!("event: {name}\n");
         }
-        // Its text has no line ends.
+        // Serialised JSON has no line breaks.
         self.0 += &format!("data: {data}\n\n");
     }
 
-    /// Writes an event with a number, after which a client that lost its connection wants to go on.
+    /// Writes an event with an id, from which a reconnecting client can resume.
     pub(crate) fn write_numbered(&mut self, number: u64, data: &Value) {
         self.0 += &format!("id: {number}\n");
         self.write(None, data);
     }
 
-    /// Says that so many messages or events are not shown, if there are any.
+    /// Reports the number of dropped messages or events, if any.
     pub(crate) fn write_dropped(&mut self, count: u64) {
         if count > 0 {
             self.write(Some("dropped"), &json!({"count": count}));
@@ -70,7 +70,7 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    /// Begins a stream; none when there is no place for it.
+    /// Starts a stream; `None` when the limit of streams is reached.
     pub(crate) fn new(places: &Arc<Semaphore>, source: Box<dyn Source>) -> Option<Self> {
         let place = places.clone().try_acquire_owned().ok()?;
         let mut looks = interval(LOOK_EVERY);
@@ -79,7 +79,7 @@ impl Live {
         Some(Self { source, looks, looked: 0, quiet: 0, is_over: false, places, _place: place })
     }
 
-    /// The next part; empty at the end.
+    /// Polls for the next part; empty at the end.
     pub(crate) fn poll_part(&mut self, context: &mut Context<'_>) -> Poll<Bytes> {
         while !self.is_over {
             ready!(self.looks.poll_tick(context));
@@ -96,7 +96,7 @@ impl Live {
         self.source.write(&mut events);
         self.quiet = if events.0.is_empty() { self.quiet + 1 } else { 0 };
         if self.looked == 0 || self.quiet == QUIET_LOOKS {
-            // Also the first sign of life: whoever reads it misses nothing from here on.
+            // Also the first output: a client that has read it misses no later event.
             events.0 += ": still here\n\n";
             self.quiet = 0;
         }
@@ -118,7 +118,7 @@ impl Live {
 mod tests {
     use super::*;
 
-    /// Shows numbers from 0 on, and ends.
+    /// Emits numbers from 0, then ends.
     struct Numbers(u32);
 
     impl Source for Numbers {

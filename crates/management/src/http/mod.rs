@@ -1,5 +1,4 @@
-//! HTTP as the API and the console have it: the server, requests and who sends them, routes, and answers of every
-//! length.
+//! The HTTP layer of the API and the console: server, requests, authentication, routes and responses.
 
 pub(crate) mod access;
 pub(crate) mod body;

@@ -1,4 +1,4 @@
-//! Answers and refusals, as RabbitMQ's management API words them.
+//! Responses and errors, worded as in RabbitMQ's management API.
 
 use bytes::Bytes;
 use hyper::header::{
@@ -31,20 +31,20 @@ pub(crate) enum Reply {
     /// A page for browsers.
     Page {
         html: String,
-        /// The rights of the page in browsers, as a Content-Security-Policy.
+        /// The page's Content-Security-Policy.
         policy: HeaderValue,
     },
-    /// Lines of JSON, which are made as the client takes them.
+    /// JSON lines, generated as the client reads them.
     Lines(Box<Steps>),
     /// Lines were published.
     Imported(Imported),
     /// Events as they occur.
     Live(Box<Live>),
-    /// An object was made; with its path, where it has one of its own.
+    /// An object was created; with its path, if it has one.
     Created(Option<String>),
-    /// There is nothing yet: the call is to be answered again in a moment.
+    /// No result yet: the server retries the call shortly.
     AskAgain,
-    /// It was done, and there is nothing to say.
+    /// Success without a body.
     Done,
 }
 
@@ -57,103 +57,103 @@ pub(crate) struct Refusal {
 }
 
 impl Refusal {
-    /// With a body as RabbitMQ has them.
+    /// Creates a refusal with a body in RabbitMQ's format.
     fn new(status: StatusCode, error: &str, reason: impl Into<Value>) -> Self {
         let reason = reason.into();
         Self { status, body: Some(json!({"error": error, "reason": reason})), asks_for_login: false }
     }
 
-    /// There is no such path, or no such object.
+    /// Reports an unknown path or object.
     pub(crate) fn not_found() -> Self {
         Self::new(StatusCode::NOT_FOUND, "Object Not Found", "Not Found")
     }
 
-    /// The object that is to be used or changed does not exist.
+    /// Reports that the object to be used or changed does not exist.
     pub(crate) fn missing(reason: impl Into<Value>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not_found", reason)
     }
 
-    /// The path is known, and has no such method.
+    /// Reports a method that the path does not support.
     pub(crate) fn wrong_method() -> Self {
         Self { status: StatusCode::METHOD_NOT_ALLOWED, body: None, asks_for_login: false }
     }
 
-    /// The request is wrong.
+    /// Reports an invalid request.
     pub(crate) fn bad_request(reason: impl Into<Value>) -> Self {
         Self::because_of("bad_request", reason)
     }
 
-    /// The request is wrong in a way that has a name.
+    /// Reports an invalid request with a specific error name.
     pub(crate) fn because_of(error: &str, reason: impl Into<Value>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, error, reason)
     }
 
-    /// Messages were published, but not all: the next one was refused.
+    /// Reports a partial publish: the message after the first `published` was refused.
     pub(crate) fn of_a_part(published: u64, refused: Value) -> Self {
         let body =
             json!({"error": "bad_request", "reason": refused, "published": published, "refused": refused});
         Self { body: Some(body), ..Self::bad_request(Value::Null) }
     }
 
-    /// Only WebSocket is spoken at that path.
+    /// Reports that the path serves WebSocket only.
     pub(crate) fn upgrade_required(reason: &str) -> Self {
         Self::new(StatusCode::UPGRADE_REQUIRED, "upgrade_required", reason)
     }
 
-    /// The page that sent the request may not.
+    /// Reports that the request's origin is not allowed.
     pub(crate) fn forbidden(reason: String) -> Self {
         Self::new(StatusCode::FORBIDDEN, "forbidden", reason)
     }
 
-    /// The body is of a type that is not understood.
+    /// Reports an unsupported content type.
     pub(crate) fn wrong_type(got: &str) -> Self {
         let reason = format!("expected the content type application/json, got {got}");
         Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", reason)
     }
 
-    /// The body is too large.
+    /// Reports that the body is too large.
     pub(crate) fn too_large(most: usize) -> Self {
         let reason = format!("expected a body of at most {most} bytes, got more");
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", reason)
     }
 
-    /// The body did not come in time.
+    /// Reports a timeout while reading the body.
     pub(crate) fn too_slow() -> Self {
         Self::new(StatusCode::REQUEST_TIMEOUT, "request_timeout", "the body did not arrive in time")
     }
 
-    /// The request has no user and password.
+    /// Reports missing credentials.
     pub(crate) fn no_login() -> Self {
         Self { status: StatusCode::UNAUTHORIZED, body: None, asks_for_login: true }
     }
 
-    /// The session of the web console is over.
+    /// Reports that the web console session has ended.
     pub(crate) fn no_session() -> Self {
         Self::new(StatusCode::UNAUTHORIZED, "no_session", "expected a login")
     }
 
-    /// The user or the password is wrong.
+    /// Reports a wrong user name or password.
     pub(crate) fn wrong_login() -> Self {
         Self::new(StatusCode::UNAUTHORIZED, "not_authorized", "Not_Authorized")
     }
 
-    /// The user may not do this.
+    /// Reports that the user lacks permission.
     pub(crate) fn not_allowed(reason: impl Into<Value>) -> Self {
         Self::new(StatusCode::UNAUTHORIZED, "not_authorised", reason)
     }
 
-    /// A health check failed; the body has the reason.
+    /// Reports a failed health check; the body has the reason.
     pub(crate) fn unhealthy(body: Value) -> Self {
         Self { status: StatusCode::SERVICE_UNAVAILABLE, body: Some(body), asks_for_login: false }
     }
 
-    /// There are as many streams as there may be.
+    /// Reports that the limit of concurrent streams is reached.
     pub(crate) fn too_many_streams(most: usize) -> Self {
         let reason = format!("expected at most {most} streams at a time");
         Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_requests", reason)
     }
 
-    /// The broker could not do it.
+    /// Reports an internal error.
     fn fault(reason: String) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal_server_error", reason)
     }
@@ -187,7 +187,7 @@ impl From<AdminError> for Refusal {
     }
 }
 
-/// The response to an answer.
+/// Converts a handler's result to an HTTP response.
 pub(crate) fn response(answer: Answer) -> Response<ResponseBody> {
     let mut response = Response::new(ResponseBody::Whole(Bytes::new()));
     let mut set = |name, value| response.headers_mut().insert(name, value);
@@ -220,7 +220,7 @@ pub(crate) fn response(answer: Answer) -> Response<ResponseBody> {
             kind = "text/event-stream";
             (StatusCode::OK, Some(ResponseBody::Live(live)))
         }
-        // The server asks again instead of sending this.
+        // The server retries on `AskAgain` and never sends it.
         Ok(Reply::Done | Reply::AskAgain) => (StatusCode::NO_CONTENT, None),
         Ok(Reply::Created(path)) => {
             if let Some(path) = path.and_then(|path| HeaderValue::from_str(&path).ok()) {

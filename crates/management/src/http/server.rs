@@ -1,4 +1,4 @@
-//! The HTTP server: a request's head is read and its sender checked, then its body is read, and it is answered on a
+//! The HTTP server. It reads a request's head, authorises the sender, reads the body, and runs the handler on a
 //! blocking thread.
 
 use std::convert::Infallible;
@@ -45,13 +45,13 @@ use crate::http::sessions::Sessions;
 use crate::leases::Leases;
 use crate::shared::{Facts, PATIENCE, SCRAPES_MAX, Shared, blocking};
 
-/// Requests that are answered at a time; more wait.
+/// Maximum number of requests handled concurrently; further requests wait.
 const ANSWERED_MAX: usize = 16;
-/// Pause before a call that waits for something is answered again.
+/// Pause before a waiting call is retried.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
-/// KiB of bodies that are read or answered at a time; more wait.
+/// Maximum KiB of request bodies being read or handled; further requests wait.
 const BODIES_KIB_MAX: usize = 2 * (MAX_BYTES >> 10);
-/// Bytes of a request's head.
+/// Maximum size of a request's head.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Listeners of the server.
@@ -76,10 +76,10 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Accepts the clients of these listeners from now on.
+    /// Starts accepting clients on these listeners.
     ///
     /// # Errors
-    /// When the system has no room for a thread.
+    /// A thread cannot be spawned.
     pub fn start(broker: Arc<Broker>, facts: Facts, listeners: Listeners) -> io::Result<Self> {
         let leases = Arc::new(Leases::default());
         let lender: Arc<dyn Lender> = leases.clone();
@@ -118,24 +118,24 @@ impl HttpServer {
         Ok(Self { shared, tasks, stop })
     }
 
-    /// Returns a function that answers what other nodes ask, to show it.
+    /// Returns the handler for other nodes' requests for data to display.
     pub fn describe(&self) -> impl Fn(&About) -> Option<Value> + Send + Sync + 'static {
         let shared = self.shared.clone();
         move |about| api::describe(&shared, about)
     }
 
-    /// Stops accepting, and waits until the requests that came before are answered, `patience` at most.
+    /// Stops accepting, and waits at most `patience` for pending requests to complete.
     pub async fn stop(self, patience: Duration) {
         self.tasks.iter().for_each(JoinHandle::abort);
         self.stop.send_replace(true);
         self.shared.streams.close();
         let all = async {
             let _ = self.shared.connections.acquire_many(self.shared.facts.max_connections as u32).await;
-            // A call goes on when its client has gone.
+            // A call keeps running after its client has disconnected.
             let _ = self.shared.answering.acquire_many(ANSWERED_MAX as u32).await;
         };
         if timeout(patience, all).await.is_err() {
-            warn!("HTTP requests were not answered in time");
+            warn!("timed out waiting for pending HTTP requests at shutdown");
         }
     }
 }
@@ -170,7 +170,7 @@ async fn accept(
     }
 }
 
-/// Prepares a socket, learns from a proxy who the client is, and agrees on TLS where the listener has that.
+/// Configures a socket, reads the PROXY header, and performs the TLS handshake if the listener uses TLS.
 async fn greet(
     mut socket: Stream,
     tls: Option<Arc<Tls>>,
@@ -178,7 +178,7 @@ async fn greet(
     shared: Arc<Shared>,
     stop: watch::Receiver<bool>,
 ) {
-    // Without it a client that reads nothing could keep its place. Unix sockets have none.
+    // Without this timeout a client that never reads could hold its connection slot. Unix sockets do not support it.
     let _ = SockRef::from(&socket).set_tcp_user_timeout(Some(PATIENCE));
     let (proxies, is_metrics) = (shared.facts.proxies, service == Service::Metrics);
     if (service == Service::Api && proxies.api) || (is_metrics && proxies.metrics) {
@@ -191,14 +191,14 @@ async fn greet(
             }
         }
     }
-    // Who reads metrics there has no login.
+    // Metrics listeners have no login.
     let pending = if is_metrics {
         None
     } else {
-        // This connection has its place.
+        // This connection already holds a slot.
         let free = shared.connections.available_permits() + 1;
         let Some(pending) = shared.pending_logins.add(peer.ip(), free) else {
-            return shared.turn_away(peer, "too many connections from there have not logged in");
+            return shared.turn_away(peer, "too many unauthenticated connections from this address");
         };
         Some(pending)
     };
@@ -207,18 +207,18 @@ async fn greet(
     match timeout(PATIENCE, tls.acceptor().accept(socket)).await {
         Ok(Ok(stream)) => serve(stream, client, shared, stop).await,
         Ok(Err(problem)) => debug!(%peer, %problem, "HTTPS connection refused"),
-        Err(_) => debug!(%peer, "HTTPS connection closed: TLS was not agreed on in time"),
+        Err(_) => debug!(%peer, "HTTPS connection closed: TLS handshake timed out"),
     }
 }
 
 /// The client of a connection.
 struct Client {
     peer: Source,
-    /// Its listener.
+    /// The listener's address.
     local: Address,
-    /// Offered by its listener.
+    /// The listener's service.
     service: Service,
-    /// None after a request with a login.
+    /// `None` after the first authenticated request.
     pending: Mutex<Option<PendingLogin>>,
 }
 
@@ -273,7 +273,7 @@ async fn answer(
         return file;
     }
     let request = Request::new(head.method, &head.uri, head.headers);
-    // Before the body is read, of which a stranger could send much.
+    // Authorise first: an unauthenticated client could send a large body.
     let admitted = match dispatch::admit(&shared, request, (client.peer.ip(), client.service)).await {
         Ok(admitted) => admitted,
         Err(refusal) => return reply::response(Err(refusal)),
@@ -288,7 +288,7 @@ async fn answer(
         true => read(body, &shared.bodies).await,
         false => Ok((Bytes::new(), None)),
     };
-    // Its room is taken until the answer is there.
+    // The body's capacity stays reserved until the response is ready.
     let (body, _room) = match body {
         Ok(read) => read,
         Err(refusal) => return reply::response(Err(refusal)),
@@ -302,14 +302,14 @@ async fn answer(
             admitted.answer(&shared, &body, since, &Imported::default())
         });
         match answer.await {
-            // Without a turn and a thread meanwhile: many may wait.
+            // Wait without holding a permit or a thread: many calls may be waiting.
             Ok(Reply::AskAgain) => tokio::time::sleep(ASK_AGAIN).await,
             answer => return reply::response(answer),
         }
     }
 }
 
-/// Returns leased messages whose time is over, until it is aborted.
+/// Requeues the messages of expired leases, until the task is aborted.
 async fn end_leases(shared: Arc<Shared>) {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -318,7 +318,7 @@ async fn end_leases(shared: Arc<Shared>) {
     }
 }
 
-/// Reads a body. Returns the room that it takes among all of them, too.
+/// Reads a body. Also returns the permit for its share of the total body capacity.
 async fn read(body: Incoming, bodies: &Semaphore) -> Result<(Bytes, Option<SemaphorePermit<'_>>), Refusal> {
     let bytes = body.size_hint().upper().unwrap_or(MAX_BYTES as u64);
     if bytes > MAX_BYTES as u64 {
@@ -329,7 +329,7 @@ async fn read(body: Incoming, bodies: &Semaphore) -> Result<(Bytes, Option<Semap
     match timeout(PATIENCE, Limited::new(body, MAX_BYTES).collect()).await {
         Ok(Ok(body)) => {
             let body = body.to_bytes();
-            // A body of unknown size was expected to be the largest.
+            // The maximum was reserved for a body of unknown size.
             let room = room.as_mut().and_then(|room| room.split(body.len() >> 10));
             Ok((body, room))
         }

@@ -1,10 +1,10 @@
 //! Sessions of the web console: a browser logs in once and then sends a cookie that scripts cannot read.
 //!
 //! A request with the cookie also needs the header [`CONSOLE`]: forms and links of other pages cannot send it, and
-//! scripts of another site would have to ask first and be refused.
+//! scripts of another site would need a preflight request, which is refused.
 //!
-//! A restart does not end them: the data directory has them in a file. Whoever reads it can log in with none of them,
-//! because it has no tokens but their hashes.
+//! Sessions survive a restart in a file in the data directory. The file stores only hashes of the tokens, so reading it
+//! does not allow a login.
 //!
 //! ```text
 //! console-sessions.json   {"v":1,"sessions":[{"key":"NLe...","user":"bob","password":"0rx...","began_ms":1798456}]}
@@ -35,34 +35,34 @@ use sha2::{Digest, Sha256};
 /// Header of the console's requests.
 pub(crate) const CONSOLE: &str = "x-console";
 
-/// Sessions of one user. The one that was used least recently ends for the next one.
+/// Maximum number of sessions per user. A new session evicts the least recently used one.
 const OF_ONE_USER_MAX: usize = 20;
-/// A session ends when it was not used for this time,
+/// A session expires after this time without use.
 const IDLE_MAX: Duration = Duration::from_secs(8 * 3600);
-/// and this time after the login.
+/// A session expires this long after the login.
 const AGE_MAX: Duration = Duration::from_secs(7 * 86_400);
 
 /// The file in the data directory, and its version.
 const FILE: &str = "console-sessions.json";
 const VERSION: u64 = 1;
 
-/// A hash in place of what it is of, so that a look-up tells nothing about tokens.
+/// A SHA-256 hash, used instead of the secret so that a lookup reveals nothing about tokens.
 type Key = [u8; 32];
 
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     known: Mutex<HashMap<Key, Session>>,
-    /// Where they are kept; held while they are written.
+    /// The file that persists the sessions; locked while it is written.
     file: Mutex<Option<PathBuf>>,
 }
 
 #[derive(Clone, PartialEq, Debug)]
 struct Session {
     user: String,
-    /// Of the password at the login. Another one, or another user of the same name, ends the session.
+    /// Fingerprint of the password at login. A password change, or a new user of the same name, ends the session.
     password: Key,
     began_ms: u64,
-    /// After a restart, the restart.
+    /// Time of the last use, or of the restart for a restored session.
     used: Instant,
 }
 
@@ -72,7 +72,7 @@ impl Session {
             || now_ms().saturating_sub(self.began_ms) > AGE_MAX.as_millis() as u64
     }
 
-    /// As in the file.
+    /// Serialises the session for the file.
     fn to_json(&self, key: &Key) -> Value {
         let [key, password] = [key, &self.password].map(|hash| URL_SAFE_NO_PAD.encode(hash));
         json!({"key": key, "user": self.user, "password": password, "began_ms": self.began_ms})
@@ -87,7 +87,7 @@ impl Session {
 }
 
 impl Sessions {
-    /// Goes on with the sessions in the data directory. Without one, or where the file cannot be read, there are none.
+    /// Restores the sessions from the data directory. Starts empty without a directory or if the file is unreadable.
     pub(crate) fn open(data_dir: Option<&Path>) -> Self {
         let file = data_dir.map(|path| path.join(FILE));
         let text = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
@@ -97,8 +97,8 @@ impl Sessions {
         Self { known: Mutex::new(known), file: Mutex::new(file) }
     }
 
-    /// Writes them down. Where that fails, as on a full disk, none outlives the next restart: some of the old file have
-    /// ended.
+    /// Persists the sessions. On failure, such as a full disk, none survives the next restart: the old file is removed
+    /// because it may contain ended sessions.
     fn keep(&self) {
         let file = self.file.lock();
         let Some(file) = &*file else { return };
@@ -106,8 +106,8 @@ impl Sessions {
             self.known.lock().iter().map(|(key, session)| session.to_json(key)).collect();
         let text = json!({"v": VERSION, "sessions": sessions}).to_string();
         if let Err(error) = replace(file, text.as_bytes()) {
-            tracing::warn!(%error, file = %file.display(), "sessions of the web console end with the next restart");
-            // One that is not there is as good as removed.
+            tracing::warn!(%error, file = %file.display(), "cannot persist console sessions; a restart ends them");
+            // A missing file needs no removal.
             let _ = std::fs::remove_file(file);
         }
     }
@@ -138,7 +138,7 @@ impl Sessions {
         cookie(headers, &token, AGE_MAX)
     }
 
-    /// The user of the session whose cookie the headers have; none when it is over.
+    /// Returns the user of the session whose cookie the headers have; `None` if the session has ended.
     pub(crate) fn find(&self, broker: &Broker, headers: &HeaderMap) -> Option<Arc<Identity>> {
         let (key, now) = (key_of(token(headers)?), Instant::now());
         let mut sessions = self.known.lock();
@@ -162,7 +162,7 @@ impl Sessions {
     }
 }
 
-/// Puts a file in the place of another one, for its owner alone.
+/// Replaces a file with one that only its owner can access.
 fn replace(file: &Path, text: &[u8]) -> io::Result<()> {
     let next = file.with_extension("new");
     let mut options = OpenOptions::new();
@@ -170,7 +170,7 @@ fn replace(file: &Path, text: &[u8]) -> io::Result<()> {
     std::fs::rename(next, file)
 }
 
-/// Tells passwords apart without having them.
+/// Returns a value that distinguishes passwords without revealing them.
 fn fingerprint(user: &User) -> Key {
     key_of(&user.password.as_ref().map(PasswordHash::to_text).unwrap_or_default())
 }
@@ -179,7 +179,7 @@ fn key_of(token: &str) -> Key {
     Sha256::digest(token.as_bytes()).into()
 }
 
-/// The cookie's name. Brokers on other ports of a host have other ones, because browsers send cookies to every port.
+/// Returns the cookie's name. It differs per port, because browsers send a host's cookies to all of its ports.
 fn name(headers: &HeaderMap) -> String {
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let port = host.rsplit_once(':').map_or("", |(_, port)| port);
@@ -195,7 +195,7 @@ fn token(headers: &HeaderMap) -> Option<&str> {
 }
 
 fn cookie(headers: &HeaderMap, token: &str, age: Duration) -> Option<HeaderValue> {
-    // Browsers say with every login from where they send it, also when a proxy ends TLS.
+    // Browsers send `Origin` with every login, which shows the scheme even when a proxy terminates TLS.
     let is_secure = headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
     let (name, seconds, secure) = (name(headers), age.as_secs(), if is_secure { "; Secure" } else { "" });
     let cookie = format!("{name}={token}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
@@ -228,7 +228,7 @@ mod tests {
         let text = std::fs::read_to_string(&file).unwrap();
         std::fs::create_dir(file.with_extension("new")).unwrap();
         before.keep();
-        assert!(!file.exists(), "it cannot be written anew, and would have sessions that have ended");
+        assert!(!file.exists(), "a stale file would restore ended sessions");
         for damaged in
             [&text[..text.len() / 2], &text.replace("\"v\":1", "\"v\":2"), &text.replace("key", "k")]
         {
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn cookie_is_of_its_port_and_secure_with_tls() {
+    fn cookie_is_named_per_port_and_secure_with_tls() {
         let set = |host, origin| cookie(&headers(host, origin, ""), "t", Duration::from_secs(9)).unwrap();
         assert_eq!(
             set("localhost:15672", "http://localhost:15672"),

@@ -1,4 +1,4 @@
-//! Bodies that are made on a blocking thread, a part at a time, when the client has taken the one before.
+//! Response bodies generated on a blocking thread, each part after the client has read the previous one.
 
 use std::io;
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 pub(crate) type Work = Box<dyn FnMut() -> io::Result<Vec<u8>> + Send>;
 
 pub(crate) struct Steps {
-    /// None while it works.
+    /// `None` while a part is being generated.
     work: Option<Work>,
     working: Option<JoinHandle<(Work, io::Result<Vec<u8>>)>>,
     /// Closed when the server stops.
@@ -22,13 +22,13 @@ pub(crate) struct Steps {
 }
 
 impl Steps {
-    /// Begins a body; none when there is no place for it.
+    /// Starts a body; `None` when the limit of streams is reached.
     pub(crate) fn new(places: &Arc<Semaphore>, work: Work) -> Option<Self> {
         let place = places.clone().try_acquire_owned().ok()?;
         Some(Self { work: Some(work), working: None, places: places.clone(), _place: place })
     }
 
-    /// The next part; empty at the end. After an error the client sees that the body is not whole.
+    /// Polls for the next part; empty at the end. After an error the client sees a truncated body.
     pub(crate) fn poll_part(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
         if self.places.is_closed() {
             return Poll::Ready(Err(io::Error::other("the broker is stopping")));
@@ -62,7 +62,7 @@ mod tests {
         let places = Arc::new(Semaphore::new(1));
         let mut parts = vec![Ok(Vec::new()), Ok(b"b".to_vec()), Ok(b"a".to_vec())];
         let mut steps = Steps::new(&places, Box::new(move || parts.pop().unwrap())).unwrap();
-        assert!(Steps::new(&places, Box::new(|| Ok(Vec::new()))).is_none(), "there is one place");
+        assert!(Steps::new(&places, Box::new(|| Ok(Vec::new()))).is_none(), "the limit is one");
         for expected in ["a", "b", "", ""] {
             assert_eq!(poll_fn(|context| steps.poll_part(context)).await.unwrap(), expected);
         }

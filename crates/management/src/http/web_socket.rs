@@ -1,5 +1,4 @@
-//! Clients that change from HTTP to WebSocket, where they speak to the broker as others do: the request is checked, and
-//! the connection handed over.
+//! WebSocket upgrades: validates the request and hands the connection over to the broker's protocol server.
 
 use std::io::BufRead;
 use std::net::IpAddr;
@@ -28,30 +27,30 @@ use crate::http::reply::{self, Refusal};
 /// The version of the protocol.
 const VERSION: HeaderValue = HeaderValue::from_static("13");
 
-/// The text after a client's key in the proof that its request was understood.
+/// The GUID appended to the client's key to compute `Sec-WebSocket-Accept`.
 const PROOF: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// The protocols that clients may speak by WebSocket, and the pages that may connect.
+/// The protocols that clients may use over WebSocket, and the pages that may connect.
 #[derive(Clone, Debug, Default)]
 pub struct WebSockets {
-    /// Those who speak AMQP.
+    /// Accepts AMQP clients.
     pub amqp: Option<Entrance>,
-    /// Those who speak MQTT.
+    /// Accepts MQTT clients.
     pub mqtt: Option<Entrance>,
     /// Web pages that may connect: their origins, or `*` for all. Pages of this machine always may.
     pub origins: Vec<String>,
 }
 
-/// A protocol that is spoken by WebSocket.
+/// A protocol carried over WebSocket.
 struct Spoken<'a> {
     entrance: &'a Entrance,
-    /// The names that clients may use for it.
+    /// Its accepted subprotocol names.
     names: &'static [&'static str],
 }
 
 impl WebSockets {
     fn at(&self, path: &str) -> Option<Spoken<'_>> {
-        // The first is ours; the second is where LavinMQ and RabbitMQ have them.
+        // The first path is ours; the second is LavinMQ's and RabbitMQ's.
         let (entrance, names): (_, &[_]) = match path {
             "/amqp" | "/ws/amqp" => (&self.amqp, &["amqp"]),
             "/mqtt" | "/ws" => (&self.mqtt, &["mqtt", "mqttv3.1"]),
@@ -60,7 +59,7 @@ impl WebSockets {
         entrance.as_ref().map(|entrance| Spoken { entrance, names })
     }
 
-    /// Answers a request for WebSocket, and hands its connection over; none when there is no WebSocket at that path.
+    /// Handles an upgrade request and hands its connection over; `None` if the path has no WebSocket endpoint.
     pub(crate) fn answer(
         &self,
         request: &mut Request<Incoming>,
@@ -83,8 +82,8 @@ impl WebSockets {
         tokio::spawn(async move {
             match upgraded.await.map(|upgraded| hand_over(upgraded, peer, local)) {
                 Ok(Some(connection)) => entrance.take_over(connection),
-                Ok(None) => debug!(%peer, "WebSocket lost: its connection is of an unknown type"),
-                Err(problem) => debug!(%peer, %problem, "WebSocket lost before it was open"),
+                Ok(None) => debug!(%peer, "WebSocket upgrade failed: unknown connection type"),
+                Err(problem) => debug!(%peer, %problem, "WebSocket upgrade failed"),
             }
         });
         let mut response = Response::new(ResponseBody::Whole(Bytes::new()));
@@ -98,7 +97,7 @@ fn upgrade() -> [(HeaderName, HeaderValue); 2] {
     [(CONNECTION, HeaderValue::from_static("upgrade")), (UPGRADE, HeaderValue::from_static("websocket"))]
 }
 
-/// Checks a request; the headers of the answer that depend on it.
+/// Validates an upgrade request and returns the response headers that depend on it.
 fn accept(
     method: &Method,
     headers: &HeaderMap,
@@ -112,7 +111,7 @@ fn accept(
     };
     let has = |name, word: &str| words(name).iter().any(|given| given.eq_ignore_ascii_case(word));
     if method != Method::GET || !has(UPGRADE, "websocket") || !has(CONNECTION, "upgrade") {
-        return Err(Refusal::upgrade_required("expected a WebSocket: this is no path for other requests"));
+        return Err(Refusal::upgrade_required("expected a WebSocket: this path serves no other requests"));
     }
     if headers.get(SEC_WEBSOCKET_VERSION) != Some(&VERSION) {
         return Err(Refusal::upgrade_required("expected version 13 of WebSocket"));
@@ -146,7 +145,8 @@ fn accept(
     Ok(accepted)
 }
 
-/// Whether a web page may connect. A browser would lend any page its place on this machine, where `guest` may log in.
+/// Returns whether a web page may connect. Without this check, any page could use the browser's local address, from
+/// which `guest` may log in.
 fn may_connect(origin: &str, allowed: &[String]) -> bool {
     let is_local = || {
         let (_, host) = origin.split_once("://")?;
@@ -182,7 +182,7 @@ fn hand_over(upgraded: Upgraded, peer: Source, local: String) -> Option<HandedOv
             reader.consume(bytes);
         }
     }
-    // A client of the broker may take its time to read, which is its queues' business. Unix sockets have no such limit.
+    // A broker client may read slowly; its queues handle that. Unix sockets have no such timeout.
     let _ = SockRef::from(&socket).set_tcp_user_timeout(None);
     Some(HandedOver { socket, tls, early, peer, local })
 }
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn request_is_accepted_with_the_proof_of_the_specification() {
+    fn upgrade_is_accepted_with_the_key_of_the_specification() {
         let accept = |more: &[(HeaderName, &'static str)]| {
             accept(&Method::GET, &headers(more), &["mqtt", "mqttv3.1"], &[])
         };
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_may_connect_from_this_machine_and_from_where_the_settings_say() {
+    fn local_and_configured_origins_may_connect() {
         let allowed = ["https://app.example".to_owned()];
         for (origin, may) in [
             ("http://localhost:3000", true),

@@ -9,29 +9,29 @@ use super::text::{Family, Kind, Text};
 type Row = (Family, fn(&BridgeRow) -> u64);
 
 const METRICS: [Row; 6] = [
-    (family("mqtt_bridge_up", Kind::Gauge, "Whether there is a link to the other broker"), |bridge| {
+    (family("mqtt_bridge_up", Kind::Gauge, "Whether the remote broker is connected"), |bridge| {
         u64::from(bridge.state == "running")
     }),
     (
-        family("mqtt_bridge_messages", Kind::Gauge, "Messages that the other broker has not answered for"),
+        family("mqtt_bridge_messages", Kind::Gauge, "Messages not yet acknowledged by the remote broker"),
         |bridge| bridge.messages,
     ),
-    (family("mqtt_bridge_sent_total", Kind::Counter, "Messages that went to the other broker"), |bridge| {
+    (family("mqtt_bridge_sent_total", Kind::Counter, "Messages sent to the remote broker"), |bridge| {
         bridge.sent
     }),
     (
-        family("mqtt_bridge_received_total", Kind::Counter, "Messages that came from the other broker"),
+        family("mqtt_bridge_received_total", Kind::Counter, "Messages received from the remote broker"),
         |bridge| bridge.received,
     ),
     (
-        family("mqtt_bridge_refused_total", Kind::Counter, "Messages that one of the brokers never takes"),
+        family("mqtt_bridge_refused_total", Kind::Counter, "Messages permanently refused by either broker"),
         |bridge| bridge.refused,
     ),
     (
         family(
             "mqtt_bridge_dropped_total",
             Kind::Counter,
-            "Messages for the other broker that a limit dropped",
+            "Messages for the remote broker that a limit dropped",
         ),
         |bridge| bridge.messages_dropped,
     ),
@@ -41,7 +41,7 @@ const fn family(name: &'static str, kind: Kind, help: &'static str) -> Family {
     Family { name, kind, help }
 }
 
-/// Writes them, if there is any bridge.
+/// Writes the bridge metrics, if any bridge is configured.
 pub(super) fn write(text: &mut Text, view: &View) {
     let bridges = mqtt_bridges::list(&view.shared.broker);
     if bridges.is_empty() {

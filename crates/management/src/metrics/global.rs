@@ -1,4 +1,4 @@
-//! Counts of messages by protocol and type of queue, which never fall when objects are deleted.
+//! Counts of messages by protocol and type of queue, which never decrease when objects are deleted.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -12,10 +12,10 @@ use posthouse_node::vhost::activity::{ActivityCounts, Counted, SIZE_LIMITS, Size
 use super::View;
 use super::text::{Family, Kind, Text};
 
-/// RabbitMQ's stream protocol is not spoken: nothing comes by it, which its dashboard shows as zeros.
+/// RabbitMQ's stream protocol is not supported. Its metrics are zero, which RabbitMQ's dashboard displays.
 const STREAM: (&str, &str) = ("protocol", "stream");
 
-/// Its errors, as `global_stream_error_*_total`.
+/// The stream protocol's errors, as `global_stream_error_*_total`.
 const STREAM_ERRORS: [&str; 17] = [
     "global_stream_error_access_refused_total",
     "global_stream_error_authentication_failure_total",
@@ -120,7 +120,7 @@ fn label(kind: QueueKind) -> &'static str {
     }
 }
 
-/// Writes all of them.
+/// Writes all global metrics.
 pub(super) fn write(text: &mut Text, view: &View) {
     let vhosts = &view.sample.vhosts;
     let published = Protocol::ALL.map(|protocol| {
@@ -149,7 +149,7 @@ pub(super) fn write(text: &mut Text, view: &View) {
     }
     for (name, help, read) in REMOVED {
         text.family(Family { name, kind: Kind::Counter, help });
-        // Streams give up messages by retention only.
+        // Streams remove messages only by retention.
         for kind in [QueueKind::Classic, QueueKind::Quorum] {
             let dead_lettered = of_kind(kind, &|stats| read(&stats.dead_lettered));
             let all = of_kind(kind, &|stats| read(&stats.counts.removed));
@@ -161,13 +161,13 @@ pub(super) fn write(text: &mut Text, view: &View) {
     }
     write_clients(text, view);
     for name in STREAM_ERRORS {
-        let help = "Errors of the stream protocol, which is not spoken";
+        let help = "Errors of the stream protocol, which is not supported";
         text.single(Family { name, kind: Kind::Counter, help }, &[STREAM], 0);
     }
     write_sizes(text, view);
 }
 
-/// Writes who publishes and who consumes.
+/// Writes the numbers of publishers and consumers.
 fn write_clients(text: &mut Text, view: &View) {
     let connections = view.shared.broker.connections().list();
     let all: usize = view.sample.vhosts.iter().map(|vhost| vhost.consumers).sum();

@@ -2,7 +2,7 @@
 //! broker's own beside them.
 //!
 //! A scrape reads the latest sample of the [statistics](posthouse_node::monitoring::statistics) and locks no queue.
-//! Metrics of each queue are written as the client takes them.
+//! Metrics of each queue are written as the client reads them.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ mod text;
 use queues::Chosen;
 use text::Text;
 
-/// All paths begin with it.
+/// The first segment of all metrics paths.
 pub(crate) const PATH: &str = "metrics";
 
 /// Unlike those of the API, the paths are below `/`.
@@ -70,7 +70,7 @@ impl View {
     }
 }
 
-/// Totals of all objects.
+/// Writes totals of all objects.
 fn aggregated(call: &Call<'_>) -> Answer {
     let view = View::of(call);
     let mut text = Text::new("rabbitmq_");
@@ -82,7 +82,7 @@ fn aggregated(call: &Call<'_>) -> Answer {
     Ok(Reply::Metrics(Box::new(once(text.into()))))
 }
 
-/// Totals, and the metrics of each queue, connection and channel.
+/// Writes the totals, and the metrics of each queue, connection and channel.
 fn per_object(call: &Call<'_>) -> Answer {
     let view = Arc::new(View::of(call));
     let mut text = Text::new("rabbitmq_");
@@ -96,7 +96,7 @@ fn per_object(call: &Call<'_>) -> Answer {
     Ok(Reply::Metrics(Box::new(once(text.into()).chain(queues))))
 }
 
-/// Only the groups named in `family`, of the virtual hosts named in `vhost`.
+/// Writes only the groups named in `family`, of the virtual hosts named in `vhost`.
 fn detailed(call: &Call<'_>) -> Answer {
     let view = Arc::new(View::of(call));
     let groups: Vec<String> = call.request.queries("family").map(str::to_owned).collect();
@@ -126,7 +126,7 @@ fn detailed(call: &Call<'_>) -> Answer {
     Ok(Reply::Metrics(Box::new(once(text.into()).chain(queues))))
 }
 
-/// The memory of the process by use.
+/// Writes the memory of the process by use.
 fn memory(call: &Call<'_>) -> Answer {
     let view = View::of(call);
     let mut text = Text::new("rabbitmq_");

@@ -1,4 +1,4 @@
-//! Metrics of the broker as a whole: the process, its disk, its alarms, and who it is.
+//! Metrics of the broker as a whole: the process, its disk, its alarms, and its identity.
 
 use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -22,7 +22,7 @@ const IDENTITY: Family =
 
 type Write = fn(&mut Text, &View);
 
-/// Groups of `/metrics/detailed` that are about the node, and what writes them.
+/// Groups of `/metrics/detailed` that are about the node, and their writers.
 pub(super) const GROUPS: &[(&str, Write)] = &[
     ("connection_churn_metrics", write_objects),
     ("node_coarse_metrics", write_use),
@@ -31,14 +31,14 @@ pub(super) const GROUPS: &[(&str, Write)] = &[
     ("auth_attempt_metrics", write_logins),
 ];
 
-/// Writes who the node is, which RabbitMQ's dashboards join with every other metric.
+/// Writes the node's identity, which RabbitMQ's dashboards join with every other metric.
 pub(super) fn write_identity(text: &mut Text, view: &View, endpoint: &str) {
     let version = view.shared.facts.rabbitmq_version;
     let labels = [
         ("rabbitmq_version", version),
         ("prometheus_plugin_version", version),
         ("prometheus_client_version", version),
-        // There is none. Dashboards want some text.
+        // There is no Erlang here, but dashboards expect a value.
         ("erlang_version", "none"),
         ("product_version", view.shared.facts.version),
     ];
@@ -58,7 +58,7 @@ pub(super) fn write_identity(text: &mut Text, view: &View, endpoint: &str) {
     }
 }
 
-/// Writes all of them.
+/// Writes all node metrics.
 pub(super) fn write(text: &mut Text, view: &View, endpoint: &str) {
     write_identity(text, view, endpoint);
     write_objects(text, view);
@@ -85,7 +85,7 @@ pub(super) fn write(text: &mut Text, view: &View, endpoint: &str) {
     text.set_prefix("rabbitmq_");
 }
 
-/// How many connections, channels, consumers and queues there are, and how many there were.
+/// Writes the current and cumulative numbers of connections, channels, consumers and queues.
 fn write_objects(text: &mut Text, view: &View) {
     let mut put = |kind, name, help, value: u64| text.single(Family { name, kind, help }, &[], value);
     let (sample, churn) = (&view.sample, view.sample.churn.counts);
@@ -107,12 +107,12 @@ fn write_objects(text: &mut Text, view: &View) {
         ("queues_created_total", "Queues created", Counted::QueueCreated),
         ("queues_deleted_total", "Queues deleted", Counted::QueueDeleted),
     ] {
-        // With those of deleted virtual hosts: a counter must not fall.
+        // Includes deleted virtual hosts: a counter must not decrease.
         put(Kind::Counter, name, help, sample.activity.counts.of(counted));
     }
 }
 
-/// The resources that the process uses.
+/// Writes the resources that the process uses.
 fn write_use(text: &mut Text, view: &View) {
     let counts = view.sample.process.counts;
     let connections = view.shared.broker.connections().count() as u64;
@@ -127,7 +127,7 @@ fn write_use(text: &mut Text, view: &View) {
     }
 }
 
-/// The limits of the process, and whether they block publishers.
+/// Writes the limits of the process, and whether they block publishers.
 fn write_limits(text: &mut Text, view: &View) {
     let mut put = |name, help, value: u64| text.single(Family { name, kind: Kind::Gauge, help }, &[], value);
     let broker = &view.shared.broker;
@@ -138,7 +138,7 @@ fn write_limits(text: &mut Text, view: &View) {
     put("process_max_tcp_sockets", "Limit of open sockets, which are file descriptors", files);
     let memory = settings.memory_watermark_bytes as u64;
     put("resident_memory_limit_bytes", "Bytes of messages in memory that block publishers", memory);
-    // Without a data directory there is no disk to run full.
+    // Without a data directory there is no disk that could fill up.
     let disk = view.shared.facts.data_dir.as_ref().map_or(0, |_| settings.disk_free_limit_bytes);
     put("disk_space_available_limit_bytes", "Free disk space that blocks publishers", disk);
     put("erlang_processes_limit", "Limit of threads", process::threads_max());
@@ -179,7 +179,7 @@ fn write_logins(text: &mut Text, view: &View) {
     put("auth_attempts_failed_total", "Refused logins", |counts| counts.failed);
 }
 
-/// Writes what the log and the segments do and take. There are none when everything is in memory.
+/// Writes the activity and size of the log and the segments. Writes nothing with in-memory storage.
 fn write_storage(text: &mut Text, view: &View) {
     let broker = &view.shared.broker;
     let (Some(wal), Some(segments)) = (broker.wal(), broker.segments()) else { return };

@@ -73,7 +73,7 @@ const EXCHANGE: Family = Family {
     help: "Messages published to an exchange",
 };
 
-/// Writes the traffic of all connections and the messages of all channels since the start, and how many there are now.
+/// Writes the traffic of all connections and the messages of all channels since the start, and their current numbers.
 pub(super) fn write_totals(text: &mut Text, view: &View) {
     let connections = view.shared.broker.connections();
     let traffic = connections.traffic();
@@ -102,7 +102,7 @@ pub(super) fn write_totals(text: &mut Text, view: &View) {
     }
 }
 
-/// Writes what was published to each exchange.
+/// Writes the number of messages published to each exchange.
 pub(super) fn write_exchanges(text: &mut Text, view: &View) {
     text.family(EXCHANGE);
     for vhost in &view.sample.vhosts {
@@ -147,7 +147,7 @@ pub(super) fn write_channels(text: &mut Text, channels: &[ChannelRow]) {
     }
 }
 
-/// Writes the virtual hosts, exchanges and bindings of wanted groups.
+/// Writes the virtual hosts, exchanges and bindings of the requested groups.
 pub(super) fn write_definitions(text: &mut Text, view: &View, wants: &impl Fn(&str) -> bool) {
     const VHOST: Family =
         Family { name: "vhost_status", kind: Kind::Gauge, help: "Whether a virtual host is running" };

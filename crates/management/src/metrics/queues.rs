@@ -10,7 +10,7 @@ use posthouse_node::monitoring::statistics::counts::Counts;
 use super::View;
 use super::text::{Family, Kind, Text};
 
-/// Bytes of lines that are written at a time: little enough for a thread that serves connections.
+/// Bytes of lines written at a time. Small enough not to stall a thread that serves connections.
 const PART_BYTES: usize = 32 << 10;
 
 /// How a metric is read.
@@ -22,13 +22,13 @@ enum Source {
     Queue(fn(&QueueStats) -> u64),
     /// From the counts of quorum queues. Others have no such metric.
     Quorum(fn(&Counts) -> u64),
-    /// How long it takes until a change of a quorum queue is safe: one log has the changes of all of them.
+    /// Commit latency of quorum queues, which all share one log.
     Commit,
-    /// How often a quorum queue has had a leader.
+    /// The Raft term of a quorum queue.
     Term,
-    /// How long a message that arrives now has to wait. It is our own metric.
+    /// How long a message that arrives now has to wait. Specific to Posthouse.
     Delay,
-    /// How long consumers have a message. It is our own, too.
+    /// How long consumers hold a message. Specific to Posthouse.
     Processing,
     /// The share of the time in which consumers could take a message at once.
     Capacity,
@@ -70,7 +70,7 @@ impl Source {
         }
     }
 
-    /// Of all queues together; of delays the longest.
+    /// Returns the total over all queues; for delays, the maximum.
     fn total(self, view: &View) -> Reading {
         let vhosts = view.sample.vhosts.iter();
         let queues = vhosts.clone().flat_map(|vhost| vhost.queues.iter());
@@ -101,14 +101,14 @@ impl Source {
     }
 }
 
-/// Streams are few: a look at each costs little.
+/// Returns the lag of a stream's slowest reader. Streams are few, so inspecting each is cheap.
 fn lag(queue: &QueueStats) -> Option<u64> {
     let is_stream = queue.kind == QueueKind::Stream;
     is_stream.then(|| queue.queue.lock().machine.longest_lag().unwrap_or_default())
 }
 
 struct Metric {
-    /// The name that `/metrics/detailed` is asked for it with.
+    /// The group that selects this metric in `/metrics/detailed`.
     group: &'static str,
     family: Family,
     source: Source,
@@ -123,7 +123,7 @@ const fn counter(name: &'static str, help: &'static str, read: fn(&Counts) -> u6
     Metric { group: "queue_delivery_metrics", family, source: Source::Counts(read) }
 }
 
-/// Of the Raft log that a quorum queue has in RabbitMQ.
+/// Defines a metric of the Raft log that a quorum queue has in RabbitMQ.
 const fn raft(name: &'static str, help: &'static str, read: fn(&Counts) -> u64) -> Metric {
     gauge("ra_metrics", name, help, Source::Quorum(read))
 }
@@ -225,13 +225,13 @@ const METRICS: &[Metric] = &[
     gauge(
         "queue_delay",
         "queue_delay_seconds",
-        "How long a message that arrives now has to wait, infinite while none leaves",
+        "How long a message that arrives now has to wait, infinite while none is removed",
         Source::Delay,
     ),
     gauge(
         "queue_delay",
         "queue_processing_seconds",
-        "How long consumers have a message until they acknowledge it, on average",
+        "How long consumers hold a message until they acknowledge it, on average",
         Source::Processing,
     ),
     gauge(
@@ -240,7 +240,12 @@ const METRICS: &[Metric] = &[
         "Share of the time in which a consumer could take a message at once",
         Source::Capacity,
     ),
-    gauge("queue_metrics", "queue_consumer_utilisation", "The same, by its former name", Source::Capacity),
+    gauge(
+        "queue_metrics",
+        "queue_consumer_utilisation",
+        "Former name of consumer capacity",
+        Source::Capacity,
+    ),
     gauge(
         "stream_consumer_metrics",
         "stream_consumer_max_offset_lag",
@@ -267,13 +272,13 @@ pub(super) fn write_totals(text: &mut Text, view: &View) {
             _ => text.single(*family, &[], total),
         }
     }
-    // RabbitMQ's own, which is about the slowest of its queues.
+    // RabbitMQ's metric for the slowest of its queues.
     let name = "raft_max_commit_latency_seconds";
     let family = Family { name, kind: Kind::Gauge, help: COMMIT };
     text.single(family, &[("ra_system", "quorum_queues")], Source::Commit.total(view));
 }
 
-/// Whose lines are wanted: all where nothing is named.
+/// Selects the queues to write; an empty selection means all.
 #[derive(Debug, Default)]
 pub(super) struct Chosen {
     pub(super) vhosts: Vec<String>,
@@ -324,10 +329,10 @@ impl Lines {
 }
 
 /// The labels of all queues, written with the first metric and copied with the others: names lie far apart in memory,
-/// and looking for them would take longer than all the rest.
+/// and fetching them again would dominate the scrape.
 struct Labels {
     text: Text,
-    /// Where those of each queue begin, and where the last ones end.
+    /// The start of each queue's labels, and the end of the last.
     bounds: Vec<usize>,
     /// The queue that comes next.
     place: usize,

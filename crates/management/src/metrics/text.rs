@@ -5,11 +5,11 @@ use std::fmt::{Display, Write};
 /// The type of a metric.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
-    /// It only grows while the broker runs.
+    /// Only increases while the broker runs.
     Counter,
-    /// It can shrink.
+    /// May increase and decrease.
     Gauge,
-    /// Numbers of values up to some limits.
+    /// Counts of values in buckets with upper limits.
     Histogram,
     /// Always 1; the labels have the information.
     Info,
@@ -34,7 +34,7 @@ pub(super) struct Family {
     pub(super) help: &'static str,
 }
 
-/// A text in the making. The names of its metrics get a prefix.
+/// Output under construction. Metric names get a prefix.
 pub(super) struct Text {
     text: String,
     prefix: &'static str,
@@ -45,12 +45,12 @@ impl Text {
         Self { text: String::new(), prefix }
     }
 
-    /// Makes room for so many bytes.
+    /// Reserves capacity for `bytes`.
     pub(super) fn reserve(&mut self, bytes: usize) {
         self.text.reserve(bytes);
     }
 
-    /// Changes the prefix of the metrics that follow, and returns the one before.
+    /// Changes the prefix of the metrics that follow, and returns the previous prefix.
     pub(super) fn set_prefix(&mut self, prefix: &'static str) -> &'static str {
         std::mem::replace(&mut self.prefix, prefix)
     }
@@ -91,7 +91,7 @@ impl Text {
         }
     }
 
-    /// Writes the text of a label. Hardly any has something to quote.
+    /// Writes a label value, escaped. Few values need escaping.
     fn add_quoted(&mut self, mut text: &str) {
         while let Some(at) = text.bytes().position(|byte| matches!(byte, b'\\' | b'"' | b'\n')) {
             self.text.push_str(&text[..at]);

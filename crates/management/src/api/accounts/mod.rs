@@ -1,4 +1,4 @@
-//! Users, what they may do, and how they log in.
+//! Users, their permissions, and logins.
 
 pub(super) mod logins;
 pub(super) mod permissions;

@@ -95,13 +95,13 @@ fn check_user(call: &Call<'_>, user: &str) -> Result<(), Refusal> {
     call.broker().authorities().identity(user).map(drop).ok_or_else(Refusal::not_found)
 }
 
-/// Refuses to permit something to a user, or in a virtual host, that does not exist.
+/// Refuses to set permissions for a user or a virtual host that does not exist.
 fn check_both(call: &Call<'_>) -> Result<(), Refusal> {
     let exist = call.broker().vhost(call.part(0)).is_ok() && check_user(call, call.part(1)).is_ok();
     if exist { Ok(()) } else { Err(Refusal::bad_request("vhost_or_user_not_found")) }
 }
 
-/// Those rows that have these values.
+/// Returns the rows whose fields have the wanted values.
 fn with(rows: Vec<Value>, wanted: &[(&str, &str)]) -> Vec<Value> {
     rows.into_iter().filter(|row| wanted.iter().all(|(field, value)| row[field] == *value)).collect()
 }
@@ -120,7 +120,7 @@ fn list_of_user(call: &Call<'_>, rows: Rows) -> Answer {
     listed(call.request, with(rows(call.broker()), &[("user", call.part(0))]))
 }
 
-/// A user's permissions in a virtual host.
+/// Returns a user's permissions in a virtual host.
 fn find(call: &Call<'_>) -> Result<Value, Refusal> {
     let wanted = [("vhost", call.part(0)), ("user", call.part(1))];
     with(export::permissions(call.broker()), &wanted).pop().ok_or_else(Refusal::not_found)
@@ -130,7 +130,7 @@ fn show(call: &Call<'_>) -> Answer {
     shown(call.request, find(call)?)
 }
 
-/// Whether the user may do something with the queue or exchange of a name, and if not, why.
+/// Reports whether the user has a permission on the named queue or exchange, and if not, why.
 fn check(call: &Call<'_>) -> Answer {
     check_both(call)?;
     let given = |name: &str| call.request.query(name).unwrap_or_default();
@@ -173,7 +173,7 @@ fn clear(call: &Call<'_>) -> Answer {
     Ok(Reply::Done)
 }
 
-/// A user's topic permissions in a virtual host.
+/// Returns a user's topic permissions in a virtual host.
 fn topics(call: &Call<'_>) -> Result<Vec<Value>, Refusal> {
     let wanted = [("vhost", call.part(0)), ("user", call.part(1))];
     let found = with(export::topic_permissions(call.broker()), &wanted);

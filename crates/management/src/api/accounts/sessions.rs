@@ -1,4 +1,4 @@
-//! `session`: logging in to the web console and out of it, and what it shows on every page.
+//! `session`: login to and logout from the web console, and the data that the console shows on every page.
 
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ pub(crate) const ROUTES: &[Route] = &[
 /// The global parameter with the console's settings.
 const SETTINGS: &str = "console";
 
-/// Who is logged in, and to what.
+/// Describes the logged-in user and the broker.
 fn about(call: &Call<'_>) -> Value {
     let broker = call.broker();
     let settings = broker.global_parameters().remove(SETTINGS);
@@ -33,7 +33,7 @@ fn about(call: &Call<'_>) -> Value {
     })
 }
 
-/// Needs a user's name and password, which pages of other sites cannot make a browser send.
+/// Starts a session. Requires a user name and password, which cross-site pages cannot make a browser send.
 fn begin(call: &Call<'_>) -> Answer {
     let cookie = call.shared.sessions.begin(call.broker(), call.user(), &call.request.headers);
     Ok(Reply::WithCookie(about(call), cookie.ok_or_else(Refusal::no_session)?))

@@ -1,4 +1,4 @@
-//! `users`: who may log in, and how much they may have.
+//! `users`: accounts and their limits.
 
 use posthouse_auth::password::{PasswordError, PasswordHash};
 use posthouse_model::limits::UserLimits;
@@ -91,7 +91,7 @@ fn put(call: &Call<'_>) -> Answer {
     Ok(if is_new { Reply::Created(None) } else { Reply::Done })
 }
 
-/// The password that a body gives to a user; none for no login by password.
+/// Returns the password hash that a request body sets; `None` disables login by password.
 fn password(call: &Call<'_>, body: &Map<String, Value>) -> Result<Option<PasswordHash>, Refusal> {
     let (password, hash) = (text(body, "password")?, text(body, "password_hash")?);
     let given = match (password, hash) {
@@ -106,7 +106,7 @@ fn password(call: &Call<'_>, body: &Map<String, Value>) -> Result<Option<Passwor
     given.map(Some).map_err(refused)
 }
 
-/// Takes a hash whose algorithm is not named: rabbitmqadmin names none. The length of RabbitMQ's hashes tells it.
+/// Parses a hash whose algorithm is not named, as rabbitmqadmin sends it. The length identifies RabbitMQ's algorithms.
 fn unnamed_hash(hash: &str) -> Result<PasswordHash, PasswordError> {
     let mut others = ["sha512", "pbkdf2-sha256", "md5"].into_iter();
     let found = others.find_map(|algorithm| PasswordHash::from_text(algorithm, hash).ok());
@@ -127,7 +127,7 @@ fn delete_many(call: &Call<'_>) -> Answer {
     let users = body["users"].as_array().filter(|users| users.iter().all(Value::is_string));
     let users = users.ok_or_else(|| Refusal::bad_request("expected users to be a list of names"))?;
     for user in users.iter().filter_map(Value::as_str) {
-        // One that is gone already is as good as deleted.
+        // A user who no longer exists counts as deleted.
         if call.broker().authorities().identity(user).is_some() {
             admin::delete_user(call.broker(), user)?;
         }
@@ -159,7 +159,7 @@ fn clear_limit(call: &Call<'_>) -> Answer {
     Ok(Reply::Done)
 }
 
-/// The hash that RabbitMQ's tools put into `password_hash`. A password does not belong into a path.
+/// Returns the hash that RabbitMQ's tools put into `password_hash`. A password does not belong in a path.
 fn hash_password(call: &Call<'_>) -> Answer {
     let body = call.body()?;
     let hash = PasswordHash::rabbitmq_sha256(text(&body, "password")?.as_bytes()).map_err(refused)?;

@@ -1,4 +1,4 @@
-//! `channels` and `consumers`, of which only their sessions know: they are asked.
+//! `channels` and `consumers`. Their state lives in the sessions, which are queried for it.
 
 use std::collections::HashMap;
 use std::iter::once;
@@ -74,7 +74,7 @@ fn value(
     })
 }
 
-/// A channel's counts, with what identifies it.
+/// Returns a channel's key and counts.
 fn counts(row: &ChannelRow) -> ((u64, u16), ChannelCounts) {
     ((row.connection, row.number), row.counts)
 }
@@ -122,7 +122,7 @@ fn show(call: &Call<'_>) -> Answer {
     shown(call.request, channel)
 }
 
-/// The consumers of some queues.
+/// Returns the consumers of the given queues.
 pub(crate) fn consumers(call: &Call<'_>, queues: &[Arc<QueueHandle>]) -> Result<Vec<Value>, Refusal> {
     let rows = listings::consumers_of(call.broker(), queues)?;
     let connections = call.broker().connections().list();

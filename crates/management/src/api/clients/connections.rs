@@ -1,4 +1,4 @@
-//! `connections`: who is connected.
+//! `connections`: lists and closes client connections.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .gives(List),
 ];
 
-/// A connection of a list.
+/// A row of the connection list.
 struct Connection {
     broker: Arc<Broker>,
     stats: ConnectionStats,
@@ -121,12 +121,12 @@ fn value(
     value
 }
 
-/// Whether the caller may see a connection: everybody sees their own.
+/// Returns whether the caller may see a connection: users always see their own.
 pub(crate) fn sees(call: &Call<'_>, info: &ConnectionInfo) -> bool {
     call.sees_all() || info.user == call.user()
 }
 
-/// The statistics of a connection, which may be younger than the sample.
+/// Returns the statistics of a connection, which may have been opened after the sample was taken.
 fn stats(sample: &Sample, info: Arc<ConnectionInfo>) -> ConnectionStats {
     match sample.connections.binary_search_by_key(&info.id, |stats| stats.info.id) {
         Ok(at) => sample.connections[at].clone(),
@@ -146,7 +146,7 @@ fn list_if(call: &Call<'_>, which: impl Fn(&ConnectionInfo) -> bool) -> Answer {
     listed(call.request, rows.collect())
 }
 
-/// Whether the request's `client` is a part of the client's names, identifier, user or address.
+/// Returns whether the request's `client` is a part of the client's names, identifier, user or address.
 pub(crate) fn is_of_client(call: &Call<'_>) -> impl Fn(&ConnectionInfo) -> bool {
     let wanted = call.request.query("client").unwrap_or_default().to_lowercase();
     move |info| {
@@ -175,7 +175,7 @@ fn list_of_vhost(call: &Call<'_>) -> Answer {
     list_if(call, |info| info.vhost == **vhost.name())
 }
 
-/// The connection that the path names.
+/// Returns the connection that the path names.
 pub(crate) fn find(call: &Call<'_>) -> Result<Arc<ConnectionInfo>, Refusal> {
     let mut all = call.broker().connections().list().into_iter();
     let found = all.find(|info| info.name == call.part(0)).ok_or_else(Refusal::not_found)?;
@@ -192,7 +192,7 @@ fn show(call: &Call<'_>) -> Answer {
     shown(call.request, value(call.broker(), &stats(&sample, info), series))
 }
 
-/// Why the caller closes connections.
+/// Returns the caller's reason for closing connections.
 fn reason<'a>(call: &Call<'a>) -> &'a str {
     let given = call.request.headers.get("x-reason").and_then(|reason| reason.to_str().ok());
     given.unwrap_or("Closed via management API")

@@ -1,4 +1,4 @@
-//! Connected clients and what they consume; sessions and retained messages of MQTT.
+//! Connected clients and their consumers; MQTT sessions and retained messages.
 
 pub(super) mod channels;
 pub(super) mod connections;

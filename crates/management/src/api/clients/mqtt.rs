@@ -53,7 +53,7 @@ pub(crate) const ROUTES: &[Route] = &[
 
 const CLIENT: Field = Field::text("client", "Only clients with this in their identifier");
 
-/// Which sessions are meant.
+/// Parameters that select sessions.
 const CHOSEN: &[Field] = &[
     CLIENT,
     Field::number("absent_for", "Only clients that left so many seconds ago"),
@@ -61,7 +61,7 @@ const CHOSEN: &[Field] = &[
     Field::number("min_bytes", "Only sessions with so many bytes"),
 ];
 
-/// Subscriptions in an answer.
+/// Default number of subscriptions in a response.
 const SUBSCRIPTIONS: u64 = 100;
 const SUBSCRIPTIONS_MAX: u64 = 10_000;
 
@@ -90,7 +90,7 @@ impl Row for Session {
     }
 }
 
-/// A number of the query; 0 when it is missing.
+/// Parses a numeric query parameter; 0 when it is missing.
 fn number(request: &Request, name: &str) -> Result<u64, Refusal> {
     let given = request.query(name).unwrap_or("0");
     let bad = |_| Refusal::bad_request(format!("expected {name} to be a whole number, got {given:?}"));
@@ -141,7 +141,7 @@ fn subscriptions(call: &Call<'_>) -> Answer {
     let text = |name| request.query(name).unwrap_or_default().to_owned();
     let which = mqtt_subscriptions::Which { client: text("client"), topic: text("topic") };
     let count = contents::number(call, "count", SUBSCRIPTIONS)?.min(SUBSCRIPTIONS_MAX) as usize;
-    // Without MQTT there are none.
+    // The list is empty when MQTT is disabled.
     let rows =
         call.broker().retained().map(|mqtt| mqtt_subscriptions::list(&vhost, mqtt.exchange(), &which, count));
     Ok(Reply::Json(json!(rows.unwrap_or_default())))
@@ -164,7 +164,7 @@ fn delete(call: &Call<'_>) -> Answer {
     }
 }
 
-/// The last departures of clients that the caller may see.
+/// Lists the recent disconnects that the caller may see.
 fn disconnects(call: &Call<'_>) -> Answer {
     let wanted = call.request.query("client").unwrap_or_default();
     let is_any = !call.request.is_set("unexpected");

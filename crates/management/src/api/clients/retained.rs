@@ -36,11 +36,11 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Removes the retained message of a topic"),
 ];
 
-/// Topics in an answer.
+/// Default number of topics in a response.
 const TOPICS: u64 = 100;
 const TOPICS_MAX: u64 = 1_000;
 
-/// Retained messages, for a user who could subscribe to this filter (read) or publish to this topic (write).
+/// Opens the retained messages if the user may subscribe to this filter (read) or publish to this topic (write).
 fn open(
     call: &Call<'_>,
     vhost: &Arc<VirtualHost>,

@@ -1,4 +1,4 @@
-//! The API's own document, made from the tables of routes: for programs as OpenAPI, and for people as a page.
+//! The API reference, generated from the route tables as OpenAPI and as an HTML page.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -49,13 +49,13 @@ const PARTS: &[(&str, &str)] = &[
     ("topic", "A topic of MQTT, with %2F for /"),
 ];
 
-/// Every subject, and where its paths begin.
+/// Returns every subject with its path prefix.
 fn subjects() -> impl Iterator<Item = (&'static Subject, &'static str)> {
     let api = SUBJECTS.iter().map(|subject| (subject, "/api/"));
     api.chain([(&metrics::SUBJECT, "/")])
 }
 
-/// The path of a route, with each variable part as `variable` writes it.
+/// Returns the path of a route, with each variable part formatted by `variable`.
 fn path(prefix: &str, route: &Route, variable: impl Fn(&str) -> String) -> String {
     let parts = route.path.split('/').map(|part| part.strip_prefix(':').map_or(part.to_owned(), &variable));
     format!("{prefix}{}", parts.collect::<Vec<_>>().join("/"))
@@ -65,7 +65,7 @@ fn show(call: &Call<'_>) -> Answer {
     Ok(Reply::Json(openapi::document(call.shared.facts.version)))
 }
 
-/// The page loads nothing, runs nothing, and has no style but its own.
+/// Serves the reference page, which loads no resources, runs no scripts and uses only its own style.
 fn show_page(call: &Call<'_>) -> Answer {
     let style = STANDARD.encode(Sha256::digest(reference::STYLE));
     let policy = format!(
@@ -75,7 +75,7 @@ fn show_page(call: &Call<'_>) -> Answer {
     Ok(Reply::Page { html: reference::html(&address(call)), policy })
 }
 
-/// Where the caller reaches the API.
+/// Returns the base URL at which the caller reaches the API.
 fn address(call: &Call<'_>) -> String {
     let host = call.request.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let is_host = |character: char| character.is_ascii_alphanumeric() || ".:-[]".contains(character);

@@ -1,4 +1,4 @@
-//! The document in the format of OpenAPI 3.1.
+//! The API reference in OpenAPI 3.1 format.
 
 use serde_json::{Map, Value, json};
 
@@ -7,7 +7,7 @@ use crate::http::access::Needs;
 use crate::http::route::field::{Field, Type};
 use crate::http::route::{Body, Content, Route, Verb};
 
-/// Makes the document.
+/// Builds the OpenAPI document.
 pub(super) fn document(version: &str) -> Value {
     let mut paths = Map::new();
     for ((subject, routes), prefix) in subjects() {
@@ -47,7 +47,7 @@ fn refusal() -> Value {
     })
 }
 
-/// A whole list, or with the parameter `page` a page of it.
+/// Returns the schema of a whole list or, with the parameter `page`, of one page.
 fn list() -> Value {
     let items = json!({"type": "array", "items": {"type": "object"}});
     let counts = ["filtered_count", "item_count", "page", "page_count", "page_size", "total_count"];
@@ -170,11 +170,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_route_and_part_says_what_it_is() {
+    fn every_route_and_path_part_has_a_description() {
         let mut ids = HashSet::new();
         for route in subjects().flat_map(|((_, routes), _)| *routes) {
             assert!(!route.about.is_empty(), "{} {} says nothing", route.verb.method(), route.path);
-            assert!(ids.insert(id(route)), "{} is twice there", id(route));
+            assert!(ids.insert(id(route)), "duplicate operation id {}", id(route));
             for part in route.path.split('/').filter_map(|part| part.strip_prefix(':')) {
                 assert_ne!(path_parameter(part)["description"], "", "{part}");
             }

@@ -1,4 +1,4 @@
-//! The document as a page that needs no script and nothing from elsewhere.
+//! The API reference as a self-contained page without scripts.
 
 use std::fmt::Write;
 
@@ -12,7 +12,7 @@ use crate::http::route::{Content, Route, Verb};
 /// The page's only style.
 pub(super) const STYLE: &str = include_str!("page.css");
 
-/// Makes the page, for a reader who reaches the API at this address.
+/// Builds the page for a reader who reaches the API at `address`.
 pub(super) fn html(address: &str) -> String {
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
@@ -38,7 +38,7 @@ fn add(page: &mut String, text: std::fmt::Arguments<'_>) {
     let _ = page.write_fmt(text);
 }
 
-/// Text as it stands in HTML.
+/// Escapes text for HTML.
 fn escaped(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     text.replace('"', "&quot;").replace('\'', "&#39;")
@@ -81,7 +81,7 @@ fn add_fields<'a>(page: &mut String, title: &str, fields: impl Iterator<Item = &
     page.push_str("</dl>\n");
 }
 
-/// Returns a command that makes the request, with capitals where names belong.
+/// Returns a command that makes the request, with upper-case placeholders for names.
 fn command(prefix: &str, route: &Route, address: &str) -> String {
     let path = path(prefix, route, |part| match part {
         "vhost" => "%2F".to_owned(),
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_stays_text() {
+    fn text_is_escaped_for_html() {
         assert_eq!(escaped("<a b=\"c\">&'"), "&lt;a b=&quot;c&quot;&gt;&amp;&#39;");
         let page = html("http://<script>");
         assert!(!page.contains("<script") && page.contains("http://&lt;script&gt;/api/overview"));
@@ -120,7 +120,7 @@ mod tests {
             subjects().flat_map(|((_, routes), prefix)| routes.iter().map(move |route| (route, prefix)));
         for (route, prefix) in all {
             let command = command(prefix, route, "http://h");
-            // A body stands between quotes, which nothing in it may end.
+            // The body is quoted, so it must not contain a quote itself.
             assert!(matches!(command.matches('\'').count(), 0 | 4), "{command}");
         }
     }

@@ -1,4 +1,4 @@
-//! Looking into queues without changing anything, and moving, copying, redriving and purging some of their messages.
+//! Browsing queues without side effects, and moving, copying, redriving and purging some of their messages.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -59,7 +59,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .gives(Document),
 ];
 
-/// Which messages are shown, and how much of them.
+/// Parameters that select the messages to show and limit their size.
 const SHOWN: &[Field] = &[
     Field::number("skip", "Messages to pass over"),
     Field::number("count", "How many at most; 10 unless given"),
@@ -67,7 +67,7 @@ const SHOWN: &[Field] = &[
     Field::number("body_bytes", "Bytes of each body that are shown"),
 ];
 
-/// The same for ready and delayed messages.
+/// Parameters for browsing ready and delayed messages.
 const QUEUED: &[Field] = &[
     SHOWN[0],
     SHOWN[1],
@@ -94,13 +94,13 @@ pub(crate) const FILTER: Field =
 const DUE_AT: Field = Field::number("due_at", "Only those due at this time, in milliseconds since 1970");
 const QUEUE: Field = Field::text("queue", "Only those that would enter this queue if they were due now");
 
-/// A call ends after about this time, and says where the next one continues.
+/// Approximate time limit of one call. The response says where the next call continues.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Dead letters of a queue that are looked at to tell their reasons.
+/// Number of dead letters per queue that are examined for their reasons.
 const EXAMINED: usize = 100;
 
-/// A number of the query.
+/// Parses a numeric query parameter.
 pub(crate) fn number(call: &Call<'_>, name: &str, default: u64) -> Result<u64, Refusal> {
     let given = call.request.query(name).map(str::parse).transpose();
     Ok(given.map_err(|_| Refusal::bad_request(format!("expected {name} to be a number")))?.unwrap_or(default))
@@ -116,7 +116,7 @@ pub(crate) fn check_readable(call: &Call<'_>, vhost: &Arc<VirtualHost>, queue: &
     Ok(call.client(vhost)?.check_access(Permission::Read, ResourceKind::Queue, queue)?)
 }
 
-/// Which messages of a queue are to be shown, and how much of them.
+/// Builds the browse request from the query.
 fn shown_messages(call: &Call<'_>) -> Result<browse::Request, Refusal> {
     let count = number(call, "count", 10)?;
     Ok(browse::Request {
@@ -159,13 +159,13 @@ enum Verb {
     Purge,
 }
 
-/// Moves messages step by step until all are examined, as many as wanted are done, or [`PATIENCE`] is over.
+/// Processes messages in steps until all are examined, the requested count is reached, or [`PATIENCE`] has elapsed.
 fn step(call: &Call<'_>, verb: Verb) -> Answer {
     let (vhost, queue, mut body) = (call.vhost()?, call.part(1), call.body()?);
     check_readable(call, &vhost, queue)?;
     let mut client = call.client(&vhost)?;
     if verb != Verb::Copy {
-        // It may belong to another connection.
+        // The queue may be exclusive to another connection.
         client.queue_to_consume(queue)?;
     }
     let to = text(&body, "to")?.to_owned();
@@ -193,7 +193,7 @@ fn step(call: &Call<'_>, verb: Verb) -> Answer {
     let mut request = Request { vhost, queue, action, filters, count: 0, progress, dry_run };
     let (began, mut all) = (Instant::now(), Report::default());
     loop {
-        // A tenth of a second's worth at a time keeps the rate even.
+        // Batches of a tenth of a second keep the rate even.
         request.count = rate.map_or(left, |rate| (rate / 10).max(1).min(left));
         let mut may_write =
             |name: &str| client.check_access(Permission::Write, ResourceKind::Queue, name).is_ok();
@@ -228,12 +228,12 @@ fn body_filters(body: &Map<String, Value>) -> Result<Vec<MessageFilter>, Refusal
     filters(given.into_iter())
 }
 
-/// Where the steps begin: after an earlier answer, or with the one message asked for.
+/// Returns the starting position: the progress of an earlier response, or the single requested message.
 fn begin(body: &mut Map<String, Value>) -> Result<Option<Progress>, Refusal> {
     if let Some(progress) = body.remove("progress").filter(|progress| !progress.is_null()) {
         return serde_json::from_value(progress)
             .map(Some)
-            .map_err(|_| Refusal::bad_request("expected progress as an earlier answer had it"));
+            .map_err(|_| Refusal::bad_request("expected progress as returned by an earlier response"));
     }
     match text(body, "id")? {
         "" => Ok(None),
@@ -244,10 +244,10 @@ fn begin(body: &mut Map<String, Value>) -> Result<Option<Progress>, Refusal> {
     }
 }
 
-/// Queues whose first messages were dead-lettered, with the reasons.
+/// Lists queues whose first messages were dead-lettered, with the reasons.
 fn list_dead_letters(call: &Call<'_>) -> Answer {
     let mut rows = Vec::new();
-    // It has them in order already.
+    // The sample has the queues sorted already.
     let sample = call.broker().statistics().with_all_queues(call.broker());
     for vhost in call.vhosts()? {
         let mut access = call.access(&vhost);
@@ -261,7 +261,7 @@ fn list_dead_letters(call: &Call<'_>) -> Answer {
                 continue;
             }
             let request = browse::Request { count: EXAMINED, ..browse::Request::default() };
-            // One that was deleted meanwhile is left out.
+            // Skip a queue that was deleted meanwhile.
             let Ok(messages) = browse::browse(call.broker(), vhost.name(), name, &request) else { continue };
             rows.extend(dead_letters(&vhost, name, ready, &messages));
         }
@@ -269,13 +269,14 @@ fn list_dead_letters(call: &Call<'_>) -> Answer {
     listed(call.request, rows)
 }
 
-/// Whether a message of a queue has died in another one. One that came back, redriven or after a delay, is alive again.
+/// Returns whether a message was dead-lettered by another queue. A message that has returned to its queue, by redrive
+/// or after a delay, does not count.
 pub(crate) fn is_dead_letter(message: &MessageRow, queue: &str) -> bool {
     let deaths = message.content.properties.pointer("/headers/x-death").and_then(Value::as_array);
     deaths.is_some_and(|deaths| deaths.iter().all(|death| death["queue"] != queue))
 }
 
-/// Describes a queue by its first messages; none when the first one is no dead letter.
+/// Describes a queue by its first messages; none when the first one is not a dead letter.
 fn dead_letters(vhost: &VirtualHost, queue: &str, ready: u64, messages: &[MessageRow]) -> Option<Value> {
     let death = |message: &MessageRow| {
         if !is_dead_letter(message, queue) {
@@ -283,7 +284,7 @@ fn dead_letters(vhost: &VirtualHost, queue: &str, ready: u64, messages: &[Messag
         }
         let headers = message.content.properties.get("headers")?.as_object()?;
         let text = |name: &str| headers.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
-        // The latest death comes first, with how often the message has died so.
+        // The latest `x-death` entry comes first and counts the deaths of that kind.
         let times = headers.get("x-death")?.pointer("/0/count").and_then(Value::as_u64);
         Some(((text("x-last-death-reason"), text("x-last-death-queue")), times > Some(1)))
     };

@@ -1,4 +1,4 @@
-//! Messages of queues: shown, published, taken, moved, saved and watched.
+//! Browsing, publishing, getting, moving, exporting and tailing messages.
 
 pub(super) mod contents;
 pub(super) mod files;

@@ -1,5 +1,5 @@
-//! Publishing and consuming for programs without a client library: many messages in a call, confirmed; and messages
-//! that are leased for a time, to be acknowledged by another call.
+//! Publishing and consuming without a client library: confirmed batch publishes, and timed leases of messages that a
+//! later call acknowledges.
 
 use std::time::{Duration, Instant};
 
@@ -57,13 +57,13 @@ pub(crate) const ROUTES: &[Route] = &[
 
 const TAGS: Field = Field::list("tags", "The tags of some messages; all of the lease unless given");
 
-/// Messages in one call.
+/// Maximum number of messages in one call.
 const PUBLISHED_MAX: usize = 10_000;
 
-/// Leases of all users at a time.
+/// Maximum number of concurrent leases, for all users together.
 const LEASES_MAX: usize = 10_000;
 
-/// How long messages are leased unless another time is asked for, and at most.
+/// Default and maximum duration of a lease.
 const VISIBILITY_S: u64 = 30;
 const VISIBILITY_S_MAX: u64 = 12 * 3_600;
 
@@ -122,7 +122,7 @@ fn publish(call: &Call<'_>) -> Answer {
     }
 }
 
-/// Reads one of many messages. Its payload is a text, or any other JSON, which becomes the body as it is.
+/// Parses one message of a batch. The payload is a string or any other JSON, which becomes the body unchanged.
 fn message(given: Value) -> Result<Message, Refusal> {
     let Value::Object(mut given) = given else {
         return Err(Refusal::bad_request(format!("expected a message to be an object, got {given}")));
@@ -154,7 +154,7 @@ fn seconds(body: &Map<String, Value>, name: &str, default: u64, most: u64) -> Re
     given.ok_or_else(|| Refusal::bad_request(format!("expected {name} to be 0 to {most} seconds")))
 }
 
-/// Takes messages for a time, and waits for the first one if there is none.
+/// Leases messages. Waits for the first message if the queue is empty.
 fn lease(call: &Call<'_>) -> Answer {
     let (vhost, queue, body) = (call.vhost()?, call.part(1), call.body()?);
     let found = vhost.find_queue(queue).ok_or_else(|| Refusal::missing("queue_not_found"))?;
@@ -167,7 +167,7 @@ fn lease(call: &Call<'_>) -> Answer {
     let visibility = seconds(&body, "visibility", VISIBILITY_S, VISIBILITY_S_MAX)?;
     let wait = seconds(&body, "wait", 0, WAIT_S_MAX)?;
     let is_waiting = call.since.elapsed() < wait;
-    // How many there are on another node is not known here.
+    // The length of a queue on another node is unknown here.
     if is_waiting && vhost.home_elsewhere(found.id).is_none() && found.lock().machine.ready() == 0 {
         return Ok(Reply::AskAgain);
     }
@@ -186,7 +186,7 @@ fn lease(call: &Call<'_>) -> Answer {
         message
     });
     let messages: Vec<Value> = messages.collect();
-    let id = getrandom::u64().map_err(|_| Refusal::bad_request("the system has no random numbers"))? >> 11;
+    let id = getrandom::u64().map_err(|_| Refusal::bad_request("cannot generate random numbers"))? >> 11;
     let mut leases = call.shared.leases.lock();
     if leases.len() >= LEASES_MAX {
         return Err(Refusal::bad_request(format!("expected at most {LEASES_MAX} leases at a time")));
@@ -203,7 +203,7 @@ enum Settled {
     Returned,
 }
 
-/// Settles the messages whose tags the body has, or all of the lease.
+/// Settles the messages whose tags are in the request body, or the whole lease.
 fn settle(call: &Call<'_>, how: Settled) -> Answer {
     let body = call.body()?;
     let tags = match body.get("tags") {
@@ -224,10 +224,10 @@ fn settle(call: &Call<'_>, how: Settled) -> Answer {
     let mut lease = {
         let mut leases = call.shared.leases.lock();
         let held = leases.get_mut(&id).filter(|held| held.user == call.user());
-        // Taken out, so that settling, which waits for the disk, holds up nobody else.
+        // Take the lease out of the map: settling waits for the disk and must not block other calls.
         match held.ok_or_else(Refusal::not_found)?.lease.take() {
             Some(lease) => lease,
-            // Another call settles some of its messages.
+            // Another call is settling messages of this lease.
             None => return Ok(Reply::AskAgain),
         }
     };

@@ -40,7 +40,7 @@ pub(crate) const ROUTES: &[Route] = &[
     ]),
 ];
 
-/// The fate of the messages.
+/// Values of `ackmode`, which decides how fetched messages are settled.
 const ACK_MODES: &[&str] =
     &["ack_requeue_true", "ack_requeue_false", "reject_requeue_true", "reject_requeue_false"];
 
@@ -68,7 +68,7 @@ pub(crate) fn properties(message: &mut Map<String, Value>) -> Result<Properties,
     match message.remove("properties") {
         None | Some(Value::Null) => Ok(Properties::default()),
         Some(Value::Object(fields)) => read_properties(fields).map_err(Refusal::bad_request),
-        // An empty object is that to some programs.
+        // Some programs encode an empty object as an empty list.
         Some(Value::Array(none)) if none.is_empty() => Ok(Properties::default()),
         Some(got) => Err(Refusal::bad_request(format!("expected properties to be an object, got {got}"))),
     }
@@ -93,7 +93,7 @@ fn get(call: &Call<'_>) -> Answer {
     let body = call.body()?;
     let count = number(&body, "count")?.unwrap_or_default().min(COUNT_MAX);
     let verdict = match text(&body, "ackmode")? {
-        // Looking changes nothing. In RabbitMQ it marks messages as redelivered.
+        // Browsing has no side effects here. RabbitMQ marks the messages as redelivered.
         "ack_requeue_true" => None,
         "ack_requeue_false" => Some(Verdict::Acknowledge),
         "reject_requeue_true" => Some(Verdict::Return(Return::Failed)),
@@ -115,7 +115,7 @@ fn get(call: &Call<'_>) -> Answer {
     Ok(Reply::Json(rows.into_iter().map(|row| value(row, as_text, truncate)).collect()))
 }
 
-/// A whole number of a body, which RabbitMQ also takes as text; none when it is missing.
+/// Parses an integer field of the body, also from a string as RabbitMQ does; `None` when it is missing.
 fn number(body: &Map<String, Value>, name: &str) -> Result<Option<usize>, Refusal> {
     let Some(value) = body.get(name).filter(|value| !value.is_null()) else { return Ok(None) };
     let number = value.as_u64().or_else(|| value.as_str()?.parse().ok());
@@ -149,7 +149,7 @@ pub(crate) fn value(row: GotRow, as_text: bool, truncate: Option<usize>) -> Valu
     })
 }
 
-/// Bytes as text, where they are some and that is wanted, else as base64.
+/// Encodes bytes as text if `as_text` is set and they are valid UTF-8, otherwise as base64.
 fn encoded(bytes: &[u8], as_text: bool) -> (String, &'static str) {
     match str::from_utf8(bytes).ok().filter(|_| as_text) {
         Some(text) => (text.to_owned(), "string"),

@@ -35,10 +35,10 @@ const SHOWN_BYTES: Field =
     Field::number("body_bytes", "Bytes of each body that are shown; 1,000 unless given");
 const SHOWN_RATE: Field = Field::number("rate", "How many are shown in a second; 100 unless given");
 
-/// Stands for every key.
+/// The pattern that matches every routing key.
 const EVERYTHING: &str = "#";
 
-/// Messages that pass, for as long as the user may read them.
+/// A tail of messages, which lasts as long as the user may read them.
 struct Messages<F> {
     tailing: Tailing,
     check: F,
@@ -61,7 +61,7 @@ impl<F: FnMut() -> Result<(), BrokerError> + Send> Source for Messages<F> {
     }
 }
 
-/// The request for a tail.
+/// Builds the tail request from the query.
 fn request(call: &Call<'_>) -> Result<Request, Refusal> {
     let limited = |name: &str, default: u64, least: u64, most: u64| match number(call, name, default)? {
         given if (least..=most).contains(&given) => Ok(given),
@@ -80,7 +80,7 @@ fn tail_exchange(call: &Call<'_>) -> Answer {
         return Err(Refusal::not_found());
     }
     if exchange.is_empty() && !call.is_administrator() {
-        // Messages for all queues pass it, and permissions for it say nothing of these.
+        // The default exchange carries messages for all queues, and permissions on it do not cover those queues.
         return Err(Refusal::not_allowed("Not administrator user"));
     }
     let pattern = call.request.query("routing_key").unwrap_or(EVERYTHING).to_owned();

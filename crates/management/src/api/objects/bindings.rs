@@ -1,4 +1,5 @@
-//! `bindings`. One is named by its ends and its `properties_key`, which programs take from a list and put into a path.
+//! `bindings`. A binding is identified by its source, destination and `properties_key`, which programs copy from a list
+//! into a path.
 
 use std::sync::Arc;
 
@@ -65,7 +66,7 @@ const BINDING: &[Field] = &[
     Field::object("arguments", "Its arguments, such as the headers to match"),
 ];
 
-/// A binding of a list.
+/// A row of the binding list.
 struct Binding {
     vhost: Arc<VirtualHost>,
     record: BindingRecord,
@@ -101,7 +102,8 @@ fn value(vhost: &VirtualHost, binding: &BindingRecord) -> Value {
     })
 }
 
-/// Returns what distinguishes a binding from others between the same ends: the routing key and a hash of the arguments.
+/// Returns the key that distinguishes bindings with the same source and destination: the routing key and a hash of the
+/// arguments.
 fn properties_key(routing_key: &str, arguments: &FieldTable) -> String {
     if arguments.0.is_empty() {
         return if routing_key.is_empty() { "~".to_owned() } else { quoted(routing_key) };
@@ -112,7 +114,7 @@ fn properties_key(routing_key: &str, arguments: &FieldTable) -> String {
     format!("{}~{hash}", quoted(routing_key))
 }
 
-/// A text as it may stand in a path or a query. A tilde separates the parts of a properties key.
+/// Percent-encodes text for a path or a query. A tilde separates the parts of a properties key.
 fn quoted(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -139,7 +141,7 @@ fn list(call: &Call<'_>) -> Answer {
     list_some(call, Topology::bindings)
 }
 
-// A deleted object has no bindings: RabbitMQ answers an empty list, by which programs see that a binding is gone.
+// A deleted object has no bindings: RabbitMQ returns an empty list, by which programs see that a binding is gone.
 
 fn list_from_exchange(call: &Call<'_>) -> Answer {
     let source = name(call.exchange(1))?;
@@ -158,17 +160,17 @@ fn list_into_queue(call: &Call<'_>) -> Answer {
     list_into(call, &DestinationName::Queue(name(call.part(1))?))
 }
 
-/// The queue that the path names as the end of bindings.
+/// Returns the destination queue that the path names.
 fn to_queue(call: &Call<'_>) -> Result<DestinationName, Refusal> {
     Ok(DestinationName::Queue(name(call.part(2))?))
 }
 
-/// The same for an exchange.
+/// Returns the destination exchange that the path names.
 fn to_exchange(call: &Call<'_>) -> Result<DestinationName, Refusal> {
     Ok(DestinationName::Exchange(name(call.exchange(2))?))
 }
 
-/// The bindings from an exchange to a queue or another exchange.
+/// Returns the bindings from an exchange to a queue or another exchange.
 fn between(topology: &Topology, source: &str, destination: &DestinationName) -> Vec<BindingRecord> {
     let mut bindings = topology.all_bindings_to(destination);
     bindings.retain(|binding| *binding.source == *source);
@@ -188,7 +190,7 @@ fn list_to_exchange(call: &Call<'_>) -> Answer {
     list_between(call, &to_exchange(call)?)
 }
 
-/// The binding that the path names. Programs put its key there as they got it, or quoted once more.
+/// Finds the binding that the path names. Programs send its key either as received or encoded a second time.
 fn find(call: &Call<'_>, destination: &DestinationName) -> Result<BindingRecord, Refusal> {
     let (source, given) = (name(call.exchange(1))?, call.part(3));
     let is_meant = |binding: &BindingRecord| {

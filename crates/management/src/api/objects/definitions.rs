@@ -1,4 +1,4 @@
-//! `definitions`: everything that is defined as one document, and back.
+//! `definitions`: export and import of all definitions as one document.
 
 use hyper::header::CONTENT_TYPE;
 use posthouse_node::definitions::{self, ImportOptions};
@@ -58,12 +58,12 @@ fn import(call: &Call<'_>) -> Answer {
     }
     let options = ImportOptions { vhost, leaves_out_conflicts: false };
     let imported = definitions::import(call.broker(), document(call)?, options)?;
-    // The answer has no body, like RabbitMQ's.
+    // The response has no body, like RabbitMQ's.
     imported.log_left_out();
     Ok(Reply::Done)
 }
 
-/// The document in a body: all of it, or the file of a form.
+/// Extracts the document from a request: the whole body, or the file of a form.
 fn document<'a>(call: &Call<'a>) -> Result<&'a [u8], Refusal> {
     let given = call.request.headers.get(CONTENT_TYPE).and_then(|given| given.to_str().ok());
     let Some(form) = given.and_then(|given| given.strip_prefix("multipart/form-data")) else {
@@ -75,7 +75,7 @@ fn document<'a>(call: &Call<'a>) -> Result<&'a [u8], Refusal> {
     file.ok_or_else(|| Refusal::bad_request("expected a form with the field 'file'"))
 }
 
-/// The content of the field `file` of a form.
+/// Returns the content of the field `file` of a form.
 fn form_file<'a>(form: &'a [u8], boundary: &str) -> Option<&'a [u8]> {
     const HEAD_END: &[u8] = b"\r\n\r\n";
     let delimiter = format!("--{boundary}");

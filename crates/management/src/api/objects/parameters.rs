@@ -44,7 +44,7 @@ pub(crate) const ROUTES: &[Route] = &[
 
 const VALUE: Field = Field::any("value", "Any JSON").required();
 
-/// The parameters that the path names, by component and virtual host as far as it goes.
+/// Returns the parameters that the path names, filtered by component and virtual host if it has them.
 fn rows(call: &Call<'_>) -> Result<Vec<Value>, Refusal> {
     let vhosts = call.vhosts_at(1)?;
     let rows = vhosts.iter().flat_map(|vhost| export::parameters(vhost));
@@ -64,7 +64,7 @@ fn show(call: &Call<'_>) -> Answer {
     shown(call.request, find(call)?.ok_or_else(Refusal::not_found)?)
 }
 
-/// Refuses those who may set other parameters what has routes of its own for administrators.
+/// Refuses non-administrators access to components that have their own administrator-only routes.
 fn check_component(call: &Call<'_>) -> Result<(), Refusal> {
     match call.part(0) {
         "operator_policy" | "vhost-limits" => {

@@ -75,7 +75,7 @@ fn show(call: &Call<'_>, kind: PolicyKind) -> Answer {
     shown(call.request, found.ok_or_else(Refusal::not_found)?)
 }
 
-/// The virtual host whose policies the caller changes: one in which the caller may do something.
+/// Returns the virtual host whose policies are to be changed. The caller must have permissions in it.
 pub(crate) fn own_vhost(call: &Call<'_>, name: &str) -> Result<Arc<VirtualHost>, Refusal> {
     let vhost = call.visible_vhost(name)?;
     match call.is_administrator() || call.access(&vhost).is_ok() {
@@ -84,7 +84,7 @@ pub(crate) fn own_vhost(call: &Call<'_>, name: &str) -> Result<Arc<VirtualHost>,
     }
 }
 
-/// The policy of that name that a body describes.
+/// Parses the named policy from a request body.
 pub(crate) fn read(name: &str, mut body: Map<String, Value>, kind: PolicyKind) -> Result<Policy, Refusal> {
     body.retain(|field, value| !PLACE.contains(&field.as_str()) && !value.is_null());
     Policy::from_value(name, &Value::Object(body), kind).map_err(invalid)

@@ -76,7 +76,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .gives(Nothing),
 ];
 
-/// Which queues are listed, and how much of each.
+/// Parameters that select queues and their level of detail.
 const LISTED: &[Field] = &[
     Field::one_of(
         "only",
@@ -90,11 +90,11 @@ const LISTED: &[Field] = &[
 /// Which fields of queues are shown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Detail {
-    /// Everything.
+    /// All fields.
     Full,
-    /// Their definition and number of messages.
+    /// The definition and message counts.
     Totals,
-    /// Their definition.
+    /// The definition only.
     Definition,
 }
 
@@ -102,19 +102,19 @@ enum Detail {
 struct Queues {
     broker: Arc<Broker>,
     sample: Arc<Sample>,
-    /// Their virtual hosts and places in the sample.
+    /// Each queue's virtual host and position in the sample.
     places: Vec<(u32, u32)>,
-    /// For the owners of exclusive queues.
+    /// Used to look up the owners of exclusive queues.
     connections: Vec<Arc<ConnectionInfo>>,
     detail: Detail,
-    /// Queues of other nodes as these show them, by their places.
+    /// Rows of remote queues as their nodes reported them, by position.
     elsewhere: HashMap<usize, Value>,
 }
 
-/// A queue in which nothing happens for so long is idle.
+/// Time without activity after which a queue is idle.
 const IDLE_MS: u64 = 5_000;
 
-/// Queues that another node is asked for at a time.
+/// Maximum number of queues in one request to another node.
 const ASKED_MAX: usize = 1_000;
 
 impl Queues {
@@ -153,7 +153,7 @@ impl Objects for Queues {
                 return Box::new(move |place| Key::text(listings::queue_state(&self.stats(place).queue)));
             }
             "consumers" => return Box::new(move |place| Key::Number(self.stats(place).consumers.into())),
-            // As null where nothing leaves, which is the longest delay.
+            // The delay is null while no messages are removed, which sorts as the longest.
             "delay.delay_seconds" => {
                 return Box::new(move |place| {
                     let delay = self.stats(place).delay_seconds().filter(|seconds| seconds.is_finite());
@@ -203,12 +203,12 @@ impl Objects for Queues {
     }
 }
 
-/// The other node that a queue belongs to, if any.
+/// Returns the other node that a queue belongs to, if any.
 fn home_of(broker: &Broker, queue: &QueueHandle) -> Option<Name> {
     broker.vhost(&queue.definition.vhost).ok()?.home_elsewhere(queue.id)
 }
 
-/// Queues of this node for another one: null for those that are gone.
+/// Describes local queues for another node; null for queues that no longer exist.
 pub(crate) fn described(broker: &Broker, queues: &[(String, String)], defined_only: bool) -> Value {
     let (sample, connections) = (broker.statistics().latest(broker), broker.connections().list());
     let detail = if defined_only { Detail::Definition } else { Detail::Full };
@@ -242,7 +242,7 @@ fn value(
         fields.insert("delivery_limit".to_owned(), limit.into());
     }
     if home.is_some() {
-        // Its node would have been asked.
+        // A reachable node would have supplied this row itself.
         fields.insert("state".to_owned(), "down".into());
     }
     if detail == Detail::Full {
@@ -253,7 +253,7 @@ fn value(
         let owner = none_if_empty(&row.owner_connection).map(|connection| json!({"name": connection}));
         let more = [
             ("consumers", row.consumers.into()),
-            // RabbitMQ's present name, and the former one, which programs read.
+            // RabbitMQ's current name, and the former one, which programs still read.
             ("consumer_capacity", stats.capacity().into()),
             ("consumer_utilisation", stats.capacity().into()),
             ("idle_since", idle_since(&messages).into()),
@@ -275,7 +275,7 @@ fn value(
     if detail != Detail::Definition {
         let lengths = [
             ("messages", row.messages),
-            // Delayed ones will be ready by themselves.
+            // Delayed messages count as ready: they become ready without further action.
             ("messages_ready", row.messages_ready + row.messages_delayed),
             ("messages_unacknowledged", row.messages_unacknowledged),
         ];
@@ -284,7 +284,7 @@ fn value(
     fields.into()
 }
 
-/// Since when nothing has happened in a queue, with the time zone; none while something does.
+/// Returns the time since which a queue has been idle, with the time zone; `None` while it is active.
 fn idle_since(messages: &History<Counts>) -> Option<String> {
     let idle_ms = messages.taken_ms().saturating_sub(messages.since_ms());
     let since_ms = clock::now_ms().saturating_sub(clock::uptime_ms().saturating_sub(messages.since_ms()));
@@ -320,7 +320,7 @@ fn none_if_empty(text: &str) -> Option<&str> {
 /// Selects queues by their statistics.
 type Selection = fn(&QueueStats) -> bool;
 
-/// Which queues are wanted; none when all are.
+/// Parses the `only` filter; `None` selects all queues.
 fn only(call: &Call<'_>) -> Result<Option<Selection>, Refusal> {
     Ok(Some(match call.request.query("only") {
         None | Some("") => return Ok(None),
@@ -410,7 +410,7 @@ fn declare(call: &Call<'_>) -> Answer {
     Ok(if existed { Reply::Done } else { Reply::Created(None) })
 }
 
-/// The caller as a client of the virtual host in the path, if the queue in the path exists.
+/// Returns the caller as a client of the virtual host in the path, if the queue in the path exists.
 fn client(call: &Call<'_>) -> Result<Client, Refusal> {
     let vhost = call.vhost()?;
     vhost.find_queue(call.part(1)).ok_or_else(Refusal::not_found)?;
@@ -430,7 +430,7 @@ fn purge(call: &Call<'_>) -> Answer {
     Ok(Reply::Done)
 }
 
-/// Pauses a queue or resumes it, for those who may delete it.
+/// Pauses or resumes a queue. Requires the permission to delete it.
 fn set_paused(call: &Call<'_>, paused: bool) -> Answer {
     let (vhost, queue) = (call.vhost()?, call.part(1));
     vhost.find_queue(queue).ok_or_else(Refusal::not_found)?;
@@ -440,7 +440,7 @@ fn set_paused(call: &Call<'_>, paused: bool) -> Answer {
     Ok(Reply::Done)
 }
 
-/// RabbitMQ has no actions left, and answers this.
+/// Refuses the action as RabbitMQ does, which no longer supports any.
 fn act(call: &Call<'_>) -> Answer {
     let body = call.body()?;
     Err(Refusal::bad_request(json!(["unknown", body["action"]])))

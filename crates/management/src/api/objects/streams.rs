@@ -1,4 +1,4 @@
-//! Streams: which messages they have, and how far named consumers and publishers have got.
+//! Streams: their range of messages, and the positions of named consumers and publishers.
 
 use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_node::admin::queues::super_streams::{self, SuperStream};
@@ -42,7 +42,7 @@ fn show(call: &Call<'_>) -> Answer {
     Ok(Reply::Json(json!({"first_offset": offsets.start, "next_offset": offsets.end, "tracking": rows})))
 }
 
-/// Forgets the offset that is stored for a consumer's name.
+/// Deletes the offset stored for a consumer name.
 fn forget(call: &Call<'_>) -> Answer {
     check_readable(call)?;
     tracking::reset_offset(call.broker(), call.part(0), call.part(1), call.part(2))?;

@@ -84,7 +84,7 @@ fn value(call: &Call<'_>, sample: &Sample, name: &str, series: Wanted) -> Result
 fn list(call: &Call<'_>) -> Answer {
     let sample = call.broker().statistics().latest(call.broker());
     let vhosts = call.vhosts()?;
-    // One that was deleted meanwhile is left out.
+    // Skip a virtual host that was deleted meanwhile.
     listed(
         call.request,
         vhosts
@@ -115,7 +115,7 @@ fn put(call: &Call<'_>) -> Answer {
     let is_new = broker.vhost(name).is_err();
     if is_new {
         admin::add_vhost(broker, name, &metadata)?;
-        // As in RabbitMQ, whoever makes one may use it.
+        // As in RabbitMQ, the creator gets full permissions.
         admin::set_permissions(broker, call.user(), name, [".*"; 3])?;
     } else {
         admin::update_vhost_metadata(broker, name, &metadata)?;

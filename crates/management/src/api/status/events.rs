@@ -21,10 +21,10 @@ pub(crate) const ROUTES: &[Route] = &[Route::new(Get, "events", Monitoring, watc
     ])
     .gives(EVENTS)];
 
-/// The header that browsers send instead of `after` when they connect again.
+/// The header that browsers send instead of `after` when they reconnect.
 const LAST_ID: &str = "last-event-id";
 
-/// Events of the broker, for as long as the user may see everything.
+/// A stream of broker events, which lasts as long as the user may see everything.
 struct BrokerEvents<F> {
     watcher: Watcher,
     check: F,

@@ -1,4 +1,4 @@
-//! Feature flags and deprecated features, by RabbitMQ's names; and empty lists of what its further plugins have.
+//! Feature flags and deprecated features under RabbitMQ's names, and empty lists for plugins that Posthouse lacks.
 
 use serde_json::{Value, json};
 
@@ -20,7 +20,7 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "deprecated-features/used", Management, none)
         .about("Lists deprecated features in use: none")
         .gives(List),
-    // Tools ask for these without asking first whether the plugin is there.
+    // Tools request these routes without checking whether the plugin is enabled.
     Route::new(Get, "shovels", Monitoring, none).about("Lists shovels: none").gives(List),
     Route::new(Get, "shovels/:vhost", Monitoring, none_in_vhost).about("The same").gives(List),
     Route::new(Get, "federation-links", Monitoring, none).about("Lists federation links: none").gives(List),
@@ -39,7 +39,7 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "stream/publishers/:vhost", Management, none_in_vhost).about("The same").gives(List),
 ];
 
-/// RabbitMQ's flags whose features clients or operators can notice, with what they stand for. All are on, for good.
+/// RabbitMQ's flags that are visible to clients or operators, with descriptions. All are permanently enabled.
 const FLAGS: &[(&str, &str)] = &[
     ("detailed_queues_endpoint", "Queues are listed at queues/detailed, too"),
     ("drop_unroutable_metric", "Messages that no queue took are counted"),
@@ -58,7 +58,7 @@ const FLAGS: &[(&str, &str)] = &[
     ("virtual_host_metadata", "Descriptions and tags of virtual hosts"),
 ];
 
-/// Deprecated features of RabbitMQ that are not here. The others may be used, and will stay.
+/// Deprecated RabbitMQ features that Posthouse lacks. The others are supported and will stay.
 const REMOVED: &[(&str, &str)] = &[
     ("classic_queue_mirroring", "Mirrored classic queues; quorum queues are replicated"),
     ("ram_node_type", "Nodes that keep definitions in memory only"),
@@ -78,7 +78,7 @@ fn list(call: &Call<'_>) -> Answer {
     listed(call.request, flags.collect())
 }
 
-/// There is nothing to do for a flag that is known.
+/// Accepts any known flag: all are enabled already.
 fn enable(call: &Call<'_>) -> Answer {
     match FLAGS.iter().any(|(name, _)| *name == call.part(0)) {
         true => Ok(Reply::Done),

@@ -1,4 +1,4 @@
-//! How the broker does, and what an operator should look at.
+//! The broker's status and health, and problems that need an operator's attention.
 
 pub(super) mod events;
 pub(super) mod features;

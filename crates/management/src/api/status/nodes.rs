@@ -1,4 +1,4 @@
-//! `nodes`: this one.
+//! `nodes`: status and resources of nodes.
 
 use std::iter::once;
 
@@ -55,7 +55,7 @@ const PLUGINS: [&str; 9] = [
 /// Lines of the log that are shown by default.
 const LOG_LINES: usize = 200;
 
-/// Kinds of memory in RabbitMQ's breakdown. Those that have no counterpart here take none.
+/// Categories of RabbitMQ's memory breakdown. Categories without a counterpart here report 0.
 const MEMORY_KINDS: [&str; 26] = [
     "allocated_unused",
     "atom",
@@ -93,14 +93,14 @@ fn list(call: &Call<'_>) -> Answer {
     listed(call.request, all)
 }
 
-/// The status of another node, or that it does not run.
+/// Returns the status that another node reported, or marks the node as not running.
 fn other_node(name: &str, said: Option<Value>) -> Value {
     said.unwrap_or_else(
         || json!({"name": name, "type": "disc", "running": false, "being_drained": false, "partitions": []}),
     )
 }
 
-/// Answers what another node asks, to show it.
+/// Handles another node's request for data to display.
 pub(crate) fn describe(shared: &Shared, about: &About) -> Option<Value> {
     match about {
         About::Node => Some(node(shared, &shared.broker.statistics().latest(&shared.broker), None)),
@@ -108,7 +108,7 @@ pub(crate) fn describe(shared: &Shared, about: &About) -> Option<Value> {
             Some(queues::described(&shared.broker, queues, *defined_only))
         }
         About::Queues { vhost } => listings::own_queues(&shared.broker, vhost).ok().map(Value::Array),
-        // Orders are for the broker.
+        // The broker handles requests that change state.
         About::Purge { .. }
         | About::Delete { .. }
         | About::ForgetOffset { .. }
@@ -141,7 +141,7 @@ fn show_log(call: &Call<'_>) -> Answer {
     Ok(Reply::Json(call.shared.facts.log.lines(count).into()))
 }
 
-/// Only this node has what is asked for.
+/// Refuses any other node's name: the requested data is available only locally.
 pub(crate) fn check_name(call: &Call<'_>) -> Result<(), Refusal> {
     match call.part(0) == call.broker().settings().node_name {
         true => Ok(()),
@@ -174,7 +174,7 @@ fn node(shared: &Shared, sample: &Sample, series: Option<Series>) -> Value {
         "mem_limit": settings.memory_watermark_bytes,
         "mem_alarm": broker.memory_alarm_on(),
         "mem_calculation_strategy": "rss",
-        // Without a data directory there is no disk to run full.
+        // Without a data directory there is no disk that could fill up.
         "disk_free_limit": facts.data_dir.as_ref().map_or(0, |_| settings.disk_free_limit_bytes),
         "disk_free_alarm": broker.disk_alarm_on(),
         "fd_alarm": broker.files_alarm_on(),
@@ -230,7 +230,7 @@ fn memory(sample: &Sample) -> Value {
     kinds.into()
 }
 
-/// Answers as RabbitMQ does when no queue has to move.
+/// Responds as RabbitMQ does when no queue has to move.
 fn rebalance(_call: &Call<'_>) -> Answer {
     Ok(Reply::Done)
 }

@@ -49,7 +49,7 @@ fn overview(call: &Call<'_>) -> Answer {
     let sample = call.broker().statistics().latest(call.broker());
     let series = Wanted::of(call.request)?;
     let seen: Vec<&VhostStats> = sample.vhosts.iter().filter(|stats| call.sees(stats.vhost.name())).collect();
-    // Those of all virtual hosts go back a day.
+    // The broker-wide histories go back a day.
     let (messages, activity, delays) = match seen.len() == sample.vhosts.len() {
         true => (vec![&sample.messages], vec![&sample.activity], vec![&sample.delay]),
         false => seen.iter().map(|stats| (&stats.messages, &stats.activity, &stats.delay)).collect(),
@@ -68,7 +68,7 @@ fn overview(call: &Call<'_>) -> Answer {
         "rates_mode": "basic",
         "sample_retention_policies": {"global": [60], "basic": [60], "detailed": [60]},
         "exchange_types": exchange_types(),
-        // There is no Erlang here. Tools expect a text.
+        // There is no Erlang here. Tools expect a string.
         "erlang_version": "",
         "erlang_full_version": "",
         "crypto_lib_version": "",
@@ -92,7 +92,7 @@ fn overview(call: &Call<'_>) -> Answer {
     shown(call.request, overview)
 }
 
-/// `message_stats` of some virtual hosts together.
+/// Sums the `message_stats` of the given virtual hosts.
 pub(crate) fn message_stats(
     messages: &[&History<Counts>],
     activity: &[&History<ActivityCounts>],
@@ -105,14 +105,14 @@ pub(crate) fn message_stats(
     events
 }
 
-/// How many messages some virtual hosts have together.
+/// Sums the message counts of the given virtual hosts.
 pub(crate) fn lengths(messages: &[&History<Counts>], series: Wanted) -> Map<String, Value> {
     let mut lengths = Map::new();
     put(&mut lengths, messages.iter().copied(), LENGTHS, series.lengths);
     lengths
 }
 
-/// How long messages wait in the slowest queue of some virtual hosts. RabbitMQ has nothing like it.
+/// Returns how long messages wait in the slowest queue of the given virtual hosts. RabbitMQ has no equivalent.
 fn longest_delay(delays: &[&History<Delay>], series: Wanted) -> Value {
     let longest_ms =
         |at_ms| delays.iter().filter_map(|delay| delay.at(at_ms, |delay| delay.longest_ms)).max();
@@ -138,7 +138,7 @@ fn object_totals(call: &Call<'_>, seen: &[&VhostStats]) -> Value {
     })
 }
 
-/// The listeners, or those of one protocol.
+/// Lists the listeners, optionally of one protocol only.
 pub(crate) fn listeners(call: &Call<'_>, protocol: Option<&str>) -> Value {
     let listeners = call.shared.facts.listeners.iter();
     let wanted = listeners.filter(|listener| protocol.is_none_or(|protocol| listener.protocol == protocol));
@@ -155,7 +155,7 @@ pub(crate) fn listeners(call: &Call<'_>, protocol: Option<&str>) -> Value {
     rows.collect()
 }
 
-/// Where the API itself is.
+/// Lists the listeners of the API itself.
 pub(crate) fn contexts(shared: &Shared) -> Value {
     let listeners =
         shared.facts.listeners.iter().filter(|listener| matches!(listener.protocol, "http" | "https"));
@@ -172,7 +172,7 @@ pub(crate) fn contexts(shared: &Shared) -> Value {
     rows.collect()
 }
 
-/// Every type that an exchange can have.
+/// Lists the exchange types.
 pub(crate) fn exchange_types() -> Value {
     let types = ExchangeKind::ALL.iter().map(|kind| {
         json!({"name": kind.name(), "description": format!("{} exchange", kind.name()), "enabled": true})
@@ -190,7 +190,7 @@ fn put_name(call: &Call<'_>) -> Answer {
     Ok(Reply::Done)
 }
 
-/// The web page has none.
+/// Returns an empty list: the web console has no extensions.
 fn extensions(_call: &Call<'_>) -> Answer {
     Ok(Reply::Json(json!([])))
 }

@@ -1,5 +1,5 @@
-//! `problems`: what an operator should look at first. All of it is read from the latest sample, so that it costs as
-//! little with 100,000 queues as a console that asks every few seconds can afford.
+//! `problems`: conditions that need an operator's attention. They are read from the latest sample, so the console can
+//! poll every few seconds even with 100,000 queues.
 
 use std::sync::Arc;
 
@@ -25,17 +25,17 @@ use crate::http::route::Verb::Get;
 pub(crate) const ROUTES: &[Route] = &[Route::new(Get, "problems", Management, list)
     .about("Lists what an operator should look at first, in the order of importance")];
 
-/// Queues, or exchanges, that are named with a problem.
+/// Maximum number of queues or exchanges listed per problem.
 const NAMED: usize = 5;
-/// Queues without consumers of which the first message is looked at: it tells whether they are for dead letters.
+/// Maximum number of queues without consumers whose first message is examined to recognise dead-letter queues.
 const EXAMINED: usize = 20;
-/// Over which time messages are counted.
+/// Period over which messages are counted.
 const WHILE_MS: u64 = 60_000;
-/// A queue that grows is a problem from this delay on, in seconds.
+/// Delay in seconds from which a growing queue is reported.
 const DELAY_S: f64 = 1.0;
-/// Without a link for so long a bridge is a problem.
+/// Time without a connection after which a bridge is reported.
 const LINK_MS: u64 = 5_000;
-/// Days before its end from which a certificate is a problem.
+/// Days before expiry from which a certificate is reported.
 const CERTIFICATE_DAYS: i64 = 30;
 
 fn list(call: &Call<'_>) -> Answer {
@@ -50,7 +50,7 @@ fn list(call: &Call<'_>) -> Answer {
     Ok(Reply::Json(problems.into()))
 }
 
-/// The certificate that ends first, if that is soon.
+/// Reports the certificate that expires first, if it expires soon.
 fn certificate(call: &Call<'_>) -> Option<Value> {
     let tls = call.shared.facts.tls.as_ref()?;
     let file = call.sees_all().then(|| tls.expires_first().display().to_string());
@@ -64,7 +64,7 @@ fn alarms(call: &Call<'_>) -> Vec<Value> {
     reason.map(|reason| json!({"problem": "alarm", "reason": reason})).into_iter().collect()
 }
 
-/// Connections that are not read from because they publish too much.
+/// Reports connections that the broker has stopped reading from because they publish too much.
 fn publishers(call: &Call<'_>) -> Vec<Value> {
     let mut counts = [(ConnectionState::Blocked, 0_u64), (ConnectionState::Throttled, 0)];
     for info in call.broker().connections().list() {
@@ -77,7 +77,7 @@ fn publishers(call: &Call<'_>) -> Vec<Value> {
     some.map(|(state, count)| json!({"problem": state.name(), "connections": count})).collect()
 }
 
-/// Bridges to other MQTT brokers that have no link. One that breaks for a moment is no problem.
+/// Reports MQTT bridges that are disconnected. Brief interruptions are ignored.
 fn bridges(call: &Call<'_>) -> Vec<Value> {
     let rows = if call.sees_all() { mqtt_bridges::list(call.broker()) } else { Vec::new() };
     let is_down = |row: &BridgeRow| row.state == "down" && now_ms().saturating_sub(row.since) >= LINK_MS;
@@ -93,7 +93,7 @@ fn bridges(call: &Call<'_>) -> Vec<Value> {
     rows.into_iter().filter(is_down).map(problem).collect()
 }
 
-/// Queues that grow, and queues with messages that nobody consumes.
+/// Reports growing queues, and queues that have messages but no consumers.
 fn queues(call: &Call<'_>, sample: &Arc<Sample>) -> Vec<Value> {
     let (mut growing, mut unconsumed) = (Vec::new(), Vec::new());
     let seen = sample.vhosts.iter().filter(|stats| call.sees(stats.vhost.name()));
@@ -137,7 +137,7 @@ fn queues(call: &Call<'_>, sample: &Arc<Sample>) -> Vec<Value> {
     all.into_iter().flatten().collect()
 }
 
-/// How many messages a second a queue grows by; none when it does not, or messages hardly wait.
+/// Returns a queue's growth in messages per second; `None` if it does not grow or its delay is negligible.
 pub(crate) fn growth(stats: &QueueStats) -> Option<f64> {
     let rate = |count: fn(&Counts) -> u64| stats.messages().rate(WHILE_MS, count);
     let growth = rate(|counts| counts.publish) - rate(Counts::departed);
@@ -151,8 +151,7 @@ fn has_dead_letters(call: &Call<'_>, stats: &QueueStats) -> bool {
     first.is_ok_and(|rows| rows.first().is_some_and(|first| is_dead_letter(first, &definition.name)))
 }
 
-/// Messages of the last minute for which there was no queue, without those of MQTT; and the exchanges that they were
-/// published to.
+/// Reports the unroutable messages of the last minute, excluding MQTT, and the exchanges they were published to.
 fn unroutable(stats: &VhostStats) -> Option<Value> {
     let lost = |what| stats.activity.growth(WHILE_MS, |counts| counts.of(what));
     let returned = lost(Counted::Returned);

@@ -1,4 +1,4 @@
-//! Parameters of queries and fields of bodies. Requests are checked by them, and the API's document lists them.
+//! Query parameters and body fields, used to validate requests and to generate the API reference.
 
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ pub(crate) enum Type {
     List,
     /// Any JSON.
     Any,
-    /// One of these texts.
+    /// One of these strings.
     OneOf(&'static [&'static str]),
 }
 
@@ -23,7 +23,7 @@ pub(crate) struct Field {
     pub(crate) holds: Type,
     pub(crate) about: &'static str,
     pub(crate) is_required: bool,
-    /// JSON that it may hold.
+    /// An example value, as JSON.
     example: Option<&'static str>,
 }
 
@@ -64,19 +64,19 @@ impl Field {
         Self::new(name, Type::OneOf(values), about)
     }
 
-    /// Requests without it are refused.
+    /// Marks the field as required.
     pub(crate) const fn required(mut self) -> Self {
         self.is_required = true;
         self
     }
 
-    /// Gives a value that makes sense, as JSON. Requests that are shown as examples have it.
+    /// Sets the JSON value that example requests use.
     pub(crate) const fn example(mut self, json: &'static str) -> Self {
         self.example = Some(json);
         self
     }
 
-    /// The value in requests that are shown as examples; none when they leave it out.
+    /// Returns the value for example requests; `None` if they omit the field.
     pub(crate) fn shown_value(&self) -> Option<Value> {
         let given = self.example.and_then(|json| serde_json::from_str(json).ok());
         let placeholder = || match self.holds {

@@ -1,4 +1,4 @@
-//! Routes: a method and a path, the function that answers them, and what callers need to know about it.
+//! Routes: a method, a path, their handler, and their documentation.
 
 use hyper::Method;
 
@@ -15,27 +15,27 @@ use field::Field;
 /// The action on the object of a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verb {
-    /// `GET` shows it, and changes nothing.
+    /// `GET` reads the object without side effects.
     Get,
-    /// `PUT` creates or replaces it.
+    /// `PUT` creates or replaces the object.
     Put,
-    /// `POST` changes something about it.
+    /// `POST` modifies the object.
     Post,
-    /// `POST` uses it like a client, without changing definitions.
+    /// `POST` uses the object as a client would, without changing definitions.
     Use,
-    /// The same, with a body of lines, which the function is given piece by piece.
+    /// Like `Use`, with a body of lines that the handler receives piece by piece.
     Import,
-    /// `DELETE` deletes it.
+    /// `DELETE` deletes the object.
     Delete,
 }
 
 impl Verb {
-    /// Whether a method has this meaning.
+    /// Returns whether an HTTP method matches this verb.
     pub(crate) fn is(self, method: &Method) -> bool {
         *method == self.method() || (self == Self::Get && method == Method::HEAD)
     }
 
-    /// The method.
+    /// Returns the method.
     pub(crate) fn method(self) -> Method {
         match self {
             Self::Get => Method::GET,
@@ -53,14 +53,14 @@ pub(crate) struct Body {
     pub(crate) fields: &'static [Field],
     /// Whether other fields are refused, and a query beside the body.
     pub(crate) is_exact: bool,
-    /// Whether it may be something else than JSON.
+    /// Whether content types other than JSON are accepted.
     pub(crate) is_free: bool,
 }
 
-/// The content of an answer.
+/// The content of a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Content {
-    /// None, or only where the new object is.
+    /// No body, at most the location of the new object.
     Nothing,
     /// JSON.
     Document,
@@ -78,7 +78,7 @@ pub(crate) const EVENTS: Content = Content::Text("text/event-stream");
 /// Lines of JSON.
 pub(crate) const LINES: Content = Content::Text("application/x-ndjson");
 
-/// A function of the API.
+/// An API endpoint.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Route {
     pub(crate) verb: Verb,
@@ -91,7 +91,7 @@ pub(crate) struct Route {
     pub(crate) body: Body,
     pub(crate) gives: Content,
     query: &'static [Field],
-    /// Whether earlier counts can be had, for charts.
+    /// Whether historical samples are available, for charts.
     has_series: bool,
 }
 
@@ -110,7 +110,7 @@ impl Route {
         Self { verb, path, needs, answer, about: "", query: &[], has_series: false, body, gives }
     }
 
-    /// Says in one line what it does.
+    /// Sets the one-line description.
     pub(crate) const fn about(mut self, about: &'static str) -> Self {
         self.about = about;
         self
@@ -147,13 +147,13 @@ impl Route {
         self.body(fields)
     }
 
-    /// Gives something else than is usual for its verb.
+    /// Overrides the verb's default response content.
     pub(crate) const fn gives(mut self, content: Content) -> Self {
         self.gives = content;
         self
     }
 
-    /// Parameters of the query.
+    /// Returns the query parameters.
     pub(crate) fn parameters(&self) -> impl Iterator<Item = &'static Field> {
         let of_content = match self.gives {
             Content::List => listing::LIST,
@@ -164,7 +164,7 @@ impl Route {
         self.query.iter().chain(of_content).chain(of_series)
     }
 
-    /// Whether an answer has the content that it gives.
+    /// Returns whether a handler's result has the route's declared content.
     pub(crate) fn may_give(&self, answer: &Answer) -> bool {
         match answer {
             Ok(Reply::Json(_)) => {
@@ -181,7 +181,7 @@ impl Route {
         }
     }
 
-    /// Whether a path is this route's.
+    /// Returns whether a path matches this route.
     pub(crate) fn fits(&self, path: &[String]) -> bool {
         let mut parts = self.path.split('/').filter(|part| !part.is_empty());
         let mut given = path.iter();
@@ -194,7 +194,7 @@ impl Route {
         }
     }
 
-    /// Orders routes that fit one path: the one whose parts are fixed earlier is meant.
+    /// Ranks routes that match the same path: the route with earlier fixed parts wins.
     pub(crate) fn variable_parts(&self) -> impl Iterator<Item = bool> {
         self.path.split('/').map(|part| part.starts_with(':'))
     }

@@ -25,7 +25,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Fails when no more connections are accepted"),
     Route::new(Get, "health/checks/below-node-connection-limit", Nothing, room_for_clients)
         .about("Fails when there are as many connections as there may be"),
-    // The API answers only while these hold: the broker has started.
+    // These checks hold whenever the API responds, because the broker has started by then.
     Route::new(Get, "health/checks/is-in-service", Nothing, healthy)
         .about("Passes once the broker has started"),
     Route::new(Get, "health/checks/reached-target-cluster-size", Nothing, all_nodes_run)
@@ -98,7 +98,7 @@ fn alarms(call: &Call<'_>) -> Answer {
     alarms_of(call, found)
 }
 
-/// What RabbitMQ calls the limit of open files.
+/// RabbitMQ's name for the limit of open files.
 const FILES: &str = "file_descriptor_limit";
 
 fn own_alarms(call: &Call<'_>) -> Vec<Value> {
@@ -138,7 +138,7 @@ fn node_alarms(call: &Call<'_>) -> Answer {
     local_alarms(call)
 }
 
-/// Whether the certificates stay valid for so many days, weeks, months or years.
+/// Checks that the certificates stay valid for the given number of days, weeks, months or years.
 fn certificates(call: &Call<'_>) -> Answer {
     let days = match call.part(1) {
         "day" | "days" => 1,
@@ -184,7 +184,7 @@ fn protocol_listener(call: &Call<'_>) -> Answer {
     }
 }
 
-/// The protocol's name in listeners.
+/// Returns the protocol's name in listeners.
 fn known_as(protocol: &str) -> &str {
     match protocol {
         "amqp091" | "amqp0.9.1" | "amqp0-9-1" | "amqp" => "amqp",
@@ -205,7 +205,7 @@ fn room_for_clients(call: &Call<'_>) -> Answer {
     }
 }
 
-/// Whether a message could be published and consumed in a virtual host now.
+/// Checks whether a message could be published and consumed in a virtual host now.
 fn aliveness(call: &Call<'_>) -> Answer {
     call.vhost()?;
     local_alarms(call)

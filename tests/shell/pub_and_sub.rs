@@ -79,7 +79,7 @@ fn scripts_are_told_what_went_wrong() {
         (
             &["pub", &*http, "--queue", "missing", "-m", "x"],
             1,
-            "posthouse: pub: no queue takes the message (exchange '', routing key 'missing')",
+            "posthouse: pub: the message is unroutable (exchange '', routing key 'missing')",
         ),
         (
             &["pub", &*mqtt, "--queue", "work", "-m", "x"],

@@ -38,7 +38,7 @@ pub(crate) struct CheckArgs {
 /// Verifies the directory; exit code 1 on damage. Changes nothing.
 pub(crate) fn run(args: &CheckArgs) -> ExitCode {
     let dir = cli::absolute(&args.dir);
-    // As far as can be known without its group, everything in the log of a replica is committed.
+    // Without the rest of its group, treat a replica's whole log as committed.
     let mut groups = Replay::new(LogOptions { is_alone: true, ..LogOptions::default() });
     let mut report = match check::check_with_groups(&dir, &mut groups) {
         Ok(report) => report,
@@ -50,7 +50,7 @@ pub(crate) fn run(args: &CheckArgs) -> ExitCode {
     if report.damages.is_empty() { printed } else { ExitCode::from(cli::STATE) }
 }
 
-/// The queues that hold scheduled messages.
+/// Returns the queues that hold scheduled messages.
 fn scheduled(report: &mut CheckReport) -> HashSet<QueueId> {
     let mut scheduled = HashSet::new();
     for (key, value) in report.meta.iter().flat_map(|meta| &meta.system) {
@@ -62,8 +62,8 @@ fn scheduled(report: &mut CheckReport) -> HashSet<QueueId> {
     scheduled
 }
 
-/// The number of messages in queues that are not defined. After an orderly stop there can be none: the definitions and
-/// the messages are not of one broker, which is reported as damage.
+/// Returns the number of messages in queues that are not defined. After an orderly stop there can be none: the
+/// definitions and the messages come from different brokers, which is reported as damage.
 fn undefined(report: &mut CheckReport, scheduled: &HashSet<QueueId>) -> u64 {
     let Some(meta) = &report.meta else { return 0 };
     let mut defined = scheduled.clone();

@@ -43,7 +43,7 @@ enum Command {
     TryCluster(try_cluster::TryClusterArgs),
     /// Publish messages to a broker, by AMQP, MQTT or HTTP
     Pub(Box<pubsub::PubArgs>),
-    /// Print messages of a broker as they come, by AMQP, MQTT or HTTP
+    /// Print a broker's messages as they arrive, by AMQP, MQTT or HTTP
     Sub(Box<pubsub::SubArgs>),
     /// Measure a broker
     #[cfg(feature = "bench")]
@@ -56,10 +56,10 @@ struct ServeArgs {
     /// TOML configuration file
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// "edge" takes little memory and disk; "hardened" has no guest, and listens to other machines with TLS only
+    /// "edge" uses little memory and disk; "hardened" has no guest user and requires TLS for remote clients
     #[arg(long, value_name = "NAME")]
     profile: Option<String>,
-    /// Where messages and definitions are kept
+    /// Where messages and definitions are stored
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
     /// Listen here for AMQP 0-9-1; may be repeated
@@ -86,16 +86,16 @@ struct ServeArgs {
     /// Serve metrics here without a login, or "off"; may be repeated
     #[arg(long, value_name = "ADDR")]
     metrics: Vec<String>,
-    /// Listen to other nodes of a cluster here
+    /// Listen here for other cluster nodes
     #[arg(long, value_name = "ADDR")]
     cluster: Option<String>,
     /// HOST:PORT of the nodes, separated by commas; this one may be among them
     #[arg(long, value_name = "ADDRS")]
     cluster_peers: Vec<String>,
-    /// File with a secret that all nodes of the cluster have
+    /// File with the secret shared by all cluster nodes
     #[arg(long, value_name = "FILE")]
     cluster_secret_file: Option<String>,
-    /// Name of this node, such as rabbit@HOST; each node of a cluster has another one
+    /// Name of this node, such as rabbit@HOST; unique within a cluster
     #[arg(long, value_name = "NAME")]
     node_name: Option<String>,
     /// "log" keeps durable messages on disk, "memory" uses no file at all
@@ -104,7 +104,7 @@ struct ServeArgs {
     /// Unix socket for posthouse ctl, instead of the one in the data directory
     #[arg(long, value_name = "PATH")]
     control_socket: Option<String>,
-    /// What to log, for example "info" or "info,posthouse_node=debug"
+    /// Log filter, for example "info" or "info,posthouse_node=debug"
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
 }
@@ -186,7 +186,7 @@ fn one_line(error: &clap::Error) -> String {
         && let Some((login, address)) = value.rsplit_once('@')
         && login.contains("://")
     {
-        // What is before it may have a password.
+        // The part before the `@` may contain a password.
         text = text.replace(value, &format!("...@{address}"));
     }
     let said = text.lines().map(str::trim).take_while(|line| !line.starts_with("Usage:"));

@@ -14,7 +14,7 @@ pub(crate) fn allow_many() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
-/// How many connections there may be, so that files can be opened too.
+/// Connection limits that leave enough descriptors for files.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Places {
     /// Sockets of AMQP and MQTT clients.
@@ -23,14 +23,15 @@ pub(crate) struct Places {
     pub(crate) http: usize,
 }
 
-/// The number of connections to the HTTP API, at most `wanted`: an eighth of the limit, or what a small limit allows.
+/// Returns the number of connections to the HTTP API, at most `wanted`: an eighth of the limit, or what a small limit
+/// allows.
 pub(crate) fn for_http(limit: Option<u64>, wanted: usize) -> usize {
     let Some(limit) = limit else { return wanted };
     wanted.min(usize::try_from(limit / 8).unwrap_or(usize::MAX).max(200))
 }
 
-/// The number of sockets, at most `wanted`, that leaves enough for `own` files of the data directory; at least half of
-/// the limit. With more, connections could prevent the log from opening its next file, which would stop every
+/// Returns the number of sockets, at most `wanted`, that leaves enough for `own` files of the data directory; at least
+/// half of the limit. With more, connections could prevent the log from opening its next file, which would stop every
 /// publisher.
 pub(crate) fn for_sockets(limit: Option<u64>, own: usize, wanted: usize) -> usize {
     let Some(limit) = limit else { return wanted };

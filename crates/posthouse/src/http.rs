@@ -32,11 +32,11 @@ const WEB_MQTT: Optional = Optional {
     purpose: "the listener for MQTT by WebSocket",
 };
 
-/// Addresses that were taken, where clients are refused until the broker listens.
+/// Bound addresses. Clients are refused until the broker listens.
 pub(crate) struct Taken<T> {
-    /// Of the HTTP API.
+    /// For the HTTP API.
     pub(crate) api: Vec<T>,
-    /// Of the HTTP API with TLS.
+    /// For the HTTP API with TLS.
     pub(crate) secure: Vec<T>,
     /// For metrics.
     pub(crate) metrics: Vec<T>,
@@ -45,7 +45,7 @@ pub(crate) struct Taken<T> {
 }
 
 impl Taken<Listener> {
-    /// The addresses with the names of what is there.
+    /// Returns the addresses with the names of their services.
     pub(crate) fn addresses(&self) -> Vec<(&'static str, Address)> {
         let api = self.api.iter().map(|listener| ("HTTP", listener));
         let api = api.chain(self.secure.iter().map(|listener| ("HTTPS", listener)));
@@ -55,7 +55,7 @@ impl Taken<Listener> {
     }
 }
 
-/// Takes the addresses.
+/// Binds the addresses.
 pub(crate) fn bind(loaded: &Loaded) -> Result<Taken<Bound>, String> {
     let take = |of: &Optional, addresses: &[Address]| {
         let mut sockets = Vec::new();
@@ -74,7 +74,7 @@ pub(crate) fn bind(loaded: &Loaded) -> Result<Taken<Bound>, String> {
     })
 }
 
-/// Listens on what [`bind`] took.
+/// Listens on the sockets from [`bind`].
 pub(crate) fn listen(loaded: &Loaded, taken: Taken<Bound>) -> Result<Taken<Listener>, String> {
     let listen = |of: &Optional, sockets: Vec<Bound>| {
         let mut listeners = Vec::new();
@@ -92,8 +92,8 @@ pub(crate) fn listen(loaded: &Loaded, taken: Taken<Bound>) -> Result<Taken<Liste
     })
 }
 
-/// Serves the API; none when there is no listener. `others` are the listeners of other protocols; `web_sockets` lets in
-/// who speaks these by WebSocket.
+/// Serves the API; none when there is no listener. `others` are the listeners of other protocols; `web_sockets` accepts
+/// their clients over WebSocket.
 pub(crate) fn serve(
     broker: &Arc<Broker>,
     loaded: &Loaded,

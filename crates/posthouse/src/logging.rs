@@ -1,6 +1,6 @@
 //! The log on standard error: one line for each event, whatever text it contains.
 //!
-//! Clients choose much of what is logged: names of users who fail to log in, of connections, queues and exchanges.
+//! Clients choose much of the logged text: names of users who fail to log in, of connections, queues and exchanges.
 //! Without escaping, a line break in a name would let any client forge log lines.
 
 use std::fmt::Write;
@@ -28,7 +28,7 @@ static RELOAD: OnceLock<Reload> = OnceLock::new();
 /// The last lines, which the HTTP API shows.
 static RECENT: LazyLock<Arc<RecentLog>> = LazyLock::new(Arc::default);
 
-/// Where each line goes: to standard error, and to the last ones.
+/// Writes each line to standard error and to the buffer of recent lines.
 struct Lines;
 
 impl io::Write for Lines {
@@ -70,11 +70,11 @@ pub(crate) fn start(filter: &str, format: LogFormat) {
             Box::new(move |filter| handle.reload(filter))
         }
     };
-    // It is started once.
+    // Logging is started only once.
     let _ = RELOAD.set(reload);
 }
 
-/// Changes what is logged from now on. Levels may have RabbitMQ's names.
+/// Changes the log filter. Levels may have RabbitMQ's names.
 pub(crate) fn set_filter(wanted: &str) -> Result<(), String> {
     let filter = without_steps(wanted).ok_or_else(|| {
         let expected = "expected debug, info, notice, warning, error, critical, none or directives like";
@@ -86,13 +86,13 @@ pub(crate) fn set_filter(wanted: &str) -> Result<(), String> {
     }
 }
 
-/// Reads directives, and leaves out the steps of the library by which nodes agree, unless they name it.
+/// Parses directives, and silences the Raft library's progress logs unless the directives name it.
 fn without_steps(wanted: &str) -> Option<EnvFilter> {
     let filter = parse(wanted)?;
     if wanted.contains("openraft") || filter.max_level_hint() == Some(LevelFilter::OFF) {
         return Some(filter);
     }
-    // Its calls call it an error that a node is stopping.
+    // The library logs calls to a stopping node as errors.
     let quiet = ["openraft=error", "openraft::raft::raft_inner=off"];
     quiet.iter().try_fold(filter, |filter, directive| Some(filter.add_directive(directive.parse().ok()?)))
 }

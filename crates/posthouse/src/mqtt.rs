@@ -15,10 +15,10 @@ const PLAIN: Optional = Optional { section: "mqtt", key: "listeners", flag: "--m
 const SECURE: Optional =
     Optional { section: "mqtt", key: "tls_listeners", flag: "--mqtts", purpose: "MQTT with TLS" };
 
-/// Addresses that were taken, where clients are refused until the broker listens, and whether TLS is spoken there.
+/// Bound addresses, and whether each uses TLS. Clients are refused until the broker listens.
 pub(crate) type Taken = Vec<(Bound, bool)>;
 
-/// Takes the addresses.
+/// Binds the addresses.
 pub(crate) fn bind(loaded: &Loaded) -> Result<Taken, String> {
     let Settings { mqtt, server, .. } = &loaded.settings;
     let mut taken = Vec::new();
@@ -32,7 +32,7 @@ pub(crate) fn bind(loaded: &Loaded) -> Result<Taken, String> {
     Ok(taken)
 }
 
-/// Listens on what [`bind`] took.
+/// Listens on the sockets from [`bind`].
 pub(crate) fn listen(loaded: &Loaded, taken: Taken, tls: Option<&Arc<Tls>>) -> Result<Vec<Listener>, String> {
     let Settings { amqp, mqtt, .. } = &loaded.settings;
     let mut listeners = Vec::new();
@@ -48,12 +48,12 @@ pub(crate) fn listen(loaded: &Loaded, taken: Taken, tls: Option<&Arc<Tls>>) -> R
     Ok(listeners)
 }
 
-/// Begins the bridges of the settings.
+/// Starts the configured bridges.
 pub(crate) fn bridge(server: &mut Server, mqtt: &Arc<Mqtt>, settings: &Settings) -> Result<(), String> {
     for bridge in &settings.bridges {
         let mut bridge = bridge.clone();
         if let Some(tls) = &bridge.tls {
-            // Read again for each link; a mistake should show now.
+            // The files are read again for each connection; load them now to report errors at start.
             tls.load().map_err(|problem| format!("bridge.{}: {problem}", bridge.name))?;
         }
         if bridge.client_id.is_empty() {
@@ -66,7 +66,7 @@ pub(crate) fn bridge(server: &mut Server, mqtt: &Arc<Mqtt>, settings: &Settings)
     Ok(())
 }
 
-/// What all clients share.
+/// Creates the state shared by all MQTT clients.
 pub(crate) fn open(broker: &Arc<Broker>, settings: &Settings) -> Arc<Mqtt> {
     let mqtt = &settings.mqtt;
     let settings = MqttSettings {

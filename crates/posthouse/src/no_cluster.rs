@@ -1,4 +1,4 @@
-//! A build that cannot be a node of a cluster. It has refused the settings for one.
+//! Stubs for a build without clustering, which refuses cluster settings earlier.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -14,22 +14,22 @@ use crate::config::{Settings, Storage};
 use crate::parts;
 use crate::terminal::absolute;
 
-/// The needs of a node; there is none.
+/// Stub for the prepared state of a cluster node.
 pub(crate) struct Prepared {
     pub(crate) nodes: Nodes,
     never: Infallible,
 }
 
-/// A node; there is none.
+/// Stub for a cluster node; never constructed.
 pub(crate) struct Node(Infallible);
 
-/// Answers what other nodes would ask.
+/// The handler for requests from other nodes.
 pub(crate) type Describe = Arc<dyn Fn(&About) -> Option<Value> + Send + Sync>;
 
-/// Makes sure that the data directory is not that of a node.
+/// Checks that the data directory does not belong to a cluster node.
 ///
 /// # Errors
-/// It is.
+/// The directory belongs to a cluster node.
 pub(crate) fn prepare(settings: &Settings) -> Result<Option<Prepared>, String> {
     let data_dir = absolute(&settings.server.data_dir);
     let cluster = match settings.server.storage {

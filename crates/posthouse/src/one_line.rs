@@ -3,7 +3,7 @@
 
 use std::fmt::{self, Write};
 
-/// The text with control characters as escapes.
+/// Returns the text with control characters as escapes.
 pub(crate) fn escaped(text: &str) -> String {
     let mut written = String::with_capacity(text.len());
     // Writing to a string does not fail.
@@ -27,7 +27,7 @@ impl<W: Write> Write for OneLine<W> {
     }
 }
 
-/// Control characters, and characters that some viewers show as the end of a line.
+/// Returns whether a character is a control character, or one that some viewers show as a line break.
 fn is_unwanted(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}' | '\u{2029}')
 }

@@ -1,4 +1,4 @@
-//! Addresses that cannot be listened on: why, and which the broker can do without.
+//! Errors of listeners that cannot be bound, and the listeners that the broker can run without.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -15,12 +15,12 @@ pub(crate) struct Optional {
     pub(crate) key: &'static str,
     /// The flag that sets it.
     pub(crate) flag: &'static str,
-    /// The functions that are off without them, for the log.
+    /// The feature that is off without the listeners, for the log.
     pub(crate) purpose: &'static str,
 }
 
 impl Optional {
-    /// The default port may be another broker's on this machine: this one runs without the listener then.
+    /// Skips the listener if its default port is in use, possibly by another broker on this machine.
     pub(crate) fn unless_in_use<T>(
         &self,
         loaded: &Loaded,
@@ -39,7 +39,7 @@ impl Optional {
     }
 }
 
-/// Why an address cannot be listened on, and the way out; `flag` chooses another one.
+/// Explains why an address cannot be listened on and how to fix it; `flag` selects another address.
 pub(crate) fn cannot_listen(address: &Address, flag: &str, problem: &io::Error) -> String {
     let cure = match (problem.kind(), address) {
         (ErrorKind::AddrInUse, Address::Tcp(address)) => {

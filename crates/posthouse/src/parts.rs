@@ -1,6 +1,6 @@
 //! Parts that a build may lack. A setting or command that needs one is refused, never ignored.
 
-/// A part, and what asks for it.
+/// An optional part, and the commands and settings that need it.
 struct Part {
     is_there: bool,
     name: &'static str,
@@ -19,12 +19,12 @@ const PARTS: [Part; 2] = [
     },
 ];
 
-/// Why there is no such subcommand, if another build has it.
+/// Returns the error for a subcommand that only other builds have.
 pub(crate) fn refuse_command(command: &str) -> Option<String> {
     refuse(|part| part.command == command)
 }
 
-/// Why nothing in a section of the settings can be set, if another build has it.
+/// Returns the error for a settings section that only other builds have.
 pub(crate) fn refuse_section(section: &str) -> Option<String> {
     refuse(|part| part.section == Some(section))
 }
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_not_there_is_refused() {
+    fn only_parts_missing_from_the_build_are_refused() {
         let refused = |is_there: bool, why: &str| (!is_there).then(|| why.to_owned());
         let no_cluster = refused(cfg!(feature = "cluster"), "this build has no cluster");
         assert_eq!(refuse_section("cluster"), no_cluster);

@@ -1,4 +1,4 @@
-//! Signals that end the process in good order.
+//! Signals that trigger a clean shutdown.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

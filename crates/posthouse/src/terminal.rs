@@ -1,4 +1,4 @@
-//! Output of the program, and its end.
+//! The program's output and exit codes.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ pub(crate) fn warn(message: fmt::Arguments<'_>) {
     let _ = writeln!(std::io::stderr(), "posthouse: {}", escaped(&message.to_string()));
 }
 
-/// The absolute path, for messages.
+/// Returns the absolute path, for messages.
 pub(crate) fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }

@@ -9,10 +9,10 @@ use tokio::task::JoinHandle;
 
 use crate::config::{LoginName, Settings, TlsVersion, Verify};
 
-/// How often the files are looked at.
+/// How often the files are checked for changes.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// A certificate that expires this soon is warned of at each start and reload.
+/// A certificate that expires within this time causes a warning at each start and reload.
 const SOON_S: i64 = 30 * 86_400;
 
 /// Reads the certificates; none when nothing listens with TLS.
@@ -74,7 +74,7 @@ fn tell_expiry(tls: &Tls) {
     }
 }
 
-/// Reads the certificates again when their files change, until it is aborted.
+/// Reloads the certificates when their files change, until the task is aborted.
 pub(crate) fn follow(tls: Arc<Tls>) -> JoinHandle<()> {
     tokio::spawn(async move {
         let mut last_problem = String::new();

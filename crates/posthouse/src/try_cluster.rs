@@ -19,21 +19,21 @@ use crate::terminal::{self, absolute};
 const NODES: usize = 3;
 /// How long nodes may take to stop before they are killed.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
-/// How often nodes are looked after.
+/// How often the node processes are checked.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Arguments of `posthouse try_cluster`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct TryClusterArgs {
-    /// Where the nodes keep their data; the next start goes on with it
+    /// Where the nodes store their data; the next start reuses it
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 }
 
-/// How long a node that has ended stays away: long enough to see what the others do.
+/// Delay before a node that has exited is restarted: long enough to watch the others react.
 const ABSENCE: Duration = Duration::from_secs(10);
 
-/// What all nodes are started with.
+/// The configuration shared by all nodes.
 struct Trial {
     dir: PathBuf,
     secret: PathBuf,
@@ -75,7 +75,7 @@ async fn run_nodes(dir: &Path) -> Result<(), String> {
         outputs.push((node.name.clone(), output));
         nodes.push(node);
     }
-    // Each says where it listens when it serves clients, which is when all of them are there.
+    // Each node prints its listeners once it serves clients, which happens when all nodes are up.
     let said =
         tokio::task::spawn_blocking(move || outputs.into_iter().try_for_each(|(name, out)| show(&name, out)));
     let ended = tokio::select! {
@@ -96,7 +96,7 @@ async fn run_nodes(dir: &Path) -> Result<(), String> {
             Err(error) => Err(error.to_string()),
         },
         () = stop.wait() => Ok(()),
-        // Read in their order, another one may have nothing to say yet.
+        // Outputs are read in order, and an earlier node may still be silent.
         name = first_to_end(&mut nodes) => {
             Err(format!("{name} has ended; its log is beside its data in {}", dir.display()))
         }
@@ -105,7 +105,7 @@ async fn run_nodes(dir: &Path) -> Result<(), String> {
     ended
 }
 
-/// The name of the first node that ends.
+/// Waits for the first node to exit and returns its name.
 async fn first_to_end(nodes: &mut [Node]) -> String {
     loop {
         for node in nodes.iter_mut() {
@@ -117,7 +117,7 @@ async fn first_to_end(nodes: &mut [Node]) -> String {
     }
 }
 
-/// A secret for this cluster alone, unless there is one.
+/// Generates the cluster's secret unless it exists.
 fn make_secret(path: &Path) -> io::Result<()> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     let mut file = match file {
@@ -129,7 +129,7 @@ fn make_secret(path: &Path) -> io::Result<()> {
     writeln!(file, "{:032x}", u128::from_le_bytes(random))
 }
 
-/// Ports for links, which every node must know of the others.
+/// Finds free ports for the links, which every node must know in advance.
 fn free_ports() -> io::Result<Vec<u16>> {
     // All are held until the last one is known.
     let held = (0..NODES).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<io::Result<Vec<_>>>()?;
@@ -165,7 +165,7 @@ impl Trial {
         Ok((Node { name: name.to_owned(), process, ended_at: None }, output))
     }
 
-    /// Starts nodes again that have ended, so that one can try what happens then. Returns why that failed.
+    /// Restarts nodes that have exited, so that users can try out failures. Returns the error if a restart fails.
     async fn look_after(&self, nodes: &mut [Node]) -> String {
         loop {
             for (index, node) in nodes.iter_mut().enumerate() {
@@ -187,7 +187,7 @@ impl Trial {
                         };
                         *node = again;
                         let name = node.name.clone();
-                        // If it ends at once, that is said in the next round.
+                        // An immediate exit is reported in the next round.
                         drop(tokio::task::spawn_blocking(move || show(&name, output)));
                     }
                 }
@@ -197,7 +197,7 @@ impl Trial {
     }
 }
 
-/// Shows where a node listens. Fails with its name when it ends instead.
+/// Prints a node's listeners. Fails with the node's name if it exits instead.
 fn show(name: &str, output: ChildStdout) -> Result<(), String> {
     let mut listens = Vec::new();
     for line in BufReader::new(output).lines().map_while(Result::ok) {

@@ -1,29 +1,29 @@
-//! Keeps publishers from being too far ahead of subscribers: a broker may drop what these are too slow for.
+//! Limits how far publishers run ahead of subscribers: a broker may drop messages for slow subscribers.
 
 use std::time::Duration;
 
 use super::shared::Shared;
 
-/// How often a publisher looks whether subscribers have caught up.
+/// How often a publisher checks whether subscribers have caught up.
 pub(crate) const LOOK_AGAIN: Duration = Duration::from_micros(50);
 
-/// Messages that subscribers have not got for so long were dropped by the broker.
+/// Messages that subscribers have not received after this time count as dropped by the broker.
 const DROPPED_AFTER_NANOS: u64 = 200_000_000;
 
 /// How many deliveries all publishers may be ahead of subscribers.
 pub(crate) struct Ahead<'a> {
-    /// Deliveries.
+    /// The limit, in deliveries.
     pub(crate) max: u64,
     /// How many subscribers get each message, by publisher.
     pub(crate) readers: &'a [u64],
     /// Deliveries that will not come.
     pub(crate) dropped: u64,
-    /// Deliveries when there were others the last time, and when that was.
+    /// The delivery count when it last changed, and the time of that change.
     pub(crate) last: (u64, u64),
 }
 
 impl Ahead<'_> {
-    /// How many more messages a publisher may send.
+    /// Returns how many more messages a publisher may send.
     pub(crate) fn room(&mut self, shared: &Shared, nanos: u64) -> u64 {
         let consumed = shared.totals().consumed;
         let counters = shared.producers.iter().zip(self.readers);
@@ -35,7 +35,7 @@ impl Ahead<'_> {
         }
         let most = self.readers.iter().copied().max().unwrap_or(1).max(1);
         match expected.saturating_sub(consumed + self.dropped) {
-            // One message may have more subscribers than that.
+            // One message may have more subscribers than the limit.
             0 => (self.max / most).max(1),
             behind => self.max.saturating_sub(behind) / most,
         }

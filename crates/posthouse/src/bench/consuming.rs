@@ -1,4 +1,4 @@
-//! One consuming connection, whatever it speaks: it takes what comes, acknowledges, and remembers what there was.
+//! One consuming connection of any protocol: it receives, acknowledges and records messages.
 
 use std::net::TcpStream;
 
@@ -16,7 +16,7 @@ use crate::wire::socket::Socket;
 pub(crate) struct Delivery {
     /// Number of the queue it came from.
     pub(crate) queue: usize,
-    /// To be acknowledged with.
+    /// The tag to acknowledge it with.
     pub(crate) tag: u64,
     /// Producer and sequence, if the body is long enough.
     pub(crate) word: Option<u64>,
@@ -26,18 +26,18 @@ pub(crate) struct Delivery {
     pub(crate) intact: bool,
 }
 
-/// A connection that messages come by, as a protocol has them.
+/// The protocol-specific part of a consuming connection.
 pub(crate) trait Consumes {
-    /// Its socket.
+    /// Returns the socket.
     fn socket(&self) -> &Socket;
 
     /// Reads once; returns whether there was any input.
     fn read(&mut self) -> Result<bool>;
 
-    /// Shows `on` every message that was read, and appends acknowledgements to `out`.
+    /// Calls `on` for every message that was read, and appends acknowledgements to `out`.
     fn take(&mut self, out: &mut Vec<u8>, on: impl FnMut(&Delivery)) -> Result<()>;
 
-    /// Appends the acknowledgements that wait for more messages: there might never be any.
+    /// Appends the acknowledgements of an incomplete batch, because no more messages may arrive.
     fn take_rest(&mut self, _out: &mut Vec<u8>) {}
 
     /// Writes the last acknowledgements and closes the connection.
@@ -96,13 +96,13 @@ impl<C: Consumes> Driven for Consuming<'_, C> {
 }
 
 impl<'a, C: Consumes> Consuming<'a, C> {
-    /// Has a consumer run. Its connection no longer blocks.
+    /// Prepares a consumer to run and makes its connection non-blocking.
     pub(crate) fn new(consumer: C, task: Task<'a>) -> Result<Self> {
         consumer.socket().tcp().set_nonblocking(true)?;
         Ok(Self { consumer, task, out: Vec::new() })
     }
 
-    /// After the last turn: acknowledges the remaining messages and closes the connection.
+    /// Acknowledges the remaining messages and closes the connection, after the last turn.
     pub(crate) fn finish(mut self) -> Result<Seen> {
         self.consumer.socket().tcp().set_nonblocking(false)?;
         self.consumer.take_rest(&mut self.out);
@@ -129,7 +129,7 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
-    /// An empty record for these numbers of queues, producers and series, and this delay of messages.
+    /// Creates an empty record for these numbers of queues, producers and series, and this delay of messages.
     pub(crate) fn new(queues: usize, producers: usize, series: usize, delay_ms: u64) -> Self {
         let streams = vec![Stream::default(); queues * producers * series];
         Self {

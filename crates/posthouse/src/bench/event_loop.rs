@@ -1,7 +1,7 @@
 //! Drives many connections with one thread: it waits until some of them are ready and gives each of those a turn.
 //!
 //! A thread per connection would measure the scheduler: with hundreds of connections and a few messages in each read,
-//! every answer of the broker costs a switch to the one thread that waits for it.
+//! every response of the broker costs a switch to the one thread that waits for it.
 
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -31,13 +31,13 @@ pub(super) enum Next {
 
 /// A connection that never blocks.
 pub(super) trait Driven {
-    /// Its socket, not blocking.
+    /// Returns the socket, not blocking.
     fn stream(&self) -> &TcpStream;
 
     /// Reads and writes once. Called when the awaited event has happened, and every [`TICK`] otherwise.
     fn turn(&mut self) -> Result<Next>;
 
-    /// Whether something that it wrote waits for the socket.
+    /// Returns whether buffered output is waiting for the socket.
     fn has_unsent(&self) -> bool {
         false
     }
@@ -69,7 +69,7 @@ pub(super) fn drive<D: Driven>(members: &mut [D]) -> Result<()> {
 struct Waiting {
     epoll: std::os::fd::OwnedFd,
     nexts: Vec<Next>,
-    /// Connections whose last answer was [`Next::Turn`] or [`Next::Time`], with the time.
+    /// Connections whose last turn returned [`Next::Turn`] or [`Next::Time`], with the time.
     timed: Vec<(usize, Instant)>,
     events: Vec<epoll::Event>,
     last_tick: Instant,

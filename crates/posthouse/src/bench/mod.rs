@@ -50,7 +50,7 @@ enum BenchCommand {
     Sink(sink::SinkArgs),
 }
 
-/// Runs a benchmark. Exit code 1 when it cannot be run, or when what arrived is not what was sent.
+/// Runs a benchmark. Exit code 1 when it cannot be run, or when the messages received differ from those sent.
 pub(crate) fn run(args: BenchArgs) -> ExitCode {
     let result = match args.command {
         BenchCommand::Amqp(args) => match args.plan() {
@@ -95,7 +95,7 @@ fn mqtt(args: &mqtt::MqttArgs) -> Result<ExitCode> {
     Ok(print(result, args.json))
 }
 
-/// A result as text and as JSON, and what is wrong with it.
+/// A result as text and as JSON, and its verification error, if any.
 type Shown = (String, String, Option<String>);
 
 fn print((text, json, complaint): Shown, as_json: bool) -> ExitCode {

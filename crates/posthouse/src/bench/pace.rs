@@ -5,7 +5,7 @@ use std::time::Duration;
 /// From this rate on, messages that are due are written together; below, each is written alone and timed exactly.
 const ALONE_PER_SECOND: f64 = 20_000.0;
 
-/// After the stop, how long the broker may read and confirm nothing.
+/// How long the broker may make no progress reading or confirming after the stop.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Messages per second; as many as possible if `None`.

@@ -15,7 +15,7 @@ pub(super) const WORD_BYTES: usize = 8;
 pub(super) const STAMP_BYTES: usize = 16;
 const SEQUENCE_BITS: u32 = 48;
 
-/// The leading bytes that differ between messages of a size.
+/// Returns the leading bytes that differ between messages of a size.
 pub(super) const fn varying(size: usize) -> usize {
     match size {
         0..WORD_BYTES => 0,
@@ -24,12 +24,12 @@ pub(super) const fn varying(size: usize) -> usize {
     }
 }
 
-/// Producer and sequence as one word.
+/// Packs producer and sequence into one word.
 pub(super) fn word(producer: u16, sequence: u64) -> u64 {
     u64::from(producer) << SEQUENCE_BITS | sequence & ((1 << SEQUENCE_BITS) - 1)
 }
 
-/// The two parts of a word.
+/// Returns the two parts of a word.
 #[inline]
 pub(super) fn split(word: u64) -> (u16, u64) {
     ((word >> SEQUENCE_BITS) as u16, word & ((1 << SEQUENCE_BITS) - 1))
@@ -46,25 +46,25 @@ pub(super) fn stamp(body: &mut [u8], word: u64, nanos: u64) {
     }
 }
 
-/// The word and the time of a body that starts so, as far as it has them.
+/// Returns the word and the time of a body that starts so, as far as it has them.
 #[inline]
 pub(super) fn read(body: &[u8]) -> (Option<u64>, Option<u64>) {
     let word = |at: usize| body.get(at..at + 8)?.first_chunk().copied().map(u64::from_be_bytes);
     (word(0), word(WORD_BYTES))
 }
 
-/// The filler at an offset.
+/// Returns the filler at an offset.
 pub(super) fn filler(offset: usize) -> u8 {
     b' ' + (offset % 89) as u8
 }
 
-/// A body whose varying part is zero.
+/// Returns a body whose varying part is zero.
 pub(super) fn blank(size: usize) -> Vec<u8> {
     let head = varying(size);
     (0..size).map(|offset| if offset < head { 0 } else { filler(offset) }).collect()
 }
 
-/// Whether `part`, which starts at `offset` of a body of `size`, has the right filler.
+/// Returns whether `part`, which starts at `offset` of a body of `size`, has the right filler.
 pub(super) fn is_filler(part: &[u8], offset: usize, size: usize) -> bool {
     let head = varying(size);
     part.iter().enumerate().all(|(i, byte)| offset + i < head || *byte == filler(offset + i))

@@ -1,5 +1,4 @@
-//! What every run consists of: threads that drive connections, a time that is measured, and the wait for what is still
-//! to arrive.
+//! The phases of every run: starting the connection threads, the measured period, and draining.
 
 use std::thread::{Scope, ScopedJoinHandle};
 use std::time::{Duration, Instant};
@@ -13,7 +12,7 @@ use crate::bench::results::monitor::{Mark, Monitor};
 /// How long consumers may receive nothing before missing messages count as lost.
 const DRAIN_IDLE: Duration = Duration::from_secs(5);
 
-/// Start and end of a time.
+/// Start and end of a period.
 pub(super) type Marks = (Mark, Mark);
 /// One per thread, each with the results of several connections.
 pub(super) type Handles<'s, T> = Vec<ScopedJoinHandle<'s, Option<Vec<T>>>>;
@@ -26,12 +25,12 @@ pub(super) struct Phases<'s> {
     pub(super) warmup: f64,
     /// Seconds that are measured.
     pub(super) seconds: f64,
-    /// A number of messages ends the run, and not the time.
+    /// Whether a message count ends the run instead of a duration.
     pub(super) is_counted: bool,
 }
 
 impl<'s> Phases<'s> {
-    /// Warm-up and measured time, then the stop; `None` at once when a number of messages ends the run instead.
+    /// Runs the warm-up and the measured period, then stops. Returns `None` at once if a message count ends the run.
     pub(super) fn timed(&self, monitor: &mut Monitor<'_>) -> Result<Option<Marks>> {
         if self.is_counted {
             set(&self.shared.measuring);

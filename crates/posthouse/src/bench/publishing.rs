@@ -1,4 +1,4 @@
-//! One publishing connection, whatever it speaks: when it publishes, how much, and when it is done.
+//! One publishing connection of any protocol: its pacing, window and completion.
 
 use std::net::TcpStream;
 use std::ops::Range;
@@ -22,33 +22,33 @@ pub(crate) trait Prepared {
     /// Numbers the next messages, at most `wanted`; returns how many, and their range for [`Self::bytes`].
     fn stamp(&mut self, wanted: u64, nanos: u64) -> (u64, Range<usize>);
 
-    /// The bytes of a range that [`Self::stamp`] returned.
+    /// Returns the bytes of a range that [`Self::stamp`] returned.
     fn bytes(&self, range: Range<usize>) -> &[u8];
 }
 
-/// A connection that publishes, as its protocol does it.
+/// The protocol-specific part of a publishing connection.
 pub(crate) trait Publishes {
-    /// Its socket.
+    /// Returns the socket.
     fn socket(&self) -> &Socket;
 
     /// Reads once; returns whether there was any input.
     fn read(&mut self) -> Result<bool>;
 
-    /// Enters the acknowledgements that were read, at `nanos`, into the window, and appends what they ask for to `out`.
+    /// Records the acknowledgements read at `nanos` in the window, and appends any required replies to `out`.
     fn take_answers(&mut self, window: Option<&mut Window>, nanos: u64, out: &mut Vec<u8>) -> Result<()>;
 
-    /// Says more about a write that failed, if the broker does.
+    /// Adds the broker's reason, if any, to a write error.
     fn why_closed(&mut self, error: std::io::Error) -> anyhow::Error;
 
     /// Closes the connection. Unless `all_confirmed`, waits until the broker has read everything.
     fn close(self, all_confirmed: bool) -> Result<()>;
 }
 
-/// What a publisher is to do, and the state that it shares with the run.
+/// A publisher's parameters, and the state that it shares with the run.
 pub(crate) struct Task<'a> {
     /// Messages that the broker has not acknowledged; none where it acknowledges nothing.
     pub(crate) window: Option<Window>,
-    /// Messages that consumers have not got, where a broker may drop some.
+    /// Limits the messages that consumers have not received, if the broker may drop some.
     pub(crate) ahead: Option<Ahead<'a>>,
     /// How fast it publishes.
     pub(crate) pace: Pace,
@@ -61,7 +61,7 @@ pub(crate) struct Task<'a> {
 }
 
 impl Task<'_> {
-    /// How many messages may be sent now, and what to wait for when there are none.
+    /// Returns how many messages may be sent now, and what to wait for when there are none.
     fn room(&mut self, nanos: u64) -> (u64, Next) {
         let unanswered = self.window.as_ref().map_or(u64::MAX, Window::room);
         let untaken = self.ahead.as_mut().map_or(u64::MAX, |ahead| ahead.room(self.shared, nanos));
@@ -76,7 +76,7 @@ pub(crate) struct Publishing<'a, P, M> {
     messages: M,
     /// The numbered messages that are not written yet.
     unwritten: Range<usize>,
-    /// What follows them.
+    /// Bytes to write after those messages.
     out: Vec<u8>,
     task: Task<'a>,
     /// When it began, by the run's clock.
@@ -85,11 +85,11 @@ pub(crate) struct Publishing<'a, P, M> {
     progress: Option<Instant>,
 }
 
-/// What came of a publisher.
+/// The result of a publisher.
 pub(crate) struct Published {
     /// Messages written.
     pub(crate) sent: u64,
-    /// Of these, refused.
+    /// Messages refused by the broker.
     pub(crate) refused: u64,
     /// Write to acknowledgement.
     pub(crate) confirm_latency: Histogram,
@@ -128,14 +128,14 @@ impl<P: Publishes, M: Prepared> Driven for Publishing<'_, P, M> {
 }
 
 impl<'a, P: Publishes, M: Prepared> Publishing<'a, P, M> {
-    /// Has a connection, which no longer blocks, publish these messages.
+    /// Prepares a connection to publish these messages and makes it non-blocking.
     pub(crate) fn new(publisher: P, messages: M, task: Task<'a>) -> Result<Self> {
         publisher.socket().tcp().set_nonblocking(true)?;
         let (unwritten, out) = (0..0, Vec::new());
         Ok(Self { publisher, messages, unwritten, out, task, started: None, progress: None })
     }
 
-    /// After the last turn: waits until the broker has processed everything, and closes the connection.
+    /// Waits until the broker has processed everything and closes the connection, after the last turn.
     pub(crate) fn finish(self) -> Result<Published> {
         self.publisher.socket().tcp().set_nonblocking(false)?;
         let sent = self.messages.sent();
@@ -160,7 +160,7 @@ impl<'a, P: Publishes, M: Prepared> Publishing<'a, P, M> {
         })
     }
 
-    /// Writes what waits; returns whether nothing is left.
+    /// Writes pending output; returns whether all of it was written.
     fn write(&mut self) -> Result<bool> {
         loop {
             let is_message = !self.unwritten.is_empty();
@@ -203,7 +203,7 @@ impl<'a, P: Publishes, M: Prepared> Publishing<'a, P, M> {
         }
         let seconds = PATIENCE.as_secs();
         match self.outstanding() {
-            _ if next == Next::Write => bail!("the broker has taken no data for {seconds} s"),
+            _ if next == Next::Write => bail!("the broker has read no data for {seconds} s"),
             outstanding => bail!("{outstanding} publishes were not confirmed within {seconds} s"),
         }
     }

@@ -12,12 +12,12 @@ use posthouse_model::sync::Mutex;
 pub(super) struct Counter(AtomicU64);
 
 impl Counter {
-    /// Sets it; for its one writer.
+    /// Sets the counter. Only its single writer may call this.
     pub(super) fn set(&self, value: u64) {
         self.0.store(value, Ordering::Relaxed);
     }
 
-    /// Reads it, possibly a little late.
+    /// Reads the counter; the value may be slightly stale.
     pub(super) fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -43,7 +43,7 @@ pub(super) struct Totals {
     pub(super) consumed: u64,
 }
 
-/// See the module.
+/// State shared by the threads of a run.
 pub(super) struct Shared {
     /// Time zero of all stamps.
     pub(super) start: Instant,
@@ -64,7 +64,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// Everything at zero.
+    /// Creates the state with all counters at zero.
     pub(super) fn new(producers: usize, consumers: usize, rejecters: usize) -> Self {
         let counters = |count| std::iter::repeat_with(Counter::default).take(count).collect();
         Self {
@@ -91,18 +91,18 @@ impl Shared {
         set(&self.quit);
     }
 
-    /// The first error of any thread, once.
+    /// Takes the first error of any thread.
     pub(super) fn failure(&self) -> Option<anyhow::Error> {
         self.failure.lock().take()
     }
 
-    /// Nanoseconds since the start.
+    /// Returns the nanoseconds since the start.
     #[inline]
     pub(super) fn nanos(&self) -> u64 {
         self.start.elapsed().as_nanos() as u64
     }
 
-    /// The counters' sums.
+    /// Returns the counters' sums.
     pub(super) fn totals(&self) -> Totals {
         Totals {
             published: self.producers.iter().map(|p| p.published.get()).sum(),
@@ -112,7 +112,7 @@ impl Shared {
     }
 }
 
-/// Whether a flag is set.
+/// Returns whether a flag is set.
 pub(super) fn is_set(flag: &AtomicBool) -> bool {
     flag.load(Ordering::Relaxed)
 }

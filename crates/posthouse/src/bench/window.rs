@@ -9,9 +9,9 @@ use crate::bench::results::histogram::Histogram;
 /// Outstanding publishes, numbered from 1 as the broker numbers them.
 pub(crate) struct Window {
     limit: u64,
-    /// How many publishes there may be from the first one that is not answered on.
+    /// Maximum number of publishes from the oldest unconfirmed one to the newest.
     span_max: u64,
-    /// Whether each publish from `base` on has been answered; the first has not.
+    /// Whether each publish from `base` on has been acked or nacked; the first has not.
     answered: VecDeque<bool>,
     base: u64,
     outstanding: u64,
@@ -23,7 +23,7 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// A window of `limit` outstanding publishes.
+    /// Creates a window of `limit` outstanding publishes.
     pub(crate) fn new(limit: u32) -> Self {
         Self {
             limit: u64::from(limit),
@@ -38,37 +38,37 @@ impl Window {
         }
     }
 
-    /// The same for a protocol in which the first publish that is not answered must not have so many after it.
+    /// Also limits the span from the oldest unconfirmed publish, for protocols that reuse identifiers.
     pub(crate) fn spanning(self, span_max: u64) -> Self {
         Self { span_max, ..self }
     }
 
-    /// The number of messages that may be published now.
+    /// Returns the number of messages that may be published now.
     pub(crate) fn room(&self) -> u64 {
         (self.limit - self.outstanding).min(self.span_max - self.answered.len() as u64)
     }
 
-    /// The first publish that is not answered.
+    /// Returns the oldest unconfirmed publish.
     pub(crate) fn oldest(&self) -> u64 {
         self.base
     }
 
-    /// Published and not answered.
+    /// Returns the number of unconfirmed publishes.
     pub(crate) fn outstanding(&self) -> u64 {
         self.outstanding
     }
 
-    /// Answered with an ack.
+    /// Returns the number of acked publishes.
     pub(crate) fn confirmed(&self) -> u64 {
         self.confirmed
     }
 
-    /// Answered with a nack.
+    /// Returns the number of nacked publishes.
     pub(crate) fn refused(&self) -> u64 {
         self.refused
     }
 
-    /// Time from write to answer.
+    /// Returns the latencies from write to confirm.
     pub(crate) fn into_latency(self) -> Histogram {
         self.latency
     }
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_publish_stops_new_ones_where_numbers_are_used_again() {
+    fn old_unconfirmed_publish_blocks_new_ones_when_ids_are_reused() {
         let mut window = Window::new(10).spanning(12);
         window.sent(10, 0);
         window.answer(10, false, false, 0).unwrap();

@@ -1,4 +1,4 @@
-//! `[bridge.NAME]`: bridges to other MQTT brokers. There may be any number of them, so only a file has them.
+//! `[bridge.NAME]`: bridges to other MQTT brokers. There may be any number of them, so they can be set only in a file.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,13 +16,13 @@ use super::fields::{duration, filled, list, quoted, size, small, word};
 use super::layers::{self, line_of};
 use super::units::Given;
 
-/// The table that has one for each bridge.
+/// The TOML table with one subtable per bridge.
 pub(super) const SECTION: &str = "bridge";
 
 /// Longest name of a bridge: it is a part of names of queues.
 const NAME_BYTES_MAX: usize = 64;
 
-/// 3.1 cannot say whether the other broker has the session, without which QoS 2 would lose or double messages.
+/// MQTT 3.1 cannot report whether the remote broker has the session, so QoS 2 could lose or duplicate messages.
 const VERSIONS: &[(&str, Version)] = &[("5.0", Version::V5), ("3.1.1", Version::V311)];
 
 /// A setting of a bridge.
@@ -106,7 +106,7 @@ const KEYS: &[Key] = &[
     }),
 ];
 
-/// A bridge with the defaults, and without what it must have.
+/// Creates a bridge with the defaults; required settings are left empty.
 fn new(name: &str) -> BridgeSettings {
     BridgeSettings {
         name: name.to_owned(),
@@ -167,7 +167,7 @@ pub(super) fn from_text(path: &Path, text: &str) -> Result<Vec<BridgeSettings>, 
     Ok(bridges)
 }
 
-/// Names, places and values of settings.
+/// Names, origins and values of settings.
 type Pairs<'d, 't> = Vec<(&'d str, Origin, &'d Spanned<DeValue<'t>>)>;
 
 fn read(name: &str, origin: Origin, pairs: Pairs<'_, '_>, text: &str) -> Result<BridgeSettings, ConfigError> {
@@ -180,7 +180,7 @@ fn read(name: &str, origin: Origin, pairs: Pairs<'_, '_>, text: &str) -> Result<
         let nearest = nearest.map(|(known, _)| full(known)).unwrap_or_default();
         return Err(ConfigError::Unknown { origin: origin.clone(), name: full(unknown), nearest });
     }
-    // In the order of the table: whether there is TLS follows from the address.
+    // Apply in table order: the address determines whether TLS is used.
     for key in KEYS {
         let Some((_, origin, value)) = pairs.iter().find(|(name, ..)| *name == key.name) else { continue };
         let given = layers::given(value, text, origin, || full(key.name))?;
@@ -196,7 +196,7 @@ fn read(name: &str, origin: Origin, pairs: Pairs<'_, '_>, text: &str) -> Result<
     Err(ConfigError::Value { origin, setting, expected, got })
 }
 
-/// Returns what a bridge must have besides, and what is expected there.
+/// Returns the first missing setting of a bridge, and a description of the expected value.
 fn find_missing(bridge: &BridgeSettings) -> Option<(&'static str, &'static str)> {
     let own = bridge.tls.as_ref().and_then(|tls| tls.own.as_ref());
     let is_half = |(certificate, key): &(PathBuf, PathBuf)| {
@@ -217,7 +217,7 @@ fn find_missing(bridge: &BridgeSettings) -> Option<(&'static str, &'static str)>
     }
 }
 
-/// Shows bridges as they stand in a configuration file.
+/// Formats bridges as in a configuration file.
 pub(super) fn to_toml(bridges: &[BridgeSettings]) -> String {
     let mut text = String::new();
     for bridge in bridges {
@@ -231,7 +231,7 @@ pub(super) fn to_toml(bridges: &[BridgeSettings]) -> String {
     text
 }
 
-/// A name with a dot would be two.
+/// Quotes a name with a dot, which TOML would read as two keys.
 fn quoted_if_needed(name: &str) -> String {
     if name.contains('.') { quoted(name) } else { name.to_owned() }
 }
@@ -247,7 +247,7 @@ fn set_address(bridge: &mut BridgeSettings, given: &Given) -> Result<(), String>
     };
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     let default = if is_secure { 8883 } else { 1883 };
-    // An address of IPv6 is in brackets.
+    // An IPv6 address is in brackets.
     let (host, port) = match rest.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
         Some((host, port)) => (host, port.parse().map_err(|_| ADDRESS.to_owned())?),
         None => (rest, default),

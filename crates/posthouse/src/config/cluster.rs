@@ -6,21 +6,21 @@ use std::path::PathBuf;
 use super::settings::Settings;
 use super::units::Given;
 
-/// The port of links unless another is given.
+/// The default port for links between nodes.
 const PORT: u16 = 25_672;
 
 /// `[cluster]`
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Cluster {
-    /// Where other nodes are listened to; `None` for a broker without a cluster.
+    /// The listener for other nodes; `None` for a standalone broker.
     pub(crate) listen: Option<SocketAddr>,
     /// `HOST:PORT` of the nodes.
     pub(crate) peers: Vec<String>,
-    /// File with what all nodes know.
+    /// File with the secret shared by all nodes.
     pub(crate) secret_file: Option<PathBuf>,
     /// How many nodes a new cluster has; 0 for as many as there are peers.
     pub(crate) expect: usize,
-    /// Bytes of the log that are kept for nodes that are away.
+    /// Bytes of the log retained for offline nodes.
     pub(crate) log_keep: u64,
 }
 
@@ -31,8 +31,8 @@ impl Default for Cluster {
 }
 
 impl Settings {
-    /// The node's name: unless it is set, RabbitMQ's default. Nodes of a cluster with other ports than the default have
-    /// them in their names, because there may be several on this machine.
+    /// Returns the node's name, by default RabbitMQ's. A cluster node with a non-default port has the port in its name,
+    /// because several nodes may run on this machine.
     pub(crate) fn node_name(&self) -> String {
         if let Some(name) = &self.server.node_name {
             return name.clone();
@@ -72,7 +72,7 @@ pub(super) fn peers(given: &Given) -> Result<Vec<String>, String> {
             _ => Err(expected()),
         }
     };
-    // A flag that is repeated may have several in each.
+    // Each occurrence of a repeated flag may list several peers.
     given.list()?.into_iter().flat_map(|text| text.split(',')).map(str::trim).map(read).collect()
 }
 

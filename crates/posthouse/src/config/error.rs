@@ -39,7 +39,7 @@ pub(crate) enum ConfigError {
     /// No such section or key.
     #[error("{origin}: {name} is not a setting, the nearest is {nearest}")]
     Unknown { origin: Origin, name: String, nearest: String },
-    /// A setting of something that this build lacks.
+    /// A setting of a feature that this build lacks.
     #[error("{origin}: {setting}: {why}")]
     Absent { origin: Origin, setting: String, why: String },
     /// An invalid value of a known setting.

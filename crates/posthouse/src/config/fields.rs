@@ -32,7 +32,7 @@ pub(super) struct Field {
 }
 
 impl Field {
-    /// `section.key`
+    /// Returns the name as `section.key`.
     pub(super) fn name(&self) -> String {
         format!("{}.{}", self.section, self.key)
     }
@@ -68,7 +68,7 @@ macro_rules! field {
 pub(super) const FIELDS: &[Field] = &[
     field!(
         server.profile,
-        "\"default\", \"edge\" for small devices, or \"hardened\" for networks with strangers",
+        "\"default\", \"edge\" for small devices, or \"hardened\" for untrusted networks",
         |g| word(g, PROFILES),
         |v| quoted(name_of(*v, PROFILES))
     ),
@@ -114,7 +114,7 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     field!(
         cluster.listen,
-        "address for other nodes of the cluster, \"off\" for a broker without one",
+        "address for other nodes of the cluster, \"off\" for a standalone broker",
         |g| cluster::listen(g),
         |v| quoted(&v.map_or("off".into(), |address| address.to_string()))
     ),
@@ -123,23 +123,26 @@ pub(super) const FIELDS: &[Field] = &[
     }),
     field!(
         cluster.secret_file,
-        "file with a secret that all nodes have, \"none\" for none",
+        "file with the secret shared by all nodes, \"none\" for none",
         |g| filled(g, "a path or \"none\"").map(|path| (path != "none").then(|| path.into())),
         |v| quoted(&v.as_deref().map_or("none".into(), |path| path.to_string_lossy()))
     ),
     field!(
         cluster.expect,
-        "how many nodes make a new cluster, 0 for as many as cluster.peers has",
+        "size of a new cluster, 0 for the number of cluster.peers",
         |g| small(g, 0, 100),
         |v| v.to_string()
     ),
-    field!(cluster.log_keep, "log kept for nodes that are away", |g| g.size(1 << 20..=1 << 40), |v| size(*v)),
+    field!(cluster.log_keep, "log retained for offline nodes", |g| g.size(1 << 20..=1 << 40), |v| size(*v)),
     field!(amqp.listeners, "addresses to listen on", |g| listeners(g), |v| list(
         v.iter().map(Address::to_string)
     )),
-    field!(amqp.tls_listeners, "the same with TLS, \"off\" for none", |g| optional_listeners(g, 5671), |v| {
-        listeners_or_off(v)
-    }),
+    field!(
+        amqp.tls_listeners,
+        "addresses with TLS, \"off\" for none",
+        |g| optional_listeners(g, 5671),
+        |v| { listeners_or_off(v) }
+    ),
     field!(amqp.frame_max, "bytes, largest frame offered", |g| small(g, 4_096, 16 << 20), |v| v.to_string()),
     field!(amqp.channel_max, "channels of a connection", |g| small(g, 1, 65_535), |v| v.to_string()),
     field!(amqp.heartbeat, "offered interval, whole seconds, 0s for none", |g| heartbeat(g), |v| duration(
@@ -155,18 +158,17 @@ pub(super) const FIELDS: &[Field] = &[
     field!(amqp.max_connections, "on all listeners together", |g| small(g, 1, 10_000_000), |v| v.to_string()),
     field!(amqp.max_consumers_per_channel, "then 530", |g| small(g, 1, 10_000_000), |v| v.to_string()),
     field!(amqp.product, "name in the server properties", |g| filled(g, "a name"), |v| quoted(v)),
-    field!(
-        amqp.proxy_protocol,
-        "a proxy says before each connection who the client is",
-        |g| word(g, FLAG),
-        |v| v.to_string()
-    ),
+    field!(amqp.proxy_protocol, "connections begin with a PROXY protocol header", |g| word(g, FLAG), |v| v
+        .to_string()),
     field!(mqtt.listeners, "addresses for MQTT, \"off\" for none", |g| optional_listeners(g, 1883), |v| {
         listeners_or_off(v)
     }),
-    field!(mqtt.tls_listeners, "the same with TLS, \"off\" for none", |g| optional_listeners(g, 8883), |v| {
-        listeners_or_off(v)
-    }),
+    field!(
+        mqtt.tls_listeners,
+        "addresses with TLS, \"off\" for none",
+        |g| optional_listeners(g, 8883),
+        |v| { listeners_or_off(v) }
+    ),
     field!(
         mqtt.web_listeners,
         "for MQTT by WebSocket, \"off\" for none",
@@ -185,17 +187,17 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     field!(
         mqtt.max_session_expiry,
-        "for which an absent client's session is kept at most, whole seconds",
+        "maximum lifetime of an offline client's session, whole seconds",
         |g| whole_seconds(g, Duration::from_secs(1)..=Duration::from_secs(u32::MAX.into())),
         |v| duration(*v)
     ),
-    field!(mqtt.max_session_messages, "that wait for a client", |g| small(g, 1, 1 << 40), |v| v.to_string()),
-    field!(mqtt.max_session_bytes, "of messages that wait for a client", |g| g.size(1_000..=1 << 50), |v| {
+    field!(mqtt.max_session_messages, "queued per session", |g| small(g, 1, 1 << 40), |v| v.to_string()),
+    field!(mqtt.max_session_bytes, "message bytes queued per session", |g| g.size(1_000..=1 << 50), |v| {
         size(*v)
     }),
     field!(
         mqtt.session_overflow,
-        "what a full session does: \"drop-head\", or \"reject-publish\"",
+        "overflow behaviour of a full session: \"drop-head\", or \"reject-publish\"",
         |g| word(g, OVERFLOW),
         |v| quoted(v)
     ),
@@ -207,7 +209,7 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     field!(
         mqtt.disconnect_on_unauthorized,
-        "ends connections of clients that publish or subscribe to what they may not",
+        "disconnect clients that publish or subscribe without permission",
         |g| word(g, FLAG),
         |v| v.to_string()
     ),
@@ -217,7 +219,7 @@ pub(super) const FIELDS: &[Field] = &[
     field!(mqtt.topic_alias_maximum, "topic aliases each way", |g| small(g, 0, 65_535), |v| v.to_string()),
     field!(
         mqtt.durable_queue_type,
-        "\"classic\" or \"quorum\" queues for sessions that stay",
+        "\"classic\" or \"quorum\" queues for persistent sessions",
         |g| word(g, QUEUE_TYPES),
         |v| quoted(v.name())
     ),
@@ -230,12 +232,8 @@ pub(super) const FIELDS: &[Field] = &[
     field!(mqtt.max_retained_bytes, "of retained messages in a virtual host", |g| g.size(0..=1 << 50), |v| {
         size(*v)
     }),
-    field!(
-        mqtt.proxy_protocol,
-        "a proxy says before each connection who the client is",
-        |g| word(g, FLAG),
-        |v| v.to_string()
-    ),
+    field!(mqtt.proxy_protocol, "connections begin with a PROXY protocol header", |g| word(g, FLAG), |v| v
+        .to_string()),
     field!(
         http.listeners,
         "addresses of the HTTP API, \"off\" for none",
@@ -244,17 +242,13 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     field!(
         http.tls_listeners,
-        "the same with TLS, \"off\" for none",
+        "addresses with TLS, \"off\" for none",
         |g| optional_listeners(g, 15_671),
         |v| listeners_or_off(v)
     ),
     field!(http.max_connections, "on its listeners together", |g| small(g, 1, 1_000_000), |v| v.to_string()),
-    field!(
-        http.proxy_protocol,
-        "a proxy says before each connection who the client is",
-        |g| word(g, FLAG),
-        |v| v.to_string()
-    ),
+    field!(http.proxy_protocol, "connections begin with a PROXY protocol header", |g| word(g, FLAG), |v| v
+        .to_string()),
     field!(
         http.allowed_origins,
         "web pages that may connect by WebSocket, \"*\" for all",
@@ -269,7 +263,7 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     field!(
         metrics.proxy_protocol,
-        "a proxy says before each connection who the client is",
+        "connections begin with a PROXY protocol header",
         |g| word(g, FLAG),
         |v| v.to_string()
     ),
@@ -294,7 +288,7 @@ pub(super) const FIELDS: &[Field] = &[
         |g| word(g, VERIFY),
         |v| quoted(name_of(*v, VERIFY))
     ),
-    field!(tls.fail_if_no_peer_cert, "refuse clients without one", |g| word(g, FLAG), |v| v.to_string()),
+    field!(tls.fail_if_no_peer_cert, "require client certificates", |g| word(g, FLAG), |v| v.to_string()),
     field!(tls.versions, "\"tlsv1.2\", \"tlsv1.3\"", |g| versions(g), |v| list(
         v.iter().map(|version| name_of(*version, VERSIONS))
     )),
@@ -335,7 +329,7 @@ pub(super) const FIELDS: &[Field] = &[
     )),
     field!(
         auth.default_pass,
-        "its password, made at the first start if it is empty",
+        "its password, generated at the first start if it is empty",
         true,
         |g| match g.text("a password") {
             Ok("") => Ok(String::new()),
@@ -349,7 +343,7 @@ pub(super) const FIELDS: &[Field] = &[
         |g| word(g, FLAG),
         |v| v.to_string()
     ),
-    field!(logging.filter, "what to log", |g| filter(g), |v| quoted(v)),
+    field!(logging.filter, "log filter", |g| filter(g), |v| quoted(v)),
     field!(logging.format, "\"text\" or \"json\"", |g| word(g, LOG_FORMATS), |v| quoted(name_of(
         *v,
         LOG_FORMATS
@@ -362,8 +356,8 @@ pub(super) const FIELDS: &[Field] = &[
     ),
 ];
 
-/// A text that is not empty. Files of secrets, which the environment is often filled from, end in a line end that is
-/// not part of the secret.
+/// Reads a non-empty string. Strips a trailing line break, because environment variables are often filled from secret
+/// files that end in one.
 pub(super) fn filled(given: &Given, expected: &str) -> Result<String, String> {
     if matches!(given, Given::Unquoted(_)) {
         return Err(format!("{expected} (put it in quotes)"));
@@ -374,7 +368,7 @@ pub(super) fn filled(given: &Given, expected: &str) -> Result<String, String> {
     }
 }
 
-/// Words and what they stand for.
+/// Keywords and their values.
 type Words<T> = &'static [(&'static str, T)];
 
 const PROFILES: Words<Profile> =
@@ -420,7 +414,7 @@ fn collector(given: &Given) -> Result<Option<Collector>, String> {
     }
 }
 
-/// Origins of web pages, as browsers name them.
+/// Parses web origins, in the form that browsers send.
 fn origins(given: &Given) -> Result<Vec<String>, String> {
     let is_origin = |text: &str| match text.split_once("://") {
         Some((_, host)) => !host.is_empty() && !host.contains('/'),
@@ -495,7 +489,7 @@ fn listeners_or_off(listeners: &[Address]) -> String {
     }
 }
 
-/// At least one address; none for what is not addresses only.
+/// Parses at least one address; `None` if the value is not a list of addresses.
 fn addresses(given: &Given) -> Result<Option<Vec<Address>>, String> {
     let parsed: Option<Vec<_>> = given.list()?.into_iter().map(Address::parse).collect();
     Ok(parsed.filter(|listeners| !listeners.is_empty()))

@@ -119,14 +119,14 @@ pub(super) fn from_env(env: impl Iterator<Item = (OsString, OsString)>) -> Resul
     Ok(found)
 }
 
-/// Letters by which a variable may differ from a setting to be taken for a misspelling.
+/// Maximum edit distance at which a variable counts as a misspelt setting.
 const SLIPS: usize = 2;
 
 /// Parts of the product's name, one more than [`SLIPS`]: a misspelling leaves one of them whole.
 const PARTS: [&str; SLIPS + 1] = ["POS", "THO", "USE"];
 
-/// Warnings of variables that set nothing but resemble a setting: other underscores, no section, another case, a
-/// misspelling. Each names the setting.
+/// Returns warnings for variables that set nothing but resemble a setting: other underscores, no section, another case,
+/// a misspelling. Each names the setting.
 pub(super) fn near_misses<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
     let letters = |name: &str| name.replace('_', "").to_ascii_uppercase();
     let may_be_meant =
@@ -195,7 +195,7 @@ pub(super) fn given(
     Ok(Given::Many(all))
 }
 
-/// A single value as text; none for other values.
+/// Returns a single value as text; none for other values.
 fn scalar(value: &Spanned<DeValue<'_>>, text: &str) -> Option<Given> {
     let written = text.get(value.span()).unwrap_or_default();
     let read = match value.get_ref() {
@@ -208,7 +208,8 @@ fn scalar(value: &Spanned<DeValue<'_>>, text: &str) -> Option<Given> {
     Some(if read == written { Given::One(read) } else { Given::Unquoted(read) })
 }
 
-/// Whether the line at this place gives a setting a value without quotes, such as `0123`, which is no TOML.
+/// Returns whether the line at this place gives a setting a value without quotes, such as `0123`, which is invalid
+/// TOML.
 fn is_unquoted(text: &str, offset: usize) -> bool {
     let start = text.get(..offset).and_then(|before| before.rfind('\n')).map_or(0, |end| end + 1);
     let line = text.get(start..).and_then(|rest| rest.lines().next()).unwrap_or_default();
@@ -236,7 +237,7 @@ fn unknown(origin: Origin, section: &str, key: &str, name: fn(&str, &str) -> Str
     ConfigError::Unknown { origin, name: given, nearest }
 }
 
-/// The error for an unknown section, a key outside of any section, and a section's name with a plain value.
+/// Returns the error for an unknown section, a key outside of any section, and a section's name with a plain value.
 fn unknown_section(origin: Origin, name: &str, known: bool) -> ConfigError {
     let section = nearest(name, FIELDS.iter().map(|field| field.section)).map(|(section, _)| section);
     let key = FIELDS.iter().find(|field| field.key == name);

@@ -73,7 +73,7 @@ pub(crate) fn load(
     Ok(loaded)
 }
 
-/// Refuses settings of what this build lacks, unless they say what it does anyway.
+/// Refuses settings of features that this build lacks, unless they have their default values.
 fn refuse_absent(loaded: &Loaded, defaults: &Settings) -> Result<(), ConfigError> {
     for (field, origin) in FIELDS.iter().zip(&loaded.origins) {
         if let Some(why) = parts::refuse_section(field.section)
@@ -86,19 +86,19 @@ fn refuse_absent(loaded: &Loaded, defaults: &Settings) -> Result<(), ConfigError
 }
 
 impl Loaded {
-    /// Whether a layer above the defaults sets this one.
+    /// Returns whether a layer above the defaults sets this setting.
     pub(crate) fn is_set(&self, section: &str, key: &str) -> bool {
         *self.origin(section, key) != Origin::Default
     }
 
-    /// Where the value of a setting came from.
+    /// Returns the origin of a setting's value.
     fn origin(&self, section: &str, key: &str) -> &Origin {
         let mut fields = FIELDS.iter().zip(&self.origins);
         let found = fields.find(|(field, _)| (field.section, field.key) == (section, key));
         found.map_or(&Origin::Default, |(_, origin)| origin)
     }
 
-    /// The effective settings as a configuration file without secrets; each line names the origin of its value.
+    /// Returns the effective settings as a configuration file without secrets; each line names the origin of its value.
     pub(crate) fn to_toml(&self) -> String {
         let mut text = String::new();
         let mut section = "";

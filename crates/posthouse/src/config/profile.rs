@@ -1,5 +1,5 @@
-//! `server.profile`: other defaults. "edge" is for small devices; "hardened" also refuses what is unencrypted and can
-//! be reached by other machines.
+//! `server.profile`: alternative defaults. "edge" is for small devices; "hardened" also refuses unencrypted listeners
+//! that other machines can reach.
 
 use posthouse_sockets::Address;
 
@@ -7,7 +7,7 @@ use super::settings::Profile;
 use super::units::Share;
 use super::{ConfigError, Loaded};
 
-/// Changes what no layer has set, and refuses what the profile does not allow.
+/// Applies the profile's defaults to unset settings, and refuses values that the profile forbids.
 pub(super) fn apply(loaded: &mut Loaded) -> Result<(), ConfigError> {
     match loaded.settings.server.profile {
         Profile::Default => Ok(()),

@@ -70,7 +70,7 @@ pub(crate) struct Server {
     pub(crate) control_socket: Option<PathBuf>,
     /// The node's name in RabbitMQ's formats; `None` for one made of the host's name.
     pub(crate) node_name: Option<String>,
-    /// The fate of messages of queues that are not defined.
+    /// How to handle stored messages of undefined queues.
     pub(crate) undefined_queues: UndefinedQueues,
     /// File of definitions that every start imports; `None` for none.
     pub(crate) load_definitions: Option<PathBuf>,
@@ -81,7 +81,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// The path of the control socket; none when everything is in memory and no path is set.
+    /// Returns the path of the control socket; none when everything is in memory and no path is set.
     pub(crate) fn control_path(&self) -> Option<PathBuf> {
         match (&self.control_socket, self.storage) {
             (Some(path), _) => Some(path.clone()),
@@ -94,11 +94,11 @@ impl Server {
 /// The kind of machine that the defaults are for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Profile {
-    /// To begin at once.
+    /// Works without configuration.
     Default,
     /// For small devices: little memory and disk.
     Edge,
-    /// For networks with strangers.
+    /// For untrusted networks.
     Hardened,
 }
 
@@ -125,18 +125,18 @@ pub(crate) struct Amqp {
     pub(crate) max_consumers_per_channel: u32,
     /// `product` in the server properties.
     pub(crate) product: String,
-    /// Whether a proxy says before each connection who the client is.
+    /// Whether connections begin with a PROXY protocol header.
     pub(crate) proxy_protocol: bool,
 }
 
 /// `[mqtt]`
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Mqtt {
-    /// Where MQTT is spoken; none when it is off.
+    /// MQTT listeners; empty when MQTT is off.
     pub(crate) listeners: Vec<Address>,
-    /// The same with TLS.
+    /// MQTT listeners with TLS.
     pub(crate) tls_listeners: Vec<Address>,
-    /// Where MQTT is spoken by WebSocket, beside the listeners of the HTTP API.
+    /// Listeners for MQTT over WebSocket, in addition to those of the HTTP API.
     pub(crate) web_listeners: Vec<Address>,
     /// The virtual host of clients whose user name names none.
     pub(crate) vhost: String,
@@ -144,42 +144,42 @@ pub(crate) struct Mqtt {
     pub(crate) exchange: String,
     /// The name in a client's certificate that its client identifier must be.
     pub(crate) ssl_cert_client_id_from: Option<LoginName>,
-    /// How long the session of an absent client is kept at most, whole seconds.
+    /// Maximum lifetime of an offline client's session, whole seconds.
     pub(crate) max_session_expiry: Duration,
-    /// Most messages that wait for a client.
+    /// Maximum number of messages queued per session.
     pub(crate) max_session_messages: u64,
-    /// Most bytes that wait for a client.
+    /// Maximum bytes queued per session.
     pub(crate) max_session_bytes: u64,
-    /// The messages that give way in a full session: `drop-head` or `reject-publish`.
+    /// Overflow behaviour of a full session: `drop-head` or `reject-publish`.
     pub(crate) session_overflow: &'static str,
     /// Whether clients may connect without a user name or a certificate.
     pub(crate) allow_anonymous: bool,
-    /// Whether a client is disconnected that publishes or subscribes to what it may not.
+    /// Whether to disconnect a client that publishes or subscribes without permission.
     pub(crate) disconnect_on_unauthorized: bool,
     /// Deliveries that a client has not acknowledged.
     pub(crate) prefetch: u16,
     /// Topic aliases each way.
     pub(crate) topic_alias_maximum: u16,
-    /// The type of queues for sessions that stay.
+    /// The queue type of persistent sessions.
     pub(crate) durable_queue_type: QueueKind,
-    /// Most topics with a retained message in a virtual host.
+    /// Maximum number of retained messages per virtual host.
     pub(crate) max_retained_messages: usize,
-    /// Most bytes of them in a virtual host.
+    /// Maximum bytes of retained messages per virtual host.
     pub(crate) max_retained_bytes: u64,
-    /// Whether a proxy says before each connection who the client is.
+    /// Whether connections begin with a PROXY protocol header.
     pub(crate) proxy_protocol: bool,
 }
 
 /// `[http]`
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Http {
-    /// Where the HTTP API is; none when it is off.
+    /// Listeners of the HTTP API; empty when it is off.
     pub(crate) listeners: Vec<Address>,
-    /// The same with TLS.
+    /// Listeners of the HTTP API with TLS.
     pub(crate) tls_listeners: Vec<Address>,
-    /// Connections on all of these.
+    /// Maximum number of connections on all HTTP listeners together.
     pub(crate) max_connections: u32,
-    /// Whether a proxy says before each connection who the client is.
+    /// Whether connections begin with a PROXY protocol header.
     pub(crate) proxy_protocol: bool,
     /// Web pages that may connect by WebSocket.
     pub(crate) allowed_origins: Vec<String>,
@@ -190,7 +190,7 @@ pub(crate) struct Http {
 pub(crate) struct Metrics {
     /// Addresses where metrics need no login; none when they are off.
     pub(crate) listeners: Vec<Address>,
-    /// Whether a proxy says before each connection who the client is.
+    /// Whether connections begin with a PROXY protocol header.
     pub(crate) proxy_protocol: bool,
 }
 
@@ -205,15 +205,15 @@ pub(crate) struct Tls {
     pub(crate) cacertfile: Option<PathBuf>,
     /// Whether clients are asked for certificates.
     pub(crate) verify: Verify,
-    /// Whether clients without one are refused.
+    /// Whether clients without a certificate are refused.
     pub(crate) fail_if_no_peer_cert: bool,
-    /// Versions that are spoken.
+    /// Enabled TLS versions.
     pub(crate) versions: Vec<TlsVersion>,
     /// The name in a client's certificate that logs in.
     pub(crate) cert_login_from: LoginName,
-    /// Its kind, for an alternative name.
+    /// The type of subject alternative name that is used for login.
     pub(crate) cert_login_san_type: AlternativeName,
-    /// Its place among those of that kind.
+    /// The index among the alternative names of that type.
     pub(crate) cert_login_san_index: u16,
 }
 
@@ -251,12 +251,12 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// Message bytes kept in RAM before copies that are also on disk are dropped.
+    /// Returns the message bytes kept in RAM before persisted messages are paged out.
     pub(crate) fn budget_bytes(&self) -> u64 {
         self.budget.of(self.total)
     }
 
-    /// Bytes of messages in queues from which publishers are blocked.
+    /// Returns the bytes of messages in queues from which publishers are blocked.
     pub(crate) fn watermark_bytes(&self) -> u64 {
         self.watermark.of(self.total)
     }
@@ -287,7 +287,7 @@ pub(crate) struct Auth {
     pub(crate) anonymous_user: Option<String>,
     /// Created when the user database is empty.
     pub(crate) default_user: String,
-    /// Password of that user; one is made if this is empty.
+    /// Password of that user; one is generated if this is empty.
     pub(crate) default_pass: String,
     /// Whether clients may log in by SCRAM-SHA-256.
     pub(crate) scram: bool,
@@ -305,7 +305,7 @@ pub(crate) struct Logging {
 /// `[telemetry]`
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Telemetry {
-    /// Gets spans of messages; `None` for no spans.
+    /// Receives spans of messages; `None` disables them.
     pub(crate) collector: Option<Collector>,
 }
 
@@ -321,7 +321,7 @@ fn loopback(port: u16) -> Address {
 }
 
 impl Settings {
-    /// The defaults on such a machine.
+    /// Returns the defaults for this machine.
     pub(crate) fn new(machine: Machine) -> Self {
         Self {
             server: Server {

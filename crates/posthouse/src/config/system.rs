@@ -36,8 +36,9 @@ fn total_ram(meminfo: &str) -> Option<u64> {
     kib.checked_mul(1024)
 }
 
-/// The files that may contain a limit for this process: of its group and of every group above it. Inside a container
-/// the group path of the host is often not mounted and the limit sits at the root, which is the last of each list.
+/// Returns the files that may contain a limit for this process: of its group and of every group above it. Inside a
+/// container the group path of the host is often not mounted and the limit sits at the root, which is the last of each
+/// list.
 fn limit_files(cgroup: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for line in cgroup.lines() {

@@ -26,7 +26,7 @@ impl fmt::Display for Given {
 }
 
 impl Given {
-    /// A single text; `expected` is the error for a list.
+    /// Reads a single string; `expected` is the error for a list.
     pub(super) fn text(&self, expected: &str) -> Result<&str, String> {
         match self {
             Self::One(text) | Self::Unquoted(text) => Ok(text),
@@ -34,7 +34,7 @@ impl Given {
         }
     }
 
-    /// A list; one text is split at commas, which is how the environment writes a list.
+    /// Reads a list; one text is split at commas, which is how the environment writes a list.
     pub(super) fn list(&self) -> Result<Vec<&str>, String> {
         match self {
             Self::One(text) => Ok(text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect()),
@@ -43,14 +43,14 @@ impl Given {
         }
     }
 
-    /// A whole number in `range`.
+    /// Reads a whole number in `range`.
     pub(super) fn integer(&self, range: RangeInclusive<u64>) -> Result<u64, String> {
         let expected = || format!("a whole number from {} to {}", range.start(), range.end());
         let number = self.text(&expected())?.parse().ok();
         number.filter(|n| range.contains(n)).ok_or_else(expected)
     }
 
-    /// A size in `range` bytes: `16MiB`, `50MB`, `4096`.
+    /// Reads a size in `range` bytes: `16MiB`, `50MB`, `4096`.
     pub(super) fn size(&self, range: RangeInclusive<u64>) -> Result<u64, String> {
         let expected = || {
             format!(
@@ -62,7 +62,7 @@ impl Given {
         parse_size(self.text(&expected())?).filter(|n| range.contains(n)).ok_or_else(expected)
     }
 
-    /// A duration in `range`: `10s`, `500ms`, `2m`, or `0`.
+    /// Reads a duration in `range`: `10s`, `500ms`, `2m`, or `0`.
     pub(super) fn duration(&self, range: RangeInclusive<Duration>) -> Result<Duration, String> {
         let (low, high) = (show_duration(*range.start()), show_duration(*range.end()));
         let expected = || format!("a duration from {low} to {high}, like \"10s\" or \"500ms\"");
@@ -80,7 +80,7 @@ pub(crate) enum Share {
 }
 
 impl Share {
-    /// The share of `total` bytes, in bytes.
+    /// Returns the share of `total` bytes, in bytes.
     pub(crate) fn of(self, total: u64) -> u64 {
         match self {
             Self::Percent(percent) => total / 100 * u64::from(percent),
@@ -108,7 +108,7 @@ impl fmt::Display for Share {
     }
 }
 
-/// Longest first where one is the end of another.
+/// A unit comes before any unit that is its suffix.
 const SIZES: [(&str, u64); 9] = [
     ("KiB", 1 << 10),
     ("MiB", 1 << 20),
@@ -138,14 +138,14 @@ fn parse_duration(text: &str) -> Option<Duration> {
     millis.map(Duration::from_millis)
 }
 
-/// The shortest exact form: `64MiB`, `50MB`, `4097B`.
+/// Returns the shortest exact form: `64MiB`, `50MB`, `4097B`.
 pub(super) fn show_size(bytes: u64) -> String {
     let fits = |(_, factor): &&(&str, u64)| bytes >= *factor && bytes.is_multiple_of(*factor);
     let (unit, factor) = SIZES.iter().filter(fits).max_by_key(|(_, factor)| *factor).unwrap_or(&("B", 1));
     format!("{}{unit}", bytes / factor)
 }
 
-/// The shortest exact form, at least a millisecond: `2m`, `90s`, `1500ms`.
+/// Returns the shortest exact form, at least a millisecond: `2m`, `90s`, `1500ms`.
 pub(super) fn show_duration(duration: Duration) -> String {
     let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     if millis == 0 {

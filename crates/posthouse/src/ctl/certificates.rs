@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::client::CtlError;
 use super::command_line::{Formatter, Request};
 
-/// Writes them, and says how to use them.
+/// Writes the certificates and returns instructions for their use.
 pub(super) fn make(request: &Request) -> Result<String, CtlError> {
     let text = |name: &str| request.args.get(name).and_then(Value::as_str).unwrap_or_default();
     let hosts: Vec<String> = match text("hosts") {

@@ -23,7 +23,7 @@ pub(crate) enum CtlError {
     Usage(String),
     /// The broker does not run, or its state forbids it.
     State(String),
-    /// The definitions have several mistakes.
+    /// The definitions have several errors.
     Mistakes(Vec<String>),
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn ask(broker: &Target, command: &str, args: Value, payload: &[u8]) -
     ask_while(&broker.socket, command, args, payload, broker.timeout.unwrap_or(PATIENCE), &mut || false)
 }
 
-/// Waits until the broker has started, or the time is over.
+/// Waits until the broker has started, or the timeout expires.
 pub(crate) fn wait_for_broker(broker: &Target) {
     let until = Instant::now() + broker.timeout.unwrap_or(PATIENCE);
     while UnixStream::connect(&broker.socket).is_err() && Instant::now() < until {
@@ -49,8 +49,8 @@ pub(crate) fn wait_for_broker(broker: &Target) {
     }
 }
 
-/// Sends a request that may take any time: after each two minutes without an answer, `goes_on` tells whether the broker
-/// is still working on it. A timeout limits the whole.
+/// Sends a request that may take any time: after every two minutes without a response, `goes_on` checks whether the
+/// broker is still working on it. A timeout limits the total time.
 pub(crate) fn ask_for_long(
     broker: &Target,
     command: &str,
@@ -84,7 +84,7 @@ fn ask_while(
     let socket = UnixStream::connect(path).map_err(|error| {
         let cure = match error.kind() {
             ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
-                "; start the broker, or say where its data is: --data-dir DIR"
+                "; start the broker, or specify its data directory: --data-dir DIR"
             }
             ErrorKind::PermissionDenied => "; run this as the broker's user",
             _ => "",
@@ -93,7 +93,7 @@ fn ask_while(
     })?;
     let failed = |error: std::io::Error| {
         let why = match is_timeout(&error) {
-            true => format!("nothing came within {} s", patience.as_secs_f32()),
+            true => format!("no response within {} s", patience.as_secs_f32()),
             false => error.to_string(),
         };
         CtlError::State(format!("the broker did not answer on {shown}: {why}"))
@@ -124,7 +124,7 @@ fn is_timeout(error: &std::io::Error) -> bool {
 
 fn read_answer(line: &[u8]) -> Result<Value, CtlError> {
     if line.is_empty() {
-        return Err(CtlError::State("the broker hung up before it had answered".into()));
+        return Err(CtlError::State("the broker closed the connection without a response".into()));
     }
     let bad =
         || CtlError::State("expected an answer of version 1 from the broker, got something else".into());
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn invalid_answers_are_errors() {
         for (line, expected) in [
-            (&b""[..], "the broker hung up before it had answered"),
+            (&b""[..], "the broker closed the connection without a response"),
             (b"{\"v\":1", "expected an answer of version 1 from the broker, got something else"),
             (b"{\"v\":0,\"ok\":1}", "expected an answer of version 1 from the broker, got something else"),
             (b"{\"v\":1,\"error\":\"no\"}", "no"),

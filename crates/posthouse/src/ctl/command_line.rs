@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use super::commands::{self, Answer, Command, CtlOption, OptionKind, Rest};
 use super::help;
 
-/// The argument with the words after `publish`, until it is known what they are.
+/// The argument that holds the words after `publish` until they are interpreted.
 pub(crate) const WORDS: &str = "words";
 
 /// A parsed command line.
@@ -32,7 +32,7 @@ pub(crate) struct Request {
     pub(crate) columns: Vec<String>,
     /// How the answer is shown.
     pub(crate) formatter: Formatter,
-    /// Sentences are left out.
+    /// Whether informational messages are suppressed.
     pub(crate) quiet: bool,
     /// Tables start with the names of the columns.
     pub(crate) headers: bool,
@@ -47,7 +47,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// The virtual host that the command is for.
+    /// Returns the virtual host that the command is for.
     pub(crate) fn vhost(&self) -> &str {
         self.args.get("vhost").and_then(Value::as_str).unwrap_or("/")
     }
@@ -175,7 +175,7 @@ fn sort(given: Vec<String>) -> Result<Words, String> {
                     "-q" | "--quiet" => words.quiet = true,
                     "-s" | "--silent" | "--no-table-headers" => words.silent = true,
                     "-h" | "-?" | "--help" => words.help = true,
-                    // They choose how node names are resolved, which has no effect for one node.
+                    // These flags choose how node names are resolved, which has no effect for one node.
                     "-l" | "--longnames" => {}
                     _ => words.flags.push(flag.to_owned()),
                 }
@@ -195,7 +195,7 @@ fn missing_value(flag: &str) -> String {
     format!("expected a value after {flag}, got nothing")
 }
 
-/// The arguments by name, and the columns named.
+/// Returns the arguments by name, and the columns named.
 fn arguments(
     command: &'static Command,
     plain: Vec<String>,
@@ -206,7 +206,7 @@ fn arguments(
     let least = if command.last_is_optional() { wanted - 1 } else { wanted };
     let many = matches!(command.rest, Rest::List(_) | Rest::Columns | Rest::Message);
     if plain.len() < least || (plain.len() > wanted && !many) {
-        // Not the arguments themselves: one of them may be a password.
+        // Print only the count: an argument may be a password.
         return Err(format!("{}, got {} arguments", help::usage(command), plain.len()));
     }
     let mut plain = plain.into_iter();
@@ -266,7 +266,7 @@ fn options(command: &Command, words: &Words, args: &mut Map<String, Value>) -> R
     Ok(())
 }
 
-/// The values of an option that may be repeated, by name.
+/// Returns the values of an option that may be repeated, by name.
 fn pairs(option: &CtlOption, words: &Words) -> Result<Value, String> {
     let mut pairs = Map::new();
     for (_, given) in words.options.iter().filter(|(flag, _)| *flag == option.flag()) {

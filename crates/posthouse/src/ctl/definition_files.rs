@@ -42,11 +42,11 @@ pub(super) fn export(request: &Request, broker: &Target) -> Result<String, CtlEr
     })
 }
 
-/// Empties a file, or makes it, for secrets such as messages and hashes of passwords: only its owner may read it.
+/// Creates or truncates a file that only its owner may read, for secrets such as messages and password hashes.
 pub(super) fn private_file(path: &str) -> std::io::Result<File> {
     let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(path)?;
     if file.metadata()?.is_file() {
-        // It may have been there before. Only its owner can change who may read it.
+        // The file may have existed already. Only its owner can change its permissions.
         match file.set_permissions(Permissions::from_mode(0o600)) {
             Err(error) if error.kind() != ErrorKind::PermissionDenied => return Err(error),
             _ => file.set_len(0)?,
@@ -55,7 +55,7 @@ pub(super) fn private_file(path: &str) -> std::io::Result<File> {
     Ok(file)
 }
 
-/// Reads definitions and has the broker import them; returns the text to print.
+/// Reads definitions and sends them to the broker for import; returns the text to print.
 pub(super) fn import(request: &Request, broker: &Target) -> Result<String, CtlError> {
     check_format(request)?;
     let file = file(request);

@@ -91,7 +91,7 @@ pub(super) fn overview() -> String {
     text + OPTIONS
 }
 
-/// The help page of one command.
+/// Returns the help page of one command.
 pub(super) fn of(command: &Command) -> String {
     let mut text = format!("{}\n\n  {}\n", usage(command), command.about);
     if !command.details.is_empty() {
@@ -110,12 +110,12 @@ pub(super) fn of(command: &Command) -> String {
     text
 }
 
-/// The usage line of a command.
+/// Returns the usage line of a command.
 pub(super) fn usage(command: &Command) -> String {
     format!("usage: posthouse ctl {}", command.usage())
 }
 
-/// The error for an unknown command.
+/// Returns the error for an unknown command.
 pub(super) fn unknown(name: &str) -> String {
     if NOT_YET.contains(&name) {
         return format!("command {name:?} is not supported yet, \"posthouse ctl help\" lists those that are");

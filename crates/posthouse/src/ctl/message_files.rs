@@ -1,5 +1,5 @@
-//! Commands that write a queue's messages to a file, or publish those of one. They take as many requests as there are
-//! messages for, so files may have any length.
+//! Commands that export a queue's messages to a file or import them from one. They use as many requests as needed, so
+//! files may have any length.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -21,7 +21,7 @@ fn file(request: &Request) -> &str {
     request.args.get("file").and_then(Value::as_str).unwrap_or(STANDARD)
 }
 
-/// The arguments of every request.
+/// Returns the arguments of every request.
 fn arguments(request: &Request) -> Map<String, Value> {
     let mut args = request.args.clone();
     args.remove("file");
@@ -39,7 +39,7 @@ pub(super) fn export(request: &Request, broker: &Target) -> Result<String, CtlEr
         let answer = client::ask(broker, request.command.name, Value::Object(args.clone()), &[]);
         let mut answer = answer.map_err(|error| steps::interrupted(error, done))?;
         if file != STANDARD && saved.is_none() {
-            // Only now, so that a mistake does not cost an earlier export.
+            // Open the file only now, so that an invalid request does not overwrite an earlier export.
             saved = Some(private_file(file).map_err(failed)?);
         }
         let lines = answer["lines"].as_str().unwrap_or_default().as_bytes();

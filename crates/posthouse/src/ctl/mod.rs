@@ -94,15 +94,15 @@ fn carry_out(mut request: Request) -> Result<String, CtlError> {
     }
 }
 
-/// Whether the queue is still being converted: its messages that are not on disk are written, which takes long for
-/// many.
+/// Returns whether the queue is still being converted. Conversion writes all messages that are not yet on disk, which
+/// can take long.
 fn is_converting(request: &Request, broker: &Target) -> bool {
     let queues = client::ask(broker, "list_queues", json!({"vhost": request.vhost()}), &[]);
     let rows = queues.ok().and_then(|rows| rows.as_array().cloned()).unwrap_or_default();
     rows.iter().any(|row| Some(&row["name"]) == request.args.get("name") && row["state"] == "converting")
 }
 
-/// The path of the broker's control socket, from the settings it was started with.
+/// Returns the path of the broker's control socket, from the settings it was started with.
 fn socket_path(request: &Request) -> Result<PathBuf, CtlError> {
     if let Some(path) = &request.control_socket {
         return Ok(path.into());
@@ -141,7 +141,7 @@ fn show(request: &Request, answer: &Value) -> String {
         }
         (Formatter::Table, Answer::Status) => table::facts(commands::STATUS, answer),
         (Formatter::Table, Answer::Done(said)) if !request.quiet => said_of(said, request, answer),
-        // All others are shown where they are carried out.
+        // All other results are printed by the code that runs their commands.
         (Formatter::Table, _) => String::new(),
     }
 }

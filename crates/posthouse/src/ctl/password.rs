@@ -15,14 +15,14 @@ pub(super) fn read(request: &Request) -> Result<String, CtlError> {
         let user = request.args.get("name").and_then(Value::as_str).unwrap_or_default();
         let ask = |text: &str| rpassword::prompt_password(text).map_err(unreadable);
         let password = ask(&format!("Password for user {user:?}: "))?;
-        if request.command.rest == Rest::NewPassword && ask("The same again: ")? != password {
+        if request.command.rest == Rest::NewPassword && ask("Repeat password: ")? != password {
             return Err(CtlError::Usage("the passwords differ, nothing was changed".into()));
         }
         password
     } else {
         let mut line = String::new();
         std::io::stdin().lock().read_line(&mut line).map_err(unreadable)?;
-        // Some editors save a mark before the text.
+        // Some editors write a byte order mark.
         line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned()
     };
     if password.is_empty() {

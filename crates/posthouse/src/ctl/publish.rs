@@ -27,7 +27,7 @@ struct Publishing<'a> {
     done: u64,
 }
 
-/// Publishes what the request says; what is to be printed.
+/// Publishes the requested messages; returns the text to print.
 pub(super) fn run(request: &Request, broker: &Target) -> Result<String, CtlError> {
     let count = steps::number(request, "count")?.unwrap_or(1);
     let (args, body) = arguments(request)?;
@@ -56,10 +56,10 @@ pub(super) fn run(request: &Request, broker: &Target) -> Result<String, CtlError
     })
 }
 
-/// The request to the broker, and the body where it is not in that.
+/// The arguments of the request, and the body if it is sent separately.
 type Arguments = (Map<String, Value>, Option<Vec<u8>>);
 
-/// The arguments of the requests, and the body if it is on the command line.
+/// Returns the arguments of the requests, and the body if it is on the command line.
 fn arguments(request: &Request) -> Result<Arguments, CtlError> {
     let text = |name: &str| request.args.get(name).and_then(Value::as_str);
     let is_set = |name: &str| request.args.contains_key(name);
@@ -84,7 +84,7 @@ fn arguments(request: &Request) -> Result<Arguments, CtlError> {
     Ok((args, body.map(|body| body.as_bytes().to_vec())))
 }
 
-/// The properties, of which some have options of their own.
+/// Returns the properties, of which some have options of their own.
 fn properties(request: &Request) -> Result<Map<String, Value>, CtlError> {
     let pairs = |name: &str| request.args.get(name).and_then(Value::as_object).cloned().unwrap_or_default();
     let mut properties: Map<String, Value> =
@@ -121,10 +121,10 @@ fn properties(request: &Request) -> Result<Map<String, Value>, CtlError> {
 }
 
 impl Publishing<'_> {
-    /// Publishes all of the input as one message, so many times.
+    /// Publishes all of the input as one message, `count` times.
     fn whole(&mut self, input: &mut dyn Read, count: u64) -> Result<(), CtlError> {
         let mut body = Vec::new();
-        // One byte more than may be sent at most.
+        // Read one byte beyond the limit, to detect an oversized message.
         input.take(MAX_BYTES as u64 + 1).read_to_end(&mut body).map_err(unreadable)?;
         self.repeat(&body, count)
     }
@@ -137,7 +137,7 @@ impl Publishing<'_> {
         }
     }
 
-    /// Publishes a message, or a line, so many times.
+    /// Publishes a message, or a line, `count` times.
     fn repeat(&mut self, body: &[u8], count: u64) -> Result<(), CtlError> {
         let at_once = (REQUEST_BYTES / body.len().max(100)).max(1) as u64;
         let mut left = count;
@@ -167,7 +167,7 @@ impl Publishing<'_> {
     }
 }
 
-/// Reads lines and sends them as soon as they are there, many at a time; the last one may have no end.
+/// Reads lines and sends them in batches as they arrive. The last line may lack a line break.
 pub(super) fn read_lines(
     input: &mut dyn BufRead,
     send: &mut dyn FnMut(&[u8]) -> Result<(), CtlError>,

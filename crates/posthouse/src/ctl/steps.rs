@@ -60,7 +60,7 @@ pub(super) fn interrupted(error: CtlError, done: u64) -> CtlError {
     }
 }
 
-/// An option that is a number of at least 1.
+/// Parses an option that is a number of at least 1.
 pub(super) fn number(request: &Request, name: &str) -> Result<Option<u64>, CtlError> {
     let Some(value) = request.args.get(name) else { return Ok(None) };
     let positive = value.as_u64().filter(|&number| number > 0);

@@ -4,13 +4,13 @@ use serde_json::{Map, Value};
 
 use crate::one_line::escaped;
 
-/// The value in a column.
+/// Returns the value in a column.
 fn in_column<'a>(row: &'a Value, column: &str) -> &'a Value {
     debug_assert!(row.get(column).is_some(), "the broker's rows have no {column}: {row}");
     &row[column]
 }
 
-/// Rows with these columns only.
+/// Returns the rows with these columns only.
 pub(crate) fn selected(columns: &[String], rows: &Value) -> Value {
     let select = |row: &Value| {
         let fields = columns.iter().map(|column| (column.clone(), in_column(row, column).clone()));
@@ -19,7 +19,7 @@ pub(crate) fn selected(columns: &[String], rows: &Value) -> Value {
     rows.as_array().into_iter().flatten().map(select).collect()
 }
 
-/// A table of these columns. `aligned` pads every column but the last to its widest cell.
+/// Formats a table of these columns. `aligned` pads every column but the last to its widest cell.
 pub(crate) fn table(columns: &[String], rows: &Value, headers: bool, aligned: bool) -> String {
     let rows = rows.as_array().map(Vec::as_slice).unwrap_or_default();
     let cells = |row: &Value| columns.iter().map(|column| cell(in_column(row, column))).collect::<Vec<_>>();
@@ -46,13 +46,13 @@ pub(crate) fn table(columns: &[String], rows: &Value, headers: bool, aligned: bo
     text
 }
 
-/// One `name: value` per line.
+/// Formats one `name: value` per line.
 pub(crate) fn facts(names: &[&str], of: &Value) -> String {
     let lines = names.iter().map(|name| format!("{name}: {}\n", cell(&of[*name])));
     lines.collect()
 }
 
-/// The text of a cell, with control characters escaped, so that a name cannot forge rows.
+/// Returns the text of a cell, with control characters escaped, so that a name cannot forge rows.
 pub(crate) fn cell(value: &Value) -> String {
     match value {
         Value::Null => String::new(),

@@ -12,7 +12,8 @@ use crate::wire::uri::{self, Protocol, Uri};
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct Access {
-    /// Broker: amqp://, amqps://, mqtt://, mqtts:// or http://, then user:password@host:port, and /vhost but for MQTT
+    /// Broker: amqp://, amqps://, mqtt://, mqtts:// or http://, then user:password@host:port, and /vhost except for
+    /// MQTT
     #[arg(value_name = "URI", value_parser = uri::any)]
     pub(super) uri: Uri,
     /// With TLS: trust brokers whose certificate one of these authorities has signed, instead of the system's
@@ -21,7 +22,7 @@ pub(super) struct Access {
     /// With TLS: accept any certificate
     #[arg(long, conflicts_with = "ca_file")]
     insecure: bool,
-    /// With TLS: show this certificate
+    /// With TLS: present this client certificate
     #[arg(long, value_name = "FILE", requires = "key_file")]
     cert_file: Option<PathBuf>,
     /// The private key of --cert-file
@@ -45,7 +46,7 @@ impl Access {
     /// Checks the flags together.
     ///
     /// # Errors
-    /// Two exclude each other, or the password would be sent although it should not.
+    /// Two flags conflict, or the password would be sent when it must not be.
     pub(super) fn check(&self) -> Result<(), String> {
         match self.scram {
             true if self.uri.protocol != Protocol::Mqtt => {
@@ -58,7 +59,7 @@ impl Access {
         }
     }
 
-    /// Whom to trust, and what to show.
+    /// Returns the TLS settings: trusted authorities and the client certificate.
     pub(super) fn tls(&self) -> ClientSettings {
         let own = self.cert_file.clone().zip(self.key_file.clone());
         ClientSettings {

@@ -8,10 +8,10 @@ use crate::wire::uri::Protocol;
 /// The exchange of topics, for programs that do not speak MQTT.
 const TOPICS: &str = "amq.topic";
 
-/// Flags that name it.
+/// Flags that name the destination or source.
 #[derive(Args, Clone, Default, Debug)]
 pub(super) struct PlaceArgs {
-    /// A topic of MQTT, or what matches it with + and #; by AMQP and HTTP too
+    /// An MQTT topic, or a filter with + and #; also works by AMQP and HTTP
     #[arg(short, long, value_name = "TOPIC", conflicts_with_all = ["queue", "exchange", "key"])]
     pub(super) topic: Vec<String>,
     /// A queue
@@ -32,12 +32,12 @@ pub(super) struct Route {
     pub(super) exchange: String,
     /// The key.
     pub(super) key: String,
-    /// Whether a message that no queue takes is an error. Topics may have no subscriber.
+    /// Whether an unroutable message is an error. Topics may have no subscriber.
     pub(super) mandatory: bool,
 }
 
 impl PlaceArgs {
-    /// The topics or filters, for MQTT.
+    /// Returns the topics or filters, for MQTT.
     pub(super) fn topics(&self) -> Result<&[String], String> {
         if !self.topic.is_empty() {
             return Ok(&self.topic);
@@ -49,7 +49,7 @@ impl PlaceArgs {
         Err(format!("expected --topic with MQTT{}", hint.unwrap_or_default()))
     }
 
-    /// Exchanges and keys that stand for it, for the other protocols.
+    /// Returns the equivalent exchanges and routing keys, for AMQP and HTTP.
     pub(super) fn routes(&self) -> Vec<Route> {
         if let Some(queue) = &self.queue {
             return vec![Route { exchange: String::new(), key: queue.clone(), mandatory: true }];
@@ -66,7 +66,7 @@ impl PlaceArgs {
         self.topic.iter().map(of_topic).collect()
     }
 
-    /// Refuses a command that names no place, or one that the protocol has not.
+    /// Refuses a command that names no destination, or one that the protocol does not support.
     pub(super) fn check(&self, protocol: Protocol) -> Result<(), String> {
         if protocol == Protocol::Mqtt {
             return self.topics().map(drop);
@@ -78,7 +78,7 @@ impl PlaceArgs {
     }
 }
 
-/// The topic of a message with this routing key.
+/// Returns the topic of a message with this routing key.
 pub(super) fn topic_of(exchange: &str, key: &str) -> String {
     if exchange == TOPICS { topic_keys::translate(key) } else { key.to_owned() }
 }
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_have_an_exchange_and_a_key_in_other_protocols() {
+    fn destinations_map_to_an_exchange_and_key_in_other_protocols() {
         let route = |exchange: &str, key: &str, mandatory| Route {
             exchange: exchange.to_owned(),
             key: key.to_owned(),

@@ -28,7 +28,7 @@ pub(super) struct Arrived<'a> {
     pub(super) payload: &'a [u8],
 }
 
-/// What is printed of a message.
+/// The output format of messages.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Format {
     /// The payload and nothing else.
@@ -59,7 +59,7 @@ pub(super) enum Part {
 /// Reads a format such as `%t %p\n`.
 ///
 /// # Errors
-/// A letter stands for nothing.
+/// The format has an unknown placeholder.
 pub(super) fn read(text: &str) -> Result<Format, String> {
     let (mut parts, mut plain) = (Vec::new(), String::new());
     let mut rest = text.chars();
@@ -148,7 +148,7 @@ impl Format {
     }
 }
 
-/// Appends a text whose lines and tabs stay, and nothing else that moves the cursor.
+/// Appends text, keeping line breaks and tabs but nothing else that moves the cursor.
 fn put_printable(text: &str, out: &mut Vec<u8>) {
     for piece in text.split_inclusive(['\n', '\t']) {
         let plain = piece.trim_end_matches(['\n', '\t']);
@@ -185,7 +185,7 @@ impl Arrived<'_> {
         }
     }
 
-    /// A property, or else a header.
+    /// Returns a property, or else a header.
     fn named(&self, name: &str) -> Option<&Value> {
         let headers = self.properties.get("headers").and_then(Value::as_object);
         let header = |wanted: &str| {
@@ -194,7 +194,7 @@ impl Arrived<'_> {
         self.properties.get(name).or_else(|| header(name))
     }
 
-    /// The fields of exported messages, and what else is known.
+    /// Returns the fields of exported messages, plus the other known fields.
     fn to_json(&self) -> Value {
         let (payload, payload_encoding) = match str::from_utf8(self.payload) {
             Ok(text) => (text.to_owned(), "string"),
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_stand_for_parts_of_the_message() {
+    fn placeholders_expand_to_parts_of_the_message() {
         let format = r"%t\t%p|%x|%l|%q%r|%e|%k|%{content-type}|%{room-name}|%{floor}|%{none}|100%%";
         let expected = "a/b\thi|6869|2|11|amq.topic|a.b|text/plain|kitchen|2||100%\n";
         assert_eq!(printed(format, b"hi", false), expected);

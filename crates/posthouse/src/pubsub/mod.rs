@@ -26,9 +26,9 @@ const TOO_LATE: u8 = 27;
 enum Failure {
     /// The request is wrong.
     Usage(String),
-    /// The broker or the machine does not let it.
+    /// The broker or the system refused the operation.
     State(anyhow::Error),
-    /// Time is over.
+    /// The timeout expired.
     TooLate(String),
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn publish(args: &PubArgs) -> ExitCode {
     exit("pub", pub_command::run(args))
 }
 
-/// Prints messages as they come.
+/// Prints messages as they arrive.
 pub(crate) fn subscribe(args: &SubArgs) -> ExitCode {
     exit("sub", sub_command::run(args))
 }

@@ -19,16 +19,16 @@ use crate::wire::PATIENCE;
 use crate::wire::amqp_client::{CHANNEL, Client, refuse_close};
 use crate::wire::socket::Socket;
 
-/// Messages that may wait for their confirms.
+/// Maximum number of unconfirmed messages.
 const WINDOW: usize = 1_000;
 
-/// Frames are written when there are so many bytes of them.
+/// Buffered frames are written once they reach this size.
 const WRITE_BYTES: usize = 64 << 10;
 
 /// Deliveries that may wait to be printed.
 const PREFETCH: u64 = 100;
 
-/// Seconds within which both sides say something twice.
+/// The heartbeat timeout in seconds. Both sides send at least twice within it.
 const HEARTBEAT_S: u16 = 60;
 
 fn open(access: &Access, heartbeat_s: u16) -> Result<Client> {
@@ -62,7 +62,7 @@ impl Publisher {
         Ok(Self { client, route, properties, out, sent, unconfirmed })
     }
 
-    /// Waits until fewer messages are unconfirmed.
+    /// Waits until at most `at_most` messages are unconfirmed.
     fn take_answers(&mut self, at_most: usize) -> Result<()> {
         self.flush()?;
         let mut last_read = Instant::now();
@@ -136,7 +136,7 @@ impl Sender for Publisher {
     }
 }
 
-/// A delivery of which a part is there.
+/// A partially received delivery.
 #[derive(Default)]
 struct Delivery {
     tag: u64,
@@ -199,7 +199,7 @@ pub(super) fn subscribe(args: &SubArgs, printer: &mut Printer) -> Result<()> {
             }
             client.input.consume(used);
         }
-        // Only what was printed is acknowledged.
+        // Acknowledge only messages that were printed.
         printer.flush()?;
         if let Some(delivery_tag) = printed {
             write_method(&mut out, CHANNEL, &Method::BasicAck { delivery_tag, multiple: true });
@@ -222,7 +222,7 @@ pub(super) fn subscribe(args: &SubArgs, printer: &mut Printer) -> Result<()> {
     }
 }
 
-/// Begins to consume: the queue, or one of its own for topics and exchanges.
+/// Starts consuming from the named queue, or from a temporary queue for topics and exchanges.
 fn consume(client: &mut Client, args: &SubArgs, prefetch_count: u16) -> Result<()> {
     let qos = Method::BasicQos { prefetch_size: 0, prefetch_count, global: false };
     client.call(&qos, |m| matches!(m, Method::BasicQosOk {}).then_some(()))?;

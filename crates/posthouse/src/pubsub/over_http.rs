@@ -24,10 +24,10 @@ use crate::wire::uri::{Uri, encode};
 /// Messages that are leased at a time.
 const LEASED: u64 = 100;
 
-/// Seconds for which the broker waits for a message. Not much more, so that a timeout is noticed.
+/// Seconds for which the broker waits for a message. Short, so that a timeout is noticed promptly.
 const WAIT_S: u64 = 1;
 
-/// A user of the API.
+/// A client of the API.
 struct Api {
     uri: Uri,
     runtime: Runtime,
@@ -40,7 +40,7 @@ impl Api {
         Ok(Self { uri: uri.clone(), runtime, connection: None })
     }
 
-    /// Posts a request to a path below `/api/`, and returns the answer.
+    /// Posts a request to a path below `/api/`, and returns the response.
     fn post(&mut self, path: &str, body: &Value) -> Result<Value> {
         let Self { uri, runtime, connection } = self;
         let answer = runtime.block_on(async { timeout(PATIENCE, post(uri, connection, path, body)).await });
@@ -64,7 +64,7 @@ async fn post(
         None => {
             let socket = TcpStream::connect((uri.host.as_str(), uri.port)).await?;
             let (sender, driver) = handshake(TokioIo::new(socket)).await?;
-            // It ends with the sender.
+            // The task ends when the sender is dropped.
             tokio::spawn(driver);
             sender
         }
@@ -119,7 +119,7 @@ impl Sender for Publisher {
         match answer["routed"].as_bool() {
             Some(false) if self.route.mandatory => {
                 let Route { exchange, key, .. } = &self.route;
-                bail!("no queue takes the message (exchange '{exchange}', routing key '{key}')")
+                bail!("the message is unroutable (exchange '{exchange}', routing key '{key}')")
             }
             Some(_) => Ok(()),
             None => bail!("expected an answer of the HTTP API, got {answer}"),
@@ -145,7 +145,7 @@ pub(super) fn subscribe(args: &SubArgs, queue: &str, printer: &mut Printer) -> R
         for message in leased["messages"].as_array().into_iter().flatten() {
             print(message, printer)?;
         }
-        // Only what was printed is acknowledged.
+        // Acknowledge only messages that were printed.
         printer.flush()?;
         api.post(&format!("leases/{lease}/acknowledge"), &json!({}))?;
     }

@@ -17,10 +17,10 @@ use super::sub_command::{Printer, SubArgs};
 use crate::wire::mqtt_client::{MqttClient, Wanted};
 use crate::wire::{PATIENCE, TICK};
 
-/// Packets are written when there are so many bytes of them.
+/// Buffered packets are written once they reach this size.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// Seconds within which a subscriber says something.
+/// A subscriber's keep-alive interval in seconds.
 const KEEP_ALIVE_S: u16 = 60;
 
 /// Connects. A session is kept for `expiry_s` after the connection.
@@ -44,7 +44,7 @@ impl Publisher {
     pub(super) fn open(args: &PubArgs, properties: Vec<u8>) -> Result<Self> {
         let (client, terms) = connect(&args.access, 0, 0)?;
         if args.access.qos > terms.qos_max {
-            bail!("expected --qos {} at most, which is what the broker has", terms.qos_max as u8);
+            bail!("expected --qos {} at most, which is the broker's maximum", terms.qos_max as u8);
         }
         if args.retain && !terms.retains {
             bail!("the broker retains no messages");
@@ -56,7 +56,7 @@ impl Publisher {
     }
 }
 
-/// Waits until no more than so many messages are in flight.
+/// Waits until at most `at_most` messages are in flight.
 fn take_answers(client: &mut MqttClient, at_most: usize) -> Result<()> {
     client.flush()?;
     client.until(PATIENCE, |client, event, _| match event {
@@ -90,7 +90,7 @@ impl Sender for Publisher {
     }
 }
 
-/// Writes properties by their names in AMQP as those of MQTT.
+/// Encodes AMQP properties as MQTT properties.
 ///
 /// # Errors
 /// MQTT, or this version, has no such property.
@@ -125,7 +125,7 @@ pub(super) fn encode(properties: &Properties, version: Version) -> Result<Vec<u8
         reply_to: reply_to.clone(),
         expiration: expiration.clone(),
         headers: headers.clone(),
-        // QoS says it.
+        // MQTT expresses the delivery mode by QoS.
         delivery_mode: properties.delivery_mode,
         ..Properties::default()
     };
@@ -144,7 +144,7 @@ pub(super) fn encode(properties: &Properties, version: Version) -> Result<Vec<u8
 pub(super) fn subscribe(args: &SubArgs, filters: &[String], printer: &mut Printer) -> Result<()> {
     let (mut client, _) = connect(&args.access, KEEP_ALIVE_S, args.session)?;
     let options = SubscribeOptions { qos: args.access.qos, ..SubscribeOptions::default() };
-    // Only what was printed is acknowledged.
+    // Acknowledge only messages that were printed.
     let mut early = Vec::new();
     client.subscribe(filters, options, |protocol, event, _| match event {
         Event::Message(publish) if !printer.is_enough() => {

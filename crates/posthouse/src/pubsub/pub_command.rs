@@ -1,4 +1,4 @@
-//! `posthouse pub`: which messages, and with what.
+//! `posthouse pub`: its flags, and the messages and properties to publish.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -32,16 +32,16 @@ pub(crate) struct PubArgs {
     /// Read the message from this file
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Publish each line as a message, as soon as it is there
+    /// Publish each line as a message, as soon as it is read
     #[arg(short, long)]
     lines: bool,
-    /// Publish each message so many times
+    /// Publish each message this many times
     #[arg(short, long, value_name = "N", default_value_t = 1)]
     count: u64,
-    /// Wait so long after each message
+    /// Wait this long after each message
     #[arg(long, value_name = "SECONDS", default_value_t = 0.0, value_parser = seconds)]
     interval: f64,
-    /// MQTT: have the broker keep the message for later subscribers
+    /// MQTT: retain the message for later subscribers
     #[arg(short, long)]
     pub(super) retain: bool,
     /// A property by its name in AMQP, such as content_type, correlation_id, reply_to or expiration (ms); may be
@@ -58,17 +58,17 @@ type Input<'a> = BufReader<Box<dyn Read + 'a>>;
 
 /// Publishes messages one after the other.
 pub(super) trait Sender {
-    /// Sends a message, as soon as the broker has answered for enough of those before it.
+    /// Sends a message as soon as the window of unconfirmed messages allows.
     fn send(&mut self, body: &[u8]) -> anyhow::Result<()>;
 
-    /// Has what was sent reach the broker now.
+    /// Flushes buffered messages to the broker.
     fn flush(&mut self) -> anyhow::Result<()>;
 
-    /// Waits until the broker has answered for all messages, and disconnects.
+    /// Waits until the broker has confirmed all messages, and disconnects.
     fn finish(self: Box<Self>) -> anyhow::Result<()>;
 }
 
-/// Publishes what the flags say.
+/// Publishes the messages that the flags specify.
 pub(super) fn run(args: &PubArgs) -> Result<(), Failure> {
     let protocol = args.access.uri.protocol;
     args.access.check().and_then(|()| args.place.check(protocol)).map_err(Failure::Usage)?;
@@ -108,7 +108,7 @@ impl PubArgs {
         let mut line = Vec::new();
         for number in 1_u64.. {
             if !input.buffer().contains(&b'\n') {
-                // The next line may be a while.
+                // The next line may not arrive for a while.
                 sender.flush()?;
             }
             line.clear();
@@ -142,7 +142,7 @@ impl PubArgs {
         Ok(())
     }
 
-    /// The properties as the HTTP API has them. Messages are persistent unless they say otherwise.
+    /// Returns the properties as the HTTP API has them. Messages are persistent unless they say otherwise.
     fn fields(&self) -> Map<String, Value> {
         let named =
             self.property.iter().map(|(name, value)| (name.replace('-', "_"), Value::from(value.as_str())));
@@ -160,7 +160,7 @@ impl PubArgs {
     }
 }
 
-/// A line without its end, whichever system wrote it. A mark of the encoding is no part of the first one.
+/// Strips the line ending (LF or CRLF), and a byte order mark from the first line.
 fn text_of(line: &[u8], number: u64) -> Result<&[u8], String> {
     let text = match line.strip_suffix(b"\n") {
         Some(text) => text.strip_suffix(b"\r").unwrap_or(text),

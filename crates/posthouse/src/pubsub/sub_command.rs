@@ -12,7 +12,7 @@ use super::format::{self, Arrived, Format};
 use super::{Failure, over_amqp, over_http, over_mqtt};
 use crate::wire::uri::Protocol;
 
-/// Output is written when there is so much of it.
+/// Buffered output is written once it reaches this size.
 const WRITE_BYTES: usize = 64 << 10;
 
 /// Flags of `posthouse sub`.
@@ -22,13 +22,13 @@ pub(crate) struct SubArgs {
     pub(super) access: Access,
     #[command(flatten)]
     pub(super) place: PlaceArgs,
-    /// Stop after so many messages
+    /// Stop after this many messages
     #[arg(short, long, value_name = "N")]
     pub(super) count: Option<u64>,
-    /// Stop when no message has come for so long; exit code 27 if there were fewer than --count
+    /// Stop when no message has arrived for this long; exit code 27 if there were fewer than --count
     #[arg(short = 'W', long, value_name = "SECONDS")]
     timeout: Option<u32>,
-    /// MQTT: have the broker keep what comes for --client-id for so long after this ends
+    /// MQTT: keep the session of --client-id and its messages for this long after disconnecting
     #[arg(long, value_name = "SECONDS", requires = "client_id", default_value_t = 0)]
     pub(super) session: u32,
     /// Begin a stream at "first", "last", "next", a number, or an age such as 1h
@@ -60,12 +60,12 @@ pub(super) struct Printer {
     last: Instant,
 }
 
-/// Nobody reads what is printed.
+/// The reader of standard output has closed it.
 #[derive(Debug, thiserror::Error)]
 #[error("standard output is closed")]
 struct OutputClosed;
 
-/// Prints what the flags say.
+/// Subscribes and prints messages as the flags specify.
 pub(super) fn run(args: &SubArgs) -> Result<(), Failure> {
     let protocol = args.access.uri.protocol;
     args.access.check().and_then(|()| args.place.check(protocol)).map_err(Failure::Usage)?;
@@ -113,7 +113,7 @@ impl SubArgs {
 }
 
 impl Printer {
-    /// Prints a message. It has left this process after the next [`Self::flush`].
+    /// Prints a message. The output is buffered until the next [`Self::flush`].
     pub(super) fn print(&mut self, message: &Arrived<'_>) -> Result<()> {
         self.format.write(message, self.is_terminal, &mut self.pending);
         self.printed += 1;
@@ -121,7 +121,7 @@ impl Printer {
         if self.pending.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
     }
 
-    /// Writes what was printed.
+    /// Writes the buffered output.
     pub(super) fn flush(&mut self) -> Result<()> {
         if self.pending.is_empty() {
             return Ok(());
@@ -135,17 +135,17 @@ impl Printer {
         })
     }
 
-    /// How many more messages are wanted.
+    /// Returns how many more messages are wanted.
     pub(super) fn left(&self) -> u64 {
         self.wanted.map_or(u64::MAX, |wanted| wanted.saturating_sub(self.printed))
     }
 
-    /// Whether there are as many messages as wanted.
+    /// Returns whether there are as many messages as wanted.
     pub(super) fn is_enough(&self) -> bool {
         self.left() == 0
     }
 
-    /// The same, or whether none has come for too long.
+    /// Returns whether enough messages have arrived or the timeout has expired.
     pub(super) fn is_done(&self) -> bool {
         self.is_enough() || self.timeout.is_some_and(|timeout| self.last.elapsed() >= timeout)
     }

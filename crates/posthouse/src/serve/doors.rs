@@ -1,4 +1,4 @@
-//! Where clients and operators come in: listeners, the control socket, and what serves them.
+//! The listeners, the control socket, and their servers.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::{http, logging, mqtt, tls};
 /// How long connections may take to close when the broker stops.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Where clients and operators come in.
+/// The running servers for clients and operators.
 pub(super) struct Doors {
     server: Server,
     mqtt: Option<Arc<Mqtt>>,
@@ -67,7 +67,7 @@ impl Doors {
     }
 }
 
-/// Addresses that were taken, where clients are refused until the broker listens.
+/// Bound addresses. Clients are refused until the broker listens.
 pub(super) struct Sockets {
     amqp: Vec<Bound>,
     /// For AMQP with TLS.
@@ -77,7 +77,7 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
-    /// Takes all addresses of the settings.
+    /// Binds all configured addresses.
     pub(super) fn take(loaded: &Loaded) -> Result<Self, String> {
         let settings = &loaded.settings;
         let bind_all = |addresses: &[Address], flag| {
@@ -107,7 +107,7 @@ pub(super) fn let_in(
     let amqp = &settings.amqp;
     let listeners = listen_for_amqp(amqp, (sockets.amqp, sockets.amqps), tls.as_ref())?;
     if let Some(tls) = &tls {
-        // It ends with the runtime.
+        // The task ends with the runtime.
         drop(tls::follow(tls.clone()));
     }
     let http_listeners = http::listen(loaded, sockets.http)?;

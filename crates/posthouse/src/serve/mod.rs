@@ -43,7 +43,7 @@ pub(crate) fn serve(loaded: &Loaded) -> ExitCode {
         Err(error) => return cli::fail(cli::STATE, format_args!("cannot start threads: {error}")),
     };
     let ended = run(&runtime, loaded, files);
-    // Nothing is left to wait for but calls of operators, such as one that waits for other nodes.
+    // Only operators' calls can still be running, such as one that waits for other nodes.
     runtime.shutdown_background();
     match ended {
         Ok(()) => ExitCode::SUCCESS,
@@ -52,12 +52,12 @@ pub(crate) fn serve(loaded: &Loaded) -> ExitCode {
 }
 
 fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), String> {
-    // Until clients are served, a signal ends the process. By itself it would not if this is the first process of a
-    // container.
+    // Until clients are served, a signal ends the process. This needs a handler: the first process of a container has
+    // no default signal action.
     let starting = runtime.spawn(async {
         if let Ok(mut stop) = StopSignals::new() {
             stop.wait().await;
-            // As after any other stop: another code is a failure for whoever supervises it.
+            // Exit with 0 as after any other stop: a supervisor treats other codes as failures.
             std::process::exit(0);
         }
     });
@@ -95,12 +95,12 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
         }
         Ok::<(), String>(())
     })?;
-    // Its links are needed until the broker has stopped.
+    // The node's links are needed until the broker has stopped.
     node.as_ref().inspect(|node| node.stop(&broker));
     start::stop(&broker).map_err(|e| format!("the last checkpoint was not written: {e}"))
 }
 
-/// How many connections there may be.
+/// Computes the connection limits.
 fn places(loaded: &Loaded, keep: &Keep, files: Option<u64>) -> Places {
     let settings = &loaded.settings;
     let storage_files = match keep {
@@ -129,7 +129,7 @@ fn places(loaded: &Loaded, keep: &Keep, files: Option<u64>) -> Places {
     Places { sockets: max_sockets, http }
 }
 
-/// Shows a password that was made, once. With the hardened profile, warns of the user whom everybody knows.
+/// Prints a generated password, once. With the hardened profile, warns if the user `guest` exists.
 fn tell_of_users(broker: &Broker, settings: &Settings, (user, password): &(String, String)) {
     if broker.has_new_user() && settings.auth.default_pass.is_empty() {
         cli::print(&format!("made the user {user} with the password {password}, which is not shown again\n"));
@@ -137,6 +137,6 @@ fn tell_of_users(broker: &Broker, settings: &Settings, (user, password): &(Strin
     if settings.server.profile == Profile::Hardened
         && broker.authorities().users().iter().any(|user| &*user.name == "guest")
     {
-        tracing::warn!("there is still the user guest: posthouse ctl delete_user guest");
+        tracing::warn!("user guest still exists; remove it with posthouse ctl delete_user guest");
     }
 }

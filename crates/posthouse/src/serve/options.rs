@@ -28,11 +28,11 @@ fn read_definitions(path: &Path) -> Result<Vec<u8>, String> {
     Ok(document)
 }
 
-/// How many replication groups quorum queues are divided among in a cluster: so that each of its nodes leads some, and
-/// few enough for each to have much in an entry.
+/// Number of replication groups for a cluster's quorum queues: enough for each node to lead some, and few enough for
+/// each log entry to batch many changes.
 const GROUPS: GroupId = GroupId::new(6).unwrap();
 
-/// How many replication groups there are. Tests set it for a broker without a cluster; operators gain nothing by that.
+/// Returns the number of replication groups. Tests set it for a standalone broker; it has no use in production.
 fn replication_groups(settings: &Settings) -> Result<Option<GroupId>, String> {
     const VARIABLE: &str = "POSTHOUSE_REPLICATION_GROUPS";
     let Some(groups) = std::env::var_os(VARIABLE) else {
@@ -46,7 +46,7 @@ fn replication_groups(settings: &Settings) -> Result<Option<GroupId>, String> {
     number.map(Some).ok_or_else(expected)
 }
 
-/// The options of a broker with these settings, but for the nodes of its cluster.
+/// Returns the options of a broker with these settings, except for the nodes of its cluster.
 pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String> {
     let groups = replication_groups(settings)?;
     let keep = match settings.server.storage {
@@ -92,7 +92,7 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
     })
 }
 
-/// The files of a log that has little to do.
+/// Returns the options of the log's files for a profile.
 fn log_options(profile: Profile) -> WalOptions {
     match profile {
         Profile::Edge => {
@@ -106,15 +106,15 @@ fn log_options(profile: Profile) -> WalOptions {
 fn die(problem: &str) {
     tracing::error!(
         problem,
-        "the disk failed; the broker stops at once so that nothing is confirmed wrongly"
+        "the disk failed; stopping immediately to avoid confirming messages that are not persisted"
     );
     std::process::abort();
 }
 
-/// A password that nobody can guess.
+/// Generates a random password.
 fn new_password() -> Result<String, String> {
     const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
     let mut random = [0; 24];
-    getrandom::fill(&mut random).map_err(|problem| format!("the system has no random numbers: {problem}"))?;
+    getrandom::fill(&mut random).map_err(|problem| format!("cannot generate random numbers: {problem}"))?;
     Ok(random.iter().map(|byte| char::from(LETTERS[usize::from(byte % 32)])).collect())
 }

@@ -1,4 +1,4 @@
-//! A blocking AMQP 0-9-1 connection with one channel. The load generator has it set up a run; its hot loops use the
+//! A blocking AMQP 0-9-1 connection with one channel. The load generator uses it to set up a run; its hot loops use the
 //! socket and the input directly.
 
 use std::io::ErrorKind;
@@ -82,7 +82,7 @@ impl Client {
         self.write_all(&bytes)
     }
 
-    /// Sends a method on the channel and waits for the answer that `pick` accepts.
+    /// Sends a method on the channel and waits for the reply that `pick` accepts.
     pub(crate) fn call<T>(
         &mut self,
         method: &Method<'_>,
@@ -136,7 +136,7 @@ impl Client {
         })
     }
 
-    /// The error of a write that failed because the broker closed the socket: its close method, if it sent one.
+    /// Returns the error of a write that failed because the broker closed the socket: its close method, if it sent one.
     pub(crate) fn why_closed(&mut self, error: std::io::Error) -> anyhow::Error {
         let said = self.receive(0, |_| None::<()>);
         match said {
@@ -154,7 +154,7 @@ impl Client {
     }
 }
 
-/// An error when the method ends the channel, the connection or a consumer.
+/// Returns an error when the method ends the channel, the connection or a consumer.
 pub(crate) fn refuse_close(method: &Method<'_>) -> Result<()> {
     match method {
         Method::ConnectionClose { reply_code, reply_text, .. }

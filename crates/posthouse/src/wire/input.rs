@@ -9,8 +9,8 @@ use super::socket::Socket;
 /// Bytes of one read at most.
 const READ_BYTES: usize = 256 << 10;
 
-/// A packet that is not there whole moves to the front before the next read, so each is in one piece; there is always
-/// room for another read.
+/// The input buffer. An incomplete packet moves to the front before the next read, so each packet is contiguous and
+/// there is always capacity for another read.
 pub(crate) struct Input {
     bytes: Vec<u8>,
     start: usize,
@@ -18,12 +18,12 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    /// Nothing yet.
+    /// Creates an empty buffer.
     pub(crate) fn new() -> Self {
         Self { bytes: vec![0; 2 * READ_BYTES], start: 0, end: 0 }
     }
 
-    /// The unprocessed bytes.
+    /// Returns the unprocessed bytes.
     pub(crate) fn data(&self) -> &[u8] {
         &self.bytes[self.start..self.end]
     }

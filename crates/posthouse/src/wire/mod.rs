@@ -1,4 +1,4 @@
-//! How commands speak to a broker, this one or another: addresses, sockets and connections that block.
+//! Blocking clients with which commands connect to any broker: addresses, sockets and connections.
 
 pub(crate) mod amqp_client;
 pub(crate) mod input;
@@ -11,7 +11,7 @@ use std::time::Duration;
 /// How long a socket call may block before stop conditions are checked.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 
-/// How long the broker may take to answer, or to take data.
+/// How long the broker may take to respond, or to read data.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// How long the broker may take to close a connection, deliveries included.

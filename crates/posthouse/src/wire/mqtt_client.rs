@@ -1,4 +1,4 @@
-//! A blocking MQTT connection. The load generator has it set up a run; its hot loops use the socket and the input
+//! A blocking MQTT connection. The load generator uses it to set up a run; its hot loops use the socket and the input
 //! directly.
 
 use std::time::{Duration, Instant};
@@ -35,14 +35,14 @@ pub(crate) struct MqttClient {
     version: Version,
 }
 
-/// What a client wants of its connection.
+/// The options of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted<'a> {
-    /// What is spoken.
+    /// The protocol version.
     pub(crate) version: Version,
     /// The client identifier; empty for one that the broker chooses.
     pub(crate) client_id: &'a str,
-    /// Seconds within which the client says something; 0 for any time.
+    /// The keep-alive interval in seconds; 0 disables it.
     pub(crate) keep_alive_s: u16,
     /// Seconds for which the session is kept after the connection; 0 begins a new one that ends with it.
     pub(crate) expiry_s: u32,
@@ -66,7 +66,7 @@ pub(crate) fn read_qos(text: &str) -> Result<Qos, String> {
     qos.ok_or_else(|| "expected 0, 1 or 2".to_owned())
 }
 
-/// An error if the broker ends the connection.
+/// Fails if the packet is the broker's DISCONNECT.
 pub(crate) fn refuse_end(packet: &Packet<'_>) -> Result<()> {
     match packet {
         Packet::Disconnect(end) if end.kind == Kind::Disconnect => {
@@ -78,7 +78,7 @@ pub(crate) fn refuse_end(packet: &Packet<'_>) -> Result<()> {
 }
 
 impl MqttClient {
-    /// Connects and logs in. Returns what the broker agrees to.
+    /// Connects and logs in. Returns the negotiated terms too.
     pub(crate) fn connect(uri: &Uri, tls: &ClientSettings, wanted: &Wanted<'_>) -> Result<(Self, Terms)> {
         Self::open(uri, tls, wanted).with_context(|| uri.address())
     }
@@ -101,7 +101,7 @@ impl MqttClient {
             is_bridge: false,
             clean: expiry_s == 0,
             keep_alive_s,
-            // Brokers choose one for later versions only.
+            // Brokers assign an identifier only from MQTT 3.1.1 on.
             client_id: if client_id.is_empty() && version == Version::V31 { &own_id } else { client_id },
             will: None,
             login: match uri.user.is_empty() || scram.is_some() {
@@ -127,7 +127,7 @@ impl MqttClient {
         Ok((client, terms.context("expected CONNACK")?))
     }
 
-    /// Answers the broker's challenge, and checks that it knows the user, too. Its CONNACK is not taken yet.
+    /// Answers the broker's challenge and verifies the broker's proof. Leaves the CONNACK unprocessed.
     fn prove(&mut self, scram: &ScramClient, password: &[u8]) -> Result<()> {
         let mut expected = None;
         self.until(PATIENCE, |_, event, out| {
@@ -156,7 +156,7 @@ impl MqttClient {
         }
     }
 
-    /// Writes what waits.
+    /// Writes pending output.
     pub(crate) fn flush(&mut self) -> Result<()> {
         self.stream.send(&self.out).context("writing to the broker")?;
         self.out.clear();
@@ -168,8 +168,8 @@ impl MqttClient {
         self.input.fill(&self.stream)
     }
 
-    /// Has `take` look at the events that are there, until it returns true. Returns whether it did. Answers are not
-    /// written yet.
+    /// Passes the buffered events to `take` until it returns true, and returns whether it did. Replies are not written
+    /// yet.
     pub(crate) fn events(
         &mut self,
         mut take: impl FnMut(&mut Client, Event<'_>, &mut Vec<u8>) -> Result<bool>,
@@ -187,7 +187,7 @@ impl MqttClient {
         Ok(is_enough)
     }
 
-    /// The same, and waits for more events.
+    /// Works like [`Self::events`], but waits for more events.
     pub(crate) fn until(
         &mut self,
         patience: Duration,
@@ -224,7 +224,7 @@ impl MqttClient {
         })
     }
 
-    /// Sends a sign of life.
+    /// Sends PINGREQ.
     pub(crate) fn ping(&mut self) -> Result<()> {
         write_ping(&mut self.out);
         self.flush()
@@ -237,7 +237,7 @@ impl MqttClient {
             _ => self.out.extend_from_slice(&GOOD_BYE),
         }
         self.flush()?;
-        // An end of the stream is what is waited for, and an error here.
+        // Wait for the end of the stream, which `read` reports as an error.
         let deadline = Instant::now() + CLOSE_PATIENCE;
         while Instant::now() < deadline && self.read().is_ok() {
             self.input.consume(self.input.data().len());

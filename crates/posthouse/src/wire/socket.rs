@@ -13,7 +13,7 @@ use posthouse_tls::pieces;
 use super::uri::Uri;
 use super::{PATIENCE, TICK};
 
-/// Bytes of one read: less than readers have room for, so that no decrypted byte stays behind.
+/// Bytes of one read: less than the readers' free capacity, so that no decrypted byte stays behind.
 const READ_BYTES: usize = 192 << 10;
 /// Bytes that may wait to be encrypted and written.
 const WRITE_BYTES: usize = 256 << 10;
@@ -53,7 +53,7 @@ impl Socket {
         Self { tcp, tls: Some(RefCell::new(Tls { connection, encrypted })) }.ticking()
     }
 
-    /// The same, whatever certificate the broker shows: for measurements.
+    /// Connects without verifying the broker's certificate, for measurements.
     pub(crate) fn connect_to_anybody(uri: &Uri) -> Result<Self> {
         Self::connect(uri, &ClientSettings { accepts_any: true, ..ClientSettings::default() })
     }
@@ -81,14 +81,14 @@ impl Socket {
             if has_progressed {
                 last_progress = Instant::now();
             } else if last_progress.elapsed() > PATIENCE {
-                let text = format!("the broker has taken no data for {} s", PATIENCE.as_secs());
+                let text = format!("the broker has read no data for {} s", PATIENCE.as_secs());
                 return Err(io::Error::new(ErrorKind::TimedOut, text));
             }
         }
         Ok(())
     }
 
-    /// Writes as much as the socket takes now, where it does not block; 0 when that is nothing.
+    /// Writes as much as a non-blocking socket accepts now; 0 if it accepts nothing.
     pub(crate) fn write_now(&self, bytes: &[u8]) -> io::Result<usize> {
         let mut stream = self;
         loop {
@@ -100,19 +100,19 @@ impl Socket {
         }
     }
 
-    /// The socket without TLS.
+    /// Returns the socket without TLS.
     pub(crate) fn tcp(&self) -> &TcpStream {
         &self.tcp
     }
 
-    /// Whether encrypted bytes wait for the socket.
+    /// Returns whether encrypted bytes wait for the socket.
     pub(crate) fn has_unsent(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.borrow().connection.wants_write())
     }
 }
 
 impl Tls {
-    /// Writes what waits; returns whether nothing is left.
+    /// Writes pending output; returns whether all of it was written.
     fn flush(&mut self, mut socket: &TcpStream) -> io::Result<bool> {
         while self.connection.wants_write() {
             match self.connection.write_tls(&mut socket) {
@@ -137,7 +137,7 @@ impl Tls {
             filled = end;
         }
         match (filled, bytes) {
-            // A part of a record, or nothing but a message of TLS itself.
+            // A partial record, or only a TLS control message.
             (0, 1..) => Err(ErrorKind::WouldBlock.into()),
             _ => Ok(filled),
         }

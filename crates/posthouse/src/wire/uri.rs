@@ -1,7 +1,7 @@
 //! Brokers' addresses: `amqp://user:password@host:port/vhost`, parts percent-encoded and optional. An `s` more, as in
 //! `amqps://`, is for TLS.
 
-/// What is spoken to a broker.
+/// The protocol of a broker address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Protocol {
     /// AMQP 0-9-1.
@@ -24,11 +24,11 @@ const SCHEMES: [(&str, Protocol, bool, u16); 5] = [
 /// A broker's address and the credentials.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Uri {
-    /// What it speaks there.
+    /// The protocol of the scheme.
     pub(crate) protocol: Protocol,
     /// Name or address; an IPv6 address without brackets.
     pub(crate) host: String,
-    /// Whether it is spoken to with TLS.
+    /// Whether the scheme uses TLS.
     pub(crate) is_secure: bool,
     /// The scheme's usual port by default.
     pub(crate) port: u16,
@@ -41,7 +41,7 @@ pub(crate) struct Uri {
 }
 
 impl Uri {
-    /// Host and port, for messages.
+    /// Returns host and port, for messages.
     pub(crate) fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }

@@ -24,7 +24,7 @@ impl Broker {
         Self::start_with(data_dir, "none")
     }
 
-    /// Starts one that imports a file of definitions.
+    /// Starts a broker that imports a file of definitions.
     fn start_with(data_dir: &Path, definitions: &str) -> Self {
         let mut child = Command::new(env!("CARGO_BIN_EXE_posthouse"))
             .args([
@@ -64,14 +64,14 @@ impl Broker {
         self.command().args(words).output().unwrap()
     }
 
-    /// The output of a command that must succeed.
+    /// Returns the output of a command that must succeed.
     fn ok(&self, words: &[&str]) -> String {
         let output = self.ctl(words);
         assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Exit code and message of one that must fail.
+    /// Runs a command that must fail; returns its exit code and message.
     fn fails(&self, words: &[&str]) -> (i32, String) {
         let output = self.ctl(words);
         let text = String::from_utf8(output.stderr).unwrap();
@@ -91,7 +91,7 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        // It has exited already after a stop.
+        // The process has exited already after a `stop`.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -131,14 +131,14 @@ fn consume(queue: &str) -> Method<'_> {
     Consume { no_ack: true, ..Consume::from(queue) }.method()
 }
 
-/// The text with which the broker closes the channel, or nothing.
+/// Returns the text with which the broker closes the channel, or nothing.
 fn outcome(client: &mut Peer, channel: u16, method: &Method<'_>) -> Option<String> {
     client.open_channel(channel);
     client.send(channel, method);
     refusal(client, channel)
 }
 
-/// The text of the refusal that comes next on the channel, or nothing when it is another answer.
+/// Returns the text of the refusal that comes next on the channel, or nothing when it is another answer.
 fn refusal(client: &mut Peer, channel: u16) -> Option<String> {
     let answer = client.method(channel);
     let Method::ChannelClose { reply_code, reply_text, .. } = answer.get() else { return None };
@@ -211,7 +211,7 @@ fn permissions_are_checked_where_rabbitmq_checks_them() {
     broker.stop();
 }
 
-/// The text with which the broker closes the channel after a publish, or nothing when it confirms it.
+/// Returns the text with which the broker closes the channel after a publish, or nothing when it confirms it.
 fn publish_outcome(client: &mut Peer, channel: u16, exchange: &str) -> Option<String> {
     client.open_channel(channel);
     client.select_confirms(channel);
@@ -292,7 +292,7 @@ fn changes_by_ctl_apply_at_once_and_survive_a_restart() {
     assert_eq!(output.status.code(), Some(1), "no broker runs");
 }
 
-/// The rows of a listing with these columns.
+/// Returns the rows of a listing with these columns.
 fn listed(broker: &Broker, command: &str, columns: &str) -> Vec<serde_json::Value> {
     serde_json::from_str(&broker.ok(&[command, "--formatter=json", "--columns", columns])).unwrap()
 }

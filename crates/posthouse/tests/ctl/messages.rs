@@ -19,7 +19,7 @@ impl Broker {
         child.wait_with_output().unwrap()
     }
 
-    /// The messages that `get` shows, with these columns.
+    /// Returns the messages that `get` shows, with these columns.
     fn got(&self, words: &[&str], columns: &str) -> Vec<Value> {
         let text = self.ok(&[&["get", "--formatter", "json", "--columns", columns], words].concat());
         serde_json::from_str(&text).unwrap()
@@ -35,7 +35,7 @@ impl Broker {
 }
 
 #[test]
-fn published_messages_survive_a_crash_and_have_what_was_asked_for() {
+fn published_messages_survive_a_crash_with_their_properties() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::start(&dir.path().join("data"));
     broker.declare("q", &[]);
@@ -79,7 +79,7 @@ fn bodies_come_from_standard_input_files_and_lines() {
     let shown = |payload: &str, encoding: &str| json!({"payload": payload, "payload_encoding": encoding});
     let texts = ["one", "", "two", "from a file\n", "from a file\n"].map(|text| shown(text, "string"));
     assert_eq!(rows, [&[shown("/wAK", "base64")], &texts[..]].concat());
-    // More than one request takes.
+    // More than fits into one request.
     let words = ["publish", "repeated", "--lines", "--count", "9000", "--formatter", "json"];
     let repeated = broker.feed(&words, b"a\nb\n");
     assert!(repeated.status.success());
@@ -113,7 +113,7 @@ fn getting_changes_nothing_until_it_acknowledges() {
 }
 
 #[test]
-fn messages_that_no_queue_takes_are_errors_with_a_reason() {
+fn failed_publishes_report_a_reason() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::start(&dir.path().join("data"));
     let overflow = ("x-overflow", FieldValue::string("reject-publish"));

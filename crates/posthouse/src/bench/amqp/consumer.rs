@@ -21,13 +21,13 @@ pub(crate) struct Acks {
     every: u64,
     /// Whether they are rejected instead, without requeueing them.
     rejects: bool,
-    /// Deliveries since the last one.
+    /// Deliveries since the last acknowledgement.
     pending: u64,
     last: u64,
 }
 
 impl Acks {
-    /// One acknowledgement for `every` so many deliveries, or a rejection.
+    /// Acknowledges, or rejects, once per `every` deliveries.
     pub(crate) fn new(every: u64, rejects: bool) -> Self {
         Self { every, rejects, pending: 0, last: 0 }
     }
@@ -55,7 +55,7 @@ impl Acks {
 }
 
 impl Consumer {
-    /// A connection whose deliveries are read by `parser`.
+    /// Creates a connection whose deliveries are read by `parser`.
     pub(crate) fn new(client: Client, parser: Parser, acks: Option<Acks>) -> Self {
         Self { client, parser, acks }
     }

@@ -7,7 +7,7 @@ use posthouse_model::field::FieldTable;
 use super::plan::{Exchange, Plan, Roles};
 use crate::wire::amqp_client::Client;
 
-/// Declares exchange, queues and bindings. Those of an earlier run are deleted first, unless this run only consumes
+/// Declares exchange, queues and bindings. Leftovers of an earlier run are deleted first, unless this run only consumes
 /// their messages.
 pub(crate) fn declare(client: &mut Client, plan: &Plan) -> Result<()> {
     let exchange = plan.exchange_name();
@@ -69,7 +69,7 @@ pub(crate) fn declare_queue(
     client.call(&method, |m| matches!(m, Method::QueueDeclareOk { .. }).then_some(()))
 }
 
-/// The declaration of a queue with the plan's settings.
+/// Returns the declaration of a queue with the plan's settings.
 pub(crate) fn queue_declaration<'a>(plan: &Plan, queue: &'a str, arguments: FieldTable) -> Method<'a> {
     Method::QueueDeclare {
         queue,

@@ -25,7 +25,7 @@ const REDELIVERED_AT: usize = DELIVERY_TAG_AT + 8;
 /// No template is made of larger deliveries, which are rarely in the buffer as a whole.
 const LEARNED_BYTES: usize = 64 << 10;
 
-/// The consumer tag for queue number `queue`, below 100,000.
+/// Returns the consumer tag for queue number `queue`, below 100,000.
 pub(crate) fn consumer_tag(queue: usize) -> String {
     format!("q{queue:05}")
 }
@@ -137,7 +137,7 @@ impl Parser {
         }
         let Method::BasicDeliver { consumer_tag, delivery_tag, .. } = method else { return Ok(()) };
         let queue = queue_of(consumer_tag.as_bytes()).filter(|queue| *queue < self.learned.len());
-        let Some(queue) = queue else { bail!("delivery for consumer {consumer_tag:?}, which we have not") };
+        let Some(queue) = queue else { bail!("delivery for unknown consumer {consumer_tag:?}") };
         let learn = self.learned[queue].stale || self.learned[queue].bytes.is_empty();
         let frames = (learn && self.size <= LEARNED_BYTES).then(|| {
             let mut frames = Vec::with_capacity(self.size + 200);
@@ -315,7 +315,7 @@ mod tests {
         let mut stream = Vec::new();
         deliver(&mut stream, 7, 1, 16, 100, false);
         let error = parse(&stream, 16, 1_000).unwrap_err().to_string();
-        assert_eq!(error, "delivery for consumer \"q00007\", which we have not");
+        assert_eq!(error, "delivery for unknown consumer \"q00007\"");
         let mut stream = Vec::new();
         write_frame(&mut stream, FrameKind::Body, CHANNEL, b"x");
         assert_eq!(parse(&stream, 1, 1_000).unwrap_err().to_string(), "content without basic.deliver");

@@ -30,7 +30,7 @@ pub(crate) struct AmqpArgs {
     /// Seconds not measured at the start
     #[arg(long, value_name = "S", default_value_t = 1.0)]
     warmup: f64,
-    /// Publish exactly so many messages, however long it takes, and measure all of it
+    /// Publish exactly this many messages, however long it takes, and measure the whole run
     #[arg(long, value_name = "N")]
     messages: Option<u64>,
     /// Messages per second of all producers together
@@ -39,7 +39,7 @@ pub(crate) struct AmqpArgs {
     /// Durable queues and delivery mode 2
     #[arg(long)]
     persistent: bool,
-    /// Publisher confirms with so many outstanding per producer
+    /// Publisher confirms with this many outstanding per producer
     #[arg(long, value_name = "N")]
     confirm: Option<u32>,
     /// Acknowledge once per N deliveries (default 100)
@@ -72,13 +72,13 @@ pub(crate) struct AmqpArgs {
     /// Publish to queues that dead-letter each message, for this reason, and consume where the dead letters go
     #[arg(long, value_name = "REASON", conflicts_with_all = ["publish_only", "consume_only", "backlog"])]
     dead_letter: Option<DeadLetter>,
-    /// Give every message an x-delay of so many milliseconds; latencies are what comes on top of it
+    /// Give every message an x-delay of this many milliseconds; latencies exclude the delay
     #[arg(long, value_name = "MS")]
     delay: Option<u64>,
     /// Only publish, and leave the queues behind
     #[arg(long, conflicts_with_all = ["consume_only", "backlog"])]
     publish_only: bool,
-    /// Only consume what an earlier --publish-only left: --messages of it, or what comes within --seconds
+    /// Only consume the backlog of an earlier --publish-only: --messages of it, or for --seconds
     #[arg(long, conflicts_with = "backlog")]
     consume_only: bool,
     /// Publish --messages first, then consume them: both rates
@@ -87,7 +87,7 @@ pub(crate) struct AmqpArgs {
     /// Leave the queues behind
     #[arg(long)]
     keep: bool,
-    /// Start of queue and exchange names (default: unique for this process)
+    /// Prefix of queue and exchange names (default: unique for this process)
     #[arg(long, value_name = "TEXT")]
     name: Option<String>,
     /// Measure send to receive (and with --confirm, send to confirm)
@@ -192,7 +192,7 @@ impl AmqpArgs {
         Ok(())
     }
 
-    /// How many deliveries are acknowledged at once, none with automatic acknowledgement, and how many may be
+    /// Returns how many deliveries are acknowledged at once, none with automatic acknowledgement, and how many may be
     /// outstanding.
     fn acknowledgements(&self) -> Result<(Option<u64>, u16), String> {
         let by_prefetch = || self.prefetch.map_or(100, |n| u64::from(n).clamp(1, 100));

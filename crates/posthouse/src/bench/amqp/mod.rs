@@ -1,4 +1,4 @@
-//! Loads a broker of AMQP 0-9-1: its flags, its connections, and what they publish and consume.
+//! The AMQP 0-9-1 load generator: flags, connections, producers and consumers.
 
 pub(super) mod consumer;
 pub(super) mod declarations;

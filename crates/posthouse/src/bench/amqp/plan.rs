@@ -45,17 +45,17 @@ pub(crate) enum Exchange {
 pub(crate) enum Workload {
     /// Messages.
     Messages,
-    /// Idle connections, so many.
+    /// This many idle connections.
     Connections(usize),
-    /// Declarations, so many.
+    /// This many queue declarations.
     Declares(usize),
-    /// Bindings of one queue, so many.
+    /// This many bindings of one queue.
     Bindings(usize),
-    /// Queues with a message each that expires, so many.
+    /// This many queues, each with one expiring message.
     Expiring(usize),
 }
 
-/// See the module.
+/// The validated parameters of a run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     /// The broker.
@@ -70,7 +70,7 @@ pub(crate) struct Plan {
     pub(crate) size: usize,
     /// Measured seconds.
     pub(crate) seconds: f64,
-    /// Seconds before.
+    /// Seconds of warm-up.
     pub(crate) warmup: f64,
     /// Exact count, all producers together.
     pub(crate) messages: Option<u64>,
@@ -92,7 +92,7 @@ pub(crate) struct Plan {
     pub(crate) keys: usize,
     /// Priorities that messages have in turn; 1 for none.
     pub(crate) priorities: usize,
-    /// Groups that messages are of in turn; 0 for none.
+    /// Number of message groups, assigned in turn; 0 for none.
     pub(crate) groups: usize,
     /// Whether each message has a deduplication header of its own.
     pub(crate) unique: bool,
@@ -100,11 +100,11 @@ pub(crate) struct Plan {
     pub(crate) dead_letter: Option<DeadLetter>,
     /// `x-delay` of every message, in milliseconds.
     pub(crate) delay_ms: Option<u64>,
-    /// Which halves.
+    /// Whether the run publishes, consumes, or both.
     pub(crate) roles: Roles,
     /// Leave queues behind.
     pub(crate) keep: bool,
-    /// Start of names.
+    /// Prefix of queue and exchange names.
     pub(crate) name: String,
     /// Measure latencies.
     pub(crate) latency: bool,
@@ -112,27 +112,27 @@ pub(crate) struct Plan {
     pub(crate) broker_pid: Option<u32>,
     /// JSON summary.
     pub(crate) json: bool,
-    /// Messages or something else.
+    /// The kind of run.
     pub(crate) workload: Workload,
 }
 
 impl Plan {
-    /// Queue number `queue`, as long as every other's name.
+    /// Returns the name of queue number `queue`. All names have the same length.
     pub(crate) fn queue_name(&self, queue: usize) -> String {
         format!("{}-{queue:05}", self.name)
     }
 
-    /// The queue where dead letters of queue number `queue` go.
+    /// Returns the queue where dead letters of queue number `queue` go.
     pub(crate) fn letters_name(&self, queue: usize) -> String {
         format!("{}-letters-{queue:05}", self.name)
     }
 
-    /// The queue from which consumers get the messages of queue number `queue`.
+    /// Returns the queue from which consumers get the messages of queue number `queue`.
     pub(crate) fn consumed_name(&self, queue: usize) -> String {
         if self.dead_letter.is_some() { self.letters_name(queue) } else { self.queue_name(queue) }
     }
 
-    /// The arguments of queue number `queue`.
+    /// Returns the arguments of queue number `queue`.
     pub(crate) fn arguments_of(&self, queue: usize) -> FieldTable {
         let mut arguments = self.queue_args.clone();
         let Some(reason) = self.dead_letter else { return arguments };
@@ -147,7 +147,7 @@ impl Plan {
         arguments
     }
 
-    /// The exchange's name on the wire.
+    /// Returns the exchange's name on the wire.
     pub(crate) fn exchange_name(&self) -> String {
         match &self.exchange {
             Exchange::Default => String::new(),
@@ -156,12 +156,12 @@ impl Plan {
         }
     }
 
-    /// Whether the queues are streams, of which every consumer gets every message.
+    /// Returns whether the queues are streams, of which every consumer gets every message.
     pub(crate) fn reads_stream(&self) -> bool {
         self.queue_args.get("x-queue-type") == Some(&FieldValue::string("stream"))
     }
 
-    /// The arguments of a consumer. One of a stream begins at its beginning.
+    /// Returns the arguments of a consumer. A stream consumer starts at the first message.
     pub(crate) fn consumer_arguments(&self) -> FieldTable {
         if !self.reads_stream() {
             return FieldTable::default();
@@ -169,24 +169,24 @@ impl Plan {
         FieldTable(vec![("x-stream-offset".to_owned(), FieldValue::string("first"))])
     }
 
-    /// Whether every queue gets every message.
+    /// Returns whether every queue gets every message.
     pub(crate) fn is_fanout(&self) -> bool {
         matches!(&self.exchange, Exchange::Own("fanout"))
             || matches!(&self.exchange, Exchange::Existing(name) if name == "amq.fanout")
     }
 
-    /// The queue that producer `producer` reaches with its route `route`.
+    /// Returns the queue that producer `producer` reaches with its route `route`.
     pub(crate) fn queue_of(&self, producer: usize, route: usize) -> usize {
         (producer * self.keys + route) % self.queues
     }
 
-    /// The number of series among a producer's messages to a queue. Messages belong to them in turn, and order is
-    /// checked within each.
+    /// Returns the number of series among a producer's messages to a queue. Messages belong to them in turn, and order
+    /// is checked within each.
     pub(crate) fn series(&self) -> usize {
         self.priorities.max(self.groups)
     }
 
-    /// The messages producer `producer` is to publish, if an exact count was asked for.
+    /// Returns the messages producer `producer` is to publish, if an exact count was asked for.
     pub(crate) fn quota(&self, producer: usize) -> Option<u64> {
         let (all, of) = (self.messages?, self.producers as u64);
         Some(all / of + u64::from((producer as u64) < all % of))

@@ -18,12 +18,12 @@ pub(crate) struct Producer<'a> {
 }
 
 impl<'a> Producer<'a> {
-    /// A publisher on this connection.
+    /// Creates a publisher on this connection.
     pub(crate) fn new(client: Client, any_queue: Option<&'a str>) -> Self {
         Self { client, any_queue }
     }
 
-    /// Without confirms: waits for the reply to a method that was sent after all messages.
+    /// Waits for the reply to a method sent after all messages. Used when confirms are off.
     fn see_all_taken(&mut self) -> Result<()> {
         let Some(queue) = self.any_queue else {
             let any = Method::BasicQos { prefetch_size: 0, prefetch_count: 0, global: false };

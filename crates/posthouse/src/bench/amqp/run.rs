@@ -152,7 +152,7 @@ impl<'s> Run<'s> {
         Ok(self.phases.spawn(scope, ready, Consuming::finish))
     }
 
-    /// Consumers that reject everything, so that it is dead-lettered.
+    /// Spawns consumers that reject everything, so that it is dead-lettered.
     fn spawn_rejecters(&self, scope: &'s Scope<'s, '_>) -> Result<Handles<'s, Seen>> {
         let counters = self.shared.rejecters.iter().enumerate();
         let ready: Vec<_> = counters.map(|(i, counter)| self.rejecter(i, counter)).collect::<Result<_>>()?;
@@ -189,7 +189,8 @@ impl<'s> Run<'s> {
         Publishing::new(Producer::new(client, Some(&self.names[0])), template, task)
     }
 
-    /// The queues of consumer `number`. With fewer consumers than queues each takes several, with more they share.
+    /// Returns the queues of consumer `number`. With fewer consumers than queues each takes several, with more they
+    /// share.
     fn queues_of(&self, number: usize) -> Vec<usize> {
         let (consumers, queues) = (self.plan.consumers, self.plan.queues);
         (0..queues).filter(|queue| queue % consumers == number || number % queues == *queue).collect()
@@ -209,7 +210,7 @@ impl<'s> Run<'s> {
         self.taker(names, self.plan.prefetch.max(PREFETCH), Some(every), true, counter)
     }
 
-    /// A connection that takes messages from these queues.
+    /// Opens a connection that consumes from these queues.
     fn taker(
         &self,
         names: Vec<String>,
@@ -248,7 +249,7 @@ impl<'s> Run<'s> {
         Consuming::new(Consumer::new(client, parser, acks), task)
     }
 
-    /// How many messages of a producer go to its route.
+    /// Returns how many messages of a producer go to its route.
     fn on_route(&self, sent: u64, route: usize) -> u64 {
         let keys = self.plan.keys as u64;
         sent / keys + u64::from((route as u64) < sent % keys)
@@ -271,7 +272,7 @@ impl<'s> Run<'s> {
         published.iter().enumerate().map(of_producer).sum()
     }
 
-    /// How many times each message of a queue is delivered.
+    /// Returns how many times each message of a queue is delivered.
     fn readers_of(&self, queue: usize) -> u64 {
         if !self.plan.reads_stream() {
             return 1;
@@ -279,7 +280,7 @@ impl<'s> Run<'s> {
         (0..self.plan.consumers).filter(|consumer| self.queues_of(*consumer).contains(&queue)).count() as u64
     }
 
-    /// The numbers of messages that producer `producer` sent to a queue: (accepted, refused).
+    /// Returns the numbers of messages that producer `producer` sent to a queue: (accepted, refused).
     fn sent_to(&self, published: &[Published], producer: usize, queue: usize) -> Option<(u64, u64)> {
         let Published { sent, refused, .. } = published.get(producer)?;
         if self.plan.is_fanout() {
@@ -291,7 +292,7 @@ impl<'s> Run<'s> {
         Some((sent.saturating_sub(*refused), *refused))
     }
 
-    /// The part of the messages sent to a queue that belongs to a series: (accepted, refused).
+    /// Returns the part of the messages sent to a queue that belongs to a series: (accepted, refused).
     fn of_series(&self, (accepted, refused): (u64, u64), series: usize) -> (u64, u64) {
         let (sent, of) = (accepted + refused, self.plan.series() as u64);
         let sent = sent / of + u64::from((series as u64) < sent % of);
@@ -316,7 +317,7 @@ impl<'s> Run<'s> {
                 let seen: Vec<&Stream> = streams.iter().map(|streams| &streams[at]).collect();
                 let sent = self.sent_to(published, producer, queue);
                 let sent = sent.map(|sent| self.of_series(sent, series));
-                // The consumers of a queue share its messages; those of a stream get all of them each.
+                // The consumers of a queue share its messages; each consumer of a stream receives all of them.
                 let readers = if self.plan.reads_stream() { 1 } else { seen.len().max(1) };
                 seen.chunks(readers).for_each(|seen| total.add(judge(seen, sent)));
             }

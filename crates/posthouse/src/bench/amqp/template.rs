@@ -220,7 +220,7 @@ mod tests {
 
     use super::*;
 
-    /// (routing key, producer, sequence, time) of every message of the bytes.
+    /// Parses (routing key, producer, sequence, time) of every message in the bytes.
     fn messages(mut bytes: &[u8], size: usize) -> Vec<(String, u16, u64, u64)> {
         let mut out = Vec::new();
         let (mut key, mut body, mut priority) = (String::new(), Vec::new(), 0);

@@ -37,7 +37,7 @@ pub(crate) struct Bindings {
 }
 
 impl Bindings {
-    /// As lines for a reader.
+    /// Formats the result as text.
     pub(crate) fn to_text(&self) -> String {
         let mut text = String::new();
         for (name, rate) in [
@@ -81,19 +81,20 @@ pub(crate) fn run(plan: &Plan, n: usize) -> Result<Bindings> {
     Ok(Bindings { count: n, binds_per_s, publishes_per_s, unbinds_per_s, delete_s, rss_bytes_each })
 }
 
-/// The rate per second at which `work` processes `n` items.
+/// Returns the rate per second at which `work` processes `n` items.
 fn rate(n: usize, work: impl FnOnce() -> Result<()>) -> Result<f64> {
     let start = Instant::now();
     work()?;
     Ok(n as f64 / start.elapsed().as_secs_f64().max(1e-9))
 }
 
-/// The binding key number `i`.
+/// Returns the binding key number `i`.
 fn pattern(i: usize) -> String {
     format!("site{}.device{i}.*", i % 1_000)
 }
 
-/// The routing key of message number `message`, which no other has: [`pattern`] `i` matches it and no other does.
+/// Returns the routing key of message number `message`, which no other has: [`pattern`] `i` matches it and no other
+/// does.
 fn matching_key(i: usize, message: usize) -> String {
     format!("site{}.device{i}.{message}", i % 1_000)
 }
@@ -130,7 +131,7 @@ fn publish(client: &mut Client, queue: &str, exchange: &str, n: usize) -> Result
     Ok(())
 }
 
-/// Removes the first `n` bindings; `queue.unbind` always has an answer.
+/// Removes the first `n` bindings; `queue.unbind` always has a reply.
 fn unbind(client: &mut Client, queue: &str, exchange: &str, n: usize) -> Result<()> {
     const AHEAD: usize = 4_096;
     let mut bytes = Vec::new();

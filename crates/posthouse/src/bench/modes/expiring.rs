@@ -37,7 +37,7 @@ pub(crate) struct Expiring {
 }
 
 impl Expiring {
-    /// As lines for a reader.
+    /// Formats the result as text.
     pub(crate) fn to_text(&self) -> String {
         let mut text = format!(
             "{:<16}{} of {} messages dead-lettered, the latest {:.1} ms after its time\n",
@@ -49,7 +49,7 @@ impl Expiring {
         text
     }
 
-    /// The error, if dead letters are missing.
+    /// Returns the error, if dead letters are missing.
     pub(crate) fn complaint(&self) -> Option<String> {
         let (arrived, queues) = (self.arrived, self.queues);
         (arrived != queues as u64)

@@ -24,7 +24,7 @@ pub(crate) struct FdatasyncArgs {
         value_parser = clap::value_parser!(u64).range(1..=1 << 20)
     )]
     size: u64,
-    /// How long
+    /// Duration of the measurement
     #[arg(long, value_name = "S", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
 }

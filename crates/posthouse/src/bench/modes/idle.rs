@@ -13,10 +13,10 @@ use crate::bench::results::process::Process;
 use crate::bench::results::report::count;
 use crate::wire::amqp_client::{CHANNEL, Client, refuse_close};
 
-/// Requests sent before their answers are read.
+/// Requests sent before their replies are read.
 const PIPELINE: usize = 256;
 
-/// How fast objects were made and what each costs the broker.
+/// How fast objects were created, and their cost to the broker.
 #[derive(Serialize, Debug)]
 pub(crate) struct Objects {
     kind: &'static str,
@@ -28,7 +28,7 @@ pub(crate) struct Objects {
 }
 
 impl Objects {
-    /// As a line for a reader.
+    /// Formats the result as one line.
     pub(crate) fn to_text(&self) -> String {
         let mut text = format!(
             "{:<16}{:>14}/s  ({} in {:.3} s)\n",
@@ -87,7 +87,7 @@ impl Measure {
         Ok(Self { broker, rss, start: Instant::now() })
     }
 
-    /// Growth of the broker's memory until now for each of `n` objects, if it is watched.
+    /// Returns the growth of the broker's memory until now for each of `n` objects, if it is watched.
     pub(crate) fn rss_bytes_each(&self, n: usize) -> Result<Option<f64>> {
         let Some(broker) = &self.broker else { return Ok(None) };
         Ok(Some((broker.rss_bytes()? as f64 - self.rss as f64) / n.max(1) as f64))
@@ -104,7 +104,7 @@ impl Measure {
     }
 }
 
-/// Sends one request per name, up to [`PIPELINE`] ahead of the answers.
+/// Sends one request per name, up to [`PIPELINE`] ahead of the replies.
 pub(crate) fn pipeline<'n>(
     client: &mut Client,
     names: &'n [String],
@@ -128,7 +128,7 @@ pub(crate) fn pipeline<'n>(
     Ok(())
 }
 
-/// Waits for input and counts the answers in it.
+/// Waits for input and counts the replies in it.
 fn answers(client: &mut Client) -> Result<usize> {
     let deadline = Instant::now() + std::time::Duration::from_secs(60);
     while !client.input.fill(&client.stream)? {

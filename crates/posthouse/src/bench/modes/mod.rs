@@ -1,4 +1,4 @@
-//! Benchmarks of other things than messages per second.
+//! Benchmarks other than message throughput.
 
 pub(super) mod bindings;
 pub(super) mod expiring;

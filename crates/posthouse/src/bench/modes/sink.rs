@@ -124,7 +124,7 @@ fn answer(channel: u16, method: &Method<'_>, out: &mut Vec<u8>) -> Result<Ask> {
             write_method(out, 0, &Method::ConnectionCloseOk {});
             return Ok(Ask::End);
         }
-        other => bail!("{} is not for a sink", other.name()),
+        other => bail!("the sink does not support {}", other.name()),
     };
     write_method(out, channel, &reply);
     Ok(Ask::Nothing)

@@ -12,13 +12,13 @@ use crate::wire::uri::{self, Uri};
 /// Flags of `posthouse bench start`.
 #[derive(Args, Debug)]
 pub(crate) struct StartArgs {
-    /// Where it will listen
+    /// Address that the broker will listen on
     #[arg(long, value_name = "URI", default_value = "amqp://guest:guest@127.0.0.1:5672/", value_parser = uri::amqp)]
     uri: Uri,
-    /// Give up after so many seconds
+    /// Give up after this many seconds
     #[arg(long, value_name = "S", default_value_t = 60)]
     seconds: u64,
-    /// The command that starts it, after --
+    /// The command that starts the broker, after --
     #[arg(value_name = "COMMAND", required = true, last = true)]
     command: Vec<String>,
 }
@@ -61,7 +61,7 @@ fn wait(child: &mut Child, args: &StartArgs, begin: Instant) -> Result<Duration>
             Err(error) => error,
         };
         if let Some(status) = child.try_wait()? {
-            bail!("{} ended before it accepted: {status}", args.command.join(" "));
+            bail!("{} exited before accepting: {status}", args.command.join(" "));
         }
         if begin.elapsed().as_secs() >= args.seconds {
             return Err(error.context(format!("not accepting after {} s", args.seconds)));
@@ -72,7 +72,7 @@ fn wait(child: &mut Child, args: &StartArgs, begin: Instant) -> Result<Duration>
 
 fn stop(mut child: Child) -> Result<std::process::ExitStatus> {
     let pid = rustix::process::Pid::from_child(&child);
-    // It may have ended by itself; then there is nothing to signal.
+    // The process may have exited already.
     let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
     child.wait().context("waiting for the command")
 }
@@ -87,6 +87,6 @@ mod tests {
         let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let uri = uri::amqp(&format!("amqp://127.0.0.1:{port}")).unwrap();
         let args = StartArgs { uri, seconds: 5, command: vec!["false".into()] };
-        assert_eq!(run(&args).unwrap_err().to_string(), "false ended before it accepted: exit status: 1");
+        assert_eq!(run(&args).unwrap_err().to_string(), "false exited before accepting: exit status: 1");
     }
 }

@@ -83,7 +83,7 @@ fn connect(args: &MqttArgs, role: &str, number: usize, expiry_s: u32) -> Result<
 }
 
 fn delete_sessions(args: &MqttArgs) -> Result<()> {
-    // A clean session replaces the one that was kept.
+    // A clean session replaces the persistent one.
     (0..args.subscribers).try_for_each(|number| connect(args, SUBSCRIBER, number, 0)?.0.close())
 }
 
@@ -163,14 +163,14 @@ impl<'s> Run<'s> {
         })
     }
 
-    /// The topics of a subscriber.
+    /// Returns the topics of a subscriber.
     pub(super) fn topics_of(&self, subscriber: usize) -> Vec<String> {
         let topics = (0..self.args.topics).filter(|&topic| self.args.is_subscribed(subscriber, topic));
         topics.map(|topic| self.args.topic(topic)).collect()
     }
 
-    /// What a publisher is to do. It waits for subscribers, because a broker drops what these are too slow for, also
-    /// after it was acknowledged.
+    /// Returns a publisher's task. The publisher waits for subscribers, because a broker drops messages for slow
+    /// subscribers even after acknowledging them.
     pub(super) fn publishing(&self, number: usize, window: Option<Window>) -> publishing::Task<'s> {
         let args = self.args;
         let max = u64::from(args.ahead()) * args.publishers as u64;
@@ -184,7 +184,7 @@ impl<'s> Run<'s> {
         }
     }
 
-    /// What a subscriber is to do.
+    /// Returns a subscriber's task.
     pub(super) fn consuming(&self, number: usize) -> consuming::Task<'s> {
         consuming::Task {
             latency: self.args.latency,
@@ -199,7 +199,7 @@ impl<'s> Run<'s> {
         let expiry_s = if args.sessions { SESSION_S } else { 0 };
         let (mut client, _) = connect(args, SUBSCRIBER, number, expiry_s)?;
         let options = SubscribeOptions { qos: args.qos, ..SubscribeOptions::default() };
-        // A packet has at most so many filters.
+        // The number of filters in a packet is limited.
         for some in self.topics_of(number).chunks(posthouse_mqtt::packet::FILTERS_MAX) {
             client.subscribe(some, options, |_, _, _| Ok(()))?;
         }

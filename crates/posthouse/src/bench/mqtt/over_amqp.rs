@@ -1,4 +1,4 @@
-//! Publishers and subscribers that speak AMQP 0-9-1, to measure the way from one protocol to the other.
+//! AMQP 0-9-1 publishers and subscribers, to measure delivery from one protocol to the other.
 
 use anyhow::Result;
 use posthouse_amqp::method::Method;
@@ -20,12 +20,12 @@ use crate::wire::uri::Uri;
 /// The exchange of MQTT's topics.
 const EXCHANGE: &str = "amq.topic";
 
-/// Deliveries that a consumer has at a time, and acknowledges at once.
+/// A consumer's prefetch count and acknowledgement batch size.
 const PREFETCH: u16 = 1_000;
 const ACK_EVERY: u64 = 100;
 
 impl<'s> Run<'s> {
-    /// A publisher, with confirms if messages are to be acknowledged.
+    /// Creates a publisher, with confirms if messages are to be acknowledged.
     pub(super) fn producer(
         &self,
         uri: &Uri,
@@ -52,7 +52,7 @@ impl<'s> Run<'s> {
         Publishing::new(Producer::new(client, None), template, task)
     }
 
-    /// A subscriber: a queue of its own, which acknowledges if subscriptions are to.
+    /// Creates a subscriber with its own queue. It acknowledges deliveries if the QoS requires that.
     pub(super) fn consumer(&self, uri: &Uri, number: usize) -> Result<Consuming<'s, Consumer>> {
         let args = self.args;
         let mut client = Client::open(uri)?;

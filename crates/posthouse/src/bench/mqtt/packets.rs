@@ -1,5 +1,5 @@
-//! Publishes that are made beforehand: a buffer of many packets of equal length, in which only identifier, sequence and
-//! time are patched before it is written.
+//! Pre-built publishes: a buffer of many packets of equal length, in which only identifier, sequence and time are
+//! patched before it is written.
 
 use std::ops::Range;
 
@@ -14,7 +14,7 @@ const WRITE_BYTES: usize = 128 << 10;
 /// Packet identifiers are from 1 to this.
 pub(super) const ID_MAX: u64 = 65_535;
 
-/// The packet identifier of message number `sequence`, from 0.
+/// Returns the packet identifier of message number `sequence`, from 0.
 pub(super) fn id_of(sequence: u64) -> u16 {
     (sequence % ID_MAX) as u16 + 1
 }

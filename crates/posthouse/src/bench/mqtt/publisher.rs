@@ -14,7 +14,7 @@ use crate::wire::socket::Socket;
 pub(super) struct Publisher {
     /// Its connection.
     pub(super) client: MqttClient,
-    /// What is spoken.
+    /// The protocol version.
     pub(super) version: Version,
 }
 
@@ -55,7 +55,7 @@ impl Publishes for Publisher {
     }
 }
 
-/// The number of the message, from 1, that has this identifier and is not before `oldest`.
+/// Returns the number of the message, from 1, that has this identifier and is not before `oldest`.
 fn tag_of(id: u16, oldest: u64) -> u64 {
     oldest + (u64::from(id) + ID_MAX - u64::from(id_of(oldest - 1))) % ID_MAX
 }
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn identifiers_stand_for_the_next_message_that_has_them() {
+    fn packet_id_maps_to_the_next_message_with_that_id() {
         for (tag, oldest) in
             [(1, 1), (65_535, 60_000), (65_536, 60_000), (200_000, 199_999), (131_070, 70_000)]
         {

@@ -15,7 +15,7 @@ use crate::wire::socket::Socket;
 pub(super) struct Subscriber<'a> {
     /// Its connection.
     pub(super) client: MqttClient,
-    /// What is spoken.
+    /// The protocol version.
     pub(super) version: Version,
     /// A payload whose varying part is zero.
     pub(super) blank: &'a [u8],
@@ -61,7 +61,7 @@ impl Consumes for Subscriber<'_> {
     }
 }
 
-/// What verification wants to know of a message.
+/// Extracts the fields of a message that verification needs.
 fn delivery(publish: &Publish<'_>, blank: &[u8]) -> Delivery {
     let (word, sent) = payload::read(publish.payload);
     let varying = payload::varying(blank.len());

@@ -1,4 +1,4 @@
-//! What is published, who subscribes, and which connection has which topic.
+//! The MQTT workload: its flags, and the assignment of topics to connections.
 
 use clap::Args;
 use posthouse_mqtt::packet::{Qos, Version};
@@ -11,7 +11,7 @@ use crate::wire::uri::{self, Uri};
 /// Messages that a publisher has in flight.
 const WINDOW: u32 = 100;
 
-/// Deliveries that it is ahead of subscribers.
+/// Deliveries that a publisher may be ahead of subscribers.
 const AHEAD: u32 = 10_000;
 
 /// Flags of `posthouse bench mqtt`.
@@ -41,11 +41,11 @@ pub(crate) struct MqttArgs {
     /// Quality of service of publishes and subscriptions
     #[arg(long, value_name = "0-2", default_value = "0", value_parser = read_qos)]
     pub(super) qos: Qos,
-    /// Messages in flight for each publisher (default 100); with QoS 0, deliveries that subscribers may be behind,
-    /// which are 10000 otherwise, too
+    /// Messages in flight per publisher (default 100); with QoS 0, deliveries that subscribers may lag behind
+    /// (otherwise 10000)
     #[arg(long, value_name = "N")]
     window: Option<u32>,
-    /// Subscribers have sessions that stay, which are deleted after the run
+    /// Give subscribers persistent sessions, which are deleted after the run
     #[arg(long)]
     pub(super) sessions: bool,
     /// Bytes of a payload; 16 are needed for full checking
@@ -57,7 +57,7 @@ pub(crate) struct MqttArgs {
     /// Seconds not measured at the start
     #[arg(long, value_name = "S", default_value_t = 1.0)]
     pub(super) warmup: f64,
-    /// Publish exactly so many messages, however long it takes, and measure all of it
+    /// Publish exactly this many messages, however long it takes, and measure the whole run
     #[arg(long, value_name = "N")]
     pub(super) messages: Option<u64>,
     /// Messages per second of all publishers together
@@ -66,7 +66,7 @@ pub(crate) struct MqttArgs {
     /// Measure send to receive, and with QoS 1 and 2 send to acknowledgement
     #[arg(long)]
     pub(super) latency: bool,
-    /// Start of topics and client identifiers (default: unique for this process)
+    /// Prefix of topics and client identifiers (default: unique for this process)
     #[arg(long, value_name = "TEXT")]
     name: Option<String>,
     /// Add this process's CPU time per message and memory
@@ -84,7 +84,7 @@ impl MqttArgs {
     /// Checks the flags together.
     ///
     /// # Errors
-    /// One is out of range; the text names it.
+    /// A flag is out of range; the message names it.
     pub(in crate::bench) fn check(&self) -> Result<(), String> {
         between("--publishers", self.publishers, 1, 10_000)?;
         between("--subscribers", self.subscribers, 0, 50_000)?;
@@ -106,22 +106,22 @@ impl MqttArgs {
         Ok(())
     }
 
-    /// Messages in flight for each publisher.
+    /// Returns the number of messages in flight per publisher.
     pub(super) fn window(&self) -> u32 {
         self.window.unwrap_or(if self.qos == Qos::AtMostOnce { AHEAD } else { WINDOW })
     }
 
-    /// Deliveries that each publisher may be ahead of subscribers.
+    /// Returns how many deliveries each publisher may be ahead of subscribers.
     pub(super) fn ahead(&self) -> u32 {
         if self.qos == Qos::AtMostOnce { self.window() } else { self.window().max(AHEAD) }
     }
 
-    /// The name of a topic.
+    /// Returns the name of a topic.
     pub(super) fn topic(&self, topic: usize) -> String {
         format!("{}/{topic:05}", self.prefix())
     }
 
-    /// The client identifier of a connection in this role.
+    /// Returns the client identifier of a connection in this role.
     pub(super) fn client_id(&self, role: &str, number: usize) -> String {
         format!("{}-{role}-{number}", self.prefix())
     }
@@ -130,24 +130,24 @@ impl MqttArgs {
         self.name.clone().unwrap_or_else(|| format!("posthouse-bench-{}", std::process::id()))
     }
 
-    /// The topic of a publisher.
+    /// Returns the topic of a publisher.
     pub(super) fn topic_of(&self, publisher: usize) -> usize {
         publisher % self.topics
     }
 
-    /// Whether a subscriber gets the messages of a topic. With fewer subscribers than topics each takes several, with
-    /// more each topic has several.
+    /// Returns whether a subscriber gets the messages of a topic. With fewer subscribers than topics each takes
+    /// several, with more each topic has several.
     pub(super) fn is_subscribed(&self, subscriber: usize, topic: usize) -> bool {
         topic % self.subscribers == subscriber || subscriber % self.topics == topic
     }
 
-    /// How many subscribers get each message of a publisher.
+    /// Returns how many subscribers get each message of a publisher.
     pub(super) fn readers_of(&self, publisher: usize) -> u64 {
         let topic = self.topic_of(publisher);
         (0..self.subscribers).filter(|&subscriber| self.is_subscribed(subscriber, topic)).count() as u64
     }
 
-    /// The messages that a publisher is to send, if an exact count was asked for.
+    /// Returns the messages that a publisher is to send, if an exact count was asked for.
     pub(super) fn quota(&self, publisher: usize) -> Option<u64> {
         let (all, of) = (self.messages?, self.publishers as u64);
         Some(all / of + u64::from((publisher as u64) < all % of))

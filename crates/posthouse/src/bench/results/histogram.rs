@@ -33,7 +33,7 @@ impl Histogram {
         self.max = self.max.max(nanos);
     }
 
-    /// All durations of several.
+    /// Merges several histograms into a new one.
     pub(crate) fn of_all<'h>(histograms: impl Iterator<Item = &'h Self>) -> Self {
         histograms.fold(Self::default(), |mut all, one| {
             all.merge(one);
@@ -50,17 +50,17 @@ impl Histogram {
         self.max = self.max.max(other.max);
     }
 
-    /// How many were recorded.
+    /// Returns the number of recorded durations.
     pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
-    /// The largest, exact. Zero when nothing was recorded.
+    /// Returns the exact maximum, or zero if nothing was recorded.
     pub(crate) fn max(&self) -> u64 {
         self.max
     }
 
-    /// The duration that the part `q` (0 to 1) of all does not exceed, nanoseconds. Zero when nothing was recorded.
+    /// Returns the quantile `q` (0 to 1) in nanoseconds, or zero if nothing was recorded.
     pub(crate) fn quantile(&self, q: f64) -> u64 {
         let rank = ((self.count as f64 * q).ceil() as u64).clamp(1, self.count.max(1));
         let mut seen = 0;
@@ -85,7 +85,7 @@ fn bucket(nanos: u64) -> usize {
     index.min(BUCKETS - 1)
 }
 
-/// The middle of a bucket: the inverse of [`bucket`].
+/// Returns the middle of a bucket: the inverse of [`bucket`].
 fn middle(index: usize) -> u64 {
     let octave = (index / SUB).saturating_sub(1);
     let low = ((index - octave * SUB) as u64) << octave;

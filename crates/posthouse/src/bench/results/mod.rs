@@ -1,4 +1,4 @@
-//! What comes out of a run: durations, rates, memory, and whether every message arrived.
+//! The results of a run: durations, rates, memory, and whether every message arrived.
 
 pub(super) mod histogram;
 pub(super) mod monitor;

@@ -16,7 +16,7 @@ const MEMORY: Duration = Duration::from_millis(100);
 /// A moment of a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mark {
-    /// When.
+    /// The time of the mark.
     pub(crate) at: Instant,
     /// Counters.
     pub(crate) totals: Totals,
@@ -35,7 +35,7 @@ pub(crate) struct Memory {
     pub(crate) peak: u64,
 }
 
-/// See the module.
+/// Watches a run from the main thread.
 pub(crate) struct Monitor<'a> {
     shared: &'a Shared,
     broker: Option<Process>,
@@ -54,12 +54,12 @@ impl<'a> Monitor<'a> {
         Ok(Self { shared, broker, memory, to_stderr, last_live, next_memory: last_live.at })
     }
 
-    /// This moment.
+    /// Takes a mark of the current moment.
     pub(crate) fn mark(&self) -> Result<Mark> {
         mark(self.shared, self.broker)
     }
 
-    /// The broker's memory, if it is watched.
+    /// Returns the broker's memory, if it is watched.
     pub(crate) fn memory(&self) -> Option<Memory> {
         self.broker.map(|_| self.memory)
     }

@@ -11,12 +11,12 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// This one.
+    /// Returns the current process.
     pub(crate) fn own() -> Self {
         Self { pid: std::process::id() }
     }
 
-    /// Another one, which must exist.
+    /// Returns another process, which must exist.
     pub(crate) fn of(pid: u32) -> Result<Self> {
         let process = Self { pid };
         process
@@ -25,7 +25,7 @@ impl Process {
         Ok(process)
     }
 
-    /// CPU time used so far, user and system, all threads; in steps of the kernel's clock tick (10 ms).
+    /// Returns the CPU time used so far, user and system, of all threads, in steps of the kernel's clock tick (10 ms).
     pub(crate) fn cpu(&self) -> Result<Duration> {
         let path = format!("/proc/{}/stat", self.pid);
         let stat = std::fs::read_to_string(&path).with_context(|| path.clone())?;
@@ -33,7 +33,7 @@ impl Process {
         Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
     }
 
-    /// Resident memory now, bytes.
+    /// Returns the resident memory now, bytes.
     pub(crate) fn rss_bytes(&self) -> Result<u64> {
         let path = format!("/proc/{}/statm", self.pid);
         let statm = std::fs::read_to_string(&path).with_context(|| path.clone())?;
@@ -43,8 +43,8 @@ impl Process {
     }
 }
 
-/// User and system time of a `stat` line. The command's name stands in parentheses and may hold anything, so counting
-/// starts at the last one.
+/// Parses the user and system time of a `stat` line. The command's name stands in parentheses and may hold anything, so
+/// counting starts at the last one.
 fn ticks(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(") ")?;
     let mut times = fields.split(' ').skip(11).map(|field| field.parse::<u64>().ok());

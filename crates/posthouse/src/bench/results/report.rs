@@ -99,7 +99,7 @@ impl Summary {
         })
     }
 
-    /// As lines for a reader.
+    /// Formats the summary as text.
     pub(crate) fn to_text(&self) -> String {
         let mut text =
             format!("measured {:.3} s, generator {:.2} cores\n", self.seconds, self.generator_cores);
@@ -158,12 +158,12 @@ impl Quantiles {
     }
 }
 
-/// Bytes as MiB.
+/// Converts bytes to MiB.
 pub(crate) fn mib(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
-/// A rounded number with a comma after every three digits.
+/// Formats a rounded number with thousands separators.
 pub(crate) fn count(number: f64) -> String {
     let digits = format!("{number:.0}");
     let mut text = String::with_capacity(digits.len() * 4 / 3);

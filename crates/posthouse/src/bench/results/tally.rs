@@ -37,12 +37,12 @@ pub(crate) struct Verdict {
 }
 
 impl Verdict {
-    /// Whether everything arrived once, in order, unchanged.
+    /// Returns whether everything arrived once, in order, unchanged.
     pub(crate) fn is_clean(&self) -> bool {
         self.lost + self.duplicated + self.reordered + self.corrupted == 0
     }
 
-    /// What is wrong, unless everything is right.
+    /// Describes the verification errors, if any.
     pub(crate) fn complaint(&self) -> Option<String> {
         let Self { lost, duplicated, reordered, corrupted, .. } = self;
         (!self.is_clean()).then(|| {

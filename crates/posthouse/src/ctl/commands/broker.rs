@@ -25,7 +25,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "set_log_level",
         positional: &["level"],
         answer: Answer::Done("Log level is '{level}' until the broker stops"),
-        about: "change what the broker logs until it stops",
+        about: "change the log level until the broker stops",
         details: "LEVEL is debug, info, notice, warning, error, critical, none, or directives as in the setting \
                   logging.filter.",
         ..DONE
@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command {
         name: "stop",
         answer: Answer::Done("The broker stopped"),
-        about: "stop the broker in good order, and wait for it",
+        about: "stop the broker cleanly and wait until it has stopped",
         ..DONE
     },
     Command {
@@ -45,32 +45,32 @@ pub(super) const COMMANDS: &[Command] = &[
             columns: &["name", "running", "state"],
         },
         about: "the nodes of the cluster, and whether they serve clients",
-        details: "STATE is joining until a new node has everything that all nodes have, and member from then on.",
+        details: "STATE is joining until a new node has caught up with the cluster, and member from then on.",
         ..DONE
     },
     Command {
         name: "set_cluster_name",
         positional: &["name"],
         answer: Answer::Done("Setting cluster name to {name} ..."),
-        about: "name the cluster, or a broker that is in none, for its clients and operators",
-        details: "Without one it has the name of the node that is asked.",
+        about: "set the name of the cluster or standalone broker",
+        details: "The default is the name of the node that is queried.",
         ..DONE
     },
     Command {
         name: "await_online_nodes",
         positional: &["count"],
         answer: Answer::Done("{count} nodes are online"),
-        about: "wait until so many nodes of the cluster serve clients",
-        details: "The broker of this command may be starting still. Gives up after two minutes, or --timeout.",
+        about: "wait until this many nodes of the cluster serve clients",
+        details: "The local broker may still be starting. Gives up after two minutes, or --timeout.",
         ..DONE
     },
     Command {
         name: "join_cluster",
         positional: &["node"],
         answer: Answer::Done("This node is in the cluster of {node}"),
-        about: "wait until this node has joined the cluster of another one",
+        about: "wait until this node has joined the cluster of another node",
         details: "A node joins by being started with an empty data directory and the address of a node of the cluster \
-                  in --cluster-peers. This command returns when it has all that the others have. Gives up after two \
+                  in --cluster-peers. This command returns when the node has caught up. Gives up after two \
                   minutes, or --timeout.",
         ..DONE
     },
@@ -80,8 +80,8 @@ pub(super) const COMMANDS: &[Command] = &[
         answer: Answer::Done(
             "{node} is no longer a node of the cluster. Classic queues and streams deleted with it: {queues}",
         ),
-        about: "take a node that does not run, and never will, out of the cluster",
-        details: "Its classic queues and streams are deleted, with what other nodes have for them. To keep these \
+        about: "remove a permanently stopped node from the cluster",
+        details: "Its classic queues and streams are deleted, with what other nodes hold for them. To keep these \
                   queues, without the messages that only the lost node had, start a node of the same name with an \
                   empty data directory instead.",
         ..DONE
@@ -90,7 +90,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "check_if_node_is_quorum_critical",
         answer: Answer::Done("All quorum queues can do without this node"),
         about: "whether quorum queues need this node now; fails if so",
-        details: "Before this node is stopped: without a majority of the nodes, quorum queues stand still.",
+        details: "Run this before stopping the node: quorum queues are unavailable without a majority.",
         ..DONE
     },
     Command {

@@ -78,7 +78,7 @@ pub(crate) enum OptionKind {
 }
 
 impl CtlOption {
-    /// As it is written on the command line.
+    /// Returns the option as it is written on the command line.
     pub(crate) fn flag(&self) -> String {
         format!("--{}", self.name.replace('_', "-"))
     }
@@ -89,9 +89,9 @@ impl CtlOption {
 pub(crate) enum Rest {
     /// Nothing.
     None,
-    /// The last argument may be missing: it is asked for.
+    /// The last argument is a password, which is prompted for if missing.
     Password,
-    /// The same, for a password that is new.
+    /// Like `Password`, for a new password.
     NewPassword,
     /// The last argument may be missing: a file is read from standard input.
     File,
@@ -99,7 +99,7 @@ pub(crate) enum Rest {
     List(&'static str),
     /// Names of columns.
     Columns,
-    /// A queue, unless an option says where to, and the body of a message.
+    /// A queue, unless an option names the destination, and the body of a message.
     Message,
 }
 
@@ -117,7 +117,7 @@ pub(crate) enum Answer {
         /// All columns.
         columns: &'static [&'static str],
     },
-    /// How many messages were published, that were given or read.
+    /// The number of messages published.
     Published,
     /// Messages, for the file that the last argument names.
     MessagesExported,
@@ -136,17 +136,17 @@ pub(crate) enum Answer {
 }
 
 impl Command {
-    /// Whether its last argument is a password, which may come from standard input.
+    /// Returns whether its last argument is a password, which may come from standard input.
     pub(crate) fn takes_password(&self) -> bool {
         matches!(self.rest, Rest::Password | Rest::NewPassword)
     }
 
-    /// Whether its last argument may be missing.
+    /// Returns whether its last argument may be missing.
     pub(crate) fn last_is_optional(&self) -> bool {
         self.takes_password() || self.rest == Rest::File
     }
 
-    /// Its synopsis.
+    /// Returns the synopsis.
     pub(crate) fn usage(&self) -> String {
         let mut text = self.name.to_owned();
         if self.vhost {
@@ -182,17 +182,17 @@ impl Command {
     }
 }
 
-/// Every command, in the order of `help`.
+/// Returns every command, in the order of `help`.
 pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
     SUBJECTS.iter().flat_map(|(_, commands)| *commands)
 }
 
-/// The command of that name.
+/// Returns the command of that name.
 pub(crate) fn find(name: &str) -> Option<&'static Command> {
     all().find(|command| command.name == name)
 }
 
-/// Whether this is an option of some command that takes a value.
+/// Returns whether this is an option of some command that takes a value.
 pub(crate) fn takes_value(flag: &str) -> bool {
     all().flat_map(|command| command.options).any(|option| option.flag() == flag)
 }

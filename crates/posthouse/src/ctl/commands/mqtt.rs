@@ -81,7 +81,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 "expires_in_seconds",
             ],
         },
-        about: "sessions of MQTT clients, absent ones too",
+        about: "sessions of MQTT clients, including offline ones",
         details: ABOUT_CHOSEN,
         ..DONE
     },
@@ -90,7 +90,7 @@ pub(super) const COMMANDS: &[Command] = &[
         vhost: true,
         options: CHOSEN,
         answer: Answer::Done("Deleted {sessions} MQTT sessions on vhost '{vhost}'"),
-        about: "delete sessions of absent MQTT clients, with their messages",
+        about: "delete sessions of offline MQTT clients, with their messages",
         details: ABOUT_CHOSEN,
         ..DONE
     },
@@ -116,7 +116,7 @@ pub(super) const COMMANDS: &[Command] = &[
             ],
         },
         about: "why MQTT clients were disconnected within the last hour, latest first",
-        details: "--client chooses those with this text in their identifier.",
+        details: "--client selects clients with this text in their identifier.",
         ..DONE
     },
     Command {
@@ -125,18 +125,18 @@ pub(super) const COMMANDS: &[Command] = &[
         options: &[CtlOption { name: "seconds", kind: OptionKind::Number, default: Some("600") }],
         answer: Answer::Done("Logging packets of the MQTT client '{client_id}' for {seconds} seconds"),
         about: "write each packet of an MQTT client to the log for some time",
-        details: "It need not be connected yet. Payloads and passwords are left out.",
+        details: "The client need not be connected yet. Payloads and passwords are left out.",
         ..DONE
     },
 ];
 
-const ABOUT_CHOSEN: &str = "--client chooses those with this text in their identifier, --absent-for those whose client \
-                            left so many\n  seconds ago, --min-messages and --min-bytes those that are at least so \
+const ABOUT_CHOSEN: &str = "--client selects those with this text in their identifier, --absent-for those whose client \
+                            left this many\n  seconds ago, --min-messages and --min-bytes those that are at least this \
                             large.";
 
 const CLIENT: CtlOption = CtlOption { name: "client", kind: OptionKind::Text, default: None };
 
-/// Which sessions are meant.
+/// Options that select sessions.
 const CHOSEN: &[CtlOption] = &[
     CLIENT,
     CtlOption { name: "absent_for", kind: OptionKind::Number, default: None },

@@ -45,7 +45,7 @@ pub(super) const COMMANDS: &[Command] = &[
             "Setting operator policy override \"{name}\" for pattern \"{pattern}\" to \"{definition}\" with \
              priority \"{priority}\" for vhost \"{vhost}\" ...",
         ),
-        about: "the same, to bound what policies can say",
+        about: "set an operator policy, which caps the values of policies",
         ..DONE
     },
     Command {

@@ -65,7 +65,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 "consumer_utilisation",
             ],
         },
-        about: "queues: counts since the start, messages, and how long a new one has to wait",
+        about: "queues: counts since the start, messages, and how long a new message waits",
         ..DONE
     },
     Command {
@@ -75,7 +75,7 @@ pub(super) const COMMANDS: &[Command] = &[
         options: DECLARE_OPTIONS,
         flags: &["transient", "auto_delete"],
         answer: Answer::Done("Queue '{queue}' is there on vhost '{vhost}'"),
-        about: "make a queue, durable unless it is to be transient",
+        about: "declare a queue, durable by default",
         details: "Types are classic, quorum and stream. Arguments are JSON, such as '{\"x-max-length\": 1000}'",
         ..DONE
     },
@@ -95,7 +95,7 @@ pub(super) const COMMANDS: &[Command] = &[
         options: CONVERT_OPTIONS,
         required: &["to"],
         answer: Answer::Done("Queue '{name}' in vhost '{vhost}' is a {to} queue now; it was a {from} queue"),
-        about: "make a classic queue a quorum queue, or back, with its messages and consumers",
+        about: "convert a queue between classic and quorum, keeping messages and consumers",
         ..DONE
     },
     Command {
@@ -103,7 +103,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["name"],
         vhost: true,
         answer: Answer::Done("Paused queue '{name}' in vhost '{vhost}'"),
-        about: "let a queue take messages and deliver none, also after a restart",
+        about: "stop a queue's deliveries, across restarts; it still accepts messages",
         ..DONE
     },
     Command {
@@ -111,7 +111,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["name"],
         vhost: true,
         answer: Answer::Done("Resumed queue '{name}' in vhost '{vhost}'"),
-        about: "let a paused queue deliver again",
+        about: "resume deliveries from a paused queue",
         ..DONE
     },
     Command {
@@ -129,7 +129,7 @@ pub(super) const COMMANDS: &[Command] = &[
         options: STEP_OPTIONS,
         details: FILTER,
         answer: Answer::Steps("Purged {messages} messages from queue '{name}' in vhost '{vhost}'"),
-        about: "delete those of a queue's ready messages that match a filter",
+        about: "delete a queue's ready messages that match a filter",
         ..DONE
     },
     Command {
@@ -298,7 +298,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 "truncated",
             ],
         },
-        about: "show unacknowledged messages, who has them, and since when",
+        about: "show unacknowledged messages, their holders and delivery times",
         details: FILTER,
         ..DONE
     },
@@ -321,7 +321,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 "payload_bytes",
             ],
         },
-        about: "messages that wait for a time, those that are due first",
+        about: "scheduled messages, earliest first",
         ..DONE
     },
     Command {

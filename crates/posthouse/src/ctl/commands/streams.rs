@@ -26,7 +26,7 @@ pub(super) const COMMANDS: &[Command] = &[
         ],
         required: &["stream", "reference"],
         answer: Answer::Done("Reset offset of '{reference}' in stream '{stream}' in vhost '{vhost}'"),
-        about: "forget the offset stored for a consumer name",
+        about: "delete the offset stored for a consumer name",
         ..DONE
     },
     Command {
@@ -35,7 +35,7 @@ pub(super) const COMMANDS: &[Command] = &[
         vhost: true,
         options: SUPER_STREAM_OPTIONS,
         answer: Answer::Done("Super stream '{name}' was created in vhost '{vhost}'"),
-        about: "make an exchange, and streams that are bound to it",
+        about: "declare an exchange and the streams bound to it",
         details: "The streams are bound with the keys 0, 1, ... (3 unless --partitions says otherwise) or with \
                   --binding-keys A,B,...",
         ..DONE

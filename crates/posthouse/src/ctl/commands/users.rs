@@ -26,7 +26,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["name", "password"],
         rest: Rest::NewPassword,
         answer: Answer::Done("Changing password for user \"{name}\" ..."),
-        about: "give a user another password",
+        about: "change a user's password",
         ..DONE
     },
     Command {
@@ -68,7 +68,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["user", "configure", "write", "read"],
         vhost: true,
         answer: Answer::Done("Setting permissions for user \"{user}\" in vhost \"{vhost}\" ..."),
-        about: "three patterns of names: what may be declared, written to, read from",
+        about: "set a user's configure, write and read patterns",
         ..DONE
     },
     Command {
@@ -137,7 +137,7 @@ pub(super) const COMMANDS: &[Command] = &[
         answer: Answer::Done(
             "Setting topic permissions on \"{exchange}\" for user \"{user}\" in vhost \"{vhost}\" ...",
         ),
-        about: "two patterns of routing keys: what may be published and bound in an exchange",
+        about: "set the routing key patterns for publishing to and binding to an exchange",
         ..DONE
     },
     Command {

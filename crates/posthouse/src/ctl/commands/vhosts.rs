@@ -23,7 +23,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "trace_on",
         vhost: true,
         answer: Answer::Done("Starting tracing for vhost \"{vhost}\" ...\nTrace enabled for vhost {vhost}"),
-        about: "copy what is published and delivered to amq.rabbitmq.trace",
+        about: "copy published and delivered messages to amq.rabbitmq.trace",
         ..DONE
     },
     Command {

@@ -1,5 +1,5 @@
-//! Clocks as plain numbers, for this crate and those above: the cores get their readings as arguments. Threads that
-//! only wait use `Instant`.
+//! Clocks as plain numbers, for this crate and its dependents: the state machines get their readings as arguments.
+//! Threads that only wait use `Instant`.
 
 use std::sync::LazyLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};

@@ -1,6 +1,6 @@
-//! Random numbers for exchanges that choose by chance.
+//! Random numbers for exchanges that route randomly.
 
-/// A sequence of random numbers, one for each message that is routed by chance. SplitMix64: quick, evenly spread, and
+/// A sequence of random numbers, one for each message that is routed randomly. SplitMix64: quick, evenly spread, and
 /// not for secrets.
 #[derive(Debug)]
 pub struct Draws(u64);

@@ -19,7 +19,7 @@ use crate::cluster::shared::listeners;
 use crate::publish::publishing::{Destination, Message};
 use crate::queue::handle::QueueHandle;
 
-/// The number of a batch, and the answer to it.
+/// A batch's number and the response to it.
 type Answered = (u64, Bytes);
 
 /// The batches that have arrived from other nodes.
@@ -27,14 +27,14 @@ type Answered = (u64, Bytes);
 pub struct Arrivals {
     /// The last batch of each node.
     last: Mutex<HashMap<u64, Arc<Mutex<Answered>>>>,
-    /// Read as long as a batch is being taken.
+    /// Read-locked while a batch is being processed.
     ended: RwLock<bool>,
 }
 
 impl Arrivals {
-    /// Takes a batch of a node, which sends one at a time, and repeats it until it has the answer. Returns when the
-    /// messages are in their queues, and on disk where these promise that; `None` when the batch has an unknown form,
-    /// or this node is stopping.
+    /// Processes a batch from another node, which sends one at a time and retries it until it gets the response.
+    /// Returns once the messages are enqueued, and on disk if their queues require that; `None` if the batch has an
+    /// unknown format or this node is stopping.
     pub fn take(&self, broker: &Arc<Broker>, node: u64, batch: Bytes) -> Option<Bytes> {
         let ended = self.ended.read();
         if *ended {
@@ -42,7 +42,7 @@ impl Arrivals {
         }
         let (number, queues) = forwarding::decode(batch)?;
         let last = self.last.lock().entry(node).or_default().clone();
-        // Held all the time: a repeated batch waits for the first one.
+        // Held throughout: a retried batch waits for the first attempt.
         let mut last = last.lock();
         if last.0 == number {
             return Some(last.1.clone());
@@ -56,14 +56,13 @@ impl Arrivals {
         Some(answer)
     }
 
-    /// Takes no more, and returns when the queues have what was being taken: a broker that has stopped confirms
-    /// nothing.
+    /// Stops accepting batches and waits until those in progress are enqueued: a stopped broker confirms nothing.
     pub fn end(&self) {
         *self.ended.write() = true;
     }
 }
 
-/// Returns how many messages need not come again.
+/// Returns how many messages need not be resent.
 fn publish(broker: &Arc<Broker>, Arrived { vhost, queue, messages }: &Arrived) -> u32 {
     let all = messages.len() as u32;
     if broker.listens_by(queue) {
@@ -74,18 +73,18 @@ fn publish(broker: &Arc<Broker>, Arrived { vhost, queue, messages }: &Arrived) -
         let queue = client.vhost.find_queue(queue)?;
         Some((client, queue))
     });
-    // With a queue go its messages.
+    // Messages for a deleted queue are dropped.
     let Some((client, queue)) = found else { return all };
     let refuses = queue.lock().machine.settings().refuses();
     let mut sender = Sender::new(client);
-    // The other node forgets what is said to be taken.
+    // The sending node discards the messages that are reported as accepted.
     sender.patience = Duration::MAX;
     if !refuses {
         let done = messages.iter().map_while(|message| sender.forward(&queue, message)).count() as u32;
         sender.confirm(&mut None);
         return done;
     }
-    // One by one, to know which one finds no capacity.
+    // One by one, to find the first that exceeds the capacity.
     for (done, message) in (0..).zip(messages) {
         let mut refused = None;
         if sender.forward(&queue, message).is_some() {
@@ -117,7 +116,7 @@ impl Sender {
         });
         match put {
             Ok(()) => *sent += 1,
-            // The node that it was published on had nothing against it.
+            // The node it was published on accepted it.
             Err(problem) => {
                 warn!(queue = %queue.definition.name, problem, "dropped a message of another node")
             }

@@ -1,8 +1,8 @@
 //! Operators' actions on a running broker: users, permissions, virtual hosts, queues and connections.
 //!
 //! These calls block: passwords are hashed and definitions are waited for, so call them on a blocking thread, and those
-//! that change definitions by way of [`change`]. They return when their result survives a restart. Knows nothing of
-//! sockets and of how results are shown; listings are in [`crate::admin::listings`].
+//! that change definitions by way of [`change`]. They return when their result survives a restart. This module does no
+//! socket I/O or formatting; listings are in [`crate::admin::listings`].
 
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ pub enum AdminError {
     /// A queue cannot be converted: its name, the new type, and why.
     #[error("queue '{0}' cannot become a {1} queue: {2}")]
     NotConvertible(String, &'static str, String),
-    /// Messages were to leave a stream.
+    /// Messages would be removed from a stream.
     #[error("the messages of stream '{0}' stay until its retention gives them up; they can be copied")]
     LeavesStream(String),
     /// The connection does not exist.
@@ -90,7 +90,7 @@ pub enum AdminError {
         /// Its virtual host.
         vhost: String,
     },
-    /// Some sessions did not answer.
+    /// This many sessions did not respond.
     #[error("{0} connections did not answer in time")]
     NoAnswer(usize),
     /// An invalid policy, parameter or limit.
@@ -99,7 +99,7 @@ pub enum AdminError {
     /// The policy, parameter or limit does not exist.
     #[error("Parameter does not exist")]
     NoSuchParameter,
-    /// A parameter's value is no JSON.
+    /// A parameter's value is not JSON.
     #[error("JSON decoding error. Reason: {0}")]
     NotJson(String),
     /// A policy is set or cleared as a parameter.
@@ -114,10 +114,10 @@ pub enum AdminError {
     /// Messages cannot be read from their segment.
     #[error("messages cannot be read: {0}")]
     Unreadable(StorageError),
-    /// The change was made and cannot be stored.
+    /// The change was applied but cannot be persisted.
     #[error("the change is made but not kept: {0}")]
     Meta(#[from] MetaError),
-    /// The change was made and cannot be stored.
+    /// The change was applied but cannot be persisted.
     #[error("the change is made but not kept: {0}")]
     Storage(#[from] StorageError),
 }
@@ -156,8 +156,8 @@ pub fn add_user(broker: &Broker, name: &str, password: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// Makes a user, or gives one another password and other tags; whether the user is new. Without a password there is no
-/// login by password. Limits and permissions stay.
+/// Creates a user, or replaces the password and tags of an existing one. Returns whether the user is new. Without a
+/// password there is no login by password. Limits and permissions stay.
 pub fn put_user(
     broker: &Broker,
     name: &str,
@@ -269,7 +269,7 @@ fn user_limits(broker: &Broker, user: &str) -> Result<UserLimits> {
     limits.ok_or_else(|| AuthError::NoSuchUser(user.to_owned()).into())
 }
 
-/// Replaces a user's patterns on the keys of a topic exchange: write, read.
+/// Replaces a user's topic permissions for an exchange: write, read.
 pub fn set_topic_permissions(
     broker: &Broker,
     user: &str,
@@ -286,7 +286,7 @@ pub fn set_topic_permissions(
     Ok(())
 }
 
-/// Removes a user's patterns on keys, for one exchange or all of a virtual host; missing ones are no error.
+/// Removes a user's topic permissions, for one exchange or all of a virtual host; missing ones are no error.
 pub fn clear_topic_permissions(
     broker: &Broker,
     user: &str,
@@ -299,7 +299,7 @@ pub fn clear_topic_permissions(
     Ok(())
 }
 
-/// Starts or stops the firehose of a virtual host: copies of what is published and delivered go to
+/// Starts or stops the firehose of a virtual host: copies of published and delivered messages go to
 /// `amq.rabbitmq.trace`. It is off again after a restart.
 pub fn set_tracing(broker: &Broker, vhost: &str, on: bool) -> Result<()> {
     find_vhost(broker, vhost)?.set_traced(on);
@@ -322,7 +322,7 @@ pub fn delete_queue(broker: &Broker, vhost: &str, name: &str, when: DeleteIf) ->
 /// # Errors
 /// The virtual host does not exist, or refuses the declaration.
 pub fn declare_queue(broker: &Broker, vhost: &str, declaration: QueueDeclaration) -> Result<String> {
-    /// No queue belongs to it.
+    /// A connection id that owns no queue.
     const NO_CONNECTION: u64 = 0;
     let declared = broker.declare_queue(&*find_vhost(broker, vhost)?, declaration, NO_CONNECTION)?;
     broker.store().meta().flush()?;
@@ -339,7 +339,7 @@ pub fn purge_queue(broker: &Broker, vhost: &str, name: &str) -> Result<u64> {
     Ok(messages)
 }
 
-/// Closes the connection of that name or number, and tells its client the reason.
+/// Closes the connection of that name or number, and sends the reason to its client.
 pub fn close_connection(broker: &Broker, name: &str, reason: &str) -> Result<()> {
     let number = name.parse::<u64>().ok();
     match close_connections(broker, |info| info.name == name || Some(info.id) == number, reason) {
@@ -348,7 +348,7 @@ pub fn close_connection(broker: &Broker, name: &str, reason: &str) -> Result<()>
     }
 }
 
-/// Closes all connections, or those to a virtual host, and tells their clients the reason. Returns their number.
+/// Closes all connections, or those to a virtual host, and sends the reason to their clients. Returns their number.
 pub fn close_all_connections(broker: &Broker, vhost: Option<&str>, reason: &str) -> Result<usize> {
     if let Some(vhost) = vhost {
         check_vhost(broker, vhost)?;
@@ -356,7 +356,7 @@ pub fn close_all_connections(broker: &Broker, vhost: Option<&str>, reason: &str)
     Ok(close_connections(broker, |info| vhost.is_none_or(|vhost| info.vhost == vhost), reason))
 }
 
-/// Closes some connections, and tells their clients the reason; how many they were.
+/// Closes the selected connections and sends the reason to their clients. Returns their number.
 pub fn close_connections(broker: &Broker, which: impl Fn(&ConnectionInfo) -> bool, reason: &str) -> usize {
     broker.connections().close(which, &BrokerError::ClosedByOperator(reason.to_owned()))
 }
@@ -366,7 +366,7 @@ pub(crate) fn check_vhost(broker: &Broker, name: &str) -> Result<()> {
     find_vhost(broker, name).map(drop)
 }
 
-/// An operator as a client of a virtual host.
+/// Creates a client of a virtual host for an operator.
 ///
 /// # Errors
 /// There is no such virtual host.

@@ -1,4 +1,4 @@
-//! Bridges to other MQTT brokers, with what they keep.
+//! Bridges to other MQTT brokers, with their buffered messages.
 
 use std::sync::Arc;
 
@@ -15,27 +15,27 @@ pub struct BridgeRow {
     pub name: String,
     /// Its virtual host.
     pub vhost: String,
-    /// The other broker.
+    /// The remote broker.
     pub address: String,
     /// `running`, or `down` while there is no link.
     pub state: &'static str,
-    /// Since when, in milliseconds since the Unix epoch.
+    /// When the state last changed, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// Why there is no link, or what was refused last.
+    /// Why the link is down, or the last refusal.
     pub problem: String,
-    /// Messages for the other broker that it has not answered for.
+    /// Messages that the remote broker has not acknowledged yet.
     pub messages: u64,
-    /// Bytes of them in memory or on disk.
+    /// Bytes of these messages in memory or on disk.
     pub bytes: u64,
     /// Messages that a limit has dropped since the broker started.
     pub messages_dropped: u64,
-    /// Messages that went to the other broker since this one started.
+    /// Messages sent to the remote broker since this broker started.
     pub sent: u64,
-    /// Messages that came from it.
+    /// Messages received from the remote broker.
     pub received: u64,
-    /// Messages that one of the two never takes.
+    /// Messages that either broker refuses permanently.
     pub refused: u64,
-    /// How often there was a link.
+    /// How often the link was established.
     pub links: u64,
     /// The client identifier in the names of its queues.
     pub client_id: String,

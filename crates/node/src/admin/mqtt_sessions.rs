@@ -1,4 +1,4 @@
-//! MQTT sessions, as their queues show them: a session without a connection is nothing else.
+//! MQTT sessions, derived from their queues: a disconnected session consists of nothing else.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,34 +36,34 @@ pub struct SessionRow {
     pub subscriptions: usize,
     /// Messages for the client.
     pub messages: u64,
-    /// Those of them that it has and did not acknowledge.
+    /// Messages delivered to the client and not acknowledged.
     pub messages_unacknowledged: u64,
-    /// Bytes of them in memory or on disk.
+    /// Bytes of these messages in memory or on disk.
     pub bytes: u64,
     /// Messages that the session's limits dropped since the broker started.
     pub messages_dropped: u64,
-    /// Seconds since the client left, or the broker started; none while it is connected, and for sessions that never
-    /// expire.
+    /// Seconds since the client disconnected, or the broker started; none while it is connected, and for sessions that
+    /// never expire.
     pub absent_seconds: Option<u64>,
-    /// Seconds until the session ends unless the client returns.
+    /// Seconds until the session expires unless the client reconnects.
     pub expires_in_seconds: Option<u64>,
 }
 
-/// Chooses sessions. A field that is absent or empty chooses all.
+/// Selects sessions. An absent or empty field matches all.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Which {
     /// Only clients with this in their identifier.
     pub client: String,
-    /// Only clients that have been absent for so many seconds.
+    /// Only clients that have been disconnected for at least this many seconds.
     pub absent_seconds: Option<u64>,
-    /// Only sessions with so many messages.
+    /// Only sessions with at least this many messages.
     pub messages: u64,
-    /// Only sessions with so many bytes.
+    /// Only sessions with at least this many bytes.
     pub bytes: u64,
 }
 
 impl Which {
-    /// Whether it is a session that is chosen, among those of clients that are.
+    /// Whether a session matches the criteria other than the client identifier.
     fn has(&self, session: &Session) -> bool {
         if self.absent_seconds.is_none() && self.messages == 0 && self.bytes == 0 {
             return true;
@@ -89,7 +89,7 @@ pub struct SessionDetails {
     pub last_disconnect: Option<Departure>,
 }
 
-/// Queues that a session has at most.
+/// Maximum number of queues per session.
 const QUEUES: usize = 3;
 
 /// Settings that are limits of a session.
@@ -118,7 +118,7 @@ pub struct ConnectionRow {
     pub port: u16,
     /// Whether it is encrypted.
     pub ssl: bool,
-    /// Milliseconds since the Unix epoch.
+    /// Connection time in milliseconds since the Unix epoch.
     pub connected_at: u64,
     /// The client's keep alive, in seconds.
     pub timeout: u16,
@@ -128,7 +128,7 @@ pub struct ConnectionRow {
     pub subscriptions: usize,
     /// Messages for the client.
     pub messages: u64,
-    /// Those of them that it has and did not acknowledge.
+    /// Messages delivered to the client and not acknowledged.
     pub messages_unacknowledged: u64,
 }
 
@@ -161,17 +161,17 @@ pub fn connections(broker: &Broker) -> Vec<ConnectionRow> {
     rows.collect()
 }
 
-/// A session that is looked at only where it is shown: there may be very many.
+/// A session whose details are read only when it is shown: there may be very many.
 #[derive(Clone, Debug)]
 pub struct Session {
     vhost: Arc<VirtualHost>,
     connection: Option<Arc<ConnectionInfo>>,
-    /// By the number at the end of their names.
+    /// Indexed by the number at the end of their names.
     queues: [Option<Arc<QueueHandle>>; QUEUES],
 }
 
 impl Session {
-    /// Finds what there is of a client.
+    /// Looks up the queues of a client's session.
     fn of(vhost: &Arc<VirtualHost>, client_id: &str, connection: Option<&Arc<ConnectionInfo>>) -> Self {
         let find = |index| {
             let own = queue_name(client_id, index);
@@ -191,14 +191,14 @@ impl Session {
         of_queue.or_else(|| self.connection.as_ref()?.client_id()).unwrap_or_default()
     }
 
-    /// Returns what is known of it.
+    /// Returns the session's row.
     pub fn row(&self) -> SessionRow {
         let subscriptions =
             self.queues().map(|queue| mqtt_subscriptions::of_queue(&self.vhost, queue).count());
         SessionRow { subscriptions: subscriptions.sum(), ..self.state() }
     }
 
-    /// Returns the same without the number of subscriptions, which takes longest to find out.
+    /// Like [`Self::row`], without the subscription count, which is the slowest part.
     pub fn state(&self) -> SessionRow {
         let mut row = SessionRow {
             client_id: self.client_id().to_owned(),
@@ -212,7 +212,7 @@ impl Session {
     }
 }
 
-/// Finds the sessions of a virtual host that are chosen, in no particular order.
+/// Finds the selected sessions of a virtual host, in no particular order.
 ///
 /// # Errors
 /// The virtual host does not exist.
@@ -276,9 +276,8 @@ pub fn show(broker: &Broker, vhost: &str, client_id: &str) -> Result<Option<Sess
     Ok(Some(SessionDetails { row: session.row(), topics, limits, last_disconnect }))
 }
 
-/// Deletes the sessions that are chosen, with their messages and subscriptions, but neither those of clients that are
-/// connected nor those of the broker's bridges. Where a client has exactly the identifier that is asked for, it is the
-/// only one. Returns their number.
+/// Deletes the selected sessions with their messages and subscriptions, except those of connected clients and of the
+/// broker's bridges. If a client identifier matches exactly, only that session is deleted. Returns their number.
 ///
 /// # Errors
 /// The virtual host does not exist.
@@ -298,7 +297,7 @@ pub fn delete(broker: &Broker, vhost: &str, which: &Which) -> Result<usize, Admi
     Ok(deleted)
 }
 
-/// Deletes the session of an absent client. Returns false when there is none.
+/// Deletes the session of a disconnected client. Returns false when there is none.
 ///
 /// # Errors
 /// The virtual host does not exist.
@@ -324,13 +323,13 @@ fn remove_queues(broker: &Broker, vhost: &str, client_id: &str) -> Result<bool, 
 pub struct Stored {
     /// Messages for clients.
     pub messages: u64,
-    /// Bytes of them in memory or on disk.
+    /// Bytes of these messages in memory or on disk.
     pub bytes: u64,
     /// Messages that the sessions' limits dropped since the broker started.
     pub dropped: u64,
 }
 
-/// Adds up what sessions have. Only queues with messages are locked.
+/// Sums the stored messages of all sessions. Only queues with messages are locked.
 pub fn stored(sample: &Sample) -> Stored {
     let mut all = Stored::default();
     for stats in sample.vhosts.iter().flat_map(|vhost| vhost.queues.iter()) {
@@ -345,7 +344,7 @@ pub fn stored(sample: &Sample) -> Stored {
     all
 }
 
-/// Returns what the queues of a client have, whether it is connected or not.
+/// Returns the counts of a client's queues, whether or not it is connected.
 pub(super) fn row(vhost: &Arc<VirtualHost>, client_id: &str) -> SessionRow {
     Session::of(vhost, client_id, None).state()
 }

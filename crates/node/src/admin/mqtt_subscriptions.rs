@@ -31,12 +31,12 @@ pub struct SubscriptionRow {
     pub queue: String,
 }
 
-/// Chooses subscriptions. An empty field chooses all.
+/// Selects subscriptions. An empty field matches all.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Which {
     /// Only clients with this in their identifier.
     pub client: String,
-    /// Only those that get messages of this topic.
+    /// Only subscriptions that match this topic.
     pub topic: String,
 }
 

@@ -1,4 +1,4 @@
-//! Answers what would happen: the queues of a message, and the objects of a policy.
+//! Dry runs: the queues that a message would be routed to, and the objects that a policy would match.
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::policy::{InvalidPolicy, Object, Policy, PolicyKind};
@@ -22,8 +22,8 @@ pub struct MatchRow {
     pub policy: Option<String>,
 }
 
-/// Returns the names of the queues that a message would enter, in order. No exchange records it, and one that chooses
-/// by chance chooses anew.
+/// Returns the names of the queues that a message would enter, in order. No exchange records it, and random exchanges
+/// choose anew each time.
 ///
 /// # Errors
 /// There is no such exchange.
@@ -47,8 +47,7 @@ pub fn route(
 
 /// Returns the queues that a policy would match if it was set.
 ///
-/// # Errors
-/// Its pattern is no regular expression.
+/// # Errors Its pattern is not a valid regular expression.
 pub fn matches(
     vhost: &VirtualHost,
     kind: PolicyKind,
@@ -98,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn policy_is_previewed_beside_those_that_are_set() {
+    fn policy_preview_considers_existing_policies() {
         let broker = broker(Keep::InMemory, PLENTY_BYTES);
         let vhost = broker.vhost("/").unwrap();
         for name in ["orders", "other", "more"] {

@@ -6,7 +6,7 @@ use crate::broker::Broker;
 pub use crate::broker::retained_topics::{COUNTED_MAX, RetainedTopics, TopicRow, Which};
 use crate::vhost::VirtualHost;
 
-/// Shows the message of a topic, with so many bytes of its body.
+/// Shows the message of a topic, with at most `body_bytes` of its body.
 ///
 /// # Errors
 /// It cannot be read from disk.

@@ -210,7 +210,7 @@ fn changes_survive_a_restart() {
     start::stop(&second).unwrap();
 }
 
-/// The broker's own threads have it for moments; the directory is free when they end.
+/// The broker's threads hold the directory briefly; it is unlocked when they end.
 fn reopen(path: &Path) -> Arc<Broker> {
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
     while posthouse_storage::datadir::DataDir::open_read_only(path).is_err() {

@@ -39,7 +39,7 @@ pub fn update_vhost_metadata(broker: &Broker, name: &str, metadata: &Value) -> R
     Ok(broker.store().meta().flush()?)
 }
 
-/// The same, without waiting until it is stored.
+/// Like [`update_vhost_metadata`], without waiting until the change is persisted.
 pub(crate) fn put_metadata(
     broker: &Broker,
     vhost: &VirtualHost,
@@ -60,7 +60,7 @@ pub fn set_vhost_limits(broker: &Broker, name: &str, limits: VhostLimits) -> Res
     Ok(broker.store().meta().flush()?)
 }
 
-/// The same, without waiting until it is stored.
+/// Like [`set_vhost_limits`], without waiting until the change is persisted.
 pub(crate) fn put_vhost_limits(broker: &Broker, vhost: &VirtualHost, limits: VhostLimits) {
     broker.events().emit("vhost.limits.set", |fields| {
         fields.text("name", LIMITS).text("vhost", vhost.name()).limits(&limits.to_value())
@@ -76,7 +76,7 @@ pub(crate) fn put_vhost_limits(broker: &Broker, vhost: &VirtualHost, limits: Vho
     });
 }
 
-/// Replaces them because another node did.
+/// Applies limits that another node has set.
 pub(crate) fn put_limits(vhost: &VirtualHost, limits: VhostLimits) {
     vhost.change(|inner| set_limits(inner, limits));
 }

@@ -8,7 +8,7 @@ use crate::broker::{Broker, QueueIds};
 use crate::cluster::nodes::{Membership, NodeNumber, Nodes};
 
 impl Broker {
-    /// Belongs to a cluster from now on. Ids of new queues tell which node made them.
+    /// Joins a cluster. The ids of new queues identify the node that created them.
     pub fn join(&self, nodes: Nodes) {
         let mut ids = self.queue_ids.lock();
         let first = nodes.own.first_id();
@@ -31,32 +31,32 @@ impl Broker {
         self.nodes.read().clone().unwrap_or_default()
     }
 
-    /// Has the nodes of the cluster changed by this.
+    /// Sets the handler of cluster membership changes.
     pub fn change_members_with(&self, membership: Arc<dyn Membership>) {
-        // It is set once.
+        // Only the first call has an effect.
         let _ = self.membership.set(membership);
         if self.all_queues().any(|queue| queue.has_stream_here && queue.definition.group.is_some()) {
             self.replicates_streams();
         }
     }
 
-    /// Who changes the nodes of the cluster; `None` in a broker that is in none, or not yet.
+    /// The handler of cluster membership changes; `None` while the broker is not in a cluster.
     pub fn membership(&self) -> Option<&dyn Membership> {
         self.membership.get().map(|membership| &**membership)
     }
 
-    /// Whether new streams are replicated, if the broker has replication groups. Nodes that cannot do that are refused
-    /// then.
+    /// Whether new streams are replicated, if the broker has replication groups. If so, nodes that cannot replicate
+    /// streams are refused.
     pub(crate) fn replicates_streams(&self) -> bool {
         self.membership().is_none_or(|membership| membership.replicates_streams())
     }
 
-    /// The nodes have agreed on other members.
+    /// Reports that the cluster has committed a membership change.
     pub(crate) fn members_changed(&self) {
         self.membership().inspect(|membership| membership.changed());
     }
 
-    /// The cluster has these nodes from now on.
+    /// Applies a new cluster membership.
     ///
     /// # Errors
     /// When the system cannot start threads.

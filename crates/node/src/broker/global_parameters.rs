@@ -18,7 +18,7 @@ impl Broker {
         self.parameters.lock().clone()
     }
 
-    /// Looks at a global parameter; none when there is none of that name.
+    /// Reads a global parameter; none when there is none of that name.
     pub fn with_global_parameter<T>(&self, name: &str, look: impl FnOnce(&Value) -> T) -> Option<T> {
         self.parameters.lock().get(name).map(look)
     }

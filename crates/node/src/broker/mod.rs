@@ -58,9 +58,9 @@ const QUEUE_ID_STEP: u64 = 1024;
 pub struct Settings {
     /// Largest message body in bytes.
     pub max_message_bytes: u64,
-    /// Memory of all messages from which on queues are paged out almost entirely.
+    /// Memory of all messages above which queues are paged out almost entirely.
     pub memory_budget_bytes: usize,
-    /// Memory of messages from which on publishers are blocked.
+    /// Memory of messages above which publishers are blocked.
     pub memory_watermark_bytes: usize,
     /// Free disk space below which publishers are blocked.
     pub disk_free_limit_bytes: u64,
@@ -89,7 +89,7 @@ impl Store {
         }
     }
 
-    /// The same, to be held by others.
+    /// The metadata store as a shared handle.
     pub fn shared_meta(&self) -> Arc<MetaStore> {
         match self {
             Self::Memory(meta) => meta.clone(),
@@ -139,13 +139,13 @@ pub struct Broker {
     changing: Mutex<()>,
     /// Accounts of users who had a quota while they were connected.
     accounts: Mutex<HashMap<Name, Arc<Account>, foldhash::quality::RandomState>>,
-    /// This start made the first user.
+    /// Whether this start created the first user.
     has_new_user: AtomicBool,
-    /// MQTT sessions whose clients did not return in time.
+    /// MQTT sessions that expired before their clients reconnected.
     expired_sessions: AtomicU64,
-    /// Absent unless MQTT is spoken.
+    /// Absent unless MQTT is enabled.
     retained: OnceLock<Weak<dyn RetainedTopics>>,
-    /// Where spans of traced messages go; absent when nobody wants them.
+    /// The sink for spans of traced messages; absent unless span export is enabled.
     spans: OnceLock<SpanSink>,
     /// Ends the process; absent until the broker has started.
     on_fatal: OnceLock<fn(&str)>,
@@ -155,11 +155,11 @@ pub struct Broker {
     pub(crate) interrupted_deletions: Mutex<BTreeSet<Vec<u8>>>,
     /// Moves messages to the queues of other nodes, in a cluster.
     pub(crate) forwarding: OfCluster<Forwarding>,
-    /// Queues by who leads them, in a cluster.
+    /// Queues grouped by their leader, in a cluster.
     pub(crate) shards: OfCluster<Shards>,
     /// The definitions that all nodes have, in a cluster.
     pub(crate) shared: OfCluster<Weak<Definitions>>,
-    /// Who changes the nodes of the cluster.
+    /// Handles cluster membership changes.
     membership: OfCluster<Arc<dyn Membership>>,
 }
 
@@ -225,38 +225,38 @@ impl Broker {
 
     /// Sets how the process ends when the disk has failed.
     pub(crate) fn set_on_fatal(&self, on_fatal: fn(&str)) {
-        // It is set once.
+        // Only the first call has an effect.
         let _ = self.on_fatal.set(on_fatal);
     }
 
-    /// Ends the process because the disk has failed: nothing can be promised any more.
+    /// Ends the process because the disk has failed: durability can no longer be guaranteed.
     pub(crate) fn fatal(&self, problem: &str) {
         if let Some(on_fatal) = self.on_fatal.get() {
             on_fatal(problem);
         }
     }
 
-    /// Has traced messages observed whose clients connect from now on. The first sink stays.
+    /// Enables spans for the traced messages of clients that connect from now on. Only the first call has an effect.
     pub fn send_spans_to(&self, sink: SpanSink) {
         let _ = self.spans.set(sink);
     }
 
-    /// Where spans of traced messages go, if anybody wants them.
+    /// The sink for spans of traced messages, if span export is enabled.
     pub(crate) fn spans(&self) -> Option<&SpanSink> {
         self.spans.get()
     }
 
-    /// Whether this start made the default user, because there was none.
+    /// Whether this start created the default user, because there was none.
     pub fn has_new_user(&self) -> bool {
         self.has_new_user.load(Ordering::Relaxed)
     }
 
-    /// Notes that this start made the default user.
+    /// Records that this start created the default user.
     pub(crate) fn note_new_user(&self) {
         self.has_new_user.store(true, Ordering::Relaxed);
     }
 
-    /// How many MQTT sessions have ended since the start because their clients did not return in time.
+    /// How many MQTT sessions have expired since the start.
     pub fn expired_sessions(&self) -> u64 {
         self.expired_sessions.load(Ordering::Relaxed)
     }
@@ -265,12 +265,12 @@ impl Broker {
         self.expired_sessions.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Has operators see the retained messages of MQTT topics. The first who knows them stays.
+    /// Exposes the retained messages of MQTT topics to operators. Only the first call has an effect.
     pub fn show_retained(&self, topics: Weak<dyn RetainedTopics>) {
         let _ = self.retained.set(topics);
     }
 
-    /// Retained messages of MQTT topics; none unless MQTT is spoken.
+    /// Retained messages of MQTT topics; none unless MQTT is enabled.
     pub fn retained(&self) -> Option<Arc<dyn RetainedTopics>> {
         self.retained.get()?.upgrade()
     }
@@ -352,7 +352,7 @@ impl Broker {
         self.consumer_ids.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Waits for the turn to change something as an operator.
+    /// Takes the lock that serializes operators' changes.
     pub(crate) fn turn_to_change(&self) -> MutexGuard<'_, ()> {
         self.changing.lock()
     }
@@ -386,7 +386,7 @@ impl Broker {
         self.wal().map_or(0, |wal| wal.appended())
     }
 
-    /// The positions passed by now, but for messages on their way to other leaders: [`Client::passed`] has those too.
+    /// The positions passed so far, except for messages in flight to other leaders: [`Client::passed`] has those too.
     ///
     /// [`Client::passed`]: crate::session::client::Client::passed
     pub fn passed(&self) -> Positions {
@@ -399,7 +399,7 @@ impl Broker {
         }
     }
 
-    /// Notifies the session, once, when one of these positions has been passed: that of the log while it has not.
+    /// Notifies the session, once, when one of these positions has been passed: the log's, if it is still pending.
     pub fn notify_when_passed(&self, needs: Positions, waker: &Arc<SessionWaker>) {
         let passed = self.passed();
         if let Some(groups) = self.services.groups().filter(|_| needs.proposed > passed.proposed) {
@@ -424,7 +424,7 @@ impl Broker {
         let mut ids = self.queue_ids.lock();
         if ids.next == ids.reserved {
             ids.reserved += QUEUE_ID_STEP;
-            // Under the lock, so that it is stored before any queue that has one of these.
+            // Under the lock, so that it is stored before any queue that has one of these ids.
             self.persist(vec![records::put_next_queue_id(ids.reserved)]);
         }
         ids.next += 1;

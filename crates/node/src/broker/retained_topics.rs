@@ -1,4 +1,4 @@
-//! Who knows the retained messages of MQTT topics, for those who ask the broker.
+//! The interface through which the broker looks up retained messages of MQTT topics.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::queue::handle::QueueHandle;
 use crate::vhost::VirtualHost;
 
-/// Topics below a row that are counted.
+/// Limit of topics counted below a row.
 pub const COUNTED_MAX: usize = 1_000;
 
 /// A topic with a retained message, or one above such topics.
@@ -23,7 +23,7 @@ pub struct TopicRow {
     pub topics: usize,
 }
 
-/// Which topics are meant.
+/// Selects the topics to list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Which<'a> {
     /// The first level.
@@ -34,12 +34,12 @@ pub enum Which<'a> {
     Matching(&'a str),
 }
 
-/// Knows which topics have a retained message.
+/// An index of the topics that have a retained message.
 pub trait RetainedTopics: Debug + Send + Sync {
     /// The exchange that clients publish to and subscribe at.
     fn exchange(&self) -> &str;
 
-    /// Lists at most `count` topics of a virtual host, from the first one behind the topic `after` on.
+    /// Lists at most `count` topics of a virtual host, starting after the topic `after`.
     fn list(&self, vhost: &VirtualHost, which: Which<'_>, after: Option<&str>, count: usize)
     -> Vec<TopicRow>;
 

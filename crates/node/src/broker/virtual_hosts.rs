@@ -35,7 +35,7 @@ impl Broker {
         all
     }
 
-    /// A virtual host that is not among the others yet.
+    /// Creates a virtual host without registering it.
     pub(crate) fn new_vhost(&self, name: &Name, metadata: VhostMetadata) -> VirtualHost {
         let vhost = VirtualHost::new(name.clone(), self.events.clone());
         publisher::add_exchange(self.events(), &vhost);
@@ -48,12 +48,13 @@ impl Broker {
         vhost
     }
 
-    /// Adds a virtual host; false when it is there already.
+    /// Adds a virtual host; false when it already exists.
     pub fn add_vhost(&self, name: &Name, metadata: VhostMetadata) -> bool {
         self.add_vhost_with(name, metadata, &[])
     }
 
-    /// Adds a virtual host, and stores changes of users in the same step. If it is there already, nothing is stored.
+    /// Adds a virtual host, and stores changes of users in the same step. If the virtual host already exists, nothing
+    /// is stored.
     pub(crate) fn add_vhost_with(&self, name: &Name, metadata: VhostMetadata, users: &[AuthChange]) -> bool {
         let mut vhosts = self.vhosts.write();
         if vhosts.contains_key(name) {
@@ -85,7 +86,7 @@ impl Broker {
         vhost.change(|inner| inner.deleted = true);
         self.connections.close(|info| info.vhost == name, &BrokerError::VhostDeleted(name.to_owned()));
         for queue in vhost.all_queues() {
-            // Without conditions nothing is refused.
+            // An unconditional deletion cannot be refused.
             let _ = self.remove_queue(&vhost, &queue, DeleteIf::default());
         }
         let (exchanges, bindings) = vhost.with_topology(|topology| {

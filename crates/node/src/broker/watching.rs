@@ -32,7 +32,7 @@ impl Broker {
         self.alarms.reason()
     }
 
-    /// Sets the alarms by memory use and by what is known of the disk, and notifies every session when they change.
+    /// Sets the alarms by memory use and the state of the disk, and notifies every session when they change.
     pub fn watch(&self, disk_free_bytes: Option<u64>) {
         let memory = self.memory().bytes() > self.settings.memory_watermark_bytes;
         let shortage = self.wal().and_then(|wal| wal.shortage());
@@ -70,15 +70,14 @@ impl Broker {
         }
     }
 
-    /// Notifies sessions that have found the broker congested: they read again.
+    /// Notifies sessions that have found the broker congested: they resume reading.
     pub(crate) fn notify_drained(&self) {
         for connection in self.connections.list() {
             connection.waker.resume();
         }
     }
 
-    /// Whether sessions should not read for now: the log, a replication group or the metadata store has too much to
-    /// write.
+    /// Whether sessions should stop reading: the log, a replication group or the metadata store has too much to write.
     pub fn is_congested(&self) -> bool {
         self.store.meta().congested()
             || self.wal().is_some_and(|wal| wal.is_congested())

@@ -22,7 +22,7 @@ use crate::definitions::records::VHOST_LIMITS;
 use crate::vhost::VirtualHost;
 use crate::vhost::declare::{self, QueueDeclaration};
 
-/// Checks a document, and removes from it what is left out. With `leaves_out_conflicts`, those are also objects that
+/// Checks a document, and removes from it the objects to skip. With `leaves_out_conflicts`, those are also objects that
 /// conflict with the existing users and virtual hosts.
 ///
 /// # Errors
@@ -67,11 +67,11 @@ pub(super) fn check(
 
 /// Why an object is not imported, in a line that names it.
 enum Refusal {
-    /// Nothing is imported.
+    /// A mistake: nothing is imported.
     Mistake(String),
-    /// It conflicts with what the broker has.
+    /// It conflicts with the broker's existing definitions.
     Conflict(String),
-    /// Everything but this is imported.
+    /// This object is skipped; the rest is imported.
     LeftOut(String),
 }
 
@@ -160,8 +160,8 @@ impl Check<'_> {
         self.vhosts.find(vhost, || label.clone()).map(drop)
     }
 
-    /// An exchange that exists stays as it is. Reserved names are left out: those that this broker has exist anyway,
-    /// and RabbitMQ exports some that this one does not have, such as `amq.rabbitmq.log`.
+    /// An exchange that exists stays as it is. Reserved names are skipped: those that this broker has exist anyway, and
+    /// RabbitMQ exports some that this one does not have, such as `amq.rabbitmq.log`.
     fn exchange(&self, vhost_name: &Name, exchange: &ExchangeRecord) -> Checked {
         let label = || format!("exchange '{}' in vhost '{vhost_name}'", exchange.name);
         let check = |topology: &Topology| match topology.exchange(&exchange.name) {

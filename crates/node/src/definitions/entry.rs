@@ -13,7 +13,7 @@ pub(super) struct Entry {
     fields: Map<String, Value>,
     /// The virtual host to import everything into; none for those that the document names.
     into: Option<Name>,
-    /// Keys that were removed from it because only RabbitMQ 3 has them.
+    /// Keys that were removed from the object because only RabbitMQ 3 has them.
     former: Vec<String>,
 }
 
@@ -41,7 +41,7 @@ impl Entry {
         format!("{}: {problem}", self.label)
     }
 
-    /// Notes keys that were removed from it because only RabbitMQ 3 has them.
+    /// Records keys that were removed from the object because only RabbitMQ 3 has them.
     pub(super) fn was_former(&mut self, keys: Vec<String>) {
         self.former.extend(keys);
     }
@@ -51,7 +51,7 @@ impl Entry {
         self.fields.remove(key)
     }
 
-    /// Takes a text; none when it is missing.
+    /// Takes a string; none when it is missing.
     pub(super) fn optional_text(&mut self, key: &str) -> Result<Option<String>> {
         match self.take(key) {
             None => Ok(None),
@@ -60,18 +60,18 @@ impl Entry {
         }
     }
 
-    /// Takes a text that must be there.
+    /// Takes a required string.
     pub(super) fn text(&mut self, key: &str) -> Result<String> {
         self.optional_text(key)?.ok_or_else(|| self.bad(format!("expected a field '{key}', got none")))
     }
 
-    /// Takes a name that must be there, and may be empty.
+    /// Takes a required name, which may be empty.
     pub(super) fn name(&mut self, key: &str) -> Result<Name> {
         let text = self.text(key)?;
         self.to_name(key, &text)
     }
 
-    /// Takes a name that must be there, and not empty.
+    /// Takes a required, non-empty name.
     pub(super) fn filled_name(&mut self, key: &str) -> Result<Name> {
         let name = self.name(key)?;
         self.filled(key, name)
@@ -83,7 +83,7 @@ impl Entry {
         self.to_name(key, &strip_cr_lf(&text))
     }
 
-    /// The same, but it must not be empty.
+    /// Like [`Self::declared_name`], but the name must not be empty.
     pub(super) fn filled_declared_name(&mut self, key: &str) -> Result<Name> {
         let name = self.declared_name(key)?;
         self.filled(key, name)
@@ -113,7 +113,7 @@ impl Entry {
         }
     }
 
-    /// Takes a truth value; `missing` when it is not there.
+    /// Takes a boolean; `missing` when it is not there.
     pub(super) fn flag(&mut self, key: &str, missing: bool) -> Result<bool> {
         match self.take(key) {
             None => Ok(missing),

@@ -91,7 +91,7 @@ fn objects(vhosts: &[Arc<VirtualHost>]) -> Map<String, Value> {
     document
 }
 
-/// Removes from every object in these sections in which virtual host it is.
+/// Removes the field `vhost` from every object in these sections.
 fn forget_vhosts(sections: &mut Value) {
     for objects in sections.as_object_mut().into_iter().flat_map(Map::values_mut) {
         match objects {
@@ -154,7 +154,7 @@ pub fn permissions(broker: &Broker) -> Vec<Value> {
         .collect()
 }
 
-/// All permissions on the keys of topic exchanges.
+/// All topic permissions.
 pub fn topic_permissions(broker: &Broker) -> Vec<Value> {
     let records = broker.authorities().topic_permissions().into_iter();
     records
@@ -170,7 +170,7 @@ pub fn topic_permissions(broker: &Broker) -> Vec<Value> {
         .collect()
 }
 
-/// The parameters of a virtual host that are no policies; operator policies and limits are among them.
+/// The parameters of a virtual host that are not policies; operator policies and limits are among them.
 pub fn parameters(vhost: &VirtualHost) -> Vec<Value> {
     let value = |component: &str, name: &str, value: Value| {
         let vhost = vhost.name().to_string();

@@ -15,16 +15,16 @@ const POLICY_KEYS: [&str; 7] = [
     "queue-master-locator",
 ];
 
-/// Removes them from a policy's definition. Returns their names.
+/// Removes these settings from a policy's definition. Returns their names.
 pub(super) fn take_from_policy(definition: &mut Map<String, Value>) -> Vec<String> {
     take(definition, |key, value| POLICY_KEYS.contains(&key) || is_former_value(key, value))
 }
 
-/// Removes them from a queue's arguments. Returns their names.
+/// Removes these settings from a queue's arguments. Returns their names.
 pub(super) fn take_from_queue(arguments: &mut Map<String, Value>) -> Vec<String> {
     take(arguments, |key, value| {
         key == "x-queue-master-locator"
-            // RabbitMQ accepts any text, and does nothing for those that it does not know.
+            // RabbitMQ accepts any text, and does nothing for values that it does not know.
             || (key == "x-delayed-retry-type" && value.as_str().is_some_and(is_unknown_retry_type))
             || key.strip_prefix("x-").is_some_and(|key| is_former_value(key, value))
     })

@@ -25,7 +25,7 @@ use crate::vhost::metadata::VhostMetadata;
 
 type Result<T> = std::result::Result<T, DefinitionsError>;
 
-/// Applies the definitions. Returns what was left out.
+/// Applies the definitions. Returns the skipped objects.
 pub(super) fn apply(broker: &Broker, definitions: Definitions) -> Result<Notes> {
     let Definitions { users, vhosts, parameters, global_parameters, exchanges, queues, .. } = definitions;
     let mut left_out = definitions.left_out;
@@ -159,9 +159,9 @@ fn put_policies(broker: &Broker, all: Vec<PolicyDefinition>) -> Result<()> {
 /// The identity of a binding, with its arguments as JSON.
 type BindingKey = (Name, Name, DestinationName, Name, String);
 
-/// Binds what is not bound yet. JSON does not distinguish 32-bit integers from 64-bit ones, so bindings are compared by
-/// their JSON form: importing an export again binds nothing twice. Bindings that an exchange refuses are left out, as
-/// by RabbitMQ: it may have another type than in the document.
+/// Creates the bindings that do not exist yet. JSON does not distinguish 32-bit integers from 64-bit ones, so bindings
+/// are compared by their JSON form: importing an export again binds nothing twice. Bindings that an exchange refuses
+/// are left out, as by RabbitMQ: it may have another type than in the document.
 fn bind(broker: &Broker, bindings: Vec<(Name, BindingRecord)>, left_out: &mut Notes) -> Result<()> {
     let names: BTreeSet<&Name> = bindings.iter().map(|(vhost, _)| vhost).collect();
     let mut known: HashSet<BindingKey> = HashSet::new();

@@ -1,5 +1,5 @@
-//! Parses the bytes of a file into the sections of a document. Undoes what editors and shells do to files, and reports
-//! text that is no JSON in plain words.
+//! Parses the bytes of a file into the sections of a document. Tolerates the encodings that editors and shells produce,
+//! and reports invalid JSON in plain words.
 
 use posthouse_model::text::files;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
@@ -16,7 +16,8 @@ pub(super) struct Sections {
     pub(super) twice: Vec<String>,
 }
 
-/// Parses a document. Lines above it, such as what `rabbitmqctl` says about an export, are noted and skipped.
+/// Parses a document. Lines above it, such as the banner that `rabbitmqctl` prints for an export, are noted and
+/// skipped.
 pub(super) fn parse(document: &[u8], left_out: &mut Notes) -> Result<Sections, DefinitionsError> {
     if document.len() > MAX_BYTES {
         return Err(DefinitionsError::TooLong(document.len()));
@@ -37,7 +38,7 @@ pub(super) fn parse(document: &[u8], left_out: &mut Notes) -> Result<Sections, D
     })
 }
 
-/// Where the first line starts that begins with a brace; the start of the text if it is JSON from there, or none is.
+/// Finds the start of the first line that begins with a brace; 0 if the text starts as JSON or has no such line.
 fn start_of_object(text: &str) -> usize {
     if text.trim_start().starts_with(['{', '[', '"']) {
         return 0;
@@ -52,7 +53,7 @@ fn start_of_object(text: &str) -> usize {
     0
 }
 
-/// The mistake, without quoting the file: there are hashes in it.
+/// Describes the error without quoting the file, which contains password hashes.
 fn cause(error: &serde_json::Error) -> String {
     match error.classify() {
         Category::Eof => "the end of the file: it is cut off".to_owned(),

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! `json.rs` reads a file, `read.rs` turns it into typed definitions, `check.rs` compares them with the broker's,
-//! `import.rs` applies them. All mistakes are reported at once, and before the first change. What the document does not
-//! mention stays, and so do queues and exchanges that exist; importing the same document again changes nothing.
+//! `import.rs` applies them. All mistakes are reported at once, and before the first change. Objects that the document
+//! does not mention stay, and so do queues and exchanges that exist; importing the same document again changes nothing.
 //!
 //! Settings that RabbitMQ would refuse are in fields called `posthouse`, of an object or of the document, which it
 //! ignores. Each has the form of its parent, and is merged into that at import.
@@ -63,7 +63,7 @@ pub enum DefinitionsError {
     /// It is empty.
     #[error("expected definitions as a JSON object, got an empty file")]
     Empty,
-    /// It is no JSON.
+    /// It is not JSON.
     #[error("expected definitions as a JSON object, got {got} at line {line} column {column}")]
     NotJson {
         /// The mistake; shows nothing of the document.
@@ -88,12 +88,12 @@ pub enum DefinitionsError {
     /// An object could not be imported; those before it in the document's order were.
     #[error("{0}; the definitions before it are imported")]
     Stopped(String),
-    /// The definitions are in force and cannot be stored.
+    /// The definitions are applied but cannot be persisted.
     #[error("the definitions are imported but not kept: {0}")]
     Meta(#[from] MetaError),
 }
 
-/// The text after the first of so many mistakes.
+/// The suffix for the first of several mistakes.
 fn and_more(mistakes: usize) -> String {
     match mistakes {
         0 | 1 => String::new(),
@@ -134,7 +134,7 @@ pub struct Imported {
 }
 
 impl Imported {
-    /// Says in the log what was left out.
+    /// Logs the skipped definitions.
     pub fn log_left_out(&self) {
         for left_out in &self.left_out {
             tracing::warn!(left_out, "definition not imported");
@@ -210,7 +210,7 @@ struct TopicPermissionDefinition {
     patterns: [String; 2],
 }
 
-/// A runtime parameter that is no policy.
+/// A runtime parameter that is not a policy.
 #[derive(Debug)]
 struct ParameterDefinition {
     vhost: Name,
@@ -241,7 +241,7 @@ pub fn import(
     let counts = definitions.counts();
     let imported = check::check(broker, definitions, options.leaves_out_conflicts)
         .and_then(|checked| import::apply(broker, checked));
-    // Also after a failure: what was imported before it is in force.
+    // Also after a failure: the objects imported before it are in effect.
     let kept = broker.store().meta().flush();
     let left_out = imported?.into_lines();
     kept.map_err(DefinitionsError::from)?;

@@ -1,4 +1,4 @@
-//! Parses a document into typed definitions. Knows nothing of what the broker has.
+//! Parses a document into typed definitions. Does not consult the broker's state.
 
 use std::collections::HashMap;
 
@@ -64,8 +64,7 @@ const METADATA_OUTSIDE: [&str; 3] = ["description", "tags", "default_queue_type"
 /// Parses a document; with `into`, one with the objects of one virtual host, to import them into that one. Its mistakes
 /// are in those of the definitions.
 ///
-/// # Errors
-/// When it is no document at all.
+/// When the input is not a definitions document at all.
 pub(super) fn read(
     document: &[u8],
     into: Option<&Name>,

@@ -11,7 +11,7 @@ pub(super) struct Notes {
 }
 
 impl Notes {
-    /// Adds a line unless it is there already.
+    /// Adds a line unless it is a duplicate.
     pub(super) fn note(&mut self, line: String) {
         if self.lines.contains(&line) {
             return;

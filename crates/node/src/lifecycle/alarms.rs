@@ -10,12 +10,12 @@ const FILES: u8 = 4;
 #[derive(Debug, Default)]
 pub struct Alarms {
     on: AtomicU8,
-    /// Those on of which there was an event.
+    /// The active alarms for which an event was emitted.
     told: AtomicU8,
 }
 
 impl Alarms {
-    /// Whether any is on.
+    /// Whether any alarm is on.
     #[inline]
     pub fn any(&self) -> bool {
         self.on.load(Ordering::Relaxed) != 0
@@ -42,7 +42,7 @@ impl Alarms {
         self.on.fetch_or(MEMORY, Ordering::Relaxed) == 0
     }
 
-    /// Sets all alarms. Returns whether publishers are blocked or may resume by that.
+    /// Sets all alarms. Returns whether this blocks or resumes publishers.
     pub fn set(&self, memory: bool, disk: bool, files: bool) -> bool {
         let on = [(memory, MEMORY), (disk, DISK), (files, FILES)];
         let now = on.into_iter().filter(|(on, _)| *on).map(|(_, bit)| bit).sum();
@@ -100,7 +100,7 @@ mod tests {
         assert!(!alarms.set(true, false, false));
     }
 
-    /// RabbitMQ has no such alarm for publishers; the reason reads as its own do.
+    /// RabbitMQ has no such alarm for publishers; the reason is worded like RabbitMQ's own.
     #[test]
     fn lack_of_files_has_a_reason_of_its_own() {
         let alarms = Alarms::default();

@@ -74,7 +74,7 @@ impl QueueOwner for Broker {
     fn release_point(&self, target: Lsn) -> Result<Lsn, StorageError> {
         let Some(groups) = self.services().groups() else { return Ok(target) };
         // Otherwise the states, which have only what is applied, could lack local changes below the position. On a full
-        // disk groups cannot go on, and the position does not rise.
+        // disk groups cannot make progress, and the position does not advance.
         let is_stuck = || self.wal().is_some_and(|wal| wal.shortage().is_some());
         groups.wait_until_applied(target, is_stuck);
         groups.release_point(target)
@@ -133,8 +133,8 @@ impl Broker {
         Ok(())
     }
 
-    /// Reads a chunk from a spill file; none when it was removed, or is damaged. A damaged one stays as it is, and is
-    /// noticed when its messages are delivered.
+    /// Reads a chunk from a spill file; none when it was removed, or is damaged. A damaged one is left in place, and is
+    /// detected when its messages are delivered.
     fn read_spilled(
         &self,
         queue: &QueueHandle,

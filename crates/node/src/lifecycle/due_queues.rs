@@ -41,7 +41,8 @@ pub(crate) fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
     })
 }
 
-/// Handles what is due in a queue, unless a stop ends it early. `due_ms` is the time of the timer that has fired.
+/// Runs a queue's due expirations and delays, unless a stop ends it early. `due_ms` is the time of the timer that has
+/// fired.
 fn handle_due(broker: &Broker, queue: &Arc<QueueHandle>, due_ms: u64, stopping: &Stopping) {
     {
         let mut state = queue.lock();
@@ -60,7 +61,7 @@ fn handle_due(broker: &Broker, queue: &Arc<QueueHandle>, due_ms: u64, stopping: 
             break;
         }
         while broker.is_congested() {
-            // A full disk may hold the log up for ever.
+            // A full disk may stall the log indefinitely.
             if !stopping.pause(CONGESTED_PAUSE) {
                 return;
             }

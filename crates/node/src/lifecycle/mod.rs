@@ -1,4 +1,4 @@
-//! Starts and stops a broker, and runs the threads that work meanwhile.
+//! Starts and stops a broker, and runs its background threads.
 
 pub mod alarms;
 pub mod checkpoint;

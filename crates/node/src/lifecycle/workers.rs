@@ -1,4 +1,4 @@
-//! A broker's own threads: an orderly stop tells them to end, and waits until they have.
+//! A broker's background threads: an orderly stop signals them to end and joins them.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -13,7 +13,7 @@ pub(crate) struct Workers {
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// Tells the threads to end.
+/// Signals the threads to end.
 #[derive(Debug, Default)]
 pub(crate) struct Stopping {
     requested: Mutex<bool>,
@@ -90,7 +90,7 @@ mod tests {
         let from_sleeper = report.clone();
         workers
             .spawn("rests", move |stopping| {
-                assert!(stopping.pause(Duration::ZERO), "it goes on");
+                assert!(stopping.pause(Duration::ZERO), "no stop is requested yet");
                 from_sleeper.send("began").unwrap();
                 while stopping.pause(Duration::from_secs(3600)) {}
                 from_sleeper.send("rests").unwrap();

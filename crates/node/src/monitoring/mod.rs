@@ -1,5 +1,5 @@
-//! Views of a running broker for operators: events, statistics, live tails, spans of traced messages, and lines of the
-//! log that stand for many.
+//! Views of a running broker for operators: events, statistics, live tails, spans of traced messages, and rate-limited
+//! log lines.
 
 pub mod events;
 pub mod spans;

@@ -22,7 +22,7 @@ const STATE_HEADER: &[u8] = b"tracestate";
 
 /// Longer states are left out, as the standard allows.
 const STATE_BYTES_MAX: usize = 512;
-/// Spans that wait to be taken; more are lost.
+/// Limit of spans pending export; more are dropped.
 const WAITING_MAX: usize = 8192;
 /// Spans of outstanding deliveries that a session remembers; more deliveries have none.
 const OPEN_MAX: usize = 10_000;
@@ -73,13 +73,13 @@ pub struct SpanSink {
 }
 
 impl SpanSink {
-    /// A sink, and where its spans come out.
+    /// Creates a sink and the receiver of its spans.
     pub fn new() -> (Self, Receiver<Span>) {
         let (sender, receiver) = channel(WAITING_MAX);
         (Self { sender, lost: Arc::default() }, receiver)
     }
 
-    /// How many spans were lost since the last call, because nobody took them in time.
+    /// How many spans were lost since the last call, because they were not exported in time.
     pub fn take_lost(&self) -> u64 {
         self.lost.swap(0, Ordering::Relaxed)
     }
@@ -158,7 +158,7 @@ struct Open {
 }
 
 impl OpenSpans {
-    /// Notes deliveries. Those without acknowledgement end at once.
+    /// Begins the spans of deliveries. Those without acknowledgement end at once.
     pub(crate) fn begin(
         &mut self,
         sink: &SpanSink,
@@ -185,8 +185,8 @@ impl OpenSpans {
         }
     }
 
-    /// Ends those of deliveries from `first` to `last` that are settled.
-    #[inline(always)] // Hardly anybody has spans, and everybody settles.
+    /// Ends the spans of the settled deliveries `first..=last`.
+    #[inline(always)] // Called for every settlement, and few sessions have spans.
     pub(crate) fn end(&mut self, queue: QueueId, first: Seq, last: Seq, outcome: &'static str) {
         if self.0.is_some() {
             self.end_open(queue, first, last, outcome);

@@ -1,8 +1,8 @@
-//! Buffers of live tails: copies of messages that pass an exchange or enter a queue, for operators who look on.
+//! Buffers of live tails: copies of messages that pass an exchange or enter a queue, for operators to watch.
 //!
-//! A tail is neither queue nor binding. Whoever publishes copies a message into its buffer without waiting. When that
-//! is full, or its reader is emptying it, the message is only counted. The reader is not woken: it looks several times
-//! a second.
+//! A tail is neither queue nor binding. The publishing session copies a message into the tail's buffer without waiting.
+//! If the buffer is full, or its reader is emptying it, the message is only counted. The reader is not woken: it polls
+//! several times a second.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,7 +12,7 @@ use posthouse_model::record::{Record, stamp};
 use posthouse_model::sync::Mutex;
 use smallvec::SmallVec;
 
-/// Limits of a buffer, of which the last message may exceed the second.
+/// Limits of a buffer; the last message may exceed the byte limit.
 const MESSAGES_MAX: usize = 1024;
 const BYTES_MAX: usize = 1 << 20;
 
@@ -61,7 +61,7 @@ impl Buffer {
     }
 }
 
-/// Messages that passed since the last look.
+/// Messages that passed since the last poll.
 #[derive(Debug)]
 pub(crate) struct Caught {
     /// The messages, with the beginning of their bodies.
@@ -73,7 +73,7 @@ pub(crate) struct Caught {
 }
 
 impl Tail {
-    /// Creates one that copies so many bytes of a body.
+    /// Creates a tail that copies at most `body_bytes` of each body.
     pub(crate) fn new(body_bytes: usize) -> Self {
         let (is_full, missed, buffer) = (AtomicBool::new(false), AtomicU64::new(0), Mutex::default());
         Self { body_bytes, is_full, missed, buffer }
@@ -112,7 +112,7 @@ impl Tail {
         Caught { chunk: builder.finish(), sizes, missed: self.missed.swap(0, Ordering::Relaxed) }
     }
 
-    /// Copies nothing any more: an idle publisher may have it until its next message.
+    /// Stops copying: an idle publisher may hold the tail until its next message.
     pub(crate) fn close(&self) {
         let mut buffer = self.buffer.lock();
         *buffer = Buffer::default();
@@ -120,11 +120,11 @@ impl Tail {
     }
 }
 
-/// At most so many bytes of a body, without a part of a character at their end.
+/// Truncates a body to at most `most` bytes, at a character boundary.
 fn beginning(body: &[u8], most: usize) -> &[u8] {
     let Some(cut) = body.get(..most).filter(|_| most < body.len()) else { return body };
     let is_inside = |end: &usize| body.get(*end).is_some_and(|byte| byte & 0xc0 == 0x80);
-    // A character has four bytes at most. Bytes that are no text are cut anywhere.
+    // A character has four bytes at most. Bytes that are not text are cut anywhere.
     (most.saturating_sub(3)..=most).rev().find(|end| !is_inside(end)).map_or(cut, |end| &body[..end])
 }
 
@@ -133,28 +133,28 @@ fn beginning(body: &[u8], most: usize) -> &[u8] {
 pub(crate) struct Tails(SmallVec<[Arc<Tail>; 1]>);
 
 impl Tails {
-    /// Whether nobody looks on.
+    /// Whether there is no tail.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Adds one.
+    /// Adds a tail.
     pub(crate) fn add(&mut self, tail: Arc<Tail>) {
         self.0.push(tail);
     }
 
-    /// Removes one.
+    /// Removes a tail.
     pub(crate) fn remove(&mut self, tail: &Arc<Tail>) {
         self.0.retain(|other| !Arc::ptr_eq(other, tail));
     }
 
-    /// Shows them a message.
+    /// Copies a message to all tails.
     pub(crate) fn show(&self, message: Passing<'_>) {
         self.0.iter().for_each(|tail| tail.catch(1, std::iter::once(message)));
     }
 
-    /// Shows them `count` records.
+    /// Copies `count` records to all tails.
     pub(crate) fn show_records(&self, records: &[u8], count: u32) {
         for tail in &self.0 {
             tail.catch(count.into(), Records::new(records).map(Passing::from));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn buffer_that_is_being_emptied_holds_nobody_up() {
+    fn publishers_do_not_wait_while_the_buffer_is_emptied() {
         let tail = Tail::new(10);
         let reading = tail.buffer.lock();
         tail.catch(1, std::iter::once(message(b"x")));

@@ -1,8 +1,8 @@
-//! Says how often something happened without a line for each time: whoever can cause it could fill the disk with them.
+//! Rate-limits log lines by counting occurrences: with a line for each, a client could fill the disk.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Between two lines.
+/// Minimum interval between two lines.
 const PAUSE_MS: u64 = 1_000;
 
 /// Counts until it is time for a line.
@@ -13,7 +13,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Counts one; how many there were since the last line, when it is time for the next.
+    /// Counts an occurrence. Returns the count since the last line if the next line is due.
     pub fn count(&self, now_ms: u64) -> Option<u64> {
         let untold = self.untold.fetch_add(1, Ordering::Relaxed) + 1;
         let told_ms = self.told_ms.load(Ordering::Relaxed);
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_is_told_at_once_and_the_others_by_the_second() {
+    fn first_occurrence_is_logged_at_once_and_others_once_a_second() {
         let tally = Tally::default();
         assert_eq!(tally.count(50_000), Some(1));
         assert!((0..500).all(|ms| tally.count(50_001 + ms).is_none()));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use posthouse_model::limits::PublishLimits;
 use posthouse_model::sync::Mutex;
 
-/// Pause before the next look at a quota that allows nothing.
+/// Pause before rechecking a quota with a rate of zero.
 const CLOSED_WAIT: Duration = Duration::from_secs(1);
 
 /// An amount of published messages.
@@ -30,7 +30,7 @@ struct Levels {
     bytes: Level,
 }
 
-/// A bucket that fills with time.
+/// A token bucket.
 #[derive(Debug, Default)]
 struct Level {
     /// Negative when overdrawn.
@@ -111,7 +111,7 @@ impl UsedUp {
         (Holder::User, Limited::StoredBytes, "user max-stored-bytes"),
     ];
 
-    /// Whether none is.
+    /// Whether no quota is used up.
     pub fn is_none(self) -> bool {
         self.0 == 0
     }
@@ -126,13 +126,13 @@ impl UsedUp {
         Self(bits)
     }
 
-    /// Returns these and others.
+    /// Returns the union of both sets.
     #[must_use]
     pub fn and(self, others: Self) -> Self {
         Self(self.0 | others.0)
     }
 
-    /// Names them, separated by commas: the owner's kind and the limit.
+    /// Names the quotas, separated by commas: the owner's kind and the limit.
     pub fn names(self) -> String {
         let used_up = Self::ALL.iter().enumerate().filter(|(index, _)| self.0 & (1 << index) != 0);
         used_up.map(|(_, (.., name))| *name).collect::<Vec<_>>().join(", ")
@@ -163,7 +163,7 @@ impl Stored {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Sets both. Returns whether the quota was exceeded before.
+    /// Sets the byte count and the flag. Returns whether the quota was exceeded before.
     pub(super) fn set(&self, bytes: u64, is_full: bool) -> bool {
         self.bytes.store(bytes, Ordering::Relaxed);
         self.is_full.swap(is_full, Ordering::Relaxed)

@@ -1,5 +1,5 @@
-//! A session's publishes by exchange. They are gathered without touching what sessions share, and added to that once
-//! per batch.
+//! A session's publishes by exchange. They are gathered without touching shared counters, and added to those once per
+//! batch.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use crate::vhost::activity::{ExchangeActivity, ExchangeCounts};
 #[derive(Debug, Default)]
 pub(super) struct ByExchange {
     exchanges: Vec<(Arc<ExchangeActivity>, ExchangeCounts)>,
-    /// Places of those with something to add.
+    /// Indices of the exchanges with pending counts.
     changed: Vec<u32>,
-    /// Messages that entered queues, from exchanges that were forgotten since.
+    /// Messages that entered queues, from exchanges that were cleared from this table since.
     routed: u64,
 }
 
 impl ByExchange {
-    /// Returns the place of an exchange, valid until [`Self::clear`].
+    /// Returns the index of an exchange, valid until [`Self::clear`].
     pub(super) fn place(&mut self, exchange: Arc<ExchangeActivity>) -> u32 {
         let known = self.exchanges.iter().position(|(known, _)| Arc::ptr_eq(known, &exchange));
         let place = known.unwrap_or_else(|| {
@@ -25,7 +25,7 @@ impl ByExchange {
         place as u32
     }
 
-    /// Counts a publish that goes to so many queues.
+    /// Counts a publish that goes to this many queues.
     #[inline]
     pub(super) fn published(&mut self, place: u32, queues: u32) {
         let Some((_, counts)) = self.exchanges.get_mut(place as usize) else { return };
@@ -44,14 +44,14 @@ impl ByExchange {
         }
     }
 
-    /// Counts the last publish as one that no queue took.
+    /// Counts the last publish as unroutable.
     pub(super) fn unroutable(&mut self, place: u32) {
         if let Some((_, counts)) = self.exchanges.get_mut(place as usize) {
             counts.unroutable += 1;
         }
     }
 
-    /// Adds what was counted since the last call to the exchanges. Returns how many messages entered queues.
+    /// Adds the pending counts to the exchanges. Returns how many messages entered queues.
     pub(super) fn flush(&mut self) -> u64 {
         let mut routed = std::mem::take(&mut self.routed);
         for place in self.changed.drain(..) {

@@ -1,15 +1,15 @@
-//! Publisher confirms: the positions that publishes wait for, and the answers that are due.
+//! Publisher confirms: the positions that publishes wait for, and the acks and nacks that are due.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::session::positions::Positions;
 
-/// An answer to publishes.
+/// A confirm (ack or nack) for publishes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Answer {
     /// The number of the publish, from 1.
     pub number: u64,
-    /// Whether it also answers all earlier publishes that are unanswered.
+    /// Whether it also covers all earlier unconfirmed publishes.
     pub multiple: bool,
 }
 
@@ -26,12 +26,12 @@ pub struct Confirms {
     published: u64,
     noted: u64,
     confirmed: u64,
-    /// Publishes above `confirmed` that were answered negatively.
+    /// Publishes above `confirmed` that were nacked.
     refused: BTreeSet<u64>,
     /// Everything up to here that is above `confirmed` is in `refused`.
     refused_through: u64,
     pending: VecDeque<Pending>,
-    /// Publishes that were answered positively since [`Self::take_count`].
+    /// Publishes that were acked since [`Self::take_count`].
     count: u64,
 }
 
@@ -47,8 +47,8 @@ impl Confirms {
         self.published
     }
 
-    /// Records that a full queue refused this publish. Returns the negative answer, which must be sent before others
-    /// are confirmed together; none when the publish was answered before.
+    /// Records that a full queue refused this publish. Returns the nack, which must be sent before others are confirmed
+    /// together; none when the publish was answered before.
     pub fn refuse(&mut self, number: u64) -> Option<Answer> {
         if number <= self.confirmed || !self.refused.insert(number) {
             return None;
@@ -61,7 +61,7 @@ impl Confirms {
         Some(Answer { number, multiple })
     }
 
-    /// Uncounts the last publish, which was an error and gets no answer.
+    /// Retracts the last publish, which failed with an error and gets no confirm.
     pub fn retract(&mut self) {
         self.published -= 1;
     }
@@ -81,7 +81,7 @@ impl Confirms {
         publishes
     }
 
-    /// Returns one positive answer for all publishes whose positions have been passed.
+    /// Returns one ack for all publishes whose positions have been passed.
     pub fn confirm(&mut self, passed: Positions) -> Option<Answer> {
         let mut through = self.confirmed;
         while let Some(first) = self.pending.front().filter(|p| p.needs.passed_by(passed)) {
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_published_waits_for_nothing() {
+    fn empty_batch_has_no_pending_confirm() {
         let mut confirms = Confirms::default();
         confirms.note_batch(at(7));
         assert_eq!(confirms.waits_for(), None);

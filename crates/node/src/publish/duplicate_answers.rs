@@ -1,8 +1,8 @@
 //! Answers publishes that deduplication exchanges dropped.
 //!
-//! A confirmed duplicate promises the same as the first message, so it gets the same answer: it is confirmed when the
-//! log is on disk up to the first message, and refused when no queue accepted that one. The first message may still be
-//! in this batch, or in that of another connection.
+//! A confirmed duplicate gives the same guarantee as the first message, so it gets the same answer: it is confirmed
+//! when the log is on disk up to the first message, and refused when no queue accepted that one. The first message may
+//! still be in this batch, or in that of another connection.
 
 use crate::publish::Origin;
 use crate::publish::publishing::Publishing;
@@ -54,12 +54,13 @@ impl Publishing {
             }
             has_place(None)
         });
-        // The open ones were so when the session asked to be woken, so it will be.
+        // The open duplicates were still undecided when the session registered its waker, so it will be woken.
         self.duplicates.any = !open.is_empty();
         if self.duplicates.any { Wait::ForOthers } else { Wait::ForLog }
     }
 
-    /// The same for a channel that must be answered at once: undecided duplicates may be sent again.
+    /// Like [`Self::settle_duplicates`], for a channel that must be answered at once: undecided duplicates may be sent
+    /// again.
     pub(super) fn settle_duplicates_now(&mut self, client: &Client, channel: u16, refused: &mut Vec<Origin>) {
         let any = self.duplicates.any;
         if self.settle_duplicates(client, refused) == Wait::ForOthers {

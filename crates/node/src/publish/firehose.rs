@@ -1,4 +1,4 @@
-//! The firehose: while tracing is on in a virtual host, what is published and delivered there is copied to the
+//! The firehose: while tracing is on in a virtual host, messages published and delivered there are copied to the
 //! exchange `amq.rabbitmq.trace`, with RabbitMQ's keys and headers.
 //!
 //! A copy has the body of the message; its properties, exchange, keys and queues are headers. Copies are not durable

@@ -18,7 +18,7 @@ fn is_delayed_exchange(vhost: &VirtualHost, name: &str) -> bool {
 
 impl Publishing {
     /// Publishes a message that is due at `due_ms`, milliseconds since the Unix epoch. It is routed then. The flag
-    /// `mandatory` is about the present bindings.
+    /// `mandatory` applies to the current bindings.
     pub(super) fn publish_later(
         &mut self,
         client: &Client,
@@ -45,7 +45,7 @@ impl Publishing {
         } else {
             route.slot
         };
-        // As the plugin says, the flag means nothing to a delayed message exchange.
+        // As in RabbitMQ's plugin, a delayed message exchange ignores the flag.
         if slot.is_none() && route.mandatory && !is_delayed_exchange(vhost, route.exchange()) {
             return Ok(route.no_queue(true));
         }

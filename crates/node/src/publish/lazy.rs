@@ -15,7 +15,7 @@ use crate::session::positions::Positions;
 pub struct LazyPublishing(Option<Box<Publishing>>);
 
 impl LazyPublishing {
-    /// Returns it, to publish.
+    /// Returns the publishing state, creating it on first use.
     #[inline]
     pub fn get(&mut self, client: &Client) -> &mut Publishing {
         self.0.get_or_insert_with(|| begin(client))

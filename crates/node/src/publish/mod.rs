@@ -1,7 +1,7 @@
 //! Publishing, whatever the protocol. Sessions give a message's properties as an AMQP content header.
 //!
 //! A session publishes with [`publishing::Publishing`], which finds the exchange and checks permissions, acts on
-//! headers, and traces. Behind it a [`Publisher`] gathers messages for their queues and hands them over, which is also
+//! headers, and traces. Behind it a [`Publisher`] gathers messages for their queues and enqueues them, which is also
 //! how the broker publishes messages of its own.
 
 pub mod account;

@@ -39,8 +39,8 @@ impl Publishing {
         self.publisher.flush();
     }
 
-    /// Publishes a message to a queue, whatever the exchange and the key say that it is stored with. A full queue
-    /// refuses it.
+    /// Publishes a message to a queue, regardless of the exchange and key that it is stored with. A full queue refuses
+    /// it.
     ///
     /// # Errors
     /// Its properties are invalid or forbidden, or the queue is deleted.
@@ -54,7 +54,7 @@ impl Publishing {
         self.publish_into_all(client, &[queue.id], named, message)
     }
 
-    /// The same for several queues, by their ids in ascending order.
+    /// Like [`Self::publish_into`], for several queues, by their ids in ascending order.
     ///
     /// # Errors
     /// As [`Self::publish_into`], when all are deleted.
@@ -70,7 +70,8 @@ impl Publishing {
         Ok(())
     }
 
-    /// The same for what the broker stores on behalf of the client: it does not count as published.
+    /// Like [`Self::publish_into`], for a message that the broker stores on behalf of the client: it does not count as
+    /// published.
     ///
     /// # Errors
     /// As [`Self::publish_into`].

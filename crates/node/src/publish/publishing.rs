@@ -1,16 +1,15 @@
-//! How a client publishes: a message finds its queues, what its headers ask of the broker is done, and it is gathered
-//! for them.
+//! How a client publishes: a message is routed, the broker acts on its headers, and it is gathered for its queues.
 //!
 //! For each batch of input, a session
 //!
 //! 1. begins it with the time ([`Publishing::begin_batch`])
-//! 2. for each message: learns of alarms ([`Publishing::note_publish`]), checks the size
-//!    ([`Client::check_message_size`]), finds the route of what the client sent ([`Publishing::find_route`], and
-//!    [`Publishing::add_route`] the first time), and publishes by it ([`Publishing::publish`]). A header that came from
-//!    a client must be one that can be stored ([`Publishing::can_store`]) or be encoded anew.
+//! 2. for each message: checks for alarms ([`Publishing::note_publish`]), checks the size
+//!    ([`Client::check_message_size`]), finds the route for the bytes that the client sent ([`Publishing::find_route`],
+//!    and [`Publishing::add_route`] the first time), and publishes by it ([`Publishing::publish`]). A header that came
+//!    from a client must be one that can be stored ([`Publishing::can_store`]) or be encoded anew.
 //! 3. enqueues the messages ([`Publishing::flush`])
-//! 4. learns what to answer ([`Publishing::take_answers`]): some publishes were refused, and the others are safe once
-//!    the positions that they need [have passed](crate::broker::Broker::passed). Until then it sleeps
+//! 4. gets the confirms to send ([`Publishing::take_answers`]): some publishes were refused, and the others are safe
+//!    once the positions that they need [have passed](crate::broker::Broker::passed). Until then it sleeps
 //!    ([`Client::wake_after`]).
 //! 5. reads no more from the client while it is throttled ([`Publishing::throttle()`], [`Publishing::resume`])
 
@@ -39,7 +38,7 @@ pub struct Publishing {
     pub(super) publisher: Publisher,
     pub(super) routes: Routes,
     pub(super) headers: HeaderCheck,
-    /// Random numbers for exchanges that choose by chance.
+    /// Random numbers for exchanges that route randomly.
     pub(super) draws: Draws,
     /// Publishes to be answered that deduplication exchanges dropped.
     pub(super) duplicates: Duplicates,
@@ -149,14 +148,14 @@ impl Publishing {
         self.routes.forget();
     }
 
-    /// The route that [`Self::add_route`] remembers for these bytes.
+    /// The route that [`Self::add_route`] cached for these bytes.
     #[inline]
     pub fn find_route(&mut self, sent: &[u8]) -> Option<RouteId> {
         self.routes.find(sent)
     }
 
-    /// Checks permissions, finds a route and remembers it for the bytes in which the client sent it. It is valid until
-    /// the next one is added.
+    /// Checks permissions, finds a route and caches it for the bytes in which the client sent it. It is valid until the
+    /// next one is added.
     ///
     /// # Errors
     /// The exchange does not exist or is internal, or the user may not publish there.
@@ -169,8 +168,8 @@ impl Publishing {
         self.add_route_and(client, sent, to, None)
     }
 
-    /// The same for messages that also go to a queue of the client's own: they enter it and the others together or,
-    /// after a crash, none of them. Scheduled messages do not.
+    /// Like [`Self::add_route`], for messages that also go to a queue of the client's own: they enter it and the others
+    /// together or, after a crash, none of them. Scheduled messages do not.
     ///
     /// # Errors
     /// As [`Self::add_route`].
@@ -185,7 +184,7 @@ impl Publishing {
         let exchange = strip_cr_lf(to.exchange);
         let key = if exchange.is_empty() { strip_cr_lf(to.routing_key) } else { to.routing_key.into() };
         client.check_route(Permission::Write, &exchange, &key)?;
-        // A choice by chance is made for every message; what is found here says whether there is one.
+        // Random routing is repeated for every message; this lookup only shows whether the route needs that.
         let found = client.vhost.route(&exchange, &key)?;
         if self.routes.is_full() {
             self.routes.forget();
@@ -209,16 +208,16 @@ impl Publishing {
         Ok(self.routes.insert(sent, route))
     }
 
-    /// Whether a crash leaves a message of this route in all durable queues that it goes to, or in none.
+    /// Whether publishing is atomic: after a crash, a message of this route is in all of its durable queues or in none.
     pub fn is_one_step(&self, client: &Client, route: RouteId) -> bool {
         let route = self.routes.get(route);
-        // Who chooses for each message has one log at least.
+        // With per-message routing the queues are unknown, but a standalone broker has only one log.
         let is_known = !route.is_per_message || !client.broker.is_in_cluster();
         is_known && route.slot.is_none_or(|slot| self.publisher.is_one_step(slot))
     }
 
     /// Whether a message's headers can be stored as they are: every client can read them to their end. Others would end
-    /// the connection of the consumer, and must be made anew.
+    /// the connection of the consumer, and must be re-encoded.
     #[inline]
     pub fn can_store(&self, header: HeaderView<'_>) -> bool {
         self.headers.can_store(header)
@@ -226,8 +225,7 @@ impl Publishing {
 
     /// Publishes a message by a route.
     ///
-    /// # Errors
-    /// Its headers ask for something invalid or forbidden.
+    /// # Errors Its headers request something invalid or forbidden.
     #[inline(always)] // As `ChunkBuilder::push`.
     pub fn publish(
         &mut self,
@@ -262,7 +260,7 @@ impl Publishing {
         Ok(Outcome::Accepted)
     }
 
-    /// Refuses now what publishing this message later would refuse. `reply_queue` is as in [`Source`].
+    /// Runs the checks of a later publish of this message in advance. `reply_queue` is as in [`Source`].
     pub fn check(
         &mut self,
         client: &Client,
@@ -281,8 +279,8 @@ impl Publishing {
         Ok(())
     }
 
-    /// Counts a message that no queue took. A topic of MQTT without a subscriber is nothing that its exchange should be
-    /// blamed for.
+    /// Counts an unroutable message. An MQTT topic without a subscriber is normal, and is not counted against its
+    /// exchange.
     pub(super) fn count_unroutable(&mut self, client: &Client, place: u32, is_mandatory: bool) {
         self.unroutable.count(is_mandatory);
         if !client.info.protocol.is_mqtt() {
@@ -290,7 +288,7 @@ impl Publishing {
         }
     }
 
-    /// Messages that went to no queue and were dropped, since [`Self::throttle`] was called.
+    /// Unroutable messages dropped since [`Self::throttle`] was called.
     pub fn dropped(&self) -> u64 {
         self.unroutable.dropped
     }
@@ -327,7 +325,7 @@ impl Publishing {
         refused
     }
 
-    /// Returns the slot that gathers messages for these queues. May forget remembered routes.
+    /// Returns the slot that gathers messages for these queues. May clear the route cache.
     pub(super) fn slot_for(&mut self, client: &Client, queues: &[QueueId]) -> Option<SlotId> {
         if self.publisher.is_crowded() {
             self.publisher.forget_routes();

@@ -1,4 +1,4 @@
-//! Remembered routes, by the bytes that the client sent for them: most publishes repeat an earlier one byte for byte.
+//! Cached routes, keyed by the bytes that the client sent for them: most publishes repeat an earlier one byte for byte.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use posthouse_model::ids::QueueId;
 use crate::monitoring::tail::Tails;
 use crate::publish::SlotId;
 
-/// A remembered route, valid until another one is added.
+/// A cached route, valid until another one is added.
 pub type RouteId = usize;
 
 /// The immediate result of a publish.
@@ -28,19 +28,19 @@ pub(super) struct Route {
     pub slot: Option<SlotId>,
     /// Whether unroutable messages are returned to the client.
     pub mandatory: bool,
-    /// Whether the targets depend on the message's properties or on chance: `slot` then says nothing.
+    /// Whether the targets depend on the message's properties or are random: `slot` is then meaningless.
     pub is_per_message: bool,
-    /// The live tails that messages pass; with `is_per_message` it says nothing either.
+    /// The live tails that messages pass; also meaningless with `is_per_message`.
     pub tails: Tails,
-    /// Whether messages need more than to be gathered for the slot.
+    /// Whether messages take the slow path instead of only being gathered for the slot.
     pub is_slow: bool,
     /// How many target queues there are.
     pub queues: u32,
-    /// The exchange's place in [`ByExchange`](super::by_exchange::ByExchange).
+    /// The exchange's index in [`ByExchange`](super::by_exchange::ByExchange).
     pub place: u32,
     /// Exchange and routing key as two short strings.
     pub bytes: Arc<[u8]>,
-    /// A queue that gets the messages besides.
+    /// An additional queue that gets the messages.
     pub also: Option<QueueId>,
 }
 
@@ -70,7 +70,7 @@ impl Route {
 /// Changes of the topology and of permissions.
 pub(super) type Epoch = (u64, u64);
 
-/// Remembered routes; forgotten as a whole when the topology or a permission changes.
+/// The route cache; cleared as a whole when the topology or a permission changes.
 #[derive(Debug, Default)]
 pub(super) struct Routes {
     epoch: Epoch,
@@ -80,34 +80,34 @@ pub(super) struct Routes {
     last: usize,
 }
 
-/// Routes remembered at most.
+/// Limit of cached routes.
 const ROUTES_MAX: usize = 4096;
 
 impl Routes {
-    /// Whether what is remembered was made in another epoch.
+    /// Whether the cache was filled in another epoch.
     pub(super) fn is_stale(&self, epoch: Epoch) -> bool {
         self.epoch != epoch
     }
 
-    /// Whether to [`Self::forget`] before another one is remembered.
+    /// Whether to [`Self::forget`] before another route is cached.
     pub(super) fn is_full(&self) -> bool {
         self.routes.len() >= ROUTES_MAX
     }
 
-    /// Forgets everything and starts an epoch.
+    /// Clears the cache and starts an epoch.
     pub(super) fn start(&mut self, epoch: Epoch) {
         self.forget();
         self.epoch = epoch;
     }
 
-    /// Forgets everything.
+    /// Clears the cache.
     pub(super) fn forget(&mut self) {
         self.by_sent.clear();
         self.routes.clear();
         self.last_sent.clear();
     }
 
-    /// The route remembered for these bytes.
+    /// The route cached for these bytes.
     #[inline]
     pub(super) fn find(&mut self, sent: &[u8]) -> Option<RouteId> {
         if sent == &self.last_sent[..] && !self.routes.is_empty() {
@@ -120,14 +120,14 @@ impl Routes {
         Some(index)
     }
 
-    /// The place of an exchange, if the last route that was used begins there.
+    /// The index of an exchange, if the last route that was used begins there.
     pub(super) fn last_place(&self, exchange: &str) -> Option<u32> {
         let route = self.routes.get(self.last)?;
         let (length, rest) = route.bytes.split_first()?;
         (rest.get(..usize::from(*length)) == Some(exchange.as_bytes())).then_some(route.place)
     }
 
-    /// Remembers a route.
+    /// Caches a route.
     pub(super) fn insert(&mut self, sent: &[u8], route: Route) -> RouteId {
         let index = self.routes.len();
         self.routes.push(route);
@@ -138,7 +138,7 @@ impl Routes {
         index
     }
 
-    /// A remembered route.
+    /// Returns a cached route.
     #[inline]
     pub(super) fn get(&self, index: RouteId) -> &Route {
         &self.routes[index]

@@ -1,5 +1,5 @@
 //! The slow path of publishing: messages with properties that the broker acts on, and those whose targets are chosen
-//! one by one, or that somebody watches.
+//! one by one, or that are traced or tailed.
 
 use std::borrow::Cow;
 
@@ -51,7 +51,7 @@ impl Publishing {
             self.find_target(client, route, message, &special, source)?;
         self.by_exchange.routed(route.place, queues);
         let Some(slot) = slot else {
-            // There is no queue for it, or none any more.
+            // The message has no queue, or its queues were deleted.
             client.vhost.forget_entries(&entries);
             if !is_swallowed {
                 self.count_unroutable(client, route.place, is_mandatory);
@@ -86,7 +86,7 @@ impl Publishing {
         Ok(Outcome::Accepted)
     }
 
-    /// The same with a span, if the message is traced.
+    /// Like [`Self::publish_slow`], with a span if the message is traced.
     pub(super) fn publish_traced(
         &mut self,
         client: &Client,
@@ -108,7 +108,7 @@ impl Publishing {
         outcome
     }
 
-    /// Routes a message by itself where its route does not say where it goes.
+    /// Routes a message individually if its cached route does not determine the targets.
     fn find_target(
         &mut self,
         client: &Client,

@@ -35,7 +35,7 @@ pub(super) struct HeaderCheck {
     plain: Vec<u8>,
     /// Whether traces of messages matter.
     is_tracing: bool,
-    /// A delivery time in seconds was logged.
+    /// Whether the warning about a delivery time in seconds was logged.
     has_warned: bool,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct HeaderCheck {
 const PLAIN_BYTES_MAX: usize = 1 << 10;
 
 impl HeaderCheck {
-    /// Checks of one client's messages. `is_tracing` says whether anybody wants their spans.
+    /// Creates the check for one client's messages. `is_tracing` is whether span export is enabled.
     pub(super) fn new(is_tracing: bool) -> Self {
         Self { is_tracing, ..Self::default() }
     }
@@ -118,11 +118,11 @@ pub(super) struct Special {
     pub extra_keys: Vec<String>,
     /// The keys of `BCC` as consecutive short strings. They are stored and never shown.
     pub hidden_keys: Vec<u8>,
-    /// The header to be stored, where it differs from the one that came.
+    /// The header to be stored, where it differs from the one received.
     pub header: Option<Vec<u8>>,
     /// When the message is to be routed, in milliseconds since the Unix epoch; none for now.
     pub due_ms: Option<u64>,
-    /// Whether it says when its queues may deliver it.
+    /// Whether the message has a delivery time for its queues.
     pub is_timed: bool,
 }
 
@@ -162,7 +162,7 @@ impl Special {
     }
 
     fn hide(&mut self, key: &[u8]) {
-        // A longer one is no routing key, and a record's capacity is limited.
+        // A longer value is not a valid routing key, and a record's capacity is limited.
         if let Ok(length) = u8::try_from(key.len())
             && self.hidden_keys.len() + 1 + key.len() <= HIDDEN_KEYS_BYTES_MAX
         {
@@ -203,7 +203,7 @@ fn view_of<'a>(changed: &'a Option<Vec<u8>>, header: HeaderView<'a>) -> HeaderVi
     changed.as_ref().map_or(header, |bytes| HeaderView::parse(bytes).unwrap_or(header))
 }
 
-/// Checks how a message's publisher numbers it, for the streams that it goes to; whether it does.
+/// Validates the headers with which a publisher numbers a message for streams. Returns whether it is numbered.
 pub(super) fn check_numbered(header: HeaderView<'_>) -> Result<bool, BrokerError> {
     let Some(headers) = header.headers().filter(|headers| headers.get(REFERENCE).is_some()) else {
         return Ok(false);
@@ -306,7 +306,7 @@ mod tests {
             assert!(check.can_store(view));
             assert_eq!(check.is_special(view), is_special, "{bytes:?}");
         }
-        // The same with a type that there is not.
+        // The same with an unknown field type.
         let mut unreadable = plain.clone();
         let tag = unreadable.len() - 5;
         unreadable[tag] = b'Z';

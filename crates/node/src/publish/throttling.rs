@@ -22,16 +22,16 @@ const QUOTA_WAIT: Duration = Duration::from_millis(100);
 pub struct Pause {
     /// Why.
     pub reason: ConnectionState,
-    /// How long, until [`Publishing::resume`] is to be asked.
+    /// Time until [`Publishing::resume`] must be called.
     pub wait: Duration,
 }
 
 /// The start or end of blocking by a memory or disk alarm.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Alarm {
-    /// With the reason.
+    /// An alarm blocks the client, for this reason.
     Raised(&'static str),
-    /// There is none any more.
+    /// No alarm is on any more.
     Cleared,
 }
 
@@ -64,7 +64,7 @@ impl Throttle {
         }
     }
 
-    /// Finds out which quotas there are.
+    /// Loads the quotas that apply to the client.
     pub(super) fn load_quota(&mut self, client: &Client) {
         self.quota = Quota::of(&client.broker, &client.vhost, &client.identity.user);
     }

@@ -77,7 +77,7 @@ impl DeadLetterRequests {
         *self.thread.lock() = Some(thread);
     }
 
-    /// Has the thread move the dead letters that have a target, and waits for it to end.
+    /// Asks the thread to move the dead letters that have a target, and waits for it to end.
     pub(crate) fn stop(&self) {
         self.send(Request::Stop);
         let thread = self.thread.lock().take();

@@ -18,7 +18,7 @@ impl Default for Drain {
 }
 
 impl Drain {
-    /// The leader has removed so many messages. Consumers have got them there, and counts of this node do not know.
+    /// Counts messages that the leader has removed: they were delivered there, so this node's counters miss them.
     pub(crate) fn follow(&mut self, removed: u64) {
         self.followed += removed;
     }

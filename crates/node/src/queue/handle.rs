@@ -49,7 +49,7 @@ pub struct QueueHandle {
     pub id: QueueId,
     /// Its fixed properties.
     pub definition: QueueDefinition,
-    /// Whether it is a stream, here or on the node that it stands for.
+    /// Whether it is a stream, here or on the node that it is a proxy for.
     pub is_stream: bool,
     /// Whether it is a stream whose messages are on this node.
     pub has_stream_here: bool,
@@ -82,7 +82,7 @@ pub struct QueueState {
     pub converting: bool,
     /// Its dead letters are being moved.
     pub dead_lettering: bool,
-    /// Dead letters that no queue takes are going to be tried again.
+    /// Whether a retry is scheduled for unroutable dead letters.
     pub dead_lettering_apart: bool,
     /// Publishers that are throttled because of this queue.
     pub waiting: Rare<Vec<Arc<SessionWaker>>>,
@@ -116,11 +116,11 @@ pub struct QueueCounters {
     pub redelivered: u64,
     /// Of the delivered messages, those that a consumer need not acknowledge.
     pub delivered_without_ack: u64,
-    /// Of the delivered messages, those that a client got one by one, and acknowledges.
+    /// Of the delivered messages, those that a client fetched one by one, to be acknowledged.
     pub got: u64,
-    /// Of the delivered messages, those that a client got one by one, and need not acknowledge.
+    /// Of the delivered messages, those that a client fetched one by one without acknowledgement.
     pub got_without_ack: u64,
-    /// How often a client wanted to get a message, and there was none.
+    /// Fetches that found the queue empty.
     pub got_nothing: u64,
     /// Messages acknowledged.
     pub acknowledged: u64,
@@ -225,7 +225,7 @@ impl QueueState {
 }
 
 impl QueueHandle {
-    /// Creates a queue, empty or with what a restart recovered.
+    /// Creates a queue, empty or with recovered messages.
     pub fn new(
         id: QueueId,
         definition: QueueDefinition,
@@ -283,7 +283,7 @@ impl QueueHandle {
         self.persists_all.store(persists_all || self.definition.group.is_some(), Ordering::Relaxed);
     }
 
-    /// The position of the metadata store with which a restart knows the queue: its messages are not safe before.
+    /// The metadata store position that persists the queue's definition: its messages are not safe before that.
     pub(crate) fn defined_at(&self) -> u64 {
         self.defined_at.load(Ordering::Acquire)
     }

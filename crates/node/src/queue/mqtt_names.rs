@@ -1,13 +1,13 @@
 //! Names of the queues in which MQTT has its messages.
 
-/// Names of sessions' queues begin so, as in RabbitMQ.
+/// The name prefix of sessions' queues, as in RabbitMQ.
 pub const QUEUE_PREFIX: &str = "mqtt-subscription-";
 
-/// The queue of a shared subscription has its filter there, where others have the client identifier.
+/// The queue of a shared subscription has its filter in place of the client identifier.
 pub const SHARED: &str = "$share/";
 
-/// Names of queues that all nodes of a cluster have end so. Without it, sessions and groups are on the node of their
-/// client, as in a broker without a cluster, and in clusters of earlier releases.
+/// The name suffix of cluster-wide queues. Without it, sessions and groups are on the node of their client, as in a
+/// broker without a cluster, and in clusters of earlier releases.
 const OF_CLUSTER: &str = ".cluster";
 
 /// The queue of retained messages in a virtual host, and that of wills.
@@ -15,8 +15,8 @@ pub const RETAINED: &str = "mqtt-retained";
 /// See [`RETAINED`].
 pub const WILLS: &str = "mqtt-wills";
 
-/// Whether messages may stay in a queue without a consumer: they wait for a device that is away, or are delivered
-/// otherwise. Shared subscriptions are for groups of programs, and one that is gone as a whole is missed.
+/// Whether messages may stay in a queue without a consumer: they wait for a disconnected device, or are delivered by
+/// other means. Shared subscriptions serve groups of applications, so one without any member does lack a consumer.
 pub fn needs_no_consumer(queue: &str) -> bool {
     client_id_in(queue).is_some() || is_common(queue)
 }
@@ -32,19 +32,19 @@ pub fn is_common(queue: &str) -> bool {
     [RETAINED, WILLS].contains(&queue.strip_suffix(OF_CLUSTER).unwrap_or(queue))
 }
 
-/// Whether it is a queue of MQTT.
+/// Whether it is an MQTT queue.
 pub fn is_of_mqtt(queue: &str) -> bool {
     is_own(queue) || is_of_cluster(queue)
 }
 
-/// Whether only this node has a queue: it is of MQTT, and not [of the cluster](of_cluster).
+/// Whether a queue is local to this node: an MQTT queue that is not [cluster-wide](of_cluster).
 pub(crate) fn is_own(queue: &str) -> bool {
     let is_shared = || queue.strip_prefix(QUEUE_PREFIX).is_some_and(|rest| rest.starts_with(SHARED));
     let is_of_mqtt = client_id_in(queue).is_some() || [RETAINED, WILLS].contains(&queue) || is_shared();
     is_of_mqtt && !is_of_cluster(queue)
 }
 
-/// Whether all nodes of a cluster have a queue of MQTT.
+/// Whether it is a cluster-wide MQTT queue.
 pub(crate) fn is_of_cluster(queue: &str) -> bool {
     let base = queue.strip_suffix(OF_CLUSTER);
     base.is_some_and(|base| base.starts_with(QUEUE_PREFIX) || [RETAINED, WILLS].contains(&base))
@@ -55,7 +55,7 @@ pub fn queue_name(client_id: &str, index: usize) -> String {
     format!("{QUEUE_PREFIX}{client_id}qos{index}")
 }
 
-/// Returns the name that a session's or a group's queue has if all nodes of a cluster have it.
+/// Returns the cluster-wide name of a session's or a shared subscription's queue.
 pub fn of_cluster(mut queue: String) -> String {
     queue.push_str(OF_CLUSTER);
     queue
@@ -73,7 +73,7 @@ pub fn session_in(name: &str) -> Option<(&str, usize)> {
     ["qos0", "qos1", "qos2"].iter().enumerate().find_map(|(i, ending)| Some((rest.strip_suffix(ending)?, i)))
 }
 
-/// Whether this is the name of the one queue that each session has which outlives its connection.
+/// Whether this names the one queue that every persistent session has.
 pub fn is_session(queue: &str) -> bool {
     session_in(queue).is_some_and(|(_, index)| index == 1)
 }
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn absent_devices_are_not_missed_but_groups_are() {
+    fn shared_subscriptions_need_a_consumer_but_sessions_do_not() {
         let needed = ["mqtt-subscription-$share/g/t/#", "orders"];
         assert!(!needed.into_iter().any(needs_no_consumer));
         assert!([RETAINED, WILLS, &queue_name("lamp", 1)].into_iter().all(needs_no_consumer));
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn broker_alone_uses_some_queues() {
+    fn internal_queues_are_recognized() {
         let marks = queue_name("lamp", 2);
         assert!([RETAINED, &of_cluster(WILLS.to_owned()), &marks].into_iter().all(is_internal));
         assert!(![&queue_name("lamp", 1), "mqtt-retained-orders"].into_iter().any(is_internal));

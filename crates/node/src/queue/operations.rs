@@ -20,7 +20,7 @@ use crate::transfer;
 
 pub use crate::queue::update::Ranges;
 
-/// How a taking ended.
+/// The result of [`take`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Taken {
     /// The reason.
@@ -41,7 +41,7 @@ pub fn take(
     let from = runs.len();
     let taken = update_current(services, queue, |state, effects| {
         if state.setup.paused {
-            // It is woken when the queue is resumed; until then limits count as if it were not there.
+            // The consumer is woken when the queue is resumed; until then limits count as if it were not there.
             state.machine.block(consumer, &mut effects.consumers);
             return Taken { end: TakeEnd::Parked, timeout_ms: None };
         }
@@ -147,7 +147,7 @@ pub fn reject(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges, re
 pub fn requeue(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges, why: Return) {
     update(services, queue, |state, effects| {
         let (mut attempts, mut delays) = (Vec::new(), Vec::new());
-        // The millisecond that has begun does not count.
+        // The current, partial millisecond does not count towards the delay.
         let now_ms = if state.machine.delays_retries() { now_ms() + 1 } else { 0 };
         for &(first, last) in ranges {
             state.machine.requeue(first, last, Requeue { why, now_ms }, &mut effects.consumers);
@@ -161,8 +161,7 @@ pub fn requeue(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges, w
 
 /// Removes all ready and delayed messages. Returns their number.
 ///
-/// # Errors
-/// The queue is a stream, which gives up messages by retention only.
+/// # Errors The queue is a stream, which removes messages by retention only.
 pub fn purge(services: &Services, queue: &Arc<QueueHandle>) -> Result<u64, BrokerError> {
     if queue.is_stream {
         let stream = Resource::queue(&queue.definition.vhost, &queue.definition.name);
@@ -179,12 +178,12 @@ pub fn purge(services: &Services, queue: &Arc<QueueHandle>) -> Result<u64, Broke
     Ok(purged.unwrap_or(0))
 }
 
-/// Removes those of these messages that are ready. Returns their number.
+/// Removes the ready messages in these ranges. Returns their number.
 pub fn remove(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges) -> u64 {
     transfer::purge(services, queue, ranges)
 }
 
-/// Has the queue skip a consumer until its next [`take`].
+/// Makes the queue skip a consumer until its next [`take`].
 pub fn block(services: &Services, queue: &Arc<QueueHandle>, consumer: ConsumerId) {
     update(services, queue, |state, effects| {
         state.machine.block(consumer, &mut effects.consumers);
@@ -192,8 +191,8 @@ pub fn block(services: &Services, queue: &Arc<QueueHandle>, consumer: ConsumerId
     });
 }
 
-/// Makes those of some messages unacknowledged that are ready, because clients of another node have them since before a
-/// restart or a lost connection. Returns them.
+/// Marks the ready messages in these ranges as unacknowledged, because they were delivered to clients of another node
+/// before a restart or a lost connection. Returns the marked ranges.
 pub(crate) fn mark_delivered(
     services: &Services,
     queue: &Arc<QueueHandle>,

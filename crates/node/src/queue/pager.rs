@@ -23,7 +23,7 @@ type RequestSender = Mutex<Option<Sender<Arc<QueueHandle>>>>;
 pub struct Work {
     pub(crate) write: Receiver<Arc<QueueHandle>>,
     pub(crate) read: Receiver<Arc<QueueHandle>>,
-    /// Each thread reads it while it works on a queue: chunks are there then by the numbers that it knows them by.
+    /// Read-locked by each thread while it works on a queue, so that the numbers of its chunks stay valid meanwhile.
     pub(crate) turns: Arc<RwLock<()>>,
 }
 
@@ -37,7 +37,7 @@ impl Pager {
         (Self { write, read, turns }, work)
     }
 
-    /// Waits until neither thread works on a queue, and has them wait until the result is dropped.
+    /// Waits until neither thread works on a queue, and blocks both until the result is dropped.
     pub(crate) fn pause(&self) -> impl Sized + '_ {
         self.turns.write()
     }

@@ -17,7 +17,7 @@ use crate::queue::handle::MemoryUse;
 use crate::queue::pager::Pager;
 use crate::queue::timers::Timers;
 
-/// What all queues share. Changing a queue takes this and the queue, not the broker.
+/// The services that all queues share. Changing a queue takes this and the queue, not the broker.
 pub struct Services {
     wal: Option<Arc<Wal>>,
     groups: OfCluster<Groups>,
@@ -68,8 +68,8 @@ impl Services {
         self.groups.get()
     }
 
-    /// Takes records of queues and holds the log's staging lock meanwhile; none when everything is in memory only.
-    /// Nothing else records them.
+    /// Returns a recorder, which holds the log's staging lock and is the only way to log records of queues; none when
+    /// everything is in memory only.
     #[inline]
     pub(crate) fn recorder(&self) -> Option<Recorder<'_>> {
         self.wal.as_ref().map(|wal| Recorder::new(wal.stage(), self.groups()))

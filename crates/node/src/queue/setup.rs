@@ -20,7 +20,7 @@ pub struct QueueSetup {
     pub arguments: Arc<FieldTable>,
     /// The highest priorities that the queue had under other types.
     pub former_priorities: FormerPriorities,
-    /// It delivers nothing.
+    /// Whether deliveries are paused.
     pub paused: bool,
 }
 

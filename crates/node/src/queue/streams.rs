@@ -19,17 +19,17 @@ use crate::queue::services::Services;
 use crate::queue::update::{Ranges, update, update_in_log_order};
 use crate::session::waker::ConsumerWaker;
 
-/// Memory of a stream's newest messages from which on the older of them are paged out.
+/// Memory of a stream's newest messages above which the older of them are paged out.
 const PAGE_OUT_BYTES: usize = 8 << 20;
 
 /// Bytes of the newest messages that stay in memory then.
 const IN_MEMORY_BYTES: usize = 4 << 20;
 
-/// The two above while all queues together are over the budget.
+/// The two limits above while all queues together are over the budget.
 const PAGE_OUT_BYTES_TIGHT: usize = 256 << 10;
 const IN_MEMORY_BYTES_TIGHT: usize = 64 << 10;
 
-/// Bytes in no segment yet, from which on publishers wait for the disk.
+/// Bytes in no segment yet, above which publishers wait for the disk.
 const THROTTLE_BYTES: usize = 16 << 20;
 
 /// Blocks read per turn, so that many queues take turns.
@@ -41,9 +41,9 @@ pub(crate) const RETENTION_PERIOD: Duration = Duration::from_secs(5);
 /// How deliveries end for a consumer whose offset is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// They are processed.
+    /// The messages are processed.
     Settled,
-    /// They are to be delivered again, to the next consumer of that name.
+    /// The messages are to be delivered again, to the next consumer of that name.
     Requeued,
 }
 

@@ -1,8 +1,8 @@
 //! The one way to change a queue: lock it, change it, release the lock, and carry out the effects.
 //!
-//! [`Effects`] are data: records for the log, sessions to wake. An operation says what it does to a queue and nothing
-//! of locks, and the functions here determine their order. Code that moves messages into several queues under the log's
-//! staging lock gathers the effects of all of them and carries them out once.
+//! [`Effects`] are data: records for the log, sessions to wake. An operation only describes its change to a queue and
+//! takes no locks, and the functions here determine their order. Code that moves messages into several queues under the
+//! log's staging lock gathers the effects of all of them and carries them out once.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -100,7 +100,7 @@ impl<'a> Effects<'a> {
     }
 
     /// Ends the change of a queue that got messages, which is still locked: removes expired ones, gathers the effects,
-    /// and pages out what is too much for memory. Returns whether publishers to the queue are to be throttled.
+    /// and pages out the excess. Returns whether publishers to the queue are to be throttled.
     pub(crate) fn finish_push(
         &mut self,
         services: &Services,

@@ -12,7 +12,7 @@ pub struct ChannelCounts {
 }
 
 impl ChannelCounts {
-    /// Whether these can be earlier counts of the channel that has the others.
+    /// Whether these counts can be an earlier sample of the same channel as `later`.
     pub(crate) fn is_before(&self, later: &Self) -> bool {
         self.published.publish <= later.published.publish && self.delivered.all() <= later.delivered.all()
     }
@@ -23,11 +23,11 @@ impl ChannelCounts {
 pub struct PublishCounts {
     /// All of them.
     pub publish: u64,
-    /// Those that were confirmed.
+    /// Confirmed messages.
     pub confirm: u64,
-    /// Those that no queue took, returned.
+    /// Unroutable messages that were returned.
     pub returned: u64,
-    /// Those that no queue took, dropped.
+    /// Unroutable messages that were dropped.
     pub dropped: u64,
 }
 

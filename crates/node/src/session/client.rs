@@ -39,7 +39,7 @@ pub struct Client {
     awaited: Awaited,
 }
 
-/// An operator, who is no user.
+/// The identity of an operator, who is not a user.
 pub(super) fn operator() -> Identity {
     Identity {
         user: Name::truncated(OPERATOR),
@@ -73,7 +73,7 @@ impl Client {
         &self.info.waker
     }
 
-    /// Refuses what the user may not do with a queue or an exchange.
+    /// Checks the user's permission for a queue or an exchange.
     pub fn check_access(
         &mut self,
         permission: Permission,
@@ -115,7 +115,7 @@ impl Client {
         access.check_topic(permission, exchange, key)
     }
 
-    /// Refuses a message whose body is larger than any may be.
+    /// Refuses a message whose body exceeds the size limit.
     #[inline]
     pub fn check_message_size(&self, size: u64) -> Result<(), BrokerError> {
         let max = self.broker.settings().max_message_bytes;
@@ -131,7 +131,7 @@ impl Client {
         Ok(())
     }
 
-    /// Counts so many more events of this client in its virtual host.
+    /// Adds events of this client to its virtual host's counts.
     pub fn count(&self, what: Counted, more: u64) {
         self.vhost.activity().count(self.info.protocol, what, more);
     }
@@ -146,13 +146,12 @@ impl Client {
         format!("{}.{channel}", self.info.id)
     }
 
-    /// The positions passed by now.
+    /// The positions passed so far.
     pub fn passed(&self) -> Positions {
         Positions { handed: self.waker().answered(), ..self.broker.passed() }
     }
 
-    /// The positions passed by now, and the publishes that leaders of replication groups have refused: all of those
-    /// before these positions.
+    /// The positions passed so far, and all publishes before them that leaders of replication groups have refused.
     pub fn passed_and_refused(&self) -> (Positions, Vec<Origin>) {
         // In this order, or a publish could count as passed that is refused meanwhile.
         let passed = self.passed();

@@ -32,7 +32,7 @@ impl Client {
         if !name.is_empty() {
             self.check_access(Permission::Configure, ResourceKind::Queue, name)?;
         } else if let Some(prefix) = name_prefix(&self.vhost, &declaration.arguments)? {
-            // One like it: the name is generated when the queue is made.
+            // Checked with a sample name: the real one is generated when the queue is created.
             let like = unique_name(&format!("{prefix}-"));
             self.check_access(Permission::Configure, ResourceKind::Queue, &like)?;
         }
@@ -40,8 +40,8 @@ impl Client {
         self.broker.declare_queue(&self.vhost, declaration, self.info.id)
     }
 
-    /// Refuses (403) a new queue whose dead letters would take what the user may not read to where the user may not
-    /// write.
+    /// Refuses (403) a new queue with a dead-letter exchange unless the user may read the queue and write to that
+    /// exchange.
     fn check_dead_letters(&mut self, declaration: &QueueDeclaration) -> Result<(), BrokerError> {
         let QueueDeclaration { name, arguments, .. } = declaration;
         let Some(FieldValue::LongStr(exchange)) = arguments.get("x-dead-letter-exchange") else {
@@ -83,7 +83,7 @@ impl Client {
         self.broker.delete_queue(&self.vhost, name, when, Some(self.info.id))
     }
 
-    /// Deletes a queue whatever it has, and whatever node leads it: that one sees it by the queue's definition.
+    /// Deletes a queue unconditionally, on whichever node leads it: the leader learns of it from the definitions.
     pub fn discard_queue(&mut self, name: &str) -> Result<(), BrokerError> {
         self.check_access(Permission::Configure, ResourceKind::Queue, name)?;
         if let Some(queue) = self.vhost.find_queue(name) {
@@ -119,7 +119,7 @@ impl Client {
         self.broker.delete_exchange(&self.vhost, name, if_unused)
     }
 
-    /// Binds a queue or an exchange, and publishes there what a recent history exchange has kept for new bindings.
+    /// Binds a queue or an exchange, and replays the history of a recent history exchange to a new binding.
     pub fn bind(
         &mut self,
         publishing: &mut LazyPublishing,
@@ -158,7 +158,7 @@ impl Client {
         self.check_route(Permission::Read, source, routing_key)
     }
 
-    /// Refuses to tell of an object for which the user has no permission at all.
+    /// Refuses to reveal an object for which the user has no permission at all.
     fn check_any_access(&mut self, kind: ResourceKind, name: &str) -> Result<(), BrokerError> {
         let mut others = [Permission::Read, Permission::Write].into_iter();
         match others.any(|permission| self.check_access(permission, kind, name).is_ok()) {

@@ -1,4 +1,4 @@
-//! Messages of a session on their way to the leaders of replication groups, and what became of them.
+//! Tracks a session's batches in flight to the leaders of replication groups, and their results.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,7 +32,7 @@ impl Handed {
         number
     }
 
-    /// A batch is answered: these publishes of it were refused.
+    /// Records the response to a batch, with the publishes that were refused.
     pub(crate) fn end(&self, number: u64, refused: impl IntoIterator<Item = Origin>) {
         let mut state = self.state.lock();
         state.refused.extend(refused);

@@ -8,7 +8,7 @@ use posthouse_model::rare::Unchanged;
 pub struct Positions {
     /// Bytes of the log that are durable.
     pub lsn: Lsn,
-    /// Bytes of the log that are written, be they durable or not.
+    /// Bytes of the log that are written, durable or not.
     pub written: Lsn,
     /// Changes of the metadata store.
     pub meta: u64,
@@ -53,7 +53,7 @@ impl Awaited {
     /// Returns the position to request now on the way to `needs`; none when an earlier request suffices.
     pub fn next(&mut self, needs: Positions, passed: Positions) -> Option<Positions> {
         if needs.handed > passed.handed {
-            // Answers wake the session by themselves.
+            // Responses from leaders wake the session anyway.
             return None;
         }
         let one = if needs.proposed > passed.proposed {
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn both_positions_are_asked_for_in_turn() {
+    fn both_positions_are_requested_in_turn() {
         let mut awaited = Awaited::default();
         assert_eq!(awaited.next(at(10, 5), at(0, 0)), Some(one(10, 0, 0)));
         assert_eq!(awaited.next(at(10, 5), at(9, 0)), None, "asked for");
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn applied_proposals_are_asked_for_first() {
+    fn applied_proposals_are_requested_first() {
         let (mut awaited, needs) = (Awaited::default(), Positions { proposed: 8, ..at(10, 5) });
         assert_eq!(awaited.next(needs, at(0, 0)), Some(Positions { proposed: 8, ..at(0, 0) }));
         assert_eq!(awaited.next(needs, Positions { proposed: 7, ..at(10, 0) }), None, "asked for");

@@ -1,6 +1,7 @@
-//! Asking sessions what only they know: a listing puts a question into every inbox and waits for the answers.
+//! Queries sessions for state that only they have: a listing puts a request into every inbox and waits for the
+//! responses.
 //!
-//! Nothing is counted for it between listings.
+//! No counters are maintained for this between listings.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,19 +18,19 @@ use crate::session::connections::{ConnectionInfo, Connections};
 /// How long sessions are waited for. They never block, so they answer at once unless the machine is very busy.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How often those are looked for that ended instead of answering.
+/// Interval of the check for sessions that ended instead of responding.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// Takes a session's answer.
+/// A request for a session's state, with the channel for the response.
 #[derive(Clone, Debug)]
 pub struct Asker {
     answers: mpsc::Sender<SessionReport>,
-    /// The messages of which it is to say whether it has them.
+    /// The messages for which the session must report whether it holds them.
     pub wanted: Option<Arc<Wanted>>,
 }
 
 impl Asker {
-    /// Answers. The asker may have given up.
+    /// Sends the response. The requester may have timed out.
     pub fn send(&self, report: SessionReport) {
         let _ = self.answers.send(report);
     }
@@ -67,24 +68,24 @@ pub struct HeldRun {
     pub redelivered: bool,
 }
 
-/// Has unacknowledged messages without a session that could be asked.
+/// A holder of unacknowledged messages that has no session to query, such as HTTP leases.
 pub trait Lender: std::fmt::Debug + Send + Sync {
-    /// Returns who has which of these messages.
+    /// Returns the leases that hold any of these messages.
     fn lent(&self, wanted: &Wanted) -> Vec<Lent>;
 }
 
-/// Messages that a user has for a time.
+/// Messages leased to a user.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Lent {
     /// The user.
     pub user: String,
-    /// After so much time they return to their queue.
+    /// Time until they are requeued.
     pub left: Duration,
     /// The messages.
     pub runs: Vec<HeldRun>,
 }
 
-/// A session's answer.
+/// A session's response.
 #[derive(Debug)]
 pub struct SessionReport {
     /// Which connection it is.
@@ -114,7 +115,7 @@ pub struct ChannelReport {
     pub acks_uncommitted: u64,
     /// Publishes not yet confirmed.
     pub unconfirmed: u64,
-    /// Prefetch of consumers to come; 0 for any number.
+    /// Prefetch limit of new consumers; 0 for no limit.
     pub prefetch: u16,
     /// Prefetch of all its consumers together; 0 for any number.
     pub prefetch_global: u16,
@@ -137,14 +138,14 @@ pub struct ConsumerReport {
     pub ack_required: bool,
     /// How many may be outstanding; 0 for any number.
     pub prefetch: u16,
-    /// Milliseconds it has to acknowledge a delivery, where it says so itself.
+    /// Milliseconds it has to acknowledge a delivery, if the consumer sets its own timeout.
     pub timeout_ms: Option<u64>,
     /// As the client sent them.
     pub arguments: FieldTable,
 }
 
-/// Asks the open sessions of these connections; the answers by age of the connection. Blocks until each has answered or
-/// ended. The error is how many did neither within ten seconds.
+/// Queries the open sessions of these connections. Returns the responses, oldest connection first. Blocks until each
+/// session has responded or ended. The error is how many did neither within ten seconds.
 pub fn ask(
     connections: &Connections,
     which: impl Fn(&ConnectionInfo) -> bool,
@@ -190,7 +191,7 @@ mod tests {
         info
     }
 
-    /// Waits until a connection is asked, and gives what it was asked with.
+    /// Waits until a connection is queried, and returns the request.
     fn asked(info: &ConnectionInfo) -> Asker {
         let mut inbox = Inbox::default();
         loop {
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_come_by_age_and_those_who_ended_are_left_out() {
+    fn responses_are_ordered_by_age_and_omit_closed_sessions() {
         let connections = Connections::default();
         let [old, ended, young] = [connect(&connections), connect(&connections), connect(&connections)];
         let ids = std::thread::scope(|scope| {

@@ -24,7 +24,7 @@ pub struct Inbox {
     pub ready: Vec<u32>,
     /// Consumers whose queue was deleted.
     pub cancelled: Rare<Vec<u32>>,
-    /// The log or the metadata store has moved on; positions are read from them.
+    /// The log or the metadata store has advanced; positions are read from them.
     pub positions_passed: bool,
     /// Queues may have capacity for a throttled publisher, or a requested message is in memory.
     pub resumed: bool,
@@ -50,7 +50,7 @@ pub struct SessionWaker {
     handed: OnceLock<Box<Handed>>,
 }
 
-/// Something that a session waits for until it is dropped.
+/// An operation that a session waits for; it completes when this is dropped.
 #[derive(Debug)]
 pub struct Pending {
     session: Arc<SessionWaker>,
@@ -58,7 +58,7 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// Has the session wait. Returns what must pass; the session is woken then.
+    /// Makes the session wait. Returns the positions that must pass; the session is woken then.
     pub fn new(session: &Arc<SessionWaker>) -> (Self, Positions) {
         let handed = session.handed().begin();
         let pending = Self { session: session.clone(), number: handed };
@@ -79,12 +79,12 @@ impl SessionWaker {
         self.notify.notified().await;
     }
 
-    /// The same for a thread that may block.
+    /// Like [`Self::notified`], for a thread that may block.
     pub fn wait(&self) {
         while !self.wait_at_most(Duration::MAX) {}
     }
 
-    /// The same, but at most for this time. Returns whether something is in the inbox.
+    /// Like [`Self::wait`], with a timeout. Returns whether something is in the inbox.
     pub(crate) fn wait_at_most(&self, time: Duration) -> bool {
         let mut notified = pin!(self.notify.notified());
         let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
@@ -98,7 +98,7 @@ impl SessionWaker {
         true
     }
 
-    /// Messages of the session that are on their way to the leaders of replication groups.
+    /// Messages of the session that are in flight to the leaders of replication groups.
     pub(crate) fn handed(&self) -> &Handed {
         self.handed.get_or_init(Box::default)
     }
@@ -120,7 +120,7 @@ impl SessionWaker {
         notified.poll(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 
-    /// Moves what is in the inbox to `into`, whose lists are emptied first and lend their memory.
+    /// Moves the inbox's contents to `into`, whose lists are emptied first and whose memory is reused.
     pub fn take(&self, into: &mut Inbox) {
         into.ready.clear();
         drop(into.cancelled.take());
@@ -134,49 +134,49 @@ impl SessionWaker {
         std::mem::swap(into, &mut self.inbox.lock());
     }
 
-    /// A consumer's queue may have messages.
+    /// Signals that a consumer's queue may have messages.
     pub fn ready(&self, consumer: u32) {
         self.post(|inbox| inbox.ready.push(consumer));
     }
 
-    /// A consumer's queue was deleted.
+    /// Signals that a consumer's queue was deleted.
     pub fn cancelled(&self, consumer: u32) {
         self.post(|inbox| inbox.cancelled.push(consumer));
     }
 
-    /// A position that the session waits for may have been passed.
+    /// Signals that a position that the session waits for may have been passed.
     pub fn position_passed(&self) {
         self.post(|inbox| inbox.positions_passed = true);
     }
 
-    /// Queues may have capacity for a throttled publisher, or a requested message is in memory.
+    /// Signals that queues may have capacity for a throttled publisher, or a requested message is in memory.
     pub fn resume(&self) {
         self.post(|inbox| inbox.resumed = true);
     }
 
-    /// A message of which the session published a duplicate may be decided.
+    /// Signals that a message of which the session published a duplicate may be decided.
     pub fn decided(&self) {
         self.post(|inbox| inbox.decided = true);
     }
 
-    /// A memory or disk alarm was raised or cleared.
+    /// Signals that a memory or disk alarm was raised or cleared.
     pub fn alarms_changed(&self) {
         self.post(|inbox| inbox.alarms_changed = true);
     }
 
-    /// Deliveries may not have been acknowledged in time.
+    /// Signals that deliveries may not have been acknowledged in time.
     pub fn overdue(&self) {
         self.post(|inbox| inbox.overdue = true);
     }
 
-    /// The connection is to be closed.
+    /// Asks the session to close its connection.
     pub fn close(&self, why: BrokerError) {
         self.post(|inbox| {
             inbox.close.get_or_insert_with(|| Box::new(why));
         });
     }
 
-    /// A listing asks for the session's state.
+    /// Requests the session's state for a listing.
     pub fn ask(&self, asker: Asker) {
         self.post(|inbox| inbox.asked.push(asker));
     }
@@ -221,12 +221,12 @@ impl ConsumerWaker {
         Self(Arc::new(Seat { session, slot, channel, tag }))
     }
 
-    /// Its queue may have messages.
+    /// Signals that the consumer's queue may have messages.
     pub fn wake(&self) {
         self.0.session.ready(self.0.slot);
     }
 
-    /// Its queue was deleted.
+    /// Signals that the consumer's queue was deleted.
     pub fn cancelled(&self) {
         self.0.session.cancelled(self.0.slot);
     }

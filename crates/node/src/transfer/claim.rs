@@ -1,4 +1,4 @@
-//! Takes messages out of their queue, and has the exchanges on their way record them.
+//! Claims messages in their source queue, and records them at the exchanges on their route.
 
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::ids::{QueueId, Seq, join};

@@ -27,8 +27,8 @@ pub(super) struct Logged {
 }
 
 impl Transfer<'_> {
-    /// Moves a group, for which there is capacity. Returns the position up to which the log must be on disk before its
-    /// source settles it.
+    /// Moves a group for which capacity is reserved. Returns the position up to which the log must be on disk before
+    /// its source settles it.
     pub(super) fn commit_group(&mut self, group: &mut Group, mut recorder: Option<&mut Recorder<'_>>) -> Lsn {
         if group.builder.count() == 0 {
             return 0;
@@ -146,7 +146,7 @@ impl Transfer<'_> {
         if leaves && entered.is_empty() {
             recorder.record(source, |stage| _ = stage.remove(self.source.id, ranges));
         }
-        // Where another replication group has the move, that of the source must learn of it too.
+        // If another replication group logs the move, the source's group must log the removal too.
         let is_removal_unlogged = match only {
             Some((place, _)) => source.is_some() && place != source,
             None => !entered.is_empty(),

@@ -37,7 +37,7 @@ impl<'a> Transfer<'a> {
         Self { compared: Some(Compared { vhost, entries, decided }), ..self }
     }
 
-    /// Adds what exchanges remember of a message that is about to enter its targets.
+    /// Adds the deduplication entries of a message that is about to enter its targets.
     pub(super) fn add_entries(&mut self, seq: Seq, entries: EntriesOfMessage) {
         if let Some(compared) = &mut self.compared {
             compared.entries.push(seq, entries);

@@ -8,8 +8,8 @@ use super::Transfer;
 use super::group::Group;
 
 impl Transfer<'_> {
-    /// Reserves capacity for a group in all of its queues. Takes those messages out of it that do not fit into one of
-    /// them, and those that would overtake these.
+    /// Reserves capacity for a group in all of its queues. Removes from the group the messages that do not fit into one
+    /// of the queues, and those that would overtake them.
     pub(super) fn make_fit(&mut self, group: &mut Group) {
         let full = group.targets.iter().find(|(queue, _)| self.full.contains_key(&queue.id));
         if let Some(obstacle) = full.map(|(queue, _)| Obstacle::Full(queue.id)) {
@@ -18,8 +18,8 @@ impl Transfer<'_> {
         while !group.targets.is_empty() && !group.is_empty() && !self.try_to_fit(group) {}
     }
 
-    /// Tries that once. Returns false when messages were taken out: nothing is reserved then, and it is to be tried
-    /// again.
+    /// Makes one attempt to reserve capacity. Returns false when messages were taken out: nothing is reserved then, and
+    /// it is to be tried again.
     fn try_to_fit(&mut self, group: &mut Group) -> bool {
         let (mut any, mut reserved, mut refused) = (false, SmallVec::<[usize; 4]>::new(), Vec::new());
         for at in 0..group.targets.len() {
@@ -38,7 +38,7 @@ impl Transfer<'_> {
             }
             any = true;
             if self.broker.replicated_shard_of(&queue).is_some() {
-                // Its leader takes them in any case.
+                // Its leader accepts them regardless of limits.
                 continue;
             }
             state.machine.refuse(group.builder.bytes(), group.builder.count(), &mut refused);
@@ -70,7 +70,7 @@ impl Transfer<'_> {
             return false;
         }
         if !any {
-            // All of them were deleted a moment ago: the messages are routed again.
+            // All targets were deleted a moment ago: the messages are routed again.
             self.take_out(group, Obstacle::NoPlace, |_, _| true);
         }
         true

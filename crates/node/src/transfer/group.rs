@@ -31,7 +31,7 @@ pub(crate) struct Target {
 enum TargetBacklog {
     /// By their priority and the queue's settings. These stay valid should it be converted to another type meanwhile.
     ByPriority(Priorities),
-    /// This one.
+    /// A fixed backlog.
     At(u8),
 }
 
@@ -120,7 +120,7 @@ pub(super) fn count(ranges: &[(Seq, Seq)]) -> u64 {
     ranges.iter().map(|(first, last)| last - first + 1).sum()
 }
 
-/// The capacity that so many messages with these records take.
+/// The capacity that `count` messages with these records take.
 pub(super) fn capacity_of(records: &[u8], count: u32) -> Capacity {
     let bodies = Records::new(records).map(|record| record.body().len() as u64);
     Capacity { messages: count.into(), bytes: bodies.sum() }

@@ -15,7 +15,7 @@ const LOG_EVERY: Duration = Duration::from_secs(60);
 /// Limit of queues that are logged within that time. The others are counted all the same.
 const QUEUES_MAX: usize = 1_000;
 
-/// Queues that were logged within the last minute, and what they have dropped since.
+/// Queues that were logged within the last minute, and their drops since.
 pub(super) struct Losses {
     /// The log's text, such as `dead letters dropped`.
     event: &'static str,
@@ -35,7 +35,7 @@ struct Unlogged {
 #[derive(Clone, Debug)]
 pub(super) struct Destination {
     pub(super) exchange: Name,
-    /// The first message's, for scheduled messages only.
+    /// The first message's routing key, for scheduled messages only.
     pub(super) routing_key: Option<Name>,
 }
 
@@ -44,7 +44,7 @@ impl Losses {
         Self { event, queues: BTreeMap::new(), due: VecDeque::new() }
     }
 
-    /// Counts what a queue dropped, and logs it unless the queue was logged within the last minute.
+    /// Counts a queue's drops, and logs them unless the queue was logged within the last minute.
     pub(super) fn add(
         &mut self,
         queue: &QueueHandle,
@@ -72,7 +72,7 @@ impl Losses {
         self.due.front().map(|&(at, _)| at)
     }
 
-    /// Logs what was dropped since the last line, for each queue that is due.
+    /// Logs the drops since the last line, for each queue that is due.
     pub(super) fn log_due(&mut self, now: Instant) {
         while let Some((_, id)) = self.due.pop_front_if(|(at, _)| *at <= now) {
             match self.queues.get_mut(&id) {

@@ -2,9 +2,9 @@
 //!
 //! First, capacity is reserved in all queues that a message goes to (`fitting`); a message that does not fit stays
 //! where it is. Then it leaves its queue ([`posthouse_queue::removal::leaving`]), and exchanges on its way record it
-//! (`claim`). Last, it enters its targets and is marked as moved under the log's staging lock, with one log record
-//! for both (`commit`). Its source settles it once that record is on disk: a checkpoint, which has the states of queues
-//! without the log's end, could know one half only otherwise.
+//! (`claim`). Last, it enters its targets and is marked as moved under the log's staging lock, with one log record for
+//! both (`commit`). Its source settles it once that record is on disk: otherwise a checkpoint, which has the queues'
+//! states without the log's tail, could contain only half of the move.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -46,12 +46,12 @@ mod unfinished;
 /// Where a transfer's messages are in their source queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mode {
-    /// They are dead letters, taken from this line of their queue, where those stall that cannot be moved.
+    /// They are dead letters, taken from this line of their queue; those that cannot be moved stall there.
     Leaving(Line),
-    /// They were ready a moment ago. Those that still are leave as they are moved; the others, and those without a
-    /// target, stay as they are.
+    /// The messages were ready a moment ago. Those that still are leave as they are moved; the others, and those
+    /// without a target, stay as they are.
     Ready,
-    /// They stay there.
+    /// The messages are copied, and stay in their queue.
     Copied,
 }
 
@@ -60,20 +60,20 @@ pub(crate) enum Mode {
 pub(crate) struct Done {
     /// Messages that entered their targets.
     pub(crate) moved: u64,
-    /// Messages that did not, and stay.
+    /// Messages that were not moved, and stay.
     pub(crate) stalled: u64,
-    /// Messages that did not, and were removed.
+    /// Messages that were not moved, and were removed.
     pub(crate) dropped: u64,
     /// Dropped messages that were to stay, but for which their queue had no capacity.
     pub(crate) excess: u64,
     /// Some messages wait again for the queue that they had waited for.
     pub(crate) blocked: bool,
-    /// The position up to which the log must be on disk before the source settles what was moved
+    /// The position up to which the log must be on disk before the source settles the moved messages
     /// ([`posthouse_queue::queue::Queue::finish_moves`]); 0 when it has done so already.
     pub(crate) until: Lsn,
 }
 
-/// Result of a transfer, with details of what stays.
+/// Result of a transfer, with details of the messages that stay.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) done: Done,
@@ -94,7 +94,7 @@ pub(crate) struct Transfer<'a> {
     /// the body size of the first of these, unless messages waited for the queue before.
     full: BTreeMap<QueueId, Option<u64>>,
     stalled: Vec<(Run, Obstacle)>,
-    /// Messages that stall after all of these.
+    /// Messages that stall after all those in `stalled`.
     behind: Vec<(Run, Obstacle)>,
     stayed: Vec<((Seq, Seq), Obstacle)>,
     dropped: Vec<(Seq, Seq)>,
@@ -202,7 +202,7 @@ impl<'a> Transfer<'a> {
         join_stalled(&mut self.stalled, run, obstacle);
     }
 
-    /// The same, after all others.
+    /// Like [`Self::stall`], but ordered after all other stalled messages.
     pub(crate) fn stall_behind(&mut self, run: Run, obstacle: Obstacle) {
         join_stalled(&mut self.behind, run, obstacle);
     }
@@ -226,7 +226,7 @@ impl<'a> Transfer<'a> {
         self.commit_listing().done
     }
 
-    /// Carries out the transfer, and returns details of what stays.
+    /// Carries out the transfer, and returns details of the messages that stay.
     pub(crate) fn commit_listing(mut self) -> Outcome {
         let broker = self.broker;
         let mut entering = Vec::new();

@@ -50,7 +50,7 @@ fn sessions_are_woken_after_the_staging_lock_is_released() {
     let publisher = throttled(&source);
     assert_eq!(purge(broker.services(), &source, &[(0, 0)]), 1);
     assert!(publisher.has_mail());
-    // What arrives drops what is there.
+    // An arriving message evicts the one in the queue.
     target.lock().machine.set_settings(QueueSettings { max_length: Some(1), ..QueueSettings::default() });
     let publisher = throttled(&target);
     let mut transfer = Transfer::new(&broker, &source, Mode::Ready, 1);

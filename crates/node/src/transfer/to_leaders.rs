@@ -1,4 +1,4 @@
-//! Moves messages into queues of replication groups: their leaders have them before they leave their own queue.
+//! Moves messages into queues of replication groups: the leaders accept them before they are removed from their source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use super::group::Group;
 use crate::cluster::remote::Outgoing;
 use crate::session::waker::SessionWaker;
 
-/// How often a transfer that waits for a leader looks whether the broker is stopping.
+/// How often a transfer that waits for a leader checks whether the broker is stopping.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 impl Transfer<'_> {
-    /// Has the leaders of some of a group's queues take its messages, and waits until they have. What remains is for
-    /// the others. Returns false if the broker is stopping: the next start moves the messages again.
+    /// Sends a group's messages to the leaders of its replicated targets and waits until they are accepted. The other
+    /// targets remain in the group. Returns false if the broker is stopping: the next start moves the messages again.
     pub(super) fn hand_to_leaders(&self, group: &mut Group) -> bool {
         let mut led = Vec::new();
         group.targets.retain(|(queue, _)| match self.broker.replicated_shard_of(queue) {

@@ -14,23 +14,23 @@ use crate::session::protocol::Protocol;
 /// A counted event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Counted {
-    /// Messages that clients published, whatever became of them.
+    /// Messages that clients published, whatever the outcome.
     Published,
-    /// Those of them whose publishers wait for a confirm.
+    /// Published messages whose publishers wait for a confirm.
     ConfirmWanted,
     /// Messages that were confirmed to their publishers.
     Confirmed,
-    /// Messages that no queue took, returned to their publishers.
+    /// Unroutable messages returned to their publishers.
     Returned,
-    /// Messages that no queue took, dropped.
+    /// Unroutable messages that were dropped.
     Dropped,
-    /// Those of them that MQTT clients published: a topic without a subscriber is nothing unusual.
+    /// Dropped messages that MQTT clients published: a topic without a subscriber is nothing unusual.
     Unsubscribed,
     /// Messages that entered queues, counted once for each.
     Routed,
     /// Declarations of queues, new ones and others.
     QueueDeclared,
-    /// Queues that were made.
+    /// Queues that were created.
     QueueCreated,
     /// Queues that were deleted.
     QueueDeleted,
@@ -104,7 +104,7 @@ pub struct ExchangeCounts {
 }
 
 impl ExchangeActivity {
-    /// Counts so many more.
+    /// Adds to the counts.
     pub(crate) fn count(&self, more: ExchangeCounts) {
         self.published.fetch_add(more.published, Ordering::Relaxed);
         self.routed.fetch_add(more.routed, Ordering::Relaxed);
@@ -123,7 +123,7 @@ impl ExchangeActivity {
 pub struct ActivityCounts([u64; KINDS]);
 
 impl Activity {
-    /// Counts so many more, of clients of this protocol.
+    /// Adds events caused by clients of this protocol.
     pub fn count(&self, by: Protocol, what: Counted, more: u64) {
         if more > 0 {
             self.protocols[by as usize].events[what as usize].fetch_add(more, Ordering::Relaxed);
@@ -146,14 +146,14 @@ impl Activity {
         Sizes { messages, bytes: known.size_bytes.load(Ordering::Relaxed) }
     }
 
-    /// Adds deliveries to clients of this protocol. Those of AMQP 0-9-1 are not counted: they are what is left of the
-    /// [queues' counts](crate::monitoring::statistics::VhostStats::deliveries).
+    /// Adds deliveries to clients of this protocol. AMQP 0-9-1 deliveries are not counted: they are the remainder of
+    /// the [queues' counts](crate::monitoring::statistics::VhostStats::deliveries).
     pub fn count_deliveries(&self, by: Protocol, more: &Deliveries) {
         let mut known = self.protocols[by as usize].deliveries.lock();
         known.iter_mut().zip(more).for_each(|(all, more)| *all = all.with(more, |all, more| all + more));
     }
 
-    /// Returns what [`Self::count_deliveries`] counted.
+    /// Returns the deliveries that [`Self::count_deliveries`] counted.
     pub(crate) fn deliveries(&self, by: Protocol) -> Deliveries {
         *self.protocols[by as usize].deliveries.lock()
     }
@@ -171,7 +171,7 @@ impl Activity {
         ActivityCounts(std::array::from_fn(|kind| events[kind].load(Ordering::Relaxed)))
     }
 
-    /// The counters of an exchange, for somebody who publishes to it.
+    /// Returns the counters of an exchange, for a session that publishes to it.
     pub(crate) fn exchange(&self, name: &str) -> Arc<ExchangeActivity> {
         let mut exchanges = self.exchanges.lock();
         match exchanges.get(name) {
@@ -192,12 +192,12 @@ impl Activity {
 }
 
 impl ActivityCounts {
-    /// How many there have been.
+    /// Returns the count of one kind of event.
     pub fn of(&self, what: Counted) -> u64 {
         self.0[what as usize]
     }
 
-    /// Adds others.
+    /// Adds other counts to these.
     pub fn add(&mut self, other: &Self) {
         self.0.iter_mut().zip(other.0).for_each(|(all, more)| *all += more);
     }

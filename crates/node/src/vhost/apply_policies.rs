@@ -78,7 +78,7 @@ impl Inner {
     }
 
     /// The policies that apply to a queue; none for those behind `amq.rabbitmq.reply-to`, that of the schedule, and
-    /// those in which MQTT keeps what must not be lost, such as retained messages.
+    /// internal MQTT queues whose messages must not be lost, such as retained messages.
     pub(crate) fn queue_policy(&mut self, kind: QueueKind, name: &str) -> Option<Arc<AppliedPolicy>> {
         let is_of_broker = name == schedule::QUEUE_NAME || mqtt_names::is_internal(name);
         if is_of_broker || name.starts_with(REPLY_QUEUE_PREFIX) {

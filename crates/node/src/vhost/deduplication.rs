@@ -47,7 +47,7 @@ struct WindowOfExchange {
 pub struct Verdict(OnceLock<bool>);
 
 impl Verdict {
-    /// Whether the message has entered a queue.
+    /// Whether the message has entered a queue; none while undecided.
     pub fn has_place(&self) -> Option<bool> {
         self.0.get().copied()
     }
@@ -166,9 +166,9 @@ pub(crate) fn keeps(exchange: &ExchangeRecord, vhost: &VirtualHost) -> bool {
 /// Result for a message that exchanges have compared.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fate {
-    /// It entered a queue.
+    /// The message entered a queue.
     Placed,
-    /// It was rejected.
+    /// The message was rejected.
     Refused,
     /// Not decided yet.
     Later,
@@ -190,15 +190,15 @@ impl EntriesOfBatch {
         }
     }
 
-    /// Whether there is none.
+    /// Whether the batch has no entries.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.messages.is_empty()
     }
 
-    /// Applies the results of the messages. With `is_logged` those that entered a queue are logged: what must be in one
-    /// record with them is appended to `notes`, and [`Self::logged`] must follow. Sessions that wait for a result, to
-    /// be woken when no lock is held, are appended to `woken`.
+    /// Applies the results of the messages. With `is_logged` those that entered a queue are logged: the notes that must
+    /// be in one record with them are appended to `notes`, and [`Self::logged`] must follow. Sessions that wait for a
+    /// result, to be woken when no lock is held, are appended to `woken`.
     pub(crate) fn settle(
         &mut self,
         vhost: &VirtualHost,
@@ -242,7 +242,7 @@ impl EntriesOfBatch {
         !self.logged.is_empty()
     }
 
-    /// The notes are in the log up to `until`, which is on disk up to `durable`.
+    /// Records that the notes are in the log up to `until`, and that the log is on disk up to `durable`.
     pub(crate) fn logged(&mut self, vhost: &VirtualHost, until: Lsn, durable: Lsn) {
         let mut all = vhost.windows();
         for exchange in self.logged.drain(..) {
@@ -311,7 +311,7 @@ impl Duplicates for Comparison<'_> {
     }
 }
 
-/// Finds out whether a message would be compared with others, and lets it pass.
+/// Finds out whether a message would be compared with others, and never drops it.
 #[derive(Debug, Default)]
 pub(crate) struct WouldCompare(pub(crate) bool);
 

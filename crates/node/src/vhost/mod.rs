@@ -75,7 +75,7 @@ pub(crate) struct Inner {
     pub(crate) reply_queues: usize,
     /// Live tails of exchanges.
     pub(crate) tails: ExchangeTails,
-    /// Queues that stand for those of other nodes, with the names of these.
+    /// Proxies for queues on other nodes, with the names of those nodes.
     pub(crate) elsewhere: HashMap<QueueId, Name, foldhash::fast::RandomState>,
     /// The queues for replies to callers of other nodes.
     pub(crate) replies: Vec<(NodeNumber, QueueId)>,
@@ -84,7 +84,7 @@ pub(crate) struct Inner {
 }
 
 impl Inner {
-    /// Refuses what would be stored, once the virtual host is deleted: another one may have its name by then.
+    /// Refuses changes once the virtual host is deleted: another one may have its name by then.
     pub(crate) fn check_not_deleted(&self, vhost: &str) -> Result<(), BrokerError> {
         if self.deleted { Err(BrokerError::VhostDeleted(vhost.to_owned())) } else { Ok(()) }
     }
@@ -94,7 +94,7 @@ impl Inner {
         self.queues.len() - self.reply_queues - usize::from(self.schedule.is_some())
     }
 
-    /// Refuses another queue when there are as many as there may be.
+    /// Refuses another queue when the queue limit is reached.
     pub(crate) fn check_queue_limit(&self, vhost: &str, name: &str) -> Result<(), BrokerError> {
         self.check_queues_limit(vhost, name, 1)
     }
@@ -218,7 +218,8 @@ impl VirtualHost {
         Ok(queue)
     }
 
-    /// The same, to look at its definition or to bind it. A queue that all nodes have may be led by another one.
+    /// Like [`Self::queue`], to read the definition or to bind it. A queue that all nodes have may be led by another
+    /// one.
     pub(crate) fn queue_as_defined(
         &self,
         name: &str,
@@ -231,7 +232,7 @@ impl VirtualHost {
         Ok(queue)
     }
 
-    /// The same, to consume from it; it may be on another node.
+    /// Like [`Self::queue`], for consuming; the queue may be on another node.
     pub(crate) fn queue_anywhere(
         &self,
         name: &str,

@@ -23,7 +23,7 @@ pub struct AppliedPolicy {
     pub operator_policy: Option<Name>,
     /// The merged definition of both.
     pub definition: Definition,
-    /// The same, typed.
+    /// The merged definition as typed settings.
     pub settings: PolicySettings,
 }
 
@@ -48,8 +48,7 @@ struct Compiled {
 impl Policies {
     /// Adds a policy or replaces the one of that name.
     ///
-    /// # Errors
-    /// When its pattern is no regular expression.
+    /// # Errors When its pattern is not a valid regular expression.
     pub fn set(&mut self, kind: PolicyKind, policy: Policy) -> Result<(), InvalidPolicy> {
         let pattern = compile(&policy.pattern)?;
         let list = self.list_mut(kind);
@@ -156,8 +155,7 @@ impl Compiled {
 
 /// Compiles a policy's pattern.
 ///
-/// # Errors
-/// When it is no regular expression; the text begins as RabbitMQ's does.
+/// # Errors When it is not a valid regular expression; the text begins as RabbitMQ's does.
 pub fn compile(pattern: &str) -> Result<Pattern, InvalidPolicy> {
     Pattern::new(pattern).map_err(|problem| {
         InvalidPolicy(format!("pattern should be regular expression but is invalid: {problem}"))

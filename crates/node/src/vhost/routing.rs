@@ -63,8 +63,8 @@ impl Traces {
 /// Result for a message that is about to enter its queues.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Entry {
-    /// It enters these; none if exchanges dropped it, or it was to enter none. With what deduplication exchanges
-    /// remember of it, which must learn the result.
+    /// It enters these queues; none if exchanges dropped it or it had no targets. With its deduplication entries, which
+    /// must be settled.
     Enters(SmallVec<[QueueId; 8]>, EntriesOfMessage),
     /// Exchanges dropped it as a duplicate of messages that are not decided yet, and may be rejected.
     Undecided,

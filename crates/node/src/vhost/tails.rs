@@ -33,7 +33,7 @@ impl ExchangeTails {
         self.0.retain(|other| !Arc::ptr_eq(&other.tail, tail));
     }
 
-    /// Those that a routed message passed.
+    /// Returns the tails that a routed message passed.
     pub(super) fn passed(&self, topology: &Topology, routed: Routed<'_>, result: &RouteResult) -> Tails {
         let mut passed = Tails::default();
         for ExchangeTail { exchange, keys, tail } in &self.0 {

@@ -1,4 +1,4 @@
-//! Rows of queues, those of other nodes as these show them.
+//! Queue rows; remote queues are shown as their own nodes report them.
 
 use std::collections::HashMap;
 
@@ -16,8 +16,8 @@ pub fn own_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
     Ok(rows.filter(|(home, _)| home.is_none()).map(|(_, row)| row).collect())
 }
 
-/// The rows of all queues of a virtual host. Those of a node that does not run have the state `down`, and are counted
-/// by what waits here for it.
+/// The rows of all queues of a virtual host. Queues of a stopped node have the state `down`, and their counts are the
+/// messages buffered here for that node.
 pub fn all_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
     let mut asked: HashMap<Name, HashMap<String, Value>> = HashMap::new();
     let mut shown = |(home, mut row): (Option<Name>, Value)| {
@@ -36,7 +36,7 @@ pub fn all_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
     Ok(with_homes(broker, vhost)?.into_iter().map(&mut shown).collect())
 }
 
-/// The rows of all queues that this node knows, and for those of other nodes which ones.
+/// The rows of all queues known to this node, each with its home node if that is another one.
 fn with_homes(broker: &Broker, vhost: &str) -> Result<Vec<(Option<Name>, Value)>> {
     let (host, node) = (find_vhost(broker, vhost)?, &broker.settings().node_name);
     let rows = paced_queues(broker, vhost)?.into_iter().map(|row| {

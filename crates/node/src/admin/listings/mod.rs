@@ -182,7 +182,7 @@ pub struct ConnectionRow {
     pub channels: u32,
     /// Such as `AMQP 0-9-1`.
     pub protocol: &'static str,
-    /// Milliseconds since the Unix epoch.
+    /// Connection time in milliseconds since the Unix epoch.
     pub connected_at: u64,
     /// Properties that the client sent.
     pub client_properties: Value,

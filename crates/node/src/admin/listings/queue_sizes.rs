@@ -15,20 +15,20 @@ pub struct SizeColumns {
     pub messages_ram: Option<u64>,
     /// Bytes of all bodies.
     pub message_bytes: Option<u64>,
-    /// Those of ready messages, delayed ones included.
+    /// Body bytes of ready messages, delayed ones included.
     pub message_bytes_ready: Option<u64>,
-    /// Those of unacknowledged messages.
+    /// Body bytes of unacknowledged messages.
     pub message_bytes_unacknowledged: Option<u64>,
-    /// Those of messages that survive a restart.
+    /// Body bytes of messages that survive a restart.
     pub message_bytes_persistent: Option<u64>,
-    /// Those in memory.
+    /// Body bytes in memory.
     pub message_bytes_ram: Option<u64>,
     /// The property `timestamp` of the next message to deliver, if it has one and is in memory.
     pub head_message_timestamp: Option<u64>,
 }
 
 impl SizeColumns {
-    /// Of a queue as it is now.
+    /// Reads the current sizes of a queue.
     pub(crate) fn of(state: &QueueState) -> Self {
         let sizes = state.machine.sizes(|location| location.len as usize);
         let Some(sizes) = sizes else { return Self::default() };

@@ -47,7 +47,7 @@ pub struct QueueRow {
     pub sizes: SizeColumns,
     /// Consumers.
     pub consumers: usize,
-    /// Bytes of memory that its messages take, with what is known of those on disk.
+    /// Bytes of memory that its messages take, including the metadata of paged-out messages.
     pub memory: usize,
     /// `classic`, `quorum` or `stream`
     #[serde(rename = "type")]
@@ -99,13 +99,13 @@ pub struct PacedRow {
     row: QueueRow,
     /// Messages that arrive per second.
     arrival_rate: f64,
-    /// Messages that leave per second, for whatever reason.
+    /// Messages removed per second, for whatever reason.
     departure_rate: f64,
-    /// How long a message that arrives now has to wait; none while no message leaves, and in streams.
+    /// How long a message that arrives now has to wait; none while no message is removed, and in streams.
     delay_seconds: Option<f64>,
-    /// In how long the queue is empty; none while it grows.
+    /// Time until the queue is empty; none while it grows.
     empty_in_seconds: Option<f64>,
-    /// How long consumers have a message, on average; none while they acknowledge none.
+    /// Average time from delivery to acknowledgement; none while consumers acknowledge nothing.
     processing_seconds: Option<f64>,
     /// The share of the time in which a consumer could take a message at once.
     consumer_capacity: f64,

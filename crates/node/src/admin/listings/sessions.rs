@@ -132,7 +132,7 @@ pub fn consumers(broker: &Broker, vhost: &str) -> Result<Vec<ConsumerRow>> {
 }
 
 /// All consumers of these queues. Blocks until the sessions that have them have answered; consumers that began or ended
-/// meanwhile are left out.
+/// meanwhile are omitted.
 pub fn consumers_of(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Result<Vec<ConsumerRow>> {
     let mut sessions = HashSet::new();
     for queue in queues {

@@ -30,9 +30,9 @@ pub struct Totals {
     pub messages_delayed: u64,
     /// Bytes of memory that messages take.
     pub message_memory_bytes: usize,
-    /// Bytes from which on queues are paged out almost entirely.
+    /// Memory in bytes above which queues are paged out almost entirely.
     pub memory_budget_bytes: usize,
-    /// Bytes from which on publishers are blocked.
+    /// Memory in bytes above which publishers are blocked.
     pub memory_watermark_bytes: usize,
     /// Why publishers are blocked, such as `low on memory`; none when they are not.
     pub alarm: Option<&'static str>,

@@ -43,7 +43,7 @@ pub struct UserLimitsRow {
     pub stored_bytes: u64,
 }
 
-/// Patterns on keys of a user for a topic exchange.
+/// A user's topic permissions for an exchange.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct TopicPermissionRow {
     /// The user.
@@ -101,13 +101,13 @@ pub fn user_limits(broker: &Broker) -> Vec<UserLimitsRow> {
     rows.collect()
 }
 
-/// Patterns on keys of all users in a virtual host.
+/// Topic permissions of all users in a virtual host.
 pub fn topic_permissions(broker: &Broker, vhost: &str) -> Result<Vec<TopicPermissionRow>> {
     admin::check_vhost(broker, vhost)?;
     Ok(topic_rows(broker, |row| row.vhost == vhost))
 }
 
-/// Patterns on keys of a user in all virtual hosts.
+/// Topic permissions of a user in all virtual hosts.
 pub fn user_topic_permissions(broker: &Broker, user: &str) -> Result<Vec<TopicPermissionRow>> {
     if broker.authorities().identity(user).is_none() {
         return Err(AuthError::NoSuchUser(user.to_owned()).into());

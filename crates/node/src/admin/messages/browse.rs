@@ -1,4 +1,4 @@
-//! Shows operators a queue's ready and delayed messages. Nothing is taken: no flag, count or place changes, and
+//! Shows operators a queue's ready and delayed messages. Nothing is consumed: no flag, count or position changes, and
 //! consumers do not wait longer than it takes to list a few chunks.
 
 use std::sync::Arc;
@@ -35,13 +35,13 @@ const LOOKED_AT_MAX: u64 = 10_000_000;
 /// Bytes of records listed under one lock of the queue.
 const STEP_BYTES: usize = 1 << 20;
 
-/// How often a chunk is looked up again that was moved meanwhile.
+/// Limit of retries for a chunk that was moved meanwhile.
 pub(crate) const TRIES_MAX: u32 = 10;
 
 /// Bytes of bodies in one answer.
 pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// Which messages of those that are in a queue.
+/// Selects a queue's messages by state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Only {
     /// All.
@@ -60,18 +60,18 @@ pub struct Request {
     pub skip: u64,
     /// How many to show, at most [`COUNT_MAX`].
     pub count: usize,
-    /// Those that are shown.
+    /// The states of the messages to show.
     pub only: Only,
     /// Only messages that match all of these.
     pub filters: Vec<MessageFilter>,
-    /// Bytes of a body that are shown; the rest is cut.
+    /// Bytes of a body that are shown; the rest is truncated.
     pub body_bytes: usize,
 }
 
 /// A message.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct MessageRow {
-    /// How many such messages are before it.
+    /// Its position among the selected messages.
     pub position: u64,
     /// Its number in its queue, which never changes.
     pub number: Seq,
@@ -103,7 +103,7 @@ pub struct ContentRow {
     pub payload: String,
     /// `string` for UTF-8, or `base64`.
     pub payload_encoding: &'static str,
-    /// Whether the body is cut.
+    /// Whether the body is truncated.
     pub truncated: bool,
 }
 
@@ -121,7 +121,7 @@ pub fn browse(
     look(broker, &found, Which::Ready, request)
 }
 
-/// As [`browse`], of a queue's messages that are meant.
+/// Like [`browse`], for the selected messages of a queue.
 pub(crate) fn look(
     broker: &Broker,
     queue: &QueueHandle,
@@ -174,12 +174,11 @@ pub(crate) fn find(
     }
 }
 
-/// Visits the messages that are meant in the next chunks, from number `from` on in its backlog and then in those of
-/// lower priority. `look` gets each message's number, what is known of its place, and its record, and returns whether
-/// to go on. Returns the number to continue from; none at the end, or when `look` returned false.
+/// Visits the selected messages in the next chunks, from number `from` on in its backlog and then in those of lower
+/// priority. `look` gets each message's number, its run, and its record, and returns whether to continue. Returns the
+/// number to continue from; none at the end, or when `look` returned false.
 ///
-/// # Errors
-/// A segment cannot be read. A chunk may have been settled or moved meanwhile: then it is to be looked up again.
+/// # Errors A segment cannot be read. A chunk may have been settled or moved meanwhile: the caller must then retry.
 pub fn walk(
     broker: &Broker,
     queue: &QueueHandle,
@@ -216,7 +215,7 @@ pub fn walk(
     Ok(next)
 }
 
-/// Returns a chunk from memory or disk; none when it is nowhere, which happens only without storage.
+/// Returns a chunk from memory or disk; none if it is in neither, which happens only without storage.
 fn read(
     broker: &Broker,
     queue: &QueueHandle,
@@ -282,7 +281,7 @@ pub(crate) fn row(
     }
 }
 
-/// Describes a message, with so many bytes of its body.
+/// Describes a message, with at most `body_bytes` of its body.
 pub(crate) fn content(record: &Record<'_>, body_bytes: usize) -> ContentRow {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (exchange, key) = record.exchange_and_key();

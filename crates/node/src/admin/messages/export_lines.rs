@@ -1,5 +1,5 @@
-//! Writes a queue's messages as [`lines`], a part at a time. The queue is unchanged.
-//! Messages that arrive after the beginning are left out, and so are those that consumers take first.
+//! Writes a queue's messages as [`lines`], a part at a time. The queue is unchanged. Messages that arrive after the
+//! export began, or that consumers take first, are skipped.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ impl Export {
         Ok(Self { broker: broker.clone(), queue, filters, left: count, progress })
     }
 
-    /// Returns the next lines, and how many they are. None are left when `progress` is none.
+    /// Returns the next lines, and their count. The export is complete when `progress` is none.
     ///
     /// # Errors
     /// A segment cannot be read, or the queue was deleted.

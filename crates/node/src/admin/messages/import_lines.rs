@@ -14,19 +14,19 @@ use crate::publish::publishing::{Destination, Message};
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 
-/// How far an import has come.
+/// The progress of an import.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Imported {
     /// Lines that were read, empty ones included.
     pub lines: u64,
-    /// Messages that are in the queue, and on disk where it promises that.
+    /// Messages that are in the queue, and on disk if the queue requires that.
     pub messages: u64,
-    /// Why the import ended early, with the number of the line; none while it goes on.
+    /// Why the import ended early, with the number of the line; none while it continues.
     pub refused: Option<String>,
 }
 
-/// Publishes messages to a queue, and returns when they are confirmed. `before` is what came of the lines before these.
-/// Lines may end with a carriage return, and empty ones are left out.
+/// Publishes messages to a queue, and returns when they are confirmed. `before` is the result of the preceding lines.
+/// Lines may end with a carriage return, and empty ones are skipped.
 ///
 /// # Errors
 /// There is no such queue, or the client may not write to it.
@@ -45,7 +45,7 @@ pub fn import(
     }
     let lines = lines.strip_prefix(UTF_8_MARK).filter(|_| done.lines == 0).unwrap_or(lines);
     let (mut sender, mut gathered) = (Sender::new(client), 0);
-    // The text after the last line feed is a line unless it is empty.
+    // The text after the last line feed counts as a line unless it is empty.
     for line in lines.strip_suffix(b"\n").unwrap_or(lines).split(|&byte| byte == b'\n') {
         done.lines += 1;
         let text = line.trim_ascii();
@@ -103,7 +103,7 @@ fn confirm(sender: &mut Sender, done: &mut Imported) {
     }
 }
 
-/// Whether text looks like UTF-16: by its mark, or because every other byte of its first character is zero.
+/// Whether text looks like UTF-16: by its byte order mark, or because every other byte of its first character is zero.
 fn is_utf_16(text: &[u8]) -> bool {
     matches!(text, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, b'{', ..] | [b'{', 0, ..])
 }
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_as_people_save_them() {
+    fn import_handles_line_endings_and_encodings() {
         let broker = broker(Keep::InMemory, PLENTY_BYTES);
         declare(&broker, "q");
         let saved = b"\xef\xbb\xbf{\"payload\":\"a\"}\r\n\r\n  {\"payload\":\"b\"}";

@@ -75,8 +75,7 @@ fn encode(properties: &Properties, body_bytes: usize) -> Vec<u8> {
 
 /// Reads a line.
 ///
-/// # Errors
-/// Says what was expected and what was found.
+/// # Errors The error states what was expected and what was found.
 pub fn read(line: &[u8]) -> Result<Message, String> {
     let line = str::from_utf8(line).map_err(|problem| {
         format!("expected UTF-8, got something else after {} bytes", problem.valid_up_to())
@@ -125,7 +124,7 @@ pub fn read(line: &[u8]) -> Result<Message, String> {
     Ok(Message { exchange, routing_key, header, body })
 }
 
-/// Checks a content header, and makes it one of this body.
+/// Validates a content header and sets its class and body size.
 fn whole_header(mut header: Vec<u8>, body_bytes: usize) -> Result<Vec<u8>, String> {
     let view = HeaderView::parse(&header).map_err(|problem| format!("properties_base64: {problem}"))?;
     view.check_headers().map_err(|problem| format!("properties_base64: {problem}"))?;
@@ -229,7 +228,7 @@ mod tests {
         }
 
         #[test]
-        fn any_line_is_answered(
+        fn any_line_is_parsed_or_refused_without_panic(
             line in prop::collection::vec(any::<u8>(), 0..200),
             header in prop::collection::vec(any::<u8>(), 0..40),
         ) {

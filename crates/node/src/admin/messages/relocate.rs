@@ -1,9 +1,9 @@
 //! Moves, copies, redrives and purges some of a queue's ready messages, as an operator requests.
 //!
-//! This is done in steps, each with the messages of one look at the queue. A step is atomic: messages with the same
-//! targets enter them and leave their queue with one log record (`transfer/mod.rs`), and the step returns when that is
-//! on disk. Between steps the caller can pause or stop. Consumers continue meanwhile, and may take messages first. Only
-//! messages that were there before the first step are touched.
+//! This is done in steps, each with the messages of one scan of the queue. A step is atomic: messages with the same
+//! targets are enqueued there and removed from their queue with one log record (`transfer/mod.rs`), and the step
+//! returns when that is on disk. Between steps the caller can pause or stop. Consumers continue meanwhile, and may take
+//! messages first. Only messages that were there before the first step are touched.
 
 use std::num::ParseIntError;
 use std::sync::Arc;
@@ -70,7 +70,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// For one step with this message alone.
+    /// Creates the progress for a single step with only this message.
     pub fn only(number: Seq) -> Self {
         Self { from: number, until: vec![number.saturating_add(1)] }
     }
@@ -134,14 +134,13 @@ pub struct Report {
 
 /// Carries out one step.
 ///
-/// # Errors
-/// There is no such virtual host or queue, both queues are the same, messages were to leave a stream, or a segment
-/// cannot be read.
+/// # Errors There is no such virtual host or queue, both queues are the same, messages would be removed from a stream,
+/// or a segment cannot be read.
 pub fn step(broker: &Arc<Broker>, request: &Request) -> Result<Report, AdminError> {
     step_as(broker, request, &mut |_| true)
 }
 
-/// The same for somebody who may write to some queues only: dead letters of others are not redriven.
+/// Like [`step`], for a user who may write to some queues only: dead letters from other queues are not redriven.
 ///
 /// # Errors
 /// As [`step`].
@@ -198,7 +197,7 @@ pub(super) fn begin(source: &QueueHandle) -> Option<Progress> {
     Some(Progress { from, until: state.machine.next_seqs() })
 }
 
-/// Has `look` examine the next messages, until it returns false for one that it does not. Returns where to continue.
+/// Passes the next messages to `look`, until it declines one by returning false. Returns where to continue.
 pub(super) fn examine(
     broker: &Broker,
     source: &QueueHandle,

@@ -109,7 +109,7 @@ pub fn list(
             if !is_of_interest(&first, waiting.due_ms) || !which.matches(&vhost, waiting, record) {
                 continue;
             }
-            // A message that was moved meanwhile is met again.
+            // A message that was moved meanwhile is visited again.
             if let Some(before) = seen.insert(waiting.id, *waiting) {
                 first.remove(&before);
             }
@@ -153,7 +153,7 @@ fn cancel_in(broker: &Broker, vhost: &VirtualHost, schedule: &Schedule, which: &
         if !ranges.is_empty() {
             cancelled += transfer::purge(broker.services(), schedule.queue(), &ranges);
         }
-        // An id has one message. If another thread had claimed it, it is met again unless it is delivered.
+        // An id identifies one message. If another thread had claimed it, it is visited again unless it is delivered.
         match which.id.is_some() && cancelled > 0 {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(true),

@@ -36,7 +36,7 @@ pub struct Published {
 pub enum Refused {
     /// It was routed to no queue.
     Unroutable(String),
-    /// The broker accepts no such message, of this size for one.
+    /// The broker does not accept the message, for example because of its size.
     Unacceptable(String),
     /// Publishers are blocked, or a queue is full.
     TakesNoMore(String),
@@ -71,14 +71,14 @@ pub fn publish<'a>(
             sender.publishing.begin_batch(&sender.client, now_ms());
         }
         refused = match sender.send(to, properties, body) {
-            // Those before it are published all the same, and counted.
+            // The preceding messages are still published and counted.
             Err(problem) if messages + sender.sent > 0 => Some(Refused::Unacceptable(problem.to_string())),
             sent => sent?,
         };
         gathered += body.len() + 1;
         if refused.is_some() || gathered >= BATCH_BYTES {
             (messages, gathered) = (messages + sender.confirm(&mut refused), 0);
-            // In any case: it also counts what went to no queue.
+            // Always called: it also counts unroutable messages.
             let throttled = sender.wait_while_throttled();
             refused = refused.or(throttled);
         }
@@ -87,7 +87,7 @@ pub fn publish<'a>(
         }
     }
     messages += sender.confirm(&mut refused);
-    // Throttles clients who publish more with another call. It is no error: all messages are published.
+    // Throttles clients that publish again in another call. Not an error: all messages are published.
     sender.wait_while_throttled();
     Ok(Published { messages, refused })
 }
@@ -123,7 +123,7 @@ impl Sender {
         body: &[u8],
     ) -> Result<Option<Refused>, AdminError> {
         check_short("routing key", to.routing_key).map_err(AdminError::Invalid)?;
-        // The exchange is the same for all.
+        // The exchange is the same for all messages, so the key identifies the route.
         let sent_as = to.routing_key.as_bytes();
         if let Some(reason) = self.alarm() {
             return Ok(Some(Refused::TakesNoMore(reason)));
@@ -183,7 +183,7 @@ impl Sender {
             self.client.waker().take(&mut inbox);
         }
         refusals.extend(self.client.waker().take_refused());
-        // Several queues may have refused one.
+        // Several queues may have refused the same message.
         refusals.sort_unstable();
         refusals.dedup();
         let refusals = refusals.len() as u64;

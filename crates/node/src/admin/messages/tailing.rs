@@ -1,5 +1,5 @@
-//! Live tails for operators: messages that pass an exchange or enter a queue, as they come. Nothing is bound, routed or
-//! stored for it, and nobody who publishes waits; what is too much is counted.
+//! Live tails for operators: messages that pass an exchange or enter a queue, as they arrive. Nothing is bound, routed
+//! or stored for a tail, and publishers never wait; excess messages are only counted.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -34,10 +34,10 @@ pub struct Request {
     pub rate: u32,
 }
 
-/// Messages since the last look.
+/// Messages since the last poll.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Passed {
-    /// Those that match, in order.
+    /// The matching messages, in order.
     pub messages: Vec<ContentRow>,
     /// How many more passed: too fast to be compared with the filters, or more matched than are shown in a second.
     pub dropped: u64,
@@ -50,7 +50,7 @@ pub struct Tailing {
     tail: Arc<Tail>,
     filters: Vec<MessageFilter>,
     rate: u32,
-    /// How many were shown in the second that began then.
+    /// The start of the current second, and the number of messages shown in it.
     shown: (Instant, u32),
 }
 
@@ -78,7 +78,7 @@ impl Tailing {
             let found = inner.topology.exchange(exchange).map(|found| found.name.clone());
             let found = found.ok_or_else(|| BrokerError::no_exchange(vhost.name(), exchange))?;
             inner.tails.add(found, pattern, tailing.tail.clone());
-            // Publishers notice it with their next read.
+            // Publishers notice the change with their next read.
             inner.topology.forget_routes();
             Ok(())
         });
@@ -106,7 +106,7 @@ impl Tailing {
         }
     }
 
-    /// Returns what has passed since the last call. Up to about 1,000 messages between two calls are looked at.
+    /// Returns the messages that passed since the last call. Up to about 1,000 messages between two calls are examined.
     pub fn take(&mut self) -> Passed {
         let caught = self.tail.take();
         let mut passed = Passed { messages: Vec::new(), dropped: caught.missed };

@@ -33,8 +33,8 @@ pub struct GotRow {
 /// Gets the first ready messages of a queue, `count` at most. With a verdict they are taken and settled; otherwise
 /// nothing about them changes.
 ///
-/// # Errors
-/// There is no such virtual host or queue, a segment cannot be read, or messages were to leave a stream.
+/// # Errors There is no such virtual host or queue, a segment cannot be read, or messages would be removed from a
+/// stream.
 pub fn get(
     broker: &Arc<Broker>,
     vhost: &str,
@@ -56,15 +56,15 @@ pub fn get(
 fn take(client: Client, name: &str, count: usize, verdict: Verdict) -> Result<Vec<GotRow>, AdminError> {
     let mut lease = Lease::new(client);
     let rows = lease.take(name, count)?;
-    // Settled all at once, when nothing can fail any more.
+    // Settle all at once, after everything that can fail.
     lease.settle(None, verdict)?;
     Ok(rows.into_iter().map(|(_, row)| row).collect())
 }
 
-/// How long a queue may take to give a message.
+/// Timeout for getting a message from a queue.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Messages that were taken from a queue and are not settled yet. Dropping it returns them.
+/// Messages that were taken from a queue and are not settled yet. Dropping the lease requeues them.
 #[derive(Debug)]
 pub struct Lease {
     client: Client,
@@ -73,7 +73,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Creates one without messages.
+    /// Creates an empty lease.
     pub fn new(client: Client) -> Self {
         Self { client, consuming: Consuming::default(), deliveries: Deliveries::default() }
     }
@@ -131,7 +131,7 @@ impl Lease {
         Ok(messages)
     }
 
-    /// Returns which of these messages it has.
+    /// Returns which of the wanted messages this lease holds.
     pub fn held(&self, wanted: &Wanted) -> Vec<HeldRun> {
         self.deliveries.held(wanted, std::iter::empty())
     }
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_returns_what_is_not_settled() {
+    fn lease_requeues_unsettled_messages() {
         let broker = broker(Keep::InMemory, PLENTY_BYTES);
         let vhost = broker.vhost("/").unwrap();
         let declaration = QueueDeclaration { name: "q".into(), ..QueueDeclaration::default() };

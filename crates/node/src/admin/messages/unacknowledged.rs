@@ -1,7 +1,8 @@
-//! Shows operators a queue's unacknowledged messages, who has them and since when. Nothing about them changes.
+//! Shows operators a queue's unacknowledged messages, with their holders and delivery times. Nothing about them
+//! changes.
 //!
-//! The queue knows which they are, and only the sessions know who got them: they are asked for the messages that are
-//! shown.
+//! The queue knows which messages are unacknowledged, but only the sessions know their holders, so the sessions are
+//! queried for the messages that are shown.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ pub struct UnacknowledgedRow {
     pub message: MessageRow,
     /// How many earlier deliveries failed; none in queues that do not count them.
     pub attempts: Option<u32>,
-    /// Who has it.
+    /// The holder of the message.
     #[serde(flatten)]
     pub holder: Holder,
     /// When it was delivered, milliseconds since the Unix epoch, to the second.
@@ -34,10 +35,10 @@ pub struct UnacknowledgedRow {
     pub seconds_ago: u64,
 }
 
-/// Who has a message.
+/// The holder of an unacknowledged message.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Holder {
-    /// The consumer; none if the message was got without one, or the consumer has ended.
+    /// The consumer; none if the message was fetched without a consumer, or the consumer has ended.
     pub consumer_tag: Option<Arc<str>>,
     /// The channel's name; none for a leased message.
     pub channel: Option<Arc<str>>,
@@ -71,7 +72,7 @@ pub fn list(
     numbers.sort_unstable();
     let held = holders(broker, vhost, Wanted { queue: queue.id, numbers })?;
     let attempts = attempts(&queue, &messages);
-    // Both clocks once, so that messages delivered together show the same time.
+    // Both clocks are read once, so that messages delivered together show the same time.
     let (now_ms, uptime_ms) = (now_ms(), uptime_ms());
     let rows = messages.into_iter().zip(attempts).filter_map(|(mut message, attempts)| {
         let (_, (run, holder)) = held.range(..=message.number).next_back()?;
@@ -99,7 +100,7 @@ fn attempts(queue: &QueueHandle, messages: &[MessageRow]) -> Vec<Option<u32>> {
     messages.iter().map(failed).collect()
 }
 
-/// Finds out who has these messages, by the number of the first one delivered together.
+/// Finds the holders of these messages, keyed by the first message number of each delivered run.
 fn holders(
     broker: &Broker,
     vhost: &str,

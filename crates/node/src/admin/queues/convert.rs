@@ -139,7 +139,7 @@ fn persist_all(broker: &Broker, queue: &QueueHandle) -> Result<(), AdminError> {
         let done = wal.sync().and_then(|()| storage.messages.checkpoint(broker, false));
         match (done, until) {
             // A checkpoint records segments up to the first message that is only in the log. So the transient messages
-            // are safe once everything is in segments that was logged before `until`.
+            // are safe once everything logged before `until` is in segments.
             (Ok(report), Some(until)) if report.lsn >= until => return Ok(()),
             (Ok(_), _) => {}
             (Err(problem), _) => {
@@ -178,7 +178,7 @@ fn check_exists(queue: &QueueHandle) -> Result<(), AdminError> {
 }
 
 impl Broker {
-    /// Ends the process after a disk failure that does not pass: nothing can be promised then.
+    /// Ends the process after a permanent disk failure: durability can no longer be guaranteed.
     fn check_fatal(&self, problem: &StorageError) {
         if !problem.may_pass() {
             self.fatal(&problem.to_string());

@@ -14,7 +14,7 @@ use crate::vhost::VirtualHost;
 pub struct SettingRow {
     /// Its name in policies, or else that of the argument.
     pub name: &'static str,
-    /// The value that counts.
+    /// The effective value.
     pub value: Value,
     /// `argument`, `policy` or `operator policy`
     pub origin: &'static str,
@@ -46,7 +46,7 @@ pub fn settings(vhost: &VirtualHost, queue: &QueueHandle) -> Vec<SettingRow> {
     let rows = QueueSettings::origins(&arguments, &policy_settings).into_iter().filter_map(|origin| {
         let declared = origin.argument.and_then(|name| declared_values.get(name)).cloned();
         let said = origin.policy_key.and_then(|key| applied?.definition.get(key));
-        // The value of both policies together is the operator policy's where the other one has another or none.
+        // The merged value comes from the operator policy if the user policy has a different value or none.
         let is_users =
             origin.policy_key.is_some_and(|key| user.as_ref().and_then(|user| user.get(key)) == said);
         let (source, policy) = match (origin.is_argument, is_users) {

@@ -1,4 +1,4 @@
-//! Changes queues that other nodes lead: only these know all messages and consumers.
+//! Changes queues that other nodes lead: only the leader knows all messages and consumers.
 
 use std::sync::Arc;
 use std::thread;
@@ -24,11 +24,11 @@ const ELECTION_TIME: Duration = Duration::from_secs(10);
 /// The pause before a leader is looked for again.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The result of an order.
+/// The result of a command sent to a queue's leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Outcome {
-    /// It was carried out; the queue had so many messages, or offsets for a name.
+    /// The command succeeded; with the number of messages removed, or of offsets removed for a name.
     Messages(u64),
     /// The queue has consumers.
     InUse,
@@ -37,7 +37,8 @@ enum Outcome {
 }
 
 impl Broker {
-    /// Does what another node orders for its clients, who may do that; `None` if it only asks about something.
+    /// Executes a command that another node sends on behalf of its authorized clients; `None` if the request is only a
+    /// query.
     pub fn obey(&self, about: &About) -> Option<Value> {
         let outcome = match about {
             About::Purge { vhost, queue } => {
@@ -48,7 +49,7 @@ impl Broker {
                 let (vhost, when) = (self.vhost(vhost).ok()?, DeleteIf { unused: *unused, empty: *empty });
                 let deleted = self.delete_queue(&vhost, queue, when, None);
                 if deleted.is_ok() {
-                    // Whoever ordered it may declare another one by this name, which must come after the deletion.
+                    // The client may next declare a queue of the same name, which must be ordered after the deletion.
                     self.store().meta().flush().ok()?;
                 }
                 deleted
@@ -84,7 +85,7 @@ impl Broker {
         self.order(queue, &About::Purge { vhost, queue: name })
     }
 
-    /// Has a queue's leader delete it. Returns the number of its messages.
+    /// Deletes a queue on its leader. Returns the number of its messages.
     pub(crate) fn delete_there(
         &self,
         queue: &Arc<QueueHandle>,
@@ -92,7 +93,7 @@ impl Broker {
     ) -> Result<u64, BrokerError> {
         let (vhost, name) = (queue.definition.vhost.to_string(), queue.definition.name.to_string());
         let messages = self.order(queue, &About::Delete { vhost, queue: name, unused, empty })?;
-        // This node would learn of it later, and take the next declaration for one of the deleted queue.
+        // Otherwise this node would learn of the deletion later, and mistake the next declaration for a redeclaration.
         tokio::task::block_in_place(|| self.adopt_deletion(queue));
         Ok(messages)
     }
@@ -122,7 +123,7 @@ impl Broker {
             let vhost = self.vhost(&queue.definition.vhost)?;
             let leader =
                 vhost.home_elsewhere(queue.id).unwrap_or_else(|| Name::truncated(&self.settings().node_name));
-            // An answer takes a moment, in which the other sessions of this thread go on elsewhere.
+            // Waiting for the response blocks, so the other sessions of this thread move to other threads.
             let answer = tokio::task::block_in_place(|| match *leader == *self.settings().node_name {
                 true => self.obey(order),
                 false => self.ask_node(&leader, order),

@@ -1,4 +1,4 @@
-//! Pauses queues: they take messages, and deliver none until they are resumed.
+//! Pauses queues: they accept messages but deliver none until they are resumed.
 
 use posthouse_queue::delivery::consumers::ConsumerId;
 
@@ -8,7 +8,7 @@ use crate::definitions::records;
 use crate::monitoring::events::declarations::queue_fields;
 use crate::queue::update::update;
 
-/// Pauses or resumes a queue. Consumers stay, and what was delivered can be acknowledged. A durable queue is still
+/// Pauses or resumes a queue. Consumers stay, and delivered messages can be acknowledged. A durable queue is still
 /// paused after a restart.
 ///
 /// # Errors
@@ -33,7 +33,7 @@ pub fn set_paused(broker: &Broker, vhost: &str, name: &str, paused: bool) -> Res
             let consumers: Vec<ConsumerId> = state.machine.consumers().iter().map(|(id, _)| id).collect();
             consumers.into_iter().for_each(|id| state.machine.block(id, &mut effects.consumers));
         }
-        // Each takes messages if it has credit.
+        // Each consumer takes messages if it has credit.
         false => {
             let consumers = state.machine.consumers().iter();
             effects.consumers.extend(consumers.map(|(_, consumer)| consumer.waker.clone()));

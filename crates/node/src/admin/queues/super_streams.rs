@@ -23,7 +23,7 @@ pub const PARTITIONS_MAX: usize = 1000;
 /// A super stream to create.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SuperStream {
-    /// The name of its exchange; those of its partitions are this, `-` and their key.
+    /// The name of its exchange; a partition's name is this name, `-` and its key.
     pub name: String,
     /// The routing key of each partition, in order: at least one, all different.
     pub keys: Vec<String>,
@@ -31,11 +31,11 @@ pub struct SuperStream {
     pub arguments: FieldTable,
 }
 
-/// Partitions unless something else is said.
+/// The default number of partitions.
 const PARTITIONS: i64 = 3;
 
 impl SuperStream {
-    /// The routing keys of partitions: those that are named, with commas between them, or so many numbers from 0 on.
+    /// Returns the routing keys of the partitions: the comma-separated `named` keys, or else numbers counting from 0.
     ///
     /// # Errors
     /// When there would be none or too many.
@@ -67,7 +67,8 @@ pub fn add_super_stream(broker: &Broker, vhost: &str, wanted: &SuperStream) -> R
     vhost.change(|inner| {
         let declarations = check_free(inner, &vhost, wanted)?;
         let (partitions, made) = make(broker, inner, &vhost, wanted, declarations)?;
-        // At once, so that a crash leaves all of it or nothing; under the lock, so that changes are stored in order.
+        // In one batch, so that a crash leaves all of it or nothing; under the lock, so that changes are stored in
+        // order.
         broker.persist(made);
         partitions.iter().for_each(|queue| queue.set_defined_at(broker.meta_applied()));
         Ok::<(), AdminError>(())

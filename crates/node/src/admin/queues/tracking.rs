@@ -1,4 +1,4 @@
-//! Shows and resets what streams remember of consumers and publishers.
+//! Shows and resets the consumer offsets and publisher sequence numbers that streams track.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -88,7 +88,8 @@ pub fn reset_offset(broker: &Broker, vhost: &str, name: &str, reference: &str) -
     Err(AdminError::NoStoredOffset { reference: reference.to_owned(), stream, vhost })
 }
 
-/// The same for a stream that this node leads. Returns whether there was one, when that is stored.
+/// Like [`reset_offset`], for a stream that this node leads. Returns whether an offset existed, once its removal is
+/// persisted.
 ///
 /// # Errors
 /// The log stopped.
@@ -112,7 +113,7 @@ fn find_stream(broker: &Broker, vhost: &str, name: &str) -> Result<(Arc<VirtualH
     Ok((host, queue.ok_or_else(no_stream)?))
 }
 
-/// A stream of which this node has the messages, be it as a replica.
+/// Finds a stream whose messages are on this node, as leader or follower.
 fn find_replica(broker: &Broker, vhost: &str, name: &str) -> Result<Arc<QueueHandle>> {
     let (host, queue) = find_stream(broker, vhost, name)?;
     if !queue.has_stream_here {

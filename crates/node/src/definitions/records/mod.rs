@@ -97,7 +97,7 @@ struct QueueValue {
     paused: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     group: Option<GroupId>,
-    /// It is there as long as its node runs, and the other nodes of the cluster know it meanwhile.
+    /// The queue exists only while its node runs; the other nodes of the cluster know it during that time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     transient: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -160,7 +160,7 @@ pub fn read_vhost(raw_key: &[u8], value: &[u8]) -> Result<(Name, VhostMetadata),
     Ok((read_name(table, &name)?, metadata))
 }
 
-/// The connection that an exclusive queue of another node belongs to: none here.
+/// Placeholder owner of an exclusive queue on another node: it matches no local connection.
 const ELSEWHERE: u64 = u64::MAX;
 
 /// Stores a queue that is durable, or that other nodes must know.
@@ -370,12 +370,12 @@ pub fn put_schedule(vhost: &str, id: QueueId) -> MetaOp {
     put(MetaTable::System, &[SCHEDULE, vhost], &IdentityValue { v: VERSION, id: id.0 })
 }
 
-/// Deletes it.
+/// Deletes the id of a virtual host's schedule queue.
 pub fn delete_schedule(vhost: &str) -> MetaOp {
     MetaOp::Delete { table: MetaTable::System, key: key(&[SCHEDULE, vhost]) }
 }
 
-/// Reads it from an entry of the table `system`: the virtual host and the queue. `None` for other entries.
+/// Reads a schedule from an entry of the table `system`: the virtual host and the queue. `None` for other entries.
 pub fn read_schedule(raw_key: &[u8], value: &[u8]) -> Result<Option<(Name, QueueId)>, RecordError> {
     let Ok([kind, vhost]) = read_key::<2>(MetaTable::System.name(), raw_key) else { return Ok(None) };
     if kind != SCHEDULE {
@@ -390,12 +390,13 @@ pub fn put_window(vhost: &str, exchange: &str, id: QueueId) -> MetaOp {
     put(MetaTable::System, &[WINDOW, vhost, exchange], &IdentityValue { v: VERSION, id: id.0 })
 }
 
-/// Deletes it.
+/// Deletes the id of an exchange's deduplication window.
 pub fn delete_window(vhost: &str, exchange: &str) -> MetaOp {
     MetaOp::Delete { table: MetaTable::System, key: key(&[WINDOW, vhost, exchange]) }
 }
 
-/// Reads it from an entry of the table `system`: virtual host, exchange and id. `None` for other entries.
+/// Reads a deduplication window from an entry of the table `system`: virtual host, exchange and id. `None` for other
+/// entries.
 pub fn read_window(raw_key: &[u8], value: &[u8]) -> Result<Option<(Name, Name, QueueId)>, RecordError> {
     let Ok([kind, vhost, exchange]) = read_key::<3>(MetaTable::System.name(), raw_key) else {
         return Ok(None);

@@ -131,7 +131,7 @@ fn export_has_nothing_that_rabbitmq_refuses_and_is_imported_whole() {
     assert_eq!(imported(&other, &exported).left_out, Vec::<String>::new());
     assert_eq!(export(&other, "4", "1"), exported);
     admin::authenticate_user(&other, "alice", b"secret").unwrap();
-    // Changes that were made in the file after the export count.
+    // Changes that were made in the file after the export take effect.
     let mut changed = exported.clone();
     for user in changed["users"].as_array_mut().unwrap() {
         user["password_hash"] = json!("kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR");

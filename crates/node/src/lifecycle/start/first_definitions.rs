@@ -1,4 +1,4 @@
-//! Makes the definitions that a broker is started with, or those of a new one.
+//! Creates the definitions that a broker is started with, or those of a new one.
 
 use std::thread::JoinHandle;
 
@@ -16,11 +16,10 @@ use crate::vhost::metadata::VhostMetadata;
 /// The virtual host of a new broker.
 const DEFAULT_VHOST: &str = "/";
 
-/// Makes the first definitions of a cluster: the virtual host and the user of a new broker, or those that are to be
+/// Creates the first definitions of a cluster: the virtual host and the user of a new broker, or those that are to be
 /// imported.
 ///
-/// # Errors
-/// They are invalid, or the nodes do not decide on them.
+/// # Errors They are invalid, or the nodes do not commit them.
 pub fn define_first(broker: &Broker, options: &StartOptions) -> Result<(), StartError> {
     define(broker, options, None)?;
     Ok(broker.store().meta().flush()?)
@@ -57,8 +56,8 @@ pub(super) fn hash_ahead(options: &StartOptions) -> Result<Option<Hashing>, Star
 /// Hashes the default user's password.
 fn hash_first(password: &str, settings: &AuthSettings) -> Result<PasswordHash, PasswordError> {
     match password {
-        // Every manual has it: a hash that is slow to guess would protect nothing, and delay the start. It has no key
-        // for SCRAM.
+        // This password is in every manual: a hash that is slow to guess would protect nothing, and delay the start. It
+        // has no key for SCRAM.
         "guest" if !settings.scram => PasswordHash::rabbitmq_sha256(password.as_bytes()),
         _ => settings.hash(password.as_bytes()),
     }
@@ -118,7 +117,7 @@ mod tests {
     use crate::cluster::nodes::Nodes;
     use crate::lifecycle::start::{start, testing};
 
-    /// Notes the tables of each change.
+    /// Records the tables of each change.
     #[derive(Default)]
     struct Noted(Mutex<Vec<Vec<MetaTable>>>);
 
@@ -149,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn other_nodes_get_the_first_virtual_host_with_a_user_who_may_use_it() {
+    fn first_virtual_host_and_user_are_proposed_together() {
         let in_cluster = || StartOptions {
             nodes: Some(Nodes::default()),
             ..testing::options(Keep::InMemory, testing::PLENTY_BYTES)

@@ -1,4 +1,4 @@
-//! Handles the log's events for the broker.
+//! Handles the write-ahead log's events for the broker.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock, Weak};
@@ -50,7 +50,7 @@ impl WalEvents for LogEvents {
     }
 
     fn checkpoint_wanted(&self, _up_to: Lsn) {
-        // Full means that a request is pending.
+        // A full channel means that a request is already pending.
         let _ = self.wanted.try_send(());
     }
 

@@ -50,7 +50,7 @@ pub use stop::{abandon, stop};
 /// applied.
 const RECENT_BYTES: usize = 2 << 20;
 
-/// The place of stored messages and definitions.
+/// Where messages and definitions are stored.
 #[derive(Clone, Debug)]
 pub enum Keep {
     /// In memory: no file is opened.
@@ -92,14 +92,14 @@ pub struct StartOptions {
     /// Definitions to import before anything else happens. With them, a new broker gets neither the default virtual
     /// host nor the default user.
     pub definitions: Option<Vec<u8>>,
-    /// The virtual host in which `amq.rabbitmq.event` is; none for no events.
+    /// The virtual host that has `amq.rabbitmq.event`; none disables events.
     pub event_vhost: Option<String>,
-    /// The place of stored messages and definitions.
+    /// Where messages and definitions are stored.
     pub keep: Keep,
-    /// The nodes of the broker's cluster, or no names yet when that is to be made: its first definitions are made with
-    /// [`define_first`] then. `None` for a broker that is in none.
+    /// The nodes of the broker's cluster, without names if the cluster is still to be formed: [`define_first`] then
+    /// creates its first definitions. `None` for a standalone broker.
     pub nodes: Option<Nodes>,
-    /// Called once when the disk has failed: nothing can be promised then, and the process must end.
+    /// Called once when the disk has failed: durability can no longer be guaranteed, and the process must end.
     pub on_fatal: fn(&str),
 }
 

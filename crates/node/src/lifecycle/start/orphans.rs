@@ -15,7 +15,7 @@ use crate::lifecycle::start::{StartError, UndefinedQueues};
 /// Limit of queues that are logged one by one; the total covers the rest.
 const NAMED: usize = 20;
 
-/// Discards recovered queues that the metadata does not know, with all of their backlogs, and logs that.
+/// Discards recovered queues that the metadata does not know, with all of their backlogs, and logs the loss.
 ///
 /// # Errors
 /// [`StartError::Undefined`] when they have messages though the last stop was orderly, unless the policy is to discard

@@ -138,7 +138,7 @@ fn restore_queues(
         let (id, definition, setup) = records::read_queue(&key, &value)?;
         let Ok(vhost) = broker.vhost(&definition.vhost) else { continue };
         if !definition.durable && broker.nodes().home_of(id).is_none() {
-            // It ended with the last run of this node.
+            // The queue's lifetime ended with the last run of this node.
             broker.delete_later(vhost.name(), &definition.name);
             continue;
         }
@@ -165,8 +165,8 @@ fn restore_queues(
     Ok((queues, windows))
 }
 
-/// Restores what replication groups have taken from each node, and keeps messages of queues whose definitions this node
-/// may have missed.
+/// Restores the replication groups' record of the messages accepted from each node, and keeps messages of queues whose
+/// definitions this node may have missed.
 fn restore_groups(groups: &Groups, found: &mut Found) {
     for (id, backlogs) in found.extract_if(|id, _| lanes::group_of(*id).is_some()) {
         if let Some(group) = lanes::group_of(id) {
@@ -192,8 +192,7 @@ fn renew_id(broker: &Broker, former: QueueId, definition: &QueueDefinition, setu
 
 /// Adds a queue whose definition came from other nodes.
 ///
-/// # Errors
-/// Its arguments make no sense to this version.
+/// # Errors Its arguments are invalid in this version.
 pub(crate) fn restore_empty(
     broker: &Arc<Broker>,
     vhost: &VirtualHost,
@@ -224,7 +223,7 @@ fn restore_queue(
     // The queues of replication groups are on every node.
     let home = broker.nodes().home_of(id).filter(|_| group.is_none());
     let (kind, applied, settings) = match home {
-        // It stands for a queue of another node.
+        // A proxy for a queue on another node.
         Some(_) => (QueueKind::Classic, None, QueueSettings::default()),
         None => {
             let applied = vhost.change(|inner| inner.queue_policy(kind, &definition.name));
@@ -265,7 +264,7 @@ fn restore_queue(
     if let Some((group, groups)) = group
         && groups.leads(group) == follows
     {
-        // It changed while the queue was made, when whoever changed it did not see the queue.
+        // The role changed while the queue was being created, so the role change missed this queue.
         if follows {
             roles::lead(broker.services(), &queue)
         } else {
@@ -343,8 +342,8 @@ impl Segments<Location> for SegmentsOfQueue<'_> {
     }
 }
 
-/// Has the messages of a queue counted beyond those that it had on the node whose place this one has taken: their late
-/// acknowledgements must not remove any.
+/// Starts a queue's sequence numbers above those it had on the node that this one replaced, so that late
+/// acknowledgements of the old messages remove no new ones.
 fn after_former_node(
     own: NodeNumber,
     id: QueueId,
@@ -408,7 +407,7 @@ struct FoundWindow {
     backlogs: Vec<RecoveredQueue>,
 }
 
-/// Takes deduplication windows out of what was recovered.
+/// Takes deduplication windows out of the recovered state.
 fn find_windows(broker: &Broker, found: &mut Found) -> Result<Vec<FoundWindow>, StartError> {
     let mut windows = Vec::new();
     for (key, value) in broker.store().meta().scan(MetaTable::System)? {

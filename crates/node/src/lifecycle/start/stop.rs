@@ -11,7 +11,7 @@ pub fn abandon(broker: &Broker) {
     if let Err(problem) = stop(broker) {
         warn!(%problem, "the last checkpoint was not written");
     }
-    // Other nodes of a cluster may know this one by what it has stored.
+    // Other nodes of a cluster may identify this node by its stored state.
     if let Store::Log(storage) = broker.store()
         && !broker.is_in_cluster()
     {

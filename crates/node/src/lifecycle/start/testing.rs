@@ -10,7 +10,7 @@ use posthouse_storage::wal::WalOptions;
 use crate::broker::{Broker, Settings};
 use crate::lifecycle::start::{Keep, StartOptions, UndefinedQueues, start};
 
-/// Memory enough for what a test publishes.
+/// Memory enough for a test's messages.
 pub(crate) const PLENTY_BYTES: usize = 1 << 30;
 
 /// A broker with this memory budget, whose watermark is twice that. A fatal problem panics.

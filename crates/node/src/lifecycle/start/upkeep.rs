@@ -18,7 +18,7 @@ use crate::queue::{paging, streams};
 /// How often to check whether a checkpoint is due for another reason than a full log.
 const CHECKPOINT_PERIOD: Duration = Duration::from_secs(1);
 
-/// Segment files (16 MiB each) without a live message from which on a checkpoint is made to delete them.
+/// Number of segment files (16 MiB each) without a live message that triggers a checkpoint to delete them.
 const DEAD_FILES_MAX: usize = 16;
 
 /// How often to look for spill files to compact. Those in use by consumers are left alone for that long at least.
@@ -37,7 +37,8 @@ pub(super) fn start_checkpoints(
     let Some(work) = work else { return Ok(()) };
     let broker = Arc::downgrade(broker);
     std::thread::Builder::new().name("checkpoint".into()).spawn(move || {
-        // The first check is for what a crash left in the log: nothing else requests it before more of the log is full.
+        // The first check is for records that a crash left in the log: nothing else requests it before more of the log
+        // is full.
         let mut first = true;
         let mut failed = false;
         loop {
@@ -66,7 +67,7 @@ pub(super) fn start_checkpoints(
                         error!(%problem, "checkpoint failed, will retry");
                     }
                 }
-                // The log has closed on a full disk. What is confirmed is there.
+                // The log has closed on a full disk. Confirmed messages are on disk.
                 Err(StorageError::Stopped { .. }) if broker.workers().are_stopping() => return,
                 Err(problem) => on_fatal(&problem.to_string()),
             }

@@ -12,7 +12,7 @@ use crate::vhost::{Inner, REPLY_QUEUE_PREFIX};
 pub(crate) const PURGED: &str = "queue.purged";
 
 impl Events {
-    /// Emits events for what has changed in a virtual host's topology.
+    /// Emits events for the changes in a virtual host's topology.
     pub(crate) fn emit_changes(&self, vhost: &Name, inner: &mut Inner) {
         let changes = inner.topology.take_watched();
         if !self.are_open() {

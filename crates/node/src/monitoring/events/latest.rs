@@ -1,5 +1,5 @@
-//! The latest events, within limits of memory. Whoever watches events reads them here from a place on, so none is
-//! missed between those of before and those that follow.
+//! A bounded in-memory buffer of the latest events. Watchers read from a position in it, so they miss nothing between
+//! past and new events.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use crate::clock::now_ms;
 /// Bytes of events of each [`Kind`].
 const BYTES_MAX: usize = 512 << 10;
 
-/// Events of one key that are kept of a second in which nobody watches: ten thousand new bindings tell no more, and
-/// would push out what does.
+/// Limit of events with one key stored per second while there is no watcher: ten thousand new bindings add no
+/// information and would evict more useful events.
 const ALIKE_MAX: u32 = 1_000;
 
-/// Events that a watcher gets in one go.
+/// Limit of events that a watcher gets per call.
 const TAKEN_MAX: usize = 1_000;
 
 /// An event.
@@ -31,10 +31,10 @@ pub struct Event {
     pub at_ms: u64,
 }
 
-/// Clients may come and go very often, and must not push out who has deleted a queue.
+/// Client events are buffered separately: frequent reconnects must not evict the event of a queue's deletion.
 #[derive(Clone, Copy)]
 enum Kind {
-    /// A client has come, gone, or failed to log in.
+    /// A client has connected, disconnected, or failed to log in.
     OfClients,
     /// All others.
     Other,
@@ -50,7 +50,7 @@ impl Kind {
     }
 }
 
-/// An event as it is kept.
+/// A buffered event.
 #[derive(Clone, Debug)]
 pub(super) struct Stored {
     number: u64,
@@ -64,8 +64,8 @@ pub(super) struct Stored {
 pub(super) enum Headers {
     /// As bytes, which take a fraction of their memory.
     Written(Arc<[u8]>),
-    /// Writes them when somebody wants to see the event: of those that occur by the thousand, few are ever seen. With
-    /// the bytes that it takes.
+    /// Encodes the headers when the event is read: few of the events that occur by the thousand ever are. With the
+    /// bytes that the closure takes.
     Later(Arc<dyn Fn() -> TableWriter + Send + Sync>, usize),
 }
 
@@ -96,7 +96,7 @@ impl Stored {
     }
 
     pub(super) fn event(&self) -> Event {
-        // Written by a `TableWriter`, so it can be read.
+        // Written by a `TableWriter`, so decoding cannot fail.
         let (headers, _) = match &self.headers {
             Headers::Written(bytes) => FieldTable::decode(bytes),
             Headers::Later(write, _) => FieldTable::decode(&write().finish()),
@@ -137,7 +137,7 @@ pub struct LatestEvents(Mutex<Inner>);
 struct Inner {
     /// By [`Kind`].
     latest: [Latest; 2],
-    /// The number of the first event of this start, and of the next one. Those of a later start are higher.
+    /// The number of the first event of this start, and of the next one. Numbers of a later start are higher.
     first: u64,
     next: u64,
     alike: Alike,
@@ -169,7 +169,7 @@ impl LatestEvents {
         event
     }
 
-    /// Whether an event that nobody waits for is worth keeping. If not, it counts as forgotten.
+    /// Whether an event without a watcher is worth storing. If not, it counts as dropped.
     pub(super) fn has_room_for(&self, key: &'static str, at_ms: u64) -> bool {
         let inner = &mut *self.0.lock();
         let second = at_ms / 1_000;
@@ -183,16 +183,16 @@ impl LatestEvents {
     }
 }
 
-/// The events since the last look.
+/// The events since the last poll.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Seen {
     /// Events in order, with their numbers.
     pub events: Vec<(u64, Event)>,
-    /// How many others, of any key, are forgotten already.
+    /// How many other events, of any key, were already dropped.
     pub dropped: u64,
 }
 
-/// Sees events from a place on.
+/// Reads events from a position on.
 #[derive(Debug)]
 pub struct Watcher {
     latest: Arc<LatestEvents>,
@@ -214,14 +214,14 @@ impl Watcher {
         Self { latest: latest.clone(), keys, next }
     }
 
-    /// Returns what has occurred since the last call. There may be more at once.
+    /// Returns the events since the last call. More may be available immediately.
     pub fn take(&mut self) -> Seen {
         let (found, dropped) = self.find();
-        // Without the lock, for which those wait who cause events.
+        // Outside the lock, which threads that emit events wait for.
         Seen { events: found.iter().map(|event| (event.number, event.event())).collect(), dropped }
     }
 
-    /// The next events that are wanted, and how many others are forgotten already.
+    /// Finds the next matching events, and how many others were already dropped.
     fn find(&mut self) -> (Vec<Stored>, u64) {
         let inner = self.latest.0.lock();
         let (first, mut found, mut looked_at) = (self.next, Vec::new(), 0);
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn watchers_see_what_they_want_from_a_place_on() {
+    fn watchers_get_matching_events_from_their_position() {
         let latest = Arc::new(LatestEvents::default());
         add(&latest, "queue.created", 1);
         let [mut queues, mut all] = ["queue.*", "#"].map(|pattern| Watcher::new(&latest, pattern, None));
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn many_alike_within_a_second_are_counted_and_not_kept() {
+    fn bursts_of_one_key_are_counted_and_not_stored() {
         let latest = Arc::new(LatestEvents::default());
         let kept = |key, at_ms| (0..5_000).filter(|_| latest.has_room_for(key, at_ms)).count();
         assert_eq!([kept("binding.created", 1_999), kept("binding.created", 1_000)], [1_000, 0]);
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded_and_clients_push_out_no_other_events() {
+    fn memory_is_bounded_and_client_events_evict_no_others() {
         let latest = Arc::new(LatestEvents::default());
         let mut watcher = Watcher::new(&latest, "#", None);
         add(&latest, "queue.deleted", 1);

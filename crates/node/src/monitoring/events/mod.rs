@@ -1,8 +1,7 @@
-//! Events: what happens in the broker is published to the exchange `amq.rabbitmq.event` of one virtual host, with
-//! RabbitMQ's keys and headers.
+//! Broker events, published to the exchange `amq.rabbitmq.event` of one virtual host, with RabbitMQ's keys and headers.
 //!
 //! Code that causes an event never waits: it may hold a lock. If anything is bound to the exchange, the event is passed
-//! to a thread; events that the thread cannot take are lost, and the log says so. The [latest] events are also in
+//! to a thread; events that the thread cannot take are lost, and the loss is logged. The [latest] events are also in
 //! memory, where operators see them without the exchange.
 
 use std::cell::RefCell;
@@ -27,7 +26,7 @@ pub(crate) mod publisher;
 pub const EXCHANGE: &str = "amq.rabbitmq.event";
 /// The acting user of operators' commands.
 pub const OPERATOR: &str = "rmq-cli";
-/// The acting user of what the broker does by itself.
+/// The acting user of the broker's own actions.
 const INTERNAL: &str = "rmq-internal";
 thread_local! {
     /// The user on whose behalf this thread is acting.
@@ -48,40 +47,40 @@ pub fn acting<T>(user: &Name, act: impl FnOnce() -> T) -> T {
 pub struct Fields(TableWriter);
 
 impl Fields {
-    /// With a header of any type.
+    /// Adds a header of any type.
     #[must_use]
     pub fn with(mut self, name: &str, value: FieldValue) -> Self {
         self.0.put(name, &value);
         self
     }
 
-    /// With a text.
+    /// Adds a string header.
     #[must_use]
     pub fn text(mut self, name: &str, value: &str) -> Self {
         self.0.put_text(name, value);
         self
     }
 
-    /// With a table.
+    /// Adds a table header.
     #[must_use]
     pub fn table(mut self, name: &str, value: &FieldTable) -> Self {
         self.0.put_table(name, value);
         self
     }
 
-    /// With a truth value.
+    /// Adds a boolean header.
     #[must_use]
     pub fn flag(self, name: &str, value: bool) -> Self {
         self.with(name, FieldValue::Bool(value))
     }
 
-    /// With a number.
+    /// Adds a numeric header.
     #[must_use]
     pub fn number(self, name: &str, value: u64) -> Self {
         self.with(name, FieldValue::I64(i64::try_from(value).unwrap_or(i64::MAX)))
     }
 
-    /// With limits: one number for each.
+    /// Adds a numeric header for each limit.
     #[must_use]
     pub fn limits(self, limits: &Value) -> Self {
         let numbers = limits.as_object().into_iter().flatten();
@@ -90,12 +89,12 @@ impl Fields {
         })
     }
 
-    /// With what all events end with.
+    /// Adds the headers that all events end with.
     fn end(self, actor: Option<&str>, at_ms: u64) -> Self {
         self.text("user_who_performed_action", actor.unwrap_or(INTERNAL)).number("timestamp_in_ms", at_ms)
     }
 
-    /// With a list of texts.
+    /// Adds a header with a list of strings.
     #[must_use]
     pub fn texts(self, name: &str, values: &[String]) -> Self {
         self.with(name, FieldValue::Array(values.iter().map(|value| FieldValue::string(value)).collect()))
@@ -115,9 +114,9 @@ enum Message {
 pub struct Events {
     /// The virtual host that has the exchange; none when there are no events.
     vhost: Option<Name>,
-    /// Whether anything is bound to it.
+    /// Whether anything is bound to the exchange.
     is_bound: AtomicBool,
-    /// Whether what happens is an event: not while the broker restores what it had.
+    /// Whether events are emitted: not while the broker restores its state.
     is_open: AtomicBool,
     latest: Arc<LatestEvents>,
     /// The sending end; absent until the broker has started.
@@ -140,12 +139,12 @@ impl Events {
         }
     }
 
-    /// Whether they go to this virtual host.
+    /// Whether events go to this virtual host.
     pub(crate) fn are_of(&self, vhost: &Name) -> bool {
         self.vhost.as_ref() == Some(vhost)
     }
 
-    /// Whether what happens is an event: from the end of the start on.
+    /// Whether events are emitted, which begins when start-up is complete.
     #[inline]
     pub(crate) fn are_open(&self) -> bool {
         self.is_open.load(Ordering::Relaxed)
@@ -177,8 +176,8 @@ impl Events {
         self.add(key, at_ms, fields.0.into());
     }
 
-    /// Emits an event whose headers are written when somebody wants to see it: for what happens by the thousand.
-    /// `bytes` are what `fields` takes.
+    /// Emits an event whose headers are encoded only when it is read, for events that occur by the thousand. `bytes` is
+    /// the memory that `fields` takes.
     fn emit_later(
         &self,
         key: &'static str,
@@ -195,7 +194,7 @@ impl Events {
         self.add(key, at_ms, Headers::Later(Arc::new(write), bytes));
     }
 
-    /// Whether somebody watches events, or may want to see this one later.
+    /// Whether the event has a subscriber or watcher, or is worth storing for later.
     fn is_wanted(&self, key: &'static str, at_ms: u64) -> bool {
         let is_watched = self.is_bound.load(Ordering::Relaxed) || Arc::strong_count(&self.latest) > 1;
         is_watched || self.latest.has_room_for(key, at_ms)

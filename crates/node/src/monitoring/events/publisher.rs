@@ -62,7 +62,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
         }
     })?;
     *events.thread.lock() = Some(thread);
-    // It is set once.
+    // The thread is started only once.
     let _ = events.sender.set(sender);
     Ok(())
 }

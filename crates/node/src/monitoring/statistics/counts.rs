@@ -3,7 +3,7 @@
 use crate::queue::handle::QueueState;
 use crate::session::channel_counts::DeliveryCounts;
 
-/// Over which time rates are taken unless another one is named: RabbitMQ's.
+/// The default window for rates, as in RabbitMQ.
 pub const RATE_MS: u64 = 5_000;
 
 /// Messages of a queue, or of all queues of a virtual host: those in it now, and those counted since the start.

@@ -7,22 +7,21 @@ use crate::monitoring::statistics::counts::{Counts, RATE_MS};
 use crate::monitoring::statistics::history::History;
 use crate::queue::mqtt_names;
 
-/// Over which time a queue counts as published to.
+/// A queue counts as published to if a message arrived within this window.
 const PUBLISHED_MS: u64 = 60_000;
 
 impl QueueStats {
-    /// How fast messages come and go; none for streams, whose messages stay.
+    /// Arrival and removal rates; none for streams, whose messages stay.
     pub fn pace(&self) -> Option<Pace> {
         (self.kind != QueueKind::Stream).then(|| Pace::of(&self.messages()))
     }
 
-    /// How long a message that arrives now has to wait: infinite while none leaves, and none in streams.
+    /// How long a message that arrives now has to wait: infinite while none is removed, and none in streams.
     pub fn delay_seconds(&self) -> Option<f64> {
         self.pace().map(|pace| pace.delay_seconds().unwrap_or(f64::INFINITY))
     }
 
-    /// Whether the queue has no consumer, and needs one. Streams, and messages for MQTT clients that are away, may
-    /// wait.
+    /// Whether the queue has no consumer, and needs one. Streams, and messages for disconnected MQTT clients, may wait.
     pub fn lacks_consumer(&self) -> bool {
         self.consumers == 0
             && self.kind != QueueKind::Stream
@@ -50,9 +49,9 @@ impl QueueStats {
     }
 }
 
-/// Estimates how long messages wait in a queue: its length divided by the rate at which messages leave. The estimate
-/// grows at most as fast as time passes, so it is finite while consumers are stopped, and a short burst does not look
-/// like a long delay.
+/// Estimates how long messages wait in a queue: its length divided by the rate at which messages are removed. The
+/// estimate grows at most as fast as time passes, so it is finite while consumers are stopped, and a short burst does
+/// not look like a long delay.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Delay {
     /// In milliseconds.
@@ -60,7 +59,7 @@ pub struct Delay {
 }
 
 impl Delay {
-    /// Follows the delay of a queue, of which the one `before` was seen at some time.
+    /// Updates the delay of a queue; `before` is the previous estimate and its time.
     pub(super) fn of(messages: &History<Counts>, before: Option<(Self, u64)>) -> Self {
         if messages.counts.ready == 0 {
             return Self::default();
@@ -79,18 +78,18 @@ impl Delay {
     }
 }
 
-/// How fast messages come to a queue and leave it, per second over [`RATE_MS`], and what follows for those that wait.
+/// A queue's arrival and removal rates, per second over [`RATE_MS`], and the waiting times derived from them.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Pace {
     /// Messages in the queue.
     pub length: u64,
-    /// Messages that arrive.
+    /// Arrivals per second.
     pub arriving: f64,
-    /// Messages that leave, for whatever reason.
+    /// Removals per second, for any reason.
     pub departing: f64,
-    /// Messages that consumers have.
+    /// Unacknowledged messages.
     unacknowledged: u64,
-    /// Messages that consumers acknowledge.
+    /// Acknowledgements per second.
     acknowledging: f64,
 }
 
@@ -105,22 +104,22 @@ impl Pace {
         }
     }
 
-    /// How long a message that arrives now has to wait; none while no message leaves.
+    /// How long a message that arrives now has to wait; none while no message is removed.
     pub fn delay_seconds(&self) -> Option<f64> {
         self.seconds(self.departing)
     }
 
-    /// In how long the queue is empty if this goes on; none while it grows.
+    /// Time until the queue is empty at the current rates; none while it grows.
     pub fn empty_in_seconds(&self) -> Option<f64> {
         self.seconds(self.departing - self.arriving)
     }
 
-    /// How long consumers have a message, on average; none while they acknowledge none.
+    /// Average time from delivery to acknowledgement; none while consumers acknowledge nothing.
     pub fn processing_seconds(&self) -> Option<f64> {
         (self.acknowledging > 0.0).then(|| self.unacknowledged as f64 / self.acknowledging)
     }
 
-    /// Whether more messages arrive than leave.
+    /// Whether more messages arrive than are removed.
     pub fn is_growing(&self) -> bool {
         self.arriving > self.departing
     }
@@ -160,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn delay_gets_longer_while_nothing_leaves() {
+    fn delay_grows_while_no_message_is_removed() {
         let stuck = followed(std::iter::repeat_n((10, 0), 60));
         assert_eq!((stuck[9], stuck[59]), (10_000, 60_000));
         let freed = followed(std::iter::repeat_n((10, 0), 60).chain([(0, 600)]));
@@ -177,14 +176,14 @@ mod tests {
     }
 
     #[test]
-    fn queue_that_shrinks_says_when_it_is_empty() {
+    fn shrinking_queue_has_a_time_until_empty() {
         let pace = paced(4, 8);
         assert_eq!((pace.length, pace.arriving, pace.is_growing()), (600, 4.0, false));
         assert_eq!((pace.delay_seconds(), pace.empty_in_seconds()), (Some(75.0), Some(150.0)));
     }
 
     #[test]
-    fn consumers_have_messages_for_as_long_as_their_number_says() {
+    fn processing_time_follows_from_unacknowledged_messages() {
         let counts = |second: u64| Counts { unacknowledged: 20, ack: second * 10, ..Counts::default() };
         let history = (1..=10).fold(History::new(0, counts(0)), |all, at| all.next(at * 1_000, counts(at)));
         assert_eq!(Pace::of(&history).processing_seconds(), Some(2.0));

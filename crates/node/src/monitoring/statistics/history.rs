@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-/// Longest time for rates, and how long counts are kept of which there are many.
+/// Longest window for rates, and the retention of histories of which there are many.
 pub(super) const MINUTE_MS: u64 = 60_000;
-/// How long those of a queue are kept, unless many queues are busy.
+/// Retention of a queue's history, unless many queues are busy.
 pub(super) const HOUR_MS: u64 = 60 * MINUTE_MS;
-/// How long others are kept.
+/// Retention of other histories.
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 
 /// Least time between two kept samples of this age.
@@ -53,7 +53,7 @@ impl<C: Copy + PartialEq> History<C> {
         self.next_keeping(DAY_MS, now_ms, counts)
     }
 
-    /// Adds a sample. Earlier ones are kept for so long.
+    /// Adds a sample. Earlier ones are kept for `kept_ms`.
     pub(super) fn next_keeping(&self, kept_ms: u64, now_ms: u64, counts: C) -> Self {
         let Self { since_ms, until_ms, past, .. } = self;
         let is_same = counts == self.counts;
@@ -73,7 +73,7 @@ impl<C: Copy + PartialEq> History<C> {
         self.past.is_some()
     }
 
-    /// The same with samples until then, which had the same counts.
+    /// Extends the latest counts, unchanged, up to this time.
     pub(super) fn until(self, taken_ms: u64) -> Self {
         Self { until_ms: taken_ms, ..self }
     }
@@ -139,7 +139,7 @@ fn thinned<C: Copy>(
     for span in spans {
         let age_ms = now_ms.saturating_sub(span.until_ms);
         if age_ms > kept_ms {
-            // The last one of these says what the time began with.
+            // The newest expired sample gives the count at the start of the window.
             kept.clear();
         }
         if kept.last().is_none_or(|last| span.until_ms >= last.until_ms + gap_ms(age_ms)) {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_counts_are_those_of_their_time() {
+    fn history_returns_the_count_at_an_earlier_time() {
         let history = followed((10..200).map(|second| (second * 1_000, second * 10)));
         let at = |second: u64| history.at(second * 1_000, |count| *count);
         assert_eq!([199, 198, 150, 143].map(at), [1990, 1980, 1500, 1430].map(Some));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn burst_is_seen_as_long_as_it_was() {
+    fn burst_keeps_its_duration_in_the_history() {
         let quiet = (0..100).map(|second| (second * 1_000, 0));
         let history = followed(quiet.chain([(100_000, 50), (101_000, 60)]));
         assert_eq!(rates(&history), [10.0, 12.0, 1.0]);
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn young_history_has_the_rate_of_its_life() {
+    fn short_history_has_the_rate_since_its_first_sample() {
         let history = followed([(5_000, 0), (6_000, 30)]);
         assert_eq!(rates(&history), [30.0; 3]);
     }

@@ -42,11 +42,11 @@ pub struct Statistics {
     latest: Mutex<Option<Arc<Sample>>>,
     /// Held while a sample is taken, which continues the last one.
     sampling: Mutex<()>,
-    /// Channels that were asked for within a minute, by connection and number. Only their sessions know their counts.
+    /// Channels that were queried within a minute, by connection and number. Only their sessions know their counts.
     channels: Mutex<HashMap<(u64, u16), History<ChannelCounts>>>,
 }
 
-/// How long channels are remembered that are not asked for.
+/// How long channels are remembered after their last query.
 const CHANNELS_KEPT_MS: u64 = 60_000;
 
 /// Statistics at one time.
@@ -101,7 +101,7 @@ impl Statistics {
         }
     }
 
-    /// Continues the counts of these channels, by connection and number, from when they were asked for last. The first
+    /// Continues the counts of these channels, by connection and number, from when they were last queried. The first
     /// time they have no rates.
     pub fn of_channels(
         &self,
@@ -149,7 +149,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
 }
 
 impl Sample {
-    /// Without virtual hosts and connections.
+    /// Creates a sample without virtual hosts and connections.
     fn empty(broker: &Broker, now_ms: u64) -> Self {
         Self {
             vhosts: Vec::new(),
@@ -240,7 +240,7 @@ fn log_counts(broker: &Broker) -> LogCounts {
     broker.wal().map(|wal| wal.counts()).unwrap_or_default()
 }
 
-/// Continues counts, or begins them.
+/// Appends a sample to a history, or starts a new history.
 fn next<C: Copy + PartialEq>(before: Option<&History<C>>, now_ms: u64, counts: C) -> History<C> {
     match before {
         Some(before) => before.next(now_ms, counts),

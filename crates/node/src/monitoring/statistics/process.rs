@@ -34,7 +34,7 @@ fn field(status: &str, name: &str) -> u64 {
     line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or_default()
 }
 
-/// Linux 6.2 and later report their number as the directory's size; earlier versions need a count.
+/// Linux 6.2 and later report the number of open files as the directory's size; earlier versions need a count.
 fn open_files() -> u64 {
     const FILES: &str = "/proc/self/fd";
     match std::fs::metadata(FILES).map(|files| files.len()) {

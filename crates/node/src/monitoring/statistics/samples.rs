@@ -15,14 +15,13 @@ use crate::session::protocol::Protocol;
 use crate::vhost::VirtualHost;
 use crate::vhost::activity::{ActivityCounts, Deliveries, ExchangeCounts};
 
-/// With more queues than this in which something happens, the history of each is short: one of an hour takes up to 20
-/// KB.
+/// With more busy queues than this, each has a short history: an hour of history takes up to 20 KB.
 const BUSY_MAX: usize = 1_000;
 
-/// How much the latest sample counts for the [capacity](QueueStats::capacity).
+/// Weight of the latest sample in the [capacity](QueueStats::capacity).
 const LATEST: f32 = 0.1;
 
-/// When a sample is taken, and how long those of queues are kept.
+/// The time of a sample, and the retention of queue histories.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Turn {
     pub(super) now_ms: u64,
@@ -41,7 +40,7 @@ impl Turn {
 pub struct VhostStats {
     /// The virtual host.
     pub vhost: Arc<VirtualHost>,
-    /// The virtual host's epoch of which `queues` are.
+    /// The virtual host's epoch when `queues` was listed.
     pub(super) epoch: u64,
     /// Queues by name.
     pub queues: Arc<[QueueStats]>,
@@ -88,7 +87,7 @@ impl KindStats {
     }
 }
 
-/// Statistics of a queue. They are small for one that nothing happens in: there may be many.
+/// Statistics of a queue. They are small for an idle queue: there may be many.
 #[derive(Clone, Debug)]
 pub struct QueueStats {
     /// The queue.
@@ -159,7 +158,7 @@ impl VhostStats {
         let of_amqp = std::array::from_fn(|kind| {
             let all = kinds[kind].counts.deliveries();
             let left = of_others.iter().fold(all, |left, other| left.with(&other[kind], u64::saturating_sub));
-            // Clients went on between the two looks. A count that falls would be taken for a restart.
+            // Clients made progress between the two reads. A count that falls would be mistaken for a restart.
             before.map_or(left, |before| left.with(&before.deliveries[0][kind], u64::max))
         });
         deliveries[Protocol::Amqp091 as usize] = of_amqp;
@@ -261,7 +260,7 @@ impl QueueStats {
         f32::from(self.capacity) / f32::from(u16::MAX)
     }
 
-    /// Whether nothing has happened for as long as counts are kept, up to these.
+    /// Whether the queue has been idle for its whole history, including these counts.
     fn has_rested(&self, counts: &Counts) -> bool {
         self.counts() == *counts && !self.has_past()
     }
@@ -271,7 +270,7 @@ impl QueueStats {
     }
 }
 
-/// A moving average after another sample. It arrives there in the end.
+/// Updates a moving average with a sample. Rounds towards the sample, so that it converges.
 fn approach(average: u16, sample: u16) -> u16 {
     let next = f32::from(average) + (f32::from(sample) - f32::from(average)) * LATEST;
     (if sample > average { next.ceil() } else { next.floor() }) as u16

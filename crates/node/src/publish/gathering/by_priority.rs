@@ -1,4 +1,4 @@
-//! Batches for queues with priorities: taken apart once, before any lock, whatever number of queues get them.
+//! Batches for queues with priorities: split once, before any lock, however many queues get them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) struct ByPriority {
     priorities: Priorities,
     /// By priority.
     builders: Vec<ChunkBuilder>,
-    /// Of this batch, each with at least one message.
+    /// The parts of the current batch, each with at least one message.
     parts: Vec<Part>,
 }
 
@@ -38,7 +38,8 @@ struct Part {
 }
 
 impl ByPriority {
-    /// Creates one for each highest priority of some queues. Returns also whether any queue has no priorities.
+    /// Creates a splitter for each distinct highest priority of the queues. Returns also whether any queue has no
+    /// priorities.
     pub(crate) fn of_queues<'a>(queues: impl Iterator<Item = &'a Arc<QueueHandle>>) -> (Vec<Self>, bool) {
         let mut different: BTreeSet<Priorities> =
             queues.map(|queue| queue.lock().machine.settings().priorities()).collect();
@@ -51,12 +52,12 @@ impl ByPriority {
         Self { priorities, builders: Vec::new(), parts: Vec::new() }
     }
 
-    /// Whether the parts are what a queue wants.
+    /// Whether the parts match a queue's priorities.
     pub(crate) fn fit(&self, queue: &Machine) -> bool {
         self.priorities == queue.settings().priorities()
     }
 
-    /// Takes a batch for so many queues apart.
+    /// Splits a batch that goes to this many queues.
     pub(crate) fn split(&mut self, records: &[u8], queues: usize) {
         let mut rest = records;
         for record in Records::new(records) {
@@ -107,7 +108,7 @@ impl ByPriority {
         self.parts.iter().any(|part| !part.logged.is_empty())
     }
 
-    /// Logs what enters queues of a group, or of none.
+    /// Logs the parts for the queues of one replication group, or of none.
     pub(crate) fn log(&self, stage: &mut Stage<'_>, group: Option<GroupId>, durability: Durability) {
         for part in &self.parts {
             let payload = match &part.shared {
@@ -130,13 +131,13 @@ impl ByPriority {
         self.builders.iter().map(ChunkBuilder::spare_bytes).sum()
     }
 
-    /// Gives that memory up.
+    /// Frees the retained buffers.
     pub(crate) fn free_buffers(&mut self) {
         self.builders = Vec::new();
     }
 }
 
-/// Takes some messages apart for one queue.
+/// Splits messages by priority for one queue.
 pub(crate) fn split(records: ChunkBuilder, settings: &QueueSettings) -> BTreeMap<u8, ChunkBuilder> {
     let mut parts = BTreeMap::new();
     let priorities = settings.priorities();
@@ -154,7 +155,7 @@ pub(crate) fn split(records: ChunkBuilder, settings: &QueueSettings) -> BTreeMap
     parts
 }
 
-/// The priority that a content header says, if any.
+/// The priority in a content header, if any.
 #[inline]
 pub(crate) fn priority(header: &[u8]) -> Option<u8> {
     HeaderView::parse(header).ok().and_then(|header| header.priority())

@@ -27,15 +27,15 @@ use crate::vhost::deduplication::{EntriesOfBatch, Fate};
 /// Results of enqueuing one batch, and reused buffers.
 #[derive(Debug)]
 pub(super) struct Enqueuer {
-    /// Knows the leaders of replication groups.
+    /// Used to find the leaders of replication groups.
     pub(super) broker: Arc<Broker>,
-    /// Who is notified of what leaders of replication groups answer.
+    /// The session to notify of responses from replication group leaders.
     pub(super) session: Arc<SessionWaker>,
-    /// The last batch that such leaders must answer.
+    /// The last batch sent to such leaders.
     pub(super) handed: u64,
-    /// Queues that they lead.
+    /// Target queues that those leaders enqueue to.
     pub(super) led: Vec<Arc<QueueHandle>>,
-    /// Messages enter queues although these are full.
+    /// Whether messages are enqueued even if their queues are full.
     pub(super) must_enter: bool,
     /// Effects on the queues, to be carried out when none is locked.
     pub(super) effects: Effects<'static>,
@@ -47,13 +47,13 @@ pub(super) struct Enqueuer {
     groups: SmallVec<[Option<GroupId>; 2]>,
     /// Notes of exchanges and of queues that belong to no group, to be logged right before the messages.
     notes: Vec<(QueueId, Note)>,
-    /// Notes of the others.
+    /// Notes of queues in replication groups.
     notes_of_groups: Vec<(GroupId, QueueId, Note)>,
-    /// Queues that remember something of these, each once.
+    /// Queues that recorded deduplication state for these messages, each once.
     numbered: Vec<Arc<QueueHandle>>,
-    /// Positions of the messages that one queue refused, or a stream has had.
+    /// Positions of the messages that one queue refused, or that a stream already has.
     left_out: Vec<u32>,
-    /// Positions of the messages that one queue has had.
+    /// Positions of the messages that are duplicates for one queue.
     entered_before: Vec<u32>,
     /// The messages that a queue with live tails took, if it took only a part.
     shown: Option<Vec<u8>>,
@@ -85,7 +85,7 @@ impl Arrival {
 }
 
 impl Enqueuer {
-    /// For the publisher of a session.
+    /// Creates the enqueuer of a session's publisher.
     pub(super) fn of_session(broker: Arc<Broker>, session: Arc<SessionWaker>) -> Self {
         Self {
             broker,
@@ -144,7 +144,8 @@ impl Enqueuer {
                 continue;
             }
             any_place = true;
-            // A queue's promise may have become stronger since these messages were gathered; then they are not logged.
+            // A queue's durability may have become stronger since these messages were gathered; then they are not
+            // logged.
             let logged = recorder.is_some() && queue.logs(&state, slot.persistent);
             let group = queue.definition.group;
             if logged && !self.groups.contains(&group) {
@@ -288,7 +289,7 @@ impl Enqueuer {
         self.unplaced.clear();
     }
 
-    /// Logs a slot's messages; in one record with what the log must know with them, if there is any.
+    /// Logs a slot's messages; in one record with their notes, if there are any.
     fn log(&mut self, recorder: &mut Recorder<'_>, slot: &mut Slot, count: u32, shared: Option<&Arc<Chunk>>) {
         let groups = std::mem::take(&mut self.groups);
         if self.notes.is_empty() && self.notes_of_groups.is_empty() {
@@ -328,7 +329,7 @@ impl Enqueuer {
         }
     }
 
-    /// Logs what has entered queues of a group, or of none.
+    /// Logs the messages that entered the queues of one replication group, or of none.
     fn log_messages(
         &self,
         stage: &mut Stage<'_>,
@@ -369,7 +370,7 @@ impl Enqueuer {
         }
     }
 
-    /// Finds the messages that a queue has had before, and those beyond its capacity.
+    /// Finds the messages that are duplicates for a queue, and those beyond its capacity.
     fn admit(&mut self, queue: &Arc<QueueHandle>, machine: &mut Machine, batch: Batch<'_>) {
         let Some(machine) = machine.queue() else { return };
         let mut admission = Admission {
@@ -444,7 +445,7 @@ impl Enqueuer {
     }
 }
 
-/// Logs messages as the promise to their publishers asks. Does nothing without targets.
+/// Logs messages with the given durability. Does nothing without targets.
 pub(crate) fn enqueue(
     stage: &mut Stage<'_>,
     durability: Durability,
@@ -461,7 +462,7 @@ pub(crate) fn enqueue(
     };
 }
 
-/// Takes the builder's records as a chunk for so many queues. Leaves a builder with a slightly larger buffer, but no
+/// Takes the builder's records as a chunk for this many queues. Leaves a builder with a slightly larger buffer, but no
 /// larger than a batch: under load all buffers then have the size that is reused.
 pub(crate) fn finish(builder: &mut ChunkBuilder, queues: usize) -> Arc<Chunk> {
     let bytes = builder.bytes().len();

@@ -50,12 +50,12 @@ impl Enqueuer {
 }
 
 impl Publisher {
-    /// The publisher of a leader, which takes the messages of all sessions for its queues.
+    /// Creates the publisher of a leader, which enqueues the messages of all sessions to the queues it leads.
     pub(crate) fn of_leader(broker: Arc<Broker>, waker: Arc<SessionWaker>) -> Self {
         Self { is_of_leader: true, ..Self::new(broker, waker) }
     }
 
-    /// Gathers messages as a session has gathered them. Their origins are their positions, from `first` on.
+    /// Appends a batch that a session has gathered. Their origins are their positions, from `first` on.
     pub(crate) fn append_records(&mut self, id: SlotId, messages: &Messages, first: u64) {
         if self.enqueuer.as_ref().is_some_and(|enqueuer| enqueuer.must_enter) != messages.must_enter {
             self.flush();

@@ -72,22 +72,22 @@ pub struct Publisher {
     /// Queues of all slots, counted once per slot.
     targets: usize,
     holder_by_queue: HashMap<QueueId, u32, foldhash::fast::RandomState>,
-    /// For each queue the slot to which a message was appended last. As long as it has messages, no other slot has any
-    /// for this queue.
+    /// For each queue, the slot to which a message was last appended. While that slot has messages, no other slot has
+    /// any for this queue.
     holders: Vec<SlotId>,
     /// Buffer memory that slots retain.
     spare_bytes: usize,
     dirty: Vec<SlotId>,
-    /// Absent until something is handed over: it is large, and most connections of a broker may only consume.
+    /// Absent until the first enqueue: it is large, and most connections of a broker may only consume.
     enqueuer: Option<Box<Enqueuer>>,
     refused: Vec<Origin>,
     /// The end of the log's records that must be on disk before a confirm.
     synced_end: Lsn,
-    /// The end of those that need only be written.
+    /// The end of the records that need only be written.
     written_end: Lsn,
-    /// Where the log was when messages were proposed to replication groups.
+    /// The log position when messages were proposed to replication groups.
     proposed_at: Lsn,
-    /// Where the metadata store has all queues that were published to.
+    /// The metadata store position that covers the definitions of all queues published to.
     defined_at: u64,
     published: Published,
     pressed: Option<Arc<QueueHandle>>,
@@ -95,7 +95,7 @@ pub struct Publisher {
     schedule: Option<Arc<Schedule>>,
     /// The virtual host, after the first message that a deduplication exchange compared.
     compared_in: Option<Arc<VirtualHost>>,
-    /// It takes messages for the queues of a replication group that this node leads.
+    /// Whether it enqueues on behalf of a replication group that this node leads.
     is_of_leader: bool,
     /// When the current batch was received, in milliseconds since the Unix epoch.
     pub received_ms: u64,
@@ -205,7 +205,7 @@ impl Publisher {
         self.gather(id, if persistent { FLAG_PERSISTENT } else { 0 }, route, header, body);
     }
 
-    /// The same for a message with a delivery time ([`posthouse_model::headers::delivery_time`]).
+    /// Like [`Self::append`], for a message with a delivery time ([`posthouse_model::headers::delivery_time`]).
     pub fn append_timed(&mut self, id: SlotId, persistent: bool, route: &[u8], header: &[u8], body: &[u8]) {
         let flags = FLAG_DELIVERY_TIME | if persistent { FLAG_PERSISTENT } else { 0 };
         self.gather(id, flags, route, header, body);
@@ -233,7 +233,7 @@ impl Publisher {
         self.slots.get(id as usize).is_some_and(|slot| slot.tracked)
     }
 
-    /// Whether a crash leaves messages of this slot in all durable queues that it has, or in none.
+    /// Whether enqueuing is atomic: after a crash, this slot's messages are in all of its durable queues or in none.
     pub(super) fn is_one_step(&self, id: SlotId) -> bool {
         self.slots.get(id as usize).is_none_or(|slot| slot.is_one_step)
     }
@@ -387,7 +387,7 @@ impl Publisher {
         self.spare_bytes = self.slots.iter().map(|slot| slot.spare_bytes).sum();
     }
 
-    /// Takes the part that hands messages over. The caller puts it back.
+    /// Takes the enqueuer. The caller puts it back.
     fn take_enqueuer(&mut self) -> Box<Enqueuer> {
         let first = || Box::new(Enqueuer::of_session(self.broker.clone(), self.waker.clone()));
         self.enqueuer.take().unwrap_or_else(first)

@@ -18,7 +18,7 @@ pub(super) struct Target {
     pub(super) queue: Arc<QueueHandle>,
     /// Its index among the holders.
     pub(super) holder: u32,
-    /// The leader of its replication group puts messages into it.
+    /// Whether the leader of its replication group does the enqueuing.
     pub(super) is_led: bool,
 }
 
@@ -26,7 +26,7 @@ pub(super) struct Target {
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) targets: SmallVec<[Target; 1]>,
-    /// The strongest promise of these queues for persistent messages.
+    /// The strongest durability of these queues for persistent messages.
     pub(super) durability: Durability,
     pub(super) persistent: bool,
     pub(super) builder: ChunkBuilder,
@@ -43,7 +43,7 @@ pub(super) struct Slot {
     pub(super) by_priority: Vec<ByPriority>,
     /// Whether a queue has no priorities.
     pub(super) any_plain: bool,
-    /// Whether all durable queues have the messages with one record, or none has them.
+    /// Whether one log record covers all durable queues, so that enqueuing is atomic.
     pub(super) is_one_step: bool,
     /// Its part of [`Publisher::spare_bytes`].
     pub(super) spare_bytes: usize,
@@ -54,9 +54,9 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// Creates an empty one for these queues.
+    /// Creates an empty slot for these queues.
     pub(super) fn new(targets: SmallVec<[Target; 1]>) -> Self {
-        // Leaders of groups have limits and priorities in force, and answer when messages are on disk.
+        // Group leaders enforce limits and priorities, and respond once the messages are on disk.
         let (here, led): (Vec<_>, Vec<_>) = targets.iter().partition(|target| !target.is_led);
         let (mut durability, mut tracked) = (Durability::Memory, !led.is_empty());
         for Target { queue, .. } in &here {
@@ -88,7 +88,7 @@ impl Slot {
         }
     }
 
-    /// Creates one with the same messages for some of the queues, whose decision deduplication exchanges wait for.
+    /// Creates a slot with the same messages for some of the queues, whose decision deduplication exchanges wait for.
     pub(super) fn again(
         &self,
         targets: SmallVec<[Target; 1]>,

@@ -16,7 +16,7 @@ use crate::vhost::VirtualHost;
 #[derive(Debug)]
 pub(super) struct Waits {
     schedule: Arc<Schedule>,
-    /// When the first of their wheel slots begins; [`NEVER_MS`] while none is gathered.
+    /// When the earliest wheel slot of the gathered messages begins; [`NEVER_MS`] while none is gathered.
     start_ms: u64,
     /// Limit of scheduled messages in all.
     most: Option<u64>,
@@ -134,7 +134,7 @@ mod tests {
         assert!(refused(Some(10), 7, 3).is_empty());
         assert_eq!(refused(Some(10), 8, 3), [2]);
         assert_eq!(refused(Some(10), 10, 2), [0, 1]);
-        // It was lowered.
+        // The limit was lowered.
         assert_eq!(refused(Some(10), 50, 1), [0]);
         assert_eq!(refused(Some(0), 0, 1), [0]);
     }

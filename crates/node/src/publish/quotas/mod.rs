@@ -1,5 +1,5 @@
 //! Quotas on publishing: how many messages and bytes per second a user or a virtual host may publish, and how many
-//! bytes queues may hold of it (`quotas/stored.rs`).
+//! bytes of its messages queues may store (`quotas/stored.rs`).
 //!
 //! A publisher over its quota gets no error: the broker stops reading from its connection until the quota allows more.
 //! All connections of a user or virtual host share an [`Account`], and each batch is charged to its `Meter`, which may
@@ -95,20 +95,20 @@ mod tests {
     }
 
     #[test]
-    fn what_one_second_brings_is_free_and_the_rest_is_waited_for() {
+    fn publishing_beyond_one_seconds_allowance_is_throttled() {
         let (meter, limits) = (Meter::default(), limits(10, -1));
         assert_eq!(wait(&meter, 5_000_000, limits, published(10, 1 << 30)), Duration::ZERO);
         assert_eq!(wait(&meter, 5_000_000, limits, published(1, 0)), Duration::from_millis(100));
         assert_eq!(wait(&meter, 5_050_000, limits, published(1, 0)), Duration::from_millis(150));
         assert_eq!(wait(&meter, 5_200_000, limits, Published::default()), Duration::ZERO);
-        // However long it was quiet.
+        // However long the meter was idle.
         assert_eq!(wait(&meter, 99_000_000, limits, published(20, 0)), Duration::from_secs(1));
-        // A clock that goes back brings nothing and takes nothing.
+        // A clock that goes back neither adds nor removes allowance.
         assert_eq!(wait(&meter, 98_000_000, limits, Published::default()), Duration::from_secs(1));
     }
 
     #[test]
-    fn the_longer_wait_counts_and_a_new_rate_counts_at_once() {
+    fn longer_wait_applies_and_new_rate_takes_effect_at_once() {
         let meter = Meter::default();
         let longest = wait(&meter, 0, limits(10, 1000), published(20, 4000));
         assert_eq!(longest, Duration::from_secs(3));
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_used_up_is_named() {
+    fn exhausted_quotas_are_named() {
         let (vhost, user) = (Arc::new(Account::default()), Arc::new(Account::default()));
         let parts = [(Holder::Vhost, &vhost, limits(10, 100)), (Holder::User, &user, limits(-1, 50))];
         let part = |(holder, account, limits): (Holder, &Arc<Account>, PublishLimits)| Part {

@@ -19,7 +19,7 @@ const CHUNKS_MANY: usize = 100_000;
 /// Interval in that case.
 const LOOK_SELDOM: Duration = Duration::from_secs(1);
 
-/// Why publishers are throttled, in the log.
+/// Why publishers are throttled, for log lines.
 const EXCEEDED: &str = "stored-bytes quota exceeded";
 
 /// A change of a quota.
@@ -32,9 +32,9 @@ enum Quota {
 /// Adds up the bytes in queues.
 #[derive(Debug, Default)]
 pub(crate) struct StoredBytes {
-    /// Rounds to be left out.
+    /// Rounds to skip.
     skip: u32,
-    /// The generation of the users that `users` are of.
+    /// The generation of the user database from which `users` was read.
     generation: Option<u64>,
     /// Users with a limit.
     users: Vec<LimitedUser>,
@@ -147,7 +147,7 @@ pub(crate) fn stored_bytes(machine: &Machine) -> u64 {
     stored(machine, &mut 0)
 }
 
-/// The same; `chunks` grows by the number of those that were looked at.
+/// Like [`stored_bytes`], and adds the number of examined chunks to `chunks`.
 fn stored(machine: &Machine, chunks: &mut usize) -> u64 {
     match machine {
         Machine::Queue(queue) => {
@@ -192,7 +192,7 @@ mod tests {
     use crate::publish::quotas::stored::*;
 
     #[test]
-    fn what_is_stored_is_counted_in_every_backlog() {
+    fn stored_bytes_are_counted_in_every_backlog() {
         let mut machine = Machine::default();
         machine.set_settings(QueueSettings { max_priority: 9, ..QueueSettings::default() });
         let mut location = Location {

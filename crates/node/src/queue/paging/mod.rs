@@ -15,25 +15,25 @@ pub(crate) use page_in::{FailedRead, READ_AGAIN_AFTER, Unread, after_failed_read
 pub use page_out::write_chunks;
 pub(crate) use page_out::{WRITE_BYTES, in_turns, note_written};
 
-/// Memory of one queue from which on it is paged out, if consumers do not drain it.
+/// Memory of one queue above which it is paged out, if consumers do not drain it.
 const PAGE_OUT_BYTES: usize = 2 << 20;
 
-/// The same while all queues together are over the budget.
+/// The page-out threshold while all queues together are over the budget.
 const PAGE_OUT_BYTES_TIGHT: usize = 256 << 10;
 
-/// Memory of one queue from which on its publishers are throttled while consumers drain it or it is paged out.
+/// Memory of one queue above which its publishers are throttled while consumers drain it or it is paged out.
 const THROTTLE_BYTES: usize = 4 << 20;
 
 /// Bytes that stay in memory ahead of the cursor when a queue is paged out.
 const IN_MEMORY_BYTES: usize = 1 << 20;
 
-/// The same while all queues together are over the budget and the queue has consumers.
+/// Bytes that stay in memory while all queues together are over the budget and the queue has consumers.
 const IN_MEMORY_BYTES_TIGHT: usize = 64 << 10;
 
 /// Paging out less is not worth a write.
 const WRITE_BYTES_MIN: usize = 16 << 10;
 
-/// Memory of one queue from which on it is paged out even though consumers drain it.
+/// Memory of one queue above which it is paged out even though consumers drain it.
 const PAGE_OUT_ALWAYS_BYTES: usize = 64 << 20;
 
 /// Called under the queue's lock after messages arrived. Pages the queue out if too much is in memory. Returns whether
@@ -144,7 +144,8 @@ pub fn request_page_in(services: &Services, queue: &Arc<QueueHandle>, state: &mu
     }
 }
 
-/// Pages in what consumers of a stream wait for. Called under its lock when one has taken messages or was cancelled.
+/// Pages in the blocks that consumers of a stream wait for. Called under its lock when a consumer has taken messages or
+/// was cancelled.
 pub(crate) fn read_for_stream(services: &Services, queue: &Arc<QueueHandle>, state: &mut QueueState) {
     if state.machine.stream().is_some_and(|stream| stream.has_work()) {
         request_page_in(services, queue, state);

@@ -35,7 +35,7 @@ pub(crate) fn next_queue(
     busy.pop_front().or_else(|| requests.recv().ok())
 }
 
-/// Reads what a queue needs. Returns whether it needs another turn.
+/// Reads the chunks that a queue needs. Returns whether it needs another turn.
 pub(crate) fn page_in(
     services: &Services,
     queue: &Arc<QueueHandle>,
@@ -104,9 +104,9 @@ fn discard_unreadable(
 /// Why a chunk was not read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Unread {
-    /// It was removed, or moved.
+    /// The chunk was removed, or moved.
     Moved,
-    /// It cannot be read now.
+    /// The chunk cannot be read now.
     Later,
 }
 
@@ -195,9 +195,9 @@ fn read_planned(
 /// The consequence of a failed read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FailedRead {
-    /// They are intact; the system lacks something, such as file descriptors.
+    /// The messages are intact; the system lacks something, such as file descriptors.
     TryAgain,
-    /// They are lost.
+    /// The messages are lost.
     Damage,
 }
 

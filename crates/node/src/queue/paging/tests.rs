@@ -42,7 +42,7 @@ fn await_paged_out(broker: &Broker, budget_bytes: usize) {
 }
 
 #[test]
-fn consumer_goes_on_behind_a_damaged_chunk_whoever_reads_it() {
+fn consumer_continues_after_a_damaged_chunk_on_any_read_path() {
     let data = tempfile::tempdir().unwrap();
     let budget = 1 << 20;
     let broker = broker(in_small_files(data.path()), budget);

@@ -14,35 +14,35 @@ pub struct BridgeInfo {
     pub name: String,
     /// The virtual host whose messages it forwards.
     pub vhost: String,
-    /// The other broker.
+    /// The remote broker.
     pub address: String,
-    /// The identifier of the session that keeps what is to go there.
+    /// The client identifier of the session that buffers outgoing messages.
     pub client_id: String,
     link: Mutex<Link>,
     counts: [AtomicU64; 3],
 }
 
-/// The connection to the other broker.
+/// The connection to the remote broker.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Link {
-    /// Whether there is one.
+    /// Whether the link is up.
     pub is_up: bool,
     /// Since when, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// How often there was one.
+    /// How often the link was established.
     pub opened: u64,
-    /// Why the last one ended, or could not be opened, or what was refused last; empty for none.
+    /// Why the last link ended or could not be opened, or the last refusal; empty for none.
     pub problem: String,
 }
 
 /// Messages that a bridge has forwarded since the broker started.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Forwarded {
-    /// To the other broker.
+    /// Sent to the remote broker.
     pub sent: u64,
-    /// From there.
+    /// Received from the remote broker.
     pub received: u64,
-    /// Dropped, because one of the brokers never takes them.
+    /// Dropped because either broker refuses them permanently.
     pub refused: u64,
 }
 
@@ -64,13 +64,13 @@ impl BridgeInfo {
         self.link.lock().clone()
     }
 
-    /// There is a link.
+    /// Records that the link is up.
     pub fn set_up(&self) {
         let mut link = self.link.lock();
         *link = Link { is_up: true, since_ms: now_ms(), opened: link.opened + 1, problem: String::new() };
     }
 
-    /// There is none. Returns whether that is news: there was one, or the reason is another.
+    /// Records that the link is down. Returns whether that is a change: it was up, or the reason differs.
     pub fn set_down(&self, problem: &str) -> bool {
         let mut link = self.link.lock();
         let is_news = link.is_up || link.problem != problem;
@@ -81,7 +81,7 @@ impl BridgeInfo {
         is_news
     }
 
-    /// Something was refused, and the link goes on. Returns whether it is another problem than before.
+    /// Records a refusal that leaves the link up. Returns whether it differs from the previous problem.
     pub fn note_problem(&self, problem: &str) -> bool {
         let mut link = self.link.lock();
         let is_news = link.problem != problem;
@@ -109,12 +109,12 @@ impl BridgeInfo {
 pub struct Bridges(Mutex<Vec<Arc<BridgeInfo>>>);
 
 impl Bridges {
-    /// Adds one.
+    /// Adds a bridge.
     pub fn add(&self, bridge: Arc<BridgeInfo>) {
         self.0.lock().push(bridge);
     }
 
-    /// Lists them by name.
+    /// Lists the bridges by name.
     pub fn list(&self) -> Vec<Arc<BridgeInfo>> {
         self.0.lock().clone()
     }
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn news_of_a_link_are_told_once() {
+    fn link_changes_are_reported_once() {
         let bridge = BridgeInfo::new("b", "/", "far:1883", "bridge-b");
         assert!(bridge.set_down("refused"));
         assert!(!bridge.set_down("refused"));

@@ -1,5 +1,5 @@
 //! Why MQTT clients were disconnected: the last reason of each client identifier, for an hour, and whether that happens
-//! again and again.
+//! repeatedly.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -8,16 +8,16 @@ use serde::Serialize;
 
 use crate::session::connections::{self, ConnectionInfo};
 
-/// The reason of a client that has said that it leaves, which needs nobody's attention.
+/// The reason for a client that sent DISCONNECT, which needs no attention.
 pub const BY_ITSELF: &str = "the client disconnected";
 
-/// For so long a reason is kept.
+/// How long a reason is retained.
 const KEPT_MS: u64 = 3_600_000;
 
-/// Most clients whose reasons are kept. Those who left first are forgotten first.
+/// Limit of clients whose reasons are retained. The oldest disconnects are evicted first.
 const CLIENTS_MAX: usize = 50_000;
 
-/// Most bytes of a reason.
+/// Limit of a reason in bytes.
 const REASON_BYTES_MAX: usize = 500;
 
 /// The end of a client's last connection.
@@ -41,12 +41,12 @@ pub struct Departure {
     pub disconnected_at: u64,
     /// Why.
     pub reason: String,
-    /// How often it was disconnected without having said that it leaves.
+    /// How often the client was disconnected without sending DISCONNECT.
     #[serde(flatten)]
     pub unexpected: Repeats,
 }
 
-/// Disconnects without an hour between two of them.
+/// A series of disconnects, each within an hour of the one before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Repeats {
     /// How many there were.
@@ -61,13 +61,13 @@ pub struct Repeats {
 }
 
 impl Repeats {
-    /// With one more.
+    /// Adds a disconnect.
     fn and_at(self, now_ms: u64) -> Self {
         let first_at = if self.times == 0 { now_ms } else { self.first_at };
         Self { times: self.times.saturating_add(1), first_at, last_at: now_ms }
     }
 
-    /// None when the last one is too long ago.
+    /// Resets the series if its last disconnect is too old.
     fn lately(self, now_ms: u64) -> Self {
         if now_ms.saturating_sub(self.last_at) > KEPT_MS { Self::default() } else { self }
     }
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_happens_again_and_again_is_counted() {
+    fn repeated_disconnects_are_counted() {
         let departures = Departures::default();
         let leave = |reason, now_ms| {
             departures.note(&client("a"), reason, now_ms);

@@ -49,7 +49,7 @@ pub struct ConnectionInfo {
     pub unconfirmed: AtomicU64,
     /// Bytes read from and written to its socket.
     pub traffic: Traffic,
-    /// Whether it is read from.
+    /// Whether the broker reads from it.
     pub state: StateCell,
     /// Which quotas are used up while it is throttled, as [`UsedUp::bits`].
     pub used_up: AtomicU8,
@@ -211,17 +211,17 @@ impl Traffic {
     }
 }
 
-/// Whether a connection is read from, and why not.
+/// Whether the broker reads from a connection, and if not, why.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ConnectionState {
-    /// It is read from.
+    /// The broker reads from the connection.
     #[default]
     Running,
-    /// It is not read from because queues or the disk are slower than its publishers.
+    /// Reading is paused because queues or the disk are slower than its publishers.
     Flow,
-    /// It is not read from because it publishes while an alarm is on.
+    /// Reading is paused because the client publishes while an alarm is on.
     Blocked,
-    /// It is not read from because it has published more than a quota allows.
+    /// Reading is paused because the client has published more than a quota allows.
     Throttled,
 }
 
@@ -239,17 +239,17 @@ impl ConnectionState {
     }
 }
 
-/// A state that one thread changes and others look at.
+/// A state that one thread changes and others read.
 #[derive(Debug, Default)]
 pub struct StateCell(AtomicU8);
 
 impl StateCell {
-    /// Changes it.
+    /// Sets the state.
     pub fn set(&self, state: ConnectionState) {
         self.0.store(state as u8, Ordering::Relaxed);
     }
 
-    /// Looks at it.
+    /// Returns the state.
     pub fn get(&self) -> ConnectionState {
         ConnectionState::ALL.get(usize::from(self.0.load(Ordering::Relaxed))).copied().unwrap_or_default()
     }

@@ -28,7 +28,7 @@ pub use places::Place;
 #[derive(Debug, Default)]
 pub struct Connections {
     next: AtomicU64,
-    /// How many there have been.
+    /// Connections opened since the start.
     opened: AtomicU64,
     turned_away: AtomicU64,
     open: Mutex<BTreeMap<u64, Arc<ConnectionInfo>>>,
@@ -39,7 +39,7 @@ pub struct Connections {
     bridges: Bridges,
     /// Clients whose packets are logged, by identifier, and until when.
     traced: Mutex<HashMap<String, u64, foldhash::quality::RandomState>>,
-    /// Those who have unacknowledged messages without a connection.
+    /// Holders of unacknowledged messages that have no connection, such as HTTP leases.
     lenders: Mutex<Vec<Weak<dyn Lender>>>,
 }
 
@@ -57,7 +57,7 @@ pub struct Churn {
 }
 
 impl Connections {
-    /// An identity for a new connection.
+    /// Returns an id for a new connection.
     pub fn next_id(&self) -> u64 {
         self.next.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -83,7 +83,7 @@ impl Connections {
         }
     }
 
-    /// Adds one.
+    /// Registers a connection.
     pub fn add(&self, info: Arc<ConnectionInfo>) {
         self.opened.fetch_add(1, Ordering::Relaxed);
         // Held until it is listed, so that a trace that begins meanwhile finds it.
@@ -95,7 +95,7 @@ impl Connections {
         self.open.lock().insert(info.id, info);
     }
 
-    /// Removes one.
+    /// Unregisters a connection.
     pub fn remove(&self, id: u64) {
         let mut open = self.open.lock();
         if let Some(info) = open.remove(&id) {
@@ -113,12 +113,12 @@ impl Connections {
         &self.bridges
     }
 
-    /// Adds one who has unacknowledged messages without a connection, for as long as it exists.
+    /// Registers a holder of unacknowledged messages that has no connection, for as long as it exists.
     pub fn add_lender(&self, lender: Weak<dyn Lender>) {
         self.lenders.lock().push(lender);
     }
 
-    /// Those who have unacknowledged messages without a connection.
+    /// Returns the holders of unacknowledged messages that have no connection.
     pub fn lenders(&self) -> Vec<Arc<dyn Lender>> {
         let lenders = self.lenders.lock();
         lenders.iter().filter_map(Weak::upgrade).collect()
@@ -131,7 +131,7 @@ impl Connections {
         all
     }
 
-    /// The same for each virtual host, also for deleted ones.
+    /// Returns the traffic for each virtual host, also for deleted ones.
     pub(crate) fn traffic_by_vhost(&self) -> BTreeMap<String, TrafficCounts> {
         let open = self.open.lock();
         let mut by_vhost = self.closed.lock().clone();
@@ -139,22 +139,22 @@ impl Connections {
         by_vhost
     }
 
-    /// All of them, oldest first.
+    /// Lists all open connections, oldest first.
     pub fn list(&self) -> Vec<Arc<ConnectionInfo>> {
         self.open.lock().values().cloned().collect()
     }
 
-    /// Whether one is still open.
+    /// Whether a connection is still open.
     pub fn contains(&self, id: u64) -> bool {
         self.open.lock().contains_key(&id)
     }
 
-    /// How many there are.
+    /// Returns the number of open connections.
     pub fn count(&self) -> usize {
         self.open.lock().len()
     }
 
-    /// How many were opened and closed since the start, and how many channels.
+    /// Returns how many connections and channels were opened and closed since the start.
     pub fn churn(&self) -> Churn {
         let open = self.count() as u64;
         let connections_opened = self.opened.load(Ordering::Relaxed).max(open);
@@ -167,7 +167,7 @@ impl Connections {
         }
     }
 
-    /// Asks those that match to close. Returns their number.
+    /// Asks the matching connections to close. Returns their number.
     pub fn close(&self, which: impl Fn(&ConnectionInfo) -> bool, why: &BrokerError) -> usize {
         let chosen: Vec<_> = self.list().into_iter().filter(|info| which(info)).collect();
         for info in &chosen {

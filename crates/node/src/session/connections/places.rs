@@ -47,7 +47,7 @@ impl Place {
         true
     }
 
-    /// Counts a channel less.
+    /// Uncounts a closed channel.
     pub fn remove_channel(&mut self) {
         let mut counts = self.counts.lock();
         if let Some(user) = counts.users.get_mut(&self.user) {
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_limited_and_given_back() {
+    fn connection_slots_are_limited_and_released() {
         let connections = Connections::default();
         let (user, vhost) = (Name::truncated("u"), Name::truncated("v"));
         let take = |vhost_max, user_max| connections.take_place((&vhost, vhost_max), (&user, user_max));

@@ -29,7 +29,7 @@ pub struct Consumer<W> {
     pub no_ack: bool,
     /// How many deliveries may be outstanding; 0 for any number.
     pub prefetch: u16,
-    /// Milliseconds it has to acknowledge a delivery, where it says so itself.
+    /// Milliseconds it has to acknowledge a delivery, if the consumer sets its own timeout.
     pub timeout_ms: Option<u64>,
     /// As the client sent them, to be shown.
     pub arguments: Rare<FieldTable>,
@@ -54,7 +54,7 @@ impl<W> Consumer<W> {
         }
     }
 
-    /// Has its queue skip it until it takes messages again.
+    /// Makes the queue skip this consumer until it takes messages again.
     pub(super) fn block(&mut self, broker: &Broker) {
         if !self.blocked {
             self.blocked = true;
@@ -156,7 +156,7 @@ impl<W> Consumers<W> {
         self.slots.iter().flatten().map(|consumer| &**consumer)
     }
 
-    /// Puts a consumer last in line to be served, unless it is in line.
+    /// Appends a consumer to the ready list, unless it is already there.
     pub(super) fn line_up(&mut self, slot: u32) {
         if let Some(consumer) = self.get_mut(slot)
             && !std::mem::replace(&mut consumer.is_in_line, true)
@@ -165,7 +165,7 @@ impl<W> Consumers<W> {
         }
     }
 
-    /// Takes the first in line.
+    /// Takes the first consumer from the ready list.
     pub(super) fn next_ready(&mut self) -> Option<u32> {
         let slot = self.ready.pop_front()?;
         if let Some(consumer) = self.get_mut(slot) {
@@ -174,12 +174,12 @@ impl<W> Consumers<W> {
         Some(slot)
     }
 
-    /// All in line.
+    /// All consumers in the ready list.
     pub(super) fn in_line(&self) -> impl Iterator<Item = u32> + '_ {
         self.ready.iter().copied()
     }
 
-    /// Whether any is in line.
+    /// Whether the ready list has any consumer.
     pub(super) fn any_in_line(&self) -> bool {
         !self.ready.is_empty()
     }

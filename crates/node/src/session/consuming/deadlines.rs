@@ -14,7 +14,8 @@ use crate::session::waker::SessionWaker;
 /// A time that never comes.
 pub const NEVER_MS: u64 = u64::MAX;
 
-/// Deliveries with one time limit share so many due times, so that they can be recorded together.
+/// Deliveries with the same timeout are rounded to this many due times per timeout, so that they can be recorded
+/// together.
 const STEPS: u64 = 64;
 
 /// Deadlines for acknowledgements. Times are those of [`uptime_ms`].
@@ -53,7 +54,7 @@ impl Deadlines {
     }
 }
 
-/// Returns when a present delivery with this time limit is due: never early, and late by 1/64 of the limit at most.
+/// Returns when a delivery made now with this timeout is due: never early, and late by 1/64 of the limit at most.
 pub fn due_ms(now_ms: u64, timeout_ms: u64) -> u64 {
     let step = (timeout_ms / STEPS).max(1);
     now_ms.saturating_add(timeout_ms).div_ceil(step).saturating_mul(step)
@@ -88,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_are_woken_once_their_time_has_come() {
+    fn sessions_are_woken_at_their_deadline() {
         let deadlines = Deadlines::default();
         let [past, moved, future, gone] = [(); 4].map(|()| Arc::new(SessionWaker::default()));
         deadlines.change(1, NEVER_MS, 0, &past);

@@ -17,9 +17,9 @@ pub struct Deliveries {
     pub channel: u16,
     /// Outstanding deliveries by tag.
     pub unacked: Unacked,
-    /// How many of them consumers have.
+    /// How many outstanding deliveries belong to consumers.
     of_consumers: u32,
-    /// How many of them consumers may have together; 0 for any number.
+    /// Limit of outstanding deliveries for all consumers together; 0 for no limit.
     pub prefetch: u16,
     /// The slots of its consumers in the session, by tag.
     pub(super) consumers: DenseMap<Arc<str>, u32>,
@@ -58,7 +58,7 @@ impl Deliveries {
         }
     }
 
-    /// Returns which of these messages it has, those among them that a transaction `holds`.
+    /// Returns which of the wanted messages the channel has, including those that a transaction `holds`.
     pub fn held<'a>(&'a self, wanted: &Wanted, holds: impl Iterator<Item = &'a Outstanding>) -> Vec<HeldRun> {
         let tag_of =
             |slot| self.consumers.iter().find(|(_, other)| **other == slot).map(|(tag, _)| tag.clone());
@@ -73,7 +73,7 @@ impl Deliveries {
         held.collect()
     }
 
-    /// Notes what was delivered last.
+    /// Records the latest deliveries.
     pub(super) fn push(&mut self, run: Outstanding) {
         if run.consumer.is_some() {
             self.of_consumers += run.count;
@@ -81,7 +81,7 @@ impl Deliveries {
         self.unacked.push(run);
     }
 
-    /// So many deliveries of consumers are outstanding no more, or belong to no consumer any more.
+    /// Restores credit for deliveries that are no longer outstanding, or no longer belong to a consumer.
     pub fn give_credit(&mut self, count: u32) {
         self.of_consumers = self.of_consumers.saturating_sub(count);
     }

@@ -52,7 +52,7 @@ pub struct Consuming<W> {
     deadline_ms: u64,
     /// A reused buffer.
     runs: Vec<Run>,
-    /// Of outstanding deliveries of traced messages.
+    /// Spans of outstanding deliveries of traced messages.
     spans: OpenSpans,
 }
 
@@ -78,14 +78,15 @@ pub struct Subscription {
 /// The effect of a new consumer on the others of its queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Others {
-    /// They share it, or refuse the new one.
+    /// The queue is shared, unless an exclusive consumer refuses the new one.
     Allowed,
-    /// With any, the new one is refused, and later ones are.
+    /// Exclusive: the new consumer is refused if there are others, and later ones are refused.
     Refused,
-    /// It takes the queue over from one that has done so earlier, and others are refused. It is for queues of a
-    /// replication group.
+    /// Takeover: the new consumer replaces one that took the queue over earlier, and others are refused. For queues of
+    /// a replication group.
     Ended {
-        /// How far the definitions were when the client came: see [`Broker::definitions_known`](crate::broker::Broker).
+        /// The position of the definitions when the client connected: see
+        /// [`Broker::definitions_known`](crate::broker::Broker).
         since: u64,
     },
 }
@@ -93,9 +94,9 @@ pub enum Others {
 /// The result of getting a single message.
 #[derive(Debug)]
 pub enum Got {
-    /// There is none.
+    /// The queue is empty.
     Nothing,
-    /// It must be read from disk first: try again when the session is woken.
+    /// The message must be read from disk first: try again when the session is woken.
     NotYet,
     /// A message.
     Message {
@@ -116,11 +117,10 @@ impl<W> Default for Consuming<W> {
 }
 
 impl<W> Consuming<W> {
-    /// Begins to consume. The caller has checked that the user may read the queue, and that the tag is new. Returns
-    /// what a reply must wait for.
+    /// Begins to consume. The caller has checked that the user may read the queue, and that the tag is new. Returns the
+    /// positions that a reply must wait for.
     ///
-    /// # Errors
-    /// The queue has an exclusive consumer, or the arguments make no sense for it.
+    /// # Errors The queue has an exclusive consumer, or the arguments are invalid for it.
     pub fn subscribe(
         &mut self,
         client: &Client,
@@ -267,7 +267,7 @@ impl<W> Consuming<W> {
         self.runs = runs;
         self.await_deadline(client, due_ms);
         if end == TakeEnd::Limit {
-            // Without credit the next turn tells the queue so.
+            // Without credit, the next turn marks the consumer as blocked in its queue.
             self.consumers.line_up(slot);
         }
     }
@@ -355,17 +355,17 @@ impl<W> Consuming<W> {
         self.settling.add(&run.queue, how, first, last);
     }
 
-    /// Applies what was settled since the last call to the queues and the log.
+    /// Applies the pending settlements to the queues and the log.
     pub fn flush(&mut self, client: &Client) {
         self.settling.flush(&client.broker);
     }
 
-    /// A consumer's queue may have messages, or the consumer can take more: it is served when it is its turn.
+    /// Schedules a consumer to be served, because its queue may have messages or it has credit again.
     pub fn line_up(&mut self, slot: u32) {
         self.consumers.line_up(slot);
     }
 
-    /// The same of all consumers of a channel.
+    /// Schedules all consumers of a channel to be served.
     pub fn line_up_all(&mut self, deliveries: &Deliveries) {
         for slot in deliveries.slots() {
             self.consumers.line_up(slot);
@@ -387,7 +387,7 @@ impl<W> Consuming<W> {
         self.consumers.any_in_line()
     }
 
-    /// Has the queues skip all consumers that wait to be served, because the client reads nothing.
+    /// Makes the queues skip all consumers that wait to be served, because the client is not reading.
     pub fn suspend(&mut self, client: &Client) {
         let in_line: Vec<u32> = self.consumers.in_line().collect();
         for slot in in_line {
@@ -422,7 +422,7 @@ impl<W> Consuming<W> {
         self.consumers.get_mut(slot)
     }
 
-    /// Renews the credit of settled or returned deliveries, and lines the consumer up if it waited for that.
+    /// Renews the credit of settled or returned deliveries, and schedules the consumer if it waited for that.
     fn give_credit(&mut self, deliveries: &mut Deliveries, run: &Outstanding) {
         let Some(slot) = run.consumer else { return };
         deliveries.give_credit(run.count);

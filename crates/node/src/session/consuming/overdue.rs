@@ -1,4 +1,4 @@
-//! Deliveries that are not acknowledged in time: they go back to their queue, and the consumer is to end.
+//! Deliveries that are not acknowledged in time: they are requeued and their consumer is cancelled.
 
 use posthouse_model::queue_record::attempts::Return;
 use tracing::warn;
@@ -20,7 +20,7 @@ pub struct TooSlow {
 }
 
 impl<W> Consuming<W> {
-    /// Has the session woken at `due_ms` if it would not be by then.
+    /// Schedules a wake-up of the session at `due_ms`, unless one is due earlier.
     #[inline]
     pub fn await_deadline(&mut self, client: &Client, due_ms: u64) {
         if due_ms < self.deadline_ms {
@@ -28,7 +28,7 @@ impl<W> Consuming<W> {
         }
     }
 
-    /// Has the session not woken any more.
+    /// Cancels the session's wake-up.
     pub fn forget_deadline(&mut self, client: &Client) {
         if self.deadline_ms != NEVER_MS {
             self.change_deadline(client, NEVER_MS);
@@ -40,7 +40,7 @@ impl<W> Consuming<W> {
         self.deadline_ms = due_ms;
     }
 
-    /// Returns those deliveries of a channel that are overdue. The caller ends the consumers that had them.
+    /// Requeues a channel's overdue deliveries. The caller cancels their consumers.
     pub fn return_overdue(&mut self, client: &Client, deliveries: &mut Deliveries) -> Vec<TooSlow> {
         let mut overdue = Vec::new();
         let next_ms = deliveries.unacked.take_overdue(uptime_ms(), |run| overdue.push(run));
@@ -49,7 +49,7 @@ impl<W> Consuming<W> {
         slots.sort_unstable();
         slots.dedup();
         for &slot in &slots {
-            // It must not get its messages again.
+            // The consumer must not get its messages again.
             if let Some(consumer) = self.consumers.get_mut(slot) {
                 deliver::block(&client.broker, &consumer.queue, consumer.id);
             }

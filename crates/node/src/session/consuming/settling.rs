@@ -17,9 +17,9 @@ use crate::queue::streams::Outcome;
 pub enum Verdict {
     /// They are acknowledged.
     Acknowledge,
-    /// They go back to their queue.
+    /// They are requeued.
     Return(Return),
-    /// They are not wanted, for this reason.
+    /// They are rejected for this reason.
     Reject(Reason),
 }
 
@@ -73,7 +73,7 @@ impl Settling {
         ids::join(&mut self.queues[self.last].ranges, first, last);
     }
 
-    /// Tells the queues and the log.
+    /// Applies the settlements to the queues and the log.
     pub(super) fn flush(&mut self, broker: &Broker) {
         for OfQueue { queue, how, ranges } in &mut self.queues {
             match *how {

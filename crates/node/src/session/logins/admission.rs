@@ -42,10 +42,9 @@ pub fn admit(broker: &Broker, vhost: &str, identity: Arc<Identity>) -> Result<Ad
     Ok(Admitted { identity, vhost, access: Some(access), place })
 }
 
-/// Admits a part of the broker that connects as a client does.
+/// Admits an internal client of the broker.
 ///
-/// # Errors
-/// There is no such virtual host, or it has as many connections as it may have.
+/// # Errors There is no such virtual host, or its connection limit is reached.
 pub fn admit_itself(broker: &Broker, vhost: &str) -> Result<Admitted, BrokerError> {
     let vhost = broker.vhost(vhost)?;
     let identity = Arc::new(client::operator());

@@ -1,6 +1,6 @@
-//! Logins of clients of any protocol: few passwords are verified at a time, attempts are counted, and answers to
-//! repeated failures are delayed, which makes guessing slow. Nobody else is delayed, so a stranger cannot lock out a
-//! user.
+//! Logins of clients of any protocol: few passwords are verified at a time, attempts are counted, and responses to
+//! repeated failures are delayed, which makes guessing slow. Other logins are not delayed, so an attacker cannot lock
+//! out a user.
 
 pub mod admission;
 pub mod pending;
@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 use crate::broker::Broker;
 use crate::clock::monotonic_us;
 
-/// Passwords verified at a time: each takes 19 MiB and a core, and asking costs a stranger nothing.
+/// Passwords verified at a time: each takes 19 MiB and a core, and an attempt costs an attacker nothing.
 static VERIFYING: Semaphore = Semaphore::const_new(8);
 
 /// Failures in a row that are answered at once.
@@ -63,7 +63,7 @@ pub struct LoginSource {
     pub peer: Peer,
     /// The user; empty where the refused response named none.
     pub user: String,
-    /// Numbers of them.
+    /// Their counts.
     pub counts: LoginCounts,
 }
 
@@ -89,7 +89,7 @@ struct Source {
 impl Logins {
     /// Counts a login. Returns the delay of its answer.
     fn count(&self, peer: Peer, user: &str, succeeded: bool, now_us: u64) -> Duration {
-        // Strangers may name any user.
+        // Unauthenticated clients may send any user name.
         let key = (peer, Name::truncated(user).to_string());
         let mut inner = self.0.lock();
         let Inner { protocols, sources } = &mut *inner;
@@ -106,8 +106,8 @@ impl Logins {
             false if is_forgotten => 1,
             false => source.in_a_row.saturating_add(1),
         };
-        // Guesses of many users from one address are as suspicious as many of one user. With IPv6, everybody has many
-        // addresses.
+        // Guesses of many users from one address are as suspicious as many of one user. With IPv6, every client has
+        // many addresses.
         let network = pending::network(peer.address);
         let is_same = |of: &Peer| of.protocol == peer.protocol && pending::network(of.address) == network;
         let failures: u32 = match succeeded {
@@ -122,7 +122,7 @@ impl Logins {
         delay_of(failures)
     }
 
-    /// Returns the numbers by protocol.
+    /// Returns the login counts by protocol.
     pub fn by_protocol(&self) -> Vec<(&'static str, LoginCounts)> {
         let mut rows: Vec<_> =
             self.0.lock().protocols.iter().map(|(name, counts)| (*name, *counts)).collect();
@@ -130,7 +130,7 @@ impl Logins {
         rows
     }
 
-    /// Returns the numbers by protocol, address and user.
+    /// Returns the login counts by protocol, address and user.
     pub fn by_source(&self) -> Vec<LoginSource> {
         let inner = self.0.lock();
         let rows = inner.sources.iter();
@@ -178,7 +178,7 @@ pub enum Proof {
     Response(String, Vec<u8>),
     /// A verified certificate that names this user.
     Certificate(String),
-    /// SCRAM-SHA-256 is over for this user, and whether they know the password.
+    /// A finished SCRAM-SHA-256 exchange: the user, and whether the client proved the password.
     Scram(String, bool),
 }
 
@@ -239,7 +239,7 @@ async fn authenticate(
         return known;
     }
     let name = mechanism.clone();
-    // Never closed, so never an error. The turn ends with the work, which continues when its client has gone.
+    // Never closed, so never an error. The permit is held until the check ends, even if the client disconnects.
     let turn = VERIFYING.acquire().await;
     let checked = tokio::task::spawn_blocking(move || {
         let _turn = turn;
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_failures_are_answered_later_and_later() {
+    fn repeated_failures_are_delayed_increasingly() {
         let logins = Logins::default();
         let delays: Vec<_> = (1..=10)
             .map(|second| logins.count(peer(1), "app", false, second * SECOND_US).as_millis())

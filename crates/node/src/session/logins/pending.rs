@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use posthouse_model::sync::Mutex;
 
-/// Limit of all of them: each takes memory, the more with TLS.
+/// Limit of pending logins: each takes memory, more so with TLS.
 const PENDING_MAX: usize = 10_000;
 
 /// Counts the connections of a server's listeners whose clients have not logged in.
@@ -57,7 +57,7 @@ impl Drop for PendingLogin {
     }
 }
 
-/// The part of an address that stands for one client: of IPv6, where everybody has many, the first half.
+/// The part of an address that identifies one client: for IPv6, where every client has many addresses, the first half.
 pub(super) fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

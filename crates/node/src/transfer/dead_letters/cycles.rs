@@ -15,7 +15,7 @@ use crate::queue::capacity::Reservations;
 use crate::queue::handle::QueueHandle;
 use crate::vhost::VirtualHost;
 
-/// More than any queue's capacity: publishers and others find it full.
+/// More capacity than any queue has: reserving it makes the queue full for publishers and other moves.
 const EVERYTHING: Capacity = Capacity { messages: 1 << 40, bytes: 1 << 56 };
 
 /// Queues of which each has dead letters that wait for the next one, and the last one for the first.

@@ -1,4 +1,4 @@
-//! Makes dead letters of messages that leave a queue, and routes them.
+//! Turns messages removed from a queue into dead letters, and routes them.
 
 use std::sync::Arc;
 
@@ -125,7 +125,7 @@ pub(super) fn move_some(
     Moved { done, full, count, dropped: (dropped.total() > 0).then_some((exchange, dropped)) }
 }
 
-/// Makes dead letters of one queue's messages.
+/// Turns one queue's messages into dead letters.
 struct Letters<'a> {
     vhost: &'a VirtualHost,
     queue: &'a str,
@@ -175,8 +175,8 @@ impl Letters<'_> {
 
     /// Whether a run stays where it is, unread, because its target has no more capacity.
     fn goes_on_waiting(&mut self, run: Run) -> bool {
-        // The first one is tried although no bytes are left: it may need none, and if not it is known how many it
-        // needs.
+        // The first message is tried even if no bytes are left: it may need none, and otherwise this finds out how many
+        // it needs.
         let full = self
             .capacity
             .filter(|(_, capacity)| capacity.messages == 0 || capacity.bytes == 0 && self.transfer.has_any());
@@ -220,7 +220,7 @@ impl Letters<'_> {
             flags |= FLAG_ONE_KEY;
         } else {
             more_keys = extra_keys(record, record.hidden_keys());
-            // If it is dead-lettered again, it is routed by them again.
+            // If it is dead-lettered again, it is routed by these keys again.
             for hidden in record.hidden_keys() {
                 route.push(hidden.len() as u8);
                 route.extend_from_slice(hidden);

@@ -1,4 +1,4 @@
-//! Dead-lettering: publishes messages that leave a queue to its dead-letter exchange.
+//! Dead-lettering: publishes messages removed from a queue to its dead-letter exchange.
 //!
 //! One thread does it for all queues, in turns. A queue has at most one request at a time, which `queue/update.rs`
 //! sends after a change that left dead letters.
@@ -182,7 +182,7 @@ impl Worker {
         }
     }
 
-    /// Retries some of them.
+    /// Retries a batch of a queue's dead letters without a target.
     fn continue_retry(&mut self, broker: &Arc<Broker>, mut retry: Retry) {
         let moved = self.move_some(broker, &retry.queue, Line::Apart);
         self.exchange_with_cycle(broker, &retry.queue);

@@ -1,8 +1,9 @@
 //! When to retry dead letters that had no target.
 //!
-//! All of a queue's are retried together, from time to time and when routes have changed. A pass is as much work as
-//! there are messages, so the pauses are as long as the passes, and longer while no route has changed. Those that wait
-//! for a full queue are not among them: they are notified when it has capacity ([`crate::queue::capacity`]).
+//! All such dead letters of a queue are retried together, from time to time and when routes have changed. A pass is as
+//! much work as there are messages, so the pauses are as long as the passes, and longer while no route has changed.
+//! Dead letters that wait for a full queue are not among them: they are notified when it has capacity
+//! ([`crate::queue::capacity`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use posthouse_queue::removal::leaving::stalled::Line;
 use crate::queue::handle::QueueHandle;
 use crate::transfer::Done;
 
-/// Pause of a queue's messages after some of them were moved, and the longest one.
+/// The pause after a retry that moved messages, and the longest pause.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(320);
 
@@ -32,12 +33,12 @@ impl Retries {
         self.0.insert((now + pause, retry.queue.id), retry);
     }
 
-    /// When the first is due.
+    /// When the first retry is due.
     pub(super) fn next_at(&self) -> Option<Instant> {
         self.0.first_key_value().map(|(&(at, _), _)| at)
     }
 
-    /// Returns the first, if it is due.
+    /// Returns the first retry, if it is due.
     pub(super) fn pop_due(&mut self, now: Instant) -> Option<Retry> {
         self.0.first_entry().filter(|first| first.key().0 <= now).map(|first| first.remove())
     }
@@ -52,7 +53,7 @@ pub(super) struct Retry {
     pass: Pass,
 }
 
-/// A pass over all of them: the current one, or the last.
+/// A pass over a queue's dead letters: the current or the last one.
 struct Pass {
     began: Instant,
     ended: Instant,

@@ -27,7 +27,7 @@ const STEP_BYTES: usize = 1 << 20;
 /// Limit of cached chunks in bytes. They were read from segments and have messages that are due next.
 const CACHE_BYTES: usize = 32 << 20;
 
-/// The same while all queues together are over the memory budget.
+/// The cache limit while all queues together are over the memory budget.
 const CACHE_BYTES_TIGHT: usize = 2 << 20;
 
 /// `FLAG_*` bits that a message keeps, however often it is moved: it may have been delivered before a crash that undid
@@ -57,7 +57,7 @@ impl Cache {
         Self { memory, budget_bytes, chunks: BTreeMap::new(), by_use: BTreeMap::new(), bytes: 0, clock: 0 }
     }
 
-    /// Empties it.
+    /// Empties the cache.
     pub(super) fn clear(&mut self) {
         self.memory.change(self.bytes, 0);
         self.bytes = 0;
@@ -123,8 +123,8 @@ pub(super) fn read_chunk(
     Ok(chunk)
 }
 
-/// Reads a part of a slot: notes its messages, or moves them to finer slots. Returns the position up to which the log
-/// must be on disk before the schedule settles what was moved, 0 for none.
+/// Reads a part of a slot: indexes its messages, or moves them to finer slots. Returns the position up to which the log
+/// must be on disk before the schedule settles the moved messages, 0 for none.
 pub(super) fn read_slot(
     broker: &Broker,
     schedule: &Schedule,
@@ -140,7 +140,7 @@ pub(super) fn read_slot(
     };
     let unread = queue.lock().machine.queue().map(|machine| machine.extent(slot, from, bounds, bytes_of));
     let Some(unread) = unread else { return 0 };
-    // Messages that arrive from here on have the slot read again, so it must be examined after this.
+    // Messages that arrive from here on trigger another read of the slot, so it must be examined after this.
     let pass = schedule.agenda.lock().begin(slot, now_ms, unread);
     let found =
         queue.lock().machine.queue().map(|machine| machine.peek_backlog(slot, from, STEP_BYTES, bytes_of));

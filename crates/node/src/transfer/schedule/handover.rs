@@ -30,8 +30,8 @@ use crate::vhost::routing::Traces;
 /// Bytes of records moved in one step.
 const STEP_BYTES: usize = 1 << 20;
 
-/// While more messages than [`CROWDED`] are in memory one by one, those without capacity are not added to them: they
-/// are scheduled anew, this much later.
+/// While more than [`CROWDED`] messages are tracked individually in memory, messages without capacity are not added to
+/// them: they are rescheduled this much later.
 const RETRY_LATER_MS: u64 = 60_000;
 const CROWDED: usize = 256 << 10;
 
@@ -52,7 +52,7 @@ pub(super) struct Handover<'a> {
     now_ms: u64,
     lent: Lent<'a>,
     transfer: Transfer<'a>,
-    /// The line that all come from.
+    /// The line that all messages come from.
     from: Line,
     /// Remaining capacity of the queue that they wait for.
     capacity: Capacity,
@@ -151,7 +151,7 @@ impl<'a> Handover<'a> {
         until
     }
 
-    /// Whether the queue that all wait for has capacity for another one, as far as is known before one was tried.
+    /// Whether the queue that the messages wait for has capacity for another, as far as is known before trying.
     fn has_capacity(&self) -> bool {
         self.capacity.messages > 0 && (self.capacity.bytes > 0 || !self.transfer.has_any())
     }
@@ -282,7 +282,7 @@ fn await_capacities(vhost: &VirtualHost, schedule: &Arc<Schedule>, from: Line, f
     }
 }
 
-/// Schedules messages without capacity anew, so that they wait without taking memory.
+/// Reschedules messages without capacity, so that they wait without taking memory.
 fn postpone(
     broker: &Broker,
     schedule: &Schedule,

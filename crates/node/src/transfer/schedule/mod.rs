@@ -80,7 +80,7 @@ impl Schedule {
     /// Returns an id for a message that is published now. Later ids are greater, after a restart too unless the clock
     /// was set back.
     pub(crate) fn next_id(&self, now_ms: u64) -> u64 {
-        /// So many ids in a millisecond do not run ahead of the clock.
+        /// The ids available per millisecond without running ahead of the clock, in bits.
         const PER_MS_BITS: u32 = 16;
         let next = |last: u64| Some((last + 1).max(now_ms << PER_MS_BITS));
         let last = self.last_id.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);

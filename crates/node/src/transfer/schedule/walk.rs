@@ -16,12 +16,12 @@ use crate::transfer::schedule::due::{Cache, read_chunk, ready_records};
 /// Bytes of records looked at under one lock.
 const STEP_BYTES: usize = 1 << 20;
 
-/// Visits all messages, perhaps some twice. For each chunk `look` is asked first whether to read it, then shown its
-/// messages; it may end the walk.
+/// Visits all messages, perhaps some twice. For each chunk `look` is first called to decide whether to read it, then
+/// with its messages; it may end the walk.
 ///
-/// Slots are visited from the coarsest to the finest, so a message that moves to a finer slot meanwhile is met there.
-/// One that is postponed to a coarser slot, or is moving when it is looked for, is behind the visited part: while any
-/// has moved, the walk continues from where it ended.
+/// Slots are visited from the coarsest to the finest, so a message that moves to a finer slot meanwhile is visited
+/// there. One that is postponed to a coarser slot, or is moving when it is looked for, is behind the visited part:
+/// while any has moved, the walk continues from where it ended.
 pub(crate) fn walk(
     services: &Services,
     schedule: &Schedule,
@@ -121,7 +121,7 @@ mod tests {
     use crate::transfer::{Mode, Transfer};
 
     #[test]
-    fn walk_meets_a_message_postponed_meanwhile() {
+    fn walk_visits_a_message_postponed_meanwhile() {
         let broker = broker(Keep::InMemory, PLENTY_BYTES);
         let schedule = broker.schedule_of(&broker.vhost("/").unwrap()).unwrap();
         push(&schedule, 100, 1);

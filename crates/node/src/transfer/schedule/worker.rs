@@ -29,7 +29,7 @@ const STEPS: usize = 16;
 /// Limit of one sleep, because the clock may be set meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// The same while moves wait for the disk.
+/// The sleep limit while moves wait for the disk.
 const UNFINISHED_SLEEP_MAX: Duration = Duration::from_millis(20);
 
 /// Pause while the log has too much to write.
@@ -83,7 +83,8 @@ impl Worker {
         self.losses.log_all();
     }
 
-    /// Does what a schedule has to do now, or a part of it. Returns when there is more to do.
+    /// Runs one turn of a schedule: moves due messages and reads upcoming slots, for a bounded number of steps. Returns
+    /// when the next turn is due.
     fn turn(&mut self, broker: &Arc<Broker>, schedule: &Arc<Schedule>, stopping: &Stopping) -> u64 {
         let Ok(vhost) = broker.vhost(&schedule.queue.definition.vhost) else { return NEVER_MS };
         for _ in 0..STEPS {

@@ -1,4 +1,4 @@
-//! Changes arguments of queues that exist: how long they do while they are unused, and limits.
+//! Changes arguments of existing queues: their expiry when unused, and their limits.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ impl Broker {
         new: Arguments,
     ) {
         if self.replace_arguments(vhost, queue, names, new) {
-            // Publishers look again at whether the queue refuses messages.
+            // Publishers must recheck whether the queue refuses messages.
             vhost.change(|inner| inner.topology.forget_routes());
         }
     }

@@ -91,8 +91,7 @@ const NAME_PREFIX_BYTES_MAX: usize = 64;
 
 /// The prefix of the name to generate for a queue with these arguments; none where they do not set one.
 ///
-/// # Errors
-/// For a value that is no text or too long, and for the beginning of a reserved name.
+/// # Errors For a value that is not a string or too long, and for the beginning of a reserved name.
 pub fn name_prefix(vhost: &VirtualHost, arguments: &FieldTable) -> Result<Option<String>, BrokerError> {
     let Some(value) = arguments.get(NAME_PREFIX) else { return Ok(None) };
     let queue = Resource::queue(vhost.name(), "");
@@ -248,7 +247,7 @@ impl Broker {
         let mut ops = Vec::new();
         let id = self.next_queue_id();
         let setup = QueueSetup::declared(arguments);
-        // Other nodes do not know all of those of MQTT.
+        // Some MQTT queues are local to their node.
         let is_replicated = match setup.kind() {
             QueueKind::Classic => false,
             QueueKind::Quorum => definition.durable && !mqtt_names::is_own(&definition.name),

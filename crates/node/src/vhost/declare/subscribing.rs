@@ -64,8 +64,8 @@ impl Broker {
         self.resume_reader(queue, consumer, waker, arguments, (name, Progress::default())).map(drop)
     }
 
-    /// The same for one that may have come some way already. Returns the number of the message with which it begins, if
-    /// that is known.
+    /// Like [`Self::add_reader`], for a consumer that may already have made progress. Returns the number of its first
+    /// message, if known.
     ///
     /// # Errors
     /// As [`Self::add_reader`].
@@ -110,7 +110,7 @@ impl Broker {
                          number",
                     );
                 }
-                // Of a group, one begins when it is its turn; at an offset to come, when that is there.
+                // The start is not known yet for a single active consumer, or for an offset beyond the end.
                 Ok(offset.filter(|&offset| turn.is_none() && offset <= next_offset))
             }
             Some(Err(TooManyNames)) => {

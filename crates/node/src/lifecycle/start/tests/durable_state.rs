@@ -1,5 +1,5 @@
-//! The log's records give the state of the live queues, whatever is done with queues of all kinds. That also holds if
-//! the log is cut after any record, and the broker goes on from there.
+//! Replaying the log reproduces the state of the live queues, for any operations on queues of all kinds. That also
+//! holds if the log is truncated after any record and the broker continues from there.
 
 use std::collections::BTreeSet;
 
@@ -27,18 +27,18 @@ use crate::session::waker::ConsumerWaker;
 /// The log has everything from the beginning, unless a checkpoint is asked for.
 const FILE_BYTES: u64 = 1 << 20;
 
-/// Nothing that waits for so long is ready before the test is over.
+/// A delay that outlasts the test.
 const HOUR_MS: u64 = 3_600_000;
 
 const READER: u64 = 1 << 40;
 
-/// Where dead letters go, and whatever is moved.
+/// The target of dead letters and moved messages.
 const DEAD: &str = "dead";
 /// The only queue that is given transient messages.
 const MIXED: &str = "mixed";
 const STREAM: &str = "stream";
 
-/// Queues, and what they are declared with.
+/// The queues and their arguments.
 fn queues() -> Vec<(&'static str, Vec<(&'static str, FieldValue)>)> {
     let (yes, text, number) = (FieldValue::Bool(true), FieldValue::string, FieldValue::I64);
     let dead_letters = [("x-dead-letter-exchange", text("")), ("x-dead-letter-routing-key", text(DEAD))];
@@ -69,7 +69,7 @@ fn queues() -> Vec<(&'static str, Vec<(&'static str, FieldValue)>)> {
     ]
 }
 
-/// What is done with the queues, each by its place among them.
+/// An operation on the queues, which are identified by index.
 #[derive(Clone, Debug)]
 enum Step {
     Publish {
@@ -108,11 +108,11 @@ enum Step {
     Compare,
     /// The power is lost, maybe before the last records are on disk.
     Crash,
-    /// So many thousandths of the log's records are all that is left.
+    /// The log is truncated to this many thousandths of its records.
     Cut(usize),
 }
 
-/// What becomes of deliveries.
+/// How deliveries are settled.
 #[derive(Clone, Copy, Debug)]
 enum How {
     Acknowledged,
@@ -170,7 +170,7 @@ impl World {
         }
     }
 
-    /// Goes on with what is on another disk.
+    /// Restarts the broker on another disk.
     fn go_on(&mut self, disk: SimDisk) {
         self.node = start_on(&disk, &self.node.definitions());
         self.disk = disk;
@@ -253,7 +253,7 @@ impl World {
             text("x-message-group", "group", kind % 3),
             text("x-deduplication-header", "value", kind % 13),
             text("x-stream-publisher-reference", "publisher", kind % 2),
-            // Some are published again.
+            // Some publishing ids repeat, to produce duplicates.
             number("x-stream-publishing-id", self.published - (kind / 2 % 4).min(self.published)),
         ];
         headers.extend(due_ms.map(|due_ms| number("x-opt-delivery-time", due_ms)));
@@ -331,7 +331,7 @@ impl World {
         streams::settle(services, &queue, READER, &ranges, outcome);
     }
 
-    /// Goes on with what some of the log's records give.
+    /// Restarts the broker from a prefix of the log.
     fn cut(&mut self, thousandths: usize) {
         assert!(self.node.sync());
         let (whole, log) = (self.disk.crash(), Path::new("/data/wal"));
@@ -377,7 +377,7 @@ impl World {
         }
     }
 
-    /// The log gives what the live queues have.
+    /// Checks that replaying the log reproduces the live queues.
     fn compare(&self) {
         self.settle_down();
         let (store, recovered) = open_store(&self.disk.crash());
@@ -390,7 +390,7 @@ impl World {
             let (name, kind) = (&*queue.definition.name, queue.kind());
             let mut state = queue.lock();
             let mut live = Found::of(queue.id, &mut state.machine, self.node.broker.segments().unwrap());
-            // What is with consumers would be too much in the queue.
+            // Unacknowledged messages would exceed the length limit once they are ready again.
             let settings = QueueSettings { max_length: None, ..state.machine.settings().clone() };
             let mut segments = SegmentsOfQueue { segments: Some(store.segments()), id: queue.id, name };
             let found = states.remove(&queue.id).unwrap_or_default();
@@ -447,7 +447,7 @@ fn stage(stage: &mut Stage<'_>, record: LogRecord<'_>) {
     };
 }
 
-/// What of a queue must survive.
+/// The state of a queue that must survive a restart.
 #[derive(Default, PartialEq, Debug)]
 struct Found {
     /// Of each priority.
@@ -551,7 +551,7 @@ proptest! {
     })]
 
     #[test]
-    fn the_records_of_any_operations_give_what_the_live_queues_have(
+    fn log_replay_reproduces_live_queues_after_any_operations(
         steps in prop::collection::vec(step(), 1..40),
     ) {
         play(&steps);

@@ -1,5 +1,5 @@
 //! The node on a simulated disk: messages are published, delivered and settled through its own functions while each
-//! operation of the disk fails in turn, and then the power. What was synced must be recovered, and nothing else.
+//! operation of the disk fails in turn, and then the power. Synced changes must be recovered, and nothing else.
 
 mod durable_state;
 mod replicated;
@@ -32,10 +32,10 @@ const ROUNDS: u64 = 40;
 /// Messages per round and set of queues.
 const BATCH: u64 = 4;
 const BODY_BYTES: usize = 700;
-/// Of one message in a while: queues hold it by reference, and share its block in a segment.
+/// Size of an occasional large message: queues hold it by reference, and share its block in a segment.
 const LARGE_BODY_BYTES: usize = 17 << 10;
 
-/// A broker whose messages are on a simulated disk, and what must outlive both.
+/// A broker whose messages are on a simulated disk, and the resources that must outlive both.
 struct Node {
     broker: Arc<Broker>,
     waker: Arc<SessionWaker>,
@@ -79,7 +79,7 @@ fn storage_options(file_bytes: u64) -> StorageOptions {
 }
 
 impl Node {
-    /// Opens what is on `disk`, with these definitions.
+    /// Opens the data on `disk`, with these definitions.
     fn open(disk: &SimDisk, definitions: &[MetaOp]) -> Self {
         let node = Self::start(disk, definitions).unwrap();
         QUEUES.iter().for_each(|name| drop(node.declare(name, &[])));
@@ -117,7 +117,7 @@ impl Node {
         Self::start_opened(disk, definitions, (16 << 10, Some(groups)), open)
     }
 
-    /// The same, with files of the log of another size.
+    /// Like [`Self::start_as_if`], with another log file size.
     fn start_in_files(
         disk: &SimDisk,
         definitions: &[MetaOp],
@@ -132,7 +132,7 @@ impl Node {
         })
     }
 
-    /// The same with messages that `open` opens, and with so many groups.
+    /// Starts a broker on the message store that `open` opens, with this many groups.
     fn start_opened(
         disk: &SimDisk,
         definitions: &[MetaOp],
@@ -250,7 +250,7 @@ impl Node {
 
     fn checkpoint(&self) -> bool {
         let Store::Log(storage) = self.broker.store() else { panic!("it is on disk") };
-        // Several in a row may have to wait for each other; an error stops what follows, as it does a broker.
+        // Several in a row may have to wait for each other; an error stops the run, as it stops a broker.
         storage.messages.checkpoint(&*self.broker, false).is_ok_and(|report| report.damages.is_empty())
     }
 }
@@ -280,7 +280,7 @@ fn number_of(bytes: &[u8]) -> u64 {
     number
 }
 
-/// What the test knows of a message.
+/// The test's record of a message.
 #[derive(Clone, Copy, Default, Debug)]
 struct Known {
     synced: bool,
@@ -334,7 +334,7 @@ fn work(node: &Node, ledger: &mut Ledger) {
     }
 }
 
-/// Compares what the queues have after a restart.
+/// Verifies the queues' contents after a restart.
 fn verify(node: &Node, ledger: &Ledger, what: &str) {
     for name in QUEUES {
         let queue = node.queue(name);
@@ -346,7 +346,7 @@ fn verify(node: &Node, ledger: &Ledger, what: &str) {
         for number in &found {
             let known =
                 ledger.get(&(name, *number)).unwrap_or_else(|| panic!("{what}: {number} is unheard of"));
-            assert!(!known.settle_synced, "{what}: {number} of {name} was settled for good");
+            assert!(!known.settle_synced, "{what}: {number} of {name} was durably settled");
         }
         for ((_, number), known) in ledger.iter().filter(|((of, _), _)| *of == name) {
             let may_be_gone = !known.synced || known.settled;

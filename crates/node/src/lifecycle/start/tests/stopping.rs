@@ -26,7 +26,7 @@ fn nothing_expires_after_a_stop() {
     node.publish(&messages, 0..5);
     let last_ms = now_ms();
     stop(&node.broker).unwrap();
-    assert!(now_ms() < last_ms + SOON_MS, "too slow a machine to tell");
+    assert!(now_ms() < last_ms + SOON_MS, "the machine is too slow for this test");
     // The expiry thread would have acted by then.
     wait_until(last_ms + SOON_MS + 100);
     assert_eq!(messages.lock().machine.ready(), 5);

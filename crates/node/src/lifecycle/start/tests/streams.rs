@@ -14,14 +14,14 @@ const READER: u64 = 1 << 40;
 const NAMED: u64 = READER + 1;
 const NAME: &[u8] = b"n";
 
-/// Opens what is on `disk`; the stream retains about 150 messages.
+/// Opens the data on `disk`; the stream retains about 150 messages.
 fn open(disk: &SimDisk, definitions: &[MetaOp]) -> (Node, Arc<QueueHandle>) {
     let (node, queue) = with_stream(Node::open(disk, definitions));
     assert_eq!(queue.definition.group, None);
     (node, queue)
 }
 
-/// The same with the stream in a replication group.
+/// Like [`open`], with the stream in a replication group.
 fn open_replicated(disk: &SimDisk, definitions: &[MetaOp]) -> (Node, Arc<QueueHandle>) {
     let (node, queue) = with_stream(Node::start_with_groups(disk, definitions, GroupId::MIN).unwrap());
     assert_eq!(queue.definition.group, Some(GroupId::MIN));
@@ -42,18 +42,18 @@ fn with_stream(node: Node) -> (Node, Arc<QueueHandle>) {
     (node, queue)
 }
 
-/// What was on disk before something failed.
+/// The state that was on disk before a failure.
 #[derive(Clone, Copy, Default, Debug)]
 struct Synced {
     /// Messages.
     messages: u64,
     /// The named consumer's offset.
     offset: u64,
-    /// The same, though maybe not on disk.
+    /// An upper bound of the offset, which may not be on disk.
     offset_at_most: u64,
 }
 
-/// Publishes the numbers from 0 on, each under its own number, has a named consumer settle them, and checkpoints.
+/// Publishes the numbers from 0 on, each under its own number, settles them as a named consumer, and checkpoints.
 fn work(node: &Node, queue: &Arc<QueueHandle>) -> Synced {
     let waker = ConsumerWaker::new(node.waker.clone(), 0, 1, "t".into());
     let arguments = StreamConsumerArguments { offset: StreamOffset::First, ..Default::default() };
@@ -95,7 +95,7 @@ fn numbered(header: &[u8], id: u64) -> Vec<u8> {
     HeaderView::parse(header).unwrap().with_headers(Some(&table))
 }
 
-/// Has the named consumer settle that many messages. Returns its offset then.
+/// Settles that many messages as the named consumer. Returns its new offset.
 fn settle(node: &Node, queue: &Arc<QueueHandle>, messages: u32) -> u64 {
     let mut runs = Vec::new();
     let limits = Limits { messages, bytes: usize::MAX };

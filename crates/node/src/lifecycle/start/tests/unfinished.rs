@@ -1,4 +1,4 @@
-//! Crashes between changes that two parts of a data directory must know: messages confirmed afterwards are persisted.
+//! Crashes between changes to two parts of a data directory: messages confirmed afterwards are persisted.
 
 use posthouse_model::policy::{Policy, PolicyKind};
 

@@ -1,10 +1,10 @@
-//! Details of deliveries for operators: when they were made, and whether they were repeated.
+//! Details of deliveries for operators: when they were made, and whether they were redeliveries.
 
-/// Says that they were repeated.
+/// The flag for redeliveries.
 const REDELIVERED: u32 = 1 << 31;
 
-/// When a run of deliveries was made, and whether it was repeated. It has four bytes, which a run of deliveries had
-/// left, and whole seconds, so that a fast consumer gets one more run a second at most.
+/// When a run of deliveries was made, and whether they were redeliveries. It fits into four spare bytes of a run, and
+/// has whole seconds so that a fast consumer gets at most one more run a second.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DeliveryMark(u32);
 

@@ -29,7 +29,7 @@ pub struct Outstanding {
     pub queue: Arc<QueueHandle>,
     /// The consumer's slot in the session; none for `basic.get`.
     pub consumer: Option<u32>,
-    /// When they were made, and whether they were repeated.
+    /// When they were made, and whether they were redeliveries.
     pub mark: DeliveryMark,
     /// When they must have been settled, by [`crate::session::consuming::deadlines`].
     pub due_ms: u64,
@@ -80,7 +80,7 @@ impl Unacked {
         self.runs.iter().map(|run| u64::from(run.count)).sum()
     }
 
-    /// All of them, in order of tags.
+    /// All outstanding runs, in order of tags.
     pub fn runs(&self) -> impl Iterator<Item = &Outstanding> {
         self.runs.iter()
     }
@@ -244,11 +244,14 @@ mod tests {
         assert!(!unacked.take_through(3, |_| panic!("3 is not outstanding any more")));
         assert!(!unacked.take_through(6, |_| panic!("6 was never given out")));
         assert!(unacked.take_through(0, |run| assert_eq!((run.first_tag, run.count), (4, 2))));
-        assert!(unacked.take_through(0, |_| panic!("nothing is left")), "0 needs nothing to be there");
+        assert!(
+            unacked.take_through(0, |_| panic!("nothing is left")),
+            "tag 0 is valid without outstanding deliveries"
+        );
     }
 
     #[test]
-    fn what_is_put_back_can_be_taken_again() {
+    fn restored_deliveries_can_be_taken_again() {
         let mut unacked = unacked(&[4]);
         let runs = vec![unacked.take_one(2).unwrap()];
         unacked.put_back(runs);
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn overdue_runs_leave_and_their_tags_are_known() {
+    fn overdue_runs_are_removed_and_their_tags_remembered() {
         let queue = queue();
         let mut unacked = Unacked::default();
         for (count, due_ms) in [(2, 10), (3, NEVER_MS), (2, 20), (1, 10)] {
@@ -276,7 +279,7 @@ mod tests {
         assert!(unacked.take_one(1).is_none() && unacked.settle_overdue(1) && !unacked.settle_overdue(1));
         assert!(!unacked.settle_overdue(3) && unacked.take_one(3).is_some(), "an outstanding one");
         let mut through = Vec::new();
-        assert!(unacked.take_through(8, |run| through.push(run.first_tag)), "it was handed out");
+        assert!(unacked.take_through(8, |run| through.push(run.first_tag)), "it was delivered");
         assert_eq!(through, [4, 6]);
         assert!(!unacked.take_through(8, |_| panic!("nothing is left")), "settled twice");
         assert_eq!(unacked.take_overdue(u64::MAX - 1, |_| panic!("nothing is left")), NEVER_MS);

@@ -11,7 +11,7 @@ const BLOCK_RUNS: usize = 256;
 /// Runs that do not overlap, in order of tags.
 #[derive(Debug, Default)]
 pub(super) struct Runs {
-    /// None of them is empty, unless it is the only one, which keeps its memory.
+    /// No block is empty, except a sole block, which keeps its memory.
     blocks: VecDeque<VecDeque<Outstanding>>,
 }
 
@@ -21,7 +21,7 @@ impl Runs {
         self.blocks.iter().flatten()
     }
 
-    /// The same, to be changed in other than their tags.
+    /// All runs, mutable; their tags must not be changed.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Outstanding> {
         self.blocks.iter_mut().flatten()
     }
@@ -153,7 +153,7 @@ mod tests {
         },
         /// The nth of the outstanding ones is settled, `0` for the first and 999 for the last.
         One(usize),
-        /// So many are settled one by one, each somewhere else.
+        /// This many are settled one by one, each somewhere else.
         Scattered(usize),
         Through(usize),
         /// Some are settled one by one and put back, as when a transaction is rolled back.
@@ -218,7 +218,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
         #[test]
-        fn runs_hold_what_a_plain_map_holds(commands in prop::collection::vec(command(), 1..40)) {
+        fn runs_match_a_plain_map(commands in prop::collection::vec(command(), 1..40)) {
             let queue = queue();
             let mut both = Both { unacked: Unacked::default(), plain: BTreeMap::new() };
             let mut next_seq = 0;

@@ -189,7 +189,7 @@ fn virtual_hosts_have_metadata_and_deletion_protection() {
     assert_eq!(refused, "Validation failed: unsupported queue type 'mirrored'");
     broker.ctl(&["enable_vhost_deletion_protection", "v"]);
     let protected =
-        "virtual host 'v' is protected from deletion; disable_vhost_deletion_protection lifts that";
+        "virtual host 'v' is protected from deletion; use disable_vhost_deletion_protection first";
     assert_eq!(broker.ctl_refused(&["delete_vhost", "v"]), protected);
     broker.restart();
     assert_eq!(broker.ctl_refused(&["delete_vhost", "v"]), protected);

@@ -136,7 +136,7 @@ fn moving_respects_the_rate() {
 fn invalid_moves_are_refused() {
     let (broker, _peer) = with_messages(1);
     for (words, complaint) in [
-        (&["move_messages", "q", "q"][..], "expected another queue than 'q' to take its messages"),
+        (&["move_messages", "q", "q"][..], "expected a target queue other than the source 'q'"),
         (&["copy_messages", "q", "none"], "no queue 'none' in vhost '/'"),
         (&["redrive_queue", "none"], "no queue 'none' in vhost '/'"),
         (&["purge_messages", "q", "--rate", "0"], "--rate: expected a number of at least 1, got 0"),

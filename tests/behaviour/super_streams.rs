@@ -89,7 +89,7 @@ fn invalid_super_streams_are_refused_without_changes() {
     let mut peer = broker.peer();
     peer.declare(1, &Queue::durable("s-1"));
     for (words, expected) in [
-        (&["s"][..], "queue 's-1' in vhost '/' is there already"),
+        (&["s"][..], "queue 's-1' in vhost '/' already exists"),
         (&["amq.direct"], "exchange name 'amq.direct' contains reserved prefix 'amq.*'"),
         (
             &["t", "--partitions", "2", "--binding-keys", "a"],
@@ -119,7 +119,7 @@ fn invalid_super_streams_are_refused_without_changes() {
     assert_eq!(broker.ctl(&["list_queues", "name"]), "s-1\n");
     broker.ctl(&["add_super_stream", "t", "--partitions", "2"]);
     let refused = broker.ctl_refused(&["add_super_stream", "t", "--partitions", "2"]);
-    assert_eq!(refused, "exchange 't' in vhost '/' is there already");
+    assert_eq!(refused, "exchange 't' in vhost '/' already exists");
     assert_eq!(
         broker.ctl_refused(&["delete_super_stream", "amq.direct"]),
         "no super stream 'amq.direct' in vhost '/'"

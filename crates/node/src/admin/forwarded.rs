@@ -118,7 +118,7 @@ impl Sender {
             Ok(()) => *sent += 1,
             // The node it was published on accepted it.
             Err(problem) => {
-                warn!(queue = %queue.definition.name, problem, "dropped a message of another node")
+                warn!(queue = %queue.definition.name, problem, "dropped a message forwarded by another node")
             }
         }
         Some(())

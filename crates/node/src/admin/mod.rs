@@ -44,19 +44,19 @@ pub enum AdminError {
     #[error("virtual host '{0}' already exists")]
     VhostExists(String),
     /// The virtual host is protected from deletion.
-    #[error("virtual host '{0}' is protected from deletion; disable_vhost_deletion_protection lifts that")]
+    #[error("virtual host '{0}' is protected from deletion; use disable_vhost_deletion_protection first")]
     ProtectedVhost(String),
     /// The virtual host's name is empty or too long.
     #[error("expected a virtual host name of 1 to 255 bytes, got {0}")]
     InvalidVhostName(usize),
     /// The source and the target of messages are the same queue.
-    #[error("expected another queue than '{0}' to take its messages")]
+    #[error("expected a target queue other than the source '{0}'")]
     SameQueue(String),
     /// A queue cannot be converted: its name, the new type, and why.
     #[error("queue '{0}' cannot become a {1} queue: {2}")]
     NotConvertible(String, &'static str, String),
     /// Messages would be removed from a stream.
-    #[error("the messages of stream '{0}' stay until its retention gives them up; they can be copied")]
+    #[error("messages of stream '{0}' are removed only by retention; they can be copied")]
     LeavesStream(String),
     /// The connection does not exist.
     #[error("connection '{0}' does not exist")]
@@ -115,10 +115,10 @@ pub enum AdminError {
     #[error("messages cannot be read: {0}")]
     Unreadable(StorageError),
     /// The change was applied but cannot be persisted.
-    #[error("the change is made but not kept: {0}")]
+    #[error("the change is applied but not persisted: {0}")]
     Meta(#[from] MetaError),
     /// The change was applied but cannot be persisted.
-    #[error("the change is made but not kept: {0}")]
+    #[error("the change is applied but not persisted: {0}")]
     Storage(#[from] StorageError),
 }
 

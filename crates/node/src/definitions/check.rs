@@ -230,7 +230,7 @@ impl Check<'_> {
             let max = limits::bound(limits_to_be(existing, &vhost, all).max_queues);
             if let Some(max) = max.filter(|max| queues > *max as usize) {
                 let problem =
-                    format!("expected at most {max} queues (max-queues), they would become {queues}");
+                    format!("expected at most {max} queues (max-queues), the import would make it {queues}");
                 self.note(Refusal::Conflict(format!("vhost '{vhost}': {problem}")));
                 full.insert(vhost);
             }

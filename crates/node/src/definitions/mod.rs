@@ -89,7 +89,7 @@ pub enum DefinitionsError {
     #[error("{0}; the definitions before it are imported")]
     Stopped(String),
     /// The definitions are applied but cannot be persisted.
-    #[error("the definitions are imported but not kept: {0}")]
+    #[error("the definitions are imported but not persisted: {0}")]
     Meta(#[from] MetaError),
 }
 

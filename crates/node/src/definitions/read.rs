@@ -165,7 +165,7 @@ impl Reader {
                 let named = fields.iter().zip(&identity).filter(|(_, text)| !text.is_empty());
                 let named: Vec<String> = named.map(|(field, text)| format!("{field} '{text}'")).collect();
                 let named = named.join(", ");
-                self.mistakes.note(format!("{section}: {named} is there more than once, and not the same"));
+                self.mistakes.note(format!("{section}: {named} has conflicting definitions"));
             }
             known.insert(identity, entry);
         }

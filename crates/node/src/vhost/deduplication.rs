@@ -104,7 +104,7 @@ impl WindowsByExchange {
         let notes = found.iter().flat_map(|backlog| backlog.state.notes());
         let unknown = known.values.remember(notes, window, now_ms);
         if unknown > 0 {
-            error!(%exchange, unknown, "skipping deduplication values of an unknown form");
+            error!(%exchange, unknown, "skipping deduplication values in an unknown format");
         }
     }
 

@@ -127,7 +127,7 @@ fn check_free(inner: &Inner, vhost: &VirtualHost, wanted: &SuperStream) -> Resul
     if name.starts_with("amq.") {
         return Err(BrokerError::ReservedPrefix(Resource::exchange(vhost.name(), name).into()).into());
     }
-    let is_there = |what: Resource<'_>| invalid(format!("{what} is there already"));
+    let is_there = |what: Resource<'_>| invalid(format!("{what} already exists"));
     if inner.topology.exchange(name).is_some() {
         return Err(is_there(Resource::exchange(vhost.name(), name)));
     }

@@ -101,8 +101,8 @@ fn different_objects_of_one_name_are_refused() {
     assert_eq!(
         mistakes(&broker, &document),
         [
-            "users: name 'u' is there more than once, and not the same",
-            "queues: name 'q', vhost '/' is there more than once, and not the same",
+            "users: name 'u' has conflicting definitions",
+            "queues: name 'q', vhost '/' has conflicting definitions",
         ]
     );
     let unnamed = json!({"queues": [1, 2, {"vhost": "/"}, {"vhost": "/", "durable": false}]});

@@ -121,8 +121,8 @@ pub enum StartError {
     /// After an orderly stop, there are messages of queues that are not defined.
     #[error(
         "data directory {dir}: meta.redb does not belong to the messages: {messages} messages are in {queues} queues \
-         that it does not define: put back the newer one, or set server.undefined_queues to \"discard\" to give these \
-         messages up"
+         that it does not define: put back the newer one, or set server.undefined_queues to \"discard\" to delete \
+         these messages"
     )]
     Undefined {
         /// The data directory.
@@ -291,7 +291,7 @@ fn open(
         }
     };
     for damage in &recovered.damages {
-        error!(%damage, "damage found: everything else is recovered");
+        error!(%damage, "damage found: undamaged data was recovered");
     }
     Ok((Store::Log(Box::new(storage)), recovered, logs))
 }

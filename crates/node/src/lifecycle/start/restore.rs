@@ -304,7 +304,7 @@ impl Restoring<'_> {
         let mut segments = SegmentsOfQueue { segments: services.segments().map(|all| &**all), id, name };
         let restored = durable::restore(kind, settings, states, &mut segments, clock::now_ms());
         if restored.unknown_notes > 0 {
-            error!(%vhost, queue = name, notes = restored.unknown_notes, "skipping queue state of an unknown form");
+            error!(%vhost, queue = name, notes = restored.unknown_notes, "skipping queue state in an unknown format");
         }
         let mut effects = Effects::default();
         effects.noted((group, id), restored.corrections);

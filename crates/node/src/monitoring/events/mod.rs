@@ -206,7 +206,7 @@ impl Events {
         if sender.is_some_and(|sender| sender.try_send(Message::Event(event)).is_err()) {
             let lost = self.lost.fetch_add(1, Ordering::Relaxed) + 1;
             if lost.is_power_of_two() {
-                tracing::warn!(lost, "events lost: they occur faster than they are published");
+                tracing::warn!(lost, "events dropped: publishing cannot keep up");
             }
         }
     }

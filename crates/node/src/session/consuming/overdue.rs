@@ -74,7 +74,7 @@ impl<W> Consuming<W> {
             consumer = &*consumer.tag,
             queue = &*consumer.queue.definition.name,
             timeout_ms,
-            "a consumer did not acknowledge in time and is cancelled"
+            "consumer cancelled: acknowledgement timed out"
         );
         Some(TooSlow { slot, timeout_ms })
     }

@@ -65,11 +65,11 @@ fn connections_cannot_use_up_the_descriptors_of_the_log() {
     // New connections are accepted as soon as the broker has noticed the closed ones.
     let deadline = std::time::Instant::now() + posthouse_testkit::TIMEOUT;
     while !is_served(&broker) {
-        assert!(std::time::Instant::now() < deadline, "nobody gets in any more");
+        assert!(std::time::Instant::now() < deadline, "new connections are still refused");
     }
     let log = broker.process().stderr();
     assert!(!log.contains("Too many open files"), "{log}");
-    let lines = log.lines().filter(|line| line.contains("turned away: too many")).count();
+    let lines = log.lines().filter(|line| line.contains("connection refused: too many")).count();
     assert!((1..10).contains(&lines), "{lines} lines for 236 sockets: {log}");
     broker.kill();
     broker.start_again();

@@ -193,7 +193,10 @@ fn disconnected_clients_are_listed_with_the_reason() {
         all[0]["reason"].as_str().unwrap_or_default().to_owned()
     };
     let taken = eventually(|| Some(reason()).filter(|reason| !reason.is_empty()));
-    assert!(taken.starts_with("Session taken over (0x8e): another client has its identifier ("), "{taken}");
+    assert!(
+        taken.starts_with("Session taken over (0x8e): another connection uses this client ID ("),
+        "{taken}"
+    );
     second.send(|out| write_connect(out, &twin));
     second.rest();
     eventually(|| (reason() == "Protocol Error (0x82): unexpected CONNECT").then_some(()));

@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn misplaced_repeated_and_invalid_ones_are_refused() {
+    fn misplaced_repeated_and_invalid_properties_are_refused() {
         let twice = |properties: &mut PropertyWriter<'_>| {
             properties.number(Property::ReceiveMaximum, 1);
             properties.number(Property::ReceiveMaximum, 1);

@@ -172,7 +172,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn length_is_put_before_what_is_written(bytes in prop::collection::vec(any::<u8>(), 0..20_000)) {
+        fn length_prefix_precedes_the_content(bytes in prop::collection::vec(any::<u8>(), 0..20_000)) {
             let mut out = b"head".to_vec();
             put_with_length(&mut out, |out| out.extend_from_slice(&bytes));
             let (length, taken) = read_variable(&out[4..]).unwrap().unwrap();

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn both_versions_tell_the_client() {
+    fn both_versions_yield_the_client_address() {
         let line = b"PROXY TCP4 203.0.113.7 192.0.2.1 40000 5672\r\n";
         assert_eq!(told(line).unwrap(), "203.0.113.7:40000 192.0.2.1:5672");
         assert_eq!(told(b"PROXY TCP6 ::1 ::2 1 2\r\n").unwrap(), "[::1]:1 [::2]:2");

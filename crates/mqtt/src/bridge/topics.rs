@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_those_of_mosquitto() {
+    fn lines_use_mosquitto_syntax() {
         for (line, shown) in [
             ("#", "# out 0"),
             ("a/+   in", "a/+ in 0"),

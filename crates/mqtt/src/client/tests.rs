@@ -89,7 +89,7 @@ fn message_with_qos_2_comes_once() {
 }
 
 #[test]
-fn refusals_and_ends_say_why() {
+fn refusals_and_disconnects_carry_their_reason() {
     for (version, code) in [(Version::V311, 4), (Version::V5, 0x86)] {
         let mut input = Vec::new();
         let reason = Reason::BAD_USER_NAME_OR_PASSWORD;

@@ -255,7 +255,7 @@ proptest! {
     }
 
     #[test]
-    fn beginnings_of_packets_wait_for_more(payload in prop::collection::vec(any::<u8>(), 0..300), cut in 0..200_usize) {
+    fn incomplete_packets_need_more_input(payload in prop::collection::vec(any::<u8>(), 0..300), cut in 0..200_usize) {
         let head = PublishHead { topic: "t", qos: Qos::AtLeastOnce, id: 1, retain: false, dup: false };
         let mut out = Vec::new();
         write_publish(&mut out, &head, Version::V5, b"", payload.len());

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn terms_are_those_of_all_matching_subscriptions() {
+    fn terms_combine_all_matching_subscriptions() {
         let mut all = Subscriptions::default();
         all.insert("a/#", subscription(Qos::AtMostOnce, 9));
         all.insert("a/+", subscription(Qos::ExactlyOnce, 3));
@@ -144,7 +144,7 @@ mod tests {
         assert_eq!((terms.qos, &terms.ids[..]), (Qos::ExactlyOnce, &[3, 9][..]));
         assert_eq!(all.terms("c", false), None);
         all.insert("c", subscription(Qos::AtMostOnce, 1));
-        assert!(all.terms("c", false).is_some(), "what was remembered is forgotten");
+        assert!(all.terms("c", false).is_some(), "the cache is invalidated");
         assert!(all.remove("a/+").is_some());
         assert_eq!(all.terms("a/x", false).unwrap().ids, [9]);
     }
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn remembered_terms_are_bounded() {
+    fn cache_of_terms_is_bounded() {
         let mut all = Subscriptions::default();
         all.insert("#", subscription(Qos::AtMostOnce, 1));
         (0..REMEMBERED_MAX + 1).for_each(|number| assert!(all.terms(&number.to_string(), false).is_some()));

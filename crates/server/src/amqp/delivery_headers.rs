@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_added_the_publishers_header_arrives() {
+    fn publishers_header_survives_added_headers() {
         let attempts = Attempts { failed: 2, acquired: 3 };
         let most = FRAME_MAX as usize - 8;
         for bytes in (most - 700..=most + SLACK_BYTES).rev() {
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_important_is_left_out_first() {
+    fn least_important_header_is_omitted_first() {
         let attempts = Attempts { failed: 2, acquired: 3 };
         let left = |header_bytes: usize| {
             let chunk = message(header_bytes, &["a", "b"]);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_too_long_before_is_sent_whole() {
+    fn oversized_publisher_header_is_sent_whole() {
         let chunk = message(9_000, &["a"]);
         let record = chunk.records().next().unwrap();
         assert_eq!(with_attempts(&record, Attempts::default(), FRAME_MAX), record.header());

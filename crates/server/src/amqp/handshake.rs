@@ -205,7 +205,7 @@ impl Handshake {
             (_, Method::ConnectionClose { .. }) => {
                 write_method(out, 0, &Method::ConnectionCloseOk {});
                 self.state = State::Done;
-                Step::Close { reason: "closed by the client before it was open".into(), after_error: false }
+                Step::Close { reason: "closed by the client during handshake".into(), after_error: false }
             }
             (state, _) => {
                 let name = match state {

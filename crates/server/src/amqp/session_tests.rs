@@ -134,7 +134,7 @@ fn a_refused_message_is_not_confirmed() {
 }
 
 #[test]
-fn a_commit_that_fails_publishes_nothing_and_gives_deliveries_back() {
+fn failed_commit_publishes_nothing_and_requeues_deliveries() {
     let broker = broker();
     let mut session = session(&broker);
     let (exchange, exchange_type, no) = ("x", "fanout", false);
@@ -186,7 +186,7 @@ fn an_acknowledgement_gives_credit_when_it_is_committed() {
 }
 
 #[test]
-fn prefetch_of_a_running_consumer_changes_for_those_who_expect_it() {
+fn prefetch_of_a_running_consumer_changes_for_clients_that_expect_it() {
     for expects in [true, false] {
         let mut session = session(&broker());
         session.peer.qos_of_specification = expects;

@@ -108,7 +108,7 @@ impl Control {
         self.task.abort();
         let all = self.shared.running.acquire_many(MAX_CONNECTIONS as u32);
         if tokio::time::timeout(patience, all).await.is_err() {
-            warn!("a command of the operator was not carried out in time");
+            warn!("control command did not finish before shutdown");
         }
         self.shared.running.close();
     }
@@ -215,7 +215,9 @@ async fn answer(command: Command, payload: Vec<u8>, shared: &Arc<Shared>) -> Res
     let shared = shared.clone();
     // Commands may block, to hash passwords or persist definitions.
     let done = tokio::task::spawn_blocking(move || commands::run(&shared, command, &payload)).await;
-    done.unwrap_or_else(|_| Err(Failure::state("the broker failed at this command, see its log")))
+    done.unwrap_or_else(|_| {
+        Err(Failure::state("the command failed with an internal error, see the broker's log"))
+    })
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ fn listen(path: &Path) -> io::Result<Control> {
 }
 
 #[tokio::test]
-async fn a_stop_waits_for_what_is_carried_out_and_refuses_the_rest() {
+async fn stop_waits_for_running_commands_and_refuses_new_ones() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("s");
     let control = listen(&path).unwrap();
@@ -88,7 +88,7 @@ async fn commands_are_answered_in_order_on_one_connection() {
 }
 
 #[tokio::test]
-async fn bad_lines_are_told_and_do_not_end_the_connection() {
+async fn bad_lines_get_an_error_and_keep_the_connection_open() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("s");
     let _control = listen(&path).unwrap();
@@ -160,7 +160,7 @@ async fn a_document_follows_its_request() {
     let mut peer = Peer::connect(&path).await;
     peer.send(request(5).as_bytes()).await;
     peer.0.get_mut().shutdown().await.unwrap();
-    assert_eq!(peer.answer().await, None, "what never comes is not waited for after the end");
+    assert_eq!(peer.answer().await, None, "an incomplete payload is not awaited after EOF");
 }
 
 #[tokio::test]

@@ -48,15 +48,15 @@ pub(super) async fn open<O: Opening>(
     let opened = tokio::select! {
         opened = timeout(settings.handshake_timeout, opened) => opened,
         () = shared.stop_began() => {
-            debug!(%name, "closed while it was opened: the broker stops");
+            debug!(%name, "connection closed during handshake: broker is stopping");
             return None;
         }
     };
     match opened {
         Ok(Ok(Some((opened, tls)))) => return Some(Box::new(Open { io, name, opened, tls })),
         Ok(Ok(None)) => {}
-        Ok(Err(error)) => debug!(%name, %error, "connection lost while it was opened"),
-        Err(_) => info!(%name, "closed: expected it to be opened within the handshake timeout"),
+        Ok(Err(error)) => debug!(%name, %error, "connection lost during handshake"),
+        Err(_) => info!(%name, "connection closed: handshake timeout"),
     }
     None
 }

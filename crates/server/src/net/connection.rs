@@ -135,7 +135,7 @@ fn describe<F: Display>(outcome: &Result<(), End<F>>) -> String {
         Ok(()) => departures::BY_ITSELF.to_owned(),
         Err(End::Failed(failure)) => failure.to_string(),
         Err(End::Lost(problem)) if problem.kind() == io::ErrorKind::UnexpectedEof => {
-            "the client closed its socket without a word".to_owned()
+            "the client closed its socket unexpectedly".to_owned()
         }
         Err(End::Lost(problem)) => format!("connection lost: {problem}"),
     }
@@ -392,7 +392,7 @@ fn on_beat<S: Session>(
         Beat::Rest => {}
         Beat::Send => session.write_heartbeat(),
         Beat::PeerGone => {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "no sign of life from the peer").into());
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "missed heartbeats from the peer").into());
         }
     }
     Ok(())

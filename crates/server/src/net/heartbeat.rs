@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_ends_it_unless_nobody_listens() {
+    fn silence_times_out_unless_reading_is_paused() {
         let mut heartbeat = Heartbeat::new(2, 5);
         for _ in 0..4 {
             heartbeat.taken();
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_neither_takes_nor_sends_is_gone() {
+    fn peer_that_neither_reads_nor_sends_times_out() {
         let mut heartbeat = Heartbeat::new(2, 5);
         for unread in 1..20 {
             assert_eq!(heartbeat.tick(Ear::Full { unread }), Beat::Send, "it sends");

@@ -103,7 +103,7 @@ impl Shared {
     fn turn_away(&self, peer: Source, reason: &str) {
         self.broker.connections().count_turned_away();
         if let Some(times) = self.turned_away.count(clock::now_ms()) {
-            warn!(%peer, times, limit = self.max_sockets, "turned away: {reason}");
+            warn!(%peer, times, limit = self.max_sockets, "connection refused: {reason}");
         }
     }
 }
@@ -208,8 +208,8 @@ impl Inside {
         let (ours, theirs) = UnixStream::pair()?;
         let process = i32::try_from(std::process::id()).unwrap_or_default();
         let peer = Source::Unix { process, number: 0 };
-        let count = OpenCount::begin(&self.0, peer)
-            .ok_or_else(|| io::Error::other("as many sockets are open as may be"))?;
+        let count =
+            OpenCount::begin(&self.0, peer).ok_or_else(|| io::Error::other("too many sockets are open"))?;
         let settings = Arc::new(ListenerSettings {
             tls: None,
             proxy_protocol: false,
@@ -272,7 +272,7 @@ async fn serve<O: Opening>(accepted: Box<Accepted<O>>, count: OpenCount) {
     let open = match shared.pending_logins.add(accepted.ends.0.ip(), free) {
         Some(pending) => Box::pin(accepted::open(accepted, pending, shared)).await,
         None => {
-            let reason = "too many connections from there have not logged in";
+            let reason = "too many unauthenticated connections from this address";
             return shared.turn_away(accepted.ends.0, reason);
         }
     };

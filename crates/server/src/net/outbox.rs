@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn outboxes_are_smaller_the_more_all_hold() {
+    fn outbox_limit_shrinks_as_total_memory_grows() {
         assert_eq!(full_bytes(0), FULL_BYTES);
         let mut held = 0;
         for _ in 0..1_000 {

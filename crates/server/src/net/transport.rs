@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_client_sends_with_its_last_word_on_tls_is_kept() {
+    async fn data_sent_with_the_end_of_the_tls_handshake_is_kept() {
         let (mut transport, mut input, client) = connected(|mut client, mut socket| {
             client.writer().write_all(b"hello").unwrap();
             // Written at once with the end of the handshake.
@@ -376,7 +376,7 @@ mod tests {
                     Ok(0) => return back,
                     Ok(bytes) => back.extend_from_slice(&piece[..bytes]),
                     Err(problem) => {
-                        assert_eq!(problem.kind(), ErrorKind::WouldBlock, "no end was told");
+                        assert_eq!(problem.kind(), ErrorKind::WouldBlock, "no close_notify was sent");
                         client.read_tls(&mut socket).unwrap();
                         client.process_new_packets().unwrap();
                     }

@@ -19,7 +19,7 @@ use crate::packet::{
 use crate::property::{Property, PropertyWriter, Value};
 use crate::reason::Reason;
 
-/// What this broker speaks on its side.
+/// The protocol version of the local session.
 const LOCAL: Version = Version::V5;
 
 /// Bytes of a PUBLISH beside topic, properties and payload: the fixed header, three lengths and the identifier.
@@ -163,7 +163,7 @@ impl<'t> Forwarding<'t> {
         let bytes = HEAD_BYTES_MAX + self.name.len() + self.properties.len() + payload.len();
         if bytes > self.terms.packet_bytes_max {
             let max = self.terms.packet_bytes_max;
-            self.refuse(format!("the other broker takes {max} bytes, a message has {bytes}"));
+            self.refuse(format!("message of {bytes} bytes exceeds the other broker's limit of {max}"));
             return accept(head, LOCAL, &mut out.local);
         }
         let qos = head.qos.min(self.terms.qos_max);
@@ -195,7 +195,7 @@ impl<'t> Forwarding<'t> {
         }
         if payload.len() > self.payload_bytes_max {
             let (max, bytes) = (self.payload_bytes_max, payload.len());
-            self.refuse(format!("this broker takes {max} bytes, a message has {bytes}"));
+            self.refuse(format!("message of {bytes} bytes exceeds this broker's limit of {max}"));
             return accept(head, self.version, &mut out.remote);
         }
         self.properties.clear();

@@ -55,7 +55,7 @@ fn ack(kind: Kind, version: Version, reason: Reason) -> Vec<u8> {
 }
 
 #[test]
-fn packets_go_on_with_their_identifiers() {
+fn forwarded_packets_keep_their_identifiers() {
     let topics = topics();
     for (version, properties) in [(Version::V311, "{}"), (Version::V5, "{User: Pair(\"a\", \"b\")}")] {
         let mut link = Forwarding::new(&topics, version, TERMS, 100);
@@ -108,18 +108,18 @@ fn broker_with_a_lower_qos_is_served() {
 }
 
 #[test]
-fn messages_that_cannot_go_on_are_answered() {
+fn unforwardable_messages_are_acknowledged() {
     let topics = topics();
     let terms = Terms { packet_bytes_max: 60, ..TERMS };
     let mut link = Forwarding::new(&topics, Version::V5, terms, 100);
     let mut out = Outputs::default();
     link.on_local(&publish("other", Qos::AtLeastOnce, Version::V5, b""), &mut out).unwrap();
     link.on_remote(&publish("other", Qos::ExactlyOnce, Version::V5, b""), &mut out).unwrap();
-    assert_eq!(link.take_refusal(), None, "settings of before");
+    assert_eq!(link.take_refusal(), None, "subscribed under earlier settings");
     link.on_local(&publish("up/x", Qos::AtLeastOnce, Version::V5, &[0; 61]), &mut out).unwrap();
-    assert!(link.take_refusal().unwrap().starts_with("the other broker takes 60 bytes"));
+    assert!(link.take_refusal().unwrap().ends_with("exceeds the other broker's limit of 60"));
     link.on_remote(&publish("edge/down/x", Qos::AtLeastOnce, Version::V5, &[0; 101]), &mut out).unwrap();
-    assert_eq!(link.take_refusal().unwrap(), "this broker takes 100 bytes, a message has 101");
+    assert_eq!(link.take_refusal().unwrap(), "message of 101 bytes exceeds this broker's limit of 100");
     assert_eq!(shown(&out.local, Version::V5), ["PUBACK 7 0x00", "PUBACK 7 0x00"]);
     assert_eq!(shown(&out.remote, Version::V5), ["PUBREC 7 0x00", "PUBACK 7 0x00"]);
     assert_eq!(link.counts(), Counts { refused: 2, ..Counts::default() });
@@ -140,7 +140,7 @@ fn refusals_are_final_unless_a_queue_is_full() {
 }
 
 #[test]
-fn ends_and_refused_subscriptions_are_told() {
+fn disconnects_and_refused_subscriptions_are_reported() {
     let topics = topics();
     let mut link = Forwarding::new(&topics, Version::V5, TERMS, 100);
     let (mut input, mut out) = (Vec::new(), Outputs::default());

@@ -78,7 +78,7 @@ fn join_cluster(shared: &Shared, node: &str) -> Result<Value, Failure> {
     let (own, since) = (&shared.broker.settings().node_name, Instant::now());
     while members.is_joining(own) {
         if since.elapsed() > PATIENCE {
-            return Err(Failure::state(format!("{own} joins still: it does not have everything yet")));
+            return Err(Failure::state(format!("{own} is still joining: it has not caught up yet")));
         }
         std::thread::sleep(PAUSE);
     }

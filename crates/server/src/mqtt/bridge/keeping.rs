@@ -61,7 +61,7 @@ impl Bridge {
         let session = opened.map_err(|problem| format!("cannot open the session: {problem}"))?;
         if !session.terms.session_present {
             (self.is_prepared, self.is_new) = (false, true);
-            return Err("the session was deleted, with what it kept".to_owned());
+            return Err("the bridge's session was deleted, with its buffered messages".to_owned());
         }
         Ok(session.socket)
     }

@@ -74,7 +74,7 @@ impl Bridge {
                 }
                 _ = beat.tick() => {
                     if silence > SILENCE_MAX {
-                        return Err("the link was lost: no sign of life from the other broker".to_owned());
+                        return Err("the link was lost: keep-alive timeout".to_owned());
                     }
                     // Silence does not count while backpressure from this broker stops reads from the remote one.
                     silence += u32::from(out.local.len() < FULL_BYTES);
@@ -90,7 +90,7 @@ impl Bridge {
         if let Some(problem) = forwarding.take_refusal() {
             // A repeated refusal is only counted.
             if self.info.note_problem(&problem) {
-                warn!(bridge = self.settings.name, problem, "a bridge goes on without something");
+                warn!(bridge = self.settings.name, problem, "bridge continues after a refusal");
             }
         }
         if counts == *counted {

@@ -109,14 +109,8 @@ impl Bridge {
             let was_up = self.info.link().is_up;
             let (bridge, retry_in) = (&*self.settings.name, spread(wait));
             match self.info.set_down(&problem) {
-                true => warn!(
-                    bridge,
-                    address = self.info.address,
-                    problem,
-                    ?retry_in,
-                    "no link to the other broker"
-                ),
-                false => debug!(bridge, problem, ?retry_in, "still no link to the other broker"),
+                true => warn!(bridge, address = self.info.address, problem, ?retry_in, "bridge link down"),
+                false => debug!(bridge, problem, ?retry_in, "bridge link still down"),
             }
             wait = if was_up && began.elapsed() > longest { first } else { (wait * 2).min(longest) };
             sleep(retry_in).await;
@@ -131,7 +125,7 @@ impl Bridge {
         }
         let remote = self.connect().await?;
         let local = self.open(&remote.terms).await?;
-        info!(bridge = self.settings.name, address = self.info.address, "linked to the other broker");
+        info!(bridge = self.settings.name, address = self.info.address, "bridge link up");
         let is_new = std::mem::take(&mut self.is_new) && remote.terms.session_present;
         self.info.set_up();
         self.pass(local, remote, is_new).await

@@ -78,7 +78,7 @@ impl Bridge {
                 let config =
                     loaded.map_err(|problem| problem.to_string())?.map_err(|problem| problem.to_string())?;
                 let secured = outgoing::connect(config, &settings.host, socket).await;
-                Box::new(secured.map_err(|problem| format!("cannot agree on TLS: {problem}"))?)
+                Box::new(secured.map_err(|problem| format!("TLS handshake failed: {problem}"))?)
             }
         };
         let connect = self.connect_packet().await?;
@@ -93,13 +93,13 @@ impl Bridge {
                 Err(ClientError::Refused { reason: Reason::UNSUPPORTED_VERSION, text: String::new() });
             if self.is_shown_as_bridge() && (bytes == 0 || answer == refused) {
                 self.knows_bridges = false;
-                return Err("it takes no bridges".to_owned());
+                return Err("the other broker does not support the bridge flag".to_owned());
             }
             let (taken, terms) = match answer.map_err(|problem| problem.to_string())? {
                 (taken, Some(Event::Connected(terms))) => (taken, terms),
                 (_, Some(_)) => return Err("expected CONNACK first".to_owned()),
                 (_, None) if bytes == 0 => {
-                    return Err("it closed the connection without an answer".to_owned());
+                    return Err("the other broker closed the connection without CONNACK".to_owned());
                 }
                 (_, None) => continue,
             };

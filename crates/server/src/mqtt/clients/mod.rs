@@ -93,10 +93,15 @@ impl Clients {
         if contest.takeovers.count(now_ms()) {
             let (client_id, vhost) = (&*key.1, &*key.0);
             let (earlier, later) = (&holder.current.name, &info.name);
-            warn!(client_id, vhost, earlier, later, "clients take one identifier from each other in turn");
+            warn!(
+                client_id,
+                vhost, earlier, later, "duplicate client ID: clients keep disconnecting each other"
+            );
         }
         for closed in passed_over.iter().chain([&holder.current]) {
-            closed.waker.close(BrokerError::ClosedByOperator("another client has its identifier".to_owned()));
+            closed
+                .waker
+                .close(BrokerError::ClosedByOperator("another connection uses this client ID".to_owned()));
         }
         false
     }
@@ -156,7 +161,9 @@ impl Clients {
         let latest = contest.next.as_ref().unwrap_or(&holder.current);
         contest.lost_to = Some((to.to_owned(), latest.id));
         for closed in contest.next.iter().chain([&holder.current]) {
-            closed.waker.close(BrokerError::ClosedByOperator("the client is at another node".to_owned()));
+            closed
+                .waker
+                .close(BrokerError::ClosedByOperator("the client connected to another node".to_owned()));
         }
         true
     }
@@ -227,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn identifiers_that_are_taken_in_turn_are_noticed_once_a_minute() {
+    fn repeated_takeovers_are_reported_once_a_minute() {
         let mut takeovers = Takeovers::default();
         let at = |second: u64| 1_000_000 + second * 1_000;
         let noticed: Vec<u64> = (0..100).filter(|&second| takeovers.count(at(second))).collect();

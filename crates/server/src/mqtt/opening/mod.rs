@@ -145,7 +145,7 @@ impl Login {
             return Err(Failure::new(Reason::PROTOCOL_ERROR, "expected AUTH"));
         };
         if auth.kind == Kind::Disconnect {
-            let reason = "disconnected by the client before it was open".to_owned();
+            let reason = "disconnected by the client during handshake".to_owned();
             return Ok((bytes, Step::Close { reason, after_error: false }));
         }
         let outcome = scram::end(exchange, &auth)?;

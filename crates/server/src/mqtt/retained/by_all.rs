@@ -44,7 +44,7 @@ impl Retained {
             found.push((name, Kept { number, payload_bytes: record.body().len() as u32 }));
         });
         if let Err(problem) = read {
-            warn!(vhost = %vhost.name(), %problem, "some retained messages cannot be read");
+            warn!(vhost = %vhost.name(), %problem, "cannot read some retained messages");
         }
         let mut outdated = {
             let mut topics = Self::lock(topics);
@@ -145,7 +145,7 @@ impl Mqtt {
         }
         match read {
             Ok(()) => _ = self.broker.remove_queue(vhost, &former, DeleteIf::default()),
-            Err(problem) => warn!(vhost = %vhost.name(), %problem, "some retained messages cannot be read"),
+            Err(problem) => warn!(vhost = %vhost.name(), %problem, "cannot read some retained messages"),
         }
     }
 

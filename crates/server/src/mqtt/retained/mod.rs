@@ -131,7 +131,7 @@ impl Topics {
             replaced.extend(former.map(|former| (former.number, former.number)));
         });
         if let Err(problem) = read {
-            warn!(vhost = %queue.definition.vhost, %problem, "some retained messages cannot be read");
+            warn!(vhost = %queue.definition.vhost, %problem, "cannot read some retained messages");
         }
         operations::remove(broker.services(), &queue, &replaced);
         let bytes = kept.values().map(|kept| u64::from(kept.payload_bytes)).sum();
@@ -327,7 +327,7 @@ impl Wanted {
             let (chunk, read) = match read_some(&client.broker, &source, rest) {
                 Ok(read) => read,
                 Err(problem) => {
-                    warn!(vhost = %client.vhost.name(), %problem, "a retained message cannot be read");
+                    warn!(vhost = %client.vhost.name(), %problem, "cannot read a retained message");
                     (None, 1)
                 }
             };

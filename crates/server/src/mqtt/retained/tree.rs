@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_are_found_by_text_or_filter_a_portion_at_a_time() {
+    fn topics_are_found_by_text_or_filter_in_batches() {
         let names: Vec<String> = (0..=COMPARED_MAX).map(|number| format!("rooms/{number:06}/temp")).collect();
         let all = topics(&names.iter().map(String::as_str).collect::<Vec<_>>());
         let mut rows = Vec::new();

@@ -153,7 +153,7 @@ impl Session {
             && !std::mem::replace(&mut self.answers.any_silent, true)
         {
             let client_id = &*self.key.1;
-            warn!(client_id, "messages refused by full queues: a client of 3.x gets no answer to them");
+            warn!(client_id, "messages refused by full queues: not acknowledged to the MQTT 3.x client");
         }
         for (_, id) in refused {
             self.answers.refuse(id as u16);

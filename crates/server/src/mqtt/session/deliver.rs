@@ -114,7 +114,7 @@ impl Session {
             let text = format!("the queue '{name}' of the session was deleted");
             return Err(Failure::new(Reason::ADMINISTRATIVE_ACTION, text));
         }
-        let text = format!("another connection has the queue '{name}'");
+        let text = format!("another connection took over the queue '{name}'");
         Err(Failure::new(Reason::SESSION_TAKEN_OVER, text))
     }
 }

@@ -340,7 +340,8 @@ impl protocol::Session for Session {
         self.client.waker().take(inbox);
         if let Some(why) = inbox.close.take() {
             if let Some(other) = self.mqtt.clients.taken_over_by(&self.key, self.client.info.id) {
-                let failure = Failure::new(Reason::SESSION_TAKEN_OVER, "another client has its identifier");
+                let failure =
+                    Failure::new(Reason::SESSION_TAKEN_OVER, "another connection uses this client ID");
                 return Err(Failure { aside: format!(" ({other})"), ..failure });
             }
             return Err((*why).into());

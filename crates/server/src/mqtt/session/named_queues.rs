@@ -72,7 +72,7 @@ impl Session {
             self.consuming.unsubscribe(&self.client, &mut self.deliveries, slot);
         }
         if mqtt_names::is_of_mqtt(named.name) {
-            let text = "expected a queue of programs, got one that MQTT has for itself";
+            let text = "expected an application's queue, got an internal MQTT queue";
             return Err(Failure::new(Reason::TOPIC_FILTER_INVALID, text));
         }
         let queue = self.client.queue_to_consume(named.name)?;

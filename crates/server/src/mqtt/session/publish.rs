@@ -143,7 +143,7 @@ impl Session {
             // Otherwise the client would resend it after every reconnect, and make no progress.
             Reason::TOPIC_NAME_INVALID => {
                 if !self.answers.is_drop_told() {
-                    warn!(client_id, %failure, "message dropped; more of this connection are not told");
+                    warn!(client_id, %failure, "message dropped; further drops on this connection are not logged");
                 }
                 Ok(Reason::SUCCESS)
             }

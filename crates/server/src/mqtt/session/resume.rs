@@ -93,7 +93,7 @@ impl Session {
         let greeting = self.greeting(connect, wanted_s, is_present);
         self.out.bytes.extend_from_slice(&greeting);
         self.signature = None;
-        let what = if is_present { "the session goes on" } else { "the session is new" };
+        let what = if is_present { "session resumed" } else { "new session" };
         self.note_sent(format_args!("CONNACK: {what}"));
         self.stage = Stage::Resuming;
         if self.is_of_cluster {
@@ -148,7 +148,7 @@ impl Session {
                 info!(
                     client_id = &*self.key.1,
                     user = self.client.info.user,
-                    "session ended: it has what the user may not read"
+                    "session discarded: the user may not read one of its subscriptions"
                 );
                 for queue in found.iter().flatten() {
                     self.client.discard_queue(&queue.definition.name)?;

@@ -88,7 +88,7 @@ impl Session {
     /// Logs why a filter is refused, and returns the reason code for the client.
     fn note_refusal(&self, filter: &str, failure: &Failure, answer: Kind) -> Reason {
         let name = &self.client.info.name;
-        info!(name, client_id = &*self.key.1, filter, %failure, "{answer} with a refusal");
+        info!(name, client_id = &*self.key.1, filter, %failure, "topic filter refused in {answer}");
         Reason::read(failure.reason.code(), answer).unwrap_or(Reason::UNSPECIFIED_ERROR)
     }
 

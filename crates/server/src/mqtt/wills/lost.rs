@@ -82,7 +82,7 @@ impl Mqtt {
             false
         });
         if let Err(problem) = read {
-            warn!(client_id = &*key.1, %problem, "a will cannot be read");
+            warn!(client_id = &*key.1, %problem, "cannot read a will");
         }
         let (identity, connect) = found?;
         let stored = StoredWill::of_all(queue, key.1.clone(), connection.into());

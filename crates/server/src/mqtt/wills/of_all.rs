@@ -98,7 +98,7 @@ impl Known {
             outdated.extend(former.map(|former| (former.number, former.number)));
         });
         if let Err(problem) = read {
-            warn!(vhost = %vhost.name(), %problem, "some wills cannot be read");
+            warn!(vhost = %vhost.name(), %problem, "cannot read some wills");
         }
         self.next = next;
         if !outdated.is_empty() && vhost.home_elsewhere(queue.id).is_none() {

@@ -133,7 +133,7 @@ pub(in crate::mqtt) fn find_all(broker: &Arc<Broker>) -> Vec<FoundWill> {
             }
         });
         if let Err(problem) = read {
-            warn!(vhost = %vhost.name(), %problem, "some wills cannot be read");
+            warn!(vhost = %vhost.name(), %problem, "cannot read some wills");
         }
     }
     unwanted.into_iter().for_each(|stored| stored.remove(broker));

@@ -1,8 +1,8 @@
-//! Reading the bodies of frames and entries: what is missing, or too much, is an error and takes no memory.
+//! Decodes the bodies of frames and entries. Missing or excess bytes are an error and cause no allocation.
 
 use bytes::{Buf, TryGetError};
 
-/// Why bytes are not what they should be.
+/// A decoding error, naming what was expected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("malformed bytes: expected {0}")]
 pub struct Malformed(pub(crate) &'static str);

@@ -1,13 +1,13 @@
-//! Copies of what a replication group keeps, for replicas that lack entries which no log has any more.
+//! Snapshots of a replication group's state, for replicas that need entries which have been purged from every log.
 //!
-//! A copy is as of one entry. It travels in parts, over connections of its own, and the replica that gets it checks and
-//! stores each part before it takes the next. Only when all are there does it replace what it had.
+//! A snapshot reflects the state at one entry. It is sent in parts over dedicated connections, and the receiver checks
+//! and stores each part before accepting the next. It replaces the receiver's state only when complete.
 //!
-//! From then on a checkpoint says which entry the copy was as of, in a note: the log may still have older ones, and
-//! must go on after it.
+//! Checkpoints then record the snapshot's last entry in a note: the log may still contain older entries, and must
+//! continue after that one.
 //!
-//! A replica that has lost records begins anew, without any state. Another note says from which position of the log on:
-//! what it has of the group below is void.
+//! A replica that has lost records restarts with empty state. A second note records the log position of the restart;
+//! the group's earlier records are void.
 //!
 //! ```text
 //! key:   "copied" | group u16 |
@@ -29,38 +29,39 @@ const KEY: &[u8] = b"copied";
 const KEY_ANEW: &[u8] = b"anew";
 const VERSION: u8 = 1;
 
-/// What a group keeps, on its way to another node.
+/// A snapshot being sent to another node.
 pub trait Outgoing: Send + 'static {
-    /// The next part, in pieces, of some MiB at most unless one message is larger; none after the last. May read files.
+    /// Returns the next part as a list of buffers, at most a few MiB unless one message is larger; `None` after the
+    /// last. May read files.
     ///
     /// # Errors
-    /// They cannot be read now.
+    /// The files cannot be read now.
     fn next(&mut self) -> io::Result<Option<Vec<Bytes>>>;
 }
 
-/// What arrives of that. Dropping it gives up what was stored.
+/// A snapshot being received. Dropping it discards the stored parts.
 pub trait Incoming: Send + 'static {
     /// Stores the next part. May write files.
     ///
     /// # Errors
-    /// It has an unknown form, or cannot be stored.
+    /// The part is malformed or cannot be stored.
     fn take(&mut self, part: Bytes) -> io::Result<()>;
 
     /// Checks that nothing is missing, after the last part. [`Self::install`] must succeed then.
     ///
     /// # Errors
-    /// Something is.
+    /// The snapshot is incomplete.
     fn check(&mut self) -> io::Result<()>;
 
-    /// Replaces what the group's replica has, as of this entry. Returns when that is durable; a crash before leaves the
-    /// replica as it was, or with the copy.
+    /// Replaces the replica's state, as of this entry. Returns when that is durable; an earlier crash leaves either the
+    /// old state or the snapshot.
     ///
     /// # Errors
     /// The disk failed.
     fn install(self: Box<Self>, last: EntryId) -> io::Result<()>;
 }
 
-/// The note that says up to which entry a group's state came as a copy: its key and its value.
+/// Returns the key and value of the note that records the last entry of an installed snapshot.
 pub fn to_note(group: u16, last: EntryId) -> (Vec<u8>, Vec<u8>) {
     let (mut key, mut value) = (KEY.to_vec(), vec![VERSION]);
     key.put_u16_le(group);
@@ -69,7 +70,7 @@ pub fn to_note(group: u16, last: EntryId) -> (Vec<u8>, Vec<u8>) {
     (key, value)
 }
 
-/// Reads such a note; `None` if it is another one.
+/// Decodes a snapshot note; `None` for any other note.
 pub fn of_note(key: &[u8], mut value: &[u8]) -> Option<(u16, EntryId)> {
     let group = key.strip_prefix(KEY)?.try_into().ok().map(u16::from_le_bytes)?;
     if value.try_get_u8().ok()? != VERSION {
@@ -79,7 +80,7 @@ pub fn of_note(key: &[u8], mut value: &[u8]) -> Option<(u16, EntryId)> {
     value.is_empty().then_some((group, id))
 }
 
-/// The note that says from which position on the log has the group's replica: its key and its value.
+/// Returns the key and value of the note that records the log position at which a replica restarted.
 pub fn to_note_anew(group: u16, from: Lsn) -> (Vec<u8>, Vec<u8>) {
     let (mut key, mut value) = (KEY_ANEW.to_vec(), vec![VERSION]);
     key.put_u16_le(group);
@@ -87,7 +88,7 @@ pub fn to_note_anew(group: u16, from: Lsn) -> (Vec<u8>, Vec<u8>) {
     (key, value)
 }
 
-/// Reads such a note; `None` if it is another one.
+/// Decodes a restart note; `None` for any other note.
 pub fn of_note_anew(key: &[u8], mut value: &[u8]) -> Option<(u16, Lsn)> {
     let group = key.strip_prefix(KEY_ANEW)?.try_into().ok().map(u16::from_le_bytes)?;
     let version = value.try_get_u8().ok()?;
@@ -100,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_fixed() {
+    fn encoding_is_stable() {
         let id = EntryId { term: 3, index: 6 };
         let (key, value) = to_note(0x0102, id);
         assert_eq!(key, b"copied\x02\x01");

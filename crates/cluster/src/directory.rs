@@ -1,4 +1,4 @@
-//! The nodes of the cluster as of now, for everything that speaks with them: by name, number or identity.
+//! The current cluster membership, for looking up nodes by name, number or id.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,22 +7,22 @@ use posthouse_model::sync::RwLock;
 
 use crate::node_file::Cluster;
 
-/// The nodes of the cluster as of now. Clones share it.
+/// The current cluster membership. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Directory(Arc<RwLock<Arc<Cluster>>>);
 
 impl Directory {
-    /// With these nodes.
+    /// Creates a directory of this cluster's nodes.
     pub fn new(cluster: Cluster) -> Self {
         Self(Arc::new(RwLock::new(Arc::new(cluster))))
     }
 
-    /// All of them.
+    /// Returns the current membership.
     pub fn cluster(&self) -> Arc<Cluster> {
         self.0.read().clone()
     }
 
-    /// The cluster has changed.
+    /// Replaces the membership.
     pub fn replace(&self, cluster: Cluster) {
         *self.0.write() = Arc::new(cluster);
     }

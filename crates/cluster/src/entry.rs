@@ -1,4 +1,4 @@
-//! An entry of a replication group's log, and what else Raft stores, apart from any library.
+//! Log entries and the other state that Raft persists, independent of any Raft library.
 
 use std::fmt;
 
@@ -22,7 +22,7 @@ impl fmt::Display for EntryId {
 /// The purpose of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EntryKind {
-    /// Nothing: a new leader commits the entries before it with this one.
+    /// A no-op, with which a new leader commits the entries before it.
     Blank,
     /// A change of the replicated state.
     Change,
@@ -57,13 +57,13 @@ pub struct Entry {
     pub content: Bytes,
 }
 
-/// The vote that a replica gave last.
+/// The last vote that a replica cast.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Vote {
-    /// The term that it was given in.
+    /// The term of the vote.
     pub term: u32,
-    /// The replica that got it.
+    /// The replica voted for.
     pub replica: u64,
-    /// A majority gave theirs to the same one.
+    /// Whether a majority voted for the same replica.
     pub is_leader: bool,
 }

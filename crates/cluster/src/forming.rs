@@ -1,8 +1,8 @@
-//! How nodes that are new become a cluster: when all that are expected are there, the one with the lowest id makes it,
-//! and the others find themselves among its members. A new node that finds a cluster asks it to be taken in. A node
-//! that was in a cluster needs none of this.
+//! Cluster formation. Once all expected nodes are present, the node with the lowest id forms the cluster, and the
+//! others find themselves among its members. A new node that finds an existing cluster asks to join it. A node that is
+//! already a member skips all of this.
 //!
-//! Each node answers what it expects, and its cluster in the form of `node_file`:
+//! Each node responds with the number of nodes it expects, and its cluster in the format of `node_file`:
 //!
 //! ```text
 //! expects 3
@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// How long a cluster may take to take a node in: its nodes wait up to 30 seconds for each other.
 const JOIN_TIME: Duration = Duration::from_secs(70);
 
-/// What a node says of itself.
+/// A node's report of its own state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Situation {
     /// How many nodes it waits for, itself included.
@@ -58,12 +58,12 @@ impl Service for Shown {
     }
 }
 
-/// The nodes that a new cluster has.
+/// The nodes expected in a new cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Expected {
     /// How many.
     pub nodes: usize,
-    /// Whether they are those that are called. Then one that does not answer may be in a cluster already.
+    /// Whether they are exactly the configured peers. If so, an unreachable peer may already be in a cluster.
     pub are_called: bool,
 }
 
@@ -72,16 +72,15 @@ pub struct Expected {
 enum Step {
     /// This node is a member of a cluster.
     Join(Cluster),
-    /// There is a cluster without it: one of these nodes must be asked.
+    /// A cluster exists without this node, which must ask one of these members to join.
     Ask(Vec<Identity>),
-    /// It makes one, with these nodes.
+    /// This node forms a cluster with these nodes.
     Found(Vec<Identity>),
-    /// It waits, for this reason.
+    /// This node waits, for this reason.
     Wait(String),
 }
 
-/// Returns the cluster of this node, when there is one. `say` gets what the node waits for, each time that is another
-/// thing.
+/// Waits until this node is in a cluster, and returns the cluster. Calls `say` whenever the reason for waiting changes.
 ///
 /// # Errors
 /// The node's file cannot be written.
@@ -100,7 +99,7 @@ pub async fn join(
             break cluster.clone();
         }
         changes.mark_unchanged();
-        // Asked first: what is reached from now on is not among the others.
+        // Checked first: a node reached after this point may be missing from `others`.
         let unreached = peers.unreached().filter(|_| expected.are_called);
         let (mut others, mut silent) = (Vec::new(), None);
         for identity in peers.connected() {
@@ -114,7 +113,7 @@ pub async fn join(
         }
         let reason = match next(&peers.identity(), expects, others) {
             Step::Found(_) if let Some(name) = &silent => {
-                format!("node {name} does not say whether it has a cluster")
+                format!("node {name} has not reported whether it belongs to a cluster")
             }
             Step::Found(_) if let Some(name) = &unreached => {
                 format!("no node answers at {name}, which is among cluster.peers: it may have a cluster")
@@ -143,7 +142,7 @@ pub async fn join(
             say(&reason);
             said = reason;
         }
-        // Another node may have made the cluster, which is no change of links.
+        // Another node may have formed the cluster, which does not change any link.
         let _ = timeout(PATIENCE, changes.changed()).await;
     };
     shown.0.lock().cluster = Some(cluster.clone());
@@ -155,13 +154,13 @@ async fn ask_to_join(peers: &Peers, member: &Identity) -> Reply {
     let name = &member.name;
     if peers.protocol(member.node).is_some_and(|protocol| protocol < CHANGING_MEMBERS) {
         return Err(format!(
-            "node {name} has a version that takes no nodes in: upgrade all nodes of the cluster first"
+            "node {name} runs a version that cannot add nodes: upgrade all nodes of the cluster first"
         ));
     }
     let question = Frame { kind: JOIN, body: Request::Join.encode(), ..Frame::default() };
     let answer = timeout(JOIN_TIME, peers.ask(member.node, Purpose::Control, question)).await;
     let reply = answer.ok().and_then(Result::ok).and_then(|answer| joining::decode_reply(&answer));
-    reply.unwrap_or_else(|| Err(format!("node {name} cannot take this node in before it serves clients")))
+    reply.unwrap_or_else(|| Err(format!("node {name} cannot add this node until it is serving clients")))
 }
 
 fn next(own: &Identity, expects: usize, others: Vec<(Identity, Situation)>) -> Step {
@@ -208,13 +207,13 @@ fn next(own: &Identity, expects: usize, others: Vec<(Identity, Situation)>) -> S
             Step::Wait(format!("{missing} of {expects} nodes missing; found {}", names(&fresh)))
         }
         Some(first) if first.node == own.node => Step::Found(fresh),
-        Some(first) => Step::Wait(format!("node {} makes the cluster", first.name)),
+        Some(first) => Step::Wait(format!("node {} is forming the cluster", first.name)),
         None => Step::Wait("no nodes".to_owned()),
     }
 }
 
 fn found(mut nodes: Vec<Identity>) -> std::io::Result<Cluster> {
-    // People expect the numbers in the order of the names.
+    // Operators expect the numbers in the order of the names.
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     let member = |(number, Identity { node, name, .. })| Member { number, id: node, name, address: None };
     let mut id = [0; 16];
@@ -241,14 +240,14 @@ mod tests {
     }
 
     #[test]
-    fn node_with_the_lowest_id_makes_the_cluster_when_all_are_there() {
+    fn node_with_the_lowest_id_forms_the_cluster_when_all_are_present() {
         let (one, two, three) = (identity(1), identity(2), identity(3));
         let both = |a: &Identity, b: &Identity| vec![(a.clone(), alone(3)), (b.clone(), alone(3))];
         waits_for(
             &next(&one, 3, vec![(two.clone(), alone(3))]),
             "1 of 3 nodes missing; found rabbit@1, rabbit@2",
         );
-        waits_for(&next(&two, 3, both(&one, &three)), "node rabbit@1 makes the cluster");
+        waits_for(&next(&two, 3, both(&one, &three)), "node rabbit@1 is forming the cluster");
         assert_eq!(next(&one, 3, both(&two, &three)), Step::Found(vec![one.clone(), two, three.clone()]));
         let cluster = found(vec![three, one]).unwrap();
         let members: Vec<_> = cluster.members.iter().map(|member| (member.number, member.id)).collect();
@@ -265,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn node_says_what_is_wrong_with_the_settings() {
+    fn node_reports_inconsistent_settings() {
         let others = |expects| vec![(identity(2), alone(expects)), (identity(3), alone(expects))];
         waits_for(&next(&identity(1), 3, others(2)), "node rabbit@2 expects 2 nodes and this one 3");
         waits_for(&next(&identity(1), 2, others(2)), "expected 2 nodes, found 3");

@@ -1,4 +1,4 @@
-//! How this project uses openraft: its types, and the settings that keep out of trouble.
+//! How this project uses openraft: its types and a safe configuration.
 //!
 //! Only this module, `log_store`, `consensus`, `replicas` and `shared` name the library, so that another one could take
 //! its place.
@@ -31,14 +31,14 @@ impl fmt::Display for Change {
     }
 }
 
-/// When followers give up on a leader.
+/// Heartbeat and election timing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Timing {
     /// The time between two heartbeats.
     pub heartbeat: Duration,
     /// The silence after which a follower stands for election, drawn from this range: at least three heartbeats.
     pub election: Range<Duration>,
-    /// How long all followers must have answered before a group goes to the node whose turn it is to lead it.
+    /// How long all followers must have been responsive before leadership moves to the group's preferred leader.
     pub calm: Duration,
 }
 
@@ -52,7 +52,7 @@ impl Default for Timing {
 /// The settings of every group.
 ///
 /// # Errors
-/// When the times do not fit together.
+/// The timings are inconsistent.
 pub fn config(timing: &Timing) -> Result<Arc<Config>, ConfigError> {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let config = Config {
@@ -68,7 +68,7 @@ pub fn config(timing: &Timing) -> Result<Arc<Config>, ConfigError> {
         broadcast_submitted_on_append: Some(true),
         // A replica that was cut off must not depose the leader when it is back.
         enable_pre_vote: Some(true),
-        // A restarted leader may know fewer committed entries than it has answered for.
+        // A restarted leader may know fewer committed entries than it has acknowledged.
         enable_leader_restore: Some(false),
         ..Config::default()
     };

@@ -1,4 +1,4 @@
-//! How the nodes of a cluster change: what is asked of them, and what they answer. Who decides is in `posthouse`.
+//! Requests and responses for cluster membership changes. The decisions are made in `posthouse`.
 //!
 //! ```text
 //! question: join                                            the asking node wants to join
@@ -14,14 +14,14 @@ use bytes::Bytes;
 
 use crate::node_file::Cluster;
 
-/// A question about the nodes of the cluster.
+/// A membership request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
-    /// The asking node wants to join.
+    /// The requesting node wants to join.
     Join,
-    /// A node wants to join, which another one has asked.
+    /// A join request, forwarded by the node that received it.
     JoinFor(Newcomer),
-    /// A node is to be taken out.
+    /// Remove a node.
     Forget {
         /// Its name.
         name: String,
@@ -39,11 +39,11 @@ pub struct Newcomer {
     pub name: String,
 }
 
-/// The cluster after the change, or why there is none.
+/// The cluster after the change, or the reason for refusing it.
 pub type Reply = Result<Cluster, String>;
 
 impl Request {
-    /// As bytes.
+    /// Encodes the request.
     pub fn encode(&self) -> Bytes {
         let text = match self {
             Self::Join => "join".to_owned(),
@@ -53,7 +53,7 @@ impl Request {
         text.into()
     }
 
-    /// `None` when the bytes have another form.
+    /// Decodes a request; `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let text = str::from_utf8(bytes).ok()?;
         if text == "join" {
@@ -69,7 +69,7 @@ impl Request {
     }
 }
 
-/// A reply as bytes.
+/// Encodes a reply.
 pub fn encode_reply(reply: &Reply) -> Bytes {
     match reply {
         Ok(cluster) => format!("done\n{}", cluster.text()).into(),
@@ -77,7 +77,7 @@ pub fn encode_reply(reply: &Reply) -> Bytes {
     }
 }
 
-/// Reads a reply; `None` when the bytes have another form.
+/// Decodes a reply; `None` if the bytes are malformed.
 pub fn decode_reply(bytes: &[u8]) -> Option<Reply> {
     let text = str::from_utf8(bytes).ok()?;
     match text.strip_prefix("refused ") {

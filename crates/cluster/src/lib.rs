@@ -1,10 +1,10 @@
-//! Replication groups: several nodes keep the same state by keeping the same log of changes, as Raft says. Consensus
-//! itself is openraft's; here is the log that it needs, as a part of the one log of the data directory.
+//! Replication groups: nodes keep identical state by replicating a log of changes with Raft. openraft provides
+//! consensus; this crate provides its log, as part of the data directory's single log.
 //!
-//! `entry` has the words, `record` the bytes, `group_log` one group's log as data, `logs` all of them on the disk.
-//! `log_store` and `group` connect them with openraft, and `replicas` runs it for a node that is alone. `link` has the
-//! connections between nodes. `lanes` and `consuming` are what nodes say to each other about the messages of queues
-//! that one of them leads.
+//! `entry` defines the types, `record` their encoding, `group_log` one group's log as data, `logs` all of them on the
+//! disk. `log_store` and `group` connect them with openraft, and `replicas` runs it for a node without peers. `link`
+//! has the connections between nodes. `lanes` and `consuming` are the protocols for publishing to and consuming from
+//! queues led by another node.
 
 mod body;
 mod consensus;

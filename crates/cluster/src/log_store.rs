@@ -1,4 +1,4 @@
-//! A group's log as openraft wants it.
+//! Adapts a group's log to openraft's storage interface.
 //!
 //! Appending returns at once; the log's thread reports when the entries are durable. Votes share the log with the
 //! entries, so their order is the order of the calls.
@@ -27,7 +27,7 @@ type RaftVote = openraft::type_config::alias::VoteOf<Types>;
 type RaftLeaderId = openraft::type_config::alias::LeaderIdOf<Types>;
 type RaftTermId = openraft::type_config::alias::CommittedLeaderIdOf<Types>;
 
-/// Bytes of entries that one message to a follower has, unless a single entry is larger.
+/// Maximum bytes of entries per message to a follower, unless a single entry is larger.
 const MESSAGE_BYTES: usize = 1 << 20;
 
 /// The log of one replica. Clones read the same log.
@@ -91,7 +91,7 @@ impl RaftLogReader<Types> for LogStore {
         self.read(start..end, MESSAGE_BYTES).await
     }
 
-    /// In parts, since after a long absence much is to be applied.
+    /// Reads in parts, since a long outage can leave many entries to apply.
     async fn entries_stream<R>(
         &mut self,
         range: R,

@@ -25,8 +25,8 @@ use crate::record;
 pub struct LogOptions {
     /// Bytes of the newest entries of each group. Followers that are further behind get theirs from log files.
     pub recent_bytes: usize,
-    /// This node has the only voter of each group: a start finds everything committed that its log has, and entries
-    /// that are not there in the checkpoint.
+    /// This node is the only voter of each group: at startup, every entry in its log counts as committed, and the
+    /// checkpoint contains all entries that the log does not.
     pub is_alone: bool,
 }
 
@@ -36,14 +36,15 @@ impl Default for LogOptions {
     }
 }
 
-/// What a start finds of the groups. Damage concerns only the group that has it, and is reported by [`Logs::open`].
+/// The groups' logs as recovered at startup. Damage concerns only the group that has it, and is reported by
+/// [`Logs::open`].
 pub struct Replay {
     start: Lsn,
     options: LogOptions,
     groups: BTreeMap<u16, Result<GroupLog, ReplicaLost>>,
-    /// Up to which entry the checkpoint has copies of groups.
+    /// The last entry of each group snapshot in the checkpoint.
     copied: BTreeMap<u16, EntryId>,
-    /// The positions from which on the log has groups whose replicas have begun anew.
+    /// The log position at which each lost replica restarted.
     anew: BTreeMap<u16, Lsn>,
     /// The last positions that could not be read.
     damage: Option<Range<Lsn>>,
@@ -99,13 +100,13 @@ impl GroupRecovery for Replay {
 }
 
 impl Replay {
-    /// For the start of a node.
+    /// Creates an empty replay for startup.
     pub fn new(options: LogOptions) -> Self {
         let (groups, copied, anew) = Default::default();
         Self { start: 0, options, groups, copied, anew, damage: None }
     }
 
-    /// The groups' logs, to go on with in `wal`, which was opened with this.
+    /// Returns the groups' logs, which continue in `wal`. `wal` must have been opened with this replay.
     pub fn finish(self, wal: Arc<Wal>) -> Logs {
         let check = |mut log: GroupLog| match &self.damage {
             // Records after the last one that was found may have been there.
@@ -115,7 +116,7 @@ impl Replay {
             _ => {
                 log.end_replay();
                 if let Some(&last) = self.copied.get(&log.group()) {
-                    // The node may have stopped between taking a copy and purging the entries that it has.
+                    // The node may have stopped between installing a snapshot and purging the entries it covers.
                     log.purge(last, &mut wal.stage());
                 }
                 Ok(Arc::new(Mutex::new(log)))
@@ -123,7 +124,7 @@ impl Replay {
         };
         let groups = self.groups.into_iter().map(|(group, log)| (group, log.and_then(check))).collect();
         let anew = Mutex::new(self.anew.into_keys().collect());
-        // A node that is alone has nobody who could have relied on what is lost.
+        // On a standalone node, no other replica can have relied on the lost records.
         let lost = self.damage.filter(|_| !self.options.is_alone);
         let new = Mutex::default();
         Logs { wal, options: self.options, start: self.start, groups: Mutex::new(groups), anew, lost, new }
@@ -139,11 +140,11 @@ pub struct Logs {
     /// Where the log was read from.
     start: Lsn,
     groups: Mutex<BTreeMap<u16, Result<SharedLog, ReplicaLost>>>,
-    /// Those whose replicas have begun anew at some time.
+    /// Groups whose replicas have ever restarted with empty state.
     anew: Mutex<BTreeSet<u16>>,
-    /// Records that damage has taken: all of a group may have been among them.
+    /// The damaged range of the log, which may have contained all records of a group.
     lost: Option<Range<Lsn>>,
-    /// Groups whose next log is empty, whatever is lost.
+    /// Groups whose next log starts empty despite any damage.
     new: Mutex<BTreeSet<u16>>,
 }
 
@@ -172,20 +173,20 @@ impl Logs {
         Ok(Log { group, wal: Arc::clone(&self.wal), options: self.options, log })
     }
 
-    /// Where the log of a replica begins that has lost records, and has none of its state any more. The checkpoint must
-    /// say so: see [`copying`].
+    /// Returns the position at which a lost replica restarts with empty state. The checkpoint must record it: see
+    /// [`copying`].
     pub fn end(&self) -> Lsn {
         self.wal.appended()
     }
 
-    /// Gives up the log of such a replica. Its next one is empty.
+    /// Discards a lost replica's log. Its next log starts empty.
     pub(crate) fn begin_anew(&self, group: u16) {
         self.new.lock().insert(group);
         self.groups.lock().remove(&group);
         self.anew.lock().insert(group);
     }
 
-    /// Whether a replica has begun anew. Then the group was there before, whatever the log has of it.
+    /// Whether a replica has restarted with empty state. If so, the group already exists, whatever the log contains.
     pub(crate) fn has_begun_anew(&self, group: u16) -> bool {
         self.anew.lock().contains(&group)
     }
@@ -204,8 +205,8 @@ impl Logs {
         Ok(())
     }
 
-    /// The position up to which a checkpoint at `target` may release the log. What little the groups need from below it
-    /// is written again. Blocks until that is durable.
+    /// The position up to which a checkpoint at `target` may release the log. The few records that groups need below it
+    /// are rewritten. Blocks until that is durable.
     ///
     /// # Errors
     /// The log stopped.

@@ -1,4 +1,4 @@
-//! Who a node is: the file `NODE` in its data directory. An empty directory is a new node, whatever its address, so
+//! A node's identity: the file `NODE` in its data directory. An empty directory is a new node, whatever its address, so
 //! that a node that has lost its disk never votes as the old one.
 //!
 //! ```text
@@ -47,7 +47,7 @@ pub struct Member {
     pub number: u16,
     /// Its identity.
     pub id: u64,
-    /// Its name, for people.
+    /// Its human-readable name.
     pub name: String,
     /// Where other nodes have reached it; absent while it is not known.
     pub address: Option<SocketAddr>,
@@ -60,14 +60,14 @@ pub struct Cluster {
     pub id: ClusterId,
     /// Its nodes.
     pub members: Vec<Member>,
-    /// Numbers of nodes that have left, with the numbers of those that have taken their places.
+    /// Numbers of nodes that have left, with the numbers of their replacements.
     pub former: Vec<(u16, u16)>,
-    /// Its nodes are those that made it: none has joined or left.
+    /// Whether the members are still the founders: no node has joined or left.
     pub is_as_made: bool,
 }
 
 impl Cluster {
-    /// Its lines.
+    /// Formats the cluster as lines of text.
     pub(crate) fn text(&self) -> String {
         let mut text = format!("cluster {:032x}\n", u128::from_be_bytes(self.id));
         for Member { number, id, name, address } in &self.members {
@@ -89,7 +89,7 @@ impl Cluster {
         self.members.iter().find(|member| member.id == id)
     }
 
-    /// Reads its lines, of which there may be none. The error is what was expected, and the line.
+    /// Parses the cluster's lines, if any. The error contains what was expected and the offending line.
     pub(crate) fn read<'a>(
         lines: impl Iterator<Item = &'a str>,
     ) -> Result<Option<Self>, (&'static str, &'a str)> {
@@ -119,7 +119,7 @@ impl Cluster {
 /// Why the file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeFileError {
-    /// It cannot be read or written.
+    /// The file cannot be read or written.
     #[error("{path}: {problem}")]
     File {
         /// The file.
@@ -135,12 +135,12 @@ pub enum NodeFileError {
         /// Its format.
         got: u32,
     },
-    /// It has something else.
+    /// Its content is invalid.
     #[error("{path} is damaged: expected {expected}, got {got:?}")]
     Damaged {
         /// The file.
         path: String,
-        /// What was due.
+        /// The expected content.
         expected: &'static str,
         /// The line.
         got: String,
@@ -157,7 +157,7 @@ pub struct NodeFile {
 }
 
 impl NodeFile {
-    /// Notes another start of the node whose data are in `dir`. Returns when that is on the disk.
+    /// Records another start of the node whose data are in `dir`. Returns when that is on the disk.
     ///
     /// # Errors
     /// The file cannot be read or written, or is damaged.
@@ -209,7 +209,7 @@ impl NodeFile {
         self.cluster.as_ref()
     }
 
-    /// Notes the cluster that it belongs to from now on. Returns when that is on the disk.
+    /// Persists the cluster that this node belongs to. Returns once that is durable.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_fixed() {
+    fn encoding_is_stable() {
         let address = Some("10.0.0.1:25672".parse().unwrap());
         let members = vec![Member { number: 1, id: 0xab, name: "rabbit@a".to_owned(), address }];
         let mut cluster = Cluster { id: [1; 16], members, former: Vec::new(), is_as_made: true };
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_file_is_refused_with_what_is_wrong() {
+    fn damaged_file_is_refused_with_a_reason() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("NODE");
         let error = |text: &str| {

@@ -44,7 +44,7 @@ pub(crate) struct Common {
     pub(crate) committed: u64,
 }
 
-/// What Raft stores beside its entries.
+/// Raft's persistent state besides the entries.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct State {
     pub(crate) purged: Option<EntryId>,
@@ -96,7 +96,7 @@ pub(crate) fn is_removal(head: RaftHead, body: &[u8]) -> bool {
     head.kind == RaftKind::State && body.len() == STATE_BYTES && body[STATE_BYTES - 1] == REMOVED
 }
 
-/// Reads a record; `None` when its body has not the form of its kind.
+/// Decodes a record; `None` if its body is malformed.
 pub(crate) fn decode(head: RaftHead, body: &[u8]) -> Option<(Common, Record<'_>)> {
     let mut rest = body;
     let common = Common {
@@ -136,12 +136,12 @@ impl Common {
 pub(crate) struct Members {
     /// One set of voters, or two during a change, of which majorities are needed in each.
     pub(crate) voters: Vec<BTreeSet<u64>>,
-    /// All replicas, those that do not vote included.
+    /// All replicas, including learners.
     pub(crate) all: BTreeSet<u64>,
 }
 
 impl Members {
-    /// As the content of an entry. There are at most a few replicas.
+    /// Encodes the members as the content of an entry. There are at most a few replicas.
     pub(crate) fn encode(&self) -> Bytes {
         let mut bytes = vec![self.voters.len() as u8];
         for set in self.voters.iter().chain([&self.all]) {
@@ -151,7 +151,7 @@ impl Members {
         bytes.into()
     }
 
-    /// `None` when the bytes have another form.
+    /// Decodes the members; `None` if the bytes are malformed.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut rest = bytes;
         let [sets] = take(&mut rest)?;
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_fixed() {
+    fn encoding_is_stable() {
         let common = Common { back: 72, committed: 5 };
         let id = EntryId { term: 3, index: 6 };
         let entry = Entry { id, kind: EntryKind::Change, content: Bytes::from_static(b"content") };
@@ -198,7 +198,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_encoded_is_read_back(
+        fn encoding_round_trips(
             (back, committed, term, index) in any::<(u64, u64, u32, u64)>(),
             (purged, anew) in any::<(bool, bool)>(),
             vote in proptest::option::of(any::<(u32, u64, bool)>()),

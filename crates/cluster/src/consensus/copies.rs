@@ -1,11 +1,11 @@
-//! How the state of a group gets to another node: with one question if it is small, and in parts if it is queues. The
-//! part's body:
+//! Transfers a group's snapshot to another node: in one request if it is small, in parts if it contains queues. The
+//! body of a part:
 //!
 //! ```text
 //! | copy u64, a number that no other has | part u32, from 0 | content |
 //! ```
 //!
-//! The question that follows the last part has `copy u64 | parts u32` in place of the state.
+//! The request after the last part carries `copy u64 | parts u32` instead of the state.
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,35 +24,35 @@ use crate::kind;
 use crate::link::{Frame, Purpose};
 use crate::peers::{AskError, Peers};
 
-/// Bytes of parts that may be on their way at a time, unless one is larger.
+/// Maximum bytes of parts in flight, unless a single part is larger.
 const UNDERWAY_BYTES: usize = 8 << 20;
 
 /// How long a node may take to store a part. Large messages and slow disks take their time.
 const PART_TIME: Duration = Duration::from_secs(60);
 
-/// Where a copy goes.
+/// The destination of a snapshot.
 pub(crate) struct Way {
     pub(super) peers: Peers,
     pub(super) group: u16,
     pub(super) to: u64,
 }
 
-/// A copy of a group's state that can travel.
+/// A snapshot of a group's state that can be sent to another node.
 pub(crate) trait StateCopy: Sized + Send + 'static {
-    /// Takes parts as they arrive.
+    /// Receives the parts.
     type Arrivals: Clone + Send + Sync + 'static;
 
-    /// What a copy is asked to be taken over.
+    /// The connection used for the install request.
     const PURPOSE: Purpose;
 
-    /// Sends the parts, if there are any. Returns the rest, and what is to be dropped when the copy has been taken
-    /// over.
+    /// Sends the parts, if any. Returns the body of the final request, and a guard to drop once the snapshot is
+    /// installed.
     fn send(self, way: &Way) -> impl Future<Output = io::Result<(Bytes, Box<dyn Send>)>> + Send;
 
-    /// Takes a part. Returns the answer; `None` when it cannot be taken.
+    /// Receives a part. Returns the response, or `None` if the part is rejected.
     fn take(arrivals: Self::Arrivals, part: Bytes) -> impl Future<Output = Option<Bytes>> + Send;
 
-    /// The whole, with what came last; `None` when that has another form, or parts are missing.
+    /// Completes the snapshot with the final request's body; `None` if that is malformed or parts are missing.
     fn complete(arrivals: Self::Arrivals, rest: Bytes) -> impl Future<Output = Option<Self>> + Send;
 }
 
@@ -73,23 +73,23 @@ impl StateCopy for Bytes {
     }
 }
 
-/// A copy of a group's queues.
+/// A snapshot of a group's queues.
 pub(crate) enum QueuesCopy {
-    /// Only a name for the state.
+    /// A marker for the state, without data.
     Name,
-    /// To be sent, as long as entries after it are kept.
+    /// To be sent, with a guard that retains the entries after it.
     Outgoing(Box<dyn Outgoing>, Box<dyn Send>),
-    /// Complete.
+    /// Fully received.
     Incoming(Box<dyn Incoming>),
 }
 
-/// The answer to a part.
+/// The response to a part.
 type Stored = Pin<Box<dyn Future<Output = Result<Bytes, AskError>> + Send>>;
 
-/// Begins to receive a copy.
+/// Starts receiving a snapshot.
 type Begin = dyn Fn() -> io::Result<Box<dyn Incoming>> + Send + Sync;
 
-/// What arrives for a group. A new copy replaces one that is not complete.
+/// The incoming snapshot of a group. A new snapshot replaces an incomplete one.
 #[derive(Clone)]
 pub(crate) struct Arrivals {
     group: u16,
@@ -111,11 +111,11 @@ impl Arrivals {
         Self { group, begin: Arc::new(begin), current: Arc::default() }
     }
 
-    /// Returns false when a part before this one was lost with a connection: the copy is sent again then.
+    /// Returns false if an earlier part was lost with its connection; the snapshot is then sent again.
     fn take(&self, current: &mut Option<Arriving>, mut part: Bytes) -> io::Result<bool> {
         let (copy, number) = (part.try_get_u64_le()?, part.try_get_u32_le()?);
         if number == 0 {
-            // The one before gives up its space first.
+            // Release the previous snapshot's disk space first.
             *current = None;
             *current = Some(Arriving { copy, parts: 0, incoming: (self.begin)()? });
         }
@@ -133,7 +133,7 @@ impl StateCopy for QueuesCopy {
 
     async fn send(self, way: &Way) -> io::Result<(Bytes, Box<dyn Send>)> {
         let Self::Outgoing(mut outgoing, kept) = self else {
-            return Err(io::Error::other("a name of the state cannot be sent"));
+            return Err(io::Error::other("cannot send a snapshot marker: it contains no data"));
         };
         let mut number = [0; 8];
         getrandom::fill(&mut number).map_err(io::Error::other)?;
@@ -163,12 +163,12 @@ impl StateCopy for QueuesCopy {
     }
 
     async fn take(arrivals: Arrivals, part: Bytes) -> Option<Bytes> {
-        // In the order of the questions, since the lock is.
+        // The lock is fair, so parts are stored in request order.
         let mut current = arrivals.current.clone().lock_owned().await;
         let stored = spawn_blocking(move || {
             arrivals.take(&mut current, part).unwrap_or_else(|problem| {
                 *current = None;
-                warn!(group = arrivals.group, %problem, "cannot take a copy of queues from another node");
+                warn!(group = arrivals.group, %problem, "cannot receive a queue snapshot from another node");
                 false
             })
         });
@@ -183,7 +183,7 @@ impl StateCopy for QueuesCopy {
         drop(current);
         let checked = arrived.check();
         if let Err(problem) = &checked {
-            warn!(group = arrivals.group, %problem, "cannot take a copy of queues from another node");
+            warn!(group = arrivals.group, %problem, "cannot receive a queue snapshot from another node");
         }
         checked.is_ok().then_some(Self::Incoming(arrived))
     }

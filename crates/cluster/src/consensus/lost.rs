@@ -1,9 +1,9 @@
-//! Replicas that have lost records. Others may rely on what these said: a vote, or entries of which a majority had to
-//! be sure. So such a replica says nothing until the group has taken its vote away, begins anew without any state, and
-//! gets a copy and a vote like a new one.
+//! Recovery of replicas that have lost records. Other replicas may rely on what such a replica promised: a vote, or
+//! entries counted towards a majority. It therefore stays silent until the group has removed it as a voter, restarts
+//! with empty state, and receives a snapshot and a vote like a new replica.
 //!
-//! Nobody can count its old votes twice by then: the change that took its vote away was stored by a majority of the
-//! others, who vote in no older term any more.
+//! Its old votes cannot be counted twice by then: the removal was persisted by a majority of the other replicas, which
+//! no longer vote in any older term.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use crate::kind::LOST;
 use crate::link::{Frame, Purpose};
 use crate::peers::Peers;
 
-/// How often a node asks whether its replica is out, and how long the others may take to answer.
+/// How often a node asks whether its replica has been removed, and the timeout of that request.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// The nodes that have said so to the leader of a group. Clones share them.
+/// The nodes that have reported a lost replica to the group's leader. Clones share the state.
 #[derive(Clone, Default)]
 pub(crate) struct Lost(Arc<Mutex<Nodes>>);
 
@@ -31,15 +31,15 @@ pub(crate) struct Lost(Arc<Mutex<Nodes>>);
 struct Nodes {
     /// The group's term.
     term: u64,
-    /// They are to be taken out. That ends with the term: they ask the next leader, and may be back when this replica
-    /// leads again.
+    /// Replicas to be removed. Cleared when the term ends: their nodes ask the next leader, and may have rejoined by
+    /// the time this replica leads again.
     there: BTreeSet<u64>,
-    /// They are out, and are to come back.
+    /// Replicas that were removed and must be added again.
     out: BTreeSet<u64>,
 }
 
 impl Nodes {
-    /// Forgets who is to be taken out if the term has changed.
+    /// Clears the pending removals if the term has changed.
     fn enter(&mut self, term: u64) {
         if std::mem::replace(&mut self.term, term) != term {
             self.there.clear();
@@ -48,12 +48,12 @@ impl Nodes {
 }
 
 impl Lost {
-    /// A node has lost its replica. Returns whether it has no vote and is taken for a new one, as far as this replica
-    /// leads the group.
+    /// Handles a node's report of a lost replica. Returns true if this replica leads the group, and the node is no
+    /// longer a voter and counts as new.
     pub(super) fn ask<M: RaftStateMachine<Types>>(&self, node: u64, raft: &Raft<Types, M>) -> bool {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
-        // One that is cut off may not know of members that there are meanwhile.
+        // A partitioned leader may have stale membership.
         let is_answered =
             metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < Timing::default().election.end);
         if metrics.state != ServerState::Leader || !is_answered {
@@ -73,8 +73,8 @@ impl Lost {
         is_out
     }
 
-    /// The nodes that are to have replicas in this term, when those are `wanted`, or else those that have votes; none
-    /// when they may stay.
+    /// Returns the target membership for this term, based on `wanted` or else on the current voters; `None` if no
+    /// change is needed.
     pub(super) fn wanted(
         &self,
         term: u64,
@@ -89,7 +89,7 @@ impl Lost {
     }
 }
 
-/// Waits until the leader of a group has taken this node's replica out, which must be silent until then.
+/// Waits until the group's leader has removed this node's replica, which must stay silent until then.
 pub(crate) async fn wait_until_out(peers: &Peers, group: u16) {
     loop {
         for node in peers.connected() {
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_replicas_go_and_come_back() {
+    fn lost_replicas_are_removed_and_added_again() {
         let (lost, all) = (Lost::default(), BTreeSet::from([1, 2, 3]));
         assert_eq!(lost.wanted(1, None, &all), None);
         lost.0.lock().there.insert(2);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn replica_that_another_leader_has_let_back_is_not_taken_out_again() {
+    fn replica_readded_by_another_leader_is_not_removed_again() {
         let (lost, all) = (Lost::default(), BTreeSet::from([1, 2, 3]));
         *lost.0.lock() = Nodes { term: 1, there: [2].into(), ..Nodes::default() };
         assert_eq!(lost.wanted(1, Some(&all), &all), Some([1, 3].into()));

@@ -1,8 +1,7 @@
-//! Has the replicas of a group become those that are wanted: one change after the other, by the node that leads the
-//! group.
+//! Moves a group towards its target membership. The leader makes one change at a time.
 //!
-//! A new replica first gets what the others have, without a vote. With the change that gives it one, those that are to
-//! go lose theirs. So a node and the one that takes its place never vote both.
+//! A new replica first catches up as a learner. The change that promotes it also demotes the departing replicas, so a
+//! node and its replacement are never voters at the same time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,18 +18,18 @@ use tracing::{info, warn};
 use super::lost::Lost;
 use crate::group::Types;
 
-/// The nodes that are to have replicas, by their identities; `None` when those that have some stay.
+/// The ids of the nodes that should have replicas; `None` keeps the current membership.
 pub type Wanted = watch::Receiver<Option<BTreeSet<u64>>>;
 
 type Change = ChangeMembers<u64, ()>;
 
-/// How often a leader looks whether there is something to change.
+/// How often a leader checks for a pending membership change.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// Entries that a replica may lack when it gets a vote.
+/// How many entries a learner may lag when it is promoted.
 const LAG: u64 = 100;
 
-/// Changes the replicas of a group for as long as this one runs. Those that are `lost` go first, and come back then.
-/// `what` names the group in the log.
+/// Applies membership changes for as long as this replica runs. `lost` replicas are removed, then added again. `what`
+/// names the group in log lines.
 pub(crate) async fn follow<M>(raft: Raft<Types, M>, wanted: Wanted, lost: Lost, what: String)
 where
     M: RaftStateMachine<Types>,
@@ -55,15 +54,15 @@ where
         let Some(change) = change else { continue };
         let shown = change.to_string();
         match raft.change_membership(change, false).await {
-            Ok(_) => info!(group = what, change = shown, "changed the replicas of a group"),
-            // Another node leads, or the last change is on its way still.
+            Ok(_) => info!(group = what, change = shown, "replication group membership changed"),
+            // Another node leads, or the previous change is still in progress.
             Err(problem) if said != problem.to_string() => {
                 said = problem.to_string();
                 warn!(
                     group = what,
                     change = shown,
                     problem = said,
-                    "cannot change the replicas of a group now"
+                    "cannot change replication group membership yet"
                 );
             }
             Err(_) => {}
@@ -71,7 +70,7 @@ where
     }
 }
 
-/// Whether these nodes, and only they, have a vote, and no other has a replica, as far as this one knows.
+/// Whether exactly these nodes are voters and there are no learners, as far as this replica knows.
 pub(crate) fn is_of<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>, nodes: &BTreeSet<u64>) -> bool {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
@@ -88,7 +87,7 @@ fn has_most(metrics: &RaftMetrics<Types>, node: u64) -> bool {
     matched.is_some_and(|id: LogIdOf<Types>| id.index + LAG > last)
 }
 
-/// The next change of a group with these sets of voters and these replicas.
+/// Returns the next membership change, given the sets of voters and all replicas.
 fn next(
     voters: &[BTreeSet<u64>],
     all: &BTreeSet<u64>,
@@ -96,7 +95,7 @@ fn next(
     has_most: impl Fn(u64) -> bool,
 ) -> Option<Change> {
     let [voters] = voters else {
-        // An earlier leader has begun a change. This ends it.
+        // Complete the joint configuration that an earlier leader began.
         return (!voters.is_empty()).then(|| Change::AddVoterIds(BTreeSet::new()));
     };
     let gone: BTreeSet<u64> = all.difference(wanted).filter(|node| !voters.contains(node)).copied().collect();
@@ -124,7 +123,7 @@ mod tests {
 
     use super::*;
 
-    /// A group as changes make it.
+    /// A model of a group's membership.
     #[derive(Clone, PartialEq, Debug)]
     struct Group {
         voters: BTreeSet<u64>,
@@ -150,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn replaced_node_loses_its_vote_with_the_change_that_gives_one_to_the_new_one() {
+    fn replaced_node_is_demoted_by_the_change_that_promotes_its_replacement() {
         let mut group = Group { voters: [1, 2, 3].into(), all: [1, 2, 3].into() };
         let wanted = [1, 2, 4].into();
         let step =
@@ -158,19 +157,19 @@ mod tests {
         let first = step(&group, false).unwrap();
         assert_eq!(first, Change::AddNodes([(4, ())].into()));
         group.change(first);
-        assert_eq!(step(&group, false), None, "it lacks entries");
+        assert_eq!(step(&group, false), None, "the learner is lagging");
         let second = step(&group, true).unwrap();
         assert_eq!(second, Change::ReplaceAllVoters([1, 2, 4].into()));
         group.change(second);
         assert_eq!((group.all.clone(), step(&group, true)), ([1, 2, 4].into(), None));
         let joint = [[1, 2, 3].into(), [1, 2, 4].into()];
         let end = next(&joint, &[1, 2, 3, 4].into(), &wanted, |_| true);
-        assert_eq!(end, Some(Change::AddVoterIds(BTreeSet::new())), "an earlier leader has begun it");
+        assert_eq!(end, Some(Change::AddVoterIds(BTreeSet::new())), "an earlier leader began the change");
     }
 
     proptest! {
         #[test]
-        fn group_becomes_what_is_wanted_one_new_voter_at_a_time(
+        fn group_reaches_target_membership_one_new_voter_at_a_time(
             first in prop::collection::btree_set(0u64..9, 1..6),
             wishes in prop::collection::vec((prop::collection::btree_set(0u64..9, 1..6), any::<u16>()), 1..6),
         ) {
@@ -184,7 +183,7 @@ mod tests {
                     prop_assert!(group.voters.difference(&before).count() <= 1);
                 }
             }
-            // In the end, all are ready. A group that would lose all of its voters waits for a new one.
+            // Eventually all learners catch up. A group that would lose all of its voters waits for a new one.
             for _ in 0..40 {
                 let change = next(from_ref(&group.voters), &group.all, &last, |_| true);
                 change.into_iter().for_each(|change| group.change(change));

@@ -1,4 +1,4 @@
-//! What replicas ask each other, in protocol 1. Little-endian:
+//! Raft messages between replicas, in protocol 1. Little-endian:
 //!
 //! ```text
 //! vote:       term u64 | replica u64 | made a leader u8 |
@@ -34,20 +34,20 @@ use crate::record::Members;
 type Vote = VoteOf<Types>;
 type LogId = LogIdOf<Types>;
 
-/// Smaller contents of entries are copied, which costs less than one more buffer for the write.
+/// Smaller entry contents are copied, which is cheaper than adding another buffer to the write.
 const PART_BYTES_MIN: usize = 4096;
 
 /// A message that travels between nodes.
 pub(super) trait Message: Sized {
-    /// Its bytes.
+    /// Encodes the message.
     fn encode(self) -> io::Result<Bytes>;
 
-    /// Its bytes in one part and more that follow it, so that large ones need not be copied.
+    /// Encodes the message as several buffers, so that large contents need not be copied.
     fn encode_parts(self) -> io::Result<(Bytes, Vec<Bytes>)> {
         Ok((self.encode()?, Vec::new()))
     }
 
-    /// Reads it; `None` when the bytes have another form.
+    /// Decodes the message; `None` if the bytes are malformed.
     fn decode(bytes: Bytes) -> Option<Self>;
 }
 
@@ -88,7 +88,7 @@ fn take_part(bytes: &mut Bytes) -> Option<Bytes> {
     (length <= bytes.len()).then(|| bytes.split_to(length))
 }
 
-/// The message, if nothing follows it.
+/// Returns the message if there are no trailing bytes.
 fn whole<T>(message: T, rest: &Bytes) -> Option<T> {
     rest.is_empty().then_some(message)
 }
@@ -142,7 +142,7 @@ impl Message for AppendEntriesRequest<Types> {
             out.put_u8(kind.code());
             out.put_u64_le(id.term.into());
             out.put_u64_le(id.index);
-            // Changes are gathered up to a few MiB.
+            // Changes are batched up to a few MiB.
             out.put_u32_le(content.len() as u32);
             if content.len() < PART_BYTES_MIN {
                 out.put_slice(&content);
@@ -252,7 +252,7 @@ impl Message for TransferLeaderResponse<Types> {
     }
 }
 
-/// A copy of a group's state, with what it covers.
+/// A snapshot of a group's state, with its metadata.
 pub(super) struct Copy {
     pub(super) vote: Vote,
     pub(super) meta: SnapshotMetaOf<Types>,
@@ -281,7 +281,7 @@ impl Message for Copy {
     }
 }
 
-/// The answer to a copy.
+/// The response to a snapshot.
 impl Message for Vote {
     fn encode(self) -> io::Result<Bytes> {
         let mut out = BytesMut::new();
@@ -295,13 +295,13 @@ impl Message for Vote {
     }
 }
 
-/// Members in the form that entries have.
+/// Encodes a membership in the format used in entries.
 pub(crate) fn encode_members(members: &Membership<u64, ()>) -> Bytes {
     let all = members.nodes().map(|(replica, ())| *replica).collect();
     Members { voters: members.get_joint_config().clone(), all }.encode()
 }
 
-/// Reads them; `None` when the bytes have another form.
+/// Decodes a membership; `None` if the bytes are malformed.
 pub(crate) fn decode_members(bytes: &[u8]) -> Option<Membership<u64, ()>> {
     let Members { voters, all } = Members::decode(bytes)?;
     Some(Membership::new_with_defaults(voters, all))

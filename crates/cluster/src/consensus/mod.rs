@@ -1,4 +1,4 @@
-//! Raft between nodes: openraft's questions as frames over the links, and their answers.
+//! Raft between nodes: carries openraft's requests and responses as frames over the links.
 
 mod copies;
 mod lost;

@@ -1,4 +1,4 @@
-//! openraft's way from one replica of a group to another.
+//! openraft's transport between the replicas of a group.
 
 use std::future::Future;
 use std::io;
@@ -24,14 +24,13 @@ use crate::kind;
 use crate::link::{Frame, Purpose};
 use crate::peers::Peers;
 
-/// Messages with entries that may be on their way to a follower at a time.
+/// Maximum append requests in flight per follower.
 const PIPELINE: usize = 16;
 
-/// A follower that has not stored entries after this time is given up on for now. A disk may be slow, but not that
-/// slow.
+/// Timeout for a follower to persist entries, generous enough for a slow disk.
 const APPEND_TIME: Duration = Duration::from_secs(10);
 
-/// A copy must have arrived and be stored after this time.
+/// Timeout for transferring and persisting a snapshot.
 const COPY_TIME: Duration = Duration::from_secs(600);
 
 /// The links of one group.
@@ -63,12 +62,12 @@ impl<D: StateCopy> RaftNetworkFactory<Types> for Network<D> {
     }
 }
 
-/// The way to one replica.
+/// The client for one replica.
 pub(crate) struct Way<D> {
     peers: Peers,
     group: u16,
     to: u64,
-    /// Which connection entries take. Votes take that for control.
+    /// The connection used for entries. Votes use the control connection.
     purpose: Purpose,
     state: PhantomData<fn() -> D>,
 }
@@ -78,7 +77,7 @@ fn unreachable(problem: impl ToString) -> Unreachable<Types> {
 }
 
 impl<D> Way<D> {
-    /// Asks now, and waits when the result is awaited.
+    /// Sends the request immediately; the returned future waits for the response.
     fn ask<Q: Message, A: Message>(
         &self,
         (kind, purpose): (u8, Purpose),
@@ -91,7 +90,7 @@ impl<D> Way<D> {
         });
         async move {
             let answer = timeout(patience, asked.map_err(unreachable)?).await.map_err(unreachable)?;
-            let malformed = || io::Error::other("the node's answer has an unknown form");
+            let malformed = || io::Error::other("malformed response from the node");
             A::decode(answer.map_err(unreachable)?).ok_or_else(|| unreachable(malformed()))
         }
     }
@@ -123,7 +122,7 @@ impl<D: StateCopy> RaftNetworkV2<Types> for Way<D> {
         let answers = input.map(move |request| {
             let before = request.prev_log_id;
             let last = request.entries.last().map(|entry| entry.log_id).or(before);
-            // Asked here, so that the order is that of the requests.
+            // Sent here to preserve the order of the requests.
             let answer = way.ask((kind::APPEND, way.purpose), request, APPEND_TIME);
             async move {
                 let answer: AppendEntriesResponse<Types> = answer.await?;
@@ -135,7 +134,7 @@ impl<D: StateCopy> RaftNetworkV2<Types> for Way<D> {
                 Ok((answer.into_stream_result(before, last), is_whole))
             }
         });
-        // What follows a failure has failed, too.
+        // Every request after a failed one counts as failed too.
         let until_failure = stream::unfold(Some(answers.buffered(PIPELINE)), |answers| async move {
             let mut answers = answers?;
             match answers.next().await? {
@@ -181,10 +180,10 @@ impl<D: StateCopy> RaftNetworkV2<Types> for Way<D> {
         let way = copies::Way { peers: peers.clone(), group: *group, to: *to };
         let send = async {
             if !peers.can_ask(*to, D::PURPOSE) {
-                // It may be away for long, and needs a copy as of when it is back.
+                // The node may be down for a long time, and needs a fresh snapshot when it returns.
                 drop(snapshot);
                 peers.wait_for(*to, D::PURPOSE).await;
-                return Err(unreachable("the node was not connected when the copy was made"));
+                return Err(unreachable("the node was not connected when the snapshot was taken"));
             }
             let (state, _kept) = snapshot.snapshot.send(&way).await.map_err(unreachable)?;
             let copy = Copy { vote, meta: snapshot.meta, state };

@@ -1,4 +1,4 @@
-//! Answers what other replicas ask those of this node.
+//! Serves Raft requests from other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use crate::kind;
 use crate::link::Frame;
 use crate::peers::{Answer, Service};
 
-/// The replicas of this node that others can ask, by group. Clones share them.
+/// This node's replicas that accept requests, by group. Clones share the map.
 #[derive(Clone, Default)]
 pub(crate) struct Groups(Arc<RwLock<BTreeMap<u16, Replica>>>);
 
 type Replica = Arc<dyn Fn(u64, Frame) -> Answer + Send + Sync>;
 
-/// Kinds of questions whose frames say for which group they are.
+/// Request kinds whose frames carry a group number.
 pub(crate) const KINDS: [u8; 9] = [
     kind::PRE_VOTE,
     kind::VOTE,
@@ -38,8 +38,8 @@ pub(crate) const KINDS: [u8; 9] = [
 ];
 
 impl Groups {
-    /// Makes a replica known, with which the group's others can speak from then on. `lost` notes which of them have
-    /// lost records.
+    /// Registers a replica, so that it receives requests from the rest of its group. `lost` tracks the replicas that
+    /// have lost records.
     pub(crate) fn add<M, A>(&self, group: u16, raft: Raft<Types, M>, arrivals: A, lost: Lost)
     where
         M: RaftStateMachine<Types, SnapshotData: StateCopy<Arrivals = A>>,
@@ -68,7 +68,7 @@ impl Service for Groups {
     }
 }
 
-/// How many entries, counted from index 0, every replica has; `None` when this one does not lead them.
+/// How many entries, counted from index 0, every replica has; `None` when this replica is not the leader.
 pub(crate) fn floor<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>) -> Option<u64> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
@@ -76,13 +76,13 @@ pub(crate) fn floor<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>) -> Option
     metrics.replication.as_ref()?.values().map(has).min()
 }
 
-/// The last entry that is committed; `None` when this replica does not lead the others, or not for sure.
+/// Returns the last committed entry; `None` unless this replica is certain to be the leader.
 pub(crate) async fn committed<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>) -> Option<u64> {
     let (read, _) = raft.get_read_log_id(ReadPolicy::LeaseRead).await.ok()?;
     Some(read.index())
 }
 
-/// `None` when the replica has ended, or the question has an unknown form.
+/// Serves a request; `None` if the replica has stopped or the request is malformed.
 async fn answer<M, A>(raft: Raft<Types, M>, arrivals: A, Frame { kind, body, .. }: Frame) -> Option<Bytes>
 where
     M: RaftStateMachine<Types, SnapshotData: StateCopy<Arrivals = A>>,

@@ -1,4 +1,4 @@
-//! Messages between replicas: what was encoded is read back, and nothing else is taken for a message.
+//! Raft messages round-trip, and malformed input is rejected.
 
 use bytes::Bytes;
 use openraft::raft::{
@@ -28,8 +28,8 @@ fn id() -> impl Strategy<Value = Option<LogIdOf<Types>>> {
 fn check<M: Message>(message: M, same: impl Fn(M) -> bool) {
     let bytes = message.encode().unwrap();
     assert!(same(M::decode(bytes.clone()).unwrap()));
-    assert!(M::decode(bytes.slice(..bytes.len() - 1)).is_none(), "a message without its end");
-    assert!(M::decode([&bytes[..], b"x"].concat().into()).is_none(), "a message with something after it");
+    assert!(M::decode(bytes.slice(..bytes.len() - 1)).is_none(), "a truncated message");
+    assert!(M::decode([&bytes[..], b"x"].concat().into()).is_none(), "a message with trailing bytes");
 }
 
 proptest! {
@@ -78,7 +78,7 @@ proptest! {
     }
 
     #[test]
-    fn copies_are_read_back((vote, last, since) in (vote(), id(), id()), state in any::<Vec<u8>>()) {
+    fn snapshots_are_read_back((vote, last, since) in (vote(), id(), id()), state in any::<Vec<u8>>()) {
         let members = Membership::new_with_defaults(vec![[1, 2].into()], [1, 2, 3]);
         let last_membership = StoredMembership::new(since, members);
         let meta = SnapshotMetaOf::<Types> { last_log_id: last, last_membership };

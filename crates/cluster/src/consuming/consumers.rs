@@ -1,4 +1,4 @@
-//! The consumers of a node whose queues another node leads, and the messages that they have.
+//! A node's consumers of queues led by another node, and the messages they hold.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,32 +15,33 @@ use super::reading::Reading;
 use super::{Credit, Deliveries, Notices, Ranges, Request, Requests, Settlement, WINDOW_BYTES};
 use crate::lanes::Epoch;
 
-/// Requests of one frame, and ranges of one request that says what is held. Tests want connections to break in between.
+/// Maximum requests per frame, and ranges per hold request. Small in tests, so that connections can break between
+/// frames.
 const REQUESTS_MAX: usize = if cfg!(test) { 3 } else { 1024 };
 const RANGES_MAX: usize = REQUESTS_MAX;
 
-/// Consumers of this node in queues that another one leads.
+/// This node's consumers of queues led by another node.
 #[derive(Default, Debug)]
 pub struct Consumers {
-    /// The newest that a leader has announced.
+    /// The newest epoch announced by a leader.
     epoch: Epoch,
     is_connected: bool,
     consumers: BTreeMap<ConsumerId, Consumer>,
-    /// What clients have and have not settled.
+    /// Messages delivered to clients and not yet settled.
     held: Held,
-    /// Settlements without an answer, the oldest first.
+    /// Unconfirmed settlements, oldest first.
     settled: VecDeque<Settled>,
-    /// How many were answered.
+    /// Number of confirmed settlements.
     answered: u64,
     /// How many of `settled` were sent over this connection.
     sent: usize,
-    /// What the leader must hear of `held` before anything else.
+    /// Hold requests for `held`, sent before anything else.
     holds: VecDeque<Request>,
-    /// Whether it does not know yet that this is all.
+    /// Whether [`Request::Held`] still has to be sent.
     is_holding: bool,
     /// Consumers to be attached or detached.
     changes: VecDeque<Request>,
-    /// Consumers that may get more.
+    /// Consumers whose credit may need renewing.
     creditors: BTreeSet<ConsumerId>,
 }
 
@@ -50,12 +51,12 @@ struct Consumer {
     arguments: Bytes,
     /// Present if it reads a stream.
     reading: Option<Box<Reading>>,
-    /// Whether its queue has accepted it once.
+    /// Whether its queue has ever accepted the consumer.
     is_accepted: bool,
-    /// Messages that it would take, beyond those that it took.
+    /// How many more messages the consumer can take.
     wanted: u32,
     arrived: VecDeque<Run>,
-    /// Counted since it was attached over this connection: what arrived, what its client took, and how much may arrive.
+    /// Counted since the consumer was attached on this connection: received, taken by the client, and granted.
     received: Credit,
     taken: Credit,
     granted: Credit,
@@ -66,11 +67,11 @@ struct Settled {
     queue: QueueId,
     ranges: Ranges,
     how: Settlement,
-    /// Whether a leader may know it.
+    /// Whether a leader may have received the settlement.
     was_sent: bool,
 }
 
-/// Something that a consumer's session must know.
+/// A notification for a consumer's session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     /// The queue has accepted the consumer.
@@ -79,7 +80,7 @@ pub enum Event {
     Ended(ConsumerId, Bytes),
 }
 
-/// Why a connection must be closed: the peer does not keep to the protocol.
+/// A protocol violation by the peer. The connection must be closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ConsumerError {
     /// Messages without credit.
@@ -88,29 +89,28 @@ pub enum ConsumerError {
     Overrun {
         /// The consumer.
         consumer: ConsumerId,
-        /// How much it may get since it was attached.
+        /// The credit granted since the consumer was attached.
         expected: Credit,
-        /// How much it got.
+        /// The amount received.
         got: Credit,
     },
-    /// An answer for a settlement that there was not.
-    #[error("settlement {got} was answered, expected at most {expected}")]
+    /// A confirmation of a settlement that was never made.
+    #[error("settlement {got} was confirmed, expected at most {expected}")]
     NeverSettled {
-        /// The last one.
+        /// The number of the last settlement.
         expected: u64,
-        /// The number in the answer.
+        /// The number in the confirmation.
         got: u64,
     },
 }
 
 impl Consumers {
-    /// Begins to consume. The leader attaches the consumer now or when there is one, and then there is an [`Event`]. It
-    /// gets nothing before [`Self::want`].
+    /// Adds a consumer. An [`Event`] follows once a leader has attached it. Nothing is delivered before [`Self::want`].
     pub fn attach(&mut self, id: ConsumerId, queue: QueueId, arguments: Bytes) {
         self.add(id, queue, arguments, None);
     }
 
-    /// The same for a reader of a stream, of which other readers get the same messages.
+    /// Like [`Self::attach`], for a stream reader, which shares its messages with other readers.
     pub fn attach_reader(&mut self, id: ConsumerId, queue: QueueId, arguments: Bytes, is_named: bool) {
         self.add(id, queue, arguments, Some(Box::new(Reading { is_named, ..Reading::default() })));
     }
@@ -132,7 +132,7 @@ impl Consumers {
         self.change(Request::Attach { consumer: id, queue, arguments });
     }
 
-    /// Ceases to consume. Messages that the client has stay with it.
+    /// Removes a consumer. Its client keeps the messages already delivered.
     pub fn detach(&mut self, id: ConsumerId) {
         if let Some(consumer) = self.consumers.remove(&id) {
             self.release(consumer.queue, &consumer.untaken());
@@ -140,15 +140,15 @@ impl Consumers {
         }
     }
 
-    /// Without a leader nothing is noted: it will hear of all consumers.
+    /// Queues a request if connected. Otherwise it is not needed: all consumers are announced to the next leader.
     fn change(&mut self, request: Request) {
         if self.is_connected {
             self.changes.push_back(request);
         }
     }
 
-    /// How many messages a consumer would take now, beyond those that it took; [`u32::MAX`] for any number. If it is
-    /// less than before, what is on its way still arrives, and waits here.
+    /// Sets how many more messages a consumer can take; [`u32::MAX`] for unlimited. If the number shrinks, messages in
+    /// flight still arrive and are buffered here.
     pub fn want(&mut self, id: ConsumerId, messages: u32) {
         if let Some(consumer) = self.consumers.get_mut(&id) {
             consumer.wanted = messages;
@@ -156,8 +156,8 @@ impl Consumers {
         }
     }
 
-    /// Takes messages that have arrived for a consumer, appending to `runs`, and reduces what it wants. With `settle`
-    /// they are acknowledged at once, otherwise the client has them until they are settled. Returns whether more have
+    /// Takes messages that have arrived for a consumer, appending to `runs`, and reduces its demand. With `settle` they
+    /// are acknowledged at once, otherwise the client holds them until they are settled. Returns whether more have
     /// arrived.
     pub fn take(&mut self, id: ConsumerId, mut limits: Limits, settle: bool, runs: &mut Vec<Run>) -> bool {
         let Some(consumer) = self.consumers.get_mut(&id) else { return false };
@@ -193,18 +193,18 @@ impl Consumers {
         has_more
     }
 
-    /// Acknowledges messages that nobody has, because their client had them at another node.
+    /// Acknowledges messages that no client holds, because they were delivered to the client on another node.
     pub fn remove(&mut self, queue: QueueId, ranges: &[(Seq, Seq)]) {
         self.held.add(queue, ranges);
         self.settle(queue, ranges, Settlement::Acknowledged);
     }
 
-    /// How many settlements there were, and how many of them are answered.
+    /// Returns the number of settlements made and the number confirmed.
     pub fn settlements(&self) -> (u64, u64) {
         (self.answered + self.settled.len() as u64, self.answered)
     }
 
-    /// Settles those of some messages that clients of this node have.
+    /// Settles the given messages, as far as clients of this node hold them.
     pub fn settle(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], how: Settlement) {
         let ranges = self.held.take(queue, ranges);
         if !ranges.is_empty() {
@@ -212,7 +212,7 @@ impl Consumers {
         }
     }
 
-    /// A reader whose offset is stored has settled messages.
+    /// Settles messages for a reader whose offset is stored.
     pub fn settle_read(&mut self, id: ConsumerId, ranges: &[(Seq, Seq)], how: Settlement) {
         let consumer = self.consumers.get_mut(&id);
         let Some(reading) = consumer.and_then(|consumer| consumer.reading.as_deref_mut()) else { return };
@@ -223,8 +223,7 @@ impl Consumers {
         self.change(Request::Read { consumer: id, ranges: ranges.into(), how });
     }
 
-    /// What to send next over the connection that the last welcome came by. Call it until there is none, after each
-    /// change.
+    /// Returns the next requests for the current connection. After each change, call until it returns `None`.
     pub fn next_requests(&mut self) -> Option<Requests> {
         if !self.is_connected {
             return None;
@@ -233,8 +232,8 @@ impl Consumers {
         (!requests.is_empty()).then_some(Requests { epoch: self.epoch, requests })
     }
 
-    /// What clients hold comes first, and what they have settled before the leader requeues the rest. It delivers
-    /// nothing before it knows their consumers: of some, only one may be active.
+    /// Returns the next request. Holds and settlements come first, before the leader requeues the rest. The leader
+    /// delivers nothing until it knows all consumers, because a queue may allow only one active consumer.
     fn next_request(&mut self) -> Option<Request> {
         if let Some(hold) = self.holds.pop_front() {
             return Some(hold);
@@ -263,14 +262,15 @@ impl Consumers {
         None
     }
 
-    /// A leader has begun to lead, or is connected again: `epoch` is that of its welcome.
+    /// Handles a welcome from a new or reconnected leader.
     pub fn welcome(&mut self, epoch: Epoch) {
         if epoch <= self.epoch {
             return;
         }
         self.disconnect();
         if epoch.term != self.epoch.term {
-            // They may have been counted as attempts already. What nobody holds is ready in the new leader's queue.
+            // These may already have counted as attempts. Messages that no client holds are ready in the new leader's
+            // queue.
             let was_requeued =
                 |settled: &&mut Settled| settled.was_sent && matches!(settled.how, Settlement::Requeued(_));
             self.settled.iter_mut().filter(was_requeued).for_each(|settled| settled.ranges = Arc::default());
@@ -292,7 +292,7 @@ impl Consumers {
         }
     }
 
-    /// The connection that the last welcome came by has ended. What no client took yet is delivered again, maybe
+    /// Handles the loss of the current connection. Messages that no client has taken are redelivered, possibly
     /// elsewhere.
     pub fn disconnect(&mut self) {
         self.is_connected = false;
@@ -303,8 +303,8 @@ impl Consumers {
         }
     }
 
-    /// Messages arrive. Returns the consumer that can take them; none if they came over an older connection, or too
-    /// late.
+    /// Receives deliveries. Returns the consumer that can take them; `None` if they came over an older connection or
+    /// too late.
     ///
     /// # Errors
     /// The connection cannot be used.
@@ -332,7 +332,7 @@ impl Consumers {
         Ok(Some(id))
     }
 
-    /// Takes what else the leader says, and appends what sessions must know.
+    /// Handles the leader's notices, appending events for sessions.
     ///
     /// # Errors
     /// The connection cannot be used.
@@ -341,7 +341,7 @@ impl Consumers {
             return Ok(());
         }
         let answered = notices.settled.saturating_sub(self.answered);
-        // The leader may know some from an older connection that were not repeated yet.
+        // The leader may confirm settlements from an older connection that have not been resent yet.
         let last = self.answered + self.settled.len() as u64;
         if notices.settled > last {
             return Err(ConsumerError::NeverSettled { expected: last, got: notices.settled });
@@ -379,7 +379,7 @@ impl Consumers {
 }
 
 impl Consumer {
-    /// What a leader must know of it.
+    /// Returns the arguments to send to the leader.
     fn terms(&self) -> Bytes {
         match &self.reading {
             Some(reading) => reading.terms(&self.arguments),
@@ -387,7 +387,7 @@ impl Consumer {
         }
     }
 
-    /// The messages that its client did not take, and that nobody else gets.
+    /// Returns the buffered messages that the client has not taken; none for a stream reader.
     fn untaken(&self) -> Vec<(Seq, Seq)> {
         self.arrived
             .iter()
@@ -396,7 +396,7 @@ impl Consumer {
             .collect()
     }
 
-    /// Raises what may arrive, if that is worth a request.
+    /// Grants more credit, if the increase is worth a request.
     fn renew(&mut self) -> Option<Credit> {
         let messages = match self.wanted {
             u32::MAX => u64::MAX,
@@ -412,7 +412,7 @@ impl Consumer {
     }
 }
 
-/// Messages in memory of their own: the frame's is the connection's.
+/// Copies the messages out of the frame, whose memory belongs to the connection.
 fn runs_of(deliveries: &Deliveries) -> impl Iterator<Item = Run> {
     let bytes = deliveries.runs.iter().map(|run| run.records.len()).sum();
     let mut builder = ChunkBuilder::with_capacity(bytes);

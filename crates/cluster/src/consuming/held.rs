@@ -1,4 +1,4 @@
-//! Messages that clients of a node have, by queue.
+//! Messages that clients of a node hold, by queue.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ impl Held {
         missing.iter().for_each(|&(first, last)| held.insert(first, last));
     }
 
-    /// Those of some messages that are not there.
+    /// Returns the given messages that are not held.
     pub(super) fn missing(&self, queue: QueueId, ranges: &[(Seq, Seq)]) -> Vec<(Seq, Seq)> {
         let Some(held) = self.queues.get(&queue) else { return ranges.to_vec() };
         let mut missing = Vec::new();
@@ -33,7 +33,7 @@ impl Held {
         missing
     }
 
-    /// Removes those of some messages that are there, and returns them.
+    /// Removes and returns the given messages that are held.
     pub(super) fn take(&mut self, queue: QueueId, ranges: &[(Seq, Seq)]) -> Vec<(Seq, Seq)> {
         let Some(held) = self.queues.get_mut(&queue) else { return Vec::new() };
         let mut taken = Vec::new();
@@ -47,7 +47,7 @@ impl Held {
         taken
     }
 
-    /// All of them.
+    /// Iterates over all held messages.
     pub(super) fn iter(&self) -> impl Iterator<Item = (QueueId, Vec<(Seq, Seq)>)> + '_ {
         self.queues.iter().map(|(&queue, held)| (queue, held.iter().collect()))
     }
@@ -69,7 +69,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_set(changes in prop::collection::vec((any::<bool>(), 0..30u64, 0..9u64), 0..20)) {
+        fn held_is_a_set(changes in prop::collection::vec((any::<bool>(), 0..30u64, 0..9u64), 0..20)) {
             let (mut held, mut expected) = (Held::default(), BTreeSet::new());
             for (adds, first, more) in changes {
                 let ranges = [(first, first + more)];

@@ -1,4 +1,4 @@
-//! What the leader of a group's queues knows of consumers on other nodes.
+//! The leader's state for consumers on other nodes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,18 +12,18 @@ use super::held::Held;
 use super::{Credit, Delivered, Deliveries, Notices, Request, Requests, Settlement};
 use crate::lanes::{Epoch, bytes_of};
 
-/// What a leader must know of a consumer that its queue has accepted.
+/// Details of a consumer that its queue has accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Attached {
     /// Whether it reads a stream: others get its messages, too, and none of them is requeued.
     pub is_reader: bool,
-    /// The number of the message with which such a one begins, if that is known.
+    /// The reader's first message, if known.
     pub begins_at: Option<Seq>,
 }
 
 /// The queues that this node leads.
 pub trait Queues {
-    /// Adds a consumer to its queue. It can take when it is [served](Self::serve).
+    /// Adds a consumer to its queue. It can take messages once it is [served](Self::serve).
     ///
     /// # Errors
     /// The queue refuses it, for a reason that the broker encodes.
@@ -38,24 +38,25 @@ pub trait Queues {
     /// Removes a consumer.
     fn detach(&mut self, node: u64, consumer: ConsumerId, queue: QueueId);
 
-    /// A consumer can take messages: [`Leader::limits`] says how many.
+    /// Signals that a consumer can take messages; [`Leader::limits`] returns how many.
     fn serve(&mut self, node: u64, consumer: ConsumerId, queue: QueueId);
 
-    /// Has those of some messages unacknowledged that are ready, because a client has them, and returns them.
+    /// Marks the given messages as unacknowledged where they are ready, because a client holds them. Returns the
+    /// messages marked.
     fn claim(&mut self, queue: QueueId, ranges: &[(Seq, Seq)]) -> Vec<(Seq, Seq)>;
 
     /// Settles messages that are unacknowledged.
     fn settle(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], how: Settlement);
 
-    /// A reader whose offset is stored has settled messages.
+    /// Settles messages for a reader whose offset is stored.
     fn read(&mut self, node: u64, consumer: ConsumerId, ranges: &[(Seq, Seq)], how: Settlement);
 }
 
-/// What the leader of queues knows of consumers on other nodes. A follower has an empty one.
+/// The leader's state for consumers on other nodes. Empty on a follower.
 #[derive(Default, Debug)]
 pub struct Leader {
     nodes: BTreeMap<u64, Node>,
-    /// Nodes that have not said yet what their clients hold.
+    /// Nodes that have not yet reported the messages their clients hold.
     awaited: BTreeSet<u64>,
 }
 
@@ -65,13 +66,13 @@ struct Node {
     epoch: Epoch,
     consumers: BTreeMap<ConsumerId, Consumer>,
     held: Held,
-    /// What it has said that it holds, until it has said all.
+    /// The holds reported so far, until the report is complete.
     claimed: Option<Held>,
     /// The last settlement that was made.
     settled: u64,
     /// Positions in the group's log, and the last settlement before each.
     proposed: VecDeque<(u64, u64)>,
-    /// What it must hear next.
+    /// Notices not yet sent to the node.
     notices: Notices,
     has_news: bool,
 }
@@ -81,7 +82,7 @@ struct Consumer {
     queue: QueueId,
     is_reader: bool,
     credit: Credit,
-    /// What it has got.
+    /// The amount delivered so far.
     sent: Credit,
 }
 
@@ -96,12 +97,12 @@ impl Leader {
         self.awaited.is_empty()
     }
 
-    /// Delivers messages although some nodes have not said what they hold.
+    /// Starts delivering even though some nodes have not reported their holds.
     pub fn open(&mut self) {
         self.awaited.clear();
     }
 
-    /// A node is connected again, and was welcomed with this epoch. Its consumers begin anew.
+    /// Registers a reconnected node, welcomed with this epoch. Its consumers must attach again.
     pub fn welcome(&mut self, node: u64, boot: u32, epoch: Epoch, queues: &mut impl Queues) {
         if self.nodes.get(&node).is_some_and(|known| known.boot != boot) {
             self.lose(node, queues);
@@ -116,7 +117,7 @@ impl Leader {
         known.has_news = known.notices.settled > 0;
     }
 
-    /// The connection to a node has ended. Its clients keep what they hold.
+    /// Handles the loss of a node's connection. Its clients keep the messages they hold.
     pub fn disconnect(&mut self, node: u64, queues: &mut impl Queues) {
         let known = self.nodes.get_mut(&node);
         for (id, consumer) in known.map(|known| std::mem::take(&mut known.consumers)).unwrap_or_default() {
@@ -124,11 +125,11 @@ impl Leader {
         }
     }
 
-    /// A node has died, or was away for too long: what its clients held is requeued.
+    /// Requeues the messages held by a node that has died or been unreachable for too long.
     pub fn lose(&mut self, node: u64, queues: &mut impl Queues) {
         self.disconnect(node, queues);
         self.awaited.remove(&node);
-        // What it has settled is remembered: it may return.
+        // Its settlements are remembered in case the node returns.
         let Some(lost) = self.nodes.get_mut(&node) else { return };
         lost.forget_claims();
         for (queue, ranges) in std::mem::take(&mut lost.held).iter() {
@@ -136,7 +137,7 @@ impl Leader {
         }
     }
 
-    /// A consumer of a node has a queue for itself from now on: what others hold of it is requeued.
+    /// Gives a node's consumer sole use of a queue: messages held by other nodes are requeued.
     pub fn take_over(&mut self, queue: QueueId, node: u64, queues: &mut impl Queues) {
         for (_, other) in self.nodes.iter_mut().filter(|(other, _)| **other != node) {
             let mut ranges = other.held.take(queue, &[(0, Seq::MAX)]);
@@ -148,7 +149,7 @@ impl Leader {
         }
     }
 
-    /// Does what a node wants. Requests that came over an older connection are dropped.
+    /// Handles a node's requests. Requests that came over an older connection are dropped.
     pub fn receive(&mut self, node: u64, requests: Requests, queues: &mut impl Queues) {
         let Some(known) = self.nodes.get_mut(&node).filter(|known| known.epoch == requests.epoch) else {
             return;
@@ -198,7 +199,7 @@ impl Leader {
         }
     }
 
-    /// How much a consumer can take now; none if it must wait until it is served.
+    /// Returns how much a consumer can take now; `None` if it must wait until it is served.
     pub fn limits(&self, node: u64, consumer: ConsumerId) -> Option<Limits> {
         let Consumer { credit, sent, .. } = self.nodes.get(&node)?.consumers.get(&consumer)?;
         let messages = credit.messages.saturating_sub(sent.messages).min(u32::MAX.into()) as u32;
@@ -221,7 +222,7 @@ impl Leader {
         Some(Deliveries { epoch: *epoch, consumer, queue: known.queue, runs })
     }
 
-    /// A queue ends a consumer: it was deleted, or moved.
+    /// Cancels a consumer because its queue was deleted or moved.
     pub fn end(&mut self, node: u64, consumer: ConsumerId, reason: Bytes) {
         if let Some(node) = self.nodes.get_mut(&node)
             && node.consumers.remove(&consumer).is_some()
@@ -231,7 +232,7 @@ impl Leader {
         }
     }
 
-    /// What nodes have settled so far is in the group's log before this position.
+    /// Records that all settlements so far are in the group's log before this position.
     pub fn propose(&mut self, position: u64) {
         for node in self.nodes.values_mut() {
             if node.settled > node.proposed.back().map_or(node.notices.settled, |&(_, settled)| settled) {
@@ -240,7 +241,7 @@ impl Leader {
         }
     }
 
-    /// The group's log is applied up to this position.
+    /// Records that the group's log is applied up to this position.
     pub fn apply(&mut self, position: u64) {
         for node in self.nodes.values_mut() {
             while let Some((_, settled)) = node.proposed.pop_front_if(|(proposed, _)| *proposed <= position) {
@@ -250,7 +251,7 @@ impl Leader {
         }
     }
 
-    /// What nodes are to be told since the last call.
+    /// Returns the notices accumulated for each node since the last call.
     pub fn notices(&mut self) -> Vec<(u64, Notices)> {
         let mut news = Vec::new();
         for (&id, Node { notices, has_news, .. }) in &mut self.nodes {
@@ -278,7 +279,7 @@ impl Node {
         }
     }
 
-    /// Clients of the node have these messages. A new leader delivers them to nobody else.
+    /// Records that clients of the node hold these messages, so that a new leader does not deliver them elsewhere.
     fn hold(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], queues: &mut impl Queues) {
         let missing = self.held.missing(queue, ranges);
         if !missing.is_empty() {
@@ -290,14 +291,14 @@ impl Node {
         }
     }
 
-    /// Takes back what it has said before the connection broke.
+    /// Discards an incomplete report of holds after the connection broke.
     fn forget_claims(&mut self) {
         for (queue, ranges) in self.claimed.take().iter().flat_map(Held::iter) {
             self.held.add(queue, &ranges);
         }
     }
 
-    /// Deliveries that the node does not have were lost on the way.
+    /// Requeues deliveries that the node has not reported as held: they were lost in transit.
     fn requeue_lost(&mut self, queues: &mut impl Queues) {
         let Some(claimed) = self.claimed.take() else { return };
         for (queue, ranges) in std::mem::replace(&mut self.held, claimed).iter() {
@@ -306,7 +307,7 @@ impl Node {
     }
 
     fn settle(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], how: Settlement, queues: &mut impl Queues) {
-        // A new leader was not told of them, because they were settled already.
+        // A new leader has no holds for these messages, because they were already settled.
         let mut known = self.claimed.as_mut().map(|claimed| claimed.take(queue, ranges)).unwrap_or_default();
         known.extend(self.held.take(queue, ranges));
         let mut there = Held::default();
@@ -322,7 +323,7 @@ impl Node {
     }
 }
 
-/// A run by reference.
+/// Converts a run without copying its records.
 fn delivered(run: &Run) -> Delivered {
     let bytes: usize = run.records().map(|(_, record)| record.len()).sum();
     let start = run.offset as usize;

@@ -9,20 +9,20 @@
 //!    <------------------------------------ Notices       notices(): settled, when the entry is applied
 //! ```
 //!
-//! * The leader's queue treats such a consumer as one of its own. It delivers within the consumer's credit: what the
-//!   client's prefetch leaves, and never more than [`WINDOW_BYTES`] ahead of the client.
-//! * Both sides know which messages the node *holds*: its clients have them, and have not settled them. After a break
-//!   the node says so again. It keeps what it holds, and repeats settlements without an answer. The leader requeues
-//!   what was lost on the way.
-//! * A new leader knows of no deliveries. It delivers nothing until all connected nodes have said what they hold, or
-//!   until its owner [opens](Leader::open) the queues, because a node may never return. A message that is delivered
-//!   again then is marked as redelivered, by its queue.
-//! * Readers of streams hold nothing: others get the same messages. Their node says where they go on
+//! * The leader's queue treats a remote consumer like a local one. It delivers within the consumer's credit: the
+//!   client's remaining prefetch, and never more than [`WINDOW_BYTES`] ahead of the client.
+//! * Both sides track the messages that the node *holds*: delivered to its clients and not yet settled. After a
+//!   reconnect the node reports them again, keeps them, and resends unconfirmed settlements. The leader requeues
+//!   deliveries lost in transit.
+//! * A new leader knows of no deliveries. It delivers nothing until all connected nodes have reported their holds, or
+//!   until its owner [opens](Leader::open) the queues, because a node may never return. The queue marks any message
+//!   delivered again as redelivered.
+//! * Stream readers hold nothing, since other readers get the same messages. Their node reports where they resume
 //!   ([`read_progress`]).
-//! * A message that was requeued just before a leader change may have been counted as an attempt or not; it is not
-//!   counted twice, so none is dead-lettered too early.
+//! * A requeue just before a leader change may or may not count as an attempt. It never counts twice, so no message is
+//!   dead-lettered too early.
 //!
-//! Both sides are data: they know no socket, clock or thread.
+//! Both sides are pure state machines, without sockets, clocks or threads.
 
 mod consumers;
 mod frames;
@@ -43,19 +43,19 @@ pub use frames::{ConsumingFrame, Credit, Delivered, Deliveries, Notices, Request
 pub use leader::{Attached, Leader, Queues};
 pub use reading::read_progress;
 
-/// Bytes of messages that a consumer may have on the way to it and waiting at its node.
+/// Maximum bytes of messages per consumer that are in flight or buffered on its node.
 pub const WINDOW_BYTES: u64 = 512 << 10;
 
 /// Inclusive ranges of messages' numbers.
 pub type Ranges = Arc<[(Seq, Seq)]>;
 
-/// What becomes of messages that a client had.
+/// The outcome for delivered messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Settlement {
     /// They are acknowledged.
     Acknowledged,
-    /// They are not wanted, for this reason.
+    /// They are rejected, for this reason.
     Rejected(Reason),
-    /// They go back to their queue.
+    /// They are requeued.
     Requeued(Return),
 }

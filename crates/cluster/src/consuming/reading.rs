@@ -1,12 +1,11 @@
-//! Readers of streams: their messages belong to nobody, so a leader that loses a reader requeues nothing. It only has
-//! to know where the reader goes on, which the node says when it attaches the reader: its progress follows the
-//! arguments.
+//! Stream readers do not own their messages, so a leader that loses a reader requeues nothing. It only needs the resume
+//! position, which the node appends to the arguments when it attaches the reader.
 //!
 //! ```text
 //! progress: next message u64 | oldest returned message u64 | ranges that are not settled, as in `frames` |
 //! ```
 //!
-//! A number that there is not is the highest one.
+//! An absent number is encoded as the maximum value.
 
 use bytes::{Buf, BufMut, Bytes};
 use posthouse_model::ids::Seq;
@@ -26,7 +25,7 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    /// Its arguments for a leader that does not know it.
+    /// Returns the reader's arguments followed by its progress, for a leader that does not know it.
     pub(super) fn terms(&self, arguments: &Bytes) -> Bytes {
         let mut terms = arguments.to_vec();
         terms.put_u64_le(self.progress.next.unwrap_or(NONE));
@@ -36,10 +35,10 @@ impl Reading {
     }
 }
 
-/// Reads a reader's progress, which is what is left of its arguments.
+/// Decodes a reader's progress from the rest of its arguments.
 ///
 /// # Errors
-/// The bytes have another form.
+/// The bytes are malformed.
 pub fn read_progress(mut from: Bytes) -> Result<Progress, Malformed> {
     let mut number = || Ok::<_, Malformed>(Some(from.try_get_u64_le()?).filter(|number| *number != NONE));
     let mut progress = Progress { next: number()?, returned: number()?, ..Progress::default() };

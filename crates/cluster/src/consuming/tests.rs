@@ -17,7 +17,7 @@ const NODE: u64 = 7;
 const QUEUE: QueueId = QueueId(1);
 const ALL: Limits = Limits { messages: u32::MAX, bytes: usize::MAX };
 
-/// What a leader does to its queues.
+/// Records the leader's calls to its queues.
 #[derive(Default)]
 struct Log {
     /// Messages that are ready.
@@ -25,7 +25,7 @@ struct Log {
     settled: Vec<(Seq, Seq, Settlement)>,
     served: Vec<ConsumerId>,
     detached: Vec<ConsumerId>,
-    /// What nodes have said of readers.
+    /// Reader progress reported by nodes.
     readers: Vec<Progress>,
     /// Where other readers begin.
     end: Seq,
@@ -136,13 +136,13 @@ fn run(first_seq: Seq, count: u32, body_bytes: usize) -> Run {
 const LOST: Settlement = Settlement::Requeued(Return::Released);
 
 #[test]
-fn what_a_client_held_at_another_node_is_requeued_when_it_is_taken_over() {
+fn takeover_requeues_messages_held_on_another_node() {
     const OTHER: u64 = 8;
     let mut pair = Pair::new(5);
     let deliveries = pair.deliver(0, 3);
     assert_eq!(pair.node.receive(&deliveries), Ok(Some(1)));
     pair.leader.take_over(QUEUE, NODE, &mut pair.queues);
-    assert_eq!(pair.queues.settled, [], "it is the one that takes over");
+    assert_eq!(pair.queues.settled, [], "the new owner keeps its messages");
     pair.leader.take_over(QUEUE, OTHER, &mut pair.queues);
     assert_eq!(pair.queues.settled, [(0, 2, LOST)]);
 }
@@ -159,7 +159,7 @@ fn message_that_the_client_had_elsewhere_is_removed_without_a_delivery() {
 }
 
 #[test]
-fn consumer_gets_what_it_wants_and_no_more() {
+fn consumer_never_exceeds_its_credit() {
     let mut pair = Pair::new(5);
     assert_eq!(pair.queues.served, [1]);
     assert_eq!(pair.leader.limits(NODE, 1).unwrap().messages, 5);
@@ -178,7 +178,7 @@ fn consumer_gets_what_it_wants_and_no_more() {
     pair.exchange();
     assert_eq!(pair.queues.settled, [(0, 2, Settlement::Acknowledged)]);
     assert_eq!(pair.leader.limits(NODE, 1).unwrap().messages, 3);
-    // A leader that sends more is not listened to.
+    // A leader that exceeds the credit is rejected.
     let (enough, more) = (pair.deliver(5, 3), pair.deliver(8, 1));
     assert_eq!(pair.node.receive(&enough), Ok(Some(1)));
     let error = pair.node.receive(&more).unwrap_err().to_string();
@@ -200,7 +200,7 @@ fn consumer_without_prefetch_gets_a_window_of_bytes() {
 }
 
 #[test]
-fn new_leader_waits_to_hear_what_clients_hold() {
+fn new_leader_waits_for_nodes_to_report_held_messages() {
     let mut pair = Pair::new(10);
     let deliveries = pair.deliver(0, 6);
     pair.node.receive(&deliveries).unwrap();
@@ -223,7 +223,7 @@ fn new_leader_waits_to_hear_what_clients_hold() {
 }
 
 #[test]
-fn what_was_lost_on_the_way_is_requeued() {
+fn deliveries_lost_in_transit_are_requeued() {
     let mut pair = Pair::new(10);
     let deliveries = pair.deliver(0, 2);
     pair.node.receive(&deliveries).unwrap();
@@ -232,7 +232,7 @@ fn what_was_lost_on_the_way_is_requeued() {
     pair.connect();
     assert_eq!(pair.node.receive(&late), Ok(None), "it came over the older connection");
     assert_eq!(pair.take(), []);
-    // This connection breaks before the node has said everything.
+    // This connection breaks before the node has reported all holds.
     let first = pair.node.next_requests().unwrap();
     let is_hold = |request: &&Request| matches!(request, Request::Hold { .. });
     let holds = first.requests.iter().filter(is_hold).cloned().collect();
@@ -241,7 +241,7 @@ fn what_was_lost_on_the_way_is_requeued() {
     pair.connect();
     pair.exchange();
     assert_eq!(pair.queues.settled, [(2, 3, LOST)]);
-    // What is still held is requeued when the node dies.
+    // Messages still held are requeued when the node dies.
     pair.leader.lose(NODE, &mut pair.queues);
     assert_eq!(pair.queues.settled[1..], [(0, 1, Settlement::Requeued(Return::Failed))]);
 }
@@ -258,7 +258,7 @@ fn settlements_may_be_answered_before_they_are_repeated() {
     }
     pair.connect();
     let first = pair.node.next_requests().unwrap();
-    assert!(first.requests.len() < 5, "one frame has not all of them");
+    assert!(first.requests.len() < 5, "the requests span several frames");
     // The leader knows them from the older connection.
     pair.leader.propose(1);
     pair.leader.apply(1);
@@ -284,7 +284,7 @@ fn deliveries_to_a_consumer_that_has_ended_are_requeued() {
 }
 
 #[test]
-fn sessions_hear_once_what_became_of_their_consumers() {
+fn sessions_are_notified_once_of_attach_results() {
     let mut pair = Pair::new(1);
     pair.node.attach(2, QUEUE, Bytes::from_static(b"exclusive"));
     pair.node.attach(3, QUEUE, Bytes::new());
@@ -304,14 +304,14 @@ fn set(ranges: &[(Seq, Seq)]) -> SeqRanges {
 }
 
 #[test]
-fn reader_goes_on_where_it_was_under_each_leader() {
+fn reader_resumes_at_its_position_under_each_leader() {
     let mut pair = Pair::new(0);
     pair.queues.end = 5;
     pair.node.detach(1);
     pair.node.attach_reader(1, QUEUE, Bytes::from_static(b"reader"), true);
     pair.node.want(1, 10);
     pair.exchange();
-    // It was told where it begins, and has got nothing.
+    // The reader knows its start position and has received nothing.
     pair.change_leader([]);
     pair.queues.end = 90;
     pair.exchange();

@@ -1,33 +1,33 @@
-//! What of the log a group needs, and how a checkpoint moves that on.
+//! Tracks how much of the log a group needs, and how checkpoints advance that position.
 //!
-//! A group needs a record of its state and its entries. What little of that lies below the position of a checkpoint is
-//! written again, so that an idle group holds back no log. The old records are needed until the new ones are durable.
+//! A group needs its state record and its entries. If only a little of that lies below a checkpoint's position, it is
+//! rewritten, so that an idle group does not pin the log. The old records are needed until the new ones are durable.
 
 use posthouse_model::ids::Lsn;
 
 use super::{GroupLog, Sink};
 
-/// Entries are written again when that frees so many times their size.
+/// Entries are rewritten when that frees this many times their size.
 const GAIN: u64 = 8;
 
-/// The position from which on the log has all that the group needs.
+/// The oldest log position that the group needs.
 #[derive(Default, Debug)]
 pub(super) struct Need {
     /// `None` while the group has no record.
     from: Option<Lsn>,
-    /// What it will be, and the position up to which the log must be durable for that.
+    /// The next value of `from`, and the position up to which the log must be durable first.
     next: Option<(Lsn, Lsn)>,
 }
 
 impl Need {
-    /// Notes a record. The first of them all is the first that is needed.
+    /// Registers a record. The group's first record is the oldest one needed.
     pub(super) fn begin(&mut self, lsn: Lsn) {
         self.from.get_or_insert(lsn);
     }
 }
 
 impl GroupLog {
-    /// The position from which on the group needs the log, which is durable up to `durable`.
+    /// Returns the oldest position that the group needs, given that the log is durable up to `durable`.
     pub(crate) fn needed_from(&mut self, durable: Lsn) -> Option<Lsn> {
         if let Some((from, _)) = self.need.next.take_if(|(_, end)| *end <= durable) {
             self.need.from = Some(from);
@@ -35,7 +35,7 @@ impl GroupLog {
         self.need.from
     }
 
-    /// Writes again what the group needs from below `target`, if it is worth it.
+    /// Rewrites the records that the group needs below `target`, if that frees enough space.
     pub(crate) fn write_again(&mut self, target: Lsn, sink: &mut dyn Sink) {
         if self.need.from.is_none_or(|from| from >= target) {
             return;
@@ -43,7 +43,7 @@ impl GroupLog {
         let state_at = sink.position();
         self.put_state(false, sink);
         let is_in_memory = self.recent.len() as u64 == self.entries.end - self.entries.start;
-        // Those that are not applied must stay in order: a start could find the last of them, and then all of them
+        // Unapplied entries must stay in order: otherwise recovery could find the last of them, followed by all of them
         // again.
         if let Some(&(_, oldest)) = self.anchors.front()
             && is_in_memory

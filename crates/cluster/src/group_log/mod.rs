@@ -1,5 +1,5 @@
-//! One replication group's part of the log: where its entries are, the newest of them, and the vote. Data only: it
-//! knows neither files nor threads, and gives its records to a [`Sink`].
+//! One replication group's part of the log: where its entries are, the newest of them, and the vote. It uses no files
+//! or threads, and writes its records to a [`Sink`].
 //!
 //! * Truncating writes nothing. An entry voids the one that had its index, and all after that one, when their terms
 //!   differ. With equal terms it is the same entry written again, and voids nothing. A crash after it can bring
@@ -75,11 +75,11 @@ pub(crate) struct GroupLog {
     truncations: u64,
     /// Position of the group's last record.
     last_record: Option<Lsn>,
-    /// Entries whose changes a start has recovered, counted from index 0.
+    /// Entries whose changes were recovered at startup, counted from index 0.
     recovered: u64,
-    /// The last of them that has the group's members.
+    /// The last recovered membership entry.
     members: Option<Entry>,
-    /// There were entries that are not applied when that was asked for last.
+    /// Whether there were unapplied entries at the last check.
     has_unapplied: bool,
     need: Need,
 }
@@ -89,7 +89,7 @@ pub(crate) struct GroupLog {
 pub(crate) enum Found {
     /// They are in memory: as many as were asked for, or fit into the limit.
     Recent(Vec<Entry>),
-    /// The first ones are in log files only.
+    /// The first entries are only in log files.
     Older(Older),
 }
 
@@ -176,7 +176,7 @@ impl GroupLog {
         self.put_state(false, sink);
     }
 
-    /// Notes that all entries up to the one at `index` are committed. The next record stores it.
+    /// Records that all entries up to the one at `index` are committed. The next record stores it.
     pub(crate) fn commit(&mut self, index: u64) {
         self.committed = self.committed.max(index + 1);
     }
@@ -208,12 +208,12 @@ impl GroupLog {
     /// Forgets the entries up to `id`, whether or not they are here.
     pub(crate) fn purge(&mut self, id: EntryId, sink: &mut dyn Sink) {
         if self.purged.is_none_or(|purged| purged.index < id.index) && !self.purge_entries(id) {
-            // What is appended next would otherwise follow a gap, or entries that contradict it.
+            // The next append would otherwise follow a gap or conflicting entries.
             self.put_state(true, sink);
         }
     }
 
-    /// Returns whether the log continues after `id` with what it has.
+    /// Returns whether the existing entries continue the log after `id`.
     fn purge_entries(&mut self, id: EntryId) -> bool {
         let next = id.index + 1;
         let continues = next == self.entries.start || self.id_of(id.index) == Some(id);
@@ -241,7 +241,7 @@ impl GroupLog {
         self.drop_oldest(limit, |(lsn, _)| *lsn < written);
     }
 
-    /// The same for a start, which needs entries until they are recovered.
+    /// Like [`Self::trim`], during recovery, which needs entries until they are recovered.
     pub(crate) fn trim_recovered(&mut self, limit: usize) {
         let recovered = self.recovered;
         self.drop_oldest(limit, |(_, entry)| entry.id.index < recovered);
@@ -301,8 +301,8 @@ impl GroupLog {
         recent.map_or_else(|| self.anchor_before(index), |(lsn, _)| *lsn)
     }
 
-    /// Notes that entries are applied up to `end`, counted from index 0. Returns a position from which on the log has
-    /// all others.
+    /// Records that entries are applied up to `end`, counted from index 0. Returns a position at or below all unapplied
+    /// entries.
     pub(crate) fn note_applied(&mut self, end: u64) -> Lsn {
         self.has_unapplied = end < self.entries.end;
         if self.has_unapplied { self.lower_bound(end) } else { Lsn::MAX }
@@ -363,7 +363,7 @@ impl GroupLog {
         lsn
     }
 
-    /// Writes the record of everything but the entries, which are void up to here if the log begins `anew`.
+    /// Writes the state record. With `anew`, it voids all earlier entries.
     fn put_state(&mut self, anew: bool, sink: &mut dyn Sink) {
         let common = self.next_record(sink.position());
         let state = State { purged: self.purged, vote: self.vote, anew };
@@ -392,7 +392,7 @@ pub(crate) struct Older {
     truncations: u64,
     limit: usize,
     bytes: usize,
-    /// Those found.
+    /// The entries found so far.
     pub(crate) entries: Vec<Entry>,
 }
 

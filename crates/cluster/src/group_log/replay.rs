@@ -1,4 +1,4 @@
-//! What a start makes of a group's records.
+//! Rebuilds a group's log from its records at startup.
 
 use std::ops::Range;
 
@@ -59,13 +59,13 @@ impl GroupLog {
         Ok(())
     }
 
-    /// Notes that all entries are committed.
+    /// Marks all entries as committed.
     pub(crate) fn commit_all(&mut self) {
         self.committed = self.committed.max(self.entries.end);
     }
 
-    /// Returns the entries that are certain to be committed and were not returned before, in order. While others may be
-    /// missing between them and what was purged, there are none, unless the checkpoint `has_older` ones for certain.
+    /// Returns, in order, the entries known to be committed that were not returned before. Returns none while there may
+    /// be a gap after the last purged entry, unless the checkpoint is known to contain the older entries (`has_older`).
     pub(crate) fn take_committed(&mut self, has_older: bool) -> Vec<Entry> {
         let purged = self.purged.map_or(0, |purged| purged.index + 1);
         let first = if has_older { self.entries.start } else { purged };
@@ -99,7 +99,7 @@ impl GroupLog {
         }
         let Some(id) = purged else { return };
         if id.index + 1 < self.entries.start && !self.entries.is_empty() {
-            // The entries between were released: a later record says that they are purged, or they are written again.
+            // The entries between were released: a later record marks them as purged, or they are rewritten.
             self.purged = purged;
         } else {
             self.purge_entries(id);
@@ -113,7 +113,7 @@ impl GroupLog {
         }
         self.truncate(index);
         if index != self.entries.end {
-            // Those between were released, as above: no record is missing.
+            // The entries in between were released, as above: no record is missing.
             self.begin_at(index);
         }
         self.push(lsn, entry);

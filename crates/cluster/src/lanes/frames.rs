@@ -26,7 +26,7 @@ const NUMBERED: u8 = 1;
 const MUST_ENTER: u8 = 2;
 const CLOSED: u8 = 1;
 
-/// The fewest bytes of a part without its records, of a refusal, and of a queue whose pressure changed.
+/// Minimum size of a part without its records, of a refusal, and of a queue whose pressure changed.
 const PART_BYTES: usize = 13;
 const REFUSAL_BYTES: usize = 12;
 const CHANGE_BYTES: usize = 9;
@@ -44,7 +44,7 @@ pub struct Batch {
     pub parts: Vec<Messages>,
 }
 
-/// What a leader says first on each connection.
+/// The leader's first message on each connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Welcome {
     /// The connection.
@@ -55,7 +55,7 @@ pub struct Welcome {
     pub answers: Answers,
 }
 
-/// What became of batches, and whether more are wanted.
+/// The results of batches, and the flow control state.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Answers {
     /// The connection that they are for.
@@ -64,11 +64,11 @@ pub struct Answers {
     pub after: u64,
     /// up to this one.
     pub through: u64,
-    /// The batches of which something was refused.
+    /// The batches with refused messages.
     pub refused: Vec<(u64, Refused)>,
-    /// Queues that have become too long, so that their publishers must wait, or are no longer.
+    /// Queues whose publishers are throttled (true) because the queue is too long, or resumed (false).
     pub pressed: Vec<(QueueId, bool)>,
-    /// The leader wants no more batches for now: it is short of memory or disk space.
+    /// The leader accepts no more batches for now: it is short of memory or disk space.
     pub is_closed: bool,
 }
 
@@ -89,7 +89,7 @@ pub enum LaneFrame {
 }
 
 impl LaneFrame {
-    /// As a frame about a group. Messages are not copied.
+    /// Encodes a frame for a group. Messages are not copied.
     pub fn encode(&self, group: u16) -> Frame {
         let (mut body, mut rest) = (Vec::new(), Vec::new());
         let kind = match self {
@@ -120,7 +120,7 @@ impl LaneFrame {
     /// Reads a frame. Messages stay in its body.
     ///
     /// # Errors
-    /// It is of another kind, or its body has another form.
+    /// The frame is of another kind, or its body is malformed.
     pub fn decode(frame: &Frame) -> Result<Self, Malformed> {
         let mut body = frame.body.clone();
         let read = match frame.kind {
@@ -192,7 +192,7 @@ impl Batch {
     }
 }
 
-/// Checks that bytes are as many complete records as they should be.
+/// Checks that the bytes are exactly `count` complete records.
 pub(crate) fn check_records(records: &[u8], count: u32) -> Result<(), Malformed> {
     let (mut found, mut bytes) = (0u64, 0);
     for record in Records::new(records) {
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_fixed() {
+    fn encoding_is_stable() {
         let mut chunk = ChunkBuilder::default();
         chunk.push(0, 0, b"", b"h", b"");
         let records = Messages::records_of(std::sync::Arc::new(chunk.finish()));
@@ -337,7 +337,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_encoded_is_read_back(lane_frame in lane_frame()) {
+        fn encoding_round_trips(lane_frame in lane_frame()) {
             prop_assert_eq!(LaneFrame::decode(&whole(lane_frame.encode(1))), Ok(lane_frame));
         }
 

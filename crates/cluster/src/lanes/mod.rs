@@ -1,10 +1,10 @@
-//! How a node hands messages to the leader of a replication group exactly once, whatever happens to leaders and
+//! Exactly-once forwarding of messages to the leader of a replication group, across leader changes and lost
 //! connections.
 //!
 //! A node has a *lane* to each group. Messages of its clients are gathered into numbered batches, and kept by reference
-//! until they are answered. The leader takes batches strictly in order. The entry with a batch's messages also has its
-//! number and what was refused of it, a [`Mark`]. So every replica knows how far each lane has come, and a new leader
-//! goes on from there.
+//! until they are answered. The leader takes batches strictly in order. The entry with a batch's messages also records
+//! its number and refusals, a [`Mark`]. So every replica knows how far each lane has progressed, and a new leader
+//! resumes from there.
 //!
 //! ```text
 //! node: Sender                                    leader: Receiver
@@ -14,13 +14,14 @@
 //!                    position 3 was refused
 //! ```
 //!
-//! * A [`Welcome`] says which batches the group has taken. The node answers its clients for those that are applied, and
-//!   repeats the rest in order. Nothing is lost, doubled or reordered while the node lives. If it dies, its clients
-//!   lose their connections, and repeat what was not confirmed.
-//! * Each connection has an [`Epoch`]. Frames of an older one, or of a deposed leader, are dropped.
+//! * A [`Welcome`] reports which batches the group has taken. The node confirms the applied batches to its clients and
+//!   resends the rest in order. Nothing is lost, duplicated or reordered while the node runs. If it dies, its clients
+//!   lose their connections and resend unconfirmed messages.
+//! * Each connection has an [`Epoch`]. Frames from an older epoch or a deposed leader are dropped.
 //! * The leader's own clients use a lane too, because it may be deposed before their messages are committed.
 //!
-//! Both sides are data: they know no socket, clock or thread. `taken` has the replicated state, `frames` the bytes.
+//! Both sides are pure state machines, without sockets, clocks or threads. `taken` holds the replicated state, `frames`
+//! the encoding.
 
 mod frames;
 mod receiver;
@@ -44,13 +45,13 @@ pub use refused::Refused;
 pub use sender::{Answer, Sender};
 pub use taken::{Mark, Taken};
 
-/// Batches of a lane that may be unanswered. Replicas remember the refusals of as many.
+/// Maximum unanswered batches per lane. Replicas remember refusals for the same number of batches.
 pub const WINDOW_BATCHES: usize = 64;
 
-/// Bytes of a lane's messages that are not answered, or not sent yet, from which on publishers must wait.
+/// Publishers are throttled once a lane has this many bytes unsent or unanswered.
 pub const WINDOW_BYTES: usize = 16 << 20;
 
-/// Bytes of a batch at most, unless a single publisher's messages are more.
+/// Maximum batch size in bytes, unless a single publisher's messages are larger.
 pub const BATCH_BYTES: usize = 1 << 20;
 
 /// One connection under one leader. Later ones are greater.
@@ -78,19 +79,19 @@ pub struct Messages {
 }
 
 impl Messages {
-    /// Messages that stay in their chunk.
+    /// Wraps a chunk's messages without copying them.
     #[cfg(test)]
     pub(crate) fn of_chunk(queues: Arc<[QueueId]>, is_numbered: bool, chunk: Arc<Chunk>) -> Self {
         let (count, records) = (chunk.count(), Self::records_of(chunk));
         Self { queues, is_numbered, must_enter: false, count, records }
     }
 
-    /// The records of a chunk, which stay there.
+    /// Returns a chunk's records without copying them.
     pub fn records_of(chunk: Arc<Chunk>) -> Bytes {
         bytes_of(chunk)
     }
 
-    /// What they count in a lane's window.
+    /// Returns the bytes that these messages count against a lane's window.
     fn weight(&self) -> usize {
         size_of::<Self>() + self.records.len()
     }
@@ -107,18 +108,18 @@ pub(crate) fn bytes_of(chunk: Arc<Chunk>) -> Bytes {
     Bytes::from_owner(Records(chunk))
 }
 
-/// Why a connection must be closed: the peer does not keep to the protocol. The next one begins with a [`Welcome`].
+/// A protocol violation by the peer. The connection must be closed; the next one begins with a [`Welcome`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LaneError {
-    /// A frame has another form.
+    /// A frame is malformed.
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// A batch is missing, or came twice.
     #[error("expected batch {expected} of the lane, got {got}")]
     OutOfOrder {
-        /// The number that was due.
+        /// The expected number.
         expected: u64,
-        /// The number that came.
+        /// The number received.
         got: u64,
     },
     /// The leader answers for batches that were never sent: another node has this one's identity.
@@ -126,7 +127,7 @@ pub enum LaneError {
     NeverSent {
         /// The last batch that was sent.
         expected: u64,
-        /// The one that the leader knows.
+        /// The batch reported by the leader.
         got: u64,
     },
 }

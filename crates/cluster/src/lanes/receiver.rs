@@ -1,4 +1,4 @@
-//! A replica's end of all lanes to its group: what was taken, and while it leads, who is to be answered.
+//! A replica's end of all lanes to its group: the batches taken and, on the leader, the nodes awaiting answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ pub struct Receiver {
     is_closed: bool,
 }
 
-/// What only a leader knows.
+/// State that exists only on the leader.
 #[derive(Debug)]
 struct Leading {
     term: u32,
@@ -31,17 +31,17 @@ struct Node {
     epoch: Epoch,
     /// The last batch that was proposed.
     taken: u64,
-    /// The last batch that it has an answer for.
+    /// The last batch answered.
     answered: u64,
-    /// Queues that its publishers must wait for.
+    /// Queues for which the node's publishers are throttled.
     pressed: BTreeSet<QueueId>,
-    /// Changes of these that it does not know.
+    /// Changes to `pressed` not yet sent to the node.
     changed: Vec<(QueueId, bool)>,
-    /// What it knows.
+    /// The value of `is_closed` last sent to the node.
     is_closed: bool,
 }
 
-/// A batch whose turn it is. Its messages and its mark must be proposed in one entry, and in the order of
+/// The next batch in order. Its messages and its mark must be proposed in one entry, and in the order of
 /// [`Receiver::take`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Turn {
@@ -58,7 +58,7 @@ impl Turn {
 }
 
 impl Receiver {
-    /// A follower that has this state.
+    /// Creates a follower with this state.
     pub fn new(taken: Taken) -> Self {
         Self { taken, ..Self::default() }
     }
@@ -68,7 +68,7 @@ impl Receiver {
         &self.taken
     }
 
-    /// Notes what an applied entry says, on every replica and in the order of the log.
+    /// Applies an entry's mark, on every replica and in the order of the log.
     pub fn apply(&mut self, mark: &Mark) {
         self.taken.apply(mark);
     }
@@ -79,7 +79,7 @@ impl Receiver {
         self.leading = Some(Leading { term, nodes: BTreeMap::new() });
     }
 
-    /// Leads no longer: batches that were proposed and are not applied may be lost, and are sent to the next leader.
+    /// Steps down: batches that were proposed and are not applied may be lost, and are sent to the next leader.
     pub fn follow(&mut self) {
         self.leading = None;
     }
@@ -120,14 +120,13 @@ impl Receiver {
     /// Takes a batch that came from a node. `None` if it came over an older connection: then it is dropped.
     ///
     /// # Errors
-    /// It is not the next one. The connection must be closed.
+    /// The batch is out of order. The connection must be closed.
     pub fn take(&mut self, node: u64, batch: &Batch) -> Result<Option<Turn>, LaneError> {
         let from = self.leading.as_mut().and_then(|leading| leading.nodes.get_mut(&node));
         let Some(from) = from.filter(|from| from.epoch == batch.epoch) else {
             return Ok(None);
         };
-        // All before the oldest unanswered one were answered: a group that was restored from an old replica may not
-        // know them.
+        // Every batch before `oldest` was answered, although a group restored from an old replica may not know it.
         let expected = batch.oldest.max(from.taken + 1);
         if batch.number != expected {
             return Err(LaneError::OutOfOrder { expected, got: batch.number });
@@ -136,7 +135,7 @@ impl Receiver {
         Ok(Some(Turn { node, boot: from.boot, number: batch.number }))
     }
 
-    /// A queue has become too long, and the publishers of this node must wait.
+    /// Throttles a node's publishers because a queue is too long.
     pub fn press(&mut self, node: u64, queue: QueueId) {
         let node = self.leading.as_mut().and_then(|leading| leading.nodes.get_mut(&node));
         if let Some(node) = node
@@ -146,7 +145,7 @@ impl Receiver {
         }
     }
 
-    /// A queue can take messages again, or was deleted.
+    /// Resumes the publishers of a queue that has capacity again or was deleted.
     pub fn relieve(&mut self, queue: QueueId) {
         for node in self.leading.iter_mut().flat_map(|leading| leading.nodes.values_mut()) {
             if node.pressed.remove(&queue) {
@@ -160,7 +159,7 @@ impl Receiver {
         self.is_closed = is_closed;
     }
 
-    /// What nodes are to be told since the last call: after entries were applied, or something else has changed.
+    /// Returns the answers due to each node since the last call, for applied entries and flow control changes.
     pub fn answers(&mut self) -> Vec<(u64, Answers)> {
         let Some(leading) = &mut self.leading else { return Vec::new() };
         let mut answers = Vec::new();

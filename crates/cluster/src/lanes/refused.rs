@@ -8,7 +8,8 @@ use bytes::{Buf, BufMut};
 
 use crate::body::{self, Malformed};
 
-/// Positions of messages in a batch, counted from 0 over all its parts. As runs: a full queue refuses all that comes.
+/// Positions of messages in a batch, counted from 0 over all its parts. Stored as runs, because a full queue refuses
+/// every message.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Refused {
     /// The first position and the length of each, ascending and with gaps between them.
@@ -26,7 +27,7 @@ impl Refused {
         self.runs.iter().flat_map(|&(first, count)| first..first + count)
     }
 
-    /// Those of the `count` messages from `first` on, counted from there.
+    /// Returns the refusals among the `count` messages starting at `first`, relative to `first`.
     #[must_use]
     pub(crate) fn within(&self, first: u32, count: u32) -> Self {
         let end = first + count;
@@ -87,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_fixed() {
+    fn encoding_is_stable() {
         let mut bytes = Vec::new();
         [5, 2, 3, 3].into_iter().collect::<Refused>().encode(&mut bytes);
         assert_eq!(bytes, [2, 0, 0, 0, 2, 0, 0, 0, 2, 0, 0, 0, 5, 0, 0, 0, 1, 0, 0, 0]);

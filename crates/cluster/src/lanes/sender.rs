@@ -1,4 +1,4 @@
-//! A node's end of a lane: what its clients have published and the group's leader has not answered.
+//! A node's end of a lane: published messages that the group's leader has not yet answered.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -8,19 +8,20 @@ use super::{
     Answers, BATCH_BYTES, Batch, Epoch, LaneError, Messages, Refused, WINDOW_BATCHES, WINDOW_BYTES, Welcome,
 };
 
-/// The answer for one [`Sender::push`]: the messages are in their queues, and survive what these promise.
+/// The answer for one [`Sender::push`]: the messages are in their queues, with the durability that those queues
+/// guarantee.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Answer<T> {
-    /// What was pushed with the messages.
+    /// The ticket pushed with the messages.
     pub ticket: T,
-    /// The ones that did not enter. Positions count from the first message that was pushed with the ticket.
+    /// The refused messages. Positions count from the first message that was pushed with the ticket.
     pub refused: Refused,
 }
 
 /// A node's end of a lane. `T` identifies messages to the caller.
 #[derive(Debug)]
 pub struct Sender<T> {
-    /// The newest that a leader has announced.
+    /// The newest epoch announced by a leader.
     epoch: Epoch,
     is_connected: bool,
     is_closed: bool,
@@ -32,7 +33,7 @@ pub struct Sender<T> {
     next: u64,
     /// Messages that are in no batch yet.
     gathered: VecDeque<Part<T>>,
-    /// What all of them count.
+    /// Total weight of all messages, batched or not.
     bytes: usize,
     pressed: BTreeSet<QueueId>,
 }
@@ -71,7 +72,7 @@ impl<T> Sender<T> {
         self.gathered.push_back(Part { messages, ticket });
     }
 
-    /// Whether publishers must wait until there were answers. What they have sent already is pushed all the same.
+    /// Whether publishers must be throttled until answers arrive. Messages already received are still pushed.
     pub fn is_full(&self) -> bool {
         self.bytes >= WINDOW_BYTES
     }
@@ -112,8 +113,8 @@ impl<T> Sender<T> {
         Some(self.gathered.drain(..parts).collect())
     }
 
-    /// A leader has begun to lead, or is connected again. Batches that it has not taken are sent again. Returns whether
-    /// the lane uses this connection from now on; if not, the welcome is late.
+    /// Handles a welcome from a new or reconnected leader; batches it has not taken are resent. Returns whether the
+    /// lane switches to this connection; false for a stale welcome.
     ///
     /// # Errors
     /// The connection cannot be used.
@@ -130,7 +131,7 @@ impl<T> Sender<T> {
         Ok(true)
     }
 
-    /// Takes what a leader says of batches. What it said over an older connection is ignored.
+    /// Handles the leader's answers. Answers from an older connection are ignored.
     ///
     /// # Errors
     /// The connection cannot be used.
@@ -166,12 +167,12 @@ impl<T> Sender<T> {
         Ok(())
     }
 
-    /// The connection that the last welcome came by has ended.
+    /// Handles the loss of the current connection.
     pub fn disconnect(&mut self) {
         self.is_connected = false;
     }
 
-    /// Checks that a batch was sent which a leader knows.
+    /// Checks that a batch reported by the leader was actually sent.
     fn check_sent(&self, number: u64) -> Result<(), LaneError> {
         let last = self.oldest + self.unanswered.len() as u64 - 1;
         if number <= last { Ok(()) } else { Err(LaneError::NeverSent { expected: last, got: number }) }

@@ -1,8 +1,8 @@
 //! Which batches a group has taken: the same on every replica, because it changes with the entries that bring the
 //! messages.
 //!
-//! In an entry, and in a checkpoint, a batch is a note. Of each key the last note counts, so the last
-//! [`WINDOW_BATCHES`] of a node are there. Little-endian:
+//! In an entry, and in a checkpoint, a batch is a note. The last note for each key wins, which retains a node's last
+//! [`WINDOW_BATCHES`] batches. Little-endian:
 //!
 //! ```text
 //! key:   node u64 | batch number modulo 64 u8 |
@@ -19,7 +19,7 @@ use crate::body::{self, Malformed};
 
 const VERSION: u8 = 1;
 
-/// An entry has the messages of this batch that were not refused.
+/// Records that an entry contains the accepted messages of a batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Mark {
     /// The node that sent it.
@@ -44,12 +44,12 @@ pub(super) struct Lane {
     pub(super) boot: u32,
     /// The number of the last one.
     pub(super) last: u64,
-    /// What was refused of the last [`WINDOW_BATCHES`], by their numbers. The node may not know it yet.
+    /// Refusals in the last [`WINDOW_BATCHES`] batches, by batch number. The node may not have received them yet.
     pub(super) refused: VecDeque<(u64, Refused)>,
 }
 
 impl Taken {
-    /// Notes what an entry says. Every replica does so, in the order of the log.
+    /// Applies an entry's mark. Every replica does so, in the order of the log.
     pub fn apply(&mut self, mark: &Mark) {
         let lane = self.lanes.entry(mark.node).or_default();
         if lane.boot != mark.boot {
@@ -62,7 +62,7 @@ impl Taken {
         self.lanes.get(&node)
     }
 
-    /// The marks that say all of it, for a checkpoint.
+    /// Returns marks that reproduce this state, for a checkpoint.
     pub fn marks(&self) -> impl Iterator<Item = Mark> + '_ {
         self.lanes.iter().flat_map(|(&node, lane)| {
             let is_last = |(number, _): &&(u64, Refused)| *number == lane.last;
@@ -96,7 +96,7 @@ impl Lane {
 }
 
 impl Mark {
-    /// As a note: its key and its value.
+    /// Encodes the mark as the key and value of a note.
     pub fn to_note(&self) -> (Vec<u8>, Vec<u8>) {
         let (mut key, mut value) = (Vec::new(), vec![VERSION]);
         key.put_u64_le(self.node);
@@ -110,7 +110,7 @@ impl Mark {
     /// Reads a note.
     ///
     /// # Errors
-    /// It has another form.
+    /// The note is malformed.
     pub fn of_note(mut key: &[u8], mut value: &[u8]) -> Result<Self, Malformed> {
         let (node, place) = (key.try_get_u64_le()?, key.try_get_u8()?);
         body::end(&key)?;
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_fixed() {
+    fn encoding_is_stable() {
         let mark = Mark { node: 2, boot: 3, number: 68, refused: [5].into_iter().collect() };
         let (key, value) = mark.to_note();
         assert_eq!(key, b"\x02\0\0\0\0\0\0\0\x04");
@@ -166,7 +166,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn last_notes_of_all_keys_say_all_of_it(
+        fn last_note_of_each_key_restores_the_state(
             batches in prop::collection::vec((0..3u64, any::<bool>(), any::<bool>()), 0..300),
             checkpoint in 0..300usize,
         ) {

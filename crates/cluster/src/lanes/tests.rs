@@ -95,14 +95,14 @@ fn no_more_batches_are_sent_than_replicas_remember() {
 }
 
 #[test]
-fn closed_leader_gets_nothing_and_pressed_queues_are_named() {
+fn closed_leader_gets_no_batches_and_throttled_queues_are_reported() {
     let (mut receiver, mut sender) = connected();
     receiver.close(true);
     receiver.press(NODE, QUEUE);
     assert_eq!(answer(&mut receiver, &mut sender), []);
     sender.push(messages(1, 10), 1);
     assert!(sender.is_pressed(QUEUE) && sender.next_batch().is_none());
-    // It still holds for the next connection, and what was on its way over this one is too late.
+    // Throttling carries over to the next connection, and answers from the old connection are stale.
     receiver.press(NODE, QueueId(2));
     let (_, late) = receiver.answers().remove(0);
     receiver.relieve(QueueId(2));
@@ -117,7 +117,7 @@ fn closed_leader_gets_nothing_and_pressed_queues_are_named() {
 }
 
 #[test]
-fn group_restored_from_an_old_replica_goes_on_after_what_was_answered() {
+fn group_restored_from_an_old_replica_resumes_after_answered_batches() {
     let (mut receiver, mut sender) = connected();
     let before = Receiver::new(receiver.taken().clone());
     sender.push(messages(1, 10), 1);
@@ -133,7 +133,7 @@ fn group_restored_from_an_old_replica_goes_on_after_what_was_answered() {
 }
 
 #[test]
-fn peers_that_break_the_protocol_are_named() {
+fn protocol_violations_are_reported() {
     let (mut receiver, mut sender) = connected();
     sender.push(messages(1, 10), 1);
     let batch = sender.next_batch().unwrap();

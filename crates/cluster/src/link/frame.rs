@@ -21,7 +21,7 @@ pub struct Frame {
     pub flags: u8,
     /// The replication group concerned, or 0.
     pub group: u16,
-    /// Connects an answer with its question.
+    /// Matches a response to its request.
     pub stream: u64,
     /// The content.
     pub body: Bytes,
@@ -29,7 +29,7 @@ pub struct Frame {
     pub rest: Vec<Bytes>,
 }
 
-/// Why what a peer sends is no frame. The connection cannot go on.
+/// An invalid frame from a peer. The connection must be closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BadFrame {
     /// The body is too long.
@@ -42,7 +42,7 @@ pub enum BadFrame {
         /// The length.
         got: u32,
     },
-    /// Bytes changed on the way.
+    /// The frame was corrupted in transit.
     #[error("a frame of kind {kind} has checksum {got:#010x}, expected {expected:#010x}")]
     Damaged {
         /// Its kind.
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_fixed() {
+    fn encoding_is_stable() {
         let frame = Frame {
             kind: 7,
             flags: 1,

@@ -1,4 +1,4 @@
-//! How two nodes come to trust each other: both prove that they know the cluster's secret, and neither shows it.
+//! The handshake: both nodes prove that they know the cluster's secret, without revealing it.
 //!
 //! ```text
 //! caller                      answerer
@@ -13,15 +13,14 @@
 //! refusal: reason u8 | proof, if the reason is that the caller was taken out of the cluster
 //! ```
 //!
-//! The caller proves itself first, so that whoever finds the port gets nothing to try secrets on. The proofs cover
-//! every field of both hellos, and differ by who gives them, so that neither can be reflected. The first 8 bytes of the
-//! nonce are the same for the life of a process: by them a node recognises itself, and tells a copy of its data
-//! directory apart.
+//! The caller authenticates first, so that a stranger who finds the port gets no material for guessing the secret. The
+//! proofs cover every field of both hellos and differ by side, so neither can be reflected. The first 8 bytes of the
+//! nonce are constant for the life of a process: they let a node distinguish itself from a copy of its data directory.
 //!
-//! The port is the one at which a node listens to others, or 0 when it does not say: whom it calls can call it back.
+//! The port is the node's cluster listener, so that the peer can connect back; 0 if not advertised.
 //!
-//! The binding is 32 bytes that only the two ends of one TLS connection know, or nothing without TLS. So nobody can sit
-//! between two nodes, whatever their certificates are.
+//! The binding is 32 bytes that only the two ends of one TLS connection know, or nothing without TLS. This rules out a
+//! man in the middle, whatever their certificates are.
 
 use std::fmt;
 
@@ -31,13 +30,13 @@ use sha2::Sha256;
 
 const MAGIC: [u8; 4] = *b"PHLK";
 
-/// Bytes of a node's name at most.
+/// Maximum length of a node's name in bytes.
 const NAME_BYTES_MAX: usize = 255;
 
 /// Bytes of a hello without its name.
 const HELLO_BYTES: usize = 72;
 
-/// The longest body before a peer has proved itself.
+/// Maximum body size before the peer has authenticated.
 pub(super) const BODY_BYTES_MAX: u32 = (HELLO_BYTES + NAME_BYTES_MAX) as u32;
 
 /// The secret that all nodes of a cluster know.
@@ -45,7 +44,7 @@ pub(super) const BODY_BYTES_MAX: u32 = (HELLO_BYTES + NAME_BYTES_MAX) as u32;
 pub struct Secret(Vec<u8>);
 
 impl Secret {
-    /// Of these bytes.
+    /// Creates a secret from these bytes.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Self {
         Self(bytes.into())
     }
@@ -66,11 +65,11 @@ pub struct Identity {
     pub node: u64,
     /// How often it was started.
     pub boot: u32,
-    /// Its name, for people.
+    /// Its human-readable name.
     pub name: String,
 }
 
-/// Versions of what nodes send each other.
+/// A range of inter-node protocol versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Protocols {
     /// The oldest that a node speaks.
@@ -79,29 +78,29 @@ pub struct Protocols {
     pub highest: u16,
 }
 
-/// What a connection is for. Two nodes have one of each, so that a large message delays no heartbeat.
+/// The purpose of a connection. Two nodes have one of each, so that a large message delays no heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Purpose {
     /// Votes, heartbeats, definitions.
     Control,
     /// Entries and messages.
     Data,
-    /// Copies of whole queues.
+    /// Snapshots of queues.
     Copy,
 }
 
 /// Why a peer is refused, and what to do about it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
-    /// It does not know the secret, or is no Posthouse.
+    /// The peer does not know the secret, or is not Posthouse.
     #[error("the nodes have different cluster secrets: give both the same cluster.secret_file")]
     Secret,
-    /// It was taken out of the cluster, or another node has taken its place.
+    /// The node was removed from the cluster or replaced.
     #[error(
-        "the node was taken out of the cluster: start it with an empty data directory to have it join as a new one"
+        "the node was removed from the cluster: start it with an empty data directory to rejoin as a new node"
     )]
     Forgotten,
-    /// It belongs elsewhere.
+    /// The peer belongs to another cluster.
     #[error(
         "the nodes belong to different clusters: correct cluster.peers, or give the newer node an empty data directory"
     )]
@@ -109,13 +108,13 @@ pub enum Refusal {
     /// There is no common protocol.
     #[error("the nodes are too many versions apart: upgrade the older one")]
     Protocol,
-    /// It has a copy of the same data directory.
+    /// The peer has a copy of the same data directory.
     #[error(
         "both nodes have the same identity: one data directory is a copy of the other; start one with an empty one"
     )]
     Identity,
-    /// The node has called itself, which is no mistake: its own address may be among those of its peers.
-    #[error("the node called itself")]
+    /// The node connected to itself. This is harmless: its own address may be in the peer list.
+    #[error("the node connected to itself")]
     Itself,
     /// Another process with its identity is connected.
     #[error(
@@ -123,7 +122,7 @@ pub enum Refusal {
          one and start it with an empty one"
     )]
     Twin,
-    /// One of both uses TLS.
+    /// Only one of the nodes uses TLS.
     #[error(
         "one of the nodes encrypts its links and the other does not: set tls.certfile and tls.keyfile for both"
     )]
@@ -136,7 +135,7 @@ pub(super) struct Hello {
     pub(super) identity: Identity,
     pub(super) protocols: Protocols,
     pub(super) purpose: Purpose,
-    /// Where it listens to other nodes; 0 when it does not say.
+    /// The port of its cluster listener; 0 if not advertised.
     pub(super) port: u16,
     /// Never used twice.
     pub(super) nonce: [u8; 32],
@@ -159,7 +158,7 @@ impl Hello {
         bytes.freeze()
     }
 
-    /// `None` when the bytes are no hello.
+    /// Decodes a hello; `None` if the bytes are malformed.
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
         if bytes.len() < HELLO_BYTES || !bytes.starts_with(&MAGIC) {
             return None;
@@ -177,7 +176,7 @@ impl Hello {
         Some(Self { identity: Identity { cluster, node, boot, name }, protocols, purpose, port, nonce })
     }
 
-    /// The newest protocol that both speak, or why they do not fit together.
+    /// Returns the newest common protocol, or why the nodes are incompatible.
     pub(super) fn agree(&self, other: &Self) -> Result<u16, Refusal> {
         const NONE: [u8; 16] = [0; 16];
         let (own, others) = (self.identity.cluster, other.identity.cluster);
@@ -238,7 +237,7 @@ impl Refusal {
     }
 }
 
-/// Who gives a proof.
+/// The side that sends a proof.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Side {
     Caller,
@@ -261,7 +260,7 @@ impl Proof {
             Side::Caller => b"caller  ",
             Side::Answerer => b"answerer",
         });
-        // With their lengths before them, no two pairs of hellos are the same bytes.
+        // Length prefixes keep the encoding of the two hellos unambiguous.
         for hello in [caller, answerer] {
             mac.update(&(hello.len() as u32).to_le_bytes());
             mac.update(hello);
@@ -294,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_agree_on_the_newest_common_protocol_or_say_why_not() {
+    fn nodes_agree_on_the_newest_common_protocol_or_refuse() {
         let own = hello(1, 7, (2, 5));
         assert_eq!(own.agree(&hello(2, 7, (4, 9))), Ok(5));
         assert_eq!(own.agree(&hello(2, 0, (1, 2))), Ok(2), "a new node has no cluster");

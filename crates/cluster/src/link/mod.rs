@@ -1,7 +1,6 @@
-//! Connections between nodes: frames over TCP, after both sides have proved that they belong together.
+//! Connections between nodes: frames over TCP, after mutual authentication.
 //!
-//! Without TLS, frames are not encrypted, and only the first ones are authenticated: then links are for networks that
-//! one trusts.
+//! Without TLS, frames are not encrypted and only the handshake is authenticated, so the network must be trusted.
 
 mod frame;
 mod hello;
@@ -20,32 +19,32 @@ pub use frame::{BadFrame, Frame};
 use hello::{BODY_BYTES_MAX, Hello, Proof, Side, process_of};
 pub use hello::{Identity, Protocols, Purpose, Refusal, Secret};
 
-/// The time in which a peer must have proved itself.
+/// The handshake timeout.
 const HELLO_TIME: Duration = Duration::from_secs(5);
 
 /// Bytes read at once, at least.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Kinds of frames before a link is made.
+/// Frame kinds used in the handshake.
 const HELLO: u8 = 1;
 const PROOF: u8 = 2;
 const REFUSAL: u8 = 3;
 
-/// Why there is no link, or no longer.
+/// Why a link could not be established, or was lost.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
     /// The two nodes do not belong together. Both report it.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The peer sent something else than a frame.
+    /// The peer sent an invalid frame.
     #[error(transparent)]
     BadFrame(#[from] BadFrame),
     /// The peer is not a node, or sent a frame out of turn.
     #[error("expected {expected}, got a frame of kind {got}")]
     Unexpected {
-        /// The frame that was due.
+        /// The expected frame.
         expected: &'static str,
-        /// The kind of the one that came.
+        /// The kind received.
         got: u8,
     },
     /// The peer was silent.
@@ -56,16 +55,16 @@ pub enum LinkError {
     Io(#[from] io::Error),
 }
 
-/// What a node says of itself to each peer.
+/// This node's handshake parameters.
 #[derive(Clone, Debug)]
 pub struct Host {
-    /// Who it is.
+    /// The node's identity.
     pub identity: Identity,
-    /// What it speaks.
+    /// The protocol versions it supports.
     pub protocols: Protocols,
-    /// What it must know.
+    /// The cluster secret.
     pub secret: Secret,
-    /// Where it listens to other nodes; 0 when it need not be called back.
+    /// The port of its cluster listener; 0 if peers need not connect back.
     pub port: u16,
     /// Bytes that the body of a frame may have.
     pub body_bytes_max: u32,
@@ -74,13 +73,13 @@ pub struct Host {
 /// The other end of a link.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Peer {
-    /// Who it is.
+    /// The peer's identity.
     pub identity: Identity,
     /// The protocol that both speak.
     pub protocol: u16,
     /// What the link is for.
     pub purpose: Purpose,
-    /// Where it listens to other nodes; 0 when it does not say.
+    /// The port of its cluster listener; 0 if not advertised.
     pub port: u16,
     /// Random bytes, the same for all links of one process.
     pub process: [u8; 8],
@@ -106,7 +105,7 @@ pub struct Link<S> {
 }
 
 impl Host {
-    /// Introduces this node on a connection that it has made.
+    /// Performs the handshake on an outgoing connection.
     ///
     /// # Errors
     /// The peer is refused, refuses, or is no node.
@@ -134,7 +133,7 @@ impl Host {
         let proof = |side| Proof::new(&self.secret, side, (&caller, &answerer), binding);
         link.send_body(PROOF, proof(Side::Caller).bytes()).await?;
         let given = link.next_before_made().await?;
-        // A node ends when it hears this, so not everybody may say so.
+        // A node exits on this refusal, so it must be authenticated.
         let is_forgotten = refusal_in(&given) == Some(Refusal::Forgotten);
         if is_forgotten && !proof(Side::Answerer).is(&given.body[1..]) {
             return Err(Refusal::Secret.into());
@@ -146,8 +145,7 @@ impl Host {
         Ok((Link { body_bytes_max: self.body_bytes_max, ..link }, peer))
     }
 
-    /// Introduces this node on a connection that a peer has made, if `admit` has nothing against a peer that belongs
-    /// here.
+    /// Performs the handshake on an incoming connection. `admit` can still refuse an authenticated peer.
     ///
     /// # Errors
     /// As [`Self::call`].
@@ -198,7 +196,7 @@ impl Host {
     }
 }
 
-/// The other end, if both fit together.
+/// Returns the peer if both nodes are compatible.
 fn peer(own: &Hello, other: Hello) -> Result<Peer, Refusal> {
     let protocol = own.agree(&other)?;
     let process = process_of(&other.nonce);
@@ -232,7 +230,7 @@ impl<S: AsyncRead + AsyncWrite> Link<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Link<S> {
-    /// Sends what was pushed, in as few writes as possible.
+    /// Sends the pushed frames, in as few writes as possible.
     ///
     /// # Errors
     /// The connection failed.
@@ -240,7 +238,7 @@ impl<S: AsyncWrite + Unpin> Link<S> {
         self.flush_noting(|| {}).await
     }
 
-    /// The same, and calls `note` whenever the connection has taken a part.
+    /// Like [`Self::flush`], calling `note` after each partial write.
     ///
     /// # Errors
     /// As [`Self::flush`].
@@ -268,12 +266,12 @@ impl<S: AsyncRead + Unpin> Link<S> {
     /// The next frame, or none when the peer has ended the connection. Cancel-safe.
     ///
     /// # Errors
-    /// The connection failed, or what came is no frame.
+    /// The connection failed, or the frame is invalid.
     pub async fn next(&mut self) -> Result<Option<Frame>, LinkError> {
         self.next_within(Duration::MAX).await
     }
 
-    /// The same, unless nothing comes for this time. A long frame may take longer.
+    /// Like [`Self::next`], but fails if no bytes arrive for `silence`. A long frame may take longer in total.
     ///
     /// # Errors
     /// As [`Self::next`], and [`LinkError::Silent`].
@@ -300,7 +298,7 @@ impl<S: AsyncRead + Unpin> Link<S> {
         expected(self.next_before_made().await?, kind, what)
     }
 
-    /// The next frame while the link is being made.
+    /// Reads the next frame during the handshake.
     async fn next_before_made(&mut self) -> Result<Frame, LinkError> {
         Ok(self.next().await?.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?)
     }
@@ -320,7 +318,7 @@ fn refusal_in(frame: &Frame) -> Option<Refusal> {
     Refusal::of_code(*code)
 }
 
-/// Tells a peer that it is refused before it has said anything.
+/// Sends a refusal before reading the peer's hello.
 pub(crate) async fn refuse(socket: impl AsyncWrite + Unpin, refusal: Refusal) -> io::Result<()> {
     Link::new(socket).refuse(refusal, &[]).await
 }

@@ -97,7 +97,7 @@ async fn peer_can_be_refused_for_reasons_of_the_caller_and_by_its_connection() {
     assert!(matches!(here.unwrap_err(), LinkError::Refused(Refusal::Twin)));
     assert!(matches!(there.unwrap_err(), LinkError::Refused(Refusal::Twin)));
 
-    // Somebody between the two nodes has another connection with each.
+    // A man in the middle has a separate connection to each node.
     let (here, there) = duplex(100);
     let other = End { binding: b"known to one", ..end(1) };
     let (here, there) =
@@ -119,7 +119,7 @@ async fn stranger_gets_no_proof_and_no_memory() {
     let error = host(1, "secret").answer(there, end(2), |_| Ok(())).await.unwrap_err().to_string();
     assert!(error.starts_with("a frame of kind "), "{error}");
 
-    // What the node says before it trusts the caller: its hello only.
+    // Before the caller authenticates, the node sends only its hello.
     let (stranger, there) = duplex(10_000);
     let mut stranger = Link::new(stranger);
     let hello = host(2, "guess").hello(Purpose::Control, [1; 32]);

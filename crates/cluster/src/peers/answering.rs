@@ -1,4 +1,4 @@
-//! Connections that other nodes have made: their questions are answered.
+//! Serves requests on incoming connections from other nodes.
 
 use std::future::poll_fn;
 use std::io;
@@ -19,18 +19,18 @@ use tracing::{debug, info, warn};
 use super::{Answer, Caller, SILENCE, Shared};
 use crate::link::{self, Frame, Link, LinkError, Peer, Refusal};
 
-/// Kind of the question whether a node is there.
+/// Frame kind of a keepalive request.
 pub(super) const PING: u8 = 0;
-/// Flags of answers. Questions have none.
+/// Response flags. Requests have none.
 pub(super) const ANSWER: u8 = 1;
-/// There is no answer.
+/// The request could not be served.
 pub(super) const UNANSWERED: u8 = 2;
 
-/// Connections that may prove themselves at a time.
+/// Maximum concurrent handshakes.
 const STRANGERS_MAX: usize = 64;
-/// Questions of one connection that may be worked on at a time. The next ones are read when there are fewer.
+/// Maximum concurrent requests per connection. Reading pauses at this limit.
 const OPEN_MAX: usize = 1024;
-/// Answers that may wait to be written.
+/// Maximum responses queued for writing.
 const WRITTEN_MAX: usize = 1024;
 
 /// Accepts connections for ever.
@@ -41,7 +41,7 @@ pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
         let (socket, address) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(problem) => {
-                // Too many open files, for example: it may pass.
+                // Possibly temporary, such as too many open files.
                 warn!(%problem, "cannot accept a node's connection");
                 sleep(Duration::from_secs(1)).await;
                 continue;
@@ -58,19 +58,19 @@ pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
                     if peer.port > 0 {
                         shared.know(node, SocketAddr::new(address.ip(), peer.port));
                     }
-                    debug!(node = %name, purpose = ?peer.purpose, "a node has called");
+                    debug!(node = %name, purpose = ?peer.purpose, "accepted a connection from a node");
                     let ended = shared.answer_all(link, node).await;
-                    debug!(node = %name, purpose = ?peer.purpose, problem = %ended, "a node's connection ended");
+                    debug!(node = %name, purpose = ?peer.purpose, problem = %ended, "connection from a node closed");
                 }
                 Err(LinkError::Refused(Refusal::Itself)) => {}
-                // Whoever only looks whether the port is open.
+                // Probably a probe of the port.
                 Err(LinkError::Io(problem)) => {
-                    debug!(%address, %problem, "a connection ended before it was made")
+                    debug!(%address, %problem, "connection closed during the handshake")
                 }
                 Err(problem) => {
                     let problem = problem.to_string();
                     if shared.is_new(&source, &problem) {
-                        warn!(%address, problem, "refused a node");
+                        warn!(%address, problem, "refused a connection from a node");
                     }
                 }
             }
@@ -78,12 +78,12 @@ pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
     }
 }
 
-/// What every connection is, encrypted or not.
+/// A connection, encrypted or not.
 pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
 impl Shared {
-    /// Makes a link of a connection that another node has made.
+    /// Performs the handshake on an incoming connection.
     async fn welcome(
         self: &Arc<Self>,
         socket: TcpStream,
@@ -115,7 +115,7 @@ impl Shared {
         Ok((link, peer, caller))
     }
 
-    /// Answers the questions of a node until its connection ends.
+    /// Serves a node's requests until its connection closes.
     async fn answer_all(&self, link: Link<Box<dyn Socket>>, node: u64) -> LinkError {
         let (mut reader, mut writer) = link.split();
         let (answers, mut ready) = mpsc::channel::<Frame>(WRITTEN_MAX);
@@ -131,8 +131,8 @@ impl Shared {
                         };
                         let (kind, stream) = (question.kind, question.stream);
                         let mut answer = self.answer(node, question);
-                        // Begun here, so that the order is that of the questions. tokio lets a task that has done much
-                        // wait at its next step; then the next question could be first.
+                        // Polled here so that requests start in order. Without `unconstrained`, tokio's cooperative
+                        // budget could suspend this one and let the next overtake it.
                         let begin = poll_fn(|context| Poll::Ready(answer.as_mut().poll(context)));
                         match unconstrained(begin).await {
                             Poll::Ready(body) => frame(kind, stream, body),
@@ -178,11 +178,11 @@ impl Shared {
         }
     }
 
-    /// Logs that there is a connection with a node, or none any more.
+    /// Logs that a node has connected or disconnected.
     pub(super) fn log_change(&self, name: &str, address: &str, lost: Option<&LinkError>) {
         match lost {
-            None => info!(node = name, address, "linked with a node"),
-            Some(problem) => warn!(node = name, address, %problem, "lost the link with a node"),
+            None => info!(node = name, address, "connected to a node"),
+            Some(problem) => warn!(node = name, address, %problem, "lost the connection to a node"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A connection that this node has made: questions go out, answers come back by their number.
+//! An outgoing connection: sends requests and matches responses by number.
 
 use std::collections::HashMap;
 use std::mem;
@@ -18,35 +18,35 @@ use super::SILENCE;
 use super::answering::{ANSWER, PING, UNANSWERED};
 use crate::link::{Frame, Link, LinkError, Peer};
 
-/// Bytes of questions that may wait for a connection.
+/// Maximum bytes of requests queued per connection.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
-/// What a question takes besides its body.
+/// Overhead of a request besides its body.
 const QUESTION_BYTES: usize = 256;
 /// Bytes that are written at once.
 const WRITE_BYTES: usize = 1 << 20;
-/// An idle connection is tried this often.
+/// The ping interval on an idle connection.
 const PING_TIME: Duration = Duration::from_secs(1);
 
-/// Why there is no answer.
+/// Why a request failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AskError {
     /// There is no connection with the node.
     #[error("the node is not connected")]
     NotConnected,
-    /// It does not take the questions as fast as they are asked.
-    #[error("too many questions wait for the node")]
+    /// The node does not accept requests as fast as they are sent.
+    #[error("too many pending requests to the node")]
     Busy,
-    /// The connection was lost: the node may have got the question or not.
+    /// The connection was lost: the node may have received the request or not.
     #[error("the connection with the node was lost")]
     Lost,
-    /// It cannot answer questions of this kind now.
-    #[error("the node has no answer")]
+    /// The node cannot serve requests of this kind now.
+    #[error("the node cannot serve the request")]
     Unanswered,
 }
 
 type Answered = oneshot::Sender<Result<Bytes, AskError>>;
 
-/// The near end of such a connection.
+/// The handle for queueing requests on a connection.
 pub(super) struct Line {
     pub(super) peer: Peer,
     pub(super) address: SocketAddr,
@@ -54,7 +54,7 @@ pub(super) struct Line {
     queued: Arc<AtomicUsize>,
 }
 
-/// The far end, which [`Questions::send`] serves.
+/// The receiving end of the queue, drained by [`Questions::send`].
 pub(super) struct Questions {
     receiver: UnboundedReceiver<(Frame, Answered)>,
     queued: Arc<AtomicUsize>,
@@ -67,7 +67,7 @@ impl Line {
         (Self { peer, address, questions, queued: queued.clone() }, Questions { receiver, queued })
     }
 
-    /// Queues a question.
+    /// Queues a request.
     pub(super) fn ask(
         &self,
         question: Frame,
@@ -84,14 +84,13 @@ impl Line {
     }
 }
 
-/// What is known of the writes to a connection. The other end is silent until it has all of a long
-/// question.
+/// Write progress of a connection. The peer is silent until it has received all of a long request.
 #[derive(Default)]
 struct Writing {
     is_going_on: AtomicBool,
-    /// Parts that the connection has taken.
+    /// Number of partial writes completed.
     taken: AtomicU64,
-    /// When a write ended that took long: the other end may have its last parts later.
+    /// When the last slow write ended; the peer may receive its final bytes later.
     long_ended: Mutex<Option<Instant>>,
 }
 
@@ -107,7 +106,7 @@ impl Writing {
         flushed
     }
 
-    /// `taken_before` is the number of parts taken when this was last asked.
+    /// Whether a write explains the peer's silence. `taken_before` is the value of `taken` at the previous call.
     fn excuses_silence(&self, taken_before: &mut u64) -> bool {
         if self.long_ended.lock().is_some_and(|ended| ended.elapsed() < SILENCE) {
             return true;
@@ -122,10 +121,10 @@ fn size(question: &Frame) -> usize {
 }
 
 impl Questions {
-    /// Sends questions and receives answers until the connection is lost.
+    /// Sends requests and receives responses until the connection is lost.
     pub(super) async fn send<S: AsyncRead + AsyncWrite>(mut self, link: Link<S>) -> LinkError {
         let (mut reader, mut writer) = link.split();
-        // By number.
+        // Pending requests by number.
         let waiting = Mutex::new(HashMap::new());
         let writing = Writing::default();
         let write = async {
@@ -166,7 +165,7 @@ impl Questions {
                 };
                 let mut waiting = waiting.lock();
                 if let Some(answered) = waiting.remove(&frame.stream) {
-                    // Whoever asked may have given up.
+                    // The caller may have given up.
                     let _: Result<_, _> = Answered::send(answered, answer);
                 } else if frame.kind == PING {
                     waiting.retain(|_, answered| !answered.is_closed());

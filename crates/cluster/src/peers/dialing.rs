@@ -1,4 +1,4 @@
-//! Calls the other nodes, again and again when they do not answer, wherever their names lead to.
+//! Resolves the names of other nodes, connects to them, and retries on failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,29 +16,29 @@ use super::asking::Line;
 use super::{SILENCE, Shared};
 use crate::link::{Link, LinkError, Peer, Purpose, Refusal};
 
-/// The pause before a node is called again, and the longest of those that follow.
+/// The initial and maximum reconnect delay.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
-/// What nodes have connections for.
+/// The connections opened to each node.
 const PURPOSES: [Purpose; 3] = [Purpose::Control, Purpose::Data, Purpose::Copy];
 /// How often names are looked up.
 const LOOK_UP: Duration = Duration::from_secs(5);
 
-/// Calls the nodes at these addresses for ever.
+/// Maintains connections to the nodes at these addresses, forever.
 pub(super) async fn follow(shared: Arc<Shared>, peers: Vec<String>) {
     let mut calls: BTreeMap<SocketAddr, JoinSet<()>> = BTreeMap::new();
     loop {
         for name in &peers {
-            // The name may be an address too, whose other problems are its own.
+            // A separate key: the name may also be an address, whose connection errors are tracked separately.
             let looking_up = format!("looking up {name}");
             match lookup_host(name).await {
                 Ok(addresses) => {
                     shared.is_well(&looking_up);
-                    // They stay when the name cannot be looked up.
+                    // These addresses are kept if a later lookup fails.
                     shared.called.lock().insert(name.clone(), addresses.collect());
                 }
                 Err(problem) => {
                     if shared.is_new(&looking_up, &problem.to_string()) {
-                        warn!(name, %problem, "cannot find the address of a node: expected HOST:PORT in cluster.peers");
+                        warn!(name, %problem, "cannot resolve a node address: expected HOST:PORT in cluster.peers");
                     }
                 }
             }
@@ -58,7 +58,7 @@ pub(super) async fn follow(shared: Arc<Shared>, peers: Vec<String>) {
     }
 }
 
-/// Keeps one connection, until it turns out that the address is this node's own.
+/// Maintains one connection, until it turns out that the address is this node's own.
 async fn call(shared: Arc<Shared>, address: SocketAddr, purpose: Purpose) {
     let mut pause = PAUSES.0;
     loop {
@@ -76,11 +76,11 @@ async fn call(shared: Arc<Shared>, address: SocketAddr, purpose: Purpose) {
     }
 }
 
-/// Keeps a connection with a node that has said where it is, as long as no other address leads to it.
+/// Maintains a connection to a node's advertised address, unless the node is connected at another address.
 async fn call_back(shared: Arc<Shared>, node: u64, purpose: Purpose) {
     let mut pause = PAUSES.0;
     loop {
-        // First, because it may be among those that are called anyway.
+        // Wait first, because the node may also be a configured peer.
         sleep(pause).await;
         pause = (pause * 2).min(PAUSES.1);
         let Some(address) = shared.known.lock().get(&node).copied() else { return };
@@ -93,7 +93,7 @@ async fn call_back(shared: Arc<Shared>, node: u64, purpose: Purpose) {
                     pause = PAUSES.0;
                 }
             }
-            // Another one is there now, which will say so itself.
+            // Another node has the address now, and will advertise it itself.
             Ok(_) | Err(LinkError::Refused(Refusal::Itself)) => {}
             Err(problem) => shared.report(address, purpose, &problem),
         }
@@ -101,7 +101,7 @@ async fn call_back(shared: Arc<Shared>, node: u64, purpose: Purpose) {
 }
 
 impl Shared {
-    /// Notes where a node is, and keeps connections with it from then on.
+    /// Records a node's address, and maintains connections to it.
     pub(super) fn know(self: &Arc<Self>, node: u64, address: SocketAddr) {
         let is_own = self.host.lock().identity.node == node;
         if !is_own && self.known.lock().insert(node, address).is_none() {
@@ -117,7 +117,7 @@ impl Shared {
         }
     }
 
-    /// Whoever knows that a node was reached must be able to ask it whether it has a cluster.
+    /// A node counts as reached only on the control connection, which is used to ask whether it has a cluster.
     fn reach_for(&self, purpose: Purpose, address: SocketAddr) {
         if purpose == Purpose::Control {
             self.reach(address);
@@ -126,13 +126,13 @@ impl Shared {
 
     fn report(&self, address: SocketAddr, purpose: Purpose, problem: &LinkError) {
         if matches!(problem, LinkError::Refused(Refusal::Forgotten)) {
-            // Whoever waits for that says so, once.
+            // The task waiting for this reports it once.
             self.is_forgotten.send_replace(true);
             return;
         }
         let (shown, problem) = (address.to_string(), problem.to_string());
         if purpose == Purpose::Control && self.is_new(&shown, &problem) {
-            warn!(address = shown, problem, "cannot link with a node");
+            warn!(address = shown, problem, "cannot connect to a node");
         }
     }
 
@@ -149,7 +149,7 @@ impl Shared {
         };
         let encrypted = timeout(SILENCE, tls.call(socket)).await.map_err(|_| LinkError::Silent)?;
         let (socket, binding) = encrypted.map_err(|problem| match problem.kind() {
-            // It does not know what TLS is, and has closed the connection.
+            // The peer does not use TLS and has closed the connection.
             io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
                 Refusal::Encryption.into()
             }
@@ -158,7 +158,7 @@ impl Shared {
         host.call(Box::new(socket) as Box<dyn Socket>, purpose, self.end(&binding)?).await
     }
 
-    /// Makes a connection known until it is lost. Returns false when there is one with this node already: a node may
+    /// Registers and serves a connection until it is lost. Returns false when the node is already connected: a node may
     /// have several addresses.
     pub(super) async fn hold(&self, link: Link<Box<dyn Socket>>, peer: Peer, at: SocketAddr) -> bool {
         let (key, name) = ((peer.identity.node, peer.purpose), peer.identity.name.clone());
@@ -168,7 +168,7 @@ impl Shared {
         {
             let mut lines = self.lines.lock();
             let is_known = lines.contains_key(&key);
-            // One that was taken out hears of it when it calls.
+            // A removed node learns of its removal when it connects to this one.
             if is_known || self.forgotten.lock().contains(&key.0) {
                 drop(lines);
                 self.reach_for(key.1, at);
@@ -193,7 +193,7 @@ impl Shared {
     }
 }
 
-/// A connection that is known, also when its task is aborted.
+/// Unregisters a connection when dropped, including when its task is aborted.
 struct Held<'a> {
     shared: &'a Shared,
     key: (u64, Purpose),

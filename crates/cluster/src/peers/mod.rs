@@ -1,7 +1,7 @@
-//! The links of a node with all others: who is there, and questions with their answers.
+//! A node's links to its peers: connection state, requests and responses.
 //!
-//! Every node calls every other one, and asks over the connections that it has made; it answers over those that others
-//! have made. There is one connection for each [`Purpose`], so that a large message delays no vote.
+//! Every node connects to every other. It sends requests on outgoing connections and serves requests on incoming ones.
+//! There is one connection for each [`Purpose`], so that a large message cannot delay a vote.
 
 mod answering;
 mod asking;
@@ -29,48 +29,47 @@ use crate::node_file::ClusterId;
 pub use asking::AskError;
 use asking::Line;
 
-/// The versions of what nodes send each other.
+/// The supported inter-node protocol versions.
 const PROTOCOLS: Protocols = Protocols { lowest: 1, highest: 3 };
 
-/// The first version whose nodes know that others can join and leave.
+/// The first version that supports membership changes.
 pub const CHANGING_MEMBERS: u16 = 2;
 
-/// The first version whose nodes take copies of queues.
+/// The first version that supports queue snapshots.
 const COPIES: u16 = 2;
 
 /// The first version whose nodes can have replicas of streams.
 pub const STREAMS: u16 = 3;
 
-/// Bytes that a question or an answer may have.
+/// Maximum size of a request or response in bytes.
 const BODY_BYTES_MAX: u32 = 1 << 30;
 
-/// A connection over which nothing has come for this long is lost, unless it is still taking a long question.
+/// A connection silent for this long counts as lost, unless a long request is still being written.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// Sources of connections of which the last problem is remembered.
+/// Maximum number of addresses whose last error is remembered.
 const TOLD_MAX: usize = 256;
 
-/// What links are made with.
+/// Link settings.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// This node.
     pub identity: Identity,
-    /// What all nodes of the cluster know.
+    /// The cluster secret.
     pub secret: Secret,
     /// Encrypts links; absent for plain ones.
     pub tls: Option<NodeTls>,
-    /// `HOST:PORT` of other nodes. A host may have several addresses, and this node may be among them. Nodes that call
-    /// this one are called, too.
+    /// `HOST:PORT` of other nodes. A host may have several addresses, and this node may be among them. This node also
+    /// connects back to nodes that connect to it.
     pub peers: Vec<String>,
 }
 
-/// An answer that will come, or nothing if there is none.
+/// A future response; `None` if the request cannot be served.
 pub type Answer = Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>;
 
-/// Answers questions of one kind.
+/// Serves requests of one kind.
 pub trait Service: Send + Sync + 'static {
-    /// Answers a question of a node. The answers to what comes over one connection are begun in the order in which it
-    /// came.
+    /// Serves a node's request. Requests on one connection are started in arrival order.
     fn answer(&self, from: u64, question: Frame) -> Answer;
 }
 
@@ -82,24 +81,24 @@ struct Shared {
     host: Mutex<Host>,
     process: [u8; 8],
     tls: Option<NodeTls>,
-    /// Connections that this node has made.
+    /// Outgoing connections.
     lines: Mutex<BTreeMap<(u64, Purpose), Line>>,
-    /// The processes of the nodes that have called, and how many connections each has.
+    /// The process of each node with incoming connections, and their count.
     callers: Mutex<BTreeMap<u64, ([u8; 8], usize)>>,
     /// The protocol that each node spoke when it was connected last.
     spoken: Mutex<BTreeMap<u64, u16>>,
     services: RwLock<BTreeMap<u8, Arc<dyn Service>>>,
     groups: Groups,
-    /// The addresses of `Options::peers`, and those at which a node has answered, be it this one.
+    /// The addresses of `Options::peers`, and those at which a node has answered, including this node.
     called: Mutex<BTreeMap<String, Vec<SocketAddr>>>,
     reached: Mutex<BTreeSet<SocketAddr>>,
-    /// Where nodes have said that they are, or others have.
+    /// Node addresses, advertised by the nodes themselves or by others.
     known: Mutex<BTreeMap<u64, SocketAddr>>,
-    /// Nodes that were taken out of the cluster.
+    /// Nodes that were removed from the cluster.
     forgotten: Mutex<BTreeSet<u64>>,
-    /// Whether this node has heard that it is one of them.
+    /// Whether this node has learned that it was removed.
     is_forgotten: watch::Sender<bool>,
-    /// For connections.
+    /// Runs the connection tasks.
     runtime: Handle,
     /// Counts changes of `lines`.
     changes: watch::Sender<u64>,
@@ -108,7 +107,7 @@ struct Shared {
 }
 
 impl Peers {
-    /// Listens to other nodes and calls them, on the current runtime and for as long as that runs.
+    /// Accepts and opens connections to other nodes, on the current runtime and for as long as that runs.
     ///
     /// # Errors
     /// The system has no random numbers.
@@ -145,18 +144,18 @@ impl Peers {
         Ok(peers)
     }
 
-    /// The replicas of this node that others can ask.
+    /// This node's replicas that accept requests.
     pub(crate) fn groups(&self) -> &Groups {
         &self.0.groups
     }
 
-    /// Has questions of this kind answered from now on. Until then nobody gets an answer.
+    /// Registers the service for requests of this kind. Until then they go unanswered.
     pub fn serve(&self, kind: u8, service: Arc<dyn Service>) {
         self.0.services.write().insert(kind, service);
     }
 
-    /// Asks a node. The question is on its way when this returns, after all that were asked before for the same
-    /// purpose. It may take for ever, unless the connection is lost: callers set the time.
+    /// Sends a request to a node. It is queued when this returns, after earlier requests with the same purpose. There
+    /// is no timeout unless the connection is lost: callers must set one.
     pub fn ask(
         &self,
         node: u64,
@@ -166,7 +165,7 @@ impl Peers {
         self.ask_start(node, None, purpose, question)
     }
 
-    /// Asks a node as [`ask`](Self::ask) does, unless it has been started again since the start that is given.
+    /// Like [`ask`](Self::ask), but fails if the node has restarted since the given boot.
     pub fn ask_start(
         &self,
         node: u64,
@@ -182,31 +181,30 @@ impl Peers {
         async move { answer.ok_or(AskError::NotConnected)??.await.map_err(|_| AskError::Lost)? }
     }
 
-    /// The nodes that can be asked.
+    /// Returns the connected nodes.
     pub fn connected(&self) -> Vec<Identity> {
         let lines = self.0.lines.lock();
         let control = lines.iter().filter(|((_, purpose), _)| *purpose == Purpose::Control);
         control.map(|(_, line)| line.peer.identity.clone()).collect()
     }
 
-    /// Whether a node can be asked for this purpose.
+    /// Whether a node is connected for this purpose.
     pub(crate) fn can_ask(&self, node: u64, purpose: Purpose) -> bool {
         self.0.lines.lock().contains_key(&(node, purpose))
     }
 
-    /// Waits until it can.
+    /// Waits until a node is connected for this purpose.
     pub(crate) async fn wait_for(&self, node: u64, purpose: Purpose) {
         let mut changes = self.changes();
         while !self.can_ask(node, purpose) && changes.changed().await.is_ok() {}
     }
 
-    /// Whether a node takes copies of queues, as far as is known: one that never was connected does, since it may be
-    /// new.
+    /// Whether a node supports queue snapshots. Assumed true for a node that has never connected, since it may be new.
     pub(crate) fn takes_copies(&self, node: u64) -> bool {
         self.may_speak(node, COPIES)
     }
 
-    /// Whether a node speaks this version, as far as is known: one that never was connected does.
+    /// Whether a node supports this version. Assumed true for a node that has never connected.
     pub fn may_speak(&self, node: u64, protocol: u16) -> bool {
         self.0.spoken.lock().get(&node).is_none_or(|spoken| *spoken >= protocol)
     }
@@ -221,12 +219,12 @@ impl Peers {
         self.0.host.lock().identity.clone()
     }
 
-    /// Belongs to this cluster from now on: nodes of others are refused.
+    /// Sets this node's cluster; nodes of other clusters are refused from then on.
     pub fn join(&self, cluster: ClusterId) {
         self.0.host.lock().identity.cluster = cluster;
     }
 
-    /// One of [`Options::peers`] at which no node has answered yet, be it this one.
+    /// Returns one of [`Options::peers`] at which no node, not even this one, has responded yet.
     pub(crate) fn unreached(&self) -> Option<String> {
         let (called, reached) = (self.0.called.lock(), self.0.reached.lock());
         let is_reached = |addresses: &[SocketAddr]| addresses.iter().any(|address| reached.contains(address));
@@ -244,34 +242,34 @@ impl Peers {
         *lowest = protocol.max(*lowest);
     }
 
-    /// Where a node can be reached, as far as that is known.
+    /// Returns a node's address, if known.
     pub fn address(&self, node: u64) -> Option<SocketAddr> {
         let connected = self.0.lines.lock().get(&(node, Purpose::Control)).map(|line| line.address);
         connected.or_else(|| self.0.known.lock().get(&node).copied())
     }
 
-    /// Calls a node at this address, unless another one leads to it.
+    /// Connects to a node at this address, unless it is connected at another.
     pub fn know(&self, node: u64, address: SocketAddr) {
         self.0.know(node, address);
     }
 
-    /// Refuses a node from now on, which was taken out of the cluster.
+    /// Refuses further connections from a removed node.
     pub fn forget(&self, node: u64) {
         self.0.forgotten.lock().insert(node);
         self.0.known.lock().remove(&node);
     }
 
-    /// Returns when another node says that this one was taken out of the cluster.
+    /// Returns when another node reports that this node was removed from the cluster.
     pub async fn forgotten(&self) {
         let mut is_forgotten = self.0.is_forgotten.subscribe();
         if is_forgotten.wait_for(|is| *is).await.is_err() {
-            // The sender is here.
+            // Unreachable: `self` owns the sender.
             std::future::pending::<()>().await;
         }
     }
 }
 
-/// A connection that another node has made, until it is dropped.
+/// An incoming connection, counted until dropped.
 struct Caller {
     node: u64,
     of: Arc<Shared>,
@@ -296,8 +294,7 @@ impl Shared {
         Ok(End { nonce: self.nonce()?, binding })
     }
 
-    /// Counts a connection that a peer makes, unless another process with its identity is connected, or it was taken
-    /// out.
+    /// Counts an incoming connection, unless the peer was removed or another process with its identity is connected.
     fn admit(self: &Arc<Self>, peer: &Peer) -> Result<Caller, Refusal> {
         if self.forgotten.lock().contains(&peer.identity.node) {
             return Err(Refusal::Forgotten);
@@ -321,7 +318,7 @@ impl Shared {
         }
     }
 
-    /// Whether a problem with an address is another one than before, and worth a line in the log.
+    /// Whether an error differs from the previous one for this address, and so should be logged.
     fn is_new(&self, address: &str, problem: &str) -> bool {
         let mut told = self.told.lock();
         if told.len() >= TOLD_MAX && !told.contains_key(address) {

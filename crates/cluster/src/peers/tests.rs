@@ -20,7 +20,7 @@ struct Node {
     peers: Peers,
 }
 
-/// Answers what it was asked; what begins with `later` after everything else.
+/// Echoes requests; those beginning with `later` are answered last.
 struct Echo;
 
 impl Service for Echo {
@@ -34,7 +34,7 @@ impl Service for Echo {
     }
 }
 
-/// Notes the questions in the order in which their answers are begun.
+/// Records requests in the order in which they are started.
 struct Noted(tokio::sync::mpsc::Sender<Bytes>);
 
 impl Service for Noted {
@@ -140,7 +140,7 @@ fn nodes_find_each_other_and_a_lost_one_again() {
     let again = start(Identity { boot: 2, ..identity(2) }, "secret", (listener, &addresses), None);
     nodes[0].wait_for(&[2, 3]);
     again.wait_for(&[1, 3]);
-    // What was meant for the process before does not reach this one.
+    // A request for the previous process does not reach the new one.
     let ask_start = |boot| {
         let question = Frame { kind: ECHO, body: Bytes::from_static(b"soon"), ..Frame::default() };
         nodes[0].runtime.block_on(nodes[0].peers.ask_start(2, Some(boot), Purpose::Control, question))
@@ -150,7 +150,7 @@ fn nodes_find_each_other_and_a_lost_one_again() {
 }
 
 #[test]
-fn node_is_refused_by_name_of_the_reason() {
+fn refused_node_receives_the_reason() {
     let listener_of_one = listener();
     let one = address(&listener_of_one);
     let node = start(identity(1), "secret", (listener_of_one, &[]), None);
@@ -235,7 +235,7 @@ fn links_are_encrypted_by_both_nodes_or_refused() {
 }
 
 #[test]
-fn answers_are_begun_in_the_order_of_the_questions_however_many_there_are() {
+fn requests_are_started_in_order_under_load() {
     const QUESTIONS: u32 = 3000;
     let (listener, asked) = (listener(), listener());
     let addresses = [address(&asked)];
@@ -258,7 +258,7 @@ fn answers_are_begun_in_the_order_of_the_questions_however_many_there_are() {
 }
 
 #[test]
-fn node_was_reached_when_it_can_be_asked() {
+fn node_counts_as_reached_once_it_accepts_requests() {
     let (silent, other) = (listener(), listener());
     let (address, at) = (silent.local_addr().unwrap(), other.local_addr().unwrap());
     let _other = start(identity(2), "secret", (other, &[]), None);
@@ -276,7 +276,7 @@ fn node_was_reached_when_it_can_be_asked() {
     meet(Purpose::Control);
     let begun = Instant::now();
     while new.peers.unreached().is_some() {
-        assert!(begun.elapsed() < PATIENCE, "it can be asked");
+        assert!(begun.elapsed() < PATIENCE, "the node never became reachable");
         std::thread::yield_now();
     }
 }

@@ -1,4 +1,4 @@
-//! The links of a node that is alone: openraft wants to know how it would reach others.
+//! A stub network for a standalone node: openraft requires one even without peers.
 
 use std::future::Future;
 use std::io;

@@ -1,5 +1,5 @@
-//! The state that a group replicates, as openraft sees it: it is the queues of this node, which checkpoints store. So a
-//! snapshot is a name for a checkpoint, until another node needs one: then it is a [copy](crate::copying).
+//! openraft's state machine for a group: this node's queues, which checkpoints persist. A snapshot is therefore only a
+//! marker for a checkpoint, until another node needs the [data](crate::copying).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,12 +28,12 @@ pub(super) struct Machine {
     progress: Arc<Progress>,
     applied: Option<LogIdOf<Types>>,
     members: StoredMembershipOf<Types>,
-    /// Keeps the members; absent for a node that is alone.
+    /// Persists the membership; absent on a standalone node.
     stored: Option<Stored>,
 }
 
 impl Machine {
-    /// The state that a start has recovered, of a group that `founders` have made.
+    /// Creates the state machine from the recovered state of a group formed by `founders`.
     pub(super) fn new(
         (group, log): (u16, Log),
         (founders, stored): (BTreeSet<u64>, Option<Stored>),
@@ -99,12 +99,12 @@ impl RaftStateMachine<Types> for Machine {
     /// Everything was checked when it arrived: an error here ends the group.
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, copy: QueuesCopy) -> io::Result<()> {
         let (QueuesCopy::Incoming(copy), Some(last)) = (copy, meta.last_log_id) else {
-            return Err(io::Error::other("a replica of queues got a name for their state, but no copy"));
+            return Err(io::Error::other("a queue replica received a snapshot marker instead of a snapshot"));
         };
         let id = EntryId { term: to_term(last.leader_id.term)?, index: last.index };
         let _installing = self.progress.install();
         if let Some(stored) = &self.stored {
-            // The entry that says so does not come.
+            // The membership entry itself will not be received.
             stored.store(&meta.last_membership).await?;
         }
         let _turn = self.progress.turn.lock().await;
@@ -114,10 +114,10 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
-    /// A copy of the state as it is between two entries.
+    /// Takes a snapshot of the state between two entries.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, QueuesCopy>>> {
         let Some(last) = self.applied.filter(|_| self.progress.has_started.load(Ordering::Acquire)) else {
-            // openraft asks for one before a replica starts. Nobody is going to get it.
+            // openraft requests a snapshot before a replica starts, but never sends that one.
             return Ok(None);
         };
         let kept = Box::new(self.progress.keep_after(last.index));
@@ -137,7 +137,7 @@ impl RaftSnapshotBuilder<Types> for Name {
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, QueuesCopy>> {
         let Self(meta, stored) = self;
         if let Some(stored) = stored {
-            // The entry that says so may be purged now.
+            // The membership entry may be purged after this.
             stored.store(&meta.last_membership).await?;
         }
         Ok(Snapshot { meta: meta.clone(), snapshot: QueuesCopy::Name })

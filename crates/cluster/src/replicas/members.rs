@@ -1,5 +1,5 @@
-//! Who the replicas of a node's groups were, as of entries that the log no longer has. The metadata store keeps that,
-//! in the table of the shared log:
+//! Group membership from entries that have been purged from the log. The metadata store persists it in the shared log's
+//! table:
 //!
 //! ```text
 //! key:   "members of group " and its number u16, big-endian
@@ -40,8 +40,8 @@ impl Stored {
         [PREFIX, &self.group.to_be_bytes()].concat()
     }
 
-    /// The members as of the last entry that is applied: what was stored, or what the log has after that, or else those
-    /// that have made the group.
+    /// Returns the membership at the last applied entry: the stored one, a later one from the log, or else the
+    /// founders.
     pub(super) fn read(
         &self,
         applied: EntryId,
@@ -61,7 +61,7 @@ impl Stored {
         }))
     }
 
-    /// Stores them. Returns when that is on the disk.
+    /// Persists the membership. Returns once it is durable.
     pub(super) async fn store(&self, members: &Members) -> io::Result<()> {
         let Some(id) = members.log_id() else { return Ok(()) };
         let mut value = Vec::new();
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn last_members_are_known_wherever_they_are() {
+    async fn latest_membership_is_read_from_store_or_log() {
         let stored = Stored::new(Arc::new(MetaStore::in_memory()), 7);
         let applied = EntryId { term: 4, index: 50 };
         let made = stored.read(applied, None, [1, 2]).unwrap();

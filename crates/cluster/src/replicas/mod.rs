@@ -1,5 +1,5 @@
-//! The replicas of a node. A node that is alone in its groups leads each of them, and what is on its disk is committed.
-//! With others, one of them leads, and what is on the disks of a majority is.
+//! The replicas of a node. A standalone node leads all of its groups, and an entry is committed once it is on its disk.
+//! In a cluster, each group has one leader, and an entry is committed once a majority has persisted it.
 //!
 //! openraft runs on a thread of its own, so that busy sessions delay no election.
 
@@ -48,47 +48,46 @@ use progress::Progress;
 pub use role::Role;
 use role::Watch;
 
-/// The number of the replica of a node that is alone.
+/// The replica id of a standalone node.
 const ALONE: u64 = 1;
 
-/// How long the leader of a group may take to say which entries all replicas have.
+/// How long the leader of a group may take to report which entries all replicas have.
 const FLOOR_TIME: Duration = Duration::from_secs(1);
 
-/// How long another node may take to lead a group that it was given.
+/// Timeout for a leadership transfer.
 const TRANSFER_TIME: Duration = Duration::from_secs(2);
 
-/// How long purging may wait for replicas that lack what is to be purged: a request to them must fail first.
+/// How long purging may wait for replicas that lack the entries to be purged: a request to them must fail first.
 const ABSENCE_TIME: Duration = Duration::from_secs(1);
 
-/// How long the node that is to begin a group may take until others do so.
+/// How long other founders wait for the designated node to initialize a group.
 const BEGIN_TIME: Duration = Duration::from_secs(3);
 
-/// How long a group may take to begin or to release its log; it needs a few syncs of the disk.
+/// How long a group may take to start or to release its log; it needs a few syncs of the disk.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Makes the changes that groups have committed. Called on the groups' threads: what blocks there holds up others,
-/// unless it says so with [`tokio::task::block_in_place`]. There is one call at a time for each group.
+/// Applies committed changes. Called on the groups' threads, where blocking delays other groups unless it uses
+/// [`tokio::task::block_in_place`]. Calls for one group never overlap.
 pub trait Apply: Send + Sync + 'static {
-    /// Makes the changes of a group's next entry, which a leader has proposed in `term`. A checkpoint that releases the
-    /// log below `lsn` must have them.
+    /// Applies the changes of a group's next entry, which a leader has proposed in `term`. A checkpoint that releases
+    /// the log below `lsn` must include them.
     fn apply(&self, group: u16, term: u32, lsn: Lsn, changes: &[u8]);
 
-    /// The replica has another role from now on; at first it follows. A node that is alone leads all of its groups, and
-    /// is not told.
+    /// Reports a role change; a replica starts as a follower. Not called on a standalone node, which leads all of its
+    /// groups.
     fn change_role(&self, group: u16, role: Role);
 
-    /// What the group keeps as of the last entry that was applied, for another node. Called between two entries; may
-    /// block.
+    /// Takes a snapshot at the last applied entry, for another node. Called between two entries; may block.
     fn copy(&self, group: u16) -> Box<dyn Outgoing>;
 
-    /// Begins to receive such a copy from another node. May block.
+    /// Starts receiving a snapshot from another node. May block.
     ///
     /// # Errors
-    /// This node is ending.
+    /// This node is stopping.
     fn receive(&self, group: u16) -> io::Result<Box<dyn Incoming>>;
 
-    /// Gives up all that the group keeps on this node, whose log has lost records: its replica begins anew at the
-    /// position `from` of the log. May block, and returns when that is durable.
+    /// Discards the group's state on this node, whose log has lost records: the replica restarts at log position
+    /// `from`. May block, and returns once that is durable.
     ///
     /// # Errors
     /// The disk failed.
@@ -98,13 +97,13 @@ pub trait Apply: Send + Sync + 'static {
 /// Why replicas cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplicasError {
-    /// The log of one has lost records.
+    /// A replica's log has lost records.
     #[error(transparent)]
     Lost(#[from] ReplicaLost),
-    /// Their thread.
+    /// The replication thread could not be started.
     #[error("cannot start the thread of replication groups: {0}")]
     Thread(#[from] io::Error),
-    /// The store that has their members.
+    /// The membership store failed.
     #[error(transparent)]
     Store(#[from] MetaError),
     /// openraft refused.
@@ -117,22 +116,21 @@ pub enum ReplicasError {
     },
 }
 
-/// The nodes that have replicas together.
+/// The nodes that share the replication groups.
 #[derive(Clone)]
 pub struct Members {
     /// The links between them.
     pub peers: Peers,
-    /// The identities of those that make the groups, this node's included. A node that has joined later does not make
-    /// any.
+    /// The ids of the founding nodes, including this one. A node that joined later initializes no groups.
     pub founders: BTreeSet<u64>,
     /// The nodes that are to have replicas.
     pub wanted: Wanted,
-    /// Has the members of groups whose logs no longer say who they are.
+    /// Stores memberships that have been purged from the groups' logs.
     pub store: Arc<MetaStore>,
-    /// When followers give up on a leader.
+    /// Heartbeat and election timing.
     pub timing: Timing,
-    /// Bytes of this node's log, all groups together, that are kept for replicas which lack entries in them. Those that
-    /// lack more get a copy.
+    /// Bytes of this node's log, across all groups, retained for lagging replicas. Replicas further behind get a
+    /// snapshot.
     pub log_keep: u64,
 }
 
@@ -147,7 +145,7 @@ pub struct Replicas {
 struct Replica {
     group: u16,
     raft: Raft<Types, Machine>,
-    /// Absent for a node that is alone.
+    /// Absent on a standalone node.
     peers: Option<Peers>,
     log: Log,
     /// See [`Members::log_keep`].
@@ -159,11 +157,11 @@ struct Replica {
 }
 
 impl Replicas {
-    /// Starts replicas of these groups for a node that is alone, new ones where the log has none. Returns when they
+    /// Starts replicas of these groups on a standalone node, creating them where the log has none. Returns when they
     /// lead their groups.
     ///
     /// # Errors
-    /// When one cannot start; none is left running then.
+    /// A replica cannot start; none is left running.
     pub fn start(
         logs: Logs,
         groups: impl IntoIterator<Item = u16>,
@@ -172,8 +170,7 @@ impl Replicas {
         Self::start_with(logs, groups, apply, None)
     }
 
-    /// Starts replicas of groups that these nodes have together. The groups begin when a majority of those that make
-    /// them does this.
+    /// Starts replicas of groups shared by these nodes. A group starts once a majority of its founders has done so.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -192,14 +189,14 @@ impl Replicas {
         apply: &Arc<dyn Apply>,
         members: Option<&Members>,
     ) -> Result<Self, ReplicasError> {
-        // What a group waits for must not hold up the elections of others.
+        // One blocked group must not delay the elections of others.
         let threads = if members.is_some() { 2 } else { 1 };
         let runtime = Builder::new_multi_thread()
             .worker_threads(threads)
             .thread_name("replication")
             .enable_time()
             .build()?;
-        // Side by side, so that they share syncs.
+        // Concurrently, so that they share syncs.
         let starting =
             groups.into_iter().map(|group| Replica::start(&logs, group, Arc::clone(apply), members));
         let replicas = runtime.block_on(try_join_all(starting))?.into_iter().collect();
@@ -211,7 +208,7 @@ impl Replicas {
         self.replicas.get(&group)?.raft.metrics().borrow_watched().current_leader
     }
 
-    /// Whether these nodes, and only they, have a vote in each group, as far as this one knows.
+    /// Whether exactly these nodes are the voters of every group, as far as this node knows.
     pub fn are_of(&self, nodes: &BTreeSet<u64>) -> bool {
         self.replicas.values().all(|replica| is_of(&replica.raft, nodes))
     }
@@ -234,7 +231,7 @@ impl Replicas {
         runtime.block_on(wait.metrics(is_led, "a leader")).ok()?.current_leader
     }
 
-    /// Gives a group that this node leads to another one. It may refuse, and the others may choose a third.
+    /// Transfers leadership of a group to another node. That node may refuse, and a third may be elected.
     pub fn transfer(&self, group: u16, to: u64) {
         if let (Some(replica), Some(runtime)) = (self.replicas.get(&group), &self.runtime) {
             // An error means that the replica has ended.
@@ -242,7 +239,7 @@ impl Replicas {
         }
     }
 
-    /// Gives the groups that this node leads to others, as far as these take them soon, and ends all replicas.
+    /// Transfers leadership of this node's groups, waiting briefly for that, then stops all replicas.
     pub fn end(&self) {
         if let Some(runtime) = &self.runtime {
             runtime.block_on(join_all(self.replicas.values().map(Replica::end)));
@@ -258,7 +255,7 @@ impl Replicas {
         }
     }
 
-    /// Does what [`QueueOwner::release_point`](posthouse_storage::engine::QueueOwner::release_point) is for.
+    /// Implements [`QueueOwner::release_point`](posthouse_storage::engine::QueueOwner::release_point).
     ///
     /// # Errors
     /// The log stopped.
@@ -269,16 +266,16 @@ impl Replicas {
             let below = replica.log.with(|log| log.last_below(target));
             *replica.covered.lock() = applied.checked_sub(1).min(below);
             if replica.peers.is_none() {
-                // The next start applies what it finds. So nothing may be missing before it.
+                // Recovery applies the entries it finds, so none may be missing before them.
                 released = released.min(replica.log.with(|log| log.note_applied(applied)));
             }
         }
         self.logs.release_point(released)
     }
 
-    /// Purges the entries that a checkpoint has, and that no other replica needs or is given any more, now that it is
-    /// written: [`QueueOwner::checkpoint_written`](posthouse_storage::engine::QueueOwner::checkpoint_written). Blocks
-    /// for some syncs.
+    /// Purges the entries that a newly written checkpoint covers and that are no longer retained for other replicas:
+    /// [`QueueOwner::checkpoint_written`](posthouse_storage::engine::QueueOwner::checkpoint_written). Blocks for some
+    /// syncs.
     pub fn checkpoint_written(&self) {
         let Some(runtime) = &self.runtime else { return };
         let purged = self.replicas.values().filter_map(|replica| {
@@ -311,8 +308,8 @@ impl Replica {
         let timing = members.map(|members| members.timing.clone()).unwrap_or_default();
         let config = config(&timing).map_err(|error| failed(&error))?;
         if let (Err(lost), Some(members)) = (logs.log(group), members) {
-            warn!(%lost, "the replica gets no vote before it has a copy from another node: waiting for the group to \
-                          take it out");
+            warn!(%lost, "replica cannot vote until it has a snapshot from another node: waiting for the group to \
+                          remove it");
             wait_until_out(&members.peers, group).await;
             let (apply, from) = (Arc::clone(&apply), logs.end());
             let begun = spawn_blocking(move || apply.begin_anew(group, from)).await;
@@ -345,7 +342,7 @@ impl Replica {
         let own = *raft.node_id();
         match raft.is_initialized().await.map_err(|error| failed(&error))? {
             true if members.is_none() => raft.trigger().elect(false).await.map_err(|error| failed(&error))?,
-            // One node begins, and tells the others.
+            // One node initializes the group and replicates that to the others.
             false if founders.first() == Some(&own) && !logs.has_begun_anew(group) => {
                 raft.initialize(founders).await.map_err(|error| failed(&error))?;
             }
@@ -383,7 +380,7 @@ impl Replica {
         let others = self.raft.voter_ids().filter(|node| Some(*node) != own);
         let other = others.max_by_key(has_all).filter(|_| leader() == own);
         if let Some(other) = other {
-            // A failure means that the others elect one without help.
+            // On failure, the other nodes hold a normal election.
             let _ = self.raft.trigger().transfer_leader(other).await;
             let mut metrics = self.raft.metrics();
             let given = metrics.wait_until(|metrics| metrics.current_leader != own);
@@ -392,7 +389,7 @@ impl Replica {
         let _ = self.raft.shutdown().await;
     }
 
-    /// How many entries, counted from index 0, every replica has. Others may be asked for those.
+    /// Returns how many entries, counted from index 0, every replica has. Later entries may still be requested.
     async fn floor(&self) -> Option<u64> {
         let Some(peers) = &self.peers else { return Some(u64::MAX) };
         if let Some(floor) = floor(&self.raft) {
@@ -404,8 +401,8 @@ impl Replica {
         answer[..].try_into().ok().map(u64::from_le_bytes)
     }
 
-    /// How many entries, counted from index 0, other replicas need no more when all of them have `floor`: they lack too
-    /// much.
+    /// Returns how many entries, counted from index 0, need not be retained, given that all replicas have `floor`.
+    /// Replicas that lag too far get a snapshot instead.
     fn given_up(&self, floor: u64) -> u64 {
         let members = self.raft.metrics().borrow_watched().membership_config.clone();
         let takes_copies =
@@ -419,13 +416,14 @@ impl Replica {
         };
         let given_up = floor.max(before_last(self.log_keep));
         match self.progress.oldest_copy() {
-            // Who gets it would need another one at once. But there must be an end.
+            // Retain the entries after a snapshot in transit, up to a limit, or its receiver would need another one at
+            // once.
             Some(copied) => given_up.min((copied + 1).max(before_last(u64::MAX))),
             None => given_up,
         }
     }
 
-    /// Purges the entries up to one that was applied, as far as no other replica is to get them.
+    /// Purges entries up to an applied one, except those retained for other replicas.
     async fn purge(&self, index: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let purge = async {
             let Some(floor) = self.floor().await else { return Ok(()) };
@@ -443,7 +441,7 @@ impl Replica {
         };
         tokio::select! {
             purged = purge => purged,
-            // That may wait for the checkpoint that this belongs to.
+            // The installation may be waiting for the checkpoint that this purge belongs to.
             () = self.progress.installs() => Ok(()),
         }
     }
@@ -458,16 +456,17 @@ async fn wait_until_it_leads(raft: &Raft<Types, Machine>) -> Result<(), WaitErro
     raft.wait(Some(PATIENCE)).metrics(leads, "a leader that has applied its log").await.map(drop)
 }
 
-/// Begins a group if the node that was to do so has died before. Several may: they begin with the same entry.
+/// Initializes a group if the designated node died first. Several nodes may do so safely: they write the same first
+/// entry.
 async fn begin_later(raft: Raft<Types, Machine>, founders: BTreeSet<u64>) {
     sleep(BEGIN_TIME).await;
     if let Ok(false) = raft.is_initialized().await {
-        // An error means that another node has begun just now, or that the replica has ended.
+        // An error means that another node has initialized the group just now, or that the replica has ended.
         let _ = raft.initialize(founders).await;
     }
 }
 
-/// Proposes changes one after the other, and notifies of those that the group refuses.
+/// Proposes changes in order, and notifies `refused` when the group refuses one.
 async fn propose_all(
     raft: Raft<Types, Machine>,
     mut proposals: UnboundedReceiver<Bytes>,

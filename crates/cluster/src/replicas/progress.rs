@@ -1,4 +1,4 @@
-//! What the parts of a replica tell each other of how far it is.
+//! Progress shared between the components of a replica.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,31 +13,30 @@ pub(super) struct Progress {
     pub(super) turn: Turn<()>,
     /// Entries that were applied, counted from index 0.
     pub(super) applied: AtomicU64,
-    /// The replica runs: others may ask it for copies.
+    /// The replica is running and can serve snapshots.
     pub(super) has_started: AtomicBool,
-    /// How many copies of others are being installed: one or none.
+    /// Number of snapshots being installed: one or none.
     installing: watch::Sender<usize>,
-    /// The last entries of copies that are being sent, by numbers that were not used before.
+    /// The last entry of each snapshot being sent, by a unique number.
     copies: Mutex<BTreeMap<u64, u64>>,
     next_copy: AtomicU64,
 }
 
 impl Progress {
-    /// Begins to install a copy, until the result is dropped.
+    /// Marks a snapshot as being installed until the result is dropped.
     pub(super) fn install(self: &Arc<Self>) -> impl Send + use<> {
         self.installing.send_modify(|installing| *installing += 1);
         let progress = Arc::clone(self);
         Guard::new(move || progress.installing.send_modify(|installing| *installing -= 1))
     }
 
-    /// Waits until a copy is being installed: meanwhile the replica answers nothing else.
+    /// Waits until a snapshot is being installed: meanwhile the replica answers nothing else.
     pub(super) async fn installs(&self) {
-        // The sender is here.
+        // Cannot fail: `self` owns the sender.
         let _ = self.installing.subscribe().wait_for(|installing| *installing > 0).await;
     }
 
-    /// Sends a copy that has all entries up to `last`, until the result is dropped. Whoever gets it needs those after
-    /// it.
+    /// Retains the entries after `last`, which a snapshot's receiver needs, until the result is dropped.
     pub(super) fn keep_after(self: &Arc<Self>, last: u64) -> impl Send + use<> {
         let number = self.next_copy.fetch_add(1, Ordering::Relaxed);
         self.copies.lock().insert(number, last);
@@ -45,13 +44,13 @@ impl Progress {
         Guard::new(move || _ = progress.copies.lock().remove(&number))
     }
 
-    /// The last entry of the oldest copy that is being sent.
+    /// The last entry of the oldest snapshot that is being sent.
     pub(super) fn oldest_copy(&self) -> Option<u64> {
         self.copies.lock().values().min().copied()
     }
 }
 
-/// Does something when it is dropped.
+/// Runs a function when dropped.
 struct Guard<F: FnOnce()>(Option<F>);
 
 impl<F: FnOnce()> Guard<F> {

@@ -1,5 +1,5 @@
-//! Has this node know what a group has committed, whichever node leads it. Followers hear of that a moment late
-//! otherwise.
+//! Catches this node up with a group's commit index, whichever node leads. Followers otherwise learn of commits with a
+//! short delay.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::link::{Frame, Purpose};
 /// How long a leader may take to answer.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
-/// The pause before it is asked again.
+/// The delay between attempts.
 const PAUSE: Duration = Duration::from_millis(20);
 
 impl Replicas {
@@ -43,7 +43,7 @@ impl Replica {
         let _ = self.raft.wait(None).metrics(has_all, "what was committed").await;
     }
 
-    /// The last entry that the group has committed; `None` while no leader says so.
+    /// The last entry that the group has committed; `None` while no leader responds.
     async fn committed(&self) -> Option<u64> {
         if let Some(index) = committed(&self.raft).await {
             return Some(index);

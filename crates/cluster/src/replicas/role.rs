@@ -1,9 +1,9 @@
-//! Which replica of a group decides on changes, as its node can rely on it.
+//! Determines when a node can rely on its replica being the group's leader.
 //!
-//! A replica leads when it has applied all that was committed before, and a majority of the nodes has answered it of
-//! late. Without that, another one may lead already.
+//! A replica acts as leader once it has applied all earlier commits and a majority has responded recently. Otherwise
+//! another leader may already exist.
 //!
-//! While all is well, each group is led by the node whose turn it is, so that all nodes have as much to do.
+//! In a healthy cluster, each group is led by its preferred leader, which spreads the load evenly.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,39 +22,39 @@ use super::machine::Machine;
 use super::progress::Progress;
 use crate::group::{Timing, Types};
 
-/// How often a replica looks at what has changed.
+/// How often a replica checks its role.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// Entries that a follower may lack when it is to lead.
+/// How many entries a follower may lag and still be made leader.
 const LAG: u64 = 1000;
 
-/// What a replica is to its group.
+/// A replica's role in its group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// It decides on changes.
+    /// The leader, which decides on changes.
     Leads {
         /// The term, which no other leader has.
         term: u32,
     },
-    /// It makes the changes that another one decides on.
+    /// A follower, which applies the leader's changes.
     Follows {
-        /// The node of that, if it is known.
+        /// The leader's node, if known.
         leader: Option<u64>,
     },
 }
 
-/// What it takes to tell the node of a replica's roles.
+/// Reports a replica's role changes to the node.
 pub(super) struct Watch {
     pub(super) group: u16,
     pub(super) raft: Raft<Types, Machine>,
     pub(super) apply: Arc<dyn Apply>,
     pub(super) progress: Arc<Progress>,
-    /// The group has refused a change: those after it must not be made either.
+    /// Signals that the group refused a change; later changes must not be applied either.
     pub(super) refused: Arc<Notify>,
     pub(super) timing: Timing,
 }
 
 impl Watch {
-    /// Tells the node of each new role, for as long as the replica runs.
+    /// Reports each role change to the node, for as long as the replica runs.
     pub(super) async fn run(self) {
         let metrics = self.raft.metrics();
         let mut role = Role::Follows { leader: None };
@@ -78,7 +78,7 @@ impl Watch {
             if !(is_calm && matches!(role, Role::Leads { .. })) {
                 calm_since = TokioInstant::now();
             } else if calm_since.elapsed() > patience {
-                // If it cannot take over, the nodes elect a leader, and the next time comes later.
+                // If the transfer fails, the nodes elect a leader, and the next attempt backs off.
                 patience *= 2;
                 if let Some(home) = home(self.raft.voter_ids(), self.group) {
                     let _ = self.raft.trigger().transfer_leader(home).await;
@@ -92,7 +92,7 @@ impl Watch {
         self.timing.election.end
     }
 
-    /// Whether another node should lead, and all have answered of late and hardly lag behind.
+    /// Whether another node is the preferred leader, and all replicas are responsive and nearly caught up.
     fn is_calm(&self, metrics: &RaftMetrics<Types>) -> bool {
         let (Some(answered), Some(replicated)) = (&metrics.heartbeat, &metrics.replication) else {
             return false;
@@ -124,7 +124,7 @@ impl Watch {
     }
 }
 
-/// The node whose turn it is to lead a group.
+/// Returns a group's preferred leader.
 fn home(voters: impl Iterator<Item = u64>, group: u16) -> Option<u64> {
     let voters: BTreeSet<_> = voters.collect();
     let turn = usize::from(group).checked_rem(voters.len())?;

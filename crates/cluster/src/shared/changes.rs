@@ -1,4 +1,4 @@
-//! Changes with their numbers, as entries have them. Little-endian:
+//! Changes with their numbers, as encoded in entries. Little-endian:
 //!
 //! ```text
 //! node u64 | boot u32 | number of the first u64 | (length u32 | change) x changes |
@@ -13,13 +13,13 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 pub struct Origin {
     /// The node that proposed it.
     pub node: u64,
-    /// Which start of that node.
+    /// That node's boot number.
     pub boot: u32,
     /// Its place among the changes since that start, from 1.
     pub number: u64,
 }
 
-/// Several changes of one node, as an entry.
+/// Encodes several changes from one node as an entry.
 pub(super) fn encode(first: Origin, changes: &[Bytes]) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u64_le(first.node);
@@ -33,7 +33,7 @@ pub(super) fn encode(first: Origin, changes: &[Bytes]) -> Bytes {
     out.freeze()
 }
 
-/// The changes of an entry; `None` when it has another form.
+/// Decodes an entry's changes; `None` if it is malformed.
 pub(super) fn decode(mut entry: Bytes) -> Option<Vec<(Origin, Bytes)>> {
     let (node, boot) = (entry.try_get_u64_le().ok()?, entry.try_get_u32_le().ok()?);
     let mut number = entry.try_get_u64_le().ok()?;
@@ -59,7 +59,7 @@ impl Applied {
         self.0.get(&node).filter(|(known, _)| *known == boot).map_or(0, |(_, number)| *number)
     }
 
-    /// Notes a change. Returns false when it was applied before.
+    /// Records a change. Returns false when it was applied before.
     pub(super) fn note(&mut self, Origin { node, boot, number }: Origin) -> bool {
         let last = self.0.entry(node).or_default();
         let is_new = (boot, number) > *last;
@@ -67,7 +67,7 @@ impl Applied {
         is_new
     }
 
-    /// As bytes: `(node u64 | boot u32 | number u64) x nodes`, after their count as u32.
+    /// Encodes `(node u64 | boot u32 | number u64) x nodes`, after their count as u32.
     pub(super) fn put(&self, out: &mut BytesMut) {
         out.put_u32_le(self.0.len() as u32);
         for (node, (boot, number)) in &self.0 {
@@ -77,7 +77,7 @@ impl Applied {
         }
     }
 
-    /// Takes what [`Self::put`] has written.
+    /// Decodes the output of [`Self::put`].
     pub(super) fn take(bytes: &mut Bytes) -> Option<Self> {
         let count = bytes.try_get_u32_le().ok()?;
         let one = |_| {

@@ -1,4 +1,4 @@
-//! The group's log in the metadata store. All of it is in memory, too: it is shortened before that is much.
+//! The group's log in the metadata store. The whole log is also in memory, and is compacted before it grows large.
 //!
 //! ```text
 //! shared_log  index u64, big-endian   kind u8 | term u32 | content
@@ -31,7 +31,7 @@ const TABLE: MetaTable = MetaTable::SharedLog;
 const VOTE: &[u8] = b"vote";
 const PURGED: &[u8] = b"purged";
 
-/// What the table has besides the log.
+/// The table's records other than log entries.
 pub(crate) type Marks = BTreeMap<Vec<u8>, Bytes>;
 
 /// Clones share the log.
@@ -55,7 +55,7 @@ fn bytes<'a>(entries: impl Iterator<Item = &'a Entry>) -> usize {
 }
 
 impl SharedLog {
-    /// Reads the log, and what else its table has.
+    /// Reads the log and the table's other records.
     pub(crate) fn open(store: Arc<MetaStore>) -> Result<(Self, Marks), SharedError> {
         let (mut state, mut marks) = (State::default(), Marks::new());
         for (key, value) in store.scan(TABLE)? {
@@ -107,7 +107,7 @@ async fn wait(store: &MetaStore, stored: MetaPos) -> io::Result<()> {
     receiver.await.map_err(|_| io::Error::other("the metadata store has stopped"))
 }
 
-/// Makes changes on this node alone. Returns when they are on the disk.
+/// Stores changes on this node only. Returns once they are durable.
 pub(crate) async fn store_and_wait(store: &MetaStore, ops: Vec<MetaOp>) -> io::Result<()> {
     wait(store, store.store(ops)).await
 }

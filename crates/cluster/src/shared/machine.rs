@@ -1,10 +1,10 @@
-//! The shared state as openraft sees it. What was applied is stored with the mark `applied`, in one order with the log:
+//! The shared state as openraft sees it. Progress is stored under the key `applied`, ordered with the log's writes:
 //!
 //! ```text
 //! id (present u8 | term u32 | index u64) | members' id | length u32 | members | last changes of nodes |
 //! ```
 //!
-//! A copy for a node that is far behind is `last changes of nodes | state`.
+//! A snapshot for a node that is far behind is `last changes of nodes | state`.
 
 use std::io;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// Goes on from where the store is.
+    /// Resumes from the stored state.
     pub(super) fn open(
         store: Arc<MetaStore>,
         state: Box<dyn State>,
@@ -60,7 +60,7 @@ impl Machine {
         Ok(Self { applied, members, changes, ..new })
     }
 
-    /// Stores changes of the state with how far it is.
+    /// Stores state changes together with the applied position.
     fn store(&mut self, mut ops: Vec<MetaOp>) -> io::Result<()> {
         let mut value = BytesMut::new();
         put_id(&mut value, self.applied)?;
@@ -134,7 +134,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, mut copy: Bytes) -> io::Result<()> {
-        let unknown = || other("another node's copy of the definitions has an unknown form");
+        let unknown = || other("malformed definitions snapshot from another node");
         self.changes = Applied::take(&mut copy).ok_or_else(unknown)?;
         let ops = self.state.replace(copy, &self.changes).ok_or_else(unknown)?;
         (self.applied, self.members) = (meta.last_log_id, meta.last_membership.clone());
@@ -152,7 +152,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// Names how far the store is: that is what lets the log be shortened. Copies are made when a node needs one.
+/// A snapshot marker for the store's position, which allows log compaction. Real snapshots are taken on demand.
 pub(super) struct Name(SnapshotMetaOf<Types>);
 
 impl RaftSnapshotBuilder<Types> for Name {

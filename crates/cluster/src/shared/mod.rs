@@ -1,5 +1,5 @@
 //! State that every node of a cluster has, such as definitions: one replication group, whose log and state are in the
-//! metadata store. An entry and what follows from it are then stored in one order, and a start needs nothing else.
+//! metadata store. Entries and their effects are therefore persisted in one order, and startup needs nothing else.
 //!
 //! Any node proposes changes. They are numbered, and repeated until the group has committed them: each is applied once,
 //! in the order of the node's calls, whatever happens to leaders and connections.
@@ -34,10 +34,10 @@ use machine::Machine;
 /// The number of the group. Queues are in others.
 const GROUP: u16 = 0;
 
-/// Bytes of entries from which on the log is shortened in any case.
+/// Log size in bytes that forces compaction.
 const LOG_BYTES: usize = 64 << 20;
 
-/// How long an orderly stop may take to give the group to another node.
+/// How long an orderly stop may take to transfer leadership.
 const TRANSFER_TIME: Duration = Duration::from_secs(2);
 
 /// The state that is shared. Called on one thread.
@@ -46,31 +46,31 @@ pub trait State: Send + Sync + 'static {
     /// may not refuse: every node does the same.
     fn apply(&mut self, origin: Origin, change: Bytes) -> Vec<MetaOp>;
 
-    /// What was applied or replaced since the last call will be on this node's disk when the store has this position.
-    /// Before, nobody may rely on it. `entry` is the index of the last entry of the group's log that it is as of.
+    /// Reports that everything applied or replaced since the last call is durable once the store reaches this position,
+    /// and must not be relied on earlier. `entry` is the index of the last log entry included.
     fn stored_at(&mut self, position: MetaPos, entry: u64);
 
-    /// A copy of the state for a node that is far behind.
+    /// Returns a snapshot of the state for a node that is far behind.
     fn copy(&self) -> Bytes;
 
-    /// Replaces the state with a copy, which has these changes, and returns what that changes in the store; `None` when
-    /// the copy has an unknown form.
+    /// Replaces the state with a snapshot that includes the `applied` changes. Returns the resulting store operations;
+    /// `None` if the snapshot is malformed.
     fn replace(&mut self, copy: Bytes, applied: &Applied) -> Option<Vec<MetaOp>>;
 }
 
-/// How the group works.
+/// The group's settings.
 #[derive(Clone, Debug)]
 pub struct SharedOptions {
-    /// When followers give up on a leader.
+    /// Heartbeat and election timing.
     pub timing: Timing,
-    /// Entries after which the log is shortened. Nodes that are further behind get a copy of the state.
+    /// Entries after which the log is compacted. Nodes that are further behind get a snapshot.
     pub log_entries: u64,
-    /// The nodes that are to have it.
+    /// The nodes that should have replicas.
     pub wanted: Wanted,
 }
 
 impl SharedOptions {
-    /// For these nodes.
+    /// Returns the default settings for these nodes.
     pub fn new(wanted: Wanted) -> Self {
         Self { timing: Timing::default(), log_entries: 5000, wanted }
     }
@@ -79,10 +79,10 @@ impl SharedOptions {
 /// Why the group cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum SharedError {
-    /// The store.
+    /// The store failed.
     #[error(transparent)]
     Store(#[from] MetaError),
-    /// What is in it.
+    /// The stored data is damaged.
     #[error("the log of shared definitions is damaged: {0}")]
     Damaged(String),
     /// openraft refused.
@@ -100,7 +100,7 @@ impl Shared {
     /// Starts this node's replica, with the state that the store has.
     ///
     /// # Errors
-    /// When the store cannot be read, or has something else.
+    /// The store cannot be read or is damaged.
     pub async fn start(
         store: Arc<MetaStore>,
         state: Box<dyn State>,
@@ -129,7 +129,7 @@ impl Shared {
         Ok(Self { raft, changes })
     }
 
-    /// Makes the group, with these nodes. Only one node does so, once in the group's life; later calls do nothing.
+    /// Initializes the group with these nodes. Only one node does so, once in the group's life; later calls do nothing.
     ///
     /// # Errors
     /// When the log has stopped.
@@ -147,7 +147,7 @@ impl Shared {
         let _ = self.changes.send(change);
     }
 
-    /// Whether these nodes, and only they, have a vote, as far as this one knows.
+    /// Whether exactly these nodes are the voters, as far as this node knows.
     pub fn is_of(&self, nodes: &BTreeSet<u64>) -> bool {
         is_of(&self.raft, nodes)
     }
@@ -171,12 +171,12 @@ impl Shared {
         }
     }
 
-    /// Ends this node's replica, after giving the group to another node if this one leads it.
+    /// Stops this node's replica, first transferring leadership if it leads.
     pub async fn stop(&self) {
         let own = Some(*self.raft.node_id());
         let other = self.raft.voter_ids().find(|node| Some(*node) != own);
         if let Some(other) = other.filter(|_| self.leader() == own) {
-            // A failure means that the others elect one without help.
+            // On failure, the other nodes hold a normal election.
             let _ = self.raft.trigger().transfer_leader(other).await;
             let mut metrics = self.raft.metrics();
             let given = metrics.wait_until(|metrics| metrics.current_leader != own);
@@ -186,7 +186,7 @@ impl Shared {
     }
 }
 
-/// Shortens the log when it has many bytes in few entries.
+/// Compacts the log when it has many bytes in few entries.
 async fn bound(raft: Raft<Types, Machine>, log: SharedLog) {
     let mut metrics = raft.metrics();
     while metrics.changed().await.is_ok() {

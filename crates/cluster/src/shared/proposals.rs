@@ -1,4 +1,4 @@
-//! Brings a node's changes to the group's leader, in order and until they are committed.
+//! Forwards a node's changes to the group's leader, in order and until they are committed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,12 +20,12 @@ use crate::peers::{Answer, Peers, Service};
 const ENTRY_BYTES: usize = 1 << 20;
 /// How long a leader may take before the changes are proposed again, perhaps to another one.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The pause before the leader is asked again.
+/// The delay between attempts.
 const PAUSE: Duration = Duration::from_millis(20);
 
 type Replica = Raft<Types, Machine>;
 
-/// Proposes changes until there can be no more. All that come while others are on their way go together.
+/// Proposes changes until the channel closes. Changes that arrive during a proposal are batched into the next.
 pub(super) async fn propose_all(raft: Replica, peers: Peers, mut changes: UnboundedReceiver<Bytes>) {
     let (own, mut number) = (peers.identity(), 1);
     while let Some(first) = changes.recv().await {
@@ -59,12 +59,11 @@ async fn propose(raft: &Replica, peers: &Peers, own: u64, entry: Bytes) -> bool 
 
 async fn commit(raft: &Replica, entry: Bytes) -> Option<()> {
     timeout(PATIENCE, raft.client_write(Change(entry))).await.ok()?.ok()?;
-    // Otherwise the others hear with the next heartbeat that it is committed, and the node that waits for it is one of
-    // them.
+    // Otherwise followers, including the waiting proposer, would learn of the commit only with the next heartbeat.
     raft.trigger().heartbeat().await.ok()
 }
 
-/// Takes the changes of other nodes while this one leads.
+/// Accepts proposals from other nodes while this node leads.
 pub(super) fn serve(peers: &Peers, raft: Replica) {
     peers.serve(PROPOSE, Arc::new(Leader(raft)));
 }

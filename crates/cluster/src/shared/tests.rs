@@ -86,7 +86,7 @@ impl Cluster {
         self.nodes.iter().filter(|node| node.running.is_some())
     }
 
-    /// Has all running nodes propose, and waits until each of them has everything.
+    /// Proposes from all running nodes, and waits until each has applied everything.
     fn propose(&mut self, each: usize) -> Changes {
         for node in self.nodes.iter_mut().filter(|node| node.running.is_some()) {
             node.propose(each);
@@ -167,7 +167,7 @@ impl Node {
 fn changes_are_applied_once_and_in_order_whatever_happens_to_nodes() {
     let mut cluster = Cluster::new();
     cluster.propose(50);
-    // A leader ends while changes are on their way, and the others go on.
+    // A leader dies while changes are in flight, and the others continue.
     let leader = cluster.leader();
     cluster.nodes.iter_mut().for_each(|node| node.propose(10));
     let before = cluster.nodes[leader].wait_for(cluster.nodes[leader].proposed * 3);
@@ -177,7 +177,7 @@ fn changes_are_applied_once_and_in_order_whatever_happens_to_nodes() {
         // Each time a new entry, so that the log is shortened.
         cluster.propose(1);
     }
-    // It comes back, and gets what the log no longer has.
+    // The node returns, and gets a snapshot in place of the purged entries.
     let addresses = cluster.addresses.clone();
     cluster.nodes[leader].start(&addresses);
     cluster.propose(5);
@@ -185,7 +185,7 @@ fn changes_are_applied_once_and_in_order_whatever_happens_to_nodes() {
     cluster.nodes.iter_mut().for_each(Node::kill);
     cluster.nodes.iter_mut().for_each(|node| node.start(&addresses));
     cluster.propose(5);
-    // An orderly stop gives the group away first.
+    // An orderly stop transfers leadership first.
     let leader = cluster.leader();
     let (runtime, shared, _) = cluster.nodes[leader].running.as_ref().unwrap();
     runtime.block_on(shared.stop());
@@ -194,7 +194,7 @@ fn changes_are_applied_once_and_in_order_whatever_happens_to_nodes() {
 }
 
 #[test]
-fn new_node_gets_a_copy_of_everything_and_a_vote() {
+fn new_node_gets_a_snapshot_and_becomes_a_voter() {
     let mut cluster = Cluster::new();
     for _ in 0..30 {
         // Each time a new entry, so that the log is shortened.
@@ -206,7 +206,7 @@ fn new_node_gets_a_copy_of_everything_and_a_vote() {
     let mut new = Node::new(4, &address, &cluster.want.subscribe());
     new.start(&cluster.addresses);
     cluster.nodes.push(new);
-    // One goes, and the new one comes.
+    // One node leaves, and the new one joins.
     let gone = (cluster.leader() + 1) % 3;
     cluster.nodes[gone].kill();
     let members: BTreeSet<u64> =
@@ -215,7 +215,7 @@ fn new_node_gets_a_copy_of_everything_and_a_vote() {
     cluster.propose(5);
     let begun = std::time::Instant::now();
     while !cluster.running().all(|node| node.running.as_ref().unwrap().1.is_of(&members)) {
-        assert!(begun.elapsed() < PATIENCE, "the group does not become that of {members:?}");
+        assert!(begun.elapsed() < PATIENCE, "the group never reached the membership {members:?}");
         std::thread::sleep(Duration::from_millis(10));
     }
     // Without its vote there would be no majority.

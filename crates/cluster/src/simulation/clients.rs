@@ -1,4 +1,4 @@
-//! Consumers of a node, and what they get.
+//! A node's consumers and their deliveries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,30 +21,30 @@ pub(super) struct Clients {
     /// The queue of each consumer.
     queues: BTreeMap<ConsumerId, QueueId>,
     next: ConsumerId,
-    /// What they have not settled.
+    /// Their unsettled messages.
     held: Vec<(QueueId, Seq)>,
 }
 
-/// What all clients have got.
+/// The deliveries to all clients.
 #[derive(Default, Debug)]
 pub(super) struct Delivered {
-    /// The node whose client has each message, or had it until it settled it otherwise than by requeueing.
+    /// The node whose client holds each message, or settled it other than by requeueing.
     owners: BTreeMap<(QueueId, Seq), usize>,
     /// How often clients have requeued each message.
     requeued: BTreeMap<(QueueId, Seq), usize>,
     /// Whether leaders wait for all nodes, so that no message has two owners.
     pub(super) is_patient: bool,
     messages: BTreeMap<(QueueId, Seq), Message>,
-    /// Those that were delivered without the mark of repeated ones.
+    /// Messages delivered without the redelivered flag.
     unmarked: BTreeSet<(QueueId, Seq)>,
-    /// The last of these that each consumer got: by node, its boot number and the consumer.
+    /// The last such message per consumer, by node, boot number and consumer.
     last: BTreeMap<(usize, u32, ConsumerId), Seq>,
-    /// Those that were acknowledged or rejected, and the node of the client that did so, if it has not died since.
+    /// Messages acknowledged or rejected, and the node of the client that did so, if it has not died since.
     settled: BTreeMap<(QueueId, Seq), Option<usize>>,
 }
 
 impl Clients {
-    /// A client begins or ceases to consume, or wants more.
+    /// A client starts or stops consuming, or asks for more.
     pub(super) fn change(&mut self, random: &mut Random) {
         let known: Vec<ConsumerId> = self.queues.keys().copied().collect();
         match known.get(random.below(3)) {
@@ -74,7 +74,7 @@ impl Clients {
         }
     }
 
-    /// Clients take what has arrived.
+    /// Lets clients take the messages that have arrived.
     pub(super) fn take(&mut self, at: (usize, u32), delivered: &mut Delivered, random: &mut Random) {
         for (&id, &queue) in &self.queues {
             let limits = Limits { messages: 1 + random.below(3) as u32, bytes: random.below(200) };
@@ -94,7 +94,7 @@ impl Clients {
         }
     }
 
-    /// Clients settle some of what they have.
+    /// Lets clients settle some of their messages.
     pub(super) fn settle(&mut self, node: usize, delivered: &mut Delivered, random: &mut Random) {
         for _ in 0..random.below(self.held.len() + 1) {
             let (queue, seq) = self.held.swap_remove(random.below(self.held.len()));
@@ -114,7 +114,7 @@ impl Clients {
         }
     }
 
-    /// Has a consumer for each queue that wants everything.
+    /// Ensures that each queue has a consumer with unlimited demand.
     pub(super) fn drain(&mut self) {
         let queues: BTreeSet<QueueId> = self.queues.values().copied().collect();
         let missing = (0..QUEUES as u64).map(QueueId).filter(|queue| !queues.contains(queue));
@@ -152,8 +152,7 @@ impl Delivered {
         settled.for_each(|by| *by = None);
     }
 
-    /// Compares what clients got with what has entered the queues, all of which was removed, and with how often
-    /// messages were requeued.
+    /// Checks the deliveries against the enqueued messages, all of which were removed, and against the requeue counts.
     pub(super) fn check(
         &self,
         entered: &BTreeMap<QueueId, Vec<Message>>,
@@ -179,7 +178,7 @@ impl Delivered {
                 );
                 assert!(
                     self.settled.contains_key(&(queue, seq)),
-                    "{seq} of {queue} is gone, and nobody settled it"
+                    "{seq} of {queue} is gone without being settled"
                 );
             }
         }

@@ -1,4 +1,4 @@
-//! All nodes, and what happens to them.
+//! The simulated nodes and their faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ pub(super) struct Cluster {
     network: Network,
     group: Group<Change>,
     nodes: Vec<Node>,
-    /// Those that have replicas.
+    /// The nodes that have replicas.
     members: [usize; REPLICAS],
     published: Published,
     delivered: Delivered,
@@ -66,7 +66,7 @@ impl Cluster {
         Self { random, calm, time: 0, expires, network, group, nodes, members, published, delivered }
     }
 
-    /// Something happens.
+    /// Runs one random step.
     pub(super) fn step(&mut self) {
         self.time += 1;
         if self.random.once_in(self.calm) {
@@ -96,7 +96,7 @@ impl Cluster {
         }
     }
 
-    /// Something goes wrong, or is in order again.
+    /// Injects or repairs a fault.
     fn fail(&mut self) {
         let node = self.random.below(NODES);
         match self.random.below(20) {
@@ -128,14 +128,14 @@ impl Cluster {
         lane.push(messages, ticket);
     }
 
-    /// Clients take what has arrived, and settle some of it.
+    /// Lets clients take the messages that have arrived, and settle some.
     fn consume(&mut self, node: usize) {
         let Node { boot, clients, .. } = &mut self.nodes[node];
         clients.take((node, *boot), &mut self.delivered, &mut self.random);
         clients.settle(node, &mut self.delivered, &mut self.random);
     }
 
-    /// Sends what the leader must know.
+    /// Sends a node's pending batches and requests to the leader.
     fn send(&mut self, node: usize) {
         let Node { lane, clients, leader: Some(leader), .. } = &mut self.nodes[node] else { return };
         while let Some(batch) = lane.next_batch() {
@@ -146,7 +146,7 @@ impl Cluster {
         }
     }
 
-    /// A node gets what was sent to it. Returns whether there was something.
+    /// Delivers one network event to a node. Returns whether there was one.
     fn receive(&mut self) -> bool {
         let Some((at, end, from, event)) = self.network.next_event(&mut self.random) else { return false };
         let Node { lane, clock, clients, leader, replica, .. } = &mut self.nodes[at];
@@ -193,7 +193,7 @@ impl Cluster {
         true
     }
 
-    /// A node that is behind gets a copy of what the leader has.
+    /// Installs the leader's snapshot on a lagging node.
     fn copy(&mut self, to: usize) {
         let (from, term) = (self.group.leader(), self.group.term());
         if self.members.contains(&to)
@@ -204,8 +204,8 @@ impl Cluster {
         }
     }
 
-    /// A node gets a replica when it has a copy of what the leader has, and takes the place of another one, which has
-    /// stopped. That may come back without its data.
+    /// Replaces a stopped node by another, which first installs the leader's snapshot. The stopped node may return
+    /// without its data.
     fn replace(&mut self, new: usize) {
         let (from, term) = (self.group.leader(), self.group.term());
         if self.members.contains(&new) || !self.nodes[from].replica.leads_in(term) {
@@ -227,7 +227,7 @@ impl Cluster {
         self.depose(leader);
     }
 
-    /// A leader hears that it was deposed.
+    /// Notifies a leader that it was deposed.
     fn depose(&mut self, node: usize) {
         let replica = &mut self.nodes[node].replica;
         if replica.is_deposed(self.group.term()) {
@@ -282,7 +282,7 @@ impl Cluster {
             && self.members.iter().all(|node| self.nodes[*node].replica.is_drained(entries))
     }
 
-    /// Compares what clients know with what the group has had.
+    /// Checks the clients' view against the group's log.
     pub(super) fn check(&self) {
         let mut entered: BTreeMap<QueueId, Vec<Message>> = BTreeMap::new();
         let mut requeued: BTreeMap<(QueueId, Seq), usize> = BTreeMap::new();

@@ -2,7 +2,7 @@
 
 use super::random::Random;
 
-/// What a group replicates: the bytes of an entry, or the first entry of a term.
+/// A log entry: the bytes of an entry, or the first entry of a term.
 #[derive(Clone, Debug)]
 pub(super) enum Entry<E> {
     /// A new leader leads when it has applied it.
@@ -15,7 +15,7 @@ pub(super) enum Entry<E> {
 #[derive(Debug)]
 pub(super) struct Group<E> {
     committed: Vec<Entry<E>>,
-    /// What the leader has proposed since.
+    /// The leader's uncommitted proposals.
     proposed: Vec<E>,
     term: u32,
     leader: usize,
@@ -42,7 +42,7 @@ impl<E: Clone> Group<E> {
         self.term
     }
 
-    /// Proposes a change. Of a leader that was deposed, nothing is ever committed.
+    /// Proposes a change. A deposed leader's proposals are never committed.
     pub(super) fn propose(&mut self, term: u32, change: E) {
         if term == self.term {
             self.proposed.push(change);
@@ -54,14 +54,13 @@ impl<E: Clone> Group<E> {
         if term == self.term { (self.committed.len() + self.proposed.len()) as u64 } else { u64::MAX }
     }
 
-    /// Commits some of what was proposed.
+    /// Commits some of the proposals.
     pub(super) fn commit(&mut self, random: &mut Random) {
         let count = random.below(self.proposed.len() + 1);
         self.committed.extend(self.proposed.drain(..count).map(Entry::Change));
     }
 
-    /// Elects a leader. It has some of what the one before has proposed, and commits that with its first entry; the
-    /// rest is lost.
+    /// Elects a leader, which commits some of its predecessor's proposals with its first entry; the rest are lost.
     pub(super) fn elect(&mut self, leader: usize, random: &mut Random) {
         self.commit(random);
         self.proposed.clear();

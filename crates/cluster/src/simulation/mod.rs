@@ -1,6 +1,6 @@
 //! Nodes with a replication group, on one thread and from a seed: connections are cut, leaders change, nodes restart,
 //! new ones take the places of others, and clocks step at any moment, while clients publish and consume. Afterwards all
-//! is healed, and what the clients were told is compared with what the group has.
+//! faults are healed, and the clients' view is checked against the group's log.
 
 mod clients;
 mod cluster;
@@ -13,7 +13,7 @@ mod replica;
 
 use cluster::Cluster;
 
-/// Some have replicas, at first the first ones. The others have only clients.
+/// Some nodes have replicas, initially the first ones. The others have only clients.
 const NODES: usize = 4;
 const REPLICAS: usize = 3;
 const QUEUES: usize = 3;

@@ -1,23 +1,23 @@
-//! Connections between nodes. Within one, frames arrive in order. When it is cut, each side still gets a part of what
-//! was on its way, maybe later than what the next connection brings.
+//! Connections between nodes. Within one, frames arrive in order. When it is cut, each side still gets some of the
+//! frames in flight, possibly after frames of the next connection.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::random::Random;
 use crate::link::Frame;
 
-/// What a side of a connection gets.
+/// An event at one end of a connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Event {
     /// A node with this boot number has called.
     Opened { boot: u32 },
     /// A frame.
     Frame(Frame),
-    /// There is nothing more.
+    /// The connection has closed.
     Closed,
 }
 
-/// One connection: the node that called, the node that was called, and what is on its way to each.
+/// One connection: the node that called, the node that was called, and the frames in flight to each.
 #[derive(Debug)]
 struct Connection {
     ends: [usize; 2],
@@ -62,7 +62,7 @@ impl Network {
         }
     }
 
-    /// Cuts a connection. What is on its way is lost from some frame on.
+    /// Cuts a connection. Frames in flight are lost from a random point on.
     pub(super) fn cut(&mut self, number: usize, random: &mut Random) {
         if let Some(connection) = self.connections.get_mut(&number)
             && !std::mem::replace(&mut connection.is_cut, true)

@@ -1,4 +1,4 @@
-//! Publishers of a node, and what they were told.
+//! A node's publishers and their confirms.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(super) struct Message {
     pub(super) number: u32,
 }
 
-/// All that was published.
+/// All published messages.
 #[derive(Default, Debug)]
 pub(super) struct Published {
     pushes: Vec<Push>,
@@ -29,7 +29,7 @@ pub(super) struct Published {
 struct Push {
     messages: Vec<Message>,
     queues: Arc<[QueueId]>,
-    /// Which of them did not enter; none until there is an answer.
+    /// The refused messages; `None` until there is an answer.
     refused: Option<Refused>,
     /// Whether the publisher's node has died since.
     is_orphan: bool,
@@ -53,7 +53,7 @@ impl Published {
         (Messages::of_chunk(queues, false, Arc::new(builder.finish())), self.pushes.len() - 1)
     }
 
-    /// A publisher gets an answer.
+    /// Records the answer to a publish.
     pub(super) fn answer(&mut self, Answer { ticket, refused }: Answer<usize>) {
         let before = self.pushes[ticket].refused.replace(refused);
         assert_eq!(before, None, "messages are answered once");
@@ -71,7 +71,7 @@ impl Published {
         self.pushes.iter().all(|push| push.is_orphan || push.refused.is_some())
     }
 
-    /// Compares what publishers were told with what has entered each queue, in this order.
+    /// Checks the publishers' answers against the messages that entered each queue, in order.
     pub(super) fn check(&self, entered: &BTreeMap<QueueId, Vec<Message>>) {
         let mut sets = BTreeMap::new();
         for (queue, messages) in entered {

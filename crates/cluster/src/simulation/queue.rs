@@ -15,13 +15,13 @@ pub(super) struct Queue {
     /// Messages that have entered and are not removed, and when: the same on all replicas.
     messages: BTreeMap<Seq, (Message, i64)>,
     next_seq: Seq,
-    /// What only the leader knows: which are delivered, and not settled or to be removed;
+    /// Leader-only state: messages that are delivered, or about to be removed;
     busy: BTreeSet<Seq>,
     /// to be removed;
     leaving: BTreeSet<Seq>,
     /// returned;
     returned: BTreeSet<Seq>,
-    /// and what may have been delivered by others.
+    /// and those that earlier leaders may have delivered.
     redelivered_below: Seq,
 }
 
@@ -37,7 +37,7 @@ impl Queue {
         self.leaving.remove(&seq);
     }
 
-    /// What a follower has.
+    /// Returns the state that a follower has.
     pub(super) fn copy(&self) -> Self {
         Self { messages: self.messages.clone(), next_seq: self.next_seq, ..Self::default() }
     }
@@ -77,7 +77,7 @@ impl Queue {
         expired
     }
 
-    /// Has a message unacknowledged that is ready.
+    /// Marks a ready message as unacknowledged.
     pub(super) fn claim(&mut self, seq: Seq) -> bool {
         self.messages.contains_key(&seq) && self.busy.insert(seq)
     }
@@ -87,7 +87,7 @@ impl Queue {
         self.returned.insert(seq);
     }
 
-    /// A message that was delivered is to be removed.
+    /// Marks a delivered message for removal.
     pub(super) fn settle(&mut self, seq: Seq) {
         assert!(self.busy.contains(&seq) && self.leaving.insert(seq), "{seq} was not delivered");
     }

@@ -1,4 +1,4 @@
-//! Everything that is left to chance, from one seed.
+//! Seeded randomness.
 
 /// SplitMix64.
 #[derive(Debug)]

@@ -17,7 +17,7 @@ use super::{NODES, QUEUES};
 use crate::consuming::{Attached, ConsumingFrame, Leader, Queues, Requests, Settlement};
 use crate::lanes::{Batch, LaneFrame, Mark, Receiver, Taken};
 
-/// What an entry has.
+/// The content of an entry.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Change {
     /// Of a lane.
@@ -26,7 +26,7 @@ pub(super) struct Change {
     /// When, by the leader's clock.
     at: i64,
     removed: Vec<(QueueId, Seq)>,
-    /// Those of them whose time was over.
+    /// The removed messages that had expired.
     pub(super) expired: Vec<(QueueId, Seq)>,
     /// Messages that clients have requeued, which counts as an attempt.
     pub(super) requeued: Vec<(QueueId, Seq)>,
@@ -58,7 +58,7 @@ struct Checkpoint {
 #[derive(Clone, Copy, Debug)]
 struct Leads {
     term: u32,
-    /// Of a deposed leader: it hears of no entry after these.
+    /// For a deposed leader: the number of entries it can still see.
     hears: usize,
 }
 
@@ -83,8 +83,8 @@ impl Replica {
         self.checkpoint = Checkpoint { applied: self.applied, lanes, queues: self.queues.clone() };
     }
 
-    /// Gets what a leader has, which is further, instead of entries that no log has any more, or of all. That is stored
-    /// at once.
+    /// Installs and persists a snapshot from a leader that is further ahead, in place of purged entries or the whole
+    /// log.
     pub(super) fn install(&mut self, leader: &Self) {
         let lanes: Vec<Mark> = leader.lanes.taken().marks().collect();
         let copied = leader.queues.iter().map(|(&id, queue)| (id, queue.copy())).collect();
@@ -99,7 +99,7 @@ impl Replica {
         self.leads.is_some_and(|leads| leads.term == term)
     }
 
-    /// The same, when it has applied more than another one.
+    /// Like [`Self::leads_in`], if it has also applied more than `other`.
     pub(super) fn is_ahead(&self, other: &Self, term: u32) -> bool {
         self.leads_in(term) && self.applied > other.applied
     }
@@ -111,7 +111,7 @@ impl Replica {
         }
     }
 
-    /// Hears of a new leader.
+    /// Steps down on learning of a new leader.
     pub(super) fn follow(&mut self) {
         self.leads = None;
         self.lanes.follow();
@@ -225,7 +225,7 @@ impl Replica {
         }
     }
 
-    /// Does what another node's consumers want.
+    /// Handles the requests of another node's consumers.
     pub(super) fn receive(&mut self, from: usize, requests: Requests, group: &mut Group<Change>) {
         let applied = self.applied as u64;
         if let Some((consumers, mut queues)) = self.led(group) {
@@ -271,7 +271,7 @@ impl Replica {
         self.leads.is_some_and(|leads| leads.hears == usize::MAX)
     }
 
-    /// Waits no longer for nodes to say what their clients hold.
+    /// Stops waiting for nodes to report their holds.
     pub(super) fn open_queues(&mut self) {
         self.consumers.open();
     }
@@ -285,7 +285,7 @@ impl Replica {
         }
     }
 
-    /// Slows down or stops publishers, or lets them go on, at random.
+    /// Throttles, stops or resumes publishers at random.
     pub(super) fn change_pressure(&mut self, random: &mut Random) {
         let queue = QueueId(random.below(QUEUES) as u64);
         match random.below(4) {
@@ -295,7 +295,7 @@ impl Replica {
         }
     }
 
-    /// Lets all publishers go on.
+    /// Resumes all publishers.
     pub(super) fn relieve(&mut self) {
         (0..QUEUES as u64).for_each(|queue| self.lanes.relieve(QueueId(queue)));
         self.lanes.close(false);

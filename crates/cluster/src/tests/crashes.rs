@@ -18,7 +18,7 @@ const RECENT_BYTES: usize = 2000;
 struct Records {
     all: Vec<(Lsn, RaftHead, Vec<u8>)>,
     end: Lsn,
-    /// What is below was released by a checkpoint, and a start reads from here.
+    /// Recovery reads from here; a checkpoint has released everything below.
     start: Lsn,
 }
 
@@ -34,7 +34,7 @@ impl Sink for Records {
 }
 
 impl Records {
-    /// Loses what is not below `end`, as a crash does: records stay as a whole.
+    /// Drops the records that do not end by `end`, as a crash does.
     fn cut(&mut self, end: Lsn) {
         let whole = |(at, _, body): &(Lsn, RaftHead, Vec<u8>)| at + 24 + body.len() as u64 <= end;
         let lost = self.all.iter().position(|record| !whole(record)).unwrap_or(self.all.len());
@@ -84,7 +84,7 @@ impl Records {
     }
 }
 
-/// The log of one replica and what it must be.
+/// One replica's log and its model.
 #[derive(Default)]
 struct Run {
     records: Records,
@@ -126,7 +126,7 @@ impl Run {
                     return self.crash(log, *pick);
                 }
                 model.note_record(records.end);
-                // On a full disk what was written again is not durable.
+                // On a full disk rewritten records are not durable.
                 if back % 4 > 0 {
                     self.durable = records.end;
                 }
@@ -200,7 +200,7 @@ fn entries_are_found_by_the_anchor_before_them() {
 }
 
 #[test]
-fn entries_from_before_a_copied_state_are_void() {
+fn entries_from_before_a_snapshot_are_void() {
     let (mut records, mut log) = (Records::default(), GroupLog::new(1));
     for index in 0..6 {
         // A start finds the last entry only, whose index is the one after the copied state.

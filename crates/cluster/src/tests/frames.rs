@@ -1,4 +1,4 @@
-//! Frames as another node reads them, and as it may get them.
+//! Helpers for received frames, intact and damaged.
 
 use proptest::prelude::*;
 

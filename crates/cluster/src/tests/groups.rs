@@ -80,7 +80,7 @@ impl Cluster {
         self.replica(group, node).wait(None).metrics(|_| true, "now").await.unwrap().last_applied
     }
 
-    /// The node that leads a group, as one sees it that is not cut off.
+    /// The node that leads a group, as seen by a node that is not cut off.
     async fn leader(&self, group: u16) -> u64 {
         let witness = NODES.into_iter().find(|&node| self.network.reaches(node)).unwrap();
         let is_there = |leader: Option<u64>| leader.is_some_and(|leader| self.network.reaches(leader));
@@ -92,7 +92,7 @@ impl Cluster {
             .unwrap()
     }
 
-    /// Has a group confirm a change, whoever leads it. Returns its entry.
+    /// Commits a change through the group's current leader. Returns its entry.
     async fn write(&self, group: u16, change: Bytes) -> LogIdOf<Types> {
         loop {
             let leader = self.replica(group, self.leader(group).await);
@@ -104,7 +104,7 @@ impl Cluster {
         }
     }
 
-    /// Has each group confirm so many more changes.
+    /// Commits `count` more changes in each group.
     async fn write_all(&mut self, count: usize) {
         let first = self.written;
         self.written += count;
@@ -139,12 +139,12 @@ impl Cluster {
     /// Compares all replicas with what was confirmed.
     async fn check(&mut self) {
         for group in GROUPS {
-            // After this change no other can come, whose writer had given up on it.
+            // After this change, no earlier write that timed out can still commit.
             let last = self.write(group, change(group, self.written)).await;
             for id in NODES {
                 let wait = self.replica(group, id).wait(Some(PATIENCE));
                 wait.metrics(|metrics| metrics.last_applied >= Some(last), "the last change").await.unwrap();
-                // One may be there twice: its writer may have heard nothing of the first.
+                // A change may appear twice if its writer got no response and retried.
                 let mut changes = self.nodes[&id].machines[&group].changes();
                 changes.dedup();
                 let numbers: Vec<_> = changes.iter().map(number).collect();

@@ -1,4 +1,4 @@
-//! What the log of a replica must be after a crash, and random things that Raft does to it.
+//! A model of a replica's log after a crash, and random Raft operations on it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::record::ENTRY_BYTES;
 /// Bytes of a log record's header.
 const HEADER_BYTES: u64 = 24;
 
-/// What happens to a replica's log. Numbers pick one of the things that are possible then.
+/// An operation on a replica's log. The numbers choose among the options possible at that time.
 #[derive(Clone, Debug)]
 pub(super) enum Op {
     Append {
@@ -38,7 +38,7 @@ pub(super) enum Op {
     Sync,
     Checkpoint {
         back: u64,
-        /// The power fails while the group writes again what it needs.
+        /// The power fails while the group rewrites its records.
         crash: Option<u32>,
     },
     /// Something else is logged.
@@ -91,7 +91,7 @@ pub(super) struct Model {
     pub(super) now: View,
     /// Entries that are committed: they are never truncated.
     committed: u64,
-    /// Those that were in this log, by their indexes.
+    /// The committed entries that were in this log, by index.
     committed_ids: BTreeMap<u64, EntryId>,
     /// The log after each record, and where the record ends.
     after: Vec<(Lsn, View)>,
@@ -168,7 +168,7 @@ impl Model {
         let newest_term = self.before.keys().next_back().map_or(0, |id| id.term);
         let first = self.committed.max(self.now.purged.map_or(0, |purged| purged.index + 1));
         let id = EntryId { term: newest_term + 1, index: first + u64::from(ahead) };
-        // What is before it in the other logs does not matter here.
+        // Its predecessor in the other logs does not matter here.
         self.before.insert(id, None);
         self.now = View { purged: Some(id), entries: Vec::new(), vote: self.now.vote };
         self.committed = id.index + 1;
@@ -212,7 +212,7 @@ impl Model {
         for id in expected {
             assert!(found.entries.contains(id), "{id} is missing in {found:?}, stored was {stored:?}");
         }
-        // What is there beyond that was truncated, and must be a log that a leader made.
+        // Any further entries were truncated, and must form a log that a leader wrote.
         let mut before = found.purged;
         for id in &found.entries {
             assert_eq!(id.index, before.map_or(0, |before| before.index + 1), "without gaps: {found:?}");

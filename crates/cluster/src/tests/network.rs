@@ -29,7 +29,7 @@ pub(super) struct Network {
 }
 
 impl Network {
-    /// The way from a node to the others of a group.
+    /// Returns a node's links to the rest of a group.
     pub(super) fn of(&self, group: u16, node: u64) -> Links {
         Links { network: self.clone(), group, node }
     }

@@ -23,7 +23,7 @@ use crate::logs::{LogOptions, Logs, Replay};
 const GROUP: u16 = 3;
 pub(super) const QUEUE: QueueId = QueueId(7);
 
-/// A node that never applies an entry while it runs: what its queues have, a start has read from the log.
+/// A node that never applies an entry while it runs: its queues contain only what recovery has read from the log.
 struct Node {
     store: MessageStore,
     logs: Logs,
@@ -107,7 +107,7 @@ fn messages(recovered: &Recovered) -> Vec<(QueueId, u64)> {
 }
 
 #[test]
-fn start_recovers_what_is_committed_and_leaves_the_rest_to_the_group() {
+fn start_recovers_only_committed_entries() {
     let disk = new_disk();
     let (node, _) = open(&disk).unwrap();
     node.append(0..3);
@@ -130,7 +130,7 @@ fn start_recovers_what_is_committed_and_leaves_the_rest_to_the_group() {
 }
 
 #[test]
-fn orderly_stop_is_one_although_the_log_has_entries_for_the_next_start() {
+fn stop_counts_as_clean_despite_unapplied_entries() {
     let disk = new_disk();
     let (node, _) = open(&disk).unwrap();
     node.store.begin().unwrap();
@@ -176,7 +176,7 @@ fn broker_without_groups_refuses_their_records() {
     assert!(error.starts_with("the log has records of replication group 3"), "{error}");
 }
 
-/// The queue as of a later entry, which this node got as a copy.
+/// The queue as of a later entry, which this node got as a snapshot.
 struct Copied(EntryId);
 
 impl QueueOwner for Copied {
@@ -206,7 +206,7 @@ impl QueueOwner for Copied {
 }
 
 #[test]
-fn start_goes_on_after_a_copy_whatever_the_log_still_has() {
+fn start_resumes_after_a_snapshot_despite_older_entries() {
     let disk = new_disk();
     let (node, _) = open(&disk).unwrap();
     let log = node.logs.log(GROUP).unwrap();

@@ -1,4 +1,4 @@
-//! What groups have committed survives, and holds back no log for long: on a node that is alone, and on three.
+//! Committed changes survive and do not pin the log for long, on a standalone node and on three nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -40,9 +40,9 @@ const GROUPS: [u16; 2] = [0, 7];
 /// The queue's only state: a note, which each entry changes.
 struct Queue {
     note: Mutex<Vec<u8>>,
-    /// The last entries of copies, by group.
+    /// The last entries of snapshots, by group.
     copied: Mutex<BTreeMap<u16, EntryId>>,
-    /// Where the log begins of groups that have begun anew.
+    /// The log position at which each lost replica restarted.
     anew: Mutex<BTreeMap<u16, Lsn>>,
     applied: Mutex<Sender<(u16, Lsn, Vec<u8>)>>,
     roles: Mutex<BTreeMap<u16, Role>>,
@@ -216,7 +216,7 @@ fn note(recovered: &Recovered) -> Option<u64> {
 }
 
 impl Node {
-    /// Has a group commit changes, and waits for them.
+    /// Commits changes in a group, and waits for them.
     fn commit(&self, group: u16, values: std::ops::Range<u64>) {
         values.clone().for_each(|value| self.replicas.propose(group, change(value)));
         let mut before = 0;
@@ -242,7 +242,7 @@ fn committed_changes_survive_crashes_and_are_applied_once() {
     let disk = disk.crash();
     let (node, recovered) = start(&disk);
     assert_eq!(note(&recovered), Some(29));
-    // The first that is applied is the first that was not before.
+    // Applying resumes at the first change that was not applied before.
     node.commit(GROUPS[1], 30..33);
     node.queue.store.close(&node).unwrap();
     drop(node);
@@ -300,7 +300,7 @@ fn start_recovers_more_changes_than_fit_into_memory() {
 }
 
 #[test]
-fn checkpoint_releases_what_the_one_before_has() {
+fn checkpoint_releases_entries_covered_by_the_previous_one() {
     let disk = new_disk();
     let (node, _) = start(&disk);
     node.commit(GROUPS[0], 0..20);
@@ -324,7 +324,7 @@ struct Linked {
     disk: SimDisk,
     store: Arc<MetaStore>,
     address: String,
-    /// Those that it calls.
+    /// The addresses of its peers.
     addresses: Vec<String>,
     founders: BTreeSet<u64>,
     wanted: Wanted,
@@ -385,12 +385,12 @@ fn leader(nodes: &[Linked], group: u16) -> usize {
     nodes.iter().position(|node| node.id == leader).unwrap()
 }
 
-/// Has a group commit changes, and waits until all running nodes have the last one.
+/// Commits changes in a group, and waits until all running nodes have the last one.
 fn commit_on_all(nodes: &[Linked], group: u16, values: std::ops::Range<u64>) {
     commit_changes(nodes, group, values, change);
 }
 
-/// The same with these changes.
+/// Like `commit_on_all`, with custom changes.
 fn commit_changes(nodes: &[Linked], group: u16, values: std::ops::Range<u64>, change: fn(u64) -> Bytes) {
     let last = change(values.end - 1);
     for _ in 0..20 {
@@ -417,14 +417,14 @@ fn three(calm: Duration) -> Vec<Linked> {
     changing(calm).0
 }
 
-/// Three nodes, a fourth that has not started, and what says who is to have replicas.
+/// Three nodes, a fourth that has not started, and the sender of the target membership.
 fn changing(calm: Duration) -> (Vec<Linked>, Linked, watch::Sender<Option<BTreeSet<u64>>>) {
     let (mut nodes, new, want) = stopped(calm);
     nodes.iter_mut().for_each(Linked::start);
     (nodes, new, want)
 }
 
-/// The same, before any has started.
+/// Like `changing`, with no node started.
 fn stopped(calm: Duration) -> (Vec<Linked>, Linked, watch::Sender<Option<BTreeSet<u64>>>) {
     let listeners = [(); 4].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let addresses: Vec<_> =
@@ -446,12 +446,12 @@ fn stopped(calm: Duration) -> (Vec<Linked>, Linked, watch::Sender<Option<BTreeSe
     ((1..=3).map(linked).collect(), linked(4), want)
 }
 
-/// Waits until all running nodes know that these have the groups.
+/// Waits until all running nodes know that the groups have these members.
 fn wait_for_members(nodes: &[Linked], members: &BTreeSet<u64>) {
     let begun = Instant::now();
     let running = || nodes.iter().filter(|node| node.running.is_some());
     while !running().all(|node| node.node().replicas.are_of(members)) {
-        assert!(begun.elapsed() < PATIENCE, "the groups do not become those of {members:?}");
+        assert!(begun.elapsed() < PATIENCE, "the groups never reached the membership {members:?}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -468,12 +468,12 @@ fn new_node_takes_the_place_of_a_lost_one() {
     let members = BTreeSet::from([1, 2, 4]);
     want.send_replace(Some(members.clone()));
     wait_for_members(&nodes, &members);
-    // Nobody needs the log's beginning any more, which said who the members are.
+    // Release the start of the log, which held the membership.
     for round in 1..4 {
         commit_on_all(&nodes, GROUPS[0], round * 20..round * 20 + 20);
         nodes.iter().filter(|node| node.running.is_some()).for_each(|node| _ = node.node().checkpoint());
     }
-    // The lost one is back with its old disk. Nobody asks it, and it does not count.
+    // The lost node returns with its old disk. It gets no requests and does not count.
     nodes[2].start();
     nodes[0].kill();
     let (lost, others) = (nodes.remove(2), nodes);
@@ -488,13 +488,13 @@ fn new_node_takes_the_place_of_a_lost_one() {
     for group in GROUPS {
         commit_on_all(&nodes, group, 90..100);
     }
-    // Two of three are enough, two of the three that there are now.
+    // Two of the three current members are enough.
     nodes[1].kill();
     commit_on_all(&nodes, GROUPS[0], 100..110);
 }
 
 #[test]
-fn groups_begin_without_the_node_that_is_to_begin_them() {
+fn groups_initialize_without_the_designated_node() {
     let (mut nodes, ..) = stopped(Timing::default().calm);
     nodes[1..].iter_mut().for_each(Linked::start);
     for group in GROUPS {
@@ -503,7 +503,7 @@ fn groups_begin_without_the_node_that_is_to_begin_them() {
 }
 
 #[test]
-fn each_node_leads_as_many_groups_when_all_is_well() {
+fn leadership_is_balanced_in_a_healthy_cluster() {
     let mut nodes = three(Duration::from_millis(200));
     for round in 0..2 {
         for group in GROUPS {
@@ -524,7 +524,7 @@ fn three_nodes_commit_while_two_of_them_run() {
     let killed = leader(&nodes, GROUPS[0]);
     nodes[killed].kill();
     commit_on_all(&nodes, GROUPS[0], 20..40);
-    // What the lost node lacks must stay, however often the others write checkpoints.
+    // The entries that the lost node lacks must be retained, however often the others write checkpoints.
     for _ in 0..3 {
         for node in nodes.iter().filter(|node| node.running.is_some()) {
             node.node().checkpoint();
@@ -541,7 +541,7 @@ fn three_nodes_commit_while_two_of_them_run() {
     nodes[from].node().replicas.transfer(GROUPS[1], to);
     let got = nodes[from].node().replicas.wait_for_leader(GROUPS[1], PATIENCE, |leader| leader == to);
     assert_eq!(got, Some(to));
-    // Each node knows which of them it is.
+    // Each node knows its role.
     let role = |at: usize| nodes[at].node().queue.roles.lock().get(&GROUPS[1]).copied();
     let leads = |role: Option<Role>| matches!(role, Some(Role::Leads { .. }));
     let is_known = || leads(role((from + 1) % 3)) && role(from) == Some(Role::Follows { leader: Some(to) });
@@ -560,7 +560,7 @@ fn large_change(value: u64) -> Bytes {
     })
 }
 
-/// Has the others commit more than they keep of the log, and write checkpoints until they have given up on the node.
+/// Commits more on the other nodes than their logs retain, and writes checkpoints until they have given up on the node.
 fn leave_behind(nodes: &[Linked], values: std::ops::Range<u64>) {
     let running = || nodes.iter().filter(|node| node.running.is_some()).map(Linked::node);
     let ends: Vec<Lsn> = running().map(|node| node.queue.store.wal().appended()).collect();
@@ -574,7 +574,7 @@ fn leave_behind(nodes: &[Linked], values: std::ops::Range<u64>) {
 }
 
 #[test]
-fn node_that_lacks_more_than_the_log_has_gets_a_copy() {
+fn node_behind_the_retained_log_gets_a_snapshot() {
     let mut nodes = three(Timing::default().calm);
     for round in 0..3 {
         let first = round * 100;
@@ -585,7 +585,7 @@ fn node_that_lacks_more_than_the_log_has_gets_a_copy() {
         nodes[away].start();
         commit_on_all(&nodes, GROUPS[0], first + 40..first + 45);
         assert!(!nodes[away].node().queue.copied.lock().is_empty());
-        // It has the copy after a crash, and leads with it.
+        // The snapshot survives a crash, and the node can lead with it.
         nodes[away].kill();
         nodes[away].start();
         commit_on_all(&nodes, GROUPS[0], first + 45..first + 50);
@@ -603,15 +603,15 @@ fn node_that_lacks_more_than_the_log_has_gets_a_copy() {
 }
 
 #[test]
-fn replica_that_has_lost_records_gets_a_copy_before_it_votes_again() {
+fn replica_that_has_lost_records_gets_a_snapshot_before_it_votes_again() {
     let (mut nodes, _, want) = changing(Timing::default().calm);
-    // One of them makes the groups, which must not happen twice.
+    // One of these nodes initialized the groups, which must not happen twice.
     for (round, lost) in [(0, 0), (1, 1)] {
         let first = round * 100;
-        // Whether or not somebody says who is to have replicas.
+        // With and without a target membership.
         want.send_replace((round == 1).then(|| [1, 2, 3].into()));
         commit_on_all(&nodes, GROUPS[0], first..first + 12);
-        // What was written last may be incomplete, which is no damage.
+        // An incomplete last write does not count as damage.
         commit_changes(&nodes, GROUPS[0], first + 12..first + 40, large_change);
         nodes[lost].kill();
         let disk = &nodes[lost].disk;
@@ -631,7 +631,7 @@ fn replica_that_has_lost_records_gets_a_copy_before_it_votes_again() {
         commit_on_all(&nodes, GROUPS[0], first + 50..first + 60);
         let (all, begun) = (BTreeSet::from([1, 2, 3]), Instant::now());
         while !nodes.iter().all(|node| node.node().replicas.are_of(&all)) {
-            assert!(begun.elapsed() < PATIENCE, "it gets no vote");
+            assert!(begun.elapsed() < PATIENCE, "the replica never became a voter");
             std::thread::sleep(Duration::from_millis(10));
         }
         // It has everything after a crash, and its vote makes a majority.

@@ -199,7 +199,7 @@ fn only_the_group_whose_record_is_damaged_is_lost() {
     append(&node, 1, 0..10);
     let damaged = node.wal.appended();
     append(&node, 1, 10..11);
-    // Only what was durable when something else was written can be damaged; else it may be an incomplete write.
+    // Only a record that was durable before a later write counts as damaged; otherwise it may be an incomplete write.
     node.wal.sync().unwrap();
     append(&node, 1, 11..20);
     append(&node, 0, 5..9);
@@ -244,6 +244,6 @@ fn group_is_lost_when_its_last_record_may_be_damaged() {
     let (_wal, logs, report) = open(&node.disk.crash(), 0);
     assert_eq!(report.damage.len(), 1);
     let is_lost = |group| logs.open(group).is_err();
-    // Nobody can tell whose record it was.
+    // The record's group cannot be determined.
     assert_eq!([0, 1, 2].map(is_lost), [false, true, true]);
 }

@@ -47,11 +47,11 @@ const SETTLEMENTS: [Settlement; 9] = [
     Settlement::Requeued(Return::Released),
 ];
 
-/// The fewest bytes of an ended consumer, and those of a run without its records.
+/// Minimum size of an ended consumer, and size of a run without its records.
 const ENDED_BYTES: usize = 12;
 const RUN_BYTES: usize = 25;
 
-/// How much a consumer may get, counted since it was attached.
+/// How much a consumer may receive, counted since it was attached.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Credit {
     /// Messages.
@@ -60,21 +60,21 @@ pub struct Credit {
     pub bytes: u64,
 }
 
-/// What a node wants of the leader.
+/// A request from a node to the leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
-    /// Clients of the node have these messages.
+    /// Clients of the node hold these messages.
     Hold {
         /// Their queue.
         queue: QueueId,
         /// Their numbers.
         ranges: Ranges,
     },
-    /// That were all that they have: other deliveries did not arrive.
+    /// Ends the list of held messages: any other deliveries were lost.
     Held,
     /// Clients have settled messages.
     Settle {
-        /// Counts settlements of the node.
+        /// The node's sequence number for this settlement.
         number: u64,
         /// The queue.
         queue: QueueId,
@@ -83,25 +83,25 @@ pub enum Request {
         /// How they were settled.
         how: Settlement,
     },
-    /// A client begins to consume.
+    /// A client starts consuming.
     Attach {
         /// The consumer's number on its node.
         consumer: ConsumerId,
         /// The queue.
         queue: QueueId,
-        /// What the queue must know of it, as the broker encodes it.
+        /// The consumer's arguments, as encoded by the broker.
         arguments: Bytes,
     },
-    /// A client ceases to consume.
+    /// A client stops consuming.
     Detach {
         /// The consumer.
         consumer: ConsumerId,
     },
-    /// A consumer may get more.
+    /// Grants a consumer more credit.
     Credit {
         /// The consumer.
         consumer: ConsumerId,
-        /// How much it may get altogether.
+        /// The cumulative credit.
         credit: Credit,
     },
     /// A reader whose offset is stored has settled messages.
@@ -115,25 +115,25 @@ pub enum Request {
     },
 }
 
-/// What a node wants of the leader, in order.
+/// Requests from a node to the leader, in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Requests {
     /// The connection that they are for.
     pub epoch: Epoch,
-    /// What is wanted.
+    /// The requests.
     pub requests: Vec<Request>,
 }
 
 /// Consecutive messages of a queue, on their way to a consumer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delivered {
-    /// The first one's number.
+    /// The sequence number of the first message.
     pub first: Seq,
     /// How many messages.
     pub count: u32,
     /// Whether they may have been delivered before.
     pub redelivered: bool,
-    /// What became of earlier deliveries, where the queue counts that.
+    /// Earlier delivery attempts, if the queue counts them.
     pub attempts: Attempts,
     /// Their records.
     pub records: Bytes,
@@ -152,7 +152,7 @@ pub struct Deliveries {
     pub runs: Vec<Delivered>,
 }
 
-/// What else a leader says.
+/// Notifications from the leader, other than deliveries.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Notices {
     /// The connection that they are for.
@@ -163,7 +163,7 @@ pub struct Notices {
     pub attached: Vec<ConsumerId>,
     /// Consumers that their queues have refused or cancelled, and the reason as the broker encodes it.
     pub ended: Vec<(ConsumerId, Bytes)>,
-    /// The messages with which readers of streams begin.
+    /// The first message for each new stream reader.
     pub begun: Vec<(ConsumerId, Seq)>,
 }
 
@@ -179,7 +179,7 @@ pub enum ConsumingFrame {
 }
 
 impl ConsumingFrame {
-    /// As a frame about a group. Messages are not copied.
+    /// Encodes a frame for a group. Messages are not copied.
     pub fn encode(&self, group: u16) -> Frame {
         let (mut body, mut rest) = (Vec::new(), Vec::new());
         let kind = match self {
@@ -205,7 +205,7 @@ impl ConsumingFrame {
     /// Reads a frame. Messages stay in its body.
     ///
     /// # Errors
-    /// It is of another kind, or its body has another form.
+    /// The frame is of another kind, or its body is malformed.
     pub fn decode(frame: &Frame) -> Result<Self, Malformed> {
         let mut body = frame.body.clone();
         let epoch = Epoch::decode(&mut body)?;
@@ -293,7 +293,7 @@ impl Request {
 }
 
 impl Delivered {
-    /// The last one's number.
+    /// The sequence number of the last message.
     pub(super) fn last(&self) -> Seq {
         self.first + Seq::from(self.count) - 1
     }
@@ -348,7 +348,7 @@ impl Notices {
             out.put_u64_le(*consumer);
             write_bytes(out, reason);
         }
-        // Nodes that know no readers of other nodes' streams never get any.
+        // Omitted when empty, so that nodes without support for remote stream readers never see this field.
         if !self.begun.is_empty() {
             out.put_u32_le(self.begun.len() as u32);
             self.begun.iter().flat_map(|&(consumer, next)| [consumer, next]).for_each(|n| out.put_u64_le(n));
@@ -404,7 +404,7 @@ fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-/// Reads what is kept: a copy, so that it does not keep the frame.
+/// Reads a byte string as a copy, so that storing it does not keep the frame alive.
 fn read_bytes(from: &mut Bytes) -> Result<Bytes, Malformed> {
     let length = from.try_get_u32_le()? as usize;
     Ok(Bytes::copy_from_slice(&take(from, length)?))

@@ -1,4 +1,4 @@
-//! Frames keep their bytes, and damaged ones do no harm.
+//! The frame encoding is stable, and damaged frames are handled safely.
 
 use posthouse_model::chunk::ChunkBuilder;
 use proptest::prelude::*;
@@ -72,7 +72,7 @@ fn consuming_frame() -> impl Strategy<Value = ConsumingFrame> {
 }
 
 #[test]
-fn bytes_are_fixed() {
+fn encoding_is_stable() {
     let ranges: Ranges = [(5, 6)].into();
     let (queue, consumer, how) = (QueueId(7), 8, Settlement::Requeued(Return::Nacked));
     let requests = vec![
@@ -126,7 +126,7 @@ fn bytes_are_fixed() {
 
 proptest! {
     #[test]
-    fn what_was_encoded_is_read_back(consuming_frame in consuming_frame()) {
+    fn encoding_round_trips(consuming_frame in consuming_frame()) {
         prop_assert_eq!(ConsumingFrame::decode(&whole(consuming_frame.encode(1))), Ok(consuming_frame));
     }
 

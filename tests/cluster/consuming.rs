@@ -20,7 +20,7 @@ fn cluster_with_queue() -> (Cluster, Peer) {
 }
 
 #[test]
-fn consumer_on_another_node_is_like_one_on_the_queues_own() {
+fn remote_consumer_behaves_like_a_local_one() {
     let (mut cluster, mut home) = cluster_with_queue();
     for body in ["a", "b", "c"] {
         publish(&mut home, body);
@@ -41,7 +41,7 @@ fn consumer_on_another_node_is_like_one_on_the_queues_own() {
     // Acknowledgements that have not left a node die with it.
     cluster.all_print(&[0], &["list_queues", "name", "messages_unacknowledged"], "orders\t1");
 
-    // What a dead node's clients had goes back.
+    // Messages held by a dead node's clients are requeued.
     cluster.nodes[1].kill();
     home.await_counts(1, "orders", (1, 0));
     let mut other = cluster.nodes[2].peer();
@@ -54,7 +54,7 @@ fn consumer_on_another_node_is_like_one_on_the_queues_own() {
 }
 
 #[test]
-fn consumer_goes_on_when_the_queues_node_has_restarted() {
+fn consumer_resumes_after_the_queues_node_restarts() {
     let (mut cluster, mut home) = cluster_with_queue();
     let mut other = cluster.nodes[1].peer();
     other.consume(1, &Consume::from("orders"));

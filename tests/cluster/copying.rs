@@ -34,7 +34,7 @@ impl Cluster {
         files.map(|file| file.unwrap().metadata().map_or(0, |file| file.len())).sum()
     }
 
-    /// Has others fail until this node leads the queue.
+    /// Restarts other leaders until this node leads the queue.
     fn have_lead(&mut self, node: usize) {
         loop {
             let leader = self.leader(&[0, 1, 2]);
@@ -69,7 +69,7 @@ fn node_that_was_away_for_longer_than_the_log_gets_all_messages() {
     for node in [0, 1] {
         eventually(|| (cluster.log_bytes(node) < 20 * KEPT).then_some(()));
     }
-    // Some are removed, and others enter, while the copy is on its way.
+    // Some are removed, and others enter, while the snapshot is in transit.
     cluster.nodes[2].start_again();
     let mut consumer = cluster.nodes[1].peer();
     consumer.prefetch(1, 20, false);

@@ -1,4 +1,4 @@
-//! What health checks say when nodes of a cluster are gone.
+//! Health checks when cluster nodes are down.
 
 use posthouse_testkit::{Broker, HttpClient};
 
@@ -17,7 +17,7 @@ fn await_status(node: &Broker, name: &str, status: u16) {
     eventually(|| (check(node, name) == status).then_some(()));
 }
 
-/// How often quorum queues have had a leader.
+/// Returns the sum of the Raft terms.
 fn terms(node: &Broker) -> u64 {
     let (_, metrics) = HttpClient::stranger(node.metrics_address()).text("metrics");
     let terms = metrics.lines().find_map(|line| line.strip_prefix("rabbitmq_raft_term_total "));
@@ -25,7 +25,7 @@ fn terms(node: &Broker) -> u64 {
 }
 
 #[test]
-fn checks_say_what_stands_still_and_what_would() {
+fn health_checks_report_lost_and_endangered_quorum() {
     let mut cluster = Cluster::start();
     cluster.nodes[0].peer().declare(1, &quorum("orders"));
     cluster.all_print(&[0, 1, 2], &["list_queues"], "orders");

@@ -1,4 +1,4 @@
-//! Nodes that join a cluster, return without their data, and are taken out, while clients publish.
+//! Nodes that join a cluster, return without their data, and are removed, while clients publish.
 
 use std::collections::BTreeSet;
 use std::process::Stdio;
@@ -38,7 +38,7 @@ impl Load {
         Self { must_stop, publishing }
     }
 
-    /// Stops it, and checks that this node delivers everything that was confirmed.
+    /// Stops the publisher, and checks that this node delivers everything that was confirmed.
     fn check(self, node: &Broker) {
         self.must_stop.store(true, Ordering::Relaxed);
         let confirmed = self.publishing.join().unwrap();
@@ -108,7 +108,7 @@ fn fourth_node_joins_while_clients_publish() {
     // Three of four are a majority, and two are not: the new one has a vote.
     cluster.nodes[2].kill();
     load.check(&cluster.nodes[3]);
-    // Every node knows the way to every other one, and remembers it.
+    // Every node knows the address of every other one, and remembers it.
     let mut peer = cluster.nodes[3].peer();
     peer.declare(1, &Queue::durable("classic"));
     drop(peer);
@@ -132,7 +132,7 @@ fn node_that_has_lost_its_data_returns_as_a_new_one() {
     drop(home);
     let load = Load::start(&cluster.nodes[0]);
     cluster.nodes[2].kill();
-    // It waits for the node, whoever that will be.
+    // The message waits for the node or its replacement.
     let mut peer = cluster.nodes[1].peer();
     super::publish(&mut peer, "amq.topic", "a.b", "patient");
     peer.close();
@@ -144,7 +144,7 @@ fn node_that_has_lost_its_data_returns_as_a_new_one() {
     home.await_counts(1, "classic", (1, 0));
     assert_eq!(home.drain(1, "classic"), ["patient"]);
     cluster.none_prints(&[0, 1, 2], &["list_queues"], "transient");
-    // It has a vote, and the old one has none.
+    // The new node is a voter, and the old one is not.
     cluster.nodes[1].kill();
     load.check(&cluster.nodes[2]);
     cluster.nodes[1].start_again();
@@ -186,7 +186,7 @@ fn node_that_is_gone_is_forgotten() {
     cluster.none_prints(&[0, 1], &["list_queues"], "classic");
     assert_refused(&cluster.nodes[2], &cluster.options[2]);
     load.check(&cluster.nodes[1]);
-    // Without a majority nobody can be taken out.
+    // Without a majority no node can be removed.
     cluster.nodes[1].kill();
     let refused = eventually(|| {
         let refused = cluster.nodes[0].ctl_refused(&["forget_cluster_node", "rabbit-2@test"]);
@@ -195,7 +195,7 @@ fn node_that_is_gone_is_forgotten() {
     assert!(refused.ends_with("start others until most of them do, and try again"), "{refused}");
 }
 
-/// The stopped node ends with one line when it is started again, because the cluster does without it.
+/// Asserts that a removed node exits with a one-line error when it is started again.
 fn assert_refused(node: &Broker, options: &Options) {
     let mut command = program();
     command.args(["serve", "--amqp", "127.0.0.1:0", "--http", "off", "--mqtt", "off", "--metrics", "off"]);
@@ -206,7 +206,7 @@ fn assert_refused(node: &Broker, options: &Options) {
     let said = process.stderr();
     let last = said.lines().last().unwrap_or_default();
     assert!(
-        last.starts_with("posthouse: the cluster has taken this node out: start it with an empty"),
+        last.starts_with("posthouse: this node was removed from the cluster: start it with an empty"),
         "{said}"
     );
 }

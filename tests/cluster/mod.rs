@@ -126,7 +126,7 @@ fn definitions_are_the_same_on_all_nodes() {
 }
 
 #[test]
-fn queue_gets_what_is_published_on_any_node_and_is_used_on_its_own() {
+fn classic_queue_receives_publishes_from_any_node() {
     let cluster = Cluster::start();
     let mut home = cluster.nodes[0].peer();
     home.declare(1, &Queue::durable("orders"));
@@ -140,7 +140,7 @@ fn queue_gets_what_is_published_on_any_node_and_is_used_on_its_own() {
         peer.close();
     }
     home.await_counts(1, "orders", (6, 0));
-    // Every node shows what the queue's own one has.
+    // Every node shows the counts from the queue's own node.
     for node in &cluster.nodes {
         let row = eventually(|| {
             let rows = node.ctl(&["list_queues", "name", "node", "messages"]);
@@ -152,7 +152,7 @@ fn queue_gets_what_is_published_on_any_node_and_is_used_on_its_own() {
             (queues[0]["messages"] == 6 && queues[0]["node"] == "rabbit-1@test").then_some(())
         });
     }
-    // What walks through the messages is refused elsewhere, and does not find an empty queue there.
+    // Commands that scan the messages are refused on other nodes, instead of seeing an empty queue.
     for words in [&["purge_messages", "orders"][..], &["redrive_queue", "orders"]] {
         let complaint = cluster.nodes[1].ctl_refused(words);
         assert!(complaint.contains("rabbit-1@test"), "{complaint}");
@@ -169,9 +169,9 @@ fn queue_gets_what_is_published_on_any_node_and_is_used_on_its_own() {
     assert_eq!(messages, expected);
 
     let mut other = cluster.nodes[1].peer();
-    // Equal declarations are right everywhere.
+    // An equivalent declaration succeeds on any node.
     other.declare(1, &Queue::durable("orders"));
-    // So is everything else.
+    // So do all other operations.
     assert!(other.get(1, "orders", true).is_none());
     for body in ["one", "two", "three"] {
         publish(&mut other, "", "orders", body);
@@ -191,7 +191,7 @@ fn queue_gets_what_is_published_on_any_node_and_is_used_on_its_own() {
 }
 
 #[test]
-fn majority_goes_on_without_a_node_which_catches_up_when_it_returns() {
+fn majority_continues_without_a_node_which_catches_up_on_return() {
     let mut cluster = Cluster::start();
     let mut peer = cluster.nodes[0].peer();
     peer.declare(1, &Queue::durable("orders"));
@@ -204,7 +204,7 @@ fn majority_goes_on_without_a_node_which_catches_up_when_it_returns() {
     let nodes = cluster.nodes[2].http().get("nodes");
     assert_eq!(nodes[0]["running"], Value::Bool(false), "{nodes}");
     assert_eq!(cluster.nodes[2].http().get("queues/%2F/orders")["state"], "down");
-    // What is published for its queue waits for it.
+    // Messages published to its queue wait for its return.
     let mut peer = cluster.nodes[1].peer();
     publish(&mut peer, "", "orders", "patient");
     peer.close();
@@ -267,7 +267,7 @@ fn node_stops_while_messages_arrive_for_it() {
 }
 
 #[test]
-fn declaration_without_a_majority_holds_up_nobody_else() {
+fn declaration_without_a_majority_blocks_no_other_client() {
     let mut cluster = Cluster::start();
     let mut other = cluster.nodes[0].peer();
     other.declare(1, &Queue::durable("known"));
@@ -278,7 +278,7 @@ fn declaration_without_a_majority_holds_up_nobody_else() {
     publish(&mut peer, "", "lonely", "unconfirmed");
     let http = cluster.nodes[0].http();
     eventually(|| (http.ask("GET", "queues/%2F/lonely").1["messages"] == 1).then_some(()));
-    // Queues that were declared before need nobody.
+    // Queues that were declared before need no majority.
     other.select_confirms(1);
     publish(&mut other, "", "known", "confirmed");
     assert!(matches!(other.method(1).get(), Method::BasicAck { .. }));
@@ -288,7 +288,7 @@ fn declaration_without_a_majority_holds_up_nobody_else() {
             scope.spawn(|| node.start_again());
         }
     });
-    // The node may have led the others, which then hear of it now.
+    // The node may have been the leader, in which case the others learn of the queue now.
     eventually(|| {
         let found = cluster.nodes.iter().map(|node| node.http().ask("GET", "queues/%2F/lonely").0);
         (found.collect::<BTreeSet<_>>().len() == 1).then_some(())
@@ -296,7 +296,7 @@ fn declaration_without_a_majority_holds_up_nobody_else() {
 }
 
 #[test]
-fn mistakes_are_named_in_one_line() {
+fn configuration_errors_are_reported_in_one_line() {
     let mut cluster = Cluster::start();
     cluster.nodes[0].stop();
     let data_dir = cluster.nodes[0].data_dir().display().to_string();

@@ -1,4 +1,4 @@
-//! MQTT clients of a cluster go from node to node.
+//! MQTT clients of a cluster move between nodes.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use posthouse_testkit::{Broker, MqttPeer};
 use super::Cluster;
 use crate::mqtt::{client, expect};
 
-/// Opens a session that stays.
+/// Opens a persistent session.
 #[track_caller]
 fn durable(node: &Broker, id: &str) -> (MqttPeer, bool) {
     MqttPeer::open(node.mqtt_address(), &Connect { clean: false, ..connect(id, Version::V311, false) })
@@ -53,10 +53,10 @@ fn start() -> Cluster {
 }
 
 #[test]
-fn device_goes_on_at_another_node_when_its_own_is_killed() {
+fn session_resumes_on_another_node_when_its_own_is_killed() {
     let mut cluster = start();
     let (mut writer, _) = durable(&cluster.nodes[2], "writer");
-    // Whichever node leads the sessions: it is one of these.
+    // One of these nodes leads the sessions.
     for (round, home, next) in [(0, 0, 1), (1, 1, 0)] {
         let name = format!("reader-{round}");
         let (mut reader, is_present) = durable(&cluster.nodes[home], &name);
@@ -77,7 +77,7 @@ fn device_goes_on_at_another_node_when_its_own_is_killed() {
         publish_once(&mut writer, "once", 6);
         let (mut reader, is_present) = durable(&cluster.nodes[next], &name);
         assert!(is_present);
-        // The client has the first message, and only its end is missing.
+        // The client has the first message, and only the end of its QoS 2 exchange is missing.
         reader.acknowledged(Kind::PubRel, had.id);
         reader.acknowledge(Kind::PubComp, had.id);
         let again = reader.message();
@@ -140,13 +140,13 @@ fn client_that_connects_at_another_node_ends_its_former_connection() {
 }
 
 #[test]
-fn clients_get_what_is_published_on_other_nodes() {
+fn clients_receive_messages_published_on_other_nodes() {
     let cluster = start();
     let mut clients: Vec<_> = cluster.nodes.iter().map(|node| client(node, Version::V5)).collect();
     for client in &mut clients {
         client.subscribe("news/#", Qos::AtLeastOnce);
     }
-    // Other nodes hear of the first subscription at each a moment later.
+    // Other nodes learn of each node's first subscription a moment later.
     for (node, others) in [(1, [1, 2]), (2, [0, 2]), (3, [0, 1])] {
         cluster.all_print(&others, &["list_bindings"], &format!("mqtt.clients.rabbit-{node}@test"));
     }
@@ -200,7 +200,7 @@ fn wills_of_a_killed_node_are_published_once_by_another() {
     watcher.subscribe("gone", Qos::AtLeastOnce);
     cluster.nodes[0].kill();
     drop(lost);
-    // It returns, and its will is due before it is accepted.
+    // The client returns, and its will is due before it is accepted.
     MqttPeer::open(cluster.nodes[2].mqtt_address(), &connect("lamp", Version::V5, true)).0.disconnect();
     let arrived = watcher.message();
     assert_eq!((&*arrived.topic, &arrived.payload[..]), ("gone", &b"lamp"[..]));
@@ -240,7 +240,7 @@ fn wills_of_clients_that_never_return_are_published_once() {
     });
     topics.sort_unstable();
     assert_eq!(topics, ["gone/door", "gone/lamp"]);
-    // Whoever accepts them again would publish what is left of their wills first.
+    // A node that accepts these clients again would first publish any remaining wills.
     cluster.nodes[0].start_again();
     cluster.nodes[0].ctl(&["await_online_nodes", "3"]);
     for (node, id) in [(0, "lamp"), (2, "door")] {
@@ -269,13 +269,13 @@ fn group_shares_messages_among_clients_of_all_nodes() {
         publisher.publish("jobs/new", &id.to_be_bytes(), Qos::AtLeastOnce, id);
         publisher.acknowledged(Kind::PubAck, id);
     }
-    // Each may have so many unacknowledged: none can have those of another.
+    // Each client has a limit on unacknowledged messages, so none can take another's share.
     let number = |payload: &[u8]| u16::from_be_bytes(payload.try_into().unwrap());
     let taken: Vec<Vec<_>> =
         workers.iter_mut().map(|worker| (0..EACH).map(|_| worker.message()).collect()).collect();
     let all: BTreeSet<u16> = taken.iter().flatten().map(|arrived| number(&arrived.payload)).collect();
     assert_eq!(all, (1..=3 * EACH).collect());
-    // What a client leaves behind, or its node, goes to the rest of the group.
+    // Messages left by a lost client or node go to the rest of the group.
     workers.pop();
     cluster.nodes[2].kill();
     workers.pop().unwrap().disconnect();

@@ -31,7 +31,7 @@ pub(super) fn await_confirm(peer: &mut Peer, last: u64) {
 }
 
 impl Cluster {
-    /// The place of the node that leads the queue.
+    /// The index of the node that leads the queue.
     pub(super) fn leader(&self, running: &[usize]) -> usize {
         eventually(|| {
             let shown = self.nodes[running[0]].http().get("queues/%2F/orders");
@@ -120,7 +120,7 @@ fn any_node_gets_purges_and_deletes() {
         peer.ack(1, first.tag);
         cluster.nodes[node].ctl(&["purge_queue", "orders"]);
     }
-    // What is used is not deleted, wherever its consumer is.
+    // A queue in use is not deleted, whichever node its consumer is on.
     peers[1].consume(1, &Consume::from("orders"));
     cluster.all_print(&[0], &["list_queues", "name", "consumers"], "orders\t1");
     let if_unused = Method::QueueDelete { queue: "orders", if_unused: true, if_empty: false, nowait: false };
@@ -172,7 +172,7 @@ fn message_that_a_client_has_does_not_expire_when_another_node_leads() {
     publish(&mut client, "held");
     let held = client.message(2);
     cluster.nodes[leader].ctl(&["set_policy", "short", "^orders$", r#"{"message-ttl":100}"#]);
-    // When this one has expired, the time of the other is over, too.
+    // Once this message has expired, the other one's TTL has passed too.
     publish(&mut client, "first");
     assert_eq!(dead(&mut client), "first");
     drop(peer);

@@ -95,7 +95,7 @@ fn any_node_serves_streams_to_devices() {
 }
 
 #[test]
-fn readers_go_on_where_they_were_when_another_node_leads() {
+fn readers_resume_at_their_offsets_after_a_leader_change() {
     let (mut cluster, peers) = cluster_with_stream();
     let leader = cluster.leader(&[0, 1, 2]);
     let shown = cluster.nodes[leader].http().get("queues/%2F/orders");
@@ -113,7 +113,7 @@ fn readers_go_on_where_they_were_when_another_node_leads() {
     read(&mut two, 3, 20, [(OFFSET, text("next"))]);
     cluster.nodes[leader].kill();
     publish(&mut one, 30..32);
-    // What the client has, it has still.
+    // The client keeps its unacknowledged messages.
     one.send(2, &Method::BasicAck { delivery_tag: 4, multiple: true });
     expect(&mut one, 2, 10..14);
     two.send(2, &Method::BasicAck { delivery_tag: 20, multiple: true });
@@ -177,7 +177,7 @@ fn reader_gets_each_offset_once_while_leaders_die_under_load() {
 }
 
 #[test]
-fn all_nodes_remove_what_the_leader_finds_too_much() {
+fn all_nodes_apply_the_leaders_retention() {
     let mut cluster = Cluster::start();
     let mut peer = cluster.nodes[0].peer();
     let arguments = table([

@@ -1,5 +1,5 @@
-//! What a broker does as a node of a cluster: definitions that all nodes have, queues of replication groups, and queues
-//! that other nodes lead. `posthouse_cluster` connects the nodes, and has what they say to each other.
+//! The broker's cluster features: shared definitions, replicated queues, and queues led by other nodes.
+//! `posthouse_cluster` provides the connections and protocols.
 
 pub mod nodes;
 pub(crate) mod of_cluster;

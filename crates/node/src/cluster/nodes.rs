@@ -1,4 +1,4 @@
-//! The other nodes of a cluster, as the broker knows them. Data, and who is to be told of it: the work is in `shared`.
+//! The broker's view of the other cluster nodes: data and notification interfaces. The logic is in `shared`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use serde_json::Value;
 use crate::queue::handle::QueueHandle;
 use crate::session::waker::SessionWaker;
 
-/// The place of a node's number in the ids of its queues.
+/// The bit offset of a node's number in the ids of its queues.
 const NODE_SHIFT: u32 = 40;
 
-/// The number of a node in its cluster, from 1; 0 for a broker that is in none.
+/// The number of a node in its cluster, from 1; 0 for a standalone broker.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct NodeNumber(pub u16);
 
 impl NodeNumber {
-    /// The node that made a queue.
+    /// The node that created a queue.
     pub(crate) fn of(id: QueueId) -> Self {
         Self((id.without_backlog().0 >> NODE_SHIFT) as u16)
     }
@@ -40,17 +40,17 @@ pub struct Nodes {
     pub own: NodeNumber,
     /// All nodes.
     pub names: Vec<(NodeNumber, Name)>,
-    /// Nodes that are gone, with those that have taken their places and have their queues.
+    /// Departed nodes, each with the replacement that inherited its queues.
     pub former: Vec<(NodeNumber, NodeNumber)>,
 }
 
 impl Nodes {
-    /// The nodes but this one.
+    /// All nodes except this one.
     pub(crate) fn others(&self) -> impl Iterator<Item = &(NodeNumber, Name)> {
         self.names.iter().filter(|(number, _)| *number != self.own)
     }
 
-    /// The node that has the queues that a node has made: itself, unless another one has taken its place.
+    /// Returns the node that owns the queues created by `node`: that node, unless it was replaced.
     pub(crate) fn heir_of(&self, node: NodeNumber) -> NodeNumber {
         self.former.iter().find(|(former, _)| *former == node).map_or(node, |(_, heir)| *heir)
     }
@@ -69,7 +69,7 @@ impl Nodes {
 /// A virtual host, and the identifier of an MQTT client there.
 pub type ClientName = (String, String);
 
-/// What a node asks of another one, for its operators and clients.
+/// A request from one node to another, on behalf of operators and clients.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum About {
@@ -87,14 +87,14 @@ pub enum About {
         /// Without counts and rates.
         defined_only: bool,
     },
-    /// To remove the ready messages of a queue, and how many there were.
+    /// Purges the ready messages of a queue, and returns their count.
     Purge {
         /// Its virtual host.
         vhost: String,
         /// Its name.
         queue: String,
     },
-    /// To delete a queue, and how many messages it had.
+    /// Deletes a queue, and returns its message count.
     Delete {
         /// Its virtual host.
         vhost: String,
@@ -105,7 +105,7 @@ pub enum About {
         /// Only without messages.
         empty: bool,
     },
-    /// To remove the offset that a stream has stored for a consumer's name.
+    /// Removes the offset that a stream has stored for a consumer's name.
     ForgetOffset {
         /// The stream's virtual host.
         vhost: String,
@@ -114,7 +114,7 @@ pub enum About {
         /// The consumer's name.
         reference: String,
     },
-    /// To end the connections of MQTT clients, which have connected to another node.
+    /// Disconnects MQTT clients that have connected to another node.
     TakeMqttClients {
         /// Their virtual hosts and identifiers.
         clients: Vec<ClientName>,
@@ -125,36 +125,35 @@ pub enum About {
 
 /// Changes the nodes of the cluster.
 pub trait Membership: Send + Sync + 'static {
-    /// The nodes have agreed on others: see [`members`](crate::cluster::shared::members).
+    /// Reports a committed membership change: see [`members`](crate::cluster::shared::members).
     fn changed(&self);
 
     /// Whether all nodes can have replicas of streams. If so, older ones are refused from now on.
     fn replicates_streams(&self) -> bool;
 
-    /// Whether a node, by its name, gets replicas of the groups still.
+    /// Whether the named node is still receiving its replicas.
     fn is_joining(&self, node: &str) -> bool;
 
-    /// Takes a node that does not run out of the cluster. Blocks until that is done.
+    /// Removes a stopped node from the cluster. Blocks until that is done.
     ///
     /// # Errors
-    /// It cannot be, for a reason in one line.
+    /// The node cannot be removed; the reason is one line.
     fn forget(&self, node: &str) -> Result<(), String>;
 }
 
-/// The way to other nodes.
+/// The transport to other nodes.
 pub trait Carrier: Send + Sync + 'static {
-    /// Asks a node about something; `None` while it does not serve clients. Blocks meanwhile, for a moment.
+    /// Sends a request to a node; `None` while it is not serving clients. Blocks briefly.
     fn ask(&self, node: &str, about: &About) -> Option<Value>;
 
-    /// Brings a batch of messages to a node, and returns its answer; `None` when there is none for now. Blocks
-    /// meanwhile.
+    /// Sends a batch of messages to a node and blocks for the response; `None` if there is none for now.
     fn carry(&self, node: &str, batch: Bytes) -> Option<Bytes>;
 }
 
-/// The threads that move messages to the queues of other nodes, by the names of these.
+/// The threads that forward messages to the queues of other nodes, by node name.
 pub(crate) struct Forwarding {
     pub(crate) carrier: Arc<dyn Carrier>,
-    /// Which start of this node it is.
+    /// This node's boot number.
     pub(crate) boot: u32,
     threads: Mutex<HashMap<Name, Arc<Forwarder>>>,
 }
@@ -169,7 +168,7 @@ impl Forwarding {
         self.threads.lock().contains_key(node)
     }
 
-    /// There is a thread for a node from now on.
+    /// Registers the thread for a node.
     pub(crate) fn meet(&self, node: Name, thread: Arc<Forwarder>) {
         self.threads.lock().insert(node, thread);
     }
@@ -187,7 +186,7 @@ impl Forwarding {
         self.carrier.ask(node, about)
     }
 
-    /// Moves the messages of a queue to this node from now on.
+    /// Starts forwarding a queue's messages to `node`.
     pub(crate) fn add(&self, queue: Arc<QueueHandle>, node: &Name) {
         let forwarder = self.threads.lock().get(node).cloned();
         if let Some(forwarder) = forwarder {
@@ -202,17 +201,17 @@ impl Forwarding {
     }
 }
 
-/// What others say to a thread.
+/// The handle for signalling a forwarding thread.
 #[derive(Default)]
 pub(crate) struct Forwarder {
     pub(crate) waker: Arc<SessionWaker>,
     new: Mutex<Vec<Arc<QueueHandle>>>,
-    /// The node is gone for good.
+    /// The node is permanently gone.
     is_useless: AtomicBool,
 }
 
 impl Forwarder {
-    /// Whether its node is gone for good, and all queues of that.
+    /// Whether the node is permanently gone, along with its queues.
     pub(crate) fn is_useless(&self) -> bool {
         self.is_useless.load(Ordering::Acquire)
     }

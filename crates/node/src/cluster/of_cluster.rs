@@ -1,5 +1,5 @@
-//! What only a node of a cluster has. A build without clusters knows that there is none, so the linker leaves out all
-//! that would be done with it.
+//! State that only a cluster node has. In a build without cluster support it is statically absent, so the linker drops
+//! the code that uses it.
 
 /// A value that a node gets when it joins its cluster.
 #[cfg(feature = "cluster")]
@@ -12,7 +12,7 @@ pub(crate) use absent::OfCluster;
 mod absent {
     use std::marker::PhantomData;
 
-    /// As a `OnceLock` that nobody sets.
+    /// Like a `OnceLock` that is never set.
     pub(crate) struct OfCluster<T>(PhantomData<fn() -> T>);
 
     impl<T> OfCluster<T> {

@@ -1,5 +1,5 @@
-//! Which nodes the cluster has. The node that leads the definitions decides who joins and who is taken out; here is
-//! what that takes, and what follows from it on every node.
+//! Cluster membership. The leader of the definitions group decides on joins and removals; this module has that logic
+//! and its effects on every node.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -22,15 +22,15 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-/// How long the node that decides may take: it waits up to 30 seconds for a majority.
+/// How long the leader may take: it waits up to 30 seconds for a majority.
 const DECISION_TIME: Duration = Duration::from_secs(60);
-/// How long the nodes may take to choose one that decides.
+/// How long to wait for a leader to be elected.
 const ELECTION_TIME: Duration = Duration::from_secs(30);
 /// How long a node may take to call back one that wants to join.
 const CALL_TIME: Duration = Duration::from_secs(10);
-/// How long the groups may take to do without a node.
+/// How long the groups may take to remove a node.
 const CHANGE_TIME: Duration = Duration::from_secs(60);
-/// How often a node looks whether its replicas have votes.
+/// How often a joining node checks whether its replicas are voters.
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) struct Changing {
@@ -53,7 +53,7 @@ impl Changing {
         self.peers.identity().node
     }
 
-    /// The nodes as definitions have them, even if these have none yet.
+    /// Returns the members from the definitions, or the founders if no member is recorded yet.
     fn members(&self) -> Members {
         let mut members = self.definitions.members();
         if members.is_empty() {
@@ -67,9 +67,9 @@ impl Changing {
         members
     }
 
-    /// Asks the node that decides, which may be this one. Waits for it while there can be one.
+    /// Sends a request to the leader, which may be this node. Waits for an election while a majority is reachable.
     async fn decide(self: &Arc<Self>, request: Request) -> Reply {
-        // An older node may be the one that decides, and has no answer.
+        // The leader may run an older version, which would not respond.
         self.check_versions(&self.members())?;
         let begun = Instant::now();
         while self.has_majority() && begun.elapsed() < ELECTION_TIME {
@@ -81,7 +81,7 @@ impl Changing {
         Err(self.without_majority())
     }
 
-    /// `None` while no node decides.
+    /// Sends a request to the current leader; `None` if there is none or it does not respond.
     async fn ask_leader(self: &Arc<Self>, request: &Request) -> Option<Reply> {
         let leader = self.group.leader()?;
         if leader == self.own() {
@@ -92,7 +92,7 @@ impl Changing {
         joining::decode_reply(&timeout(DECISION_TIME, asked).await.ok()?.ok()?)
     }
 
-    /// How many of the cluster's nodes there are, and how many of them this one can reach, itself included.
+    /// Returns the number of cluster nodes, and the number reachable, including this one.
     fn count(&self) -> (usize, usize) {
         let (ids, connected) = (self.nodes.ids(), self.peers.connected());
         (ids.len(), 1 + connected.iter().filter(|node| ids.contains(&node.node)).count())
@@ -103,7 +103,7 @@ impl Changing {
         2 * online > all
     }
 
-    /// A node that has called this one, when that has called it back.
+    /// Waits until this node has connected back to a joining node, and returns its details.
     async fn newcomer(&self, id: u64) -> Option<Newcomer> {
         let mut changes = self.peers.changes();
         let called = async {
@@ -126,7 +126,7 @@ impl Changing {
         let decided = spawn_blocking(move || {
             let _turn = deciding.turn.lock();
             match request {
-                Request::Join => Err("malformed question".to_owned()),
+                Request::Join => Err("malformed request".to_owned()),
                 Request::JoinFor(newcomer) => deciding.take_in(&newcomer),
                 Request::Forget { name } => deciding.take_out(&name),
             }
@@ -142,16 +142,16 @@ impl Changing {
         )
     }
 
-    /// Another node joins. It gets the number after all that there were.
+    /// Adds a node, with the next unused number.
     fn take_in(&self, Newcomer { id, address, name }: &Newcomer) -> Reply {
         let members = self.members();
         if let Some(known) = members.values().find(|member| member.id == *id) {
             return match known.state {
-                // It did not get the answer.
+                // The node missed the earlier response.
                 MemberState::Joining | MemberState::Member => Ok(self.cluster(&members)),
-                MemberState::Gone => {
-                    Err(format!("node {name} was taken out: start it with an empty data directory"))
-                }
+                MemberState::Gone => Err(format!(
+                    "node {name} was removed from the cluster: start it with an empty data directory"
+                )),
             };
         }
         let live = || members.values().filter(|member| member.state != MemberState::Gone);
@@ -160,14 +160,14 @@ impl Changing {
             .any(|member| member.name == *name && (online.contains(&member.id) || member.id == self.own()))
         {
             return Err(format!(
-                "there is a node {name} that runs: give this one another server.node_name (--node-name)"
+                "a node named {name} is already running: give this one another server.node_name (--node-name)"
             ));
         }
         if let Some(other) =
             live().find(|member| member.state == MemberState::Joining && member.name != *name)
         {
             return Err(format!(
-                "node {} joins at this moment, and this one after it; if it is gone for good: posthouse ctl \
+                "node {} is joining, and this node is next; if it is gone for good: posthouse ctl \
                  forget_cluster_node {0}",
                 other.name
             ));
@@ -176,16 +176,16 @@ impl Changing {
         let ids: BTreeSet<u64> = live().map(|member| member.id).collect();
         let is_settled = live().any(|member| member.state == MemberState::Joining) || self.are_of(&ids);
         if !is_settled {
-            return Err("the cluster's last change is not complete: this node is next".to_owned());
+            return Err("the previous membership change is still in progress: this node is next".to_owned());
         }
         let last = members.last_key_value().map_or(0, |(number, _)| number.0);
-        let number = NodeNumber(last.checked_add(1).ok_or("the cluster has had all nodes that it can have")?);
+        let number = NodeNumber(last.checked_add(1).ok_or("the cluster has run out of node numbers")?);
         let (address, state) = (Some(*address), MemberState::Joining);
         let new = Member { id: *id, name: name.clone(), address, state, heir: None };
         self.change(&members, number, &new)
     }
 
-    /// A node is taken out.
+    /// Removes a node.
     fn take_out(&self, name: &str) -> Reply {
         let members = self.members();
         let found =
@@ -206,7 +206,7 @@ impl Changing {
         format!("{name} is not in the cluster: its nodes are {}", names.join(", "))
     }
 
-    /// Older nodes would not know of the change.
+    /// Checks that no node is too old to support membership changes.
     fn check_versions(&self, members: &Members) -> Result<(), String> {
         let is_old = |member: &&Member| {
             self.peers.protocol(member.id).is_some_and(|protocol| protocol < CHANGING_MEMBERS)
@@ -217,7 +217,7 @@ impl Changing {
         }
     }
 
-    /// Changes one of the members, and returns the cluster after that. The first change also says who the others are.
+    /// Changes one of the members, and returns the cluster after that. The first change also records the other members.
     fn change(&self, members: &Members, number: NodeNumber, changed: &Member) -> Reply {
         let known = self.definitions.members();
         let unknown = members.iter().filter(|(number, _)| !known.contains_key(number));
@@ -233,7 +233,7 @@ impl Changing {
         }
     }
 
-    /// The cluster that these are, as each node remembers it.
+    /// Converts the members to the form that each node persists.
     fn cluster(&self, members: &Members) -> Cluster {
         let is_live = |member: &Member| member.state != MemberState::Gone;
         let live = members.iter().filter(|(_, member)| is_live(member)).map(|(number, member)| {
@@ -251,12 +251,12 @@ impl Changing {
         }
     }
 
-    /// Whether these nodes, and only they, have a vote in all groups.
+    /// Whether exactly these nodes are the voters of all groups.
     fn are_of(&self, nodes: &BTreeSet<u64>) -> bool {
         self.group.is_of(nodes) && self.broker.upgrade().is_some_and(|broker| broker.groups_are_of(nodes))
     }
 
-    /// Says that this node has joined when its replicas have votes.
+    /// Marks this node as a full member once its replicas are voters.
     pub(super) async fn settle(self: Arc<Self>) {
         let own = self.own();
         loop {
@@ -270,7 +270,7 @@ impl Changing {
                 let joined = Member { state: MemberState::Member, ..member.clone() }.put(number);
                 // Without a majority it is tried again.
                 let _ = spawn_blocking(move || deciding.definitions.change_members(vec![joined])).await;
-                tracing::info!("this node has a vote in all groups");
+                tracing::info!("this node is a voter in all groups");
             }
             sleep(PAUSE).await;
         }
@@ -281,7 +281,7 @@ impl Membership for Changing {
     fn changed(&self) {
         let members = self.definitions.members();
         let cluster = self.cluster(&members);
-        // A node that was taken out hears of it from others.
+        // A removed node learns of its removal from the other nodes.
         if cluster.member(self.own()).is_none() {
             return;
         }
@@ -298,10 +298,10 @@ impl Membership for Changing {
         if *self.nodes.cluster() != cluster {
             let mut file = self.file.lock();
             if let Err(problem) = file.join(cluster.clone()) {
-                tracing::error!(%problem, "cannot note the nodes of the cluster");
+                tracing::error!(%problem, "cannot persist cluster membership");
             }
             let names: Vec<_> = cluster.members.iter().map(|member| member.name.clone()).collect();
-            tracing::info!(?names, "the cluster has other nodes");
+            tracing::info!(?names, "cluster membership changed");
         }
         self.nodes.replace(cluster.clone());
         self.want.send_replace(Some(self.nodes.ids()));
@@ -309,7 +309,7 @@ impl Membership for Changing {
             && let Ok(nodes) = super::nodes(&cluster, &broker.settings().node_name)
             && let Err(problem) = broker.change_nodes(nodes)
         {
-            tracing::error!(%problem, "cannot speak with the new nodes of the cluster before the next start");
+            tracing::error!(%problem, "cannot communicate with new cluster nodes until the next restart");
         }
     }
 
@@ -345,7 +345,7 @@ impl Membership for Changing {
     }
 }
 
-/// Answers nodes that want to join, and those that have been asked.
+/// Serves membership requests, from joining nodes or forwarded by members.
 impl Service for Changing {
     fn answer(&self, from: u64, question: Frame) -> Answer {
         let deciding = self.itself.upgrade();

@@ -40,18 +40,18 @@ use crate::config::{self, Settings, Storage};
 use crate::terminal::{self, absolute};
 use members::Changing;
 
-/// Characters that a secret must have.
+/// The minimum length of a secret, in characters.
 const SECRET_MIN: usize = 16;
-/// How long a node may take for messages, which it stores before it answers.
+/// How long a node may take to persist forwarded messages and respond.
 const FORWARD_TIME: Duration = Duration::from_secs(60);
 /// How long a node may take to describe itself.
 const DESCRIBE_TIME: Duration = Duration::from_secs(2);
-/// How often the log says that a majority is missing.
+/// How often a missing majority is logged.
 const SAY_AGAIN: Duration = Duration::from_secs(30);
-/// The pause before the first definitions of the cluster are looked for again.
+/// The polling interval while waiting for the cluster's first definitions.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What a node needs before its broker starts.
+/// The resources a node needs before its broker starts.
 pub(crate) struct Prepared {
     listener: TcpListener,
     secret: Secret,
@@ -61,7 +61,7 @@ pub(crate) struct Prepared {
     pub(crate) nodes: Nodes,
 }
 
-/// Takes the address, and reads what is known of the cluster; none in a broker that is in none.
+/// Binds the cluster listener and reads the stored membership; `None` for a standalone broker.
 ///
 /// # Errors
 /// A setting is missing, the address is in use, or the data directory belongs to a cluster and there are no settings
@@ -198,14 +198,14 @@ impl Prepared {
         broker.start_forwarding(&carrier, file.boot()).map_err(text)?;
         remote::start(broker, &handle, &peers, &directory, file.boot()).map_err(text)?;
         let definitions = Definitions::new(broker, file.id(), file.boot()).map_err(text)?;
-        // Those that have made the groups keep them, until the nodes agree on others.
+        // The founders remain the groups' members until a membership change is committed.
         let (want, wanted) = watch::channel(None);
         let (store, shared) = (broker.store().shared_meta(), SharedOptions::new(wanted.clone()));
         let group = runtime.block_on(Shared::start(store.clone(), definitions.state(), &peers, &shared));
         let group = Arc::new(group.map_err(text)?);
         definitions.share(group.clone());
         broker.finish_deletions();
-        // A node that has joined later makes no groups.
+        // A node that has joined later initializes no groups.
         let founders = if cluster.is_as_made { directory.ids() } else { BTreeSet::new() };
         let is_first = founders.first() == Some(&file.id());
         if is_first {
@@ -224,7 +224,7 @@ impl Prepared {
             turn: Mutex::default(),
         });
         broker.change_members_with(members.clone());
-        // The node may have stopped before it had noted the last change.
+        // The node may have stopped before it had persisted the last change.
         members.changed();
         let node = Node { runtime, peers, group, definitions, members, arrivals: Arc::default() };
         node.catch_up();
@@ -273,7 +273,7 @@ impl Prepared {
         let listener = tokio::net::TcpListener::from_std(self.listener).map_err(text)?;
         let peers = Peers::start(options, listener).map_err(text)?;
         tokio::spawn(end_when_forgotten(peers.clone()));
-        // Those that are not among the settings, too.
+        // Also connect to members that are not in the settings.
         for member in file.cluster().into_iter().flat_map(|cluster| &cluster.members) {
             member.address.into_iter().for_each(|address| peers.know(member.id, address));
         }
@@ -283,12 +283,12 @@ impl Prepared {
     }
 }
 
-/// Ends the process when the other nodes say that this one is not among them any more. It has nothing to decide then,
-/// and what it has confirmed is on its disk.
+/// Exits the process when the other nodes report that this one was removed. It has nothing left to decide, and
+/// everything it confirmed is on its disk.
 async fn end_when_forgotten(peers: Peers) {
     peers.forgotten().await;
     terminal::warn(format_args!(
-        "the cluster has taken this node out: start it with an empty data directory to have it join as a new one"
+        "this node was removed from the cluster: start it with an empty data directory to rejoin as a new node"
     ));
     std::process::exit(terminal::STATE.into());
 }
@@ -312,7 +312,8 @@ impl Node {
         }
     }
 
-    /// Tells the other nodes from now on that this one serves clients, with what its HTTP API says of it.
+    /// Starts answering other nodes' status requests, with the data of this node's HTTP API. This signals that it
+    /// serves clients.
     pub(crate) fn serve(&self, broker: &Arc<Broker>, describe: Option<Describe>) {
         let (obeying, broker, name) = (broker.clone(), broker.clone(), self.peers.identity().name);
         let plain =
@@ -327,7 +328,7 @@ impl Node {
         self.peers.serve(kind::DESCRIBE, Arc::new(describing));
     }
 
-    /// Leaves the other nodes for now: another one leads them.
+    /// Stops taking part in the cluster, transferring leadership to other nodes.
     pub(crate) fn stop(&self, broker: &Broker) {
         self.arrivals.end();
         broker.leave_groups();
@@ -336,7 +337,7 @@ impl Node {
     }
 }
 
-/// The way of the broker's messages to other nodes.
+/// The broker's transport to other nodes.
 struct Links {
     handle: Handle,
     peers: Peers,
@@ -363,7 +364,7 @@ impl Carrier for Links {
     }
 }
 
-/// Takes messages of other nodes.
+/// Receives messages forwarded by other nodes.
 struct Arriving {
     broker: Arc<Broker>,
     arrivals: Arc<Arrivals>,
@@ -377,7 +378,7 @@ impl Service for Arriving {
     }
 }
 
-/// Answers what other nodes ask to show it.
+/// Serves other nodes' requests for information about this one.
 pub(crate) type Describe = Arc<dyn Fn(&About) -> Option<Value> + Send + Sync>;
 
 struct Describing(Describe);

@@ -1,4 +1,4 @@
-//! Carries what nodes say to each other about queues that one of them leads.
+//! Carries the frames between nodes for queues led by another node.
 
 use std::io;
 use std::sync::{Arc, Weak};

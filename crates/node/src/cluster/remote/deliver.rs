@@ -19,7 +19,7 @@ use crate::session::positions::Positions;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use crate::vhost::VirtualHost;
 
-/// The shard that must be asked for a queue, if any.
+/// Returns the shard through which a queue must be accessed, if any.
 #[inline]
 pub(super) fn remote(broker: &Broker, queue: &QueueHandle) -> Option<Arc<Shard>> {
     broker.shards.get()?.of(queue)
@@ -28,7 +28,7 @@ pub(super) fn remote(broker: &Broker, queue: &QueueHandle) -> Option<Arc<Shard>>
 /// Adds a consumer to a queue.
 ///
 /// # Errors
-/// The queue refuses it. One of another node cancels it later.
+/// The queue refuses the consumer. A remote queue cancels it later instead.
 pub(crate) fn attach(
     broker: &Broker,
     queue: &QueueHandle,
@@ -72,7 +72,7 @@ pub(crate) fn take(
         state.wants.consumers.take(consumer, limits, no_ack, runs)
     });
     let taken: u32 = runs[from..].iter().map(|run| run.count).sum();
-    // A consumer without credit must hear of that, to ask for more when it has some.
+    // A consumer that ran out of credit must be notified, so that it asks again when it has more.
     let is_limit = has_more || taken == limits.messages;
     Taken { end: if is_limit { TakeEnd::Limit } else { TakeEnd::Parked }, timeout_ms: None }
 }
@@ -99,8 +99,7 @@ pub(crate) fn reject(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges,
 }
 
 impl Broker {
-    /// Removes those of these messages that nobody has, because their client had them at another node or before a
-    /// crash.
+    /// Removes the given messages that no client holds, because they were delivered on another node or before a crash.
     pub fn remove_messages(&self, queue: &Arc<QueueHandle>, ranges: &Ranges) {
         match remote(self, queue) {
             Some(shard) => shard.change(|state| state.wants.consumers.remove(queue.id, ranges)),
@@ -108,7 +107,8 @@ impl Broker {
         }
     }
 
-    /// What must pass until everything is safe that was settled in a queue so far. The session is woken then.
+    /// Returns the positions that must pass before all settlements so far in a queue are durable. The session is woken
+    /// then.
     pub fn settled_at(&self, queue: &QueueHandle, session: &Arc<SessionWaker>) -> Positions {
         match remote(self, queue) {
             Some(shard) => Positions { handed: shard.await_settled(session), ..Positions::default() },
@@ -127,7 +127,7 @@ pub(crate) fn requeue(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges
     }
 }
 
-/// Has the queue skip a consumer until its next [`take`].
+/// Makes the queue skip a consumer until its next [`take`].
 pub(crate) fn block(broker: &Broker, queue: &Arc<QueueHandle>, consumer: ConsumerId) {
     match remote(broker, queue) {
         Some(shard) => shard.change(|state| state.wants.consumers.want(consumer, 0)),
@@ -135,8 +135,7 @@ pub(crate) fn block(broker: &Broker, queue: &Arc<QueueHandle>, consumer: Consume
     }
 }
 
-/// Takes one message for `basic.get`, as [`operations::get`]. The number of messages after it is that which this node
-/// knows of.
+/// Takes one message for `basic.get`, as [`operations::get`]. The remaining count is the one known to this node.
 pub(crate) fn get(
     broker: &Broker,
     queue: &Arc<QueueHandle>,
@@ -151,7 +150,7 @@ pub(crate) fn get(
     (end, run, left)
 }
 
-/// A session does not wait any more for a message that it wanted to get.
+/// Cancels a session's pending `basic.get`.
 pub(crate) fn give_up_get(broker: &Broker, session: &Arc<SessionWaker>) {
     broker.shards.get().into_iter().flat_map(Shards::all).for_each(|shard| shard.give_up_get(session));
 }

@@ -1,4 +1,4 @@
-//! Messages that nodes have published to a replication group, as its leader takes them.
+//! Enqueues, on a replication group's leader, the messages that nodes have published.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::publish::Publisher;
 pub(super) struct Entering {
     group: GroupId,
     publisher: Publisher,
-    /// A queue that is too long, for which publishers wait.
+    /// The overlong queue for which publishers are throttled.
     pressed: Option<QueueId>,
 }
 
@@ -24,7 +24,7 @@ impl Entering {
         Self { group, publisher, pressed: None }
     }
 
-    /// Publishes a batch of a node. The entry with its messages also says that it was taken, and what was refused.
+    /// Publishes a node's batch. The entry with its messages also records the batch's mark and refusals.
     pub(super) fn enter(&mut self, broker: &Broker, shard: &Shard, (node, turn): (u64, Turn), batch: &Batch) {
         let Some(groups) = broker.services().groups() else { return };
         if self.publisher.is_crowded() {
@@ -32,17 +32,17 @@ impl Entering {
         }
         self.publisher.received_ms = now_ms();
         let slots = batch.parts.iter().map(|part| {
-            // In the order in which the log has them.
+            // In log order.
             let mut queues = part.queues.to_vec();
             queues.sort_unstable();
             self.publisher.slot(&queues, |id| broker.defined_queue(id))
         });
-        // First of all: a definition may take as long as an election to come.
+        // Resolved first: waiting for a definition may take as long as an election.
         let slots: Vec<_> = slots.collect();
         groups.hold(self.group);
         let mut position = 0;
         for (part, slot) in batch.parts.iter().zip(slots) {
-            // Messages for queues that were deleted are gone with these.
+            // Messages for deleted queues are dropped.
             if let Some(slot) = slot {
                 self.publisher.append_records(slot, part, position);
             }
@@ -60,7 +60,7 @@ impl Entering {
         }
     }
 
-    /// Has publishers go on when their queue takes more.
+    /// Resumes publishers once their queue has capacity.
     pub(super) fn relieve(&mut self, shard: &Shard) {
         if let Some(queue) = self.pressed.filter(|_| !self.publisher.must_wait(now_ms())) {
             shard.receiver().relieve(queue);

@@ -1,10 +1,10 @@
 //! Clients of one node use queues that another one leads. `posthouse_cluster` has the protocols (`lanes` for
 //! publishing, `consuming`); here they are connected with sessions on one side and with queues on the other.
 //!
-//! A *shard* is the queues that one node leads: those that were declared on it, or those of a replication group, which
-//! one node leads after the other. Every node has an end for what its sessions want of a shard (`wants.rs`). The node
-//! that leads it also has one that serves all nodes (`serving.rs`). A thread for each shard connects both ends
-//! (`threads.rs`); a node speaks with itself as with others.
+//! A *shard* is the set of queues that one node leads: those declared on it, or those of a replication group, whose
+//! leader can change. Every node has a client side for its sessions' requests to a shard (`wants.rs`). The leader also
+//! has a server side for all nodes (`serving.rs`). One thread per shard connects both (`threads.rs`); a node talks to
+//! itself as it does to other nodes.
 
 pub(crate) mod deliver;
 mod entering;
@@ -39,22 +39,22 @@ use mqtt_clients::MqttClients;
 pub(crate) use wants::Outgoing;
 use wants::Wants;
 
-/// Bytes on their way to a node from which on its consumers must wait.
+/// Deliveries to a node pause once this many bytes are in flight to it.
 const CONGESTED_BYTES: usize = 8 << 20;
 
-/// An election takes less, unless too few nodes are there.
+/// An upper bound for an election, unless too few nodes are running.
 const ELECTION_TIME: Duration = Duration::from_secs(3);
 
-/// How often it is looked whether one is over.
+/// The polling interval while waiting for an election.
 const ELECTION_PAUSE: Duration = Duration::from_millis(10);
 
-/// Answers a frame when it has been dealt with.
+/// Acknowledges a frame once it has been handled.
 type Done = oneshot::Sender<()>;
 
-/// The way to other nodes.
+/// The transport to other nodes.
 pub trait Wire: Send + Sync + 'static {
-    /// Sends a frame to a node, after those before it, or only to the start of it that is given. Calls `ended` with
-    /// whether the node has dealt with it: if not, it may not have arrived.
+    /// Sends a frame to a node, in order; with `boot`, only to that boot of the node. Calls `ended` with whether the
+    /// node handled the frame: if not, it may not have arrived.
     fn send(&self, node: &Name, boot: Option<u32>, frame: Frame, ended: Box<dyn FnOnce(bool) + Send>);
 
     /// The nodes with which this one is connected.
@@ -64,15 +64,14 @@ pub trait Wire: Send + Sync + 'static {
 /// All shards.
 pub struct Shards {
     own: NodeNumber,
-    /// Which start of this node it is.
+    /// This node's boot number.
     boot: u32,
     wire: Arc<dyn Wire>,
-    /// The nodes by their numbers, this one included. Another one that has taken over from a node has that number,
-    /// too.
+    /// Shards by node number, this node included. A replacement node is also listed under its predecessor's number.
     nodes: RwLock<HashMap<u16, Arc<Shard>>>,
-    /// The replication groups by theirs.
+    /// Shards by replication group.
     groups: BTreeMap<u16, Arc<Shard>>,
-    /// Absent while nobody speaks MQTT.
+    /// Absent unless MQTT is enabled.
     mqtt_clients: OnceLock<Weak<dyn MqttClients>>,
 }
 
@@ -86,12 +85,12 @@ pub(crate) struct Shard {
     wire: Arc<dyn Wire>,
     /// Wakes the thread.
     waker: Arc<SessionWaker>,
-    /// Which messages it has taken from each node.
+    /// The batches taken from each node.
     receiver: Arc<Mutex<Receiver>>,
     state: Mutex<State>,
 }
 
-/// A node with which this one speaks about a shard.
+/// A peer for a shard.
 struct Neighbour {
     name: Name,
     /// Bytes that were sent to it and not answered.
@@ -100,38 +99,38 @@ struct Neighbour {
 
 #[derive(Default)]
 struct State {
-    /// The node is gone for good.
+    /// The node is permanently gone.
     has_ended: bool,
-    /// The node that leads the shard, as far as it is known.
+    /// The node that leads the shard, as far as known.
     leader: Option<NodeNumber>,
-    /// Since when none is known.
+    /// Since when no leader has been known.
     leaderless_since: Option<Instant>,
     /// Identifies the present leadership of this node; none while another one leads. It changes even within a term,
-    /// because queues forget their consumers in between, and lanes the nodes.
+    /// because queues forget their consumers in between, and lanes forget their nodes.
     leadership: Option<u64>,
-    /// The number of the next one.
+    /// The number of the next leadership.
     next_leadership: u64,
     wants: Wants,
     /// When a connection was lost: the next attempt waits.
     lost_at: Option<Instant>,
     /// The thread must call the leader.
     must_call: bool,
-    /// It must greet these nodes, because a connection in the other direction was lost.
+    /// Nodes to welcome again, because a connection in the other direction was lost.
     must_greet: BTreeSet<u16>,
-    /// What nodes want, for the thread to deal with.
+    /// Requests from nodes, pending for the thread.
     arrived: VecDeque<Arrived>,
     /// The leader's last welcome. It is answered by the next one, so that either side notices a lost connection.
     welcome: Option<Done>,
 }
 
-/// Something that a node wants of the shard.
+/// A node's request to the shard.
 struct Arrived {
     from: NodeNumber,
     said: Said,
     done: Option<Done>,
 }
 
-/// What nodes say to each other.
+/// A message between nodes.
 enum Said {
     Lane(LaneFrame),
     Consuming(ConsumingFrame),
@@ -199,8 +198,8 @@ impl Shards {
     fn receive(&self, from: NodeNumber, frame: &Frame, done: Done) {
         let said = match Said::decode(frame) {
             Ok(said) => said,
-            // Without an answer, the other node begins anew.
-            Err(problem) => return warn!(node = from.0, %problem, "malformed message of another node"),
+            // Without a response, the other node reconnects.
+            Err(problem) => return warn!(node = from.0, %problem, "malformed message from another node"),
         };
         let node = if said.is_for_leader() { self.own } else { from };
         let shard = match frame.group {
@@ -214,7 +213,7 @@ impl Shards {
 }
 
 impl Broker {
-    /// The names of the nodes that have a queue, and of those of them that can be reached.
+    /// Returns the names of the nodes that have a replica of a queue, and of the reachable ones among them.
     pub fn replicas_of(&self, queue: &QueueHandle, leader: &str) -> (Vec<String>, Vec<String>) {
         let Some(shard) = self.replicated_shard_of(queue) else {
             return (vec![leader.to_owned()], vec![leader.to_owned()]);
@@ -231,7 +230,7 @@ impl Broker {
         queue.definition.group.and_then(|group| self.shards.get()?.group(group.get()))
     }
 
-    /// Takes a frame that another node has sent. The result is there when it has been dealt with.
+    /// Receives a frame from another node. The result resolves once the frame has been handled.
     pub fn receive(&self, node: NodeNumber, frame: &Frame) -> Option<oneshot::Receiver<()>> {
         let (done, dealt_with) = oneshot::channel();
         self.shards.get()?.receive(node, frame, done);
@@ -255,8 +254,8 @@ impl Shard {
         result
     }
 
-    /// Whether a node is known that leads it. Waits for an election, but no longer than one takes: most queues have
-    /// their messages in order then.
+    /// Whether the shard has a known leader. Waits for up to one election, after which most queues have their messages
+    /// in order.
     pub(crate) fn wait_for_leader(&self) -> bool {
         loop {
             let state = self.lock();
@@ -276,7 +275,7 @@ impl Shard {
         &self.waker
     }
 
-    /// Another node leads the shard from now on, if it is known; or this one `leads` it.
+    /// Sets the shard's leader: another node, if known, or this one if `leads`.
     pub(crate) fn change_leader(&self, leader: Option<NodeNumber>, leads: bool) {
         self.change(|state| {
             let since = state.leaderless_since.unwrap_or_else(Instant::now);
@@ -291,7 +290,7 @@ impl Shard {
         });
     }
 
-    /// Takes what a node says.
+    /// Handles a message from a node.
     fn hear(self: &Arc<Self>, from: NodeNumber, said: Said, done: Option<Done>) {
         if said.is_for_leader() {
             return self.change(|state| state.arrived.push_back(Arrived { from, said, done }));
@@ -321,13 +320,13 @@ impl Shard {
                     self.waker.resume();
                 }
             }
-            // Without an answer, the other node begins anew.
+            // Without a response, the other node reconnects.
             Err(problem) => self.refuse(from, &*problem),
         }
     }
 
     fn refuse(&self, node: NodeNumber, problem: &dyn std::fmt::Display) {
-        warn!(node = %self.name(node), %problem, "another node breaks the protocol of queues");
+        warn!(node = %self.name(node), %problem, "queue protocol violation by another node");
         self.lost(node);
     }
 
@@ -339,7 +338,7 @@ impl Shard {
         self.neighbour(node).map_or_else(|| Name::truncated(""), |node| node.name.clone())
     }
 
-    /// The node is gone for good. Its consumers here are told so.
+    /// Ends the shard of a node that is permanently gone, and cancels its consumers here.
     fn end(&self) {
         let wakers = self.change(|state| {
             state.has_ended = true;
@@ -349,7 +348,7 @@ impl Shard {
         wakers.values().for_each(ConsumerWaker::cancelled);
     }
 
-    /// Something that was sent to a node may not have arrived.
+    /// Handles a lost connection: frames sent to the node may not have arrived.
     fn lost(&self, node: NodeNumber) {
         self.change(|state| {
             state.lost_at = Some(Instant::now());
@@ -365,7 +364,7 @@ impl Shard {
         self.send_to_start(node, None, said);
     }
 
-    /// Sends something that is true only for one start of a node, if that is given.
+    /// Sends a message that is valid only for one boot of the node, if `boot` is given.
     fn send_to_start(self: &Arc<Self>, node: NodeNumber, boot: Option<u32>, said: Said) {
         if node == self.own {
             return self.hear(node, said, None);

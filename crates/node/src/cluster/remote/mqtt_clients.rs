@@ -1,5 +1,4 @@
-//! A client identifier of MQTT is in use at one node of a cluster: a client that connects to another one ends its
-//! connection there.
+//! An MQTT client ID is in use on only one node of a cluster: connecting to another node closes the earlier connection.
 
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
@@ -7,7 +6,7 @@ use std::sync::{Arc, Weak};
 use crate::broker::Broker;
 use crate::cluster::nodes::{About, ClientName};
 
-/// Knows which MQTT clients are connected with this node.
+/// Tracks the MQTT clients connected to this node.
 pub trait MqttClients: Debug + Send + Sync {
     /// Ends the connections of clients that have connected to the node `to`. Returns when they have ended, or after a
     /// second.
@@ -15,25 +14,25 @@ pub trait MqttClients: Debug + Send + Sync {
 }
 
 impl Broker {
-    /// Has other nodes end connections of MQTT clients. Does nothing in a broker without a cluster.
+    /// Registers the MQTT clients, so that other nodes can disconnect them. Does nothing on a standalone broker.
     pub fn know_mqtt_clients(&self, clients: Weak<dyn MqttClients>) {
         if let Some(shards) = self.shards.get() {
-            // There is one speaker of MQTT.
+            // There is only one MQTT service.
             let _ = shards.mqtt_clients.set(clients);
         }
     }
 
-    /// Has the other nodes end the connections of clients that are connected with this one now. Blocks until they have;
-    /// nodes that cannot be reached have lost their clients.
+    /// Asks the other nodes to disconnect clients that have now connected to this one, and blocks until they have.
+    /// Unreachable nodes are assumed to have lost their clients.
     pub fn take_mqtt_clients(&self, clients: Vec<ClientName>) {
         let order = About::TakeMqttClients { clients, to: self.settings().node_name.clone() };
         for (_, node) in self.nodes().others() {
-            // An older node has no answer, and keeps them.
+            // An older node does not respond, and keeps its connections.
             let _ = self.ask_node(node, &order);
         }
     }
 
-    /// Does so for another node.
+    /// Disconnects clients at another node's request.
     pub(crate) fn give_up_mqtt_clients(&self, clients: &[ClientName], to: &str) {
         let known: Option<Arc<dyn MqttClients>> =
             self.shards.get().and_then(|shards| shards.mqtt_clients.get()?.upgrade());

@@ -23,19 +23,19 @@ impl Broker {
         self.replicated_queues(|_| is_needed)
     }
 
-    /// Whether these nodes, by their identities, and only they have a vote in all replication groups of queues.
+    /// Whether exactly these nodes, by id, are the voters of all queue replication groups.
     pub fn groups_are_of(&self, nodes: &BTreeSet<u64>) -> bool {
         self.services().groups().is_none_or(|groups| groups.are_of(nodes))
     }
 
-    /// Waits until this node has everything of a quorum queue that was safe before the call. Returns false while no
-    /// node leads it.
+    /// Waits until this node has applied everything that a quorum queue had committed before the call. Returns false
+    /// while the queue has no leader.
     pub fn catch_up_queue(&self, queue: &QueueHandle) -> bool {
         let groups = self.services().groups().filter(|groups| groups.are_shared());
         groups.zip(queue.definition.group).is_none_or(|(groups, group)| groups.catch_up(group))
     }
 
-    /// How often a quorum queue has had a leader.
+    /// Returns a quorum queue's Raft term.
     pub fn term_of(&self, queue: &QueueHandle) -> u64 {
         let term = || self.services().groups()?.term(queue.definition.group?);
         self.replicated_shard_of(queue).and_then(|_| term()).unwrap_or(1)

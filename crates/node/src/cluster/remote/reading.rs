@@ -1,4 +1,4 @@
-//! What a stream must know of a reader on another node: the client's own arguments, and when it sent them.
+//! The description of a stream reader on another node: the client's arguments, and when it sent them.
 //!
 //! ```text
 //! | time i64, in ms since the Unix epoch | flags u8 (4 reads a stream) | virtual host | name | arguments | progress |
@@ -54,7 +54,7 @@ impl Reader {
         out.into()
     }
 
-    /// Reads a reader; none when the bytes are of another consumer, or have another form.
+    /// Decodes a reader; `None` if the bytes describe another kind of consumer or are malformed.
     pub(super) fn decode(mut from: Bytes) -> Option<(Self, Progress)> {
         let (since_ms, flags) = (from.try_get_u64_le().ok()?, from.try_get_u8().ok()?);
         if flags != READS {
@@ -71,8 +71,8 @@ impl Reader {
         Some((Self { since_ms, vhost, name, arguments }, read_progress(from).ok()?))
     }
 
-    /// Adds it to a stream that this node leads. Returns the number of the message with which it begins, if that is
-    /// known.
+    /// Adds the reader to a stream that this node leads. Returns the number of the message with which it begins, if
+    /// that is known.
     pub(super) fn attach(
         &self,
         broker: &Broker,
@@ -91,7 +91,7 @@ impl Reader {
 /// [`Positions::handed`](crate::session::positions::Positions::handed); 0 for none.
 ///
 /// # Errors
-/// The stream refuses it. One of another node cancels it later.
+/// The stream refuses the reader. A remote stream cancels it later instead.
 pub(crate) fn attach(
     broker: &Broker,
     queue: &Arc<QueueHandle>,

@@ -1,4 +1,4 @@
-//! Consumers that nodes have of the queues that this one leads: each is a consumer of its queue like any other.
+//! Remote consumers of the queues that this node leads. To its queue, each is an ordinary consumer.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -24,11 +24,11 @@ pub(super) struct Seats {
     free: Vec<u32>,
     /// By node and consumer.
     by_consumer: HashMap<(u64, ConsumerId), u32>,
-    /// Queues from which nodes have or had messages.
+    /// Queues from which nodes hold or held messages.
     queues: HashMap<QueueId, Weak<QueueHandle>>,
     /// Consumers that may take messages.
     pub(super) ready: VecDeque<u32>,
-    /// Consumers that have a queue for themselves, as sessions of MQTT do.
+    /// Consumers that own a queue exclusively, as MQTT sessions do.
     owners: HashMap<QueueId, Owner>,
     /// Queues that a consumer took over, with its node.
     pub(super) taken_over: Vec<(QueueId, u64)>,
@@ -38,10 +38,10 @@ pub(super) struct Seats {
 
 pub(super) struct Seat {
     pub(super) node: u64,
-    /// Its number on its node, and here.
+    /// The consumer's id on its node, and here.
     pub(super) consumer: ConsumerId,
     pub(super) id: ConsumerId,
-    /// It wants a single message now, or none, and is no consumer to the queue.
+    /// A `basic.get`: takes at most one message now, and does not count as a consumer of the queue.
     pub(super) gets: bool,
     vhost: Arc<VirtualHost>,
     pub(super) queue: Arc<QueueHandle>,
@@ -88,7 +88,7 @@ impl Seats {
         Some(seat)
     }
 
-    /// Any of them may take messages.
+    /// Marks all consumers as ready.
     pub(super) fn list_all(&mut self) {
         self.ready = (0..self.seats.len() as u32).collect();
     }
@@ -109,7 +109,7 @@ impl Changing<'_> {
         Some(queue)
     }
 
-    /// A consumer of a node takes a queue over, unless one has it that began later.
+    /// Hands a queue over to a node's consumer, unless its current owner started later.
     fn take_over(&mut self, queue: QueueId, node: u64, since: u64) -> Result<(), &'static str> {
         if let Some(&Owner { slot, since: before }) = self.seats.owners.get(&queue) {
             if before > since {
@@ -215,7 +215,7 @@ impl Queues for Changing<'_> {
     }
 }
 
-/// What a queue must know of a consumer on another node.
+/// The decoded arguments of a remote consumer.
 enum Terms {
     Consumer(Arguments),
     Reader(Reader, Progress),
@@ -234,7 +234,7 @@ impl Terms {
         }
     }
 
-    /// Since when a consumer has its session, which takes the queue over.
+    /// Returns when the consumer's session began, if it takes the queue over.
     fn owns_since(&self) -> Option<u64> {
         match self {
             Self::Consumer(Arguments { others: Others::Ended { since }, .. }) => Some(*since),
@@ -247,13 +247,13 @@ impl Terms {
     }
 }
 
-/// What a queue that is no stream must know of a consumer on another node.
+/// The arguments of a remote consumer of a queue other than a stream.
 ///
 /// ```text
 /// | priority i64 | flags u8 (1 exclusive, 2 gets a single message, 4 takes the queue over) | virtual host |
 /// ```
 ///
-/// One that takes the queue over says since when it has its session, where others have a priority.
+/// A consumer that takes the queue over sends its session's start time in place of the priority.
 pub(super) struct Arguments {
     pub(super) priority: i64,
     pub(super) others: Others,

@@ -1,4 +1,4 @@
-//! What nodes want of a shard that this one leads.
+//! Serves other nodes' requests for a shard that this node leads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,17 +19,17 @@ use crate::cluster::replicated::GroupId;
 use crate::queue::operations;
 use crate::session::waker::Inbox;
 
-/// What a node's clients hold goes back to its queue when the node has been away for so long.
+/// Messages held by a node's clients are requeued once the node has been unreachable for this long.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long a new leader waits for nodes to say what their clients hold, before it delivers the rest.
+/// How long a new leader waits for nodes to report the messages their clients hold, before it delivers the rest.
 const HOLD_TIME: Duration = Duration::from_millis(500);
 
-/// Bytes that are taken for a consumer at once, so that they take turns.
+/// Bytes taken per consumer at once, so that consumers take turns.
 const TURN_BYTES: usize = 128 << 10;
 
 pub(super) struct Serving {
-    /// Which time it is that this node leads; none while it does not.
+    /// Identifies this node's current leadership; `None` while it does not lead.
     leads: Option<u64>,
     leader: Leader,
     consumers: Seats,
@@ -39,12 +39,12 @@ pub(super) struct Serving {
     entering: Option<Entering>,
     /// The nodes that have called, by their numbers.
     callers: BTreeMap<u16, Caller>,
-    /// When messages are delivered although nodes have not said what their clients hold.
+    /// When delivery starts even if some nodes have not reported their holds.
     opens_at: Option<Instant>,
 }
 
 struct Caller {
-    /// The start of the node that has called.
+    /// The calling node's boot number.
     boot: u32,
     /// The call. It is answered by the next one.
     call: Option<Done>,
@@ -52,7 +52,7 @@ struct Caller {
 }
 
 impl Serving {
-    /// For a shard that another node leads.
+    /// Creates the state of a node that does not lead the shard.
     pub(super) fn new(shard: &Shard) -> Self {
         Self {
             leads: None,
@@ -69,12 +69,12 @@ impl Serving {
         !self.consumers.ready.is_empty() && self.leader.is_open()
     }
 
-    /// When there is something to do although nothing happens.
+    /// Returns the time at which the thread must wake up even without an event.
     pub(super) fn opens_at(&self) -> Option<Instant> {
         self.opens_at
     }
 
-    /// Leads from now on, for another time than before, or not at all.
+    /// Starts a new leadership, or stops leading.
     pub(super) fn change_role(&mut self, broker: &Arc<Broker>, shard: &Arc<Shard>, leads: Option<u64>) {
         if self.leads == leads {
             return;
@@ -89,7 +89,7 @@ impl Serving {
         }
         if let Some(group) = GroupId::new(shard.group) {
             self.entering = Some(Entering::new(broker, shard, group));
-            // They may hold messages since another node led.
+            // The nodes may hold messages from an earlier leader.
             let nodes = shard.nodes.read();
             self.leader = Leader::lead(nodes.keys().copied().map(u64::from));
             drop(nodes);
@@ -100,7 +100,7 @@ impl Serving {
         }
     }
 
-    /// Begins anew with a node, after a connection was lost.
+    /// Welcomes a node again after a lost connection.
     pub(super) fn greet(&mut self, broker: &Broker, shard: &Arc<Shard>, node: NodeNumber) {
         let Some(caller) = self.callers.get_mut(&node.0) else { return };
         let since = *caller.lost_since.get_or_insert_with(Instant::now);
@@ -115,12 +115,12 @@ impl Serving {
         let welcome = shard.receiver().welcome(number, boot);
         if let Some(welcome) = welcome {
             self.leader.welcome(number, boot, welcome.epoch, &mut queues);
-            // To another start it would answer for messages that this one has never got.
+            // Sent to another boot, the welcome would answer for messages that this node never received from it.
             shard.send_to_start(node, Some(boot), Said::Lane(LaneFrame::Welcome(welcome)));
         }
     }
 
-    /// Does what a node wants.
+    /// Handles a node's request.
     pub(super) fn receive(&mut self, broker: &Arc<Broker>, shard: &Arc<Shard>, arrived: Arrived) {
         let Arrived { from, said, done } = arrived;
         let number = u64::from(from.0);
@@ -136,7 +136,7 @@ impl Serving {
                 let turn = shard.receiver().take(number, &batch);
                 match (turn, &mut self.entering) {
                     (Ok(Some(turn)), Some(entering)) => entering.enter(broker, shard, (number, turn), &batch),
-                    // It came over an older connection, or too late.
+                    // The batch came over an older connection, or too late.
                     (Ok(_), _) => {}
                     (Err(problem), _) => return shard.refuse(from, &problem),
                 }
@@ -163,7 +163,7 @@ impl Serving {
         answer(done);
     }
 
-    /// Delivers messages to consumers that were woken, and tells nodes what is new.
+    /// Delivers messages to consumers that were woken, and sends pending notices to nodes.
     pub(super) fn serve(&mut self, broker: &Arc<Broker>, shard: &Arc<Shard>) {
         let mut inbox = Inbox::default();
         shard.waker.take(&mut inbox);
@@ -183,7 +183,7 @@ impl Serving {
                 self.deliver(broker, shard, slot);
             }
         }
-        // What was settled is in the log, or will be in these entries of the group.
+        // Settlements are in the log already, or will be in these entries of the group.
         let groups = broker.services().groups();
         let (begun, applied) =
             groups.zip(GroupId::new(shard.group)).map_or((0, 0), |(groups, group)| groups.progress(group));
@@ -201,7 +201,7 @@ impl Serving {
         }
     }
 
-    /// Begins to deliver when all nodes have said what their clients hold, or have had the time to.
+    /// Starts delivering once all nodes have reported their holds, or the wait has timed out.
     fn open(&mut self, broker: &Broker, shard: &Shard) {
         let Some(opens_at) = self.opens_at else { return };
         if opens_at <= Instant::now() {
@@ -248,7 +248,7 @@ impl Serving {
             Some(deliveries) => {
                 shard.send(NodeNumber(node as u16), Said::Consuming(ConsumingFrame::Deliveries(deliveries)));
             }
-            // It has just ended.
+            // The consumer has just ended.
             None => {
                 let ranges: Vec<_> = runs.iter().map(|run| (run.first_seq, run.last_seq())).collect();
                 operations::requeue(services, &queue, &ranges, Return::Released);

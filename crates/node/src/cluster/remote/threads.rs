@@ -18,7 +18,7 @@ use crate::broker::Broker;
 use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::queue::handle::QueueHandle;
 
-/// The pause before a node that cannot be reached is called again.
+/// The delay before an unreachable node is called again.
 const PAUSE: Duration = Duration::from_millis(100);
 
 impl Shards {
@@ -45,7 +45,7 @@ impl Shards {
         Arc::new(Shard { group, own, nodes, wire, waker, receiver, state })
     }
 
-    /// Has a shard for each of these nodes, and no other.
+    /// Creates and removes shards so that there is one for each of these nodes.
     pub(crate) fn change_nodes(&self, broker: &Arc<Broker>, nodes: &Nodes) -> std::io::Result<()> {
         let before = self.nodes.read().clone();
         let mut after = HashMap::new();
@@ -96,7 +96,7 @@ impl Broker {
         is_deleted || shard.is_some_and(|shard| !shard.lock().wants.wakers.contains_key(&consumer))
     }
 
-    /// A queue that a node has named. Its definition may just not have come here yet.
+    /// Finds a queue that another node has named, catching up on definitions if it is unknown.
     pub(crate) fn defined_queue(&self, id: QueueId) -> Option<Arc<QueueHandle>> {
         self.queue_by_id(id).or_else(|| {
             self.catch_up_definitions();
@@ -106,7 +106,7 @@ impl Broker {
 }
 
 impl Shard {
-    /// Speaks with these nodes from now on.
+    /// Sets the shard's peers to these nodes.
     fn meet(&self, Nodes { names, .. }: &Nodes) {
         let mut nodes = self.nodes.write();
         nodes.retain(|node, _| names.iter().any(|(number, _)| number.0 == *node));
@@ -123,7 +123,7 @@ impl Shard {
             let must_end = || stopping.is_requested() || shard.lock().has_ended;
             while let Some(broker) = broker_of.upgrade().filter(|_| !must_end()) {
                 let retry_at = shard.turn(&broker, &mut serving, boot);
-                // Whoever drops the broker must not wait for this thread.
+                // Dropping the broker must not wait for this thread.
                 drop(broker);
                 if serving.is_busy() || must_end() {
                     continue;
@@ -136,7 +136,8 @@ impl Shard {
         })
     }
 
-    /// Does what is to be done. Returns when to try again what cannot be done now.
+    /// Runs one turn: calls the leader, welcomes nodes, serves their requests and sends this node's. Returns when to
+    /// retry after a lost connection.
     fn turn(self: &Arc<Self>, broker: &Arc<Broker>, serving: &mut Serving, boot: u32) -> Option<Instant> {
         let (call, must_greet, arrived, leads, retry_at) = {
             let mut state = self.lock();
@@ -166,7 +167,7 @@ impl Shard {
         retry_at
     }
 
-    /// Sends what the sessions of this node want.
+    /// Sends this node's pending publishes and consumer requests to the leader.
     fn send_wants(self: &Arc<Self>, broker: &Broker) {
         let (Some(leader), meta) = (self.lock().leader, broker.store().meta()) else { return };
         let committed = meta.committed().0;

@@ -1,4 +1,4 @@
-//! What the sessions of this node want of a shard: messages on their way to it, and consumers of its queues.
+//! The client side of a shard: this node's pending publishes to it, and consumers of its queues.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::queue::handle::QueueHandle;
 use crate::session::consuming::Others;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 
-/// Bytes of messages whose queues are not defined everywhere from which on publishers must wait.
+/// Publishers are throttled once this many bytes wait for queues that are not yet defined on all nodes.
 const UNDEFINED_BYTES: usize = 16 << 20;
 
 pub(super) struct Wants {
@@ -27,20 +27,20 @@ pub(super) struct Wants {
     /// Messages that are not in the lane yet.
     coming: VecDeque<Coming>,
     coming_bytes: usize,
-    /// Sessions to be notified when the lane takes more.
+    /// Sessions to be notified when the lane has capacity again.
     waiting: Vec<Arc<SessionWaker>>,
     pub(super) consumers: Consumers,
     pub(super) wakers: HashMap<ConsumerId, ConsumerWaker>,
     /// Readers of streams whose clients wait until the leader knows where they begin.
     attaching: HashMap<ConsumerId, Ticket>,
-    /// Consumers that the leader would refuse, because their queues are not defined everywhere; with the position of
-    /// the metadata store where they are.
+    /// Consumers that the leader would refuse because their queues are not yet defined on all nodes, each with the
+    /// metadata store position of the definition.
     undefined: Vec<(u64, NewConsumer)>,
-    /// Sessions that wait for the answers to settlements, by the numbers of these.
+    /// Sessions waiting for settlements to be confirmed, by settlement number.
     settling: VecDeque<(u64, Ticket)>,
     /// Consumers of a single message, for `basic.get`, by the addresses of their sessions' wakers.
     gets: HashMap<usize, ConsumerId>,
-    /// Whether there was ever anything.
+    /// Whether the shard has ever been used.
     pub(super) is_used: bool,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Outgoing {
     pub(crate) count: u32,
     /// Their records.
     pub(crate) records: Bytes,
-    /// Which publishes they are; none when nobody is to be told which were refused.
+    /// The publishes they came from; empty if refusals need not be reported.
     pub(crate) origins: Vec<Origin>,
 }
 
@@ -72,7 +72,7 @@ struct Coming {
     ticket: Ticket,
 }
 
-/// Who waits for an answer.
+/// A session waiting for an answer.
 pub(super) struct Ticket {
     session: Arc<SessionWaker>,
     number: u64,
@@ -109,22 +109,22 @@ impl Ticket {
 }
 
 impl Wants {
-    /// The leader is not connected any more.
+    /// Handles the loss of the connection to the leader.
     pub(super) fn disconnect(&mut self) {
         self.lane.disconnect();
         self.consumers.disconnect();
-        // They begin when there is a leader.
+        // These readers start once there is a leader.
         self.attaching.drain().for_each(|(_, ticket)| ticket.end([]));
     }
 
-    /// A reader has begun, or has ended before.
+    /// Releases the client waiting for a reader that has started, or ended first.
     fn end_attaching(&mut self, id: ConsumerId) {
         if let Some(ticket) = self.attaching.remove(&id) {
             ticket.end([]);
         }
     }
 
-    /// A leader has begun to lead, or is connected again. Returns whether this is news.
+    /// Handles a welcome from a new or reconnected leader. Returns false if it is stale.
     pub(super) fn welcome(&mut self, welcome: Welcome) -> Result<bool, LaneError> {
         let (epoch, mut answers) = (welcome.epoch, Vec::new());
         let is_used = self.lane.welcome(welcome, &mut answers)?;
@@ -135,7 +135,7 @@ impl Wants {
         Ok(is_used)
     }
 
-    /// Takes what else a leader says. Returns whether there is something to be sent.
+    /// Handles any other message from the leader. Returns whether there is something to send.
     pub(super) fn take(&mut self, said: Said) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
         match said {
             Said::Lane(LaneFrame::Answers(from)) => {
@@ -147,7 +147,7 @@ impl Wants {
             Said::Consuming(ConsumingFrame::Deliveries(deliveries)) => {
                 match self.consumers.receive(&deliveries)?.and_then(|id| self.wakers.get(&id)) {
                     Some(waker) => waker.wake(),
-                    // The consumer has ended: its messages go back.
+                    // The consumer has ended: its messages are requeued.
                     None => return Ok(true),
                 }
                 Ok(false)
@@ -159,12 +159,12 @@ impl Wants {
                 for event in events {
                     let (Event::Attached(id) | Event::Ended(id, _)) = &event;
                     self.end_attaching(*id);
-                    // Clients were told that they consume when they asked.
+                    // Clients got their confirmation when they asked to consume.
                     if let Event::Ended(id, reason) = event
                         && let Some(waker) = self.wakers.remove(&id)
                     {
                         let reason = String::from_utf8_lossy(&reason);
-                        debug!(%reason, "a queue that this node does not lead has ended a consumer");
+                        debug!(%reason, "consumer cancelled by a remote queue");
                         waker.cancelled();
                     }
                 }
@@ -200,7 +200,7 @@ impl Wants {
             self.undefined.extract_if(.., |(defined_at, _)| *defined_at <= position)
         {
             self.consumers.attach(id, queue, arguments);
-            // What it wants was not noted.
+            // Its demand has not been recorded yet.
             self.wakers.get(&id).into_iter().for_each(ConsumerWaker::wake);
         }
         self.undefined.iter().map(|(defined_at, _)| *defined_at).min()
@@ -239,8 +239,8 @@ impl Broker {
 }
 
 impl Shard {
-    /// Puts messages into the lane whose queues are defined in the metadata store at `position`. Returns the position
-    /// that the next ones wait for. Only the shard's thread calls it, so that they stay in order.
+    /// Moves into the lane the messages whose queues are defined in the metadata store at `position`. Returns the
+    /// position that the next ones wait for. Only the shard's thread calls it, so that they stay in order.
     pub(super) fn fill_lane(&self, broker: &Broker, position: u64) -> Option<u64> {
         let (defined, next) = self.lock().wants.take_defined(position);
         // Virtual hosts may be locked for long. Publishers wait for this shard's lock with the log's staging lock held.
@@ -260,7 +260,7 @@ impl Shard {
         next
     }
 
-    /// Sends messages of a session to the leader, after those before them. [`SessionWaker::answered`] tells when they
+    /// Sends messages of a session to the leader, after those before them. [`SessionWaker::answered`] reports when they
     /// are in their queues. Returns the number to wait for. The thread must be [woken](Self::waker) when no lock is
     /// held.
     pub(crate) fn publish(&self, mut messages: Outgoing, session: &Arc<SessionWaker>) -> u64 {
@@ -273,7 +273,7 @@ impl Shard {
         number
     }
 
-    /// Has a session wait until everything that was settled so far is safe. Returns the number to wait for.
+    /// Makes a session wait until all settlements so far are durable. Returns the number to wait for.
     pub(super) fn await_settled(&self, session: &Arc<SessionWaker>) -> u64 {
         let number = session.handed().begin();
         let ticket = Ticket { session: session.clone(), number, origins: Vec::new() };
@@ -285,13 +285,13 @@ impl Shard {
         number
     }
 
-    /// Whether publishers of a queue must wait.
+    /// Whether publishers of a queue must be throttled.
     pub(crate) fn is_pressed(&self, queue: QueueId) -> bool {
         let wants = &self.lock().wants;
         wants.is_full() || wants.lane.is_pressed(queue)
     }
 
-    /// Notifies a session when the shard takes more.
+    /// Notifies a session when the shard has capacity again.
     pub(crate) fn wait_until_resumed(&self, session: &Arc<SessionWaker>) {
         let waiting = &mut self.lock().wants.waiting;
         if !waiting.iter().any(|other| Arc::ptr_eq(other, session)) {
@@ -299,7 +299,7 @@ impl Shard {
         }
     }
 
-    /// Begins to consume. If the queue refuses that, the consumer is cancelled.
+    /// Adds a consumer. If the queue refuses it, it is cancelled.
     pub(super) fn attach(
         &self,
         broker: &Broker,
@@ -317,8 +317,8 @@ impl Shard {
         });
     }
 
-    /// The same for a reader of a stream. Returns the answer that its client must wait for, so that it misses no
-    /// message that is published afterwards; 0 while there is no leader.
+    /// Adds a stream reader. Returns the answer that its client must wait for, so that it misses no message that is
+    /// published afterwards; 0 while there is no leader.
     pub(super) fn attach_reader(
         &self,
         queue: QueueId,
@@ -366,7 +366,7 @@ impl Shard {
         };
         let (mut runs, one) = (Vec::new(), Limits { messages: 1, bytes: usize::MAX });
         let has_ended = self.change(|state| {
-            // What it wants was not noted while its queue was not defined everywhere.
+            // Its demand was not recorded while its queue was not yet defined on all nodes.
             state.wants.consumers.want(id, 1);
             state.wants.consumers.take(id, one, no_ack, &mut runs);
             !state.wants.wakers.contains_key(&id)
@@ -378,13 +378,13 @@ impl Shard {
         (TakeEnd::Parked, runs.pop())
     }
 
-    /// The session has what it wanted to get, or does not want it any more.
+    /// Ends a session's `basic.get`, whether completed or abandoned.
     pub(super) fn give_up_get(&self, session: &Arc<SessionWaker>) {
         let id = self.lock().wants.gets.remove(&Arc::as_ptr(session).addr());
         id.into_iter().for_each(|id| self.detach(id));
     }
 
-    /// Ceases to consume.
+    /// Removes a consumer.
     pub(super) fn detach(&self, id: ConsumerId) {
         self.change(|state| {
             state.wants.wakers.remove(&id);

@@ -1,4 +1,4 @@
-//! Makes the changes of replicated queues when their group has committed them.
+//! Applies the changes of replicated queues when their group has committed them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -38,18 +38,18 @@ use crate::queue::update::Effects;
 pub(crate) struct Applier {
     pub(super) broker: Weak<Broker>,
     own: Weak<Self>,
-    /// The nodes; none for a node that is alone.
+    /// The cluster's nodes; `None` on a standalone node.
     nodes: Option<Directory>,
-    /// The queues that had changes, or none for a deleted one; a virtual host is not asked for each of them.
+    /// A cache of the queues that had changes, `None` for a deleted one, to avoid a virtual host lookup each time.
     queues: Mutex<HashMap<QueueId, Option<Arc<QueueHandle>>, foldhash::fast::RandomState>>,
-    /// With more of them, deleted ones are looked for.
+    /// The cache size above which deleted queues are evicted.
     scan_at: AtomicUsize,
 }
 
 /// Deleted queues that are remembered.
 const DELETED_MAX: usize = 64 << 10;
 
-/// The pause before a copy is installed again, when the disk has no space for that.
+/// The delay before retrying a snapshot installation when the disk is full.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The changes of an entry, by queue and in order.
@@ -90,7 +90,7 @@ impl Applier {
         if queue.is_some() || are_shared {
             if queues.len() > self.scan_at.load(Ordering::Relaxed) {
                 queues.retain(|_, queue| queue.as_ref().is_some_and(|queue| !queue.lock().deleted));
-                // So that looking at all of them costs little for each new one.
+                // Amortizes the cost of the scan.
                 self.scan_at.store(DELETED_MAX.max(2 * queues.len()), Ordering::Relaxed);
             }
             queues.insert(id, queue.clone());
@@ -109,7 +109,7 @@ impl Apply for Applier {
                 .fatal(&format!("replication group {group} has committed changes of an unknown form"));
         };
         if groups.is_deposed(group, term) {
-            // The next leader's changes are here before its name.
+            // The next leader's changes arrived before the role change.
             self.follow(&broker, groups, group, None);
         }
         let (mut effects, now_ms) = (Effects::default(), now_ms());
@@ -193,13 +193,13 @@ impl Apply for Applier {
 }
 
 impl Applier {
-    /// Replaces what this node has of a group's queues by a copy that has all entries up to `last`. Returns when that
-    /// is durable.
+    /// Replaces this node's state of a group's queues with a snapshot that includes all entries up to `last`. Returns
+    /// once that is durable.
     pub(super) fn install(&self, group: u16, last: EntryId, states: Vec<QueueState>) -> io::Result<()> {
         let broker = self.broker.upgrade().ok_or_else(ended)?;
         let groups = broker.services().groups().ok_or_else(ended)?;
         if GroupId::new(group).is_some_and(|group| groups.leads(group)) {
-            // The next leader's copy is here before its name.
+            // The next leader's snapshot arrived before the role change.
             self.follow(&broker, groups, group, None);
         }
         let mut backlogs: BTreeMap<QueueId, Vec<QueueState>> = BTreeMap::new();
@@ -222,7 +222,7 @@ impl Applier {
             }
             groups.lanes().note_copy(group, last);
         })?;
-        info!(group, entry = last.index, "got a copy of the queues of a replication group");
+        info!(group, entry = last.index, "installed a snapshot of a replication group's queues");
         Ok(())
     }
 }
@@ -250,7 +250,7 @@ fn replace(broker: &Broker, change: impl FnOnce(&SegmentStore)) -> io::Result<()
     Ok(())
 }
 
-/// Replaces what a queue has, if it was not deleted.
+/// Replaces a queue's contents, unless it was deleted.
 fn replace_queue(queue: Option<&QueueHandle>, backlogs: Vec<QueueState>, segments: &SegmentStore) {
     let state = queue.map(|queue| (queue, queue.lock())).filter(|(_, state)| !state.deleted);
     let Some((queue, mut state)) = state else {

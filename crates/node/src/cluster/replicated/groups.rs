@@ -1,10 +1,10 @@
 //! The replication groups of this node: gathers changes for each group's next entry, and proposes the entries.
 //!
-//! An entry costs the same whatever it has. So a group has one entry on its way at a time, and the next one gets
-//! everything that is recorded meanwhile.
+//! An entry has a fixed cost regardless of its content. So a group has one entry in flight at a time, and the next one
+//! collects everything recorded meanwhile.
 //!
-//! A proposal has the position that the log had when it was made. Whoever waits for it waits until everything is
-//! applied that was proposed at or below that position.
+//! A proposal is tagged with the log position at which it was made. Waiting for it means waiting until all proposals at
+//! or below that position are applied.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -26,14 +26,14 @@ use crate::cluster::of_cluster::OfCluster;
 use crate::queue::mqtt_names;
 use crate::session::waker::SessionWaker;
 
-/// Entries of a group that may be proposed and not applied. The group may refuse one and take the next, in which lanes
-/// would count what was refused as taken: so the next one is proposed when this one is applied.
+/// Maximum unapplied proposals per group. The group could refuse one entry and accept the next, and lanes would then
+/// count the refused batches as taken. So the next entry is proposed only once the previous one is applied.
 const PROPOSED_MAX: usize = 1;
 
 /// How long a node may take to learn what a group has committed.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 
-/// Bytes from which on an entry is closed.
+/// An entry is closed once it has this many bytes.
 const ENTRY_BYTES: u64 = 1 << 20;
 
 /// Bytes that may be recorded and not applied before sessions stop reading.
@@ -42,24 +42,24 @@ const WAITING_BYTES_MAX: u64 = 64 << 20;
 pub(crate) struct Groups {
     /// New queues are divided among the groups from 1 to this one.
     last: GroupId,
-    /// These, and others that queues belong to.
+    /// Those groups, plus any others that queues belong to.
     all: BTreeSet<u16>,
-    /// What they need to start, if several nodes have them.
+    /// The state needed to start the groups in a cluster.
     pub(crate) joining: Joining,
-    /// What groups have taken from each node.
+    /// The batches that groups have taken from each node.
     lanes: Lanes,
     /// The names of the other nodes that lead groups, as far as they are known.
     leaders: Mutex<BTreeMap<u16, Name>>,
-    /// Absent until they have started; changes wait for them.
+    /// Absent until the replicas have started; changes wait for them.
     replicas: OfCluster<Replicas>,
     pub(super) gates: Mutex<Gates>,
     /// Notified when an entry is applied.
     applied: Condvar,
-    /// Everything is applied that was proposed at or below this position; the highest one while nothing waits.
+    /// All proposals at or below this position are applied; the maximum value while none is pending.
     applied_up_to: AtomicU64,
     /// Bytes of entries that are closed and not applied.
     waiting_bytes: AtomicU64,
-    /// Sessions stopped reading because too much waited.
+    /// Sessions stopped reading because too many bytes were pending.
     was_congested: AtomicBool,
 }
 
@@ -77,9 +77,9 @@ struct Gate {
     follows: bool,
     /// The term in which this node leads a group that several nodes have.
     term: u32,
-    /// The open entry must get more: a batch is in one entry.
+    /// Keeps the entry open, because a batch must be in a single entry.
     is_held: bool,
-    /// Entries that were begun, and those of them that are applied.
+    /// Entries begun, and entries applied.
     begun: u64,
     applied: u64,
     proposed: VecDeque<Proposed>,
@@ -116,7 +116,7 @@ impl Gates {
         }
     }
 
-    /// The open entry of a group is complete.
+    /// Lets a group's open entry be closed, now that its batch is complete.
     pub(super) fn end_batch(&mut self, group: GroupId) {
         if let Some(gate) = self.by_group.get_mut(&group.get()) {
             gate.is_held = false;
@@ -145,7 +145,7 @@ impl Gate {
 
 impl Groups {
     /// Groups without replicas: new queues are divided among those from 1 to `last`, and the data directory has logs of
-    /// `found`. If several nodes have them, this one does not lead any yet.
+    /// `found`. In a cluster, this node does not lead any yet.
     pub(crate) fn new(last: GroupId, found: impl IntoIterator<Item = u16>, are_shared: bool) -> Self {
         let all: BTreeSet<u16> = (1..=last.get()).chain(found).collect();
         let mut gates = Gates::default();
@@ -177,12 +177,12 @@ impl Groups {
         self.propose(&mut self.gates.lock());
     }
 
-    /// Whether they have replicas.
+    /// Whether the replicas have started.
     pub(crate) fn have_started(&self) -> bool {
         self.replicas.get().is_some()
     }
 
-    /// Whether these nodes, and only they, have a vote in all groups, as far as this one knows.
+    /// Whether exactly these nodes are the voters of all groups, as far as this node knows.
     pub(crate) fn are_of(&self, nodes: &BTreeSet<u64>) -> bool {
         self.replicas.get().is_some_and(|replicas| replicas.are_of(nodes))
     }
@@ -192,8 +192,8 @@ impl Groups {
         self.replicas.get()?.term(group.get())
     }
 
-    /// Waits until this node has everything that a group had committed before the call. Returns false if no leader says
-    /// so.
+    /// Waits until this node has everything that a group had committed before the call. Returns false if no leader
+    /// responds.
     pub(crate) fn catch_up(&self, group: GroupId) -> bool {
         self.replicas.get().is_some_and(|replicas| replicas.catch_up(group.get(), CATCH_UP_TIME))
     }
@@ -215,8 +215,8 @@ impl Groups {
         self.propose(&mut gates);
     }
 
-    /// The group of a new queue. Nodes that declare it at the same time choose the same one. Sessions of MQTT have one
-    /// together, so that a message enters all of them in one step, with the mark that says so.
+    /// The group of a new queue. Nodes that declare it at the same time choose the same one. MQTT session queues share
+    /// one group, so that a message enters all of them in one step, together with its mark.
     pub(crate) fn of_new_queue(&self, vhost: &Name, name: &Name) -> GroupId {
         let name = if mqtt_names::is_of_cluster(name) { "" } else { name };
         let bytes = vhost.bytes().chain(name.bytes());
@@ -224,17 +224,17 @@ impl Groups {
         GroupId::MIN.saturating_add((hash % u32::from(self.last.get())) as u16)
     }
 
-    /// Whether several nodes have them.
+    /// Whether the groups are replicated across several nodes.
     pub(crate) fn are_shared(&self) -> bool {
         !self.lanes.is_empty()
     }
 
-    /// What the groups have taken from each node, if several nodes have them.
+    /// The batches that the groups have taken from each node, in a cluster.
     pub(crate) fn lanes(&self) -> &Lanes {
         &self.lanes
     }
 
-    /// Notes the name of the other node that leads a group, if it is known.
+    /// Records the name of the other node that leads a group, if it is known.
     pub(super) fn note_leader(&self, group: u16, leader: Option<Name>) {
         let mut leaders = self.leaders.lock();
         match leader {
@@ -292,7 +292,7 @@ impl Groups {
         self.gates.lock().by_group.get(&group.get()).map_or((0, 0), |gate| (gate.begun, gate.applied))
     }
 
-    /// Proposes what groups can take now.
+    /// Proposes the next entry of each group that can accept one.
     pub(super) fn propose(&self, gates: &mut Gates) {
         let mut closed_bytes = 0;
         for (&group, gate) in &mut gates.by_group {
@@ -319,13 +319,13 @@ impl Groups {
             .store(oldest.map_or(Lsn::MAX, |oldest| oldest.saturating_sub(1)), Ordering::Release);
     }
 
-    /// The position up to which all proposals are applied; the highest one while none waits.
+    /// The position up to which all proposals are applied; the maximum value while none is pending.
     #[inline]
     pub(crate) fn applied_up_to(&self) -> Lsn {
         self.applied_up_to.load(Ordering::Acquire)
     }
 
-    /// An entry of a group is applied. Returns the sessions to notify.
+    /// Records that a group's entry was applied. Returns the sessions to notify.
     pub(super) fn entry_applied(&self, group: u16) -> Vec<Arc<SessionWaker>> {
         let mut gates = self.gates.lock();
         if let Some(gate) = gates.by_group.get_mut(&group)
@@ -356,9 +356,9 @@ impl Groups {
         gates.sessions.entry(position).or_default().push(session.clone());
     }
 
-    /// Waits until everything is applied that was proposed up to `position`, or `gives_up` says that it cannot be.
+    /// Waits until everything is applied that was proposed up to `position`, or `gives_up` returns true.
     pub(crate) fn wait_until_applied(&self, position: Lsn, gives_up: impl Fn() -> bool) {
-        /// Between two looks at what no group reports.
+        /// The polling interval for `gives_up`, which no group signals.
         const PAUSE: Duration = Duration::from_millis(50);
         let mut gates = self.gates.lock();
         while position > self.applied_up_to() && !gives_up() {
@@ -366,8 +366,8 @@ impl Groups {
         }
     }
 
-    /// Whether sessions should not read for now, because too much waits to be applied. [`Self::has_drained`] tells when
-    /// that is over.
+    /// Whether sessions should stop reading because too many changes are pending. [`Self::has_drained`] reports when
+    /// they can resume.
     pub(crate) fn is_congested(&self) -> bool {
         let is_congested = || self.waiting_bytes.load(Ordering::SeqCst) > WAITING_BYTES_MAX;
         if !is_congested() {
@@ -378,13 +378,13 @@ impl Groups {
         is_congested()
     }
 
-    /// Whether sessions that have found it congested can go on. Says so once.
+    /// Whether sessions stopped by congestion can resume. Returns true only once.
     pub(super) fn has_drained(&self) -> bool {
         self.waiting_bytes.load(Ordering::SeqCst) <= WAITING_BYTES_MAX / 2
             && self.was_congested.swap(false, Ordering::SeqCst)
     }
 
-    /// Gives the groups that this node leads to others, and ends its replicas. Nothing waits for them any more.
+    /// Transfers leadership of this node's groups and stops its replicas. All waiting sessions are released.
     pub(super) fn end(&self) {
         if let Some(replicas) = self.replicas.get() {
             replicas.end();

@@ -1,4 +1,4 @@
-//! What a start has found for replication groups, until the nodes of the cluster have found each other.
+//! Recovered state of the replication groups, held until the cluster's nodes have found each other.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,7 @@ use posthouse_storage::engine::RecoveredQueue;
 #[derive(Default)]
 pub(crate) struct Joining {
     logs: Mutex<Option<Logs>>,
-    /// Messages of queues that are not defined on this node: it may have missed that.
+    /// Messages of queues that are not defined on this node, which may have missed the declaration.
     undefined: Mutex<HashMap<QueueId, Vec<RecoveredQueue>>>,
 }
 

@@ -1,5 +1,5 @@
-//! Which messages replication groups have taken from each node of the cluster. A group's entries say so in notes, of a
-//! queue that has no definition; so checkpoints and starts treat them like any others.
+//! Which messages replication groups have taken from each node of the cluster. A group's entries record this as notes
+//! of a pseudo-queue without a definition, so checkpoints and recovery treat them like any other notes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use posthouse_storage::checkpoint::QueueState;
 use super::GroupId;
 use crate::cluster::nodes::NodeNumber;
 
-/// By the groups' numbers; none in a broker that is in no cluster.
+/// The lane state by group; empty on a standalone broker.
 #[derive(Default)]
 pub(crate) struct Lanes {
     receivers: BTreeMap<u16, Arc<Mutex<Receiver>>>,
-    /// The last entries that copies of groups had, which this node has got.
+    /// The last entry of the snapshot installed for each group.
     copied: Mutex<BTreeMap<u16, EntryId>>,
-    /// Where the log begins of groups whose replicas have lost records.
+    /// The log position at which each lost replica restarted.
     anew: Mutex<BTreeMap<u16, Lsn>>,
 }
 
@@ -35,14 +35,14 @@ pub(super) fn queue_of(group: GroupId) -> QueueId {
     QueueId(NOBODY.first_id() + u64::from(group.get()))
 }
 
-/// The group whose notes a queue has, if it is such a one.
+/// Returns the group whose notes this queue holds, if it is such a pseudo-queue.
 pub(crate) fn group_of(queue: QueueId) -> Option<GroupId> {
     let number = queue.0.checked_sub(NOBODY.first_id())?;
     GroupId::new(u16::try_from(number).ok()?)
 }
 
 impl Lanes {
-    /// Nothing was taken by these groups.
+    /// Creates empty state for these groups.
     pub(super) fn of_groups(groups: impl Iterator<Item = u16>) -> Self {
         Self { receivers: groups.map(|group| (group, Arc::default())).collect(), ..Self::default() }
     }
@@ -51,7 +51,7 @@ impl Lanes {
         self.receivers.is_empty()
     }
 
-    /// What each group has taken. Clones share it.
+    /// Iterates over the groups' shared receivers.
     pub(crate) fn all(&self) -> impl Iterator<Item = (u16, Arc<Mutex<Receiver>>)> + '_ {
         self.receivers.iter().map(|(&group, receiver)| (group, receiver.clone()))
     }
@@ -60,7 +60,7 @@ impl Lanes {
         self.receivers.get(&group).map(|receiver| receiver.lock())
     }
 
-    /// Restores what a group had taken before the start, or before a copy of it was made, from its notes.
+    /// Restores a group's lane state from the notes of a checkpoint or snapshot.
     pub(crate) fn restore<'a>(&self, group: GroupId, notes: impl Iterator<Item = (&'a [u8], &'a [u8])>) {
         let mut marks = Vec::new();
         for (key, value) in notes {
@@ -77,7 +77,7 @@ impl Lanes {
         }
     }
 
-    /// Forgets what a group has taken, whose replica begins anew at this position of the log.
+    /// Clears the lane state of a group whose replica restarts at this log position.
     pub(super) fn begin_anew(&self, group: u16, from: Lsn) {
         if let Some(mut receiver) = self.lock(group) {
             *receiver = Receiver::default();
@@ -86,12 +86,12 @@ impl Lanes {
         self.anew.lock().insert(group, from);
     }
 
-    /// Notes that a group's queues, and what it has taken, are a copy that has all entries up to `last`.
+    /// Records that a group's queues and lane state come from a snapshot of all entries up to `last`.
     pub(super) fn note_copy(&self, group: u16, last: EntryId) {
         self.copied.lock().insert(group, last);
     }
 
-    /// Notes what an entry says.
+    /// Applies the marks in an entry.
     pub(super) fn apply(&self, group: u16, records: &[QueueRecord<'_>]) {
         let Some(mut receiver) = self.lock(group) else { return };
         for record in records {
@@ -103,7 +103,7 @@ impl Lanes {
         }
     }
 
-    /// This node leads a group in `term`, or not any more.
+    /// Records that this node leads a group in `term`, or no longer leads it.
     pub(super) fn change_term(&self, group: u16, term: Option<u32>) {
         if let Some(mut receiver) = self.lock(group) {
             match term {
@@ -113,7 +113,7 @@ impl Lanes {
         }
     }
 
-    /// For a checkpoint.
+    /// Returns the lane state of all groups, for a checkpoint.
     pub(crate) fn states(&self) -> impl Iterator<Item = QueueState> + '_ {
         self.receivers.keys().filter_map(|&group| {
             let mut state = self.state(group)?;
@@ -125,7 +125,7 @@ impl Lanes {
         })
     }
 
-    /// What a group has taken, for another node.
+    /// Returns a group's lane state, for a snapshot.
     pub(super) fn copy<L>(&self, group: u16) -> Option<durable::QueueState<L>> {
         self.state(group)
     }

@@ -2,11 +2,11 @@
 //!
 //! Each such queue belongs to one group for good. Its changes are decided here as for any queue, but recorded for the
 //! next entry of its group (`groups`) instead of in the log; `recorder` is the one place that knows the difference.
-//! They are made when the group has committed them (`apply`).
+//! They are applied when the group has committed them (`apply`).
 //!
-//! A node that is in no cluster is alone in its groups, and leads all of them. In a cluster, the nodes have them
-//! together, and `roles` has queues follow the one that leads. A node that was away for too long gets copies of the
-//! queues (`copying`).
+//! A standalone node is the only member and leader of its groups. In a cluster, all nodes share the groups, and `roles`
+//! switches queues between leading and following. A node that was away for too long gets a snapshot of the queues
+//! (`copying`).
 
 use std::num::NonZeroU16;
 

@@ -11,7 +11,7 @@ use super::{GroupId, lanes};
 use crate::queue::handle::QueueHandle;
 
 /// Takes records of queues, and holds the log's staging lock meanwhile. So the order of records is that of the changes,
-/// whatever queues they are of.
+/// across all queues.
 pub(crate) struct Recorder<'a> {
     log: Stage<'a>,
     /// Dropped after the log's lock is released.
@@ -20,7 +20,7 @@ pub(crate) struct Recorder<'a> {
 
 struct Proposals<'a> {
     groups: Option<&'a Groups>,
-    /// Locked from the first change that is to be proposed on.
+    /// Locked from the first change that must be proposed.
     gates: Option<MutexGuard<'a, Gates>>,
 }
 

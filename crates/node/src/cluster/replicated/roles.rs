@@ -1,4 +1,4 @@
-//! Has the queues of a replication group follow the node that leads it, or be led by this one.
+//! Switches the queues of a replication group between leader and follower.
 
 use std::sync::Arc;
 
@@ -18,8 +18,7 @@ use crate::queue::update::{Effects, update};
 use crate::queue::{expiry, paging};
 
 impl Broker {
-    /// Has replication groups with the other nodes of the cluster. Everything that it takes to know their queues must
-    /// be there.
+    /// Starts the replication groups shared with the other nodes. All definitions of their queues must be loaded.
     ///
     /// # Errors
     /// When this node's replicas cannot start.
@@ -35,7 +34,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Gives the replication groups that this node leads to others, and ends its replicas.
+    /// Transfers leadership of this node's replication groups, and stops its replicas.
     pub fn leave_groups(&self) {
         if let Some(groups) = self.services().groups().filter(|groups| groups.are_shared()) {
             groups.end();
@@ -48,8 +47,8 @@ impl Broker {
         self.all_queues().filter(is_of_group)
     }
 
-    /// All nodes have said what their clients have of the queues of a group, which this node leads. The other messages
-    /// may expire or exceed limits from now on.
+    /// Opens the queues of a group led by this node, once all nodes have reported their holds. The remaining messages
+    /// may then expire or be dropped by limits.
     pub(crate) fn open_queues(&self, group: GroupId) {
         for queue in self.queues_of(group.get()) {
             update(self.services(), &queue, |state, _| {
@@ -61,7 +60,7 @@ impl Broker {
         }
     }
 
-    /// Notes that the queues of a group are led here, or where else.
+    /// Records which node leads the queues of a group.
     pub(crate) fn note_leader(&self, groups: &Groups, group: GroupId) {
         let leader = Some(groups.leader(group)).filter(|_| !groups.leads(group));
         for vhost in self.vhosts() {
@@ -78,10 +77,10 @@ impl Broker {
 }
 
 impl Applier {
-    /// This node leads a group from now on.
+    /// Makes this node the leader of a group.
     pub(super) fn lead(&self, broker: &Broker, groups: &Groups, group: u16, term: u32) {
         if GroupId::new(group).is_some_and(|group| groups.leads(group)) {
-            // In an earlier term: what it proposed then may be lost.
+            // It led in an earlier term, whose proposals may be lost.
             self.follow(broker, groups, group, None);
         }
         groups.lead(group, term);
@@ -94,7 +93,7 @@ impl Applier {
         }
     }
 
-    /// Another node leads a group from now on, if any.
+    /// Makes this node a follower of `leader`, if there is one.
     pub(super) fn follow(&self, broker: &Broker, groups: &Groups, group: u16, leader: Option<u64>) {
         let Nodes { own, names, .. } = broker.nodes();
         let leader = leader.and_then(|leader| self.number_of(leader)).filter(|leader| *leader != own);
@@ -116,7 +115,7 @@ impl Applier {
     }
 }
 
-/// Puts a queue's settings in force, and has it decide on its changes.
+/// Makes a queue the leader: enforces its settings and lets it decide on changes.
 pub(crate) fn lead(services: &Services, queue: &Arc<QueueHandle>) {
     update(services, queue, |state, _| {
         let segments = services.segments().map(|all| &**all);
@@ -126,7 +125,7 @@ pub(crate) fn lead(services: &Services, queue: &Arc<QueueHandle>) {
     });
 }
 
-/// Has a queue make only the changes that its leader decides on.
+/// Makes a queue a follower, which only applies its leader's changes.
 pub(crate) fn follow(services: &Services, queue: &Arc<QueueHandle>) {
     let mut effects = Effects::default();
     {

@@ -1,4 +1,4 @@
-//! Makes one definition in the broker's memory what all nodes have agreed on.
+//! Brings one definition in the broker's memory in line with the committed state.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ enum Problem {
     Invalid(String),
 }
 
-/// Makes a definition what `value` says; without one it is deleted.
+/// Sets a definition to `value`, or deletes it if there is none.
 pub(super) fn adopt(broker: &Arc<Broker>, (table, key): &Key, value: Option<&[u8]>) {
     let adopted = match value {
         Some(value) => put(broker, *table, key, value),
@@ -47,7 +47,7 @@ pub(super) fn adopt(broker: &Arc<Broker>, (table, key): &Key, value: Option<&[u8
     };
     if let Err(problem) = adopted {
         let definition = String::from_utf8_lossy(key);
-        warn!(table = table.name(), %definition, %problem, "cannot use a definition of another node");
+        warn!(table = table.name(), %definition, %problem, "cannot apply a definition from another node");
     }
 }
 
@@ -90,7 +90,7 @@ fn put(broker: &Arc<Broker>, table: MetaTable, key: &[u8], value: &[u8]) -> Resu
             let (name, value) = records::read_global_parameter(key, value)?;
             broker.restore_global_parameter(name, value);
         }
-        // Only nodes of the cluster are shared.
+        // Only cluster membership is shared from this table.
         MetaTable::System => broker.members_changed(),
         MetaTable::SharedLog => {}
     }
@@ -105,7 +105,7 @@ fn put_exchange(broker: &Broker, vhost: &str, change: &TopologyChange) -> Result
         if inner.topology.exchange(&exchange.name).is_some_and(|known| known != exchange) {
             warn!(
                 vhost = %vhost.name(), exchange = %exchange.name,
-                "another node declared an exchange differently, and was first"
+                "conflicting exchange declaration: another node declared it first"
             );
             inner.topology.delete_exchange(&exchange.name, false)?;
         }
@@ -126,7 +126,7 @@ fn put_queue(broker: &Arc<Broker>, key: &[u8], value: &[u8]) -> Result<(), Probl
     }
     let home = broker.nodes().home_of(id);
     let Some(known) = vhost.find_queue(&definition.name) else {
-        // One of this node was declared before a crash, and the others knew it already.
+        // A queue of this node was declared before a crash, and the other nodes already knew it.
         let queue = restore_empty(broker, &vhost, id, (definition, setup))
             .map_err(|error| Problem::Invalid(error.to_string()))?;
         home.inspect(|home| broker.forward(queue, home));
@@ -138,23 +138,26 @@ fn put_queue(broker: &Arc<Broker>, key: &[u8], value: &[u8]) -> Result<(), Probl
     };
     let (vhost_name, name) = (vhost.name(), &definition.name);
     if known.id == id {
-        // It is paused on its own node.
+        // Only the queue on the owning node is paused.
         known.lock().setup = QueueSetup { paused: false, ..setup };
     } else if known.definition.durable {
-        warn!(vhost = %vhost_name, queue = %name, node = %home, "another node declared a queue first, and has it");
-        // What is in it goes to the other node.
+        warn!(
+            vhost = %vhost_name, queue = %name, node = %home,
+            "conflicting queue declaration: another node declared it first and owns it"
+        );
+        // Its messages are forwarded to the other node.
         vhost.change(|inner| inner.elsewhere.insert(known.id, home.clone()));
         broker.forward(known, &home);
     } else {
         warn!(
             vhost = %vhost_name, queue = %name, node = %home,
-            "a queue of another node is hidden by one here that is not durable"
+            "another node's queue is shadowed by a local transient queue"
         );
     }
     Ok(())
 }
 
-/// The same for a queue of a replication group, which every node has.
+/// Adopts a queue of a replication group, which every node has.
 fn put_replicated_queue(
     broker: &Arc<Broker>,
     vhost: &VirtualHost,
@@ -172,18 +175,18 @@ fn put_replicated_queue(
         Some(known) if !known.definition.durable => {
             warn!(
                 vhost = %vhost_name, queue = %name,
-                "a queue of the cluster is hidden by one here that is not durable"
+                "a replicated queue is shadowed by a local transient queue"
             );
             return Ok(());
         }
         Some(known) => {
             warn!(
                 vhost = %vhost_name, queue = %name,
-                "another node declared a queue first, and it takes the place of this node's"
+                "conflicting queue declaration: another node's earlier queue replaces the local one"
             );
             let to = DestinationName::Queue(name);
             bindings = vhost.with_topology(|topology| topology.bindings_to(&to));
-            // Messages for it go to the other one.
+            // Messages for this queue go to its replacement.
             known.lock().deleted = true;
             vhost.change(|inner| {
                 inner.queues.remove(&known.id);
@@ -230,10 +233,10 @@ fn policy_kind(component: &str) -> Option<PolicyKind> {
     PolicyKind::ALL.into_iter().find(|kind| kind.component() == component)
 }
 
-/// Deletes a queue that the nodes have deleted.
+/// Deletes a queue whose deletion is committed.
 pub(super) fn delete_queue(broker: &Broker, queue: &Arc<QueueHandle>) {
     if let Ok(vhost) = broker.vhost(&queue.definition.vhost) {
-        // Without conditions it is not refused.
+        // An unconditional deletion cannot be refused.
         let _ = broker.remove_queue(&vhost, queue, DeleteIf::default());
     }
 }
@@ -255,7 +258,7 @@ fn delete(broker: &Broker, table: MetaTable, key: &[u8]) -> Result<(), Problem> 
         }
         MetaTable::Permissions => {
             let [user, vhost] = two()?;
-            // A deleted user has none.
+            // A deleted user has no permissions.
             let _ = authorities.clear_permissions(&user, &vhost);
         }
         MetaTable::TopicPermissions => {
@@ -272,7 +275,7 @@ fn delete(broker: &Broker, table: MetaTable, key: &[u8]) -> Result<(), Problem> 
             let [vhost, name] = two()?;
             let Ok(vhost) = broker.vhost(&vhost) else { return Ok(()) };
             if let Some(queue) = vhost.find_queue(&name).filter(|queue| broker.stores(&queue.definition)) {
-                // It may be a new one by now, declared here since.
+                // The queue may have been declared here again since.
                 broker.remove_queue_if(&vhost, &queue, |_| Ok(broker.is_deleted(&(table, key.to_vec()))))?;
             }
         }

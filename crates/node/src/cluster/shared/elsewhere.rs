@@ -1,5 +1,5 @@
-//! Queues of other nodes. Each has a queue of the same name here, which no client consumes from: what is published here
-//! waits in it until the node of the real one has taken it (`forwarding.rs`).
+//! Queues of other nodes. Each has a local proxy queue of the same name, which no client consumes from: messages
+//! published here wait in it until the owning node has taken them (`forwarding.rs`).
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::queue::setup::QueueSetup;
 use crate::vhost::{Inner, REPLY_QUEUE_PREFIX, VirtualHost};
 
 impl Inner {
-    /// Adds the queue that stands for one of another node.
+    /// Adds the proxy for another node's queue.
     pub(crate) fn add_elsewhere(&mut self, queue: Arc<QueueHandle>, home: Name) {
         self.topology.add_queue(queue.definition.name.clone(), queue.id, true);
         self.elsewhere.insert(queue.id, home);
@@ -29,12 +29,12 @@ impl Inner {
 }
 
 impl VirtualHost {
-    /// The node of a queue, if it is another one.
+    /// Returns the node that owns a queue, unless it is this node.
     pub fn home_elsewhere(&self, id: QueueId) -> Option<Name> {
         self.look(|inner| inner.elsewhere.get(&id).cloned())
     }
 
-    /// Refuses what can only be done on the queue's own node.
+    /// Refuses operations that require the queue's own node.
     ///
     /// # Errors
     /// The queue is on another node.
@@ -55,8 +55,7 @@ impl Broker {
         definition.durable || self.is_in_cluster() && !is_own(&definition.name)
     }
 
-    /// Moves what is published here for queues of other nodes there, from now on. `boot` counts the starts of this
-    /// node.
+    /// Starts forwarding messages to the queues of other nodes. `boot` counts the starts of this node.
     ///
     /// # Errors
     /// When the system cannot start threads.
@@ -76,21 +75,21 @@ impl Broker {
         Ok(())
     }
 
-    /// Has a way for messages to each of the other nodes, as they are now.
+    /// Ensures that there is a forwarding thread for each current peer.
     pub(crate) fn forward_to_nodes(self: &Arc<Self>) -> std::io::Result<()> {
         let Some(forwarding) = self.forwarding.get() else { return Ok(()) };
         let others: Vec<_> = self.nodes().others().map(|(_, name)| name.clone()).collect();
         forwarding::serve(self, forwarding, &others)
     }
 
-    /// The other nodes of the cluster, and what each says of itself; `None` when it does not serve clients now. Blocks
-    /// for a moment.
+    /// Returns the other nodes with their own descriptions; `None` for a node that is not serving clients. Blocks
+    /// briefly.
     pub fn other_nodes(&self) -> Vec<(Name, Option<Value>)> {
         let nodes = self.nodes();
         nodes.others().map(|(_, name)| (name.clone(), self.ask_node(name, &About::Node))).collect()
     }
 
-    /// How many queues this node knows that only another one has.
+    /// Counts the known queues that exist only on `node`.
     pub fn queues_at(&self, node: &str) -> usize {
         let is_there = |vhost: &VirtualHost| {
             vhost.look(|inner| {
@@ -102,19 +101,19 @@ impl Broker {
         self.vhosts().iter().map(|vhost| is_there(vhost)).sum()
     }
 
-    /// Asks another node about something; `None` when it does not serve clients now. Blocks for a moment.
+    /// Sends a request to another node; `None` if it is not serving clients. Blocks briefly.
     pub fn ask_node(&self, node: &str, about: &About) -> Option<Value> {
         self.forwarding.get()?.ask(node, about)
     }
 
-    /// Moves the messages of a queue to this node from now on.
+    /// Starts forwarding a queue's messages to `home`.
     pub(crate) fn forward(&self, queue: Arc<QueueHandle>, home: &Name) {
         if let Some(forwarding) = self.forwarding.get() {
             forwarding.add(queue, home);
         }
     }
 
-    /// Makes the queue that stands for one of another node.
+    /// Creates the proxy for another node's queue.
     pub(crate) fn stand_in(
         &self,
         id: QueueId,
@@ -122,17 +121,17 @@ impl Broker {
         setup: QueueSetup,
         machine: Machine,
     ) -> Arc<QueueHandle> {
-        // Limits, expiry, duplicates and the rest are the business of the node where the messages go.
+        // Limits, expiry, duplicates and the rest are handled by the owning node.
         let (plain, definition) = (QueueSetup::default(), QueueDefinition { group: None, ..definition });
         let mut queue = QueueHandle::new(id, definition, plain, machine, self.memory().clone());
         queue.is_stream = setup.kind() == QueueKind::Stream;
         queue.set_persists_all(setup.kind() != QueueKind::Classic);
-        // It is paused on its own node.
+        // Only the queue on the owning node is paused.
         queue.lock().setup = QueueSetup { paused: false, ..setup };
         Arc::new(queue)
     }
 
-    /// Deletes a queue of this node again, when the cluster's nodes can agree on that: a crash came after its messages
+    /// Schedules a local queue's deletion for when the cluster can commit it: a crash interrupted it after the messages
     /// were gone.
     pub(crate) fn delete_later(&self, vhost: &str, queue: &str) {
         let mut deletions = self.interrupted_deletions.lock();

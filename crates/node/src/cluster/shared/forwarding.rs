@@ -1,5 +1,4 @@
-//! Moves messages from the queues that stand for those of other nodes to where they belong: in order, and each is
-//! removed here when it is there.
+//! Forwards messages from proxy queues to their owning nodes, in order. Each is removed here once the owner has it.
 //!
 //! ```text
 //! batch:   number u64 | queue x queues |
@@ -37,7 +36,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The pause before a node that does not answer, or a queue that is full, is tried again.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Has a thread for each of these nodes, and no other.
+/// Starts and stops threads so that there is one for each of these nodes.
 pub(super) fn serve(broker: &Arc<Broker>, forwarding: &Forwarding, nodes: &[Name]) -> std::io::Result<()> {
     forwarding.keep(nodes);
     for node in nodes.iter().filter(|node| !forwarding.knows(node)) {
@@ -51,7 +50,7 @@ pub(super) fn serve(broker: &Arc<Broker>, forwarding: &Forwarding, nodes: &[Name
             let must_end = |work: &Work| stopping.is_requested() || work.forwarder.is_useless();
             while let Some(broker) = broker_of.upgrade().filter(|_| !must_end(&work)) {
                 work.turn(&broker, stopping);
-                // Whoever drops the broker must not wait for this thread.
+                // Dropping the broker must not wait for this thread.
                 drop(broker);
                 if work.ready.is_empty() && !must_end(&work) {
                     work.forwarder.waker.wait();
@@ -63,16 +62,16 @@ pub(super) fn serve(broker: &Arc<Broker>, forwarding: &Forwarding, nodes: &[Name
     Ok(())
 }
 
-/// What a thread knows.
+/// The state of a forwarding thread.
 struct Work {
     forwarder: Arc<Forwarder>,
     node: Name,
     carrier: Arc<dyn Carrier>,
-    /// Of the last batch.
+    /// The number of the last batch.
     number: u64,
     /// Its queues, and the ids of its consumers there.
     queues: Vec<Option<(Arc<QueueHandle>, u64)>>,
-    /// Places of queues that may have messages.
+    /// Indexes of the queues that may have messages.
     ready: VecDeque<u32>,
 }
 
@@ -104,7 +103,7 @@ impl Work {
         let answer = loop {
             match self.carrier.carry(&self.node, bytes.clone()) {
                 Some(answer) => break answer,
-                // With the node went its queues.
+                // The node's queues are gone with it.
                 None if self.forwarder.is_useless() => break all(&batch),
                 // Queues that are not durable end with their node.
                 None if !is_durable && begun.elapsed() > PATIENCE => break all(&batch),
@@ -113,7 +112,7 @@ impl Work {
                         self.drop_transient(broker);
                     }
                 }
-                // Nothing is settled, so that all of it is there after the next start.
+                // Settle nothing, so that all messages are still there after a restart.
                 None => break Bytes::new(),
             }
         };
@@ -122,7 +121,7 @@ impl Work {
         }
     }
 
-    /// Removes what has come meanwhile for queues that ended with their node.
+    /// Drops the messages that have accumulated for transient queues of a lost node.
     fn drop_transient(&self, broker: &Broker) {
         let transient = self.queues.iter().flatten().filter(|(queue, _)| !queue.definition.durable);
         for (queue, consumer) in transient {
@@ -137,8 +136,8 @@ impl Work {
         let id = broker.next_consumer_id();
         let waker = ConsumerWaker::new(self.forwarder.waker.clone(), place as u32, 0, "".into());
         if let Err(problem) = broker.add_consumer(&queue, id, waker, 0, false) {
-            // It was deleted.
-            warn!(queue = %queue.definition.name, %problem, "cannot move messages to another node");
+            // The queue was deleted.
+            warn!(queue = %queue.definition.name, %problem, "cannot forward messages to another node");
             return;
         }
         match free {
@@ -172,7 +171,7 @@ impl Work {
         batch
     }
 
-    /// Removes what the other node has, and returns the rest to its queues. Returns whether there is any.
+    /// Removes the messages that the other node has taken, and requeues the rest. Returns whether any were requeued.
     fn settle(&mut self, broker: &Broker, batch: Vec<Taken>, mut answer: Bytes) -> bool {
         let mut is_busy = false;
         for one in batch {
@@ -205,17 +204,17 @@ impl Taken {
         self.runs.iter().map(|run| run.count).sum()
     }
 
-    /// Replies to callers are for as many queues as there are replies.
+    /// Whether these are direct replies, each of which has its own destination queue.
     fn has_replies(&self) -> bool {
         self.queue.definition.name.starts_with(REPLY_QUEUE_PREFIX)
     }
 
-    /// How many of these the other node has taken.
+    /// Returns how many of these messages the other node has taken.
     fn taken(&self, answer: &mut Bytes) -> u32 {
         if !self.has_replies() {
             return answer.try_get_u32_le().unwrap_or(0);
         }
-        // None comes again: a caller has its reply in time, or gives up.
+        // Replies are never retried: a caller gets its reply in time, or gives up.
         (0..self.count()).for_each(|_| drop(answer.try_get_u32_le()));
         self.count()
     }
@@ -284,7 +283,7 @@ pub(crate) struct ArrivedMessage {
     pub(crate) body: Bytes,
 }
 
-/// Reads a batch: its number, and the messages; `None` when it has another form.
+/// Reads a batch: its number, and the messages; `None` if it is malformed.
 pub(crate) fn decode(mut batch: Bytes) -> Option<(u64, Vec<Arrived>)> {
     fn part(bytes: &mut Bytes, length: usize) -> Option<Bytes> {
         (length <= bytes.len()).then(|| bytes.split_to(length))

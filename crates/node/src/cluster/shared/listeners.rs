@@ -1,9 +1,10 @@
 //! Queues of MQTT sessions that end with their connection: only their node knows them, because clients come and go by
-//! the thousand. What is published on other nodes reaches them by one queue for each node and virtual host, to which
-//! the others have a binding for all topics. A message travels once for each node, however many clients want it there.
+//! the thousand. Messages published on other nodes reach them through one queue for each node and virtual host, to
+//! which the others have a binding for all topics. A message travels once for each node, however many clients want it
+//! there.
 //!
-//! That queue is always empty. Its own node has no binding to it, and what arrives for it goes to the queues that only
-//! this node has.
+//! That queue is always empty. Its own node has no binding to it, and messages arriving for it are routed to this
+//! node's local queues.
 
 use std::collections::HashMap;
 
@@ -27,7 +28,7 @@ use crate::session::client::Client;
 use crate::vhost::VirtualHost;
 use crate::vhost::declare::{DeleteIf, QueueDeclaration};
 
-/// The name of such a queue is this and the name of its node.
+/// The prefix of such a queue's name, followed by the name of its node.
 const PREFIX: &str = "mqtt.clients.";
 
 /// The binding key for all topics.
@@ -38,12 +39,12 @@ impl Broker {
         format!("{PREFIX}{}", self.settings().node_name)
     }
 
-    /// Whether what arrives for a queue, or is bound to it, is for the queues that only this node has.
+    /// Whether this is the queue through which this node's local queues receive messages from other nodes.
     pub(crate) fn listens_by(&self, queue: &str) -> bool {
         queue.strip_prefix(PREFIX) == Some(&self.settings().node_name)
     }
 
-    /// Has the other nodes send what is published to an exchange for queues that only this node has.
+    /// Makes the other nodes forward messages published to an exchange, for this node's local queues.
     ///
     /// # Errors
     /// The virtual host is deleted, or has too many queues.
@@ -62,15 +63,15 @@ impl Broker {
             routing_key: Name::truncated(ALL),
             arguments: FieldTable::default(),
         };
-        // It is not made here: what is published on this node finds the other queues without it.
+        // The binding is not created here: local publishes reach the local queues without it.
         self.persist(vec![records::topology_change(vhost.name(), &TopologyChange::PutBinding(binding))]);
         Ok(())
     }
 
-    /// Has the other nodes send nothing more.
+    /// Stops the other nodes from forwarding messages to this one.
     pub fn stop_listening(&self, vhost: &VirtualHost) {
         if let Some(queue) = vhost.find_queue(&self.listening_queue()) {
-            // Without conditions nothing is refused.
+            // An unconditional deletion cannot be refused.
             let _ = self.remove_queue(vhost, &queue, DeleteIf::default());
         }
     }

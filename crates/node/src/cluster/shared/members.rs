@@ -1,15 +1,15 @@
-//! The nodes of the cluster, as its nodes have agreed on them: definitions like others, once a node has joined or left.
-//! Until then they are those that have made the cluster, and there are no records.
+//! The committed cluster membership, stored like other definitions once a node has joined or left. Until then the
+//! members are the founders, and there are no records.
 //!
 //! ```text
 //! system   ["member", "4"]    {"v":1, "id":"07d1c6a92e5bf038", "name":"rabbit@d", "address":"10.0.0.4:25672",
 //!                              "state":"joining"}
 //! ```
 //!
-//! * The key has the node's number, which no other node ever gets.
-//! * It joins until its replicas have a vote in all groups. Then it is a member, and another one can join.
-//! * A node that is gone stays on the list, so that it hears of that when it calls, and never votes again. A new node
-//!   of its name takes its place: `heir` is that one's number.
+//! * The key contains the node's number, which is never reused.
+//! * A node is joining until its replicas are voters in all groups. Then it is a member, and the next node can join.
+//! * A removed node stays on the list, so that it learns of its removal when it connects, and never votes again. A new
+//!   node with the same name replaces it: `heir` is the replacement's number.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,15 +26,15 @@ use crate::definitions::records;
 const MEMBER: &str = "member";
 const VERSION: u32 = 1;
 
-/// What a node is to the cluster.
+/// A node's membership state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberState {
-    /// It gets replicas of all groups.
+    /// The node is receiving replicas of all groups.
     Joining,
-    /// It has a vote in all groups.
+    /// The node is a voter in all groups.
     Member,
-    /// It was taken out, or another one has taken its place.
+    /// The node was removed or replaced.
     Gone,
 }
 
@@ -47,13 +47,13 @@ pub struct Member {
     pub name: String,
     /// Where others have reached it.
     pub address: Option<SocketAddr>,
-    /// What it is to the cluster.
+    /// Its membership state.
     pub state: MemberState,
     /// The node that has taken its place.
     pub heir: Option<NodeNumber>,
 }
 
-/// All of them by their numbers.
+/// All nodes, by number.
 pub type Members = BTreeMap<NodeNumber, Member>;
 
 #[derive(Serialize, Deserialize)]
@@ -69,18 +69,18 @@ struct MemberValue {
 }
 
 impl Member {
-    /// Stores it.
+    /// Returns the operation that stores this member.
     pub fn put(&self, number: NodeNumber) -> MetaOp {
         let Self { id, name, address, state, heir } = self.clone();
         let heir = heir.map(|heir| heir.0);
         let value = MemberValue { v: VERSION, id: format!("{id:016x}"), name, address, state, heir };
         let key = records::key(&[MEMBER, &number.0.to_string()]);
-        // It has nothing that JSON cannot have.
+        // Cannot fail: every field is representable in JSON.
         let value = serde_json::to_vec(&value).unwrap_or_default();
         MetaOp::Put { table: MetaTable::System, key, value }
     }
 
-    /// Reads one; `None` when it has an unknown form.
+    /// Decodes a member; `None` if the format is unknown.
     pub(super) fn read(value: &[u8]) -> Option<Self> {
         let MemberValue { v, id, name, address, state, heir } = serde_json::from_slice(value).ok()?;
         let id = u64::from_str_radix(&id, 16).ok().filter(|_| v == VERSION)?;
@@ -94,7 +94,7 @@ pub(super) fn number_in(key: &[u8]) -> Option<NodeNumber> {
     number.parse().ok().map(NodeNumber).filter(|_| kind == MEMBER)
 }
 
-/// The node that has the queues that a node has made: itself, unless another one has taken its place.
+/// Returns the node that owns the queues created by `node`: that node, unless it was replaced.
 pub fn heir_of(members: &Members, mut node: NodeNumber) -> NodeNumber {
     // Later nodes have higher numbers, so this ends.
     while let Some(heir) = members.get(&node).and_then(|member| member.heir).filter(|heir| *heir > node) {
@@ -104,13 +104,12 @@ pub fn heir_of(members: &Members, mut node: NodeNumber) -> NodeNumber {
 }
 
 impl Definitions {
-    /// The nodes of the cluster, and those that are gone. There are none while the nodes are those that have made it.
+    /// Returns the current and removed nodes. Empty while the members are still the founders.
     pub fn members(&self) -> Members {
         self.tables.lock().members()
     }
 
-    /// Changes the cluster's nodes. Returns when this one has what the nodes have agreed on, which may be something
-    /// else.
+    /// Proposes a membership change. Returns once this node has the committed membership, which may differ.
     ///
     /// # Errors
     /// No majority of the nodes has answered in time.

@@ -1,10 +1,10 @@
-//! Definitions that all nodes of a cluster have. A change is made here at once, and proposed to the others; whoever
-//! asked for it gets an answer when the nodes have agreed on it. They agree on an order, and `tables` says what each
-//! change then does.
+//! Definitions shared by all nodes of a cluster. A change is applied locally at once and proposed to the other nodes;
+//! the client gets its response when the change is committed. Consensus fixes the order, and `tables` defines the
+//! effect of each change.
 //!
-//! What others have changed is *adopted*: the broker's state in memory becomes what the tables say. So are own changes
-//! that did not turn out as they were made here, because another node was first. A definition with an own change on its
-//! way is left alone until that is decided.
+//! Changes from other nodes are *adopted*: the broker's in-memory state is brought in line with the tables. The same
+//! happens to local changes that lost against an earlier change from another node. A definition with a pending local
+//! change is left alone until that is decided.
 
 mod adopting;
 mod elsewhere;
@@ -38,7 +38,7 @@ use tables::{Tables, is_shared};
 /// How long an operator's change may wait for a majority of the nodes.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Bytes of undecided changes from which on clients must wait with more.
+/// Clients are throttled once this many bytes of changes are undecided.
 const CONGESTED_BYTES: usize = 8 << 20;
 
 /// Work for the thread that adopts.
@@ -58,11 +58,11 @@ pub type Notify = Box<dyn FnOnce() + Send>;
 pub struct Definitions {
     itself: Weak<Self>,
     store: Arc<MetaStore>,
-    /// This node, and which start of it.
+    /// This node's id and boot number.
     own: (u64, u32),
     tables: Mutex<Tables>,
     progress: Mutex<Progress>,
-    /// Decisions that this node's disk does not have yet, in their order.
+    /// Decisions not yet persisted on this node, in order.
     storing: Mutex<VecDeque<Storing>>,
     /// Notifies of decisions.
     decided: Condvar,
@@ -70,12 +70,12 @@ pub struct Definitions {
     /// The last entry of its log that has changed anything here.
     entry: AtomicU64,
     work: Sender<Work>,
-    /// The thread that adopts. What it changes is decided already.
+    /// The adopting thread, whose changes are already decided.
     adopter: OnceLock<ThreadId>,
 }
 
 impl Definitions {
-    /// Goes on with the definitions that the broker was started with. `boot` counts the starts of this node.
+    /// Starts from the definitions that the broker was started with. `boot` counts the starts of this node.
     ///
     /// # Errors
     /// When the store cannot be read, or there are no threads.
@@ -113,7 +113,7 @@ impl Definitions {
         Box::new(Replicated { definitions, decided: Vec::new(), changed: Vec::new() })
     }
 
-    /// From now on, the group decides on the broker's changes.
+    /// Routes the broker's further changes through the group.
     pub fn share(self: &Arc<Self>, group: Arc<Shared>) {
         if self.group.set(group).is_ok() {
             self.store.share(self.clone());
@@ -143,8 +143,8 @@ impl Definitions {
         self.notify_when_decided(position, Arc::new(waiter));
     }
 
-    /// Gives the other nodes the definitions that an earlier release kept on this one. It must have caught up: what
-    /// others have deleted would be there again.
+    /// Shares the definitions that an earlier release stored only on this node. The node must have caught up, or
+    /// definitions deleted by others would reappear.
     pub fn share_formerly_own(&self) {
         let ops = self.tables.lock().formerly_own();
         if !ops.is_empty() {
@@ -152,8 +152,8 @@ impl Definitions {
         }
     }
 
-    /// Proposes the shared ones of these changes, and stores the others; without any it proposes nothing, but if
-    /// `anyway`.
+    /// Proposes the shared changes and stores the local ones. Without shared changes it proposes only if `anyway` is
+    /// set.
     fn put(&self, ops: Vec<MetaOp>, anyway: bool) -> MetaPos {
         let (mut shared, own): (Vec<_>, Vec<_>) = ops.into_iter().partition(|op| {
             let (MetaOp::Put { table, key, .. } | MetaOp::Delete { table, key }) = op;
@@ -181,19 +181,18 @@ impl Definitions {
         MetaPos(position)
     }
 
-    /// When this node's disk has what the store has at `stored`, notes that a part of what these positions wait for is
-    /// done, and adopts these definitions.
+    /// Once the store is durable up to `stored`, completes one step of each of these positions and adopts the `changed`
+    /// definitions.
     fn finish_when_stored(&self, stored: MetaPos, positions: Vec<u64>, changed: Vec<Key>) {
         self.storing.lock().push_back(Storing { stored, positions, changed });
         self.store.notify_when_stored(stored, Arc::new(Stored(self.itself.clone())));
     }
 
-    /// Applies a change that the nodes have agreed on. Returns what it does, the position that is decided by it, and
-    /// what must be adopted.
+    /// Applies a committed change. Returns its effects, the position it decides, and the definitions to adopt.
     fn apply(&self, origin: Origin, change: &[u8]) -> (Vec<MetaOp>, Option<u64>, Vec<Key>) {
         let Some(ops) = ops::decode(change) else {
-            // Nodes that speak one protocol write one form.
-            error!(node = origin.node, "ignoring a change of definitions in an unknown form");
+            // Unexpected: nodes with the same protocol use the same format.
+            error!(node = origin.node, "ignoring a definition change in an unknown format");
             return Default::default();
         };
         let (mut tables, mut done, mut made) = (self.tables.lock(), Vec::new(), HashMap::new());
@@ -224,8 +223,8 @@ impl Definitions {
         }
     }
 
-    /// Undoes own changes that were not decided, before the broker stops: nobody has an answer, and the next start
-    /// would not know them.
+    /// Undoes undecided local changes before the broker stops: no client has had a response, and they would be unknown
+    /// after a restart.
     pub fn undo(&self) {
         let changed = self.progress.lock().give_up();
         self.decided.notify_all();
@@ -251,7 +250,7 @@ impl Broker {
         }
     }
 
-    /// Whether the nodes have no such definition, and this one is not about to make it.
+    /// Whether a definition is absent from the cluster, and this node has no pending change to it.
     fn is_deleted(&self, key: &Key) -> bool {
         let definitions = self.shared.get().and_then(Weak::upgrade);
         definitions.is_none_or(|definitions| {
@@ -268,8 +267,8 @@ impl Broker {
         }
     }
 
-    /// How far this node is with the definitions of the cluster. It is further than any node was before
-    /// [`Self::catch_up_then`] was called.
+    /// Returns this node's position in the definitions log. After [`Self::catch_up_then`], it exceeds the position that
+    /// any node had before that call.
     pub fn definitions_known(&self) -> u64 {
         let definitions = self.shared.get().and_then(Weak::upgrade);
         definitions.map_or(0, |definitions| definitions.entry.load(Ordering::Acquire))
@@ -289,7 +288,7 @@ fn key_of(op: MetaOp) -> Key {
     (table, key)
 }
 
-/// Makes the broker's state what the tables say, until one of them is gone.
+/// Adopts changed definitions until the broker or the definitions are dropped.
 fn adopt_all(definitions: &Weak<Definitions>, broker: &Weak<Broker>, work: &Receiver<Work>) {
     while let Ok(work) = work.recv() {
         let keys = match work {
@@ -314,7 +313,7 @@ fn adopt_all(definitions: &Weak<Definitions>, broker: &Weak<Broker>, work: &Rece
     }
 }
 
-/// What the group of nodes replicates.
+/// The replicated state machine for definitions.
 struct Replicated {
     definitions: Weak<Definitions>,
     /// Positions that were decided since the last [`State::stored_at`], and definitions that have changed.
@@ -360,15 +359,15 @@ impl State for Replicated {
     }
 }
 
-/// What follows when this node's disk has what the store had at a position.
+/// Work to do once the store is durable up to a position.
 struct Storing {
     stored: MetaPos,
     positions: Vec<u64>,
     changed: Vec<Key>,
 }
 
-/// Notes that something is on this node's disk. The store notifies in no order: whoever waited for the last decision
-/// could miss the definitions of those before.
+/// Completes persisted decisions in order. The store notifies in no particular order, so a waiter for the last decision
+/// could otherwise miss earlier definitions.
 struct Stored(Weak<Definitions>);
 
 impl MetaWaiter for Stored {
@@ -388,7 +387,7 @@ impl MetaWaiter for Stored {
     }
 }
 
-/// Waits until everything is decided that was before it.
+/// Waits until all earlier changes are decided.
 struct CaughtUp {
     definitions: Weak<Definitions>,
     done: Mutex<Option<Notify>>,
@@ -438,7 +437,7 @@ impl Consensus for Definitions {
     }
 }
 
-/// Users change in memory before their changes get here, and nodes of the cluster only when they are decided.
+/// Users change in memory before their changes get here, and cluster membership only once it is decided.
 fn changes_early(table: MetaTable) -> bool {
     matches!(
         table,

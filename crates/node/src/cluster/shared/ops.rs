@@ -8,7 +8,7 @@
 
 use posthouse_storage::meta::{MetaOp, MetaTable};
 
-/// A definition's place.
+/// A definition's table and key.
 pub(crate) type Key = (MetaTable, Vec<u8>);
 
 /// Encodes changes.
@@ -38,7 +38,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: MetaTable, key: &[u8], value: Option
     out.extend_from_slice(value);
 }
 
-/// Reads changes; `None` when the bytes have another form, or name an unknown table.
+/// Reads changes; `None` when the bytes are malformed, or name an unknown table.
 pub(super) fn decode(mut bytes: &[u8]) -> Option<Vec<MetaOp>> {
     fn long<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
         let length = u32::from_le_bytes(*bytes.split_off(..4)?.first_chunk()?);

@@ -1,4 +1,4 @@
-//! How far own changes of definitions are, and which definitions must not be adopted because of them. Data only.
+//! Tracks pending local changes to definitions, and which definitions must not be adopted because of them. Data only.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -8,20 +8,20 @@ use posthouse_storage::meta::{MetaPos, MetaWaiter};
 use super::changes_early;
 use super::ops::Key;
 
-/// Positions begin this far after those that were given out before: some may have been since.
+/// Positions start this far after the last known one, since more may have been assigned meanwhile.
 const GAP: u64 = 1 << 32;
 
-/// Own changes that are not decided. Each call has a position.
+/// Undecided local changes. Each call has a position.
 pub(super) struct Progress {
     last: u64,
-    /// How much each position waits for: a decision, the disk, or both.
+    /// The number of steps each position waits for: a decision, the disk, or both.
     open: BTreeMap<u64, u8>,
-    /// Positions of the changes that the group has, in their order, with their sizes.
+    /// Positions of the changes proposed to the group, in order, with their sizes.
     proposed: VecDeque<(u64, usize)>,
     undecided_bytes: usize,
     /// How many changes the group has decided on.
     decisions: u64,
-    /// Definitions with an own change on its way.
+    /// Definitions with a pending local change.
     changing: HashMap<Key, Changing>,
     /// The definition that is being adopted.
     adopting: Option<Key>,
@@ -38,7 +38,7 @@ struct Changing {
 }
 
 impl Progress {
-    /// Positions go on after this one.
+    /// Creates a tracker whose positions follow `position`.
     pub(super) fn after(position: MetaPos) -> Self {
         Self {
             last: position.0 + GAP,
@@ -72,16 +72,16 @@ impl Progress {
         self.last
     }
 
-    /// One thing more must happen before a position is decided.
+    /// Adds a step that must complete before a position is decided.
     pub(super) fn open(&mut self, position: u64) {
         *self.open.entry(position).or_default() += 1;
     }
 
-    /// The group gets a change of these definitions now.
+    /// Records a proposed change to these definitions.
     pub(super) fn propose(&mut self, position: u64, keys: impl Iterator<Item = Key>, bytes: usize) {
         for key in keys {
             let was_disturbed = self.changing.get(&key).is_some_and(|before| before.is_disturbed);
-            // What is adopted at this moment may overwrite the change.
+            // An adoption in progress may overwrite the change.
             let is_disturbed = was_disturbed || self.adopting.as_ref() == Some(&key) || changes_early(key.0);
             self.changing.insert(key, Changing { last: position, is_disturbed });
         }
@@ -90,9 +90,9 @@ impl Progress {
         self.open(position);
     }
 
-    /// The group has decided on the next own change. `made` are the definitions that it was to change, and whether they
-    /// are as it made them; `besides` those that have changed with them. Returns its position, and what must be
-    /// adopted.
+    /// Records the decision on the next local change. `made` lists the definitions it targeted, and whether each turned
+    /// out as proposed; `besides` lists others that changed as a result. Returns its position and the definitions to
+    /// adopt.
     pub(super) fn decide(&mut self, made: Vec<(Key, bool)>, besides: Vec<Key>) -> (Option<u64>, Vec<Key>) {
         let Some((position, bytes)) = self.proposed.pop_front() else { return (None, besides) };
         self.undecided_bytes -= bytes;
@@ -110,8 +110,8 @@ impl Progress {
         (Some(position), adopted)
     }
 
-    /// The group has decided on own changes up to this one, which is counted from 1. What came of them is unknown, so
-    /// all that they were to change must be adopted. Returns their positions, and the definitions.
+    /// Records that local changes are decided up to this number, counted from 1. Their results are unknown, so every
+    /// definition they targeted must be adopted. Returns their positions and those definitions.
     pub(super) fn decide_through(&mut self, number: u64) -> (Vec<u64>, Vec<Key>) {
         let mut positions = Vec::new();
         while self.decisions < number
@@ -126,19 +126,18 @@ impl Progress {
         (positions, decided.collect())
     }
 
-    /// Gives up on own changes that are not decided, because the broker stops. Returns the definitions that they
-    /// changed.
+    /// Abandons undecided local changes, because the broker stops. Returns the definitions that they changed.
     pub(super) fn give_up(&mut self) -> Vec<Key> {
         self.has_ended = true;
         self.changing.drain().map(|(key, _)| key).collect()
     }
 
-    /// Whether it was given up.
+    /// Whether [`Self::give_up`] was called.
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended
     }
 
-    /// Returns those of these definitions that can be adopted now. The others will be when own changes are decided.
+    /// Returns the given definitions that can be adopted now. The rest are adopted once local changes are decided.
     pub(super) fn changed_by_others(&mut self, mut keys: Vec<Key>) -> Vec<Key> {
         keys.retain(|key| match self.changing.get_mut(key) {
             Some(changing) => {
@@ -150,7 +149,7 @@ impl Progress {
         keys
     }
 
-    /// Whether an own change of a definition is on its way.
+    /// Whether a definition has a pending local change.
     pub(super) fn is_changing(&self, key: &Key) -> bool {
         self.changing.contains_key(key)
     }
@@ -169,7 +168,7 @@ impl Progress {
         self.adopting = None;
     }
 
-    /// One thing less must happen before a position is decided. Returns who waited for what is decided by that.
+    /// Completes one step of a position. Returns the decided position and the waiters that it releases.
     pub(super) fn finish(&mut self, position: u64) -> (MetaPos, Vec<Arc<dyn MetaWaiter>>) {
         if let Some(parts) = self.open.get_mut(&position) {
             *parts -= 1;
@@ -182,7 +181,7 @@ impl Progress {
         (decided, reached.map(|(_, waiter)| waiter).collect())
     }
 
-    /// Notes who waits for a position. Returns the waiter when that is decided already.
+    /// Registers a waiter for a position. Returns the waiter if the position is already decided.
     pub(super) fn wait(
         &mut self,
         position: MetaPos,
@@ -229,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_decided_without_their_results_by_a_copy() {
+    fn snapshot_decides_changes_without_their_results() {
         let mut progress = Progress::after(MetaPos(7));
         let positions =
             [propose(&mut progress, "a"), propose(&mut progress, "b"), propose(&mut progress, "a")];

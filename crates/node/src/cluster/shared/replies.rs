@@ -1,6 +1,6 @@
-//! Replies to callers on other nodes. The name of a queue behind `amq.rabbitmq.reply-to` says on which node it is, and
-//! one queue for each other node takes the replies to all callers there: no node need know a queue that may end with
-//! the first reply.
+//! Replies to callers on other nodes. The name of a queue behind `amq.rabbitmq.reply-to` identifies its node, and one
+//! queue for each other node takes the replies to all callers there: no node need know a queue that may end with the
+//! first reply.
 
 use posthouse_model::field::FieldTable;
 use posthouse_model::ids::QueueId;
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_say_their_node() {
+    fn reply_queue_names_identify_their_node() {
         let of = |own| node_of(&new_name(&Nodes { own: NodeNumber(own), ..Nodes::default() }));
         assert_eq!(of(12), Some(NodeNumber(12)));
         assert_eq!(of(0), None);

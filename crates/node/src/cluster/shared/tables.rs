@@ -1,12 +1,12 @@
 //! The definitions that all nodes of a cluster have, as one ordered map. Changes come in the same order on every node,
-//! and the same rules say what they do:
+//! and the same rules determine their effect:
 //!
-//! * Of two nodes that declare a queue or an exchange of the same name at the same time, the first wins.
-//! * What is in something that another node has deleted meanwhile is not made.
-//! * With a virtual host, a user, a queue or an exchange goes all that belongs to it.
-//! * A node that joins takes the place of one of its name that is gone, with its durable queues. With a node that is
-//!   taken out go its queues, but not those that all nodes have.
-//! * Otherwise the last change counts.
+//! * If two nodes concurrently declare a queue or exchange of the same name, the first wins.
+//! * Nothing is created inside something that another node has deleted meanwhile.
+//! * Deleting a virtual host, user, queue or exchange deletes everything that belongs to it.
+//! * A joining node replaces a departed node of the same name, and inherits its durable queues. Removing a node deletes
+//!   its queues, except replicated ones.
+//! * Otherwise the last change wins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -54,7 +54,7 @@ pub(super) fn is_shared(table: MetaTable, key: &[u8]) -> bool {
     SHARED.contains(&table) && !is_own
 }
 
-/// Whether only this node may have a definition because an earlier release kept it here.
+/// Whether a definition may exist only on this node because an earlier release did not share it.
 fn was_own(table: MetaTable, key: &[u8]) -> bool {
     // Earlier releases had none of the cluster's sessions, of which there may be very many.
     let was_own = |queue: &str| queue.starts_with(FORMERLY_OWN) && !mqtt_names::is_of_cluster(queue);
@@ -75,7 +75,7 @@ pub(super) struct Tables {
 }
 
 impl Tables {
-    /// Those of the store.
+    /// Loads the shared tables from the store.
     pub(super) fn load(store: &MetaStore) -> Result<Self, MetaError> {
         let mut tables = Self::default();
         for table in SHARED {
@@ -88,7 +88,7 @@ impl Tables {
         Ok(tables)
     }
 
-    /// Changes that give the others what an earlier release kept on this node.
+    /// Returns the changes that share the definitions an earlier release stored only on this node.
     pub(super) fn formerly_own(&self) -> Vec<MetaOp> {
         let all = self.all.iter().filter(|((table, key), _)| was_own(*table, key));
         all.map(|((table, key), value)| MetaOp::Put { table: *table, key: key.clone(), value: value.clone() })
@@ -104,7 +104,7 @@ impl Tables {
         self.all.get(key)
     }
 
-    /// Makes a change. Returns what it does, which may be nothing, or more.
+    /// Applies a change. Returns its effects, which may be none or several.
     pub(super) fn apply(&mut self, op: MetaOp) -> Vec<MetaOp> {
         match op {
             MetaOp::Put { table, key, value } => {
@@ -140,7 +140,7 @@ impl Tables {
         keys.filter_map(member).collect()
     }
 
-    /// Does what follows from a change of a node. Returns what that changes.
+    /// Applies the consequences of a membership change, and returns them.
     fn settle_member(&mut self, node: NodeNumber) -> Vec<MetaOp> {
         let members = self.members();
         let Some(Member { name, state, .. }) = members.get(&node) else { return Vec::new() };
@@ -162,7 +162,7 @@ impl Tables {
         done
     }
 
-    /// Deletes queues that only this node has.
+    /// Deletes queues that only `node` has.
     fn delete_queues_of(
         &mut self,
         members: &Members,
@@ -182,7 +182,7 @@ impl Tables {
         gone.into_iter().flat_map(delete).collect()
     }
 
-    /// Replaces everything. Returns what that changes.
+    /// Replaces all definitions. Returns the resulting changes.
     pub(super) fn replace(&mut self, new: Self) -> Vec<MetaOp> {
         let gone = self.all.keys().filter(|key| !new.all.contains_key(*key)).cloned();
         let mut ops: Vec<_> = gone.map(|(table, key)| MetaOp::Delete { table, key }).collect();
@@ -196,7 +196,7 @@ impl Tables {
         ops
     }
 
-    /// All of them as changes that make them.
+    /// Encodes all definitions as the changes that create them.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for ((table, key), value) in &self.all {
@@ -205,7 +205,7 @@ impl Tables {
         out
     }
 
-    /// Reads what [`Self::encode`] has written.
+    /// Decodes the output of [`Self::encode`].
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut tables = Self::default();
         for op in ops::decode(bytes)? {
@@ -233,7 +233,7 @@ impl Tables {
         self.all.remove(&(table, key.to_vec())).is_some()
     }
 
-    /// Whether a definition may be made or changed, after what other nodes did.
+    /// Whether a definition may be created or changed, given earlier changes by other nodes.
     fn allows(&self, table: MetaTable, key: &[u8], value: &[u8]) -> bool {
         let has = |table, names: &[&str]| self.all.contains_key(&(table, records::key(names)));
         let has_vhost = |name: &str| has(MetaTable::Vhosts, &[name]);
@@ -266,7 +266,7 @@ impl Tables {
         }
     }
 
-    /// One node joins at a time, and what is gone does not return.
+    /// Checks that one node joins at a time, and that a removed node never returns.
     fn allows_member(&self, key: &[u8], value: &[u8]) -> bool {
         let (Some(number), Some(new)) = (members::number_in(key), Member::read(value)) else { return false };
         let members = self.members();
@@ -277,7 +277,7 @@ impl Tables {
         }
     }
 
-    /// What goes with a definition.
+    /// Returns the definitions that are deleted along with this one.
     fn dependents(&self, table: MetaTable, key: &[u8]) -> Vec<Key> {
         match table {
             MetaTable::Vhosts => {
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_made_in_what_was_deleted_meanwhile() {
+    fn nothing_is_created_under_a_deleted_parent() {
         let mut tables = tables(&[vhost(), queue(1)]);
         assert_eq!(tables.apply(binding("x")), [], "the exchange is gone");
         assert_eq!(tables.apply(binding("amq.topic")), [binding("amq.topic")]);
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn bindings_go_with_either_end() {
+    fn bindings_are_deleted_with_either_end() {
         let all = [vhost(), queue(1), exchange(ExchangeKind::Fanout), binding("x"), binding("amq.topic")];
         let mut without_queue = tables(&all);
         let gone = without_queue.apply(deletion(&queue(1)));
@@ -477,7 +477,7 @@ mod tests {
         assert_eq!(members::heir_of(&tables.members(), NodeNumber(2)), NodeNumber(4));
         tables.apply(member(4, "b", Full));
         assert_eq!(tables.apply(member(5, "c", Joining)).len(), 1);
-        // With the last node of the name go its queues, whoever has made them.
+        // Removing the last node of a name deletes its queues, including inherited ones.
         assert_eq!(tables.apply(member(4, "b", Gone)), [member(4, "b", Gone), deletion(&kept)]);
     }
 
@@ -490,13 +490,13 @@ mod tests {
     }
 
     #[test]
-    fn others_get_what_an_earlier_release_kept_on_one_node() {
+    fn local_definitions_of_an_earlier_release_are_shared() {
         let tables = tables(&[vhost(), queue(1), named(2, "mqtt-orders")]);
         assert_eq!(tables.formerly_own(), [named(2, "mqtt-orders")]);
     }
 
     #[test]
-    fn copy_replaces_everything() {
+    fn snapshot_replaces_all_definitions() {
         let new = tables(&[vhost(), queue(2)]);
         let mut old = tables(&[vhost(), queue(1), exchange(ExchangeKind::Fanout)]);
         let copy = Tables::decode(&new.encode()).unwrap();

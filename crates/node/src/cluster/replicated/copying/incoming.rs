@@ -1,4 +1,4 @@
-//! The other end: checks a copy, writes its messages to segments, and puts it in place of what there was.
+//! The receiving end: checks a snapshot, writes its messages to segments, and installs it.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,7 +18,7 @@ use super::parts::{self, CopiedState, Piece};
 use crate::cluster::replicated::apply::Applier;
 use crate::cluster::replicated::lanes;
 
-/// A copy that is being received.
+/// A snapshot that is being received.
 pub(in crate::cluster::replicated) struct Arriving {
     applier: Weak<Applier>,
     segments: Arc<SegmentStore>,
@@ -32,7 +32,7 @@ struct Current {
     state: CopiedState,
     /// How many blocks have arrived, or had no messages.
     blocks: usize,
-    /// The places of the others, with the numbers of their first messages.
+    /// The locations of the stored blocks, with the numbers of their first messages.
     places: VecDeque<(Seq, Location)>,
 }
 
@@ -45,7 +45,7 @@ impl Arriving {
         Self { applier, segments, group, states: Vec::new(), current: None }
     }
 
-    /// Takes a state, which ends the one before.
+    /// Starts the next state, completing the previous one.
     fn begin(&mut self, state: CopiedState) -> Result<(), &'static str> {
         self.end_state();
         let is_in_place = match lanes::group_of(state.id) {
@@ -53,7 +53,7 @@ impl Arriving {
             None => state.id == state.id.without_backlog().with_backlog_of(state.next_seq),
         };
         if !is_in_place {
-            return Err("a state is of another queue");
+            return Err("a snapshot state belongs to another queue");
         }
         self.current = Some(Current { state, blocks: 0, places: VecDeque::new() });
         Ok(())
@@ -80,9 +80,9 @@ impl Arriving {
             };
             let current = self.current.as_mut().filter(|current| current.state.id == queue);
             let block = current.and_then(|current| current.next(first_seq));
-            let block = block.ok_or_else(|| io::Error::other("messages are of no block"))?;
+            let block = block.ok_or_else(|| io::Error::other("snapshot messages belong to no block"))?;
             let chunk =
-                fit(block, &records).ok_or_else(|| io::Error::other("messages have an unknown form"))?;
+                fit(block, &records).ok_or_else(|| io::Error::other("malformed messages in a snapshot"))?;
             if let Some(chunk) = chunk {
                 let (queue, chunk, summary) = (queue.without_backlog(), Arc::new(chunk), Vec::new());
                 written.push(BlockIn { queue, first_seq, chunk, summary });
@@ -110,7 +110,7 @@ impl Current {
 }
 
 /// The records of a block as a chunk, if there are any that are not removed. Messages without a record were removed
-/// when the copy was sent, which the block says afterwards. `None` when they do not belong to it.
+/// before the snapshot was sent, and are marked so in the block. `None` when the records do not belong to the block.
 fn fit(block: &mut BlockRef<()>, records: &[u8]) -> Option<Option<Chunk>> {
     let chunk = Chunk::parse(records.to_vec())?;
     let (mut missing, mut next) = (SeqBitmap::new(block.span), 0);
@@ -132,7 +132,7 @@ fn fit(block: &mut BlockRef<()>, records: &[u8]) -> Option<Option<Chunk>> {
 
 impl Incoming for Arriving {
     fn take(&mut self, part: Bytes) -> io::Result<()> {
-        let pieces = parts::read(part).ok_or_else(|| io::Error::other("a part has an unknown form"))?;
+        let pieces = parts::read(part).ok_or_else(|| io::Error::other("malformed snapshot part"))?;
         self.store(pieces)
     }
 
@@ -141,7 +141,7 @@ impl Incoming for Arriving {
         self.states.sort_unstable_by_key(|state| state.id);
         match self.states.is_sorted_by(|one, next| one.id < next.id) {
             true => Ok(()),
-            false => Err(io::Error::other("a queue is there twice")),
+            false => Err(io::Error::other("duplicate queue in a snapshot")),
         }
     }
 

@@ -1,7 +1,7 @@
-//! Copies of a replication group's queues, for nodes that lack more entries than the others' logs have.
+//! Snapshots of a replication group's queues, for nodes that need entries which the other nodes have purged.
 //!
-//! The leader notes what each queue is to have, between two entries. Its messages follow, from memory or from segments,
-//! while entries flow on: those that are gone by then were removed by later entries, which the other node gets as well.
+//! The leader records each queue's state between two entries. The messages follow, from memory or from segments, while
+//! replication continues: any that are gone by then were removed by later entries, which the receiver also gets.
 
 mod incoming;
 mod outgoing;

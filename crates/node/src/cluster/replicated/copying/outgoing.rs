@@ -1,4 +1,4 @@
-//! The leader's end: reads what a copy has.
+//! The leader's end: reads the contents of a snapshot.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -20,21 +20,21 @@ use crate::queue::paging::{Unread, read_chunk};
 /// Bytes after which a part is complete.
 const PART_BYTES: usize = 1 << 20;
 
-/// How often a chunk is read that is moved meanwhile, or cannot be read for now, and the pause before the next time.
+/// Attempts to read a chunk that is being moved or is temporarily unreadable, and the delay between them.
 const ATTEMPTS: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// A copy that is being sent.
+/// A snapshot that is being sent.
 pub(in crate::cluster::replicated) struct Leaving {
     broker: Weak<Broker>,
-    /// Those that are still to be sent, with their queues; the notes of the group have none.
+    /// The states still to be sent, with their queues; the notes of the group have none.
     states: std::vec::IntoIter<(Option<Arc<QueueHandle>>, CopiedState)>,
     /// The queue whose state was sent last, with its priority, and its other blocks.
     current: Option<(Arc<QueueHandle>, QueueId, std::vec::IntoIter<BlockRef<()>>)>,
 }
 
 impl Leaving {
-    /// A copy with these states. Their messages are read when their turn comes.
+    /// Creates a snapshot of these states. Their messages are read as they are sent.
     pub(in crate::cluster::replicated) fn new(
         broker: Weak<Broker>,
         states: Vec<(Option<Arc<QueueHandle>>, CopiedState)>,
@@ -78,7 +78,7 @@ fn read(broker: &Broker, queue: &Arc<QueueHandle>, block: &BlockRef<()>) -> io::
     }))
 }
 
-/// The same of a stream, whose blocks may have grown since.
+/// Like `read`, for a stream, whose blocks may have grown since.
 fn gather(broker: &Broker, queue: &Arc<QueueHandle>, block: &BlockRef<()>) -> io::Result<Option<Arc<Chunk>>> {
     let (mut gathered, mut attempts) = (Gathered::new(block.first_seq, block.span), 0);
     while let Some(next) = gathered.next() {

@@ -1,4 +1,4 @@
-//! The parts of a copy. Little-endian:
+//! The parts of a snapshot. Little-endian:
 //!
 //! ```text
 //! part:     version u8 (1) | piece x n |
@@ -23,7 +23,7 @@ const MESSAGES: u8 = 2;
 /// Bytes of a piece before its content.
 const HEAD_BYTES: usize = 5;
 
-/// What one priority of a queue has, wherever that is.
+/// The state of one priority of a queue, without block locations.
 pub(super) type CopiedState = durable::QueueState<()>;
 
 /// A piece of a part.
@@ -77,12 +77,12 @@ impl Part {
     }
 }
 
-/// The place of a block for another node.
+/// Returns the placeholder location of a block sent to another node.
 fn nowhere(records: u32) -> Location {
     Location { file: SegmentId(0), class: Class::Durable, shared: false, offset: 0, len: 0, records }
 }
 
-/// Reads the pieces of a part; `None` when it has another form.
+/// Reads the pieces of a part; `None` if it is malformed.
 pub(super) fn read(mut part: Bytes) -> Option<Vec<Piece>> {
     if part.try_get_u8().ok()? != VERSION {
         return None;

@@ -1,4 +1,4 @@
-//! What one end sends, the other reads; and nothing else is taken for a copy.
+//! Snapshots round-trip, and malformed ones are rejected.
 
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -68,10 +68,10 @@ fn segments() -> Arc<SegmentStore> {
 }
 
 #[test]
-fn copy_is_stored_as_it_arrives_and_given_up_if_it_is_not_used() {
+fn snapshot_is_stored_as_it_arrives_and_discarded_if_unused() {
     let segments = segments();
     let mut arriving = Arriving::new(Weak::new(), segments.clone(), GROUP);
-    // The messages of the second block were removed while the copy was sent.
+    // The messages of the second block were removed while the snapshot was sent.
     arriving.take(part(vec![Piece::State(state(7, &[3, 2, 9])), messages(7, 0, 3)])).unwrap();
     arriving.take(part(vec![messages(7, 5, 9), Piece::State(state(8, &[]))])).unwrap();
     arriving.check().unwrap();
@@ -81,7 +81,7 @@ fn copy_is_stored_as_it_arrives_and_given_up_if_it_is_not_used() {
 }
 
 #[test]
-fn what_does_not_belong_to_the_copy_is_refused() {
+fn inconsistent_snapshot_is_refused() {
     let wrong = [
         vec![messages(7, 0, 3)],
         vec![Piece::State(state(7, &[3])), messages(8, 0, 3)],
@@ -97,7 +97,7 @@ fn what_does_not_belong_to_the_copy_is_refused() {
     }
     let mut arriving = Arriving::new(Weak::new(), segments(), GROUP);
     arriving.take(part(vec![Piece::State(state(7, &[])), Piece::State(state(7, &[]))])).unwrap();
-    assert!(arriving.check().is_err(), "a queue is there twice");
+    assert!(arriving.check().is_err(), "duplicate queue in a snapshot");
 }
 
 proptest! {

@@ -75,7 +75,7 @@ impl<K: Eq + Hash, V> DenseMap<K, V> {
         Some(removed)
     }
 
-    /// The value with this key.
+    /// Returns the value with this key.
     #[inline]
     pub fn get<Q: Eq + Hash + ?Sized>(&self, key: &Q) -> Option<&V>
     where
@@ -84,7 +84,7 @@ impl<K: Eq + Hash, V> DenseMap<K, V> {
         self.position(key).map(|at| &self.entries[at].1)
     }
 
-    /// The value with this key, to be changed.
+    /// Returns the value with this key, to be changed.
     #[inline]
     pub fn get_mut<Q: Eq + Hash + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
@@ -93,27 +93,27 @@ impl<K: Eq + Hash, V> DenseMap<K, V> {
         self.position(key).map(|at| &mut self.entries[at].1)
     }
 
-    /// Whether nothing is in it.
+    /// Returns whether nothing is in it.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// How many entries it has.
+    /// Returns how many entries it has.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// The entries.
+    /// Returns the entries.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.entries.iter().map(|(key, value)| (key, value))
     }
 
-    /// The keys.
+    /// Returns the keys.
     pub fn keys(&self) -> impl Iterator<Item = &K> {
         self.entries.iter().map(|(key, _)| key)
     }
 
-    /// The values.
+    /// Returns the values.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.entries.iter().map(|(_, value)| value)
     }

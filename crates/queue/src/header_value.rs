@@ -1,4 +1,4 @@
-//! Values of headers, told apart by hashes of 128 bits.
+//! Header values, compared by 128-bit hashes.
 
 use std::hash::BuildHasher;
 
@@ -8,14 +8,14 @@ use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::props::HeaderView;
 use posthouse_model::record::Record;
 
-/// The value of a message's header of that name; none when it has none.
+/// Returns the value of a message's header of that name; none when it has none.
 pub(crate) fn find<'a>(record: &Record<'a>, name: &[u8]) -> Option<RawValue<'a>> {
-    // Stored headers were checked when they came.
+    // Stored headers were validated on arrival.
     HeaderView::parse(record.header()).ok()?.headers()?.get(name)
 }
 
-/// The hash that stands for a value, also on disk: it must stay the same. Integers of all widths are compared by value,
-/// and with nothing else.
+/// Returns the hash that stands for a value, also on disk: it must stay the same. Integers of all widths are compared
+/// by value, and with nothing else.
 pub(crate) fn hash(value: RawValue<'_>) -> Option<u128> {
     match value {
         RawValue::LongStr(bytes) | RawValue::Bytes(bytes) => Some(hash_bytes(0, bytes)),
@@ -40,9 +40,9 @@ fn hash_bytes(kind: u8, bytes: &[u8]) -> u128 {
 mod tests {
     use super::*;
 
-    /// Another version of the hash would not know what was kept by this one.
+    /// A changed hash would not recognize persisted values.
     #[test]
-    fn is_the_same_for_ever() {
+    fn hash_is_stable() {
         assert_eq!(hash(RawValue::LongStr(b"order-1")), Some(202992811879248539274422083035087093974));
         assert_eq!(hash(RawValue::I8(1)), Some(340147617632445379847885139074593828201));
         assert_eq!(hash(RawValue::I64(1)), hash(RawValue::I8(1)));

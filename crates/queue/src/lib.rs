@@ -2,8 +2,8 @@
 //!
 //! No lock, no file, no socket, no clock: what happens is decided by the calls alone.
 //!
-//! [`machine`] is a queue of any type: [`queue`] for classic and quorum queues, whose methods are in the modules of
-//! what they are about, or [`stream`]. Of the former:
+//! [`machine`] is a queue of any type: a [`stream`], or a classic or quorum [`queue`], whose methods are grouped into
+//! modules by topic:
 //!
 //! * [`admission`]: what may enter, by limits and deduplication
 //! * [`backlog`] and [`chunks`]: where messages are, and which of them are settled

@@ -1,5 +1,5 @@
-//! A queue of any type, as its owner sees it: classic and quorum queues are one machine, streams another. What replicas
-//! ask of it is in `replication/machine.rs`.
+//! A queue of any type, as its owner sees it: classic and quorum queues are one machine, streams another. The methods
+//! for replication are in `replication/machine.rs`.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::queue::browse::{ChunkView, Which};
 use crate::removal::removed::{Reason, Removed, RemovedCounts};
 use crate::stream::Stream;
 
-/// A queue or a stream: what both can do. Callers that need what only one can do look inside.
+/// The operations common to queues and streams. Callers match on the variant for the others.
 #[derive(Debug)]
 #[expect(
     clippy::large_enum_variant,
@@ -32,7 +32,7 @@ use crate::stream::Stream;
 pub enum Machine<L, W> {
     /// A classic or quorum queue: a message is delivered to one consumer and removed when it is settled.
     Queue(Queue<L, W>),
-    /// Messages stay and are read by everyone.
+    /// A stream: messages are retained and can be read by every consumer.
     Stream(Box<Stream<L, W>>),
 }
 
@@ -43,7 +43,7 @@ impl<L: Copy, W: Clone> Default for Machine<L, W> {
 }
 
 impl<L: Copy, W: Clone> Machine<L, W> {
-    /// The classic or quorum queue; none for a stream.
+    /// Returns the classic or quorum queue; none for a stream.
     #[inline]
     pub fn queue(&mut self) -> Option<&mut Queue<L, W>> {
         match self {
@@ -52,7 +52,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// The stream; none for other queues.
+    /// Returns the stream; none for other queues.
     #[inline]
     pub fn stream(&mut self) -> Option<&mut Stream<L, W>> {
         match self {
@@ -61,7 +61,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Who consumes.
+    /// Returns the consumers.
     pub fn consumers(&self) -> &Consumers<W> {
         match self {
             Self::Queue(queue) => &queue.consumers,
@@ -69,7 +69,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// What the queue is to do.
+    /// Returns the queue's settings.
     pub fn settings(&self) -> &QueueSettings {
         match self {
             Self::Queue(queue) => queue.settings(),
@@ -77,7 +77,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Milliseconds a delivery may take; none where they may take any time, as those of a stream.
+    /// Returns the consumer timeout in milliseconds; `None` if there is none, as in streams.
     pub fn consumer_timeout_ms(&self) -> Option<u64> {
         match self {
             Self::Queue(queue) => queue.settings().consumer_timeout_ms,
@@ -85,7 +85,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Changes what the queue is to do, with effect on what is in it.
+    /// Changes the queue's settings and applies them to existing messages.
     pub fn set_settings(&mut self, settings: QueueSettings) {
         match self {
             Self::Queue(queue) => queue.set_settings(settings),
@@ -93,7 +93,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Whether a consumer is given messages.
+    /// Returns whether a consumer is given messages.
     pub fn activity(&self, id: ConsumerId) -> Activity {
         match self {
             Self::Queue(queue) => queue.consumers.activity(id),
@@ -101,8 +101,8 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// The number of the next message that a consumer reads of a stream; none where that depends on a time, and in
-    /// queues.
+    /// Returns the number of the next message that a consumer reads of a stream; none where that depends on a time, and
+    /// in queues.
     pub fn reads_from(&self, id: ConsumerId) -> Option<Seq> {
         match self {
             Self::Queue(_) => None,
@@ -110,7 +110,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Messages that can be delivered, or will be when they are committed; all messages of a stream.
+    /// Returns the messages that can be delivered, or will be when they are committed; all messages of a stream.
     pub fn ready(&self) -> u64 {
         match self {
             Self::Queue(queue) => queue.ready_or_entering(),
@@ -118,7 +118,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// How many messages the slowest reader of a stream has yet to read; none without readers, and in queues.
+    /// Returns how many messages the slowest reader of a stream has yet to read; none without readers, and in queues.
     pub fn longest_lag(&self) -> Option<u64> {
         match self {
             Self::Queue(_) => None,
@@ -134,7 +134,8 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// How large the messages are, see [`Queue::sizes`]; none of a stream, whose consumers each have their own left.
+    /// Returns the sizes of the messages, see [`Queue::sizes`]; `None` for a stream, where each consumer has its own
+    /// position.
     pub fn sizes(&self, bytes_of: impl Fn(L) -> usize) -> Option<Sizes> {
         match self {
             Self::Queue(queue) => Some(queue.sizes(bytes_of)),
@@ -142,7 +143,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// The number the next message of each backlog gets that ever had one.
+    /// Returns the next sequence number of each backlog that ever had a message.
     pub fn next_seqs(&self) -> Vec<Seq> {
         match self {
             Self::Queue(queue) => queue.backlogs().map(Backlog::next_seq).collect(),
@@ -150,7 +151,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Bytes of memory taken by messages.
+    /// Returns the bytes of memory taken by messages.
     pub fn memory_bytes(&self) -> usize {
         match self {
             Self::Queue(queue) => queue.memory_bytes(),
@@ -158,7 +159,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Bytes of memory taken by what is known of messages that are on disk or in memory.
+    /// Returns the bytes of memory taken by metadata of messages on disk or in memory.
     pub fn descriptor_bytes(&self) -> usize {
         match self {
             Self::Queue(queue) => queue.descriptor_bytes(),
@@ -166,15 +167,14 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Appends to `refused` which of some messages there is no capacity for; see [`Queue::refuse`]. Streams refuse
-    /// none.
+    /// Appends to `refused` the messages that exceed the capacity; see [`Queue::refuse`]. Streams refuse none.
     pub fn refuse(&self, records: &[u8], count: u32, refused: &mut Vec<u32>) {
         if let Self::Queue(queue) = self {
             queue.refuse(records, count, refused);
         }
     }
 
-    /// How much could enter now; see [`Queue::capacity`]. Streams refuse nothing.
+    /// Returns how much could enter now; see [`Queue::capacity`]. Streams refuse nothing.
     pub fn capacity(&self) -> Capacity {
         match self {
             Self::Queue(queue) => queue.capacity(),
@@ -189,14 +189,14 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// The messages are here, or do not come; see [`Queue::end_reservation`].
+    /// Ends a reservation; see [`Queue::end_reservation`].
     pub fn end_reservation(&mut self, capacity: Capacity) {
         if let Self::Queue(queue) = self {
             queue.end_reservation(capacity);
         }
     }
 
-    /// Whether a message with so large a body can never enter; see [`Queue::is_too_small_for`].
+    /// Returns whether a message with so large a body can never enter; see [`Queue::is_too_small_for`].
     pub fn is_too_small_for(&self, body_bytes: u64) -> bool {
         match self {
             Self::Queue(queue) => queue.is_too_small_for(body_bytes),
@@ -204,8 +204,9 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Adds a chunk whose deltas are `0..count`, by reference, to a backlog; the first message's number. A stream has
-    /// backlog 0 only. A replicated queue [promises](Queue::promise) numbers only, and a long one may copy the records.
+    /// Adds a chunk whose deltas are `0..count`, by reference, to a backlog. Returns the first message's number. A
+    /// stream has backlog 0 only. A replicated queue [promises](Queue::promise) numbers only, and a long one may copy
+    /// the records.
     pub fn push_shared(
         &mut self,
         backlog: u8,
@@ -262,7 +263,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// When something may expire next; see [`Queue::next_due_ms`]. Nothing in a stream does by a message's time.
+    /// Returns the time of the next possible expiry; see [`Queue::next_due_ms`]. Messages in a stream have no TTL.
     #[inline]
     pub fn next_due_ms(&self) -> u64 {
         match self {
@@ -271,7 +272,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Whether [`Self::expire`] must be called at some time; see [`Queue::may_expire`].
+    /// Returns whether [`Self::expire`] must be called at some time; see [`Queue::may_expire`].
     #[inline]
     pub fn may_expire(&self) -> bool {
         match self {
@@ -311,7 +312,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Whether messages that come back may have to wait for a time; see [`Queue::delays_retries`].
+    /// Returns whether requeued messages may be delayed; see [`Queue::delays_retries`].
     pub fn delays_retries(&self) -> bool {
         match self {
             Self::Queue(queue) => queue.delays_retries(),
@@ -319,7 +320,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Whether messages have become ready since a consumer was woken for it; see [`Queue::has_freed`].
+    /// Returns whether messages have become ready since a consumer was woken for it; see [`Queue::has_freed`].
     pub fn has_freed(&self) -> bool {
         match self {
             Self::Queue(queue) => queue.has_freed(),
@@ -335,7 +336,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Appends to `attempts` what is known of messages that came back; see [`Queue::note_attempts`].
+    /// Appends to `attempts` the delivery attempts of requeued messages; see [`Queue::note_attempts`].
     pub fn note_attempts(&self, first: Seq, last: Seq, attempts: &mut Vec<AttemptRange>) {
         if let Self::Queue(queue) = self {
             queue.note_attempts(first, last, attempts);
@@ -349,7 +350,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// A consumer cannot take now and leaves its turn to others.
+    /// Marks a consumer as blocked, so that others get its turn.
     pub fn block(&mut self, consumer: ConsumerId, wakes: &mut Vec<W>) {
         match self {
             Self::Queue(queue) => {
@@ -362,7 +363,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Removes a consumer; whether it was the last.
+    /// Removes a consumer. Returns whether it was the last.
     pub fn remove_consumer(&mut self, consumer: ConsumerId, wakes: &mut Vec<W>) -> bool {
         let removed = match self {
             Self::Queue(queue) => {
@@ -376,8 +377,8 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         removed && self.consumers().is_empty()
     }
 
-    /// Whether messages have left without having been acknowledged since [`Self::take_removed`], so that the log must
-    /// be told. Messages leave a stream without a record, unless it is replicated.
+    /// Returns whether messages were removed without an acknowledgement since [`Self::take_removed`], which must be
+    /// logged. A stream logs removals only if it is replicated.
     pub fn has_removed(&self) -> bool {
         match self {
             Self::Queue(queue) => queue.has_removed(),
@@ -385,7 +386,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// The messages that were removed without an acknowledgement since the last call.
+    /// Returns the messages that were removed without an acknowledgement since the last call.
     pub fn take_removed(&mut self) -> Removed {
         match self {
             Self::Queue(queue) => queue.take_removed(),
@@ -393,7 +394,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// How many have left without having been acknowledged, and why; what retention gives up is not counted.
+    /// Returns the counts of messages removed without an acknowledgement, by reason. Excludes stream retention.
     pub fn removed_counts(&self) -> RemovedCounts {
         match self {
             Self::Queue(queue) => queue.removed_counts(),
@@ -408,14 +409,15 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Messages that have just arrived exceed the capacity; see [`Queue::remove_excess`]. Streams have no such limit.
+    /// Removes newly arrived messages that exceed the capacity; see [`Queue::remove_excess`]. Streams have no such
+    /// limit.
     pub fn remove_excess(&mut self, first: Seq, count: u32) {
         if let Self::Queue(queue) = self {
             queue.remove_excess(first, count);
         }
     }
 
-    /// Whether messages wait to be moved to other queues.
+    /// Returns whether messages wait to be moved to other queues.
     pub fn has_leaving(&self) -> bool {
         match self {
             Self::Queue(queue) => queue.has_leaving(),
@@ -423,7 +425,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Whether messages are dropped faster than they are moved; see [`Queue::has_too_many_drops`].
+    /// Returns whether messages are dropped faster than they are moved; see [`Queue::has_too_many_drops`].
     pub fn has_too_many_drops(&self) -> bool {
         match self {
             Self::Queue(queue) => queue.has_too_many_drops(),
@@ -431,7 +433,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Messages on their way to other queues; see [`Queue::leaving`].
+    /// Returns the messages on their way to other queues; see [`Queue::leaving`].
     pub fn leaving(&self) -> u64 {
         match self {
             Self::Queue(queue) => queue.leaving(),
@@ -439,8 +441,8 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// The number of the message that `skip` others precede; `None` when there are not so many. None of a stream is
-    /// unacknowledged.
+    /// Returns the number of the message that `skip` others precede; `None` when there are not so many. None of a
+    /// stream is unacknowledged.
     pub fn nth(&mut self, which: Which, skip: u64) -> Option<Seq> {
         match self {
             Self::Queue(queue) => queue.nth(which, skip),
@@ -448,7 +450,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// The next chunks with messages to look at; see [`Queue::peek`].
+    /// Returns the next chunks with messages to look at; see [`Queue::peek`].
     pub fn peek(
         &mut self,
         which: Which,
@@ -463,7 +465,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// The places in segments that are in use.
+    /// Returns the places in segments that are in use.
     pub fn locations(&self) -> Vec<L> {
         match self {
             Self::Queue(queue) => {

@@ -16,7 +16,7 @@
 //!        kind 6, the same in a checkpoint, which has all values up to its last stamp that are still remembered
 //! ```
 //!
-//! Little-endian, version 1; another form gets another kind. An empty value takes back what was remembered.
+//! Little-endian, version 1; another form gets another kind. An empty value deletes the note.
 
 use posthouse_model::ids::Seq;
 
@@ -30,12 +30,12 @@ const KIND_KEPT_VALUES: u8 = 6;
 /// Bytes of a value.
 const VALUE_BYTES: usize = 32;
 
-/// Something to be remembered: of what, and what.
+/// A key and a value that are persisted with a queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Note {
-    /// Of what.
+    /// The key.
     pub key: Vec<u8>,
-    /// What; empty for nothing any more.
+    /// The value; empty to delete the note.
     pub value: Vec<u8>,
 }
 
@@ -56,20 +56,20 @@ pub(crate) type Gaps = Vec<(u64, u64)>;
 /// The meaning of a note.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Remembered<'a> {
-    /// Where the readers of this name go on.
+    /// The offset at which the readers of this name resume.
     Offset(&'a [u8], Seq),
     /// The last publishing id of the publisher of this name, and the number of that message.
     Publisher(&'a [u8], u64, Seq),
 }
 
 impl Note {
-    /// Where the readers of this name go on.
+    /// Creates the note with the offset at which the readers of this name resume.
     pub(crate) fn offset(name: &[u8], next: Option<Seq>) -> Self {
         let value = next.map(|next| next.to_le_bytes().to_vec()).unwrap_or_default();
         Self { key: [&[KIND_OFFSET], name].concat(), value }
     }
 
-    /// The last message of the publisher of this name.
+    /// Returns the last message of the publisher of this name.
     pub(crate) fn publisher(name: &[u8], id: u64, seq: Seq) -> Self {
         Self {
             key: [&[KIND_PUBLISHER], name].concat(),
@@ -145,7 +145,7 @@ impl Note {
         Self { key: [&[kind][..], &first.to_le_bytes()].concat(), value }
     }
 
-    /// Whether a key is that of such a note.
+    /// Returns whether a key is that of such a note.
     pub fn is_of_values(key: &[u8]) -> bool {
         matches!(key.first(), Some(&(KIND_NEW_VALUES | KIND_KEPT_VALUES)))
     }
@@ -174,7 +174,7 @@ impl Note {
     }
 }
 
-/// The name of the readers whose offset a note has, or takes back; `None` for other notes.
+/// The name of the readers whose offset a note has, or deletes; `None` for other notes.
 pub(crate) fn name_of_offset(key: &[u8]) -> Option<&[u8]> {
     key.strip_prefix(&[KIND_OFFSET])
 }
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_what_has_entered_are_fixed() {
+    fn publisher_note_bytes_are_fixed() {
         let plain = Note::entered(b"p", 0x0102, &[]);
         assert_eq!((&plain.key[..], &plain.value[..]), (&b"\x04p"[..], &b"\x02\x01\0\0\0\0\0\0"[..]));
         let gaps = Note::entered(b"p", 9, &[(3, 4), (6, 6)]);

@@ -1,11 +1,9 @@
-//! Deduplication: which messages a queue has already, by the value of their `x-deduplication-header`.
+//! Deduplication: detects messages that are already in a queue, by their `x-deduplication-header`.
 //!
-//! A message is a duplicate while another one with the same value is in the queue, whatever its priority: ready or
-//! unacknowledged. It gets a number like every other and leaves at once and for good, so that the log says of it what
-//! it says of everything that leaves.
+//! A message is a duplicate while another ready or unacknowledged message of any priority has the same value. It gets a
+//! sequence number and is dropped at once, so it is logged like any other removal.
 //!
-//! Where values are remembered for longer than that, [`admission`](crate::admission) looks at what clients publish
-//! before it comes here.
+//! If values are remembered for longer than that, [`admission`](crate::admission) checks published messages first.
 
 use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::{Seq, backlog_of};

@@ -1,9 +1,9 @@
 //! Length limits: which messages exceed the capacity of a queue, and which ones are dropped for others.
 //!
-//! Ready messages count, by number and by bytes of their bodies, and so do delayed ones. A queue over its limit drops
-//! from the head, except while a consumer is about to take: what a waiting consumer has credit for never counted in
-//! RabbitMQ either. Then only delayed messages count, which no consumer can take. Where it refuses instead, it does so
-//! message by message and exactly at the limit.
+//! Ready and delayed messages count, by number and by body bytes. A queue over its limit drops from the head, except
+//! while a consumer is about to take messages: RabbitMQ does not count messages for which a waiting consumer has credit
+//! either. Then only delayed messages count, since no consumer can take them. A queue that refuses instead does so per
+//! message and exactly at the limit.
 
 use posthouse_model::chunk::Records;
 use posthouse_model::ids::{Seq, backlog_of};
@@ -19,10 +19,10 @@ use crate::removal::removed::Reason;
 pub type Capacity = Amount;
 
 impl Amount {
-    /// For more than there ever is.
+    /// No limit.
     pub const UNLIMITED: Self = Self { messages: u64::MAX, bytes: u64::MAX };
 
-    /// Whether one more message with so large a body fits.
+    /// Returns whether one more message with so large a body fits.
     pub fn has_place_for(self, body_bytes: u64) -> bool {
         self.messages > 0 && self.bytes >= body_bytes
     }
@@ -31,7 +31,7 @@ impl Amount {
         self.messages >= messages && self.bytes >= bytes
     }
 
-    /// Takes one message's place, as far as there is one.
+    /// Consumes capacity for one message, saturating at zero.
     pub fn take_up(&mut self, body_bytes: u64) {
         self.messages = self.messages.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(body_bytes);
@@ -48,8 +48,8 @@ impl Amount {
 }
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Appends to `refused` the positions within `records` (`count` of them) of the messages that a queue which
-    /// refuses has no capacity for, each judged as if it arrived alone. Nothing for queues that do not refuse.
+    /// Appends to `refused` the positions of those of the `count` messages in `records` that exceed the capacity, each
+    /// judged as if it arrived alone. Does nothing in queues that do not refuse.
     pub fn refuse(&self, records: &[u8], count: u32, refused: &mut Vec<u32>) {
         let Some(mut capacity) = self.capacity_of_refusing() else { return };
         // Bodies are a part of the records.
@@ -63,14 +63,13 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// The capacity of a queue that refuses.
+    /// Returns the capacity of a queue that refuses.
     pub(crate) fn capacity_of_refusing(&self) -> Option<Capacity> {
         self.settings().refuses().then(|| self.capacity())
     }
 
-    /// Messages that count for the limits of a queue which refuses, and bytes of their bodies: those that wait, those
-    /// that are about to come, and dead letters that stay for want of a place, which nothing else would keep from
-    /// growing without end.
+    /// Returns the messages and body bytes that count against the limits of a refusing queue: ready and delayed
+    /// messages, reservations, and retained dead letters, which would otherwise grow without bound.
     fn capacity_taken(&self) -> Amount {
         let letters = match self.settings().keeps_dead_letters() {
             true => Amount { messages: self.leaving(), bytes: self.leaving_bytes() },
@@ -80,7 +79,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         ready + delayed + letters + self.reserved
     }
 
-    /// How much may enter now without being refused. Unlimited for queues that do not refuse.
+    /// Returns how much may enter now without being refused. Unlimited for queues that do not refuse.
     pub fn capacity(&self) -> Capacity {
         let settings = self.settings();
         if !settings.refuses() {
@@ -90,31 +89,31 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         let left = |most: Option<u64>, taken| most.map_or(Some(u64::MAX), |most| most.checked_sub(taken));
         match (left(settings.max_length, taken.messages), left(settings.max_length_bytes, taken.bytes)) {
             (Some(messages), Some(bytes)) => Capacity { messages, bytes },
-            // Above a limit, which was set later, an empty message has no place either.
+            // A queue above a limit that was set later refuses even an empty message.
             _ => Capacity::default(),
         }
     }
 
-    /// Reserves capacity for messages that are about to come, until [`Self::end_reservation`]: for callers that must
-    /// know that there is some before they do. Callers have found out that there is so much.
+    /// Reserves capacity for incoming messages until [`Self::end_reservation`], for callers that need a guarantee in
+    /// advance. The caller has checked that the capacity is available.
     pub fn reserve(&mut self, capacity: Capacity) {
         self.reserved += capacity;
     }
 
-    /// The messages are here, or do not come.
+    /// Ends a reservation, because its messages have arrived or will not arrive.
     pub fn end_reservation(&mut self, capacity: Capacity) {
-        // A queue that is deleted meanwhile is empty, and knows of none.
+        // A queue that was deleted meanwhile is empty and has no reservations.
         self.reserved.messages = self.reserved.messages.saturating_sub(capacity.messages);
         self.reserved.bytes = self.reserved.bytes.saturating_sub(capacity.bytes);
     }
 
-    /// Whether the queue would refuse a message with so large a body even if it were empty.
+    /// Returns whether the queue would refuse a message with so large a body even if it were empty.
     pub fn is_too_small_for(&self, body_bytes: u64) -> bool {
         let settings = self.settings();
         settings.refuses() && settings.max_length_bytes.is_some_and(|most| body_bytes > most)
     }
 
-    /// `count` messages that have just arrived, the first one numbered `first`, exceed the capacity: they are removed.
+    /// Removes `count` newly arrived messages, starting at `first`, that exceed the capacity.
     pub fn remove_excess(&mut self, first: Seq, count: u32) {
         if self.is_following() {
             return;
@@ -125,8 +124,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.in_backlog(backlog_of(first), |backlog, common| backlog.remove_excess(first, count, common));
     }
 
-    /// Drops messages from the head until the limits hold. While a consumer could take, ready ones neither count nor
-    /// go.
+    /// Drops messages from the head until the limits hold. While a consumer could take messages, ready ones are neither
+    /// counted nor dropped.
     pub fn enforce_limits(&mut self) {
         let settings = self.settings();
         if (settings.max_length.is_none() && settings.max_length_bytes.is_none())
@@ -161,7 +160,7 @@ impl<L: Copy> Backlog<L> {
     pub(crate) fn remove_excess(&mut self, first: Seq, count: u32, common: &mut Common<L>) {
         self.close_tail();
         let last = first + Seq::from(count) - 1;
-        // Duplicates among them have left already.
+        // Duplicates among them are already removed.
         let there: Vec<_> = self.chunks.live_within(first, last).collect();
         for (first, last) in there {
             self.uncount(first, last);
@@ -169,8 +168,8 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Drops some of the messages that are first in line, `by_count` or what has `excess` bytes of bodies; false when
-    /// there is none.
+    /// Drops messages from the run at the head: `by_count` of them or enough for `excess` body bytes, whichever is
+    /// more. Returns false if there is none to drop.
     fn drop_some(&mut self, by_count: u64, excess: u64, delayed_only: bool, common: &mut Common<L>) -> bool {
         let head = if delayed_only { self.delayed_head() } else { self.head() };
         let Some((first, last)) = head else { return false };
@@ -180,7 +179,7 @@ impl<L: Copy> Backlog<L> {
         true
     }
 
-    /// How many messages from `first` on have `bytes` of bodies.
+    /// Returns how many messages from `first` on add up to `bytes` of bodies.
     fn messages_of_bytes(&self, first: Seq, bytes: u64) -> u64 {
         let held = self.chunks.get(self.chunks.index_at_or_after(first));
         let Some((held, details)) = held.and_then(|held| Some((held, held.details.as_ref()?))) else {
@@ -189,7 +188,7 @@ impl<L: Copy> Backlog<L> {
         u64::from(details.messages_of((first - held.first_seq) as u32, bytes))
     }
 
-    /// The first delayed messages, as far as they follow each other within one chunk.
+    /// Returns the first run of consecutive delayed messages within one chunk.
     fn delayed_head(&mut self) -> Option<(Seq, Seq)> {
         let returned = self.delays.as_ref().and_then(|delays| delays.first());
         let timed = self.timed.as_ref().and_then(|timed| timed.times.within(0, Seq::MAX).next());
@@ -205,14 +204,13 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// As much of `first..=last` as is in one chunk.
+    /// Returns the part of `first..=last` that lies in one chunk.
     fn within_chunk(&self, first: Seq, last: Seq) -> Option<(Seq, Seq)> {
         let held = self.chunks.get(self.chunks.index_at_or_after(first))?;
         Some((first, last.min(held.end_seq() - 1)))
     }
 
-    /// The ready messages that would be delivered next, or the delayed ones before them, as far as they follow each
-    /// other within one chunk.
+    /// Returns the run at the head, within one chunk: the next ready messages, or the delayed ones before them.
     fn head(&mut self) -> Option<(Seq, Seq)> {
         let (returned, delayed) = (self.returned.first(), self.delayed_head());
         if let Some((first, last)) = returned.filter(|returned| delayed.is_none_or(|d| returned.0 < d.0)) {
@@ -225,7 +223,7 @@ impl<L: Copy> Backlog<L> {
         delayed.into_iter().chain(untouched).min()
     }
 
-    /// The first ready messages from the cursor on, as far as they follow each other within one chunk.
+    /// Returns the first run of ready messages from the cursor on, within one chunk.
     fn untouched_head(&mut self) -> Option<(Seq, Seq)> {
         let mut index = self.chunks.index_at_or_after(self.cursor);
         loop {
@@ -241,10 +239,10 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Drops `count` messages from `first` on, which is where [`Self::head`] says.
+    /// Drops `count` messages from `first` on, as returned by [`Self::head`].
     fn drop_head(&mut self, first: Seq, count: u64, common: &mut Common<L>) {
         let last = first + count - 1;
-        // Without delivery times nothing that is left is before it.
+        // Without delivery times, no remaining message precedes this one.
         if first >= self.cursor && self.timed.is_none() {
             self.move_cursor(last + 1);
         }

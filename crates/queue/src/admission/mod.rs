@@ -1,8 +1,9 @@
-//! Which messages of a batch that clients publish enter a queue that remembers more than what is in it: the numbers of
-//! publishers, or the values of messages for longer than these are there.
+//! Admission of published batches into a queue that remembers publishers' sequence numbers, or has a deduplication
+//! window.
 //!
-//! A message that has entered before is left out before it is in the queue or the log; the others may find no capacity.
-//! Both are decided message by message, in order, because what one takes the next one has not.
+//! A message that has entered before is skipped before it reaches the queue or the log; the others may exceed the
+//! capacity. Both are decided per message and in order, because each admitted message reduces the capacity for the
+//! next.
 
 pub mod deduplication_window;
 pub(crate) mod duplicates;
@@ -27,11 +28,11 @@ use crate::topology::duplicate_marks::DuplicateMark;
 pub struct Batch<'a> {
     /// Their records.
     pub records: &'a [u8],
-    /// Whether the log gets those that enter.
+    /// Whether the admitted messages are logged.
     pub logged: bool,
-    /// Whether some may be refused: not those that were gathered before there was a limit.
+    /// Whether messages may be refused; false if they were batched before the limit was set.
     pub may_refuse: bool,
-    /// When they came, in milliseconds since the Unix epoch.
+    /// The time of arrival, in milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
 
@@ -42,12 +43,12 @@ pub struct Admission {
     pub entered_before: Vec<u32>,
     /// Messages for which there is no capacity.
     pub refused: Vec<u32>,
-    /// Notes for the log, in one record with the others.
+    /// Notes to log in the same record as the admitted messages.
     pub notes: Vec<Note>,
 }
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Decides on a batch, for queues that compare what is published. The messages that are admitted must be added
+    /// Decides on a batch, for queues that deduplicate published messages. The messages that are admitted must be added
     /// next; then [`Self::admitted`] must follow.
     pub fn admit(&mut self, batch: Batch<'_>, admission: &mut Admission) {
         if self.is_following() {
@@ -92,8 +93,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// Whether a message has entered before: one with its number, or one with its value that came within the window or
-    /// is there still.
+    /// Returns whether a message is a duplicate: by its publisher's number, or by a value that is in the window or
+    /// still in the queue.
     fn has_entered(
         &mut self,
         publishing: Option<(&[u8], u64)>,
@@ -119,7 +120,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         Some((mark.value, window.enter(mark, size_and_time, now_ms)?))
     }
 
-    /// The messages that were admitted last are in the log up to `until`, and the log is on disk up to `durable`.
+    /// Records that the last admitted messages end at log position `until`, and that the log is durable up to
+    /// `durable`.
     pub fn admitted(&mut self, until: Lsn, durable: Lsn) {
         if let Some(producers) = &mut self.producers {
             producers.logged(until, durable);
@@ -129,7 +131,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// A note of [`Admission::notes`] is committed, with the messages that it came with.
+    /// Records that a note of [`Admission::notes`] is committed, together with its messages.
     pub(crate) fn note_committed(&mut self, key: &[u8]) {
         if Note::is_of_values(key) {
             if let Some(window) = &mut self.window {
@@ -140,7 +142,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// The notes for a checkpoint beside the messages, when the log is on disk up to `durable`.
+    /// Returns the notes for a checkpoint beside the messages, when the log is on disk up to `durable`.
     pub fn notes(&self, durable: Lsn, now_ms: u64) -> Vec<Note> {
         let mut notes = Vec::new();
         if let Some(producers) = &self.producers {
@@ -152,12 +154,12 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         notes
     }
 
-    /// The queue was there before the broker was started.
+    /// Marks the queue as recovered from an earlier run of the broker.
     pub fn was_restarted(&mut self) {
         self.producers.get_or_insert_default().was_restarted();
     }
 
-    /// Takes over what a start found, in the order of the keys, when all messages are in place.
+    /// Restores a publisher's note. Called in key order, after all messages are restored.
     pub fn remember_producer(&mut self, key: &[u8], value: &[u8]) -> Recalled {
         if let Some((name, highest, gaps)) = Note::read_entered(key, value) {
             self.producers.get_or_insert_default().restore(name, highest, gaps);
@@ -177,8 +179,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// Takes over the values that a start found, as keys and values of notes; how many have no form that is known.
-    /// Which of them count, the queue's settings say.
+    /// Restores the deduplication window from the keys and values of notes, as far as the queue's settings allow.
+    /// Returns the number of notes of an unknown form.
     pub fn remember_values<'a>(&mut self, notes: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> usize {
         let everything =
             posthouse_model::exchange::arguments::WindowLimits { size: usize::MAX, ttl_ms: None };
@@ -187,11 +189,11 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 }
 
 fn mark_of(record: &Record<'_>) -> Option<DuplicateMark> {
-    // Stored headers were checked when they came.
+    // Stored headers were validated on arrival.
     DuplicateMark::of(HeaderView::parse(record.header()).ok()?)
 }
 
-/// Says that values were entered. Returns their notes for the log.
+/// Marks values as accepted. Returns their notes for the log.
 fn settle(window: &mut DeduplicationWindow, arrived: Vec<(u128, Stamp)>, logged: bool) -> Option<Note> {
     if logged {
         return window.log(arrived);

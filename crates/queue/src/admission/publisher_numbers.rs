@@ -1,19 +1,19 @@
-//! Publishers that number what they publish, so that what they publish twice enters a queue once.
+//! Publisher deduplication: publishers number their messages, so that a republished message enters a queue only once.
 //!
-//! As for [streams](crate::stream::publishers), a message names its publisher and has an ascending number of it in its
-//! headers; a message whose number is not above the highest one of its publisher has entered before. Here messages
-//! leave, so the numbers are remembered apart from them: with every batch that changes some, the log gets a note of
-//! each publisher in one record with the batch, and a crash leaves both or neither.
+//! As for [streams](crate::stream::publishers), a message's headers have its publisher's name and an ascending number;
+//! a message whose number is not above the publisher's highest one is a duplicate. A queue removes messages, so the
+//! numbers are stored separately: each batch that changes them logs one note per publisher in the same record, and a
+//! crash preserves both or neither.
 //!
-//! A queue that refuses messages lets a publisher go on with higher numbers and send the refused ones again later. So
-//! when a higher number enters after some were refused, the numbers between are a *gap*, and those in a gap have not
-//! entered. Where nothing was refused nobody looks for gaps, and a publisher may leave out as many numbers as it likes.
-//! Refusals are not in the log, so after a restart any number may have been refused.
+//! After a refusal, a publisher may continue with higher numbers and resend the refused messages later. So when a
+//! higher number enters after a refusal, the numbers in between form a *gap* and count as not entered. Without refusals
+//! no gaps are tracked, and a publisher may skip any numbers. Refusals are not logged, so after a restart any number
+//! may have been refused.
 //!
-//! A checkpoint says only what is on disk by then: what the log has not on disk yet is undone in what is told to it.
-//! The log has the notes of that, should it come to be there.
+//! A checkpoint contains only durable state: changes that the log has not synced yet are left out. If they become
+//! durable later, their notes are replayed from the log.
 //!
-//! Publishers that have published nothing for longest are forgotten when there are too many.
+//! When there are too many publishers, the least recently active are forgotten.
 
 use std::collections::VecDeque;
 
@@ -26,8 +26,7 @@ use crate::notes::{Gaps, Note};
 /// Publishers that a queue remembers.
 pub const PRODUCERS_MAX: usize = 1000;
 
-/// Gaps that are remembered of a publisher. The lowest is given up for another: who sends refused messages again does
-/// so in order.
+/// Maximum gaps per publisher. The lowest is evicted first, because publishers resend refused messages in order.
 pub const GAPS_MAX: usize = 100;
 
 #[derive(Clone, Debug, Default)]
@@ -35,7 +34,7 @@ pub(crate) struct Producers {
     by_name: HashMap<Box<[u8]>, Producer, FixedState>,
     names_bytes: usize,
     batches: u64,
-    /// Whether publishers may have been refused of whom nothing is known.
+    /// Whether unknown publishers may have been refused before a restart.
     was_restarted: bool,
     /// Notes that the log may not have on disk yet, the oldest first.
     pending: VecDeque<Pending>,
@@ -66,7 +65,7 @@ struct Producer {
     /// Between which two numbers above the highest some may have been refused. The second one is [`u64::MAX`] where
     /// that is not known, because of a restart.
     refused: Option<(u64, u64)>,
-    /// When it published last, counted in batches.
+    /// The last batch in which the publisher appeared.
     used: u64,
 }
 
@@ -98,7 +97,7 @@ impl Entered {
 }
 
 impl Producer {
-    /// A number enters that has not. Where the queue never `refuses`, nothing was refused of which nothing is known.
+    /// Records a new number as entered. Unless the queue `refuses`, there are no unknown refusals.
     fn enter(&mut self, id: u64, refuses: bool) {
         if let Some(entered) = self.entered.as_mut().filter(|entered| id <= entered.highest) {
             return entered.fill(id);
@@ -112,7 +111,7 @@ impl Producer {
         self.entered.insert(Entered { highest: id, gaps }).give_up_lowest();
     }
 
-    /// A number is refused that has not entered.
+    /// Records that a new number was refused.
     fn refuse(&mut self, id: u64) {
         if self.entered.as_ref().is_none_or(|entered| id > entered.highest) {
             let (first, last) = self.refused.unwrap_or((id, id));
@@ -121,7 +120,7 @@ impl Producer {
     }
 }
 
-/// The publishers that a batch has changed, each with what had entered of it before.
+/// The publishers that a batch has changed, each with its previous state.
 pub(crate) type Changed<'a> = Vec<(&'a [u8], Option<Entered>)>;
 
 impl Producers {
@@ -129,7 +128,7 @@ impl Producers {
         self.batches += 1;
     }
 
-    /// Whether a publisher's number has entered before.
+    /// Returns whether a publisher's number has entered before.
     pub(crate) fn has(&mut self, name: &[u8], id: u64) -> bool {
         self.by_name.get_mut(name).is_some_and(|producer| {
             producer.used = self.batches;
@@ -137,7 +136,7 @@ impl Producers {
         })
     }
 
-    /// A number enters that has not; `refuses` says whether the queue may refuse some.
+    /// Records a new number as entered; `refuses` is whether the queue may refuse messages.
     pub(crate) fn enter<'a>(&mut self, name: &'a [u8], id: u64, refuses: bool, changed: &mut Changed<'a>) {
         self.make_known(name);
         let Some(producer) = self.by_name.get_mut(name) else { return };
@@ -147,7 +146,7 @@ impl Producers {
         producer.enter(id, refuses);
     }
 
-    /// A number is refused that has not entered.
+    /// Records that a new number was refused.
     pub(crate) fn refuse(&mut self, name: &[u8], id: u64) {
         self.make_known(name);
         if let Some(producer) = self.by_name.get_mut(name) {
@@ -155,7 +154,7 @@ impl Producers {
         }
     }
 
-    /// The notes of a batch for the log, in one record with it.
+    /// Appends the notes of a batch, to be logged in the same record.
     pub(crate) fn log(&mut self, changed: Changed<'_>, notes: &mut Vec<Note>) {
         for (name, before) in changed {
             let Some(entered) = self.by_name.get(name).and_then(|producer| producer.entered.as_ref()) else {
@@ -166,7 +165,8 @@ impl Producers {
         }
     }
 
-    /// The last notes of [`Self::log`] are in the log up to `until`, and the log is on disk up to `durable`.
+    /// Records that the last notes of [`Self::log`] end at log position `until`, and that the log is durable up to
+    /// `durable`.
     pub(crate) fn logged(&mut self, until: Lsn, durable: Lsn) {
         for last in self.pending.iter_mut().rev().take_while(|last| last.until == Lsn::MAX) {
             last.until = until;
@@ -174,14 +174,14 @@ impl Producers {
         while self.pending.pop_front_if(|first| first.until <= durable).is_some() {}
     }
 
-    /// The first pending note of [`Self::log`] about a publisher is committed by the queue's replication group.
+    /// Records that the queue's replication group has committed a publisher's oldest pending note of [`Self::log`].
     pub(crate) fn note_committed(&mut self, name: &[u8]) {
         if let Some(first) = self.pending.iter().position(|last| *last.name == *name) {
             self.pending.remove(first);
         }
     }
 
-    /// Makes a place for a publisher that has none.
+    /// Adds an entry for an unknown publisher.
     fn make_known(&mut self, name: &[u8]) {
         if self.by_name.contains_key(name) {
             return;
@@ -199,7 +199,7 @@ impl Producers {
         self.by_name.insert(name.into(), producer);
     }
 
-    /// Their notes for a checkpoint when the log is on disk up to `durable`.
+    /// Returns the publishers' notes for a checkpoint, given that the log is durable up to `durable`.
     pub(crate) fn notes(&self, durable: Lsn) -> impl Iterator<Item = Note> {
         let mut before: HashMap<&[u8], Option<&Entered>, FixedState> = HashMap::default();
         for last in self.pending.iter().rev().take_while(|last| last.until > durable) {
@@ -211,12 +211,12 @@ impl Producers {
         })
     }
 
-    /// The queue was there before the broker was started.
+    /// Marks the queue as recovered from an earlier run of the broker.
     pub(crate) fn was_restarted(&mut self) {
         self.was_restarted = true;
     }
 
-    /// Takes over what a start found of a publisher.
+    /// Restores a publisher's state after a restart.
     pub(crate) fn restore(&mut self, name: &[u8], highest: u64, gaps: Gaps) {
         self.batches += 1;
         self.make_known(name);
@@ -226,7 +226,7 @@ impl Producers {
         producer.refused = highest.checked_add(1).map(|first| (first, u64::MAX));
     }
 
-    /// Bytes of memory they take.
+    /// Returns their memory use in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let gaps =
             |producer: &Producer| producer.entered.as_ref().map_or(0, |entered| entered.gaps.capacity());
@@ -242,11 +242,11 @@ impl Producers {
 /// The meaning of a note that was read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Recalled {
-    /// It has no form that is known.
+    /// The note has an unknown form.
     Unknown,
-    /// True.
+    /// The note is valid.
     AsItSays,
-    /// Of a batch that is not there, which the log had in a record of its own once. The log must be told what is true
-    /// before it is told of any message: the next one has the number of the one that is missing.
+    /// The note belongs to a lost batch, which older brokers logged in a separate record. This correction must be
+    /// logged before any message, because the next message reuses the lost one's number.
     NotThere(Note),
 }

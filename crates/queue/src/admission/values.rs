@@ -12,10 +12,10 @@ use posthouse_model::record::Record;
 
 use crate::header_value;
 
-/// The header by which messages are told apart.
+/// The header that identifies duplicates.
 const HEADER: &[u8] = b"x-deduplication-header";
 
-/// Numbers of messages that are gone are cleared away when there are more of them than of others, and so many.
+/// Entries of removed messages are purged once they outnumber the live ones and exceed this count.
 const GONE_MAX: usize = 64;
 
 /// The values of the messages in a queue.
@@ -25,7 +25,7 @@ pub(crate) struct Values {
     seqs: HashMap<u128, Seq, RandomState>,
     /// By priority, the value of each message that has one, in order; none for those that are gone.
     lines: Vec<VecDeque<(Seq, Option<u128>)>>,
-    /// Messages that came with a value that was there, and have not been dropped yet.
+    /// Duplicates that have not been dropped yet.
     pub(crate) duplicates: Vec<Seq>,
 }
 
@@ -51,7 +51,7 @@ impl Values {
         }
     }
 
-    /// Whether a message with that value is in the queue.
+    /// Returns whether a message with that value is in the queue.
     pub(crate) fn has(&self, value: u128) -> bool {
         self.seqs.contains_key(&value)
     }
@@ -69,14 +69,14 @@ impl Values {
             values.pop_front();
         }
         if values.len() > GONE_MAX + 2 * self.seqs.len() {
-            // One message that stays would keep them all.
+            // One long-lived message would otherwise pin all stale entries.
             values.retain(|(_, value)| value.is_some());
             values.shrink_to(2 * self.seqs.len());
             self.seqs.shrink_to(2 * self.seqs.len());
         }
     }
 
-    /// Bytes of memory they take.
+    /// Returns their memory use in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let in_lines: usize = self.lines.iter().map(VecDeque::capacity).sum();
         self.seqs.capacity() * (size_of::<(u128, Seq)>() + 1)

@@ -1,4 +1,4 @@
-//! The backlogs of a queue with priorities, and whose turn it is among them.
+//! The backlogs of a queue with priorities, and the order in which they are served.
 
 use std::cmp::Reverse;
 
@@ -13,7 +13,7 @@ use crate::chunks::times::NEVER_MS;
 /// The backlogs of a queue after the first one.
 #[derive(Debug)]
 pub(crate) struct Others<L> {
-    /// By their numbers less 1; none where there was never a message.
+    /// Indexed by backlog number minus 1; `None` if the backlog never had a message.
     backlogs: Vec<Option<Box<Backlog<L>>>>,
     /// Every backlog of the queue, the first one included, in the order in which they are served.
     turns: Vec<Turn>,
@@ -21,7 +21,7 @@ pub(crate) struct Others<L> {
     pub(crate) by_time: bool,
     /// The sums over the backlogs here.
     totals: Totals,
-    /// When something may expire or is ready again next in one of them, or earlier.
+    /// A lower bound for the next expiry or end of a delay in these backlogs.
     due_ms: u64,
 }
 
@@ -29,10 +29,10 @@ pub(crate) struct Others<L> {
 struct Turn {
     /// The number of the backlog.
     number: u8,
-    /// The priority that its messages have by now.
+    /// The current priority of the backlog's messages.
     priority: u8,
-    /// How many messages it delivered in this round. Where priorities are weighted, a backlog may deliver as many in a
-    /// round as its priority plus 1; when none of those with messages may any more, a round begins.
+    /// Messages delivered in this round. With weighted priorities, a backlog may deliver its priority plus 1 per round;
+    /// a new round begins when every non-empty backlog has used its share.
     served: u32,
 }
 
@@ -52,7 +52,7 @@ impl Totals {
         }
     }
 
-    /// Counts a backlog that had `before` and has `after`.
+    /// Updates the totals for a backlog that changed from `before` to `after`.
     fn change(&mut self, before: Self, after: Self) {
         self.counts = self.counts + after.counts - before.counts;
         self.memory_bytes = self.memory_bytes + after.memory_bytes - before.memory_bytes;
@@ -71,12 +71,12 @@ impl<L: Copy> Others<L> {
         self.totals.counts
     }
 
-    /// Bytes of memory taken by messages.
+    /// Returns the bytes of memory taken by messages.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.totals.memory_bytes
     }
 
-    /// Bytes of memory taken by the backlogs besides messages.
+    /// Returns the bytes of memory taken by the backlogs besides messages.
     pub(crate) fn descriptor_bytes(&self) -> usize {
         let backlogs = self.backlogs.capacity() * size_of::<Option<Box<Backlog<L>>>>();
         self.totals.descriptor_bytes + backlogs + self.turns.capacity() * size_of::<Turn>()
@@ -87,12 +87,12 @@ impl<L: Copy> Others<L> {
         self.due_ms
     }
 
-    /// How many backlogs the queue has, the first one included.
+    /// Returns how many backlogs the queue has, the first one included.
     pub(crate) fn backlogs(&self) -> usize {
         self.turns.len()
     }
 
-    /// The backlog that is served after so many others.
+    /// Returns the backlog at this rank in the serving order.
     pub(crate) fn backlog_at(&self, rank: usize) -> u8 {
         self.turns.get(rank).map_or(0, |turn| turn.number)
     }
@@ -101,7 +101,7 @@ impl<L: Copy> Others<L> {
         self.backlogs.get(usize::from(number).checked_sub(1)?)?.as_deref()
     }
 
-    /// Changes a backlog, and counts what that changed.
+    /// Changes a backlog and updates the totals.
     pub(crate) fn change<T: Default>(&mut self, number: u8, act: impl FnOnce(&mut Backlog<L>) -> T) -> T {
         let at = usize::from(number).checked_sub(1).and_then(|at| self.backlogs.get_mut(at));
         let Some(backlog) = at.and_then(Option::as_deref_mut) else { return T::default() };
@@ -125,7 +125,7 @@ impl<L: Copy> Others<L> {
         self.review_order(settings);
     }
 
-    /// Puts the backlogs into the order that the settings say.
+    /// Sorts the backlogs according to the settings.
     pub(crate) fn review_order(&mut self, settings: &QueueSettings) {
         let order = settings.former_priorities.order(settings.priorities());
         self.turns.sort_by_key(|turn| Reverse(order.place(turn.number)));
@@ -134,14 +134,14 @@ impl<L: Copy> Others<L> {
         }
     }
 
-    /// Notes anew when something may expire or is ready again.
+    /// Recomputes the time of the next expiry or end of a delay.
     pub(crate) fn review_due(&mut self) {
         let due = self.backlogs.iter().flatten().map(|backlog| backlog.next_due_ms());
         self.due_ms = due.min().unwrap_or(NEVER_MS);
     }
 
-    /// The backlog whose turn it is among those with ready messages, and how many it may deliver. `first` is backlog 0;
-    /// those that are `barren` are left out.
+    /// Returns the backlog whose turn it is among those with ready messages, and how many it may deliver. `first` is
+    /// backlog 0; those that are `barren` are left out.
     pub(crate) fn next_turn(
         &mut self,
         first: &Backlog<L>,

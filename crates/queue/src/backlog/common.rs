@@ -17,7 +17,7 @@ use crate::replication::proposals::Proposals;
 #[derive(Debug)]
 pub(crate) struct Common<L> {
     pub(crate) settings: Arc<QueueSettings>,
-    /// Messages that were removed without an acknowledgement, which the log does not have yet.
+    /// Messages that were removed without an acknowledgement and whose removal is not logged yet.
     pub(crate) removed: Removed,
     pub(crate) removed_counts: Rare<RemovedCounts>,
     /// Messages on their way to other queues; absent until there is one.
@@ -32,7 +32,7 @@ pub(crate) struct Common<L> {
     pub(crate) released: Vec<L>,
     /// Delayed messages became ready, and no consumer was woken for it.
     pub(crate) freed: bool,
-    /// Expired messages may be there that are spared for a consumer that is about to take them.
+    /// Whether expired messages may have been spared for a consumer that is about to take them.
     pub(crate) spares: bool,
 }
 
@@ -54,7 +54,7 @@ impl<L> Default for Common<L> {
 }
 
 impl<L> Common<L> {
-    /// Changes what the queue is to do.
+    /// Changes the queue's settings.
     pub(crate) fn set_settings(&mut self, settings: QueueSettings) {
         if settings.unique != self.values.is_some() {
             self.values = settings.unique.then(Box::default);
@@ -82,8 +82,8 @@ impl<L> Common<L> {
         }
     }
 
-    /// Forgets the values of `first..=last`, which were removed. Those of messages on their way to where dead letters
-    /// go, too: that may be this queue, and what arrives there must not be taken for a duplicate of itself.
+    /// Forgets the values of `first..=last`, which were removed. This includes messages being dead-lettered: they may
+    /// be routed back to this queue, and must not count as duplicates of themselves.
     #[inline]
     pub(crate) fn forget_values(&mut self, first: Seq, last: Seq) {
         if let Some(values) = &mut self.values {
@@ -91,7 +91,7 @@ impl<L> Common<L> {
         }
     }
 
-    /// Bytes of memory it takes.
+    /// Returns its memory use in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let groups = self.groups.as_ref().map_or(0, |groups| groups.memory_bytes());
         let leaving = self.leaving.as_ref().map_or(0, |leaving| leaving.memory_bytes());

@@ -33,7 +33,7 @@ pub struct Sizes {
 }
 
 impl Sizes {
-    /// Bytes of the bodies of ready and delayed messages.
+    /// Returns the bytes of the bodies of ready and delayed messages.
     pub fn ready_bytes(&self) -> u64 {
         // Both are estimates in a long backlog.
         self.all.bytes.saturating_sub(self.unacknowledged.bytes)

@@ -4,7 +4,7 @@
 //! message to deliver (`cursor`), the numbers of those that were returned and, per chunk, which messages were removed.
 //! Nothing in it grows with its messages but a descriptor per chunk.
 //!
-//! It knows neither consumers nor the other priorities. State that it shares with these comes as an argument
+//! It knows neither consumers nor the other priorities. State that it shares with them is passed as an argument
 //! (`Common`).
 //!
 //! At all times `ready + delayed + unacked` is the number of messages that are neither removed nor on their way to
@@ -48,7 +48,7 @@ pub struct Backlog<L> {
     pub(crate) attempts: AttemptMap,
     /// Returned messages that are not ready yet; absent while there are none.
     pub(crate) delays: Option<Box<DelayMap>>,
-    /// Messages with a delivery time, and what that makes special of them; absent while there are none.
+    /// The state of messages with a delivery time; absent while there are none.
     pub(crate) timed: Option<Box<Timed>>,
     /// Messages below may have been delivered before the last start.
     pub(crate) redelivered_below: Seq,
@@ -67,7 +67,7 @@ pub struct Recovered<L> {
 }
 
 impl<L> Backlog<L> {
-    /// An empty one whose first message gets that number.
+    /// Creates an empty backlog whose first message gets this number.
     pub(crate) fn starting_at(first: Seq) -> Self {
         Self {
             chunks: Chunks::default(),
@@ -86,7 +86,7 @@ impl<L> Backlog<L> {
 }
 
 impl<L: Copy> Backlog<L> {
-    /// One with what a restart found.
+    /// Creates a backlog from recovered state.
     pub(crate) fn recover(found: Recovered<L>, settings: &QueueSettings) -> Self {
         let mut backlog = Self::starting_at(found.next_seq);
         backlog.redelivered_below = found.redelivered_below;
@@ -100,7 +100,7 @@ impl<L: Copy> Backlog<L> {
         backlog
     }
 
-    /// Brings what is known of messages in line with the queue's settings.
+    /// Updates the per-message state to match the queue's settings.
     pub(crate) fn review(&mut self, common: &mut Common<L>) {
         if common.settings.delivery_limit().is_none() {
             self.attempts.clear();
@@ -110,58 +110,58 @@ impl<L: Copy> Backlog<L> {
         self.review_due(common.settings.message_ttl_ms);
     }
 
-    /// Its number within the queue, which its messages have in theirs.
+    /// Returns the backlog's number, which is also part of its messages' sequence numbers.
     pub fn number(&self) -> u8 {
         backlog_of(self.next_seq)
     }
 
-    /// The number the next message gets.
+    /// Returns the number the next message gets.
     pub fn next_seq(&self) -> Seq {
         self.next_seq
     }
 
-    /// Every message below is settled.
+    /// Returns the number below which every message is settled.
     pub fn floor(&self) -> Seq {
         self.chunks.floor().or(self.tail_first()).unwrap_or(self.next_seq)
     }
 
-    /// Messages below may have been delivered at some time.
+    /// Returns the number below which messages may have been delivered.
     pub fn delivered_below(&self) -> Seq {
         self.cursor.max(self.redelivered_below)
     }
 
-    /// Whether there are no messages, delivered or on their way to another queue.
+    /// Returns whether there are no messages, delivered or on their way to another queue.
     pub fn is_empty(&self) -> bool {
         self.chunks.is_empty() && self.tail.is_empty()
     }
 
-    /// How often returned messages failed, in order; nothing in queues without a delivery limit.
+    /// Returns how often returned messages failed, in order; nothing in queues without a delivery limit.
     pub fn attempts(&self) -> impl Iterator<Item = AttemptRange> + '_ {
         self.attempts.iter()
     }
 
-    /// The returned messages that are delayed, in order.
+    /// Returns the returned messages that are delayed, in order.
     pub fn delays(&self) -> impl Iterator<Item = DelayRange> + '_ {
         self.delays.iter().flat_map(|delays| delays.within(0, Seq::MAX))
     }
 
-    /// Bytes of memory taken by messages.
+    /// Returns the bytes of memory taken by messages.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.chunks.memory_bytes() + self.tail.len()
     }
 
-    /// Bytes of memory taken by what is known of messages, be they on disk or in memory: [`Chunks::descriptor_bytes`],
-    /// and the attempts and delays of returned ones.
+    /// Returns the bytes of memory taken by metadata of messages on disk or in memory: [`Chunks::descriptor_bytes`],
+    /// and the attempts and delays of requeued messages.
     pub(crate) fn descriptor_bytes(&self) -> usize {
         self.chunks.descriptor_bytes() + self.attempts.memory_bytes() + self.delays_bytes()
     }
 
-    /// `first..=last`, all of which are there.
+    /// Returns the count and size of `first..=last`, all of which must be present.
     pub(crate) fn amount(&self, first: Seq, last: Seq) -> Amount {
         Amount { messages: last - first + 1, bytes: self.chunks.body_bytes(first, last) }
     }
 
-    /// Adds a chunk whose deltas are `0..count`, by reference; the first message's number.
+    /// Adds a chunk whose deltas are `0..count`, by reference. Returns the first message's number.
     pub(crate) fn push_shared(
         &mut self,
         chunk: Arc<Chunk>,
@@ -182,7 +182,7 @@ impl<L: Copy> Backlog<L> {
         first
     }
 
-    /// Adds a few records by copying them behind those that came before; the first message's number.
+    /// Appends a few records by copying them. Returns the first message's number.
     pub(crate) fn push_copied(
         &mut self,
         (records, count): (&[u8], u32),
@@ -204,7 +204,7 @@ impl<L: Copy> Backlog<L> {
         first
     }
 
-    /// Counts records that were added, with their number and the flags that one of them may have.
+    /// Accounts for added records, given their count and the union of their flags.
     #[inline]
     fn arrived(&mut self, (records, count, flags): (&[u8], u32, u16), bytes: u64, common: &mut Common<L>) {
         self.next_seq += Seq::from(count);
@@ -215,7 +215,7 @@ impl<L: Copy> Backlog<L> {
         self.drop_duplicates(common);
     }
 
-    /// Makes the open tail a chunk like the others.
+    /// Turns the open tail into a regular chunk.
     #[inline]
     pub fn close_tail(&mut self) {
         if let Some(first) = self.tail_first() {
@@ -223,13 +223,13 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// The number of the open tail's first message; none when it is empty.
+    /// Returns the number of the open tail's first message; none when it is empty.
     #[inline]
     pub(crate) fn tail_first(&self) -> Option<Seq> {
         (!self.tail.is_empty()).then(|| self.next_seq - Seq::from(self.tail.count()))
     }
 
-    /// Moves the cursor on.
+    /// Advances the cursor.
     #[inline]
     pub(crate) fn move_cursor(&mut self, to: Seq) {
         self.cursor = to;

@@ -1,4 +1,4 @@
-//! The open end of a backlog: records that are copied one behind the other until they are enough for a chunk.
+//! The open tail of a backlog: records are appended by copying until they fill a chunk.
 
 use std::sync::Arc;
 
@@ -47,46 +47,46 @@ impl Tail {
         self.0.as_ref().is_none_or(|open| open.records.is_empty())
     }
 
-    /// Bytes of its records.
+    /// Returns the bytes of its records.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |open| open.records.bytes().len())
     }
 
-    /// How many messages it has.
+    /// Returns how many messages it has.
     #[inline]
     pub(crate) fn count(&self) -> u32 {
         self.0.as_ref().map_or(0, |open| open.records.count())
     }
 
-    /// Its records.
+    /// Returns its records.
     pub(crate) fn records(&self) -> Records<'_> {
         Records::new(self.0.as_ref().map_or(&[], |open| open.records.bytes()))
     }
 
-    /// The log position at which it begins; none when it is empty.
+    /// Returns the log position at which it begins; none when it is empty.
     pub(crate) fn lsn(&self) -> Option<Lsn> {
         self.0.as_ref().filter(|open| !open.records.is_empty()).map(|open| open.lsn)
     }
 
-    /// Whether its messages survive a restart; none when it is empty.
+    /// Returns whether its messages survive a restart; none when it is empty.
     pub(crate) fn persistence(&self) -> Option<Persistence> {
         self.0.as_ref().filter(|open| !open.records.is_empty()).map(|open| open.persistence)
     }
 
-    /// When a message in it may expire.
+    /// Returns the time when a message in it may expire.
     #[inline]
     pub(crate) fn due_ms(&self) -> u64 {
         self.0.as_ref().map_or(NEVER_MS, |open| open.due_ms)
     }
 
-    /// The flags that one of its messages may have.
+    /// Returns the union of its messages' flags.
     #[inline]
     pub(crate) fn flags(&self) -> u16 {
         self.0.as_ref().map_or(0, |open| open.records.flags())
     }
 
-    /// Whether so many bytes of records can join those that are there.
+    /// Returns whether this many bytes of records can be appended.
     #[inline]
     pub(crate) fn takes(&self, bytes: usize, persistence: Persistence) -> bool {
         self.persistence().is_none_or(|own| own == persistence && self.len() + bytes <= BYTES_MAX)
@@ -100,7 +100,7 @@ impl Tail {
         open.records = ChunkBuilder::with_capacity(bytes);
     }
 
-    /// Adds `count` records; the bytes of their bodies where the queue `wants_bodies`.
+    /// Adds `count` records. Returns the bytes of their bodies if the queue `wants_bodies`.
     #[inline]
     pub(crate) fn append(
         &mut self,
@@ -125,14 +125,14 @@ impl Tail {
         details.body_bytes(first, last)
     }
 
-    /// Who published how much of it.
+    /// Reports the bytes that each user published.
     pub(crate) fn divide(&self, to: impl FnMut(UserNumber, u64)) {
         if let Some(open) = &self.0 {
             open.records.shares().divide(self.len() as u64, to);
         }
     }
 
-    /// Makes a chunk of it, whose first message has that number, and empties it.
+    /// Turns the tail into a chunk that starts at `first_seq`, and empties the tail.
     pub(crate) fn close<L: Copy>(&mut self, first_seq: Seq) -> Held<L> {
         let open = self.0.get_or_insert_default();
         let chunk = Arc::new(std::mem::take(&mut open.records).finish());

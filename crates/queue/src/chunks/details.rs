@@ -1,8 +1,7 @@
-//! Details of each message of a chunk that a queue has in memory, also while its bytes are on disk.
+//! Per-message details of a chunk, which stay in memory while the chunk is on disk.
 //!
-//! Four bytes a message for the size of its body, where the queue has a limit in bytes; four for the time at which it
-//! expires, in chunks with a message that has a time to live of its own; and four for when it was received, in the
-//! chunk that the queue's time to live has reached the middle of.
+//! Each takes four bytes per message: the body size, if the queue has a byte limit; the expiry time, in chunks with a
+//! per-message TTL; and the time of arrival, in the chunk that is partly expired by the queue's TTL.
 
 use posthouse_model::args::parse_expiration;
 use posthouse_model::chunk::{Chunk, Records};
@@ -17,14 +16,14 @@ use crate::chunks::times::{GRACE_MS, Time, Times};
 pub struct Wanted {
     /// Sizes of bodies.
     pub bodies: bool,
-    /// When messages expire by themselves.
+    /// Expiry times from per-message TTLs.
     pub deadlines: bool,
     /// When messages were received.
     pub received: bool,
 }
 
 impl Wanted {
-    /// Whether nothing is.
+    /// Returns whether no details are wanted.
     pub fn is_nothing(self) -> bool {
         self == Self::default()
     }
@@ -37,12 +36,12 @@ pub struct Details {
     body_sums: Vec<u32>,
     deadlines: Times,
     received: Times,
-    /// Where times of single messages are known: when to look at which of them.
+    /// When each part of the chunk must be checked for expiry, if per-message times are known.
     looks: Looks,
 }
 
 impl Details {
-    /// The details of a chunk that covers `span` numbers, some of which may be without a record.
+    /// Returns the details of a chunk that covers `span` numbers, some of which may be without a record.
     pub fn of(chunk: &Chunk, span: u32, wanted: Wanted) -> Self {
         let mut details = Self::default();
         details.reserve(span as usize, wanted);
@@ -54,8 +53,8 @@ impl Details {
         details
     }
 
-    /// Adds `count` records that follow without a gap, the first one's delta being `first`. What is wanted for the
-    /// first time is not known of those before.
+    /// Adds `count` consecutive records, starting at delta `first`. Newly wanted details stay unknown for earlier
+    /// records.
     pub fn append(&mut self, first: u32, records: &[u8], count: u32, wanted: Wanted) {
         self.reserve(count as usize, wanted);
         self.fill(first, wanted);
@@ -64,21 +63,21 @@ impl Details {
         }
     }
 
-    /// Whether all that is wanted is there.
+    /// Returns whether all wanted details are present.
     pub fn has(&self, wanted: Wanted) -> bool {
         (!wanted.bodies || !self.body_sums.is_empty())
             && (!wanted.deadlines || !self.deadlines.is_empty())
             && (!wanted.received || !self.received.is_empty())
     }
 
-    /// Whether nothing is there that is not wanted.
+    /// Returns whether only wanted details are present.
     pub fn has_only(&self, wanted: Wanted) -> bool {
         !wanted.is_nothing()
             && (wanted.bodies || self.body_sums.is_empty())
             && (wanted.received || self.received.is_empty())
     }
 
-    /// Forgets what is not wanted.
+    /// Drops the details that are not wanted.
     pub fn keep(&mut self, wanted: Wanted) {
         if !wanted.bodies {
             self.body_sums = Vec::new();
@@ -88,7 +87,7 @@ impl Details {
         }
     }
 
-    /// Bytes of memory it takes.
+    /// Returns its memory use in bytes.
     pub fn memory_bytes(&self) -> usize {
         let bodies = self.body_sums.capacity() * size_of::<u32>();
         size_of::<Self>()
@@ -98,12 +97,12 @@ impl Details {
             + self.looks.memory_bytes()
     }
 
-    /// Bytes of the bodies of `from..=to`.
+    /// Returns the bytes of the bodies of `from..=to`.
     pub fn body_bytes(&self, from: u32, to: u32) -> u64 {
         u64::from(self.sum_through(to) - from.checked_sub(1).map_or(0, |before| self.sum_through(before)))
     }
 
-    /// How many messages from `from` on are needed to have `bytes` of bodies.
+    /// Returns how many messages from `from` on are needed to have `bytes` of bodies.
     pub fn messages_of(&self, from: u32, bytes: u64) -> u32 {
         let before = from.checked_sub(1).map_or(0, |before| self.sum_through(before));
         let target = u64::from(before) + bytes;
@@ -112,33 +111,33 @@ impl Details {
         short.saturating_add(1)
     }
 
-    /// When a message expires by itself; `short` says that its time to live is below [`GRACE_MS`].
+    /// Returns when a message expires by its own TTL; `short` means that the TTL is below [`GRACE_MS`].
     #[inline]
     pub(crate) fn deadline(&self, delta: u32) -> Option<Time> {
         self.deadlines.get(delta)
     }
 
-    /// Whether it is known when messages expire by themselves.
+    /// Returns whether per-message expiry times are known.
     pub(crate) fn has_deadlines(&self) -> bool {
         !self.deadlines.is_empty()
     }
 
-    /// Whether any times of single messages are known.
+    /// Returns whether any times of single messages are known.
     pub(crate) fn has_times(&self) -> bool {
         !self.deadlines.is_empty() || !self.received.is_empty()
     }
 
-    /// When to look at which messages.
+    /// Returns the schedule of expiry checks.
     pub(crate) fn looks_mut(&mut self) -> &mut Looks {
         &mut self.looks
     }
 
-    /// When the first of `from..=to` expires by itself: [`crate::chunks::times::NEVER_MS`] when none of them does.
+    /// Returns the earliest per-message expiry time in `from..=to`, or [`crate::chunks::times::NEVER_MS`].
     pub(crate) fn earliest_deadline_ms(&self, from: u32, to: u32) -> u64 {
         self.deadlines.earliest_ms(from, to)
     }
 
-    /// When a message was received, where that is known.
+    /// Returns the time when a message was received, where that is known.
     #[inline]
     pub(crate) fn received_ms(&self, delta: u32) -> Option<u64> {
         self.received.get(delta).map(|time| time.at_ms)

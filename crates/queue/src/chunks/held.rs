@@ -34,7 +34,7 @@ pub enum Residence<L> {
 }
 
 impl<L: Copy> Residence<L> {
-    /// The bytes, where they are in memory.
+    /// Returns the bytes, where they are in memory.
     pub fn chunk(&self) -> Option<&Arc<Chunk>> {
         match self {
             Self::Memory(chunk) | Self::Both(chunk, _) => Some(chunk),
@@ -42,7 +42,7 @@ impl<L: Copy> Residence<L> {
         }
     }
 
-    /// The place in a segment, where there is one.
+    /// Returns the place in a segment, where there is one.
     pub fn location(&self) -> Option<L> {
         match self {
             Self::Memory(_) => None,
@@ -50,7 +50,7 @@ impl<L: Copy> Residence<L> {
         }
     }
 
-    /// Bytes of the chunk's records, where `bytes_of` tells a place's size.
+    /// Returns the bytes of the chunk's records, where `bytes_of` returns a block's size.
     pub fn record_bytes(&self, bytes_of: impl Fn(L) -> usize) -> usize {
         match self {
             Self::Memory(chunk) | Self::Both(chunk, _) => chunk.bytes().len(),
@@ -58,7 +58,7 @@ impl<L: Copy> Residence<L> {
         }
     }
 
-    /// Bytes of memory the chunk takes.
+    /// Returns the bytes of memory the chunk takes.
     pub fn memory_bytes(&self) -> usize {
         self.chunk().map_or(0, |chunk| chunk.memory_bytes())
     }
@@ -71,7 +71,7 @@ pub struct Held<L> {
     pub first_seq: Seq,
     /// How many sequence numbers it covers, settled ones included.
     pub span: u32,
-    /// Messages from the start that are all settled.
+    /// Length of the leading run of settled messages.
     pub prefix: u32,
     /// Messages that are not settled.
     pub live: u32,
@@ -89,26 +89,26 @@ pub struct Held<L> {
     pub received: Received,
     /// Whether a message in it may have a time to live of its own.
     pub expires: bool,
-    /// Who published how much of it.
+    /// The bytes that each user published.
     pub shares: Shares,
-    /// Whether it is to be known of each message when it was received.
+    /// Whether each message's time of arrival is wanted.
     pub(crate) wants_received: bool,
-    /// When it must be looked at, because messages may have expired; in milliseconds since the Unix epoch.
+    /// When the chunk must be checked for expired messages, in milliseconds since the Unix epoch.
     pub(crate) due_ms: u64,
 }
 
 impl<L: Copy> Held<L> {
-    /// The sequence number after its last.
+    /// Returns the sequence number after its last.
     pub fn end_seq(&self) -> Seq {
         self.first_seq + Seq::from(self.span)
     }
 
-    /// Whether the message of that delta is settled.
+    /// Returns whether the message of that delta is settled.
     pub fn is_settled(&self, delta: u32) -> bool {
         delta < self.prefix || self.settled.as_ref().is_some_and(|bits| bits.get(delta))
     }
 
-    /// The first run of messages at or after `from` that are not settled: deltas, inclusive.
+    /// Returns the first run of messages at or after `from` that are not settled: deltas, inclusive.
     pub fn next_live(&self, from: u32) -> Option<(u32, u32)> {
         let first = from.max(self.prefix);
         let Some(bits) = &self.settled else { return (first < self.span).then(|| (first, self.span - 1)) };
@@ -116,7 +116,7 @@ impl<L: Copy> Held<L> {
         Some((first, bits.next_set(first).unwrap_or(self.span) - 1))
     }
 
-    /// The runs of messages that are not settled, in order: deltas, inclusive.
+    /// Returns the runs of messages that are not settled, in order: deltas, inclusive.
     pub(crate) fn live_runs(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
         let mut next = 0;
         std::iter::from_fn(move || {
@@ -126,12 +126,12 @@ impl<L: Copy> Held<L> {
         })
     }
 
-    /// Whether any message after the prefix is settled.
+    /// Returns whether any message after the prefix is settled.
     pub fn has_holes(&self) -> bool {
         self.settled.is_some()
     }
 
-    /// Every settled message, prefix and those that leave included; none when there are none.
+    /// Returns all settled messages, including the prefix and leaving messages; `None` if there are none.
     pub fn settled_bitmap(&self) -> Option<SeqBitmap> {
         let mut bits = match &self.settled {
             Some(bits) => (**bits).clone(),
@@ -142,7 +142,7 @@ impl<L: Copy> Held<L> {
         Some(bits)
     }
 
-    /// A chunk as a push makes it, none of whose messages is settled.
+    /// Creates a newly pushed chunk without settled messages.
     pub fn new(first_seq: Seq, chunk: Arc<Chunk>, persistence: Persistence, lsn: Lsn) -> Self {
         let (received, expires) = (chunk.received(), chunk.flags() & FLAG_EXPIRES != 0);
         let (shares, count) = (chunk.shares().clone(), chunk.count());
@@ -156,20 +156,19 @@ impl<L: Copy> Held<L> {
         }
     }
 
-    /// The same chunk, whose messages were received then; `expires` says that one may have a time to live of its own.
+    /// Sets the times of arrival; `expires` means that a message may have its own TTL.
     #[must_use]
     pub fn with_times(self, received: Received, expires: bool) -> Self {
         Self { received, expires, ..self }
     }
 
-    /// The same chunk, whose messages were published by these.
+    /// Sets the publishers' shares.
     #[must_use]
     pub fn with_shares(self, shares: Shares) -> Self {
         Self { shares, ..self }
     }
 
-    /// A chunk as a restart finds it. Nothing is known of when its messages were received, and by whom they were
-    /// published.
+    /// Creates a recovered chunk, whose times of arrival and publishers are unknown.
     pub fn recovered(first_seq: Seq, span: u32, settled: Option<SeqBitmap>, residence: Residence<L>) -> Self {
         let mut held = Self {
             first_seq,
@@ -191,13 +190,13 @@ impl<L: Copy> Held<L> {
         held
     }
 
-    /// When the first of `from..=to` (deltas) may expire, in a queue with that time to live.
+    /// Returns the time when the first of `from..=to` (deltas) may expire, in a queue with that time to live.
     pub(crate) fn first_due_ms(&self, from: u32, to: u32, ttl_ms: Option<u64>) -> u64 {
         let own_ms = self.details.as_ref().map_or(NEVER_MS, |own| own.earliest_deadline_ms(from, to));
         due_by_ttl_ms(self.received, ttl_ms).min(own_ms)
     }
 
-    /// The details that are wanted of its messages; `bodies` where the queue asks for sizes.
+    /// Returns the details that are wanted of its messages; `bodies` where the queue asks for sizes.
     pub(crate) fn wanted(&self, bodies: bool) -> Wanted {
         Wanted { bodies, deadlines: self.expires, received: self.wants_received }
     }
@@ -206,7 +205,7 @@ impl<L: Copy> Held<L> {
         !wanted.is_nothing() && !self.details.as_ref().is_some_and(|details| details.has(wanted))
     }
 
-    /// Settles `from..=to` (deltas) and says how many of them were not settled before.
+    /// Settles `from..=to` (deltas). Returns how many messages were newly settled.
     pub(crate) fn settle(&mut self, from: u32, to: u32) -> u32 {
         let before = self.live;
         if from <= self.prefix {
@@ -232,7 +231,7 @@ impl<L: Copy> Held<L> {
         before - self.live
     }
 
-    /// Lets the prefix run over settled bits that it has reached.
+    /// Extends the prefix over the settled bits that follow it.
     fn absorb_bits(&mut self) {
         if let Some(bits) = &self.settled {
             while self.prefix < self.span && bits.get(self.prefix) {
@@ -245,7 +244,7 @@ impl<L: Copy> Held<L> {
     }
 }
 
-/// When the first of some messages expires by the queue's time to live.
+/// Returns the time when the first of some messages expires by the queue's time to live.
 #[inline]
 pub(crate) fn due_by_ttl_ms(received: Received, ttl_ms: Option<u64>) -> u64 {
     ttl_ms.map_or(NEVER_MS, |ttl_ms| received.first_ms.saturating_add(ttl_ms))

@@ -1,31 +1,31 @@
-//! When each part of a chunk must be looked at, because messages in it may have expired.
+//! When each part of a chunk must be checked for expired messages.
 //!
-//! Messages with times of their own expire one by one, and a chunk may have thousands of them. Looking at all of it
-//! each time would cost as much as the square of that; so only those parts are looked at in which something is due.
+//! Messages with their own TTL expire one by one, and a chunk may have thousands of them. Scanning the whole chunk each
+//! time would take quadratic time, so only the parts in which a message is due are scanned.
 
 use crate::chunks::times::NEVER_MS;
 
 /// Messages of a part.
 const PART: u32 = 64;
 
-/// At first every part must be looked at.
+/// The next check of each part. Initially every part is due.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Looks(Vec<u64>);
 
 impl Looks {
-    /// Those of a chunk that covers `span` numbers, as far as they were known for it.
+    /// Returns the schedule for a chunk that covers `span` numbers, reusing the times known for it.
     pub(crate) fn of(self, span: u32) -> Self {
         let parts = span.div_ceil(PART) as usize;
         if self.0.len() == parts { self } else { Self(vec![0; parts]) }
     }
 
-    /// Bytes of memory it takes.
+    /// Returns its memory use in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.0.capacity() * size_of::<u64>()
     }
 
-    /// Looks at the parts in which something may be due: calls `look` with the first and the last delta of each, and
-    /// keeps what it says of when to look again. When the first of all parts must be looked at next.
+    /// Calls `look` with the first and last delta of each part that is due, and stores the returned time as that part's
+    /// next check. Returns the earliest next check of all parts.
     pub(crate) fn look(&mut self, span: u32, now_ms: u64, mut look: impl FnMut(u32, u32) -> u64) -> u64 {
         let mut next_ms = NEVER_MS;
         for (part, due_ms) in (0..).zip(&mut self.0) {
@@ -38,7 +38,7 @@ impl Looks {
         next_ms
     }
 
-    /// Something among `from..=to` may be due at that time.
+    /// Records that a message in `from..=to` may be due at this time.
     pub(crate) fn note(&mut self, from: u32, to: u32, at_ms: u64) {
         let parts = self.0.get_mut((from / PART) as usize..).unwrap_or_default();
         for due_ms in parts.iter_mut().take((to / PART - from / PART) as usize + 1) {
@@ -52,7 +52,7 @@ mod tests {
     use crate::chunks::looks::*;
 
     #[test]
-    fn only_parts_in_which_something_is_due_are_looked_at() {
+    fn only_due_parts_are_checked() {
         let span = 2 * PART + 10;
         let mut looks = Looks::default().of(span);
         let mut seen = Vec::new();

@@ -1,7 +1,7 @@
 //! The chunks a queue holds, in order, and which of their messages are settled.
 //!
-//! A message that *leaves* for another queue is settled for everyone who looks at its chunk, and yet kept: until it has
-//! arrived there it is not settled on disk, and its chunk stays. [`Chunks::leave`] and [`Chunks::left`].
+//! A message that *leaves* for another queue appears settled in its chunk, but is retained: until it has arrived, it is
+//! not settled on disk and its chunk stays. See [`Chunks::leave`] and [`Chunks::left`].
 
 pub mod details;
 pub(crate) mod held;
@@ -30,7 +30,7 @@ pub struct Settled {
 }
 
 impl Settled {
-    /// Counts what another range changed.
+    /// Adds the result of another range.
     pub(crate) fn add(&mut self, other: Self) {
         self.count += other.count;
         self.persistent |= other.persistent;
@@ -44,17 +44,17 @@ pub struct Chunks<L> {
     memory_bytes: usize,
     /// The chunks ahead of the cursor, as far as they were counted.
     ahead: Ahead,
-    /// The first numbers of the chunks that are in memory, while some are not: what is to leave memory is found among
-    /// them however long a backlog lies on disk.
+    /// The first numbers of the chunks in memory, while some chunks are on disk only. Paging out finds its candidates
+    /// here, however long the backlog on disk is.
     resident: Option<BTreeSet<Seq>>,
-    /// Whether sizes of bodies are to be known.
+    /// Whether body sizes are wanted.
     wants_bodies: bool,
-    /// Chunks of which something is to be known that is not.
+    /// The number of chunks that lack wanted details.
     unsurveyed: usize,
     details_bytes: usize,
-    /// The chunks that must be looked at some time, because messages may expire: when, and which.
+    /// The chunks to check for expired messages: time and first number.
     due: BTreeSet<(u64, Seq)>,
-    /// Messages that count as settled and are not: they are on their way to another queue.
+    /// Messages that only appear settled, because they are being moved to another queue.
     leaving: SeqRanges,
     /// Bytes of their bodies, as far as they are known.
     leaving_bytes: u64,
@@ -64,7 +64,7 @@ pub struct Chunks<L> {
 #[derive(Clone, Copy, Debug, Default)]
 struct Ahead {
     from: Seq,
-    /// Bytes of memory they take.
+    /// Their memory use in bytes.
     memory_bytes: usize,
 }
 
@@ -85,20 +85,20 @@ impl<L> Default for Chunks<L> {
     }
 }
 
-/// Descriptors for which memory is allocated at least.
+/// Minimum number of descriptors allocated at once.
 const GROW_MIN: usize = 4;
 
 /// Descriptors whose memory is never freed while others are left.
 const KEPT_MAX: usize = 64;
 
 impl<L: Copy> Chunks<L> {
-    /// Bytes of memory taken by chunks that are in memory.
+    /// Returns the bytes of memory taken by chunks that are in memory.
     pub fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
 
-    /// Bytes of memory taken by chunks that end after `cursor`, which never goes back. Costs as much as the cursor has
-    /// moved on.
+    /// Returns the bytes of memory taken by chunks that end after `cursor`, which never moves back. The cost is
+    /// proportional to the cursor's progress.
     pub fn bytes_ahead(&mut self, cursor: Seq) -> usize {
         let mut index = self.held.partition_point(|held| held.first_seq < self.ahead.from);
         while let Some(held) = self.held.get(index).filter(|held| held.end_seq() <= cursor) {
@@ -109,7 +109,7 @@ impl<L: Copy> Chunks<L> {
         self.ahead.memory_bytes
     }
 
-    /// The chunks that are in memory, in order, with their indices.
+    /// Returns the chunks that are in memory, in order, with their indices.
     pub fn resident(&self) -> impl Iterator<Item = (usize, &Held<L>)> {
         let mut seqs = self.resident.as_ref().map(|seqs| seqs.iter());
         let mut next = 0;
@@ -125,70 +125,69 @@ impl<L: Copy> Chunks<L> {
         })
     }
 
-    /// Whether some chunks are on disk only.
+    /// Returns whether some chunks are on disk only.
     pub(crate) fn any_stored(&self) -> bool {
         self.resident.is_some()
     }
 
-    /// Bytes of memory taken by what is known of each chunk, wherever its bytes are: this is what a backlog on disk
-    /// costs, with what is kept of each message where that is needed. Bitmaps of chunks with holes, a bit per message,
-    /// are left out.
+    /// Returns the bytes of memory taken by chunk descriptors and per-message details, which is the cost of a backlog
+    /// on disk. Excludes the bitmaps of chunks with holes (one bit per message).
     pub fn descriptor_bytes(&self) -> usize {
         self.held.capacity() * size_of::<Held<L>>() + self.details_bytes + self.leaving.memory_bytes()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no chunks.
     pub fn is_empty(&self) -> bool {
         self.held.is_empty()
     }
 
-    /// How many chunks there are.
+    /// Returns how many chunks there are.
     pub fn len(&self) -> usize {
         self.held.len()
     }
 
-    /// All chunks in order.
+    /// Returns all chunks in order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Held<L>> {
         self.held.iter()
     }
 
-    /// The chunk at an index.
+    /// Returns the chunk at an index.
     pub fn get(&self, index: usize) -> Option<&Held<L>> {
         self.held.get(index)
     }
 
-    /// How many there are of which something is to be known that is not.
+    /// Returns the number of chunks that lack wanted details.
     pub fn unsurveyed(&self) -> usize {
         self.unsurveyed
     }
 
-    /// The details of a chunk that are wanted and not known, if there are any.
+    /// Returns the wanted details that a chunk lacks, if any.
     pub fn lacking(&self, held: &Held<L>) -> Option<Wanted> {
         let wanted = held.wanted(self.wants_bodies);
         held.lacks(wanted).then_some(wanted)
     }
 
-    /// Whether sizes of bodies are to be known.
+    /// Returns whether body sizes are wanted.
     #[inline]
     pub(crate) fn wants_bodies(&self) -> bool {
         self.wants_bodies
     }
 
-    /// Says whether sizes of bodies are to be known.
+    /// Sets whether body sizes are wanted.
     pub fn want_bodies(&mut self, wants_bodies: bool) {
         self.wants_bodies = wants_bodies;
         self.unsurveyed = self.held.iter().filter(|held| held.lacks(held.wanted(wants_bodies))).count();
         self.leaving_bytes = self.leaving_bytes_within(0, Seq::MAX);
     }
 
-    /// A chunk's messages survive a restart from now on.
+    /// Marks a chunk's messages as persistent.
     pub fn set_persistent(&mut self, index: usize) {
         if let Some(held) = self.held.get_mut(index) {
             held.persistence = Persistence::Persistent;
         }
     }
 
-    /// Says whether it is to be known of a chunk's messages when each was received.
+    /// Sets whether the time of arrival of each message in a chunk is wanted.
     pub fn want_received(&mut self, index: usize, wants_received: bool) {
         let wants_bodies = self.wants_bodies;
         let Some(held) = self.held.get_mut(index) else { return };
@@ -210,7 +209,7 @@ impl<L: Copy> Chunks<L> {
         self.leaving_bytes = self.leaving_bytes - leaving_bytes + self.leaving_bytes_of(index);
     }
 
-    /// Takes what is known of when to look at a chunk's messages, where times of single ones are.
+    /// Takes a chunk's schedule of expiry checks, if it has per-message times.
     pub(crate) fn take_looks(&mut self, index: usize) -> Option<Looks> {
         let details = self.held.get_mut(index)?.details.as_deref_mut().filter(|own| own.has_times())?;
         let looks = std::mem::take(details.looks_mut());
@@ -218,7 +217,7 @@ impl<L: Copy> Chunks<L> {
         Some(looks)
     }
 
-    /// Keeps it.
+    /// Stores a chunk's schedule of expiry checks.
     pub(crate) fn set_looks(&mut self, index: usize, looks: Looks) {
         if let Some(details) = self.held.get_mut(index).and_then(|held| held.details.as_deref_mut()) {
             self.details_bytes += looks.memory_bytes();
@@ -226,7 +225,7 @@ impl<L: Copy> Chunks<L> {
         }
     }
 
-    /// Forgets what is known of a chunk's messages and is not wanted.
+    /// Drops a chunk's details that are not wanted.
     pub fn trim_details(&mut self, index: usize) {
         let wants_bodies = self.wants_bodies;
         let Some(held) = self.held.get_mut(index) else { return };
@@ -238,20 +237,20 @@ impl<L: Copy> Chunks<L> {
         self.details_bytes += bytes_of(held.details.as_deref());
     }
 
-    /// Changes what is known of when a chunk's messages were received.
+    /// Sets the times of arrival of a chunk.
     pub fn set_received(&mut self, index: usize, received: Received) {
         if let Some(held) = self.held.get_mut(index) {
             held.received = received;
         }
     }
 
-    /// When the first chunk must be looked at, because messages may have expired: [`NEVER_MS`] when none must.
+    /// Returns the time of the next expiry check of any chunk, or [`NEVER_MS`].
     #[inline]
     pub fn next_due_ms(&self) -> u64 {
         self.due.first().map_or(NEVER_MS, |&(due_ms, _)| due_ms)
     }
 
-    /// The chunk that had to be looked at first, if that was at or before `now_ms`; it is not noted any more.
+    /// Removes the earliest expiry check from the schedule and returns its chunk, if it is due at `now_ms`.
     pub fn pop_due(&mut self, now_ms: u64) -> Option<usize> {
         let &(due_ms, first_seq) = self.due.first().filter(|&&(due_ms, _)| due_ms <= now_ms)?;
         self.due.remove(&(due_ms, first_seq));
@@ -260,14 +259,14 @@ impl<L: Copy> Chunks<L> {
         Some(index)
     }
 
-    /// Notes when a chunk must be looked at, at the latest.
+    /// Schedules a chunk's expiry check for this time at the latest.
     pub fn note_due(&mut self, index: usize, due_ms: u64) {
         if self.held.get(index).is_some_and(|held| due_ms < held.due_ms) {
             self.set_due(index, due_ms);
         }
     }
 
-    /// Changes when a chunk must be looked at.
+    /// Reschedules a chunk's expiry check.
     pub fn set_due(&mut self, index: usize, due_ms: u64) {
         let Some(held) = self.held.get_mut(index) else { return };
         if held.due_ms != NEVER_MS {
@@ -290,13 +289,13 @@ impl<L: Copy> Chunks<L> {
             self.due.insert((held.due_ms, held.first_seq));
         }
         if self.held.len() == self.held.capacity() {
-            // Not doubled: a backlog's descriptors are the one thing here that is large when it is.
+            // Grows by less than doubling: descriptors are the only memory that scales with a long backlog.
             self.held.reserve_exact((self.held.len() / 8).max(GROW_MIN));
         }
         self.held.push_back(held);
     }
 
-    /// Index of the first chunk that ends after `seq`.
+    /// Returns the index of the first chunk that ends after `seq`.
     pub fn index_at_or_after(&self, seq: Seq) -> usize {
         match self.held.front() {
             Some(front) if seq < front.end_seq() => 0,
@@ -304,19 +303,19 @@ impl<L: Copy> Chunks<L> {
         }
     }
 
-    /// Index of the chunk that starts at exactly `first_seq`.
+    /// Returns the index of the chunk that starts at exactly `first_seq`.
     pub fn index_of(&self, first_seq: Seq) -> Option<usize> {
         let index = self.held.partition_point(|held| held.first_seq < first_seq);
         (self.held.get(index)?.first_seq == first_seq).then_some(index)
     }
 
-    /// The chunks that cover any of `first..=last`, in order.
+    /// Returns the chunks that cover any of `first..=last`, in order.
     pub(crate) fn covering(&self, first: Seq, last: Seq) -> impl Iterator<Item = &Held<L>> {
         let from = self.held.range(self.index_at_or_after(first)..);
         from.take_while(move |held| held.first_seq <= last)
     }
 
-    /// Those of `first..=last` that are not settled, as ranges in order; what is in two chunks is apart.
+    /// Returns the unsettled messages in `first..=last` as ordered ranges, split at chunk boundaries.
     pub(crate) fn live_within(&self, first: Seq, last: Seq) -> impl Iterator<Item = (Seq, Seq)> + '_ {
         self.covering(first, last).flat_map(move |held| {
             let mut next = first.saturating_sub(held.first_seq) as u32;
@@ -353,7 +352,7 @@ impl<L: Copy> Chunks<L> {
         outcome
     }
 
-    /// Every message below is settled for good; none when there are no chunks.
+    /// Returns the number below which every message is permanently settled; `None` without chunks.
     pub fn floor(&self) -> Option<Seq> {
         let first = self.held.front()?;
         let floor = first.first_seq + Seq::from(first.prefix);

@@ -1,4 +1,4 @@
-//! Which of a queue's messages are on their way to another queue, and what they weigh.
+//! Tracks the messages that are being moved to another queue, and their size.
 
 use posthouse_model::chunk::bitmap::SeqBitmap;
 use posthouse_model::ids::Seq;
@@ -7,7 +7,7 @@ use crate::chunks::ranges::SeqRanges;
 use crate::chunks::{Chunks, Held, Persistence, Settled};
 
 impl<L: Copy> Chunks<L> {
-    /// Lets those of `first..=last` leave that are not settled yet; how many.
+    /// Marks the unsettled messages in `first..=last` as leaving. Returns their count.
     pub fn leave(&mut self, first: Seq, last: Seq) -> u64 {
         let before = self.leaving.count();
         let mut index = self.index_at_or_after(first);
@@ -28,7 +28,7 @@ impl<L: Copy> Chunks<L> {
         self.leaving.count() - before
     }
 
-    /// Those of `first..=last` that were leaving have arrived: they are settled, as by [`Self::settle`].
+    /// Settles the leaving messages in `first..=last`, which have arrived, as [`Self::settle`] does.
     pub fn left(&mut self, first: Seq, last: Seq, released: &mut Vec<L>) -> Settled {
         self.leaving_bytes -= self.leaving_bytes_within(first, last);
         let count = self.leaving.take_within(first, last);
@@ -45,17 +45,17 @@ impl<L: Copy> Chunks<L> {
         outcome
     }
 
-    /// Messages that are leaving.
+    /// Returns the messages that are leaving.
     pub fn leaving(&self) -> &SeqRanges {
         &self.leaving
     }
 
-    /// Bytes of their bodies, as far as they are known.
+    /// Returns the bytes of their bodies, as far as they are known.
     pub(crate) fn leaving_bytes(&self) -> u64 {
         self.leaving_bytes
     }
 
-    /// The same of those among `first..=last`, added up.
+    /// Returns the body bytes of the leaving messages in `first..=last`.
     pub(crate) fn leaving_bytes_within(&self, first: Seq, last: Seq) -> u64 {
         if !self.wants_bodies {
             return 0;
@@ -68,7 +68,8 @@ impl<L: Copy> Chunks<L> {
         held.map_or(0, |held| self.leaving_bytes_within(held.first_seq, held.end_seq() - 1))
     }
 
-    /// Bytes of the bodies of `first..=last`, as far as they are known; 0 where the queue has no limit in bytes.
+    /// Returns the bytes of the bodies of `first..=last`, as far as they are known; 0 where the queue has no limit in
+    /// bytes.
     pub(crate) fn body_bytes(&self, first: Seq, last: Seq) -> u64 {
         if !self.wants_bodies {
             return 0;
@@ -83,7 +84,7 @@ impl<L: Copy> Chunks<L> {
         bytes
     }
 
-    /// The messages of a chunk that are settled for good: what a restart must know. None when there are none.
+    /// Returns the permanently settled messages of a chunk, for recovery; `None` if there are none.
     pub fn settled_for_good(&self, held: &Held<L>) -> Option<SeqBitmap> {
         let mut bits = held.settled_bitmap()?;
         for (first, last) in self.leaving.within(held.first_seq, held.end_seq() - 1) {

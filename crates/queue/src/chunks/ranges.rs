@@ -12,28 +12,28 @@ pub struct SeqRanges {
 }
 
 impl SeqRanges {
-    /// How many numbers are in the set.
+    /// Returns how many numbers are in the set.
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// How many ranges it has.
+    /// Returns how many ranges it has.
     pub fn ranges(&self) -> usize {
         self.by_first.len()
     }
 
-    /// Bytes of memory it takes, as far as they grow with it.
+    /// Returns the bytes of memory it takes, as far as they grow with it.
     pub fn memory_bytes(&self) -> usize {
         // Nodes of such a tree are two thirds full on average.
         self.by_first.len() * size_of::<(Seq, Seq)>() * 3 / 2
     }
 
-    /// Whether the set is empty.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The lowest range.
+    /// Returns the lowest range.
     pub fn first(&self) -> Option<(Seq, Seq)> {
         self.by_first.first_key_value().map(|(&first, &last)| (first, last))
     }
@@ -55,7 +55,7 @@ impl SeqRanges {
         self.by_first.insert(first, last);
     }
 
-    /// Takes the lowest `count` numbers of the lowest range away, which has at least as many.
+    /// Removes the first `count` numbers of the lowest range, which must have at least that many.
     pub fn drop_first(&mut self, count: u64) {
         let Some((first, last)) = self.by_first.pop_first() else { return };
         debug_assert!(count <= last - first + 1);
@@ -65,7 +65,7 @@ impl SeqRanges {
         }
     }
 
-    /// Removes what lies in `first..=last` and says how many numbers that was.
+    /// Removes the numbers in `first..=last` and returns their count.
     pub fn take_within(&mut self, first: Seq, last: Seq) -> u64 {
         let before = self.count;
         // Below `first` there is at most one that reaches into it.
@@ -82,7 +82,7 @@ impl SeqRanges {
         before - self.count
     }
 
-    /// The parts that lie in `first..=last`, in order.
+    /// Returns the parts that lie in `first..=last`, in order.
     pub fn within(&self, first: Seq, last: Seq) -> impl Iterator<Item = (Seq, Seq)> + '_ {
         let start = self.by_first.range(..first).next_back().map_or(first, |(&f, _)| f);
         let touched =
@@ -90,12 +90,12 @@ impl SeqRanges {
         touched.map(move |(&f, &l)| (f.max(first), l.min(last)))
     }
 
-    /// Whether any of `first..=last` is in the set.
+    /// Returns whether any of `first..=last` is in the set.
     pub fn touches(&self, first: Seq, last: Seq) -> bool {
         !self.is_empty() && self.within(first, last).next().is_some()
     }
 
-    /// All ranges in order.
+    /// Returns all ranges in order.
     pub fn iter(&self) -> impl Iterator<Item = (Seq, Seq)> + '_ {
         self.by_first.iter().map(|(&first, &last)| (first, last))
     }

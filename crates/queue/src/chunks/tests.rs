@@ -43,7 +43,7 @@ fn holes_are_absorbed_when_the_prefix_reaches_them() {
 }
 
 #[test]
-fn dead_chunks_leave_and_free_their_memory() {
+fn dead_chunks_are_removed_and_free_their_memory() {
     let mut chunks = chunks();
     let one = chunks.memory_bytes() / 3;
     assert_eq!(chunks.settle(0, 31, &mut Vec::new()).count, 12);

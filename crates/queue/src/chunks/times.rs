@@ -6,12 +6,12 @@
 //! all ones                                     none
 //! ```
 //!
-//! The bit `short` is the user's. Numbers are in the order of the times they stand for.
+//! The meaning of the bit `short` is up to the caller. Encoded values sort like their times.
 
 /// No time at all, in milliseconds since the Unix epoch.
 pub const NEVER_MS: u64 = u64::MAX;
 
-/// How long a message is spared, from when it was received, for a consumer that is about to take.
+/// Grace period after arrival in which a message does not expire while a consumer is about to take it.
 pub const GRACE_MS: u64 = 100;
 
 const NONE: u32 = u32::MAX;
@@ -19,7 +19,7 @@ const FAR: u32 = 1 << 31;
 const NEAR_MS_MAX: u64 = (1 << 30) - 1;
 const FAR_UNIT_MS: u64 = 256;
 
-/// How much earlier than the earliest time the base is, so that not every earlier one moves it.
+/// Distance of the base from the earliest time, so that slightly earlier times do not move the base.
 const SLACK_MS: u64 = 3_600_000;
 
 /// The times of messages that are numbered from 0 on.
@@ -44,17 +44,17 @@ pub(crate) struct Time {
 }
 
 impl Times {
-    /// How many messages it covers.
+    /// Returns how many messages it covers.
     pub(crate) fn len(&self) -> usize {
         self.after.len()
     }
 
-    /// Whether it covers none.
+    /// Returns whether it covers none.
     pub(crate) fn is_empty(&self) -> bool {
         self.after.is_empty()
     }
 
-    /// Bytes of memory it takes.
+    /// Returns its memory use in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.after.capacity() * size_of::<u32>()
     }
@@ -79,13 +79,13 @@ impl Times {
         self.after.push(encode(at_ms - self.base_ms, short));
     }
 
-    /// A message's time, if it has one.
+    /// Returns a message's time, if it has one.
     #[inline]
     pub(crate) fn get(&self, number: u32) -> Option<Time> {
         self.decode(*self.after.get(number as usize)?)
     }
 
-    /// The earliest of `from..=to`; [`NEVER_MS`] when none of them has one.
+    /// Returns the earliest of `from..=to`; [`NEVER_MS`] when none of them has one.
     pub(crate) fn earliest_ms(&self, from: u32, to: u32) -> u64 {
         let end = self.after.len().min(to as usize + 1);
         let earliest = self.after.get(from as usize..end).and_then(|part| part.iter().min());
@@ -103,7 +103,7 @@ impl Times {
         }
     }
 
-    /// Lets the base be earlier: it is the first time, or the clock was set back.
+    /// Moves the base to an earlier time: for the first entry, or after the clock was set back.
     #[cold]
     fn rebase(&mut self, base_ms: u64) {
         let times: Vec<Option<Time>> = self.after.iter().map(|&code| self.decode(code)).collect();

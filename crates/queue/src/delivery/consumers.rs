@@ -1,10 +1,10 @@
-//! A queue's consumers: who is next, who waits, who may not take now.
+//! A queue's consumers: their order, and which of them are parked, running or blocked.
 //!
-//! Consumers pull. A consumer that finds nothing *parks*; a push wakes parked consumers of the highest priority
-//! that can take, in the order in which they parked, which is what makes single messages go round. A consumer
-//! without credit, or whose socket does not drain, is *blocked* and leaves its turn to lower priorities.
+//! Consumers pull. A consumer that finds nothing *parks*; a push wakes parked consumers of the highest priority that
+//! can take, in the order in which they parked, so that single messages are distributed round-robin. A consumer without
+//! credit, or whose socket does not drain, is *blocked* and leaves its turn to lower priorities.
 //!
-//! With a [single active consumer](crate::delivery::single_active) all others are as if they were not there.
+//! With a [single active consumer](crate::delivery::single_active), all other consumers are ignored.
 
 use std::collections::VecDeque;
 
@@ -50,7 +50,7 @@ struct Level {
 #[derive(Clone, Debug)]
 pub struct Consumers<W> {
     consumers: DenseMap<ConsumerId, Consumer<W>>,
-    /// By descending priority. Standings are counted of those who may take: [`Self::may_take`].
+    /// By descending priority. Only consumers for which [`Self::may_take`] is true are counted.
     levels: Vec<Level>,
     /// Set where one consumer at a time may take.
     pub(crate) single: Option<Box<SingleActive>>,
@@ -63,28 +63,28 @@ impl<W> Default for Consumers<W> {
 }
 
 impl<W: Clone> Consumers<W> {
-    /// How many there are.
+    /// Returns the number of consumers.
     pub fn len(&self) -> usize {
         self.consumers.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no consumers.
     pub fn is_empty(&self) -> bool {
         self.consumers.is_empty()
     }
 
-    /// Whether one of them has exclusive use.
+    /// Returns whether a consumer has exclusive use.
     pub fn has_exclusive(&self) -> bool {
-        // Then there is nobody else.
+        // An exclusive consumer is the only one.
         self.len() == 1 && self.consumers.values().any(|c| c.exclusive)
     }
 
-    /// All consumers, in no particular order.
+    /// Returns all consumers, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = (ConsumerId, &Consumer<W>)> {
         self.consumers.iter().map(|(&id, c)| (id, c))
     }
 
-    /// How to wake a consumer.
+    /// Returns a consumer's waker.
     pub(crate) fn waker(&self, id: ConsumerId) -> Option<&W> {
         self.consumers.get(&id).map(|consumer| &consumer.waker)
     }
@@ -95,7 +95,7 @@ impl<W: Clone> Consumers<W> {
         match self.levels.binary_search_by(|level| priority.cmp(&level.priority)) {
             Ok(at) => self.levels[at].members += 1,
             Err(at) => {
-                // Nearly always there is one.
+                // Nearly always there is only one level.
                 self.levels.reserve_exact(1);
                 self.levels.insert(at, Level { priority, parked: VecDeque::new(), running: 0, members: 1 });
             }
@@ -103,7 +103,7 @@ impl<W: Clone> Consumers<W> {
         self.choose_active();
     }
 
-    /// Removes a consumer; whether it was there.
+    /// Removes a consumer. Returns whether it existed.
     pub fn remove(&mut self, id: ConsumerId) -> bool {
         self.set(id, Standing::Blocked);
         let Some(consumer) = self.consumers.remove(&id) else { return false };
@@ -117,7 +117,7 @@ impl<W: Clone> Consumers<W> {
         true
     }
 
-    /// Changes what a consumer is doing. Parking puts it last in line.
+    /// Changes a consumer's standing. Parking puts it last in line.
     pub fn set(&mut self, id: ConsumerId, standing: Standing) {
         let Some(consumer) = self.consumers.get_mut(&id) else { return };
         let before = std::mem::replace(&mut consumer.standing, standing);
@@ -128,7 +128,7 @@ impl<W: Clone> Consumers<W> {
         }
     }
 
-    /// A consumer's standing and priority.
+    /// Returns a consumer's standing and priority.
     pub(crate) fn standing(&self, id: ConsumerId) -> Option<(i64, Standing)> {
         self.consumers.get(&id).map(|consumer| (consumer.priority, consumer.standing))
     }
@@ -143,7 +143,7 @@ impl<W: Clone> Consumers<W> {
         }
     }
 
-    /// The opposite of [`Self::count`].
+    /// Undoes [`Self::count`].
     pub(crate) fn uncount(&mut self, id: ConsumerId, priority: i64, standing: Standing) {
         let Some(at) = self.level_index(priority) else { return };
         match standing {
@@ -153,13 +153,13 @@ impl<W: Clone> Consumers<W> {
         }
     }
 
-    /// One consumer is to take whatever its standing was; how to wake it.
+    /// Marks a consumer as running, whatever its standing was, and returns its waker.
     pub fn run(&mut self, id: ConsumerId) -> Option<W> {
         self.set(id, Standing::Running);
         self.consumers.get(&id).map(|consumer| consumer.waker.clone())
     }
 
-    /// How many consumers share the messages with this one, itself included; 0 when it must leave them to a
+    /// Returns how many consumers share the messages with this one, itself included; 0 when it must leave them to a
     /// consumer of higher priority.
     pub fn sharers(&self, id: ConsumerId) -> usize {
         let Some(consumer) = self.consumers.get(&id) else { return 0 };
@@ -178,7 +178,7 @@ impl<W: Clone> Consumers<W> {
         0
     }
 
-    /// Whether any consumer could take messages now.
+    /// Returns whether any consumer could take messages now.
     pub fn any_active(&self) -> bool {
         self.levels.iter().any(|level| level.running > 0 || !level.parked.is_empty())
     }
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn single_messages_go_round() {
+    fn single_messages_are_distributed_round_robin() {
         let mut consumers = parked(&[0, 0]);
         assert_eq!(woken(&mut consumers, 1), [0]);
         consumers.set(0, Standing::Parked);
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn removing_everyone_leaves_nothing() {
+    fn removing_all_consumers_leaves_no_state() {
         let mut consumers = parked(&[1, 1, 2]);
         for id in 0..3 {
             assert!(consumers.remove(id));

@@ -7,8 +7,8 @@ use crate::backlog::Backlog;
 use crate::queue::Queue;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Makes those of `first..=last` unacknowledged that are ready, and appends them to `claimed`. None in a queue with
-    /// message groups, which are with consumers and not with clients.
+    /// Marks the ready messages in `first..=last` as unacknowledged, and appends them to `claimed`. Does nothing in a
+    /// queue with message groups, which are owned by consumers and not by clients.
     pub fn mark_delivered(&mut self, first: Seq, last: Seq, claimed: &mut Vec<(Seq, Seq)>) {
         if self.is_following() {
             return;
@@ -53,7 +53,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn claimed_messages_are_delivered_to_nobody_until_they_return(
+        fn claimed_messages_are_not_delivered_until_requeued(
             chunks in prop::collection::vec(1..5u32, 1..5),
             settled in prop::collection::btree_set(0..20u64, 0..5),
             taken in 0..10u32,

@@ -1,4 +1,4 @@
-//! How messages get to consumers, and what becomes of those that come back.
+//! Delivery of messages to consumers, and requeueing.
 
 pub mod consumers;
 pub(crate) mod delays;

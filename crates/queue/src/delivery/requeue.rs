@@ -1,10 +1,10 @@
 //! Requeues messages that were delivered and not settled: they are ready again, now or later, or removed.
 //!
-//! A queue with a delivery limit counts, of each message that came back, how often it was delivered and how many of
-//! these deliveries failed. With a limit of n a message is delivered n + 1 times and removed when the last one fails.
+//! A queue with a delivery limit counts, for each requeued message, how often it was delivered and how many of these
+//! deliveries failed. With a limit of n a message is delivered n + 1 times and removed when the last one fails.
 //!
-//! Consumers are told of failures in the queues that a dead letter comes from, too. They do not count against the
-//! limit: a message that has reached the limit of one queue would be lost by the first failure in the next.
+//! Consumers also see the failures from the queues that a dead letter comes from. These do not count against the limit:
+//! a message that has reached the limit of one queue would be lost by the first failure in the next.
 
 use posthouse_model::ids::{Seq, backlog_of};
 use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
@@ -30,14 +30,14 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.enforce_limits();
     }
 
-    /// Appends to `attempts` what is known of `first..=last`, which are of one priority.
+    /// Appends to `attempts` the delivery attempts of `first..=last`, which are of one priority.
     pub fn note_attempts(&self, first: Seq, last: Seq, attempts: &mut Vec<AttemptRange>) {
         if let Some(backlog) = self.backlog_with(first) {
             attempts.extend(backlog.attempts.within(first, last));
         }
     }
 
-    /// Takes over what was known before a restart, if there is a limit; of messages that are gone nothing.
+    /// Restores delivery attempts after a restart, if the queue has a limit. Skips removed messages.
     pub fn restore_attempts(&mut self, attempts: impl IntoIterator<Item = AttemptRange>) {
         if self.settings().delivery_limit().is_none() {
             return;
@@ -47,8 +47,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// Notes that the messages `first..=last`, which have just entered one backlog, failed so often before they came
-    /// here. Whether the queue counts.
+    /// Records the failures that `first..=last`, which have just entered one backlog, had in other queues. Returns
+    /// whether this queue counts failures.
     pub fn inherit_failures(&mut self, first: Seq, last: Seq, failures: u32) -> bool {
         if self.settings().delivery_limit().is_none() {
             return false;
@@ -109,7 +109,7 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Lets `first..=last`, which were delivered before and are counted as ready, be delivered again.
+    /// Makes `first..=last` available for redelivery; they are already counted as ready.
     fn make_ready(&mut self, first: Seq, last: Seq, common: &mut Common<L>) {
         self.returned.insert(first, last);
         if let Some(groups) = &mut common.groups {
@@ -117,7 +117,7 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Raises the attempts of those of a range that are there: some may have been removed again.
+    /// Raises the attempts of the messages in a range, skipping those that were removed since.
     pub(crate) fn restore_attempts(&mut self, range: AttemptRange) {
         if let Some(tail) = self.tail_first().filter(|tail| range.last >= *tail) {
             self.attempts.raise(AttemptRange { first: range.first.max(tail), ..range });

@@ -25,12 +25,12 @@ pub struct Run {
 }
 
 impl Run {
-    /// The last message's number.
+    /// Returns the last message's number.
     pub fn last_seq(&self) -> Seq {
         self.first_seq + Seq::from(self.count) - 1
     }
 
-    /// The messages and their numbers.
+    /// Returns the messages and their numbers.
     pub fn records(&self) -> impl Iterator<Item = (Seq, Record<'_>)> {
         let mut offset = self.offset;
         (self.first_seq..=self.last_seq()).map_while(move |seq| {
@@ -62,7 +62,7 @@ pub enum TakeEnd {
     NeedsPageIn,
 }
 
-/// Most messages of one turn while several consumers share a queue: enough to pay for the waking.
+/// Maximum messages per turn while several consumers share a queue: enough to amortize the wake-up.
 const TURN_MESSAGES: u64 = 64;
 
 /// Consumers that share a queue take turns: in a round each may take as much as the others.
@@ -75,7 +75,7 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    /// Begins the next turn; how many messages it may take.
+    /// Begins the next turn and returns how many messages it may take.
     pub(crate) fn next_share(&mut self, ready: u64, sharers: usize) -> u32 {
         if self.turns == 0 {
             self.share = ready.div_ceil(sharers as u64).clamp(1, TURN_MESSAGES) as u32;

@@ -1,11 +1,11 @@
 //! One consumer at a time: `x-single-active-consumer`.
 //!
-//! The first consumer of a queue is the active one; the others wait. When it goes, the one that waits longest among
-//! those of the highest priority takes over at once, whatever the former one still has. A consumer of a higher priority
-//! than the active one takes over, too, but not before the active one has settled or returned all it has, and until
-//! then nobody gets anything: so messages are never with two consumers of one handover.
+//! The first consumer of a queue is active; the others wait. When it is removed, the longest-waiting consumer of the
+//! highest priority takes over at once, even if messages are still unacknowledged. A consumer of a higher priority than
+//! the active one also takes over, but only after the active one has settled or requeued all its messages. Until then
+//! nothing is delivered, so the two never hold messages at the same time.
 //!
-//! Consumers are numbered in order of arrival, so the lowest number is who waits longest.
+//! Consumers are numbered in order of arrival, so the lowest number has waited longest.
 
 use posthouse_model::ids::Seq;
 
@@ -28,16 +28,16 @@ pub(crate) struct SingleActive {
 /// Whether a consumer is given messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Activity {
-    /// As all the others are.
+    /// Active, like all other consumers.
     Up,
-    /// As the only one.
+    /// The only active consumer.
     SingleActive,
-    /// Not while another one is active.
+    /// Inactive while another consumer is active.
     Waiting,
 }
 
 impl Activity {
-    /// The name in listings, which is RabbitMQ's `activity_status`.
+    /// Returns the name in listings, which is RabbitMQ's `activity_status`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Up => "up",
@@ -48,17 +48,17 @@ impl Activity {
 }
 
 impl<W: Clone> Consumers<W> {
-    /// Whether one consumer at a time may take.
+    /// Returns whether one consumer at a time may take.
     pub fn is_single_active(&self) -> bool {
         self.single.is_some()
     }
 
-    /// How to wake the one that may take, where that is one at a time.
+    /// Returns the waker of the single active consumer.
     pub fn active_waker(&self) -> Option<&W> {
         self.waker(self.single.as_ref()?.active?)
     }
 
-    /// Whether a consumer is given messages.
+    /// Returns whether a consumer is given messages.
     pub fn activity(&self, id: ConsumerId) -> Activity {
         match &self.single {
             None => Activity::Up,
@@ -67,7 +67,7 @@ impl<W: Clone> Consumers<W> {
         }
     }
 
-    /// Lets one consumer at a time take, or all of them.
+    /// Turns single active consumer on or off.
     pub(crate) fn set_single_active(&mut self, on: bool) {
         if on == self.is_single_active() {
             return;
@@ -83,12 +83,12 @@ impl<W: Clone> Consumers<W> {
         self.choose_active();
     }
 
-    /// Whether a consumer may take as far as the others' priorities allow.
+    /// Returns whether a consumer may take as far as the others' priorities allow.
     pub(crate) fn may_take(&self, id: ConsumerId) -> bool {
         self.single.as_ref().is_none_or(|single| single.active == Some(id) && !single.yielding)
     }
 
-    /// Notes what the active consumer was given.
+    /// Records the messages delivered to the active consumer.
     pub(crate) fn note_taken(&mut self, runs: &[Run]) {
         let Some(single) = &mut self.single else { return };
         for run in runs {
@@ -106,7 +106,7 @@ impl<W: Clone> Consumers<W> {
         }
     }
 
-    /// A consumer is gone.
+    /// Forgets a removed consumer.
     pub(crate) fn forget_active(&mut self, id: ConsumerId) {
         let Some(single) = &mut self.single else { return };
         if single.active == Some(id) {
@@ -150,7 +150,7 @@ impl<W: Clone> Consumers<W> {
         }
     }
 
-    /// Ceases to count a consumer that may take.
+    /// Stops counting a consumer as eligible.
     fn leave(&mut self, id: ConsumerId) {
         if self.may_take(id)
             && let Some((priority, standing)) = self.standing(id)

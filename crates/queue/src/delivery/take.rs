@@ -15,7 +15,7 @@ use crate::queue::Queue;
 
 /// How one attempt to extend the taking ended.
 pub(crate) enum Step {
-    /// On to the next.
+    /// Messages were taken; continue.
     Took,
     /// There is no more.
     Empty,
@@ -27,8 +27,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     /// Takes messages for a consumer, appending to `runs`. With `settle` they are settled at once (a consumer
     /// without acknowledgements), otherwise they are unacknowledged until settled or returned.
     ///
-    /// A consumer that shares the queue takes no more than its share of a round, and is then parked behind the
-    /// others; whom to wake is appended to `wakes`.
+    /// A consumer that shares the queue takes no more than its share of a round, and is then parked behind the others;
+    /// the consumers to wake are appended to `wakes`.
     pub fn take(
         &mut self,
         consumer: ConsumerId,
@@ -148,7 +148,7 @@ impl<L: Copy> Backlog<L> {
         Step::Took
     }
 
-    /// The chunk that the cursor is in, or the next one; the tail is closed for it.
+    /// Returns the chunk that the cursor is in, or the next one; the tail is closed for it.
     #[inline]
     pub(crate) fn index_at_cursor(&mut self) -> Option<usize> {
         let index = self.chunks.index_at_or_after(self.cursor);
@@ -162,8 +162,8 @@ impl<L: Copy> Backlog<L> {
         Some(self.chunks.len() - 1)
     }
 
-    /// Whether nothing is left to take of a chunk from the cursor on, as far as that is known without reading it:
-    /// waiting for it to be read would have no end, because it is not.
+    /// Returns whether a chunk is known to have nothing left to take from the cursor on. Such a chunk is never paged
+    /// in, so a consumer must not wait for it.
     pub(crate) fn is_done_with(&self, held: &Held<L>) -> bool {
         let from = self.cursor.saturating_sub(held.first_seq) as u32;
         held.live == 0 || held.residence.chunk().is_none() && held.next_live(from).is_none()
@@ -222,7 +222,7 @@ impl<L: Copy> Backlog<L> {
         Step::Took
     }
 
-    /// The place of the first message at or after the cursor that is not settled; `None` when the chunk has no
+    /// Returns the place of the first message at or after the cursor that is not settled; `None` when the chunk has no
     /// more.
     pub(crate) fn cursor_place(&self, held: &Held<L>, chunk: &Chunk) -> Option<Place> {
         let mut place = match self.cursor_place {

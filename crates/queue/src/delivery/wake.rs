@@ -3,12 +3,12 @@
 use crate::queue::Queue;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Messages that more than one consumer might take: what consumers are woken for.
+    /// Returns the number of messages that any consumer may take, which decides how many are woken.
     pub(crate) fn open(&self) -> u64 {
         self.ready().saturating_sub(self.common.groups.as_ref().map_or(0, |groups| groups.closed()))
     }
 
-    /// Wakes consumers for what is ready.
+    /// Wakes consumers for the ready messages.
     pub fn wake(&mut self, wakes: &mut Vec<W>) {
         self.wake_owed(wakes);
         let open = self.open();
@@ -17,7 +17,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// The same, and everyone for whom something waits.
+    /// Does the same, and also wakes every owner of a group with waiting messages.
     pub(crate) fn wake_all_waited_for(&mut self, wakes: &mut Vec<W>) {
         let waited_for = self.common.groups.as_ref().map(|groups| groups.waited_for()).unwrap_or_default();
         for consumer in waited_for {
@@ -26,13 +26,13 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.wake(wakes);
     }
 
-    /// Whether messages have become free since the last call, and no consumer was woken for them.
+    /// Returns whether messages have become free since the last call, and no consumer was woken for them.
     pub(crate) fn take_freed(&mut self) -> bool {
         self.common.groups.as_mut().is_some_and(|groups| groups.take_freed())
     }
 
-    /// Wakes consumers that may take because of what was settled, has left or has waited long enough: the one to which
-    /// the active one has yielded, those that may have groups which are free now, or any.
+    /// Wakes consumers after messages were settled, removed or became due: the successor of a yielding active consumer,
+    /// consumers that may take freed groups, or any consumer.
     pub fn wake_after_settling(&mut self, wakes: &mut Vec<W>) {
         let yielded =
             self.consumers.single.as_mut().is_some_and(|single| std::mem::take(&mut single.unwoken));
@@ -48,7 +48,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// Wakes those for whom the taker has passed over messages, and one that may have the groups it left.
+    /// Wakes the owners of the messages that the taker passed over, and one consumer for the groups it left free.
     pub(crate) fn wake_others_of_groups(&mut self, sharers: usize, wakes: &mut Vec<W>) {
         self.wake_owed(wakes);
         if let Some(groups) = self.common.groups.as_ref().filter(|groups| groups.left_to_others()) {

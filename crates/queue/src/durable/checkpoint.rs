@@ -83,7 +83,7 @@ impl<L> QueueState<L> {
 }
 
 impl<L: Copy> DurableQueue<L> {
-    /// The state to which the records are applied that the log has from the checkpoint's position on.
+    /// Returns the state to which the records are applied that the log has from the checkpoint's position on.
     pub fn from_checkpoint(state: QueueState<L>) -> Self {
         let chunks = state.blocks.into_iter().map(|block| {
             let BlockRef { location, first_seq, span, settled, received, expires, shares } = block;
@@ -110,7 +110,7 @@ impl<L: Copy> DurableQueue<L> {
 }
 
 impl<L: Copy, W: Clone> Machine<L, W> {
-    /// The state of the queue `id` for a checkpoint, when the log is on disk up to `durable`.
+    /// Returns the state of the queue `id` for a checkpoint, when the log is on disk up to `durable`.
     pub fn states(&self, id: QueueId, durable: Lsn, now_ms: u64) -> Vec<QueueState<L>> {
         match self {
             Self::Queue(queue) => {
@@ -124,7 +124,8 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// The blocks of a classic queue in those places in segments that are `wanted`; a stream has none but durable ones.
+    /// Returns the blocks of a classic queue in those places in segments that are `wanted`; a stream has none but
+    /// durable ones.
     pub fn blocks(&self, wanted: impl Fn(L) -> bool) -> Vec<BlockRef<L>> {
         let Self::Queue(queue) = self else { return Vec::new() };
         let blocks = queue.backlogs().flat_map(|backlog| {
@@ -144,7 +145,7 @@ fn state_of<L: Copy>(
     let covered = backlog.covered();
     let is_durable =
         |held: &&Held<L>| held.persistence == Persistence::Persistent && held.first_seq < covered;
-    // Growing by itself it would take up to three times as much, and this is what a long backlog adds to a checkpoint.
+    // Growing on demand could take up to three times the memory, which dominates a checkpoint of a long backlog.
     let mut blocks = Vec::with_capacity(backlog.chunks.len());
     blocks.extend(backlog.held().filter(is_durable).filter_map(|held| block(backlog, held)));
     QueueState {
@@ -161,7 +162,7 @@ fn state_of<L: Copy>(
     }
 }
 
-/// The place of a chunk, if it is in a segment file.
+/// Returns the place of a chunk, if it is in a segment file.
 fn block<L: Copy>(backlog: &Backlog<L>, held: &Held<L>) -> Option<BlockRef<L>> {
     Some(BlockRef {
         location: held.residence.location()?,

@@ -64,17 +64,17 @@ impl<L> DurableChunk<L> {
         Self { first_seq, span, source, settled: None, received, expires, shares }
     }
 
-    /// The number of messages that are not removed.
+    /// Returns the number of messages that are not removed.
     pub fn live(&self) -> u32 {
         self.span - self.settled.as_ref().map_or(0, SeqBitmap::count)
     }
 
-    /// The number after the last one it covers.
+    /// Returns the number after the last one it covers.
     pub fn end(&self) -> Seq {
         self.first_seq + Seq::from(self.span)
     }
 
-    /// Bytes of its records, if they are in memory.
+    /// Returns the bytes of its records, if they are in memory.
     pub fn memory_bytes(&self) -> usize {
         match &self.source {
             Source::Memory(records) => records.bytes().len(),
@@ -82,7 +82,7 @@ impl<L> DurableChunk<L> {
         }
     }
 
-    /// The first message that is not removed.
+    /// Returns the first message that is not removed.
     pub(super) fn first_live(&self) -> Option<Seq> {
         let first = self.settled.as_ref().map_or(Some(0), |settled| settled.next_unset(0))?;
         Some(self.first_seq + Seq::from(first))
@@ -159,7 +159,7 @@ impl Growing {
     }
 }
 
-/// The deltas below `span` that no record has.
+/// Returns the deltas below `span` that no record has.
 fn holes_of(records: &Chunk, span: u32) -> SeqBitmap {
     let mut holes = SeqBitmap::new(span);
     let mut next = 0;

@@ -104,7 +104,7 @@ impl<L: Copy> DurableQueue<L> {
         }
     }
 
-    /// Whether no record had a message numbered `first` or above.
+    /// Returns whether no record had a message numbered `first` or above.
     pub fn is_new(&self, first: Seq) -> bool {
         first >= self.entered_below
     }
@@ -216,17 +216,17 @@ impl<L: Copy> DurableQueue<L> {
         self.delivered_below = self.next_seq;
     }
 
-    /// The complete chunks in order; see [`Self::close`].
+    /// Returns the complete chunks in order; see [`Self::close`].
     pub fn chunks(&self) -> impl DoubleEndedIterator<Item = &DurableChunk<L>> {
         self.chunks.iter()
     }
 
-    /// Bytes of records in memory.
+    /// Returns the bytes of records in memory.
     pub fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
 
-    /// The number of the next message.
+    /// Returns the number of the next message.
     pub fn next_seq(&self) -> Seq {
         self.next_seq
     }
@@ -247,12 +247,12 @@ impl<L: Copy> DurableQueue<L> {
         self.covered
     }
 
-    /// The number of messages, after [`Self::close`].
+    /// Returns the number of messages, after [`Self::close`].
     pub fn live(&self) -> u64 {
         self.chunks.iter().map(|chunk| u64::from(chunk.live())).sum()
     }
 
-    /// The queue's notes, as keys and values.
+    /// Returns the queue's notes, as keys and values.
     pub fn notes(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.notes.iter().map(|(key, value)| (&key[..], &value[..]))
     }

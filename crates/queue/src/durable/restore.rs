@@ -92,7 +92,7 @@ fn restore_queue<L: Copy, W: Clone>(
     Restored { machine: Machine::Queue(queue), corrections, unknown_notes }
 }
 
-/// The messages of each priority, and what is known beside them.
+/// Splits the states into the messages of each priority and the remaining state.
 pub(crate) fn take_apart<L: Copy>(states: Vec<DurableQueue<L>>) -> (BTreeMap<u8, Recovered<L>>, Known) {
     let (mut backlogs, mut known) = (BTreeMap::new(), Known::default());
     for state in states {
@@ -126,8 +126,8 @@ pub(crate) struct Known {
     pub(crate) notes: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// Puts settings in force in a queue that has only messages, and what it knows of them as far as the settings ask for
-/// that. Returns the corrections to be logged, and the number of notes of an unknown form.
+/// Applies settings to a queue that has only its messages, and restores the state that these settings need. Returns the
+/// corrections to be logged, and the number of notes of an unknown form.
 pub(crate) fn put_in_force<L: Copy, W: Clone>(
     queue: &mut Queue<L, W>,
     settings: QueueSettings,
@@ -201,7 +201,7 @@ pub(crate) fn restore_stream<L: Copy, W: Clone>(
         match chunk.source {
             Source::Memory(records) => recent.push((chunk.first_seq, records)),
             Source::Block(location) => {
-                debug_assert!(recent.is_empty(), "what goes to segments is older than what stays in memory");
+                debug_assert!(recent.is_empty(), "messages in segments are older than those in memory");
                 blocks.push(Block {
                     first_seq: chunk.first_seq,
                     span: chunk.span,
@@ -219,7 +219,7 @@ pub(crate) fn restore_stream<L: Copy, W: Clone>(
     for (key, value) in &state.notes {
         unknown_notes += usize::from(!stream.remember(key, value));
     }
-    // The notes say who published what is in segments; of the others the messages do.
+    // Notes cover the publishers of messages in segments; for the others, the messages themselves are read.
     for (first_seq, source) in from_log {
         let records = match source {
             Source::Memory(records) => Some(records),

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// What the log says next, by what is there.
+/// The next log record, relative to the current state.
 #[derive(Clone, Debug)]
 enum Said {
     /// So many messages entered, after some that the log does not have.
@@ -64,7 +64,7 @@ struct Model {
 }
 
 impl Model {
-    /// The record, which has taken effect here.
+    /// Returns the record, which has taken effect here.
     fn apply(&mut self, said: &Said) -> Owned {
         let end = self.next_seq.max(1) - 1;
         let within = |first: u64, more: u64| (first.min(end), (first + more).min(end));
@@ -154,9 +154,9 @@ fn said() -> impl Strategy<Value = Said> {
 }
 
 proptest! {
-    /// What is said from any record on may be said again, and chunks may be paged out at any time.
+    /// Replay may restart at any record, and chunks may be paged out at any time.
     #[test]
-    fn records_change_what_they_say_and_nothing_when_they_are_repeated(
+    fn replaying_records_is_idempotent(
         all in prop::collection::vec(
             (said(), prop::bool::weighted(0.2), prop::option::weighted(0.1, 0usize..9)),
             1..60,

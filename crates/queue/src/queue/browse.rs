@@ -1,4 +1,4 @@
-//! Looking at messages without taking them: no place, flag or count changes.
+//! Browses messages without taking them: no position, flag or count changes.
 
 use posthouse_model::chunk::Received;
 use posthouse_model::ids::{Seq, backlog_of};
@@ -26,10 +26,10 @@ pub struct ChunkView<L> {
 /// Which messages are looked at.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Which {
-    /// Those that are ready, now or after a delay.
+    /// Ready and delayed messages.
     #[default]
     Ready,
-    /// Those that were delivered and are not settled.
+    /// Delivered messages that are not settled.
     Unacknowledged,
 }
 
@@ -47,7 +47,7 @@ pub struct MessageRun {
 }
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// The number of the message that `skip` others precede; `None` when there are not so many.
+    /// Returns the number of the message that `skip` others precede; `None` when there are not so many.
     pub fn nth(&mut self, which: Which, skip: u64) -> Option<Seq> {
         let mut left = skip;
         (0..self.backlog_count()).find_map(|rank| {
@@ -57,9 +57,9 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         })
     }
 
-    /// The next chunks with messages from number `from` on: first of that message's backlog, then of those that are
-    /// served after it. Stops when their records exceed `most` bytes, where `bytes_of` tells a place's size; returns at
-    /// least one chunk if any is left.
+    /// Returns the next chunks with messages from number `from` on: first of that message's backlog, then of those that
+    /// are served after it. Stops when their records exceed `most` bytes, where `bytes_of` returns a block's size;
+    /// returns at least one chunk if any is left.
     pub fn peek(
         &mut self,
         which: Which,
@@ -100,9 +100,9 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 /// How many bytes of records are looked at together.
 struct Limit<'a, F> {
     most: usize,
-    /// Tells the size of a place in a segment.
+    /// Returns the size of a block in a segment.
     bytes_of: &'a F,
-    /// So many were looked at.
+    /// Bytes browsed so far.
     bytes: &'a mut usize,
 }
 
@@ -157,7 +157,7 @@ impl<L: Copy> Backlog<L> {
         false
     }
 
-    /// A chunk's messages that are meant, in order.
+    /// Returns the messages of a chunk that `which` selects, in order.
     fn meant_in(&self, which: Which, held: &Held<L>, groups: Option<&Groups>) -> Vec<MessageRun> {
         match which {
             Which::Ready => self.ready_in(held, groups),
@@ -165,8 +165,8 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// A chunk's messages before the cursor that are neither settled nor ready or delayed: by what always holds of a
-    /// backlog they are unacknowledged.
+    /// Returns a chunk's messages before the cursor that are neither settled, ready nor delayed. By the backlog's
+    /// invariant they are unacknowledged.
     pub(super) fn unacked_in(&self, held: &Held<L>, groups: Option<&Groups>) -> Vec<MessageRun> {
         let mut unacked = Vec::new();
         let mut add = |first: Seq, end: Seq| {
@@ -193,7 +193,7 @@ impl<L: Copy> Backlog<L> {
         unacked
     }
 
-    /// A chunk's messages that are ready or delayed, in order.
+    /// Returns a chunk's messages that are ready or delayed, in order.
     pub(super) fn ready_in(&self, held: &Held<L>, groups: Option<&Groups>) -> Vec<MessageRun> {
         let mut ready = Vec::new();
         let returned = self.returned.within(held.first_seq, held.end_seq() - 1);
@@ -238,7 +238,7 @@ impl<L: Copy> Backlog<L> {
         ready
     }
 
-    /// Appends ready messages, those apart that were never delivered.
+    /// Appends ready messages, with separate runs for those that were never delivered.
     fn split_repeated(&self, first: Seq, last: Seq, is_repeated: bool, ready: &mut Vec<MessageRun>) {
         let mut next = first;
         while next <= last {
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_ready_is_seen_in_the_order_of_delivery_and_stays() {
+    fn browsing_shows_ready_messages_in_delivery_order_without_taking_them() {
         let mut queue = TestQueue::default();
         push(&mut queue, 4);
         push(&mut queue, 4);
@@ -303,7 +303,7 @@ mod tests {
         assert_eq!(places, [Some(1), Some(2), Some(5), Some(6), Some(7), None]);
     }
 
-    /// The unacknowledged messages, found by their places and by looking at one chunk after the other.
+    /// Returns the unacknowledged messages, found by their places and by looking at one chunk after the other.
     fn unacked(queue: &mut TestQueue) -> Vec<Seq> {
         let places: Vec<Seq> = (0..).map_while(|skip| queue.nth(Which::Unacknowledged, skip)).collect();
         let (mut all, mut from) = (Vec::new(), 0);
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn settled_ones_beyond_the_cursor_are_passed_over() {
+    fn settled_messages_beyond_the_cursor_are_skipped() {
         let mut queue = TestQueue::default();
         push(&mut queue, 5);
         take(&mut queue, 5);

@@ -1,4 +1,4 @@
-//! Finding messages by their numbers, for who keeps an account of what is in a queue.
+//! Looks up messages by number, for callers that keep their own index of a queue.
 
 use posthouse_model::ids::{Seq, backlog_of};
 
@@ -6,7 +6,7 @@ use crate::chunks::times::NEVER_MS;
 use crate::chunks::{Held, Residence};
 use crate::queue::Queue;
 
-/// How much of a backlog there is.
+/// The size of a part of a backlog.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Extent {
     /// Messages.
@@ -16,15 +16,15 @@ pub struct Extent {
 }
 
 impl Extent {
-    /// Whether it is no more than `most`.
+    /// Returns whether it is no more than `most`.
     pub fn is_within(self, most: Self) -> bool {
         self.messages <= most.messages && self.bytes <= most.bytes
     }
 }
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// How much of a backlog there is in chunks that do not end before `from`, where `bytes_of` tells a place's size.
-    /// Counting ends with the chunk with which it is more than `most`.
+    /// Returns how much of a backlog there is in chunks that do not end before `from`, where `bytes_of` returns a
+    /// block's size. Counting ends with the chunk with which it is more than `most`.
     pub fn extent(&mut self, backlog: u8, from: Seq, most: Extent, bytes_of: impl Fn(L) -> usize) -> Extent {
         self.in_backlog(backlog, |backlog, _| {
             backlog.close_tail();
@@ -41,8 +41,9 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         })
     }
 
-    /// The chunk of a message that is neither settled nor leaving: the number of its first message, and where its bytes
-    /// are. It is valid for as long as the queue's lock is held; later the chunk may have moved to another segment.
+    /// Returns the chunk of a message that is neither settled nor leaving: the number of its first message, and where
+    /// its bytes are. It is valid for as long as the queue's lock is held; later the chunk may have moved to another
+    /// segment.
     pub fn locate(&mut self, seq: Seq) -> Option<(Seq, Residence<L>)> {
         self.in_backlog(backlog_of(seq), |backlog, _| {
             backlog.close_tail();
@@ -52,7 +53,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         })
     }
 
-    /// The chunk that begins at `first_seq`.
+    /// Returns the chunk that begins at `first_seq`.
     pub(crate) fn chunk_at(&self, first_seq: Seq) -> Option<&Held<L>> {
         let chunks = &self.backlog_with(first_seq)?.chunks;
         chunks.get(chunks.index_of(first_seq)?)

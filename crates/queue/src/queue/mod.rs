@@ -1,9 +1,8 @@
 //! A queue as a deterministic machine.
 //!
-//! A queue has a [backlog](crate::backlog) for each priority of its messages, and once what belongs to all of them:
-//! settings, consumers, what was removed and must be told to the log, what is on its way to other queues, message
-//! groups, windows of publishers and values. An operation finds the backlog of a message by the message's number, and
-//! works on it with what it needs of the queue (`backlog/common.rs`).
+//! A queue has a [backlog](crate::backlog) for each priority, and state that all of them share: settings, consumers,
+//! removals to be logged, messages being moved to other queues, message groups, and deduplication state. An operation
+//! finds a message's backlog by the message's number, and passes it the shared state (`backlog/common.rs`).
 //!
 //! The machine knows no lock, no log and no socket: `L` is where a chunk lies in a segment, `W` is how a consumer
 //! is woken; both are opaque here.
@@ -53,8 +52,8 @@ pub struct Queue<L, W> {
     pub(crate) round: Round,
     /// Present while another replica leads.
     pub(crate) following: Option<Box<Following>>,
-    /// Clients may still have messages that are ready here, from the leader before: none expires, or is dropped for a
-    /// limit.
+    /// Clients may still hold messages from the previous leader that are ready here, so none expires or is dropped for
+    /// a limit.
     pub(crate) is_opening: bool,
     /// The consumers.
     pub consumers: Consumers<W>,
@@ -78,18 +77,18 @@ impl<L: Copy, W: Clone> Default for Queue<L, W> {
 }
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Gives an empty backlog what a restart found of it.
+    /// Fills an empty backlog with recovered state.
     pub fn recover_backlog(&mut self, backlog: u8, found: Recovered<L>) {
         self.make_backlog(backlog);
         self.in_backlog(backlog, |backlog, common| *backlog = Backlog::recover(found, &common.settings));
     }
 
-    /// What the queue is to do; nothing while another replica leads.
+    /// Returns the queue's settings; the defaults while another replica leads.
     pub fn settings(&self) -> &QueueSettings {
         &self.common.settings
     }
 
-    /// Changes what the queue is to do, with effect on what is in it; later, if another replica leads.
+    /// Changes the queue's settings and applies them to existing messages. Deferred while another replica leads.
     pub fn set_settings(&mut self, settings: QueueSettings) {
         if let Some(following) = &mut self.following {
             following.settings = settings;
@@ -110,7 +109,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.enforce_limits();
     }
 
-    /// The messages of all priorities.
+    /// Returns the messages of all priorities.
     #[inline]
     pub(crate) fn counts(&self) -> Counts {
         match &self.others {
@@ -119,7 +118,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// Messages that can be delivered.
+    /// Returns the messages that can be delivered.
     #[inline]
     pub fn ready(&self) -> u64 {
         self.counts().ready.messages
@@ -131,20 +130,19 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.counts().unacked
     }
 
-    /// Messages below may have been delivered before the last start: a number for each priority of which there were
-    /// some.
+    /// Returns, for each priority that has one, the number below which messages may have been delivered before the last
+    /// start.
     pub fn delivered_before_start(&self) -> impl Iterator<Item = Seq> {
         self.backlogs().map(|backlog| backlog.redelivered_below).filter(|&below| below > 0)
     }
 
-    /// Bytes of memory taken by messages.
+    /// Returns the bytes of memory taken by messages.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
         self.first.memory_bytes() + self.others.as_ref().map_or(0, |others| others.memory_bytes())
     }
 
-    /// Bytes of memory taken by what is known of messages that are on disk or in memory, and of messages that were
-    /// here.
+    /// Returns the bytes of memory taken by metadata of current and removed messages.
     pub fn descriptor_bytes(&self) -> usize {
         let others = self.others.as_ref().map_or(0, |others| others.descriptor_bytes());
         let producers = self.producers.as_ref().map_or(0, |producers| producers.memory_bytes());
@@ -152,7 +150,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.first.descriptor_bytes() + others + self.common.memory_bytes() + producers + window
     }
 
-    /// Adds a chunk whose deltas are `0..count`, by reference, to a backlog; the first message's number.
+    /// Adds a chunk whose deltas are `0..count`, by reference, to a backlog. Returns the first message's number.
     pub fn push_shared(
         &mut self,
         backlog: u8,
@@ -169,15 +167,16 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         first
     }
 
-    /// Whether a chunk is better copied behind others: what is known of each chunk stays in memory, so a backlog that
-    /// is on disk should have few. What several queues have is on disk once, and stays as it is.
+    /// Returns whether a chunk should be merged into the tail: descriptors stay in memory, so a backlog on disk should
+    /// have few chunks. A chunk shared by several queues is stored once and is not merged.
     pub(crate) fn gathers(&self, backlog: u8, chunk: &Chunk) -> bool {
         let is_small = chunk.count() <= GATHERED_MAX.0 && chunk.bytes().len() <= GATHERED_MAX.1;
         let is_stored = || self.backlog(backlog).is_some_and(|backlog| backlog.chunks.any_stored());
         is_small && !chunk.is_fanned_out() && is_stored()
     }
 
-    /// Adds a few records to a backlog by copying them behind those that came before; the first message's number.
+    /// Adds a few records to a backlog by copying them behind those that came before. Returns the first message's
+    /// number.
     pub fn push_copied(
         &mut self,
         backlog: u8,

@@ -1,4 +1,4 @@
-//! Which chunks are in memory: what to write to segments, what to read back, what a checkpoint needs.
+//! Paging: decides which chunks are paged out, paged in, or written for a checkpoint.
 
 use std::sync::Arc;
 
@@ -33,8 +33,8 @@ impl ToWrite {
 }
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Frees memory beyond `keep` bytes of what is next to be delivered: chunks that are in a segment already
-    /// lose their copy in memory at once, others are appended to `writes`, up to `most` bytes, in queue order.
+    /// Frees memory beyond the next `keep` bytes to be delivered. Chunks that are already in a segment are evicted at
+    /// once; others are appended to `writes` in queue order, up to `most` bytes.
     pub fn plan_page_out(&mut self, keep: usize, most: usize, writes: &mut Vec<ToWrite>) {
         let backlogs = self.backlogs_by_need();
         let (tail_most, mut keep, mut most) = (keep / 4 / backlogs.len(), keep, most);
@@ -45,7 +45,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// Bytes of memory taken by messages ahead of the cursors: what consumers that keep up would have taken.
+    /// Returns the bytes of memory taken by messages ahead of the cursors, which fast consumers would have taken.
     pub fn waiting_bytes(&mut self) -> usize {
         let mut bytes = 0;
         self.in_each_backlog(|backlog, _| {
@@ -54,7 +54,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         bytes
     }
 
-    /// A chunk was written. With `evict` its copy in memory goes. A chunk that died meanwhile releases its place.
+    /// Records that a chunk was written, and with `evict` drops its copy in memory. Releases the location if the chunk
+    /// was removed meanwhile.
     pub fn written(&mut self, first_seq: Seq, location: L, evict: bool) {
         let is_there = self.in_backlog(backlog_of(first_seq), |backlog, common| {
             backlog.written(first_seq, location, evict, &mut common.released)
@@ -64,11 +65,11 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// The chunks to read so that the next messages can be delivered, up to `most` bytes of records where `bytes_of`
-    /// tells a place's size. They count as being read until [`Self::loaded`] or [`Self::lost`].
+    /// Returns the chunks to read so that the next messages can be delivered, up to `most` bytes of records where
+    /// `bytes_of` returns a block's size. They count as being read until [`Self::loaded`] or [`Self::lost`].
     pub fn plan_page_in(&mut self, most: usize, bytes_of: impl Fn(L) -> usize) -> Vec<(Seq, L)> {
         let (mut plan, mut left) = (Vec::new(), most);
-        // Of what comes before a message that is wanted there may be any amount that no consumer can take now.
+        // Any number of messages that no consumer can take now may precede the wanted one.
         let wanted = self.common.groups.as_mut().and_then(|groups| groups.take_wanted());
         let backlogs = wanted.map_or_else(|| self.serving_order(), |seq| vec![backlog_of(seq)]);
         let keeps_passed = self.common.groups.is_some();
@@ -83,8 +84,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         plan
     }
 
-    /// A chunk could not be read from `location`: it counts as not being read again. False when it is not there
-    /// any more, because it was moved or settled meanwhile.
+    /// Cancels the page-in of a chunk that could not be read from `location`. Returns false if the chunk was moved or
+    /// settled meanwhile.
     pub fn not_paged_in(&mut self, first_seq: Seq, location: L) -> bool
     where
         L: PartialEq,
@@ -104,7 +105,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         })
     }
 
-    /// Whether the chunk that begins at `first_seq` lies at `location`.
+    /// Returns whether the chunk that begins at `first_seq` lies at `location`.
     pub fn lies_at(&self, first_seq: Seq, location: L) -> bool
     where
         L: PartialEq,
@@ -112,7 +113,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.chunk_at(first_seq).is_some_and(|held| held.residence.location() == Some(location))
     }
 
-    /// A chunk was read; consumers that wait for it are woken.
+    /// Stores a chunk that was paged in, and wakes the consumers that wait for it.
     pub fn loaded(&mut self, first_seq: Seq, chunk: Arc<Chunk>, wakes: &mut Vec<W>) {
         self.in_backlog(backlog_of(first_seq), |backlog, common| {
             backlog.loaded(first_seq, chunk, common.settings.message_ttl_ms);
@@ -120,7 +121,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.wake_all_waited_for(wakes);
     }
 
-    /// A chunk could not be read and is given up; how many messages were lost with it.
+    /// Drops a chunk that could not be read. Returns the number of lost messages.
     pub fn lost(&mut self, first_seq: Seq, wakes: &mut Vec<W>) -> u64 {
         let lost = self.in_backlog(backlog_of(first_seq), |backlog, common| backlog.lost(first_seq, common));
         self.wake_all_waited_for(wakes);
@@ -174,8 +175,8 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Who published how much of the messages, in memory or on disk, where `bytes_of` tells a place's size: of chunks
-    /// that have a message that is not settled.
+    /// Reports the bytes that each user published, over all chunks with an unsettled message, in memory or on disk.
+    /// `bytes_of` returns a block's size.
     pub fn shares(&self, bytes_of: impl Fn(L) -> usize, mut to: impl FnMut(UserNumber, u64)) {
         for held in self.chunks.iter() {
             held.shares.divide(held.residence.record_bytes(&bytes_of) as u64, &mut to);
@@ -211,7 +212,7 @@ impl<L: Copy> Backlog<L> {
                 break;
             }
             let bytes = match held.residence {
-                // All of it is on its way to another queue, and read for that; or it was delivered.
+                // All its messages are delivered, or are being moved to another queue and are read separately for that.
                 Residence::Stored(_) if held.live == 0 || !self.may_be_taken(held) => 0,
                 Residence::Stored(location) => {
                     plan.push((held.first_seq, location));
@@ -226,7 +227,7 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Whether a chunk has messages that are ready.
+    /// Returns whether a chunk has messages that are ready.
     fn may_be_taken(&self, held: &Held<L>) -> bool {
         let from = self.cursor.saturating_sub(held.first_seq).min(Seq::from(held.span)) as u32;
         let is_ahead = held.end_seq() > self.cursor;
@@ -234,10 +235,9 @@ impl<L: Copy> Backlog<L> {
             || self.returned.touches(held.first_seq, held.end_seq() - 1)
     }
 
-    /// Frees the memory of chunks before `end` that are in a segment: all of them were delivered, and a consumer that
-    /// reads a long backlog without settling it must not bring all of it into memory. Goes back as far as the last call
-    /// had come. Messages that were passed over stay in memory where there are groups: a consumer may be about to take
-    /// them.
+    /// Evicts the chunks before `end` that are in a segment, back to where the last call ended. They were fully
+    /// delivered, and a consumer that never settles must not pull a long backlog into memory. With message groups,
+    /// passed-over messages stay in memory, because a consumer may be about to take them.
     fn evict_before(&mut self, end: usize, keeps_passed: bool) {
         for index in (0..end).rev() {
             let Some(held) = self.chunks.get(index) else { return };
@@ -308,7 +308,7 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Every persistent message below that is not settled lies in a segment.
+    /// Returns the number below which every unsettled persistent message is in a segment.
     pub fn covered(&self) -> Seq {
         let open = self
             .chunks
@@ -320,12 +320,12 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Which of a chunk's messages a restart must know to be settled.
+    /// Returns the messages of a chunk that recovery must treat as settled.
     pub fn settled_for_good(&self, held: &Held<L>) -> Option<SeqBitmap> {
         self.chunks.settled_for_good(held)
     }
 
-    /// All chunks in order, without the open tail.
+    /// Returns all chunks in order, without the open tail.
     pub fn held(&self) -> impl Iterator<Item = &Held<L>> {
         self.chunks.iter()
     }

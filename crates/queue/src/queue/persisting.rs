@@ -1,8 +1,7 @@
-//! Keeping messages that were not to survive a restart: when a queue is converted to a type that keeps everything.
+//! Persists transient messages when a queue is converted to a type that persists all messages.
 //!
-//! The owner of the queue writes the transient chunks where those that survive are, and says so of each
-//! ([`Queue::mark_persisted`]). Until then a chunk stays transient, so that a checkpoint never counts on what is not
-//! there.
+//! The queue's owner writes the transient chunks to durable segments and reports each ([`Queue::mark_persisted`]).
+//! Until then a chunk stays transient, so that a checkpoint never refers to unwritten data.
 
 use posthouse_model::chunk::bitmap::SeqBitmap;
 use posthouse_model::ids::{Seq, backlog_of};
@@ -38,7 +37,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         });
     }
 
-    /// The chunk that begins at `first_seq` is where chunks are that survive a restart: its messages do from now on.
+    /// Marks the chunk that begins at `first_seq` as persistent, after it was written to a durable segment.
     pub fn mark_persisted(&mut self, first_seq: Seq) {
         self.in_backlog(backlog_of(first_seq), |backlog, _| {
             if let Some(index) = backlog.chunks.index_of(first_seq) {
@@ -47,12 +46,12 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         });
     }
 
-    /// Whether the messages of the chunk that begins at `first_seq` survive a restart.
+    /// Returns whether the messages of the chunk that begins at `first_seq` survive a restart.
     pub fn is_persisted(&self, first_seq: Seq) -> bool {
         self.chunk_at(first_seq).is_some_and(|held| held.persistence == Persistence::Persistent)
     }
 
-    /// Whether any of `first..=last`, which are of one priority, survives a restart.
+    /// Returns whether any of `first..=last`, which are of one priority, survives a restart.
     pub fn persists_any(&self, first: Seq, last: Seq) -> bool {
         self.backlog_with(first).is_some_and(|backlog| {
             let mut of_range = backlog.chunks.covering(first, last);
@@ -62,7 +61,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         })
     }
 
-    /// Whether any message would be lost by a restart.
+    /// Returns whether any message would be lost by a restart.
     pub fn has_transient(&self) -> bool {
         self.backlogs().any(Backlog::has_transient)
     }

@@ -19,7 +19,7 @@ use crate::delivery::run::{Limits, Run, TakeEnd};
 use crate::queue::Queue;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// The first backlog and every other that ever had a message, in the order in which they are served.
+    /// Returns the first backlog and every other that ever had a message, in the order in which they are served.
     pub fn backlogs(&self) -> impl Iterator<Item = &Backlog<L>> {
         (0..self.backlog_count()).filter_map(|rank| self.backlog(self.backlog_at(rank)))
     }
@@ -28,24 +28,24 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.others.as_ref().map_or(1, |others| others.backlogs())
     }
 
-    /// The backlog that is served after so many others.
+    /// Returns the backlog at this rank in the serving order.
     pub(crate) fn backlog_at(&self, rank: usize) -> u8 {
         self.others.as_ref().map_or(0, |others| others.backlog_at(rank))
     }
 
-    /// The backlog with this number, if it was ever used.
+    /// Returns the backlog with this number, if it was ever used.
     #[inline]
     pub(crate) fn backlog(&self, number: u8) -> Option<&Backlog<L>> {
         if number == 0 { Some(&self.first) } else { self.others.as_ref()?.get(number) }
     }
 
-    /// The backlog that a message is in.
+    /// Returns the backlog that a message is in.
     #[inline]
     pub(crate) fn backlog_with(&self, seq: Seq) -> Option<&Backlog<L>> {
         self.backlog(backlog_of(seq))
     }
 
-    /// Does something in a backlog. Nothing where there is none.
+    /// Runs `act` on a backlog, if it exists.
     #[inline]
     pub(crate) fn in_backlog<T: Default>(
         &mut self,
@@ -59,7 +59,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         others.change(number, |backlog| act(backlog, &mut self.common))
     }
 
-    /// Does something in every backlog, in the order in which they are served.
+    /// Runs `act` on every backlog, in serving order.
     pub(crate) fn in_each_backlog(&mut self, mut act: impl FnMut(&mut Backlog<L>, &mut Common<L>)) {
         for rank in 0..self.backlog_count() {
             self.in_backlog(self.backlog_at(rank), &mut act);
@@ -82,7 +82,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// Notes anew when something may expire or is ready again in the backlogs after the first.
+    /// Recomputes the time of the next expiry or end of a delay in the backlogs after the first.
     pub(crate) fn review_others_due(&mut self) {
         if let Some(others) = &mut self.others {
             others.review_due();
@@ -130,8 +130,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         (TakeEnd::Limit, settled)
     }
 
-    /// The numbers of the backlogs with ready messages, in the order in which they are served as things are; a queue
-    /// without priorities has one.
+    /// Returns the numbers of the backlogs with ready messages, in the current serving order; a queue without
+    /// priorities has one.
     pub(crate) fn serving_order(&mut self) -> Vec<u8> {
         let order = self.settings().priority_order;
         let Some(others) = &mut self.others else { return vec![0] };
@@ -141,7 +141,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         next.into_iter().chain(rest).collect()
     }
 
-    /// The backlog from which messages are dropped when there are too many, be it that only delayed ones are.
+    /// Returns the backlog to drop messages from when the queue is too long; with `delayed_only`, only delayed messages
+    /// are considered.
     pub(crate) fn backlog_to_drop(&self, delayed_only: bool) -> u8 {
         if self.others.is_none() {
             return 0;
@@ -157,22 +158,22 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         number.unwrap_or(0)
     }
 
-    /// Whether a backlog has no messages, delivered or on their way to another queue.
+    /// Returns whether a backlog has no messages, delivered or on their way to another queue.
     pub fn is_backlog_empty(&self, backlog: u8) -> bool {
         self.backlog(backlog).is_none_or(Backlog::is_empty)
     }
 
-    /// The backlogs are slots of time, not priorities: what is needed next is what has the earliest times. Such a queue
-    /// has no consumers.
+    /// Treats the backlogs as time slots instead of priorities: the earliest is needed first. Such a queue has no
+    /// consumers.
     pub fn order_backlogs_by_time(&mut self) {
         self.others.get_or_insert_with(|| Box::new(Others::new())).by_time = true;
     }
 
-    /// The numbers of the backlogs, those first that are needed first.
+    /// Returns the numbers of the backlogs in the order in which they are needed.
     pub(crate) fn backlogs_by_need(&self) -> Vec<u8> {
         let mut backlogs: Vec<_> = self.backlogs().collect();
         if self.others.as_ref().is_some_and(|others| others.by_time) {
-            // One that has an open tail only has got its first messages just now.
+            // A backlog with only an open tail has just received its first messages.
             backlogs.sort_by_key(|backlog| backlog.chunks.get(0).map_or(0, |held| held.received.first_ms));
         }
         backlogs.into_iter().map(Backlog::number).collect()

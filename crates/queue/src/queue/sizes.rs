@@ -1,8 +1,8 @@
-//! How large the bodies of a queue's messages are, for those who look.
+//! Estimates the body sizes of a queue's messages, for monitoring.
 //!
-//! Nothing is counted for it while messages come and go, and looking costs little however long a backlog is. Few
-//! messages are measured one by one. Of more, some chunks are looked at; their records are taken to have the same size,
-//! and besides a body as much as the first one that is in memory.
+//! No counters are maintained on the message path, and an estimate is cheap however long a backlog is. A few messages
+//! are measured exactly. For more, some chunks are sampled: their records are assumed to have equal sizes, and the same
+//! overhead as the first record in memory.
 
 use posthouse_model::chunk::Records;
 use posthouse_model::ids::Seq;
@@ -15,17 +15,17 @@ use crate::delivery::groups::Groups;
 use crate::queue::Queue;
 use crate::queue::browse::MessageRun;
 
-/// Chunks of a backlog that are looked at, evenly spread.
+/// Chunks sampled per backlog, evenly spread.
 const CHUNKS_MAX: usize = 256;
 
-/// So many records are read to know the sizes of some.
+/// Maximum number of records read to get exact sizes.
 const READ_MAX: u32 = 64;
 
-/// What a record has besides a body where none is in memory: lengths, a short routing key and few properties.
+/// Assumed overhead of a record when none is in memory: lengths, a short routing key and few properties.
 const USUAL_HEAD_BYTES: usize = 56;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// How large its messages are, where `bytes_of` tells a place's size.
+    /// Returns how large its messages are, where `bytes_of` returns a block's size.
     pub fn sizes(&self, bytes_of: impl Fn(L) -> usize) -> Sizes {
         let mut sizes = Sizes::default();
         for backlog in self.backlogs().filter(|backlog| !backlog.is_empty()) {
@@ -34,7 +34,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         sizes
     }
 
-    /// The message to deliver next, if it is in memory.
+    /// Returns the message to deliver next, if it is in memory.
     pub fn next_record(&self) -> Option<Record<'_>> {
         let groups = self.common.groups.as_deref();
         self.backlogs().find(|backlog| backlog.counts.ready.messages > 0)?.next_record(groups)
@@ -104,27 +104,27 @@ fn spread<L: Copy>(chunks: &Chunks<L>, end: usize) -> impl Iterator<Item = &Held
     (0..end).step_by(step).filter_map(|index| chunks.get(index))
 }
 
-/// What was found among `seen` messages, of `all` there are.
+/// Scales a sample of `seen` messages up to `all` messages.
 fn scaled(part: Amount, all: u64, seen: u64) -> Amount {
     let scaled = |number: u64| (u128::from(number) * u128::from(all) / u128::from(seen.max(1))) as u64;
     Amount { messages: scaled(part.messages), bytes: scaled(part.bytes) }
 }
 
-/// What a record has besides a body.
+/// Returns the size of a record without its body.
 fn head_bytes(record: Record<'_>) -> usize {
     record.len() - record.body().len()
 }
 
-/// Tells the sizes of the bodies of consecutive records.
+/// A source of body sizes for consecutive records.
 enum Bodies<'a> {
-    /// One by one.
+    /// Exact sizes.
     Read(Records<'a>),
-    /// By what so many have together.
+    /// The average of `count` records that total `bytes`.
     Alike { bytes: u64, count: u64 },
 }
 
 impl<'a> Bodies<'a> {
-    /// Of a chunk; on disk its records are taken to have `head_bytes` besides a body.
+    /// Creates the source for a chunk; records on disk are assumed to have `head_bytes` of overhead.
     fn of<L: Copy>(held: &'a Held<L>, bytes_of: impl Fn(L) -> usize, head_bytes: usize) -> Self {
         match held.residence.chunk() {
             Some(chunk) => Self::of_records(chunk.records(), chunk.bytes().len(), chunk.count()),
@@ -142,7 +142,7 @@ impl<'a> Bodies<'a> {
         Self::Alike { bytes, count: u64::from(count.max(1)) }
     }
 
-    /// Those of some runs of messages: first and last delta.
+    /// Sums the sizes of runs of messages, given as first and last delta.
     fn among(&self, runs: impl Iterator<Item = (u32, u32)>) -> Amount {
         let mut amount = Amount::default();
         for (first, last) in runs {
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn next_message_is_seen_and_nothing_changes() {
+    fn peeking_at_the_next_message_changes_nothing() {
         let mut queue = TestQueue::default();
         assert!(queue.next_record().is_none());
         push(&mut queue, Persistence::Transient, &[5, 6, 7]);

@@ -1,4 +1,4 @@
-//! Details of chunks: kept where they are needed, and looked up on disk where they are not known.
+//! Maintains the details of chunks where they are needed, and reads missing ones from disk.
 //!
 //! Bytes of bodies count only once they are known: until a chunk that a restart found in a segment has been surveyed,
 //! a limit in bytes is not enforced by dropping.
@@ -12,14 +12,14 @@ use crate::chunks::details::Details;
 use crate::queue::Queue;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Whether details are known of every chunk that needs them.
+    /// Returns whether details are known of every chunk that needs them.
     #[inline]
     pub fn is_surveyed(&self) -> bool {
         self.backlogs().all(|backlog| backlog.chunks.unsurveyed() == 0)
     }
 
-    /// The chunks in segments whose details are to be read, up to `most` bytes of records where `bytes_of` tells a
-    /// place's size. Answered by [`Self::surveyed`].
+    /// Returns the chunks in segments whose details must be read, up to `most` bytes of records; `bytes_of` returns a
+    /// block's size. [`Self::surveyed`] takes the results.
     pub fn plan_survey(&self, most: usize, bytes_of: impl Fn(L) -> usize) -> Vec<(Seq, L)> {
         let mut planned = 0;
         let unknown = self.backlogs().filter(|backlog| backlog.chunks.unsurveyed() > 0).flat_map(|backlog| {
@@ -34,7 +34,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         wanted.collect()
     }
 
-    /// A chunk's bytes are known.
+    /// Takes the details from a chunk that was read.
     pub fn surveyed(&mut self, first_seq: Seq, chunk: &Chunk) {
         self.in_backlog(backlog_of(first_seq), |backlog, common| {
             backlog.surveyed(first_seq, chunk, common.settings.message_ttl_ms);
@@ -50,7 +50,7 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Keeps what is to be known of a chunk and was not.
+    /// Stores the wanted details that a chunk lacked.
     pub(crate) fn note_details(&mut self, index: usize, chunk: &Chunk, ttl_ms: Option<u64>) {
         let Some(held) = self.chunks.get(index) else { return };
         let Some(wanted) = self.chunks.lacking(held) else { return };
@@ -86,7 +86,7 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Bytes of the bodies of a chunk's delayed messages.
+    /// Returns the bytes of the bodies of a chunk's delayed messages.
     fn delayed_bytes_of(&self, index: usize) -> u64 {
         let has_delayed = self.counts.delayed.messages > 0;
         let Some(held) = self.chunks.get(index).filter(|_| has_delayed) else { return 0 };
@@ -94,7 +94,7 @@ impl<L: Copy> Backlog<L> {
         delayed.map(|(first, last)| self.chunks.body_bytes(first, last)).sum()
     }
 
-    /// Bytes of the bodies of a chunk's ready messages.
+    /// Returns the bytes of the bodies of a chunk's ready messages.
     pub(crate) fn ready_bytes_of(&self, index: usize) -> u64 {
         let Some((held, details)) = self.chunks.get(index).and_then(|h| Some((h, h.details.as_ref()?)))
         else {

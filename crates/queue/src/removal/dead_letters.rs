@@ -1,4 +1,4 @@
-//! Moves messages to other queues: dead letters, and what operators and schedules claim.
+//! Moves messages to other queues: dead letters, and messages claimed by operators and by the scheduler.
 
 use posthouse_model::ids::{Lsn, QueueId, Seq, backlog_of};
 use posthouse_model::queue_settings::Overflow;
@@ -12,7 +12,7 @@ use crate::removal::leaving::stalled::{KEPT_BYTES_MIN, KEPT_MIN, Line, Obstacle}
 use crate::removal::leaving::{DeadLetterTarget, Moved, Parcel, Run};
 use crate::removal::removed::Reason;
 
-/// Messages that were dropped for want of capacity and not tried yet, from which on more of them are held back.
+/// Publishers are throttled when this many dropped messages wait for their first dead-lettering attempt.
 const DROPS_MAX: u64 = 10_000;
 
 impl<L> Common<L> {
@@ -67,7 +67,7 @@ impl<L: Copy> Backlog<L> {
                 _ => next = held.end_seq(),
             }
         }
-        // Returned and delayed messages lie among each other.
+        // Requeued and delayed messages are interleaved.
         claimed[at..].sort_unstable();
         for &(first, last) in &claimed[at..] {
             common.forget_groups(first, last);
@@ -78,8 +78,8 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Adds a run to the parcels until nothing is `left`; where it goes on if it does. Those of a chunk that was lost
-    /// are not there any more.
+    /// Adds a run to the parcels until nothing is `left`, and returns where the run continues, if it does. Skips the
+    /// messages of lost chunks.
     fn take_run(
         &self,
         run: Run,
@@ -121,14 +121,15 @@ impl<L: Copy> Backlog<L> {
 }
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// The target of dead letters. After the setting was removed, it is still that of messages that left before.
+    /// Returns the target of dead letters. After the setting was removed, it is still that of messages that left
+    /// before.
     pub fn dead_letter_target(&self) -> Option<DeadLetterTarget> {
         self.common.dead_letter_target()
     }
 
-    /// Lets those of `first..=last`, which are of one priority, leave that are ready or delayed, for wherever they are
-    /// moved, and appends them to `claimed` in ascending order. Of each must be said what has become of it:
-    /// [`Self::moved`] or [`Self::settle_leaving`].
+    /// Claims the ready and delayed messages in `first..=last`, which are of one priority, for a move, and appends them
+    /// to `claimed` in ascending order. The caller must report each outcome: [`Self::moved`] or
+    /// [`Self::settle_leaving`].
     pub fn claim(&mut self, first: Seq, last: Seq, claimed: &mut Vec<(Seq, Seq)>) {
         if self.is_following() {
             return;
@@ -136,27 +137,28 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.in_backlog(backlog_of(first), |backlog, common| backlog.claim(first, last, claimed, common));
     }
 
-    /// Whether messages wait to be moved that were not tried yet.
+    /// Returns whether messages wait to be moved that were not tried yet.
     pub fn has_leaving(&self) -> bool {
         self.has_in_line(Line::New)
     }
 
-    /// Whether messages are dropped for want of capacity faster than they are moved, so that their publishers should
-    /// wait. It passes: those that were not tried yet will be.
+    /// Returns whether messages are dropped by the length limit faster than they are dead-lettered, so that publishers
+    /// should be throttled. This is temporary, since every untried message will be tried.
     pub fn has_too_many_drops(&self) -> bool {
         self.common.leaving.as_ref().is_some_and(|leaving| {
             leaving.messages_in(Line::New) > DROPS_MAX && leaving.newest_reason() == Some(Reason::MaxLength)
         })
     }
 
-    /// Messages on their way to other queues: neither ready, delayed nor unacknowledged, and not settled yet.
+    /// Returns the messages on their way to other queues: neither ready, delayed nor unacknowledged, and not settled
+    /// yet.
     pub fn leaving(&self) -> u64 {
         let leaving: u64 = self.backlogs().map(|backlog| backlog.chunks.leaving().count()).sum();
         let removed = self.common.proposals.as_ref().map_or(0, |proposals| proposals.removed().count());
         leaving - removed
     }
 
-    /// Bytes of their bodies, as far as they are known.
+    /// Returns the bytes of their bodies, as far as they are known.
     pub(crate) fn leaving_bytes(&self) -> u64 {
         let leaving: u64 = self.backlogs().map(|backlog| backlog.chunks.leaving_bytes()).sum();
         let removed = self.common.proposals.iter().flat_map(|proposals| proposals.removed().iter());
@@ -166,9 +168,9 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         leaving - removed.map(bytes).sum::<u64>()
     }
 
-    /// Takes the messages of a line that are first in it, until their chunks' records exceed `most` bytes, where
-    /// `bytes_of` tells a place's size; at least one run, unless there is none. Of each must be said what has become of
-    /// it: [`Self::moved`], [`Self::stall`] or [`Self::settle_leaving`].
+    /// Takes messages from the head of a line until their chunks' records exceed `most` bytes, but at least one run if
+    /// there is any; `bytes_of` returns a block's size. The caller must report each outcome: [`Self::moved`],
+    /// [`Self::stall`] or [`Self::settle_leaving`].
     pub fn take_leaving(&mut self, from: Line, most: usize, bytes_of: impl Fn(L) -> usize) -> Vec<Parcel<L>> {
         let Some(mut leaving) = self.common.leaving.take() else { return Vec::new() };
         let stalled = leaving.stalled.amount();
@@ -228,34 +230,35 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.in_backlog(backlog_of(first), |backlog, common| backlog.settle_leaving(first, last, common))
     }
 
-    /// Whether a line has messages.
+    /// Returns whether a line has messages.
     pub fn has_in_line(&self, line: Line) -> bool {
         self.common.leaving.as_ref().is_some_and(|leaving| leaving.has(line))
     }
 
-    /// The queues that messages stand behind, in order: what goes there must join them, or it overtakes.
+    /// Returns the target queues with stalled messages, in order. Later messages for them must join the line, or they
+    /// would overtake.
     pub fn stand_behind(&self) -> impl Iterator<Item = QueueId> + '_ {
         self.common.leaving.iter().flat_map(|leaving| leaving.stalled.queues())
     }
 
-    /// How many messages stand in a line.
+    /// Returns the number of messages in a line.
     pub fn messages_in_line(&self, line: Line) -> u64 {
         self.common.leaving.as_ref().map_or(0, |leaving| leaving.messages_in(line))
     }
 
-    /// The messages that could not go on.
+    /// Returns the count and size of the stalled messages.
     pub(crate) fn stalled(&self) -> Amount {
         self.common.leaving.as_ref().map_or(Amount::default(), |leaving| leaving.stalled.amount())
     }
 
-    /// The same, with those that are just being tried again.
+    /// Does the same, including the messages that are being retried.
     pub(crate) fn stalled_or_tried(&self) -> Amount {
         self.common.leaving.as_ref().map_or(Amount::default(), |leaving| leaving.stalled.amount_with_tried())
     }
 
-    /// These, in the order in which they were taken from a line, cannot go on; the others that were taken with them
-    /// could. Those that stand behind the same queue as before are first there again. What there is no capacity to keep
-    /// is appended to `excess`: of that must be said that it [leaves](Self::settle_leaving).
+    /// Stalls `runs`, given in the order in which they were taken from a line; the other messages taken with them were
+    /// moved. Runs blocked by the same queue as before return to the head of its line. Runs that exceed the capacity
+    /// are appended to `excess`, and the caller must [settle](Self::settle_leaving) them.
     pub fn stall(&mut self, from: Line, runs: &[(Run, Obstacle)], excess: &mut Vec<(Seq, Seq)>) {
         if self.is_following() {
             return;
@@ -282,14 +285,14 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// How many messages of a run can be kept although they cannot go on.
+    /// Returns how many messages of a run may be stalled.
     fn capacity_for(&self, run: Run) -> u64 {
         let settings = &self.common.settings;
         let bounded = match settings.overflow {
             Overflow::DropHead => true,
-            // Those count, so that few can come after them.
+            // Stalled messages count against the limit, so few can follow.
             Overflow::RejectPublish => false,
-            // So do those, but not what was refused: its publisher knows.
+            // The same, except for refused messages, whose publishers know of the refusal.
             Overflow::RejectPublishDlx => run.reason == Reason::MaxLength,
         };
         if !bounded {
@@ -301,7 +304,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         if has_bytes { most.saturating_sub(messages) } else { 0 }
     }
 
-    /// Bytes of the bodies of a run's messages, as far as they are known.
+    /// Returns the bytes of the bodies of a run's messages, as far as they are known.
     pub(crate) fn bytes_of_run(&self, run: Run) -> u64 {
         self.backlog_with(run.first).map_or(0, |backlog| backlog.chunks.body_bytes(run.first, run.last))
     }

@@ -1,17 +1,16 @@
-//! Removes messages whose time to live is over, wherever they stand.
+//! Removes expired messages, wherever they are in the queue.
 //!
 //! A message expires when it has waited for as long as the queue's `x-message-ttl` says, or its own `expiration`,
 //! whichever is shorter, counted from when the broker received it. It cannot expire while it is delivered; returned, it
 //! may be due at once.
 //!
-//! No message has a timer. A chunk is noted with the time at which the first of its messages may expire, and looked at
-//! then. For the queue's time to live it is enough to know when the chunk's first and last message were received; only
-//! a chunk whose first messages have expired and whose last ones have not needs the time of each. Messages with a time
-//! to live of their own have theirs in the chunk's [details](crate::chunks::details).
+//! There is no timer per message. Each chunk is scheduled for a check when its first message may expire. For the
+//! queue's TTL, the arrival times of the chunk's first and last message are enough; only a partly expired chunk needs
+//! the time of each message. Per-message TTLs are in the chunk's [details](crate::chunks::details).
 //!
-//! A consumer that waits gets what arrives, however short it may live; RabbitMQ delivers such a message without looking
-//! at its time. Here the consumer's session takes it a moment later, so a message that was never delivered is spared
-//! for [`GRACE_MS`] while a consumer is about to take.
+//! A waiting consumer gets an arriving message however short its TTL is; RabbitMQ delivers it without checking. Here
+//! the consumer's session takes it a moment later, so a message that was never delivered is spared for [`GRACE_MS`]
+//! while a consumer is about to take it.
 
 use posthouse_model::chunk::Received;
 use posthouse_model::ids::Seq;
@@ -44,13 +43,13 @@ struct Rule {
 }
 
 impl Rule {
-    /// When a message received then expires by the queue's time to live.
+    /// Returns the time when a message received then expires by the queue's time to live.
     fn by_queue_ms(self, received_ms: u64) -> u64 {
         self.ttl_ms.map_or(NEVER_MS, |ttl_ms| received_ms.saturating_add(ttl_ms.max(self.grace_ms)))
     }
 
-    /// When the message with this delta expires. If it is not known when it was received, the time of the chunk's last
-    /// message counts: it may expire too late, never too early.
+    /// Returns the time when the message with this delta expires. If it is not known when it was received, the time of
+    /// the chunk's last message counts: it may expire too late, never too early.
     fn due_ms<L>(self, held: &Held<L>, delta: u32) -> u64 {
         let details = held.details.as_deref();
         let received_ms = details.and_then(|details| details.received_ms(delta));
@@ -62,8 +61,8 @@ impl Rule {
 }
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// When the next message may expire or is no longer delayed, in milliseconds since the Unix epoch; [`NEVER_MS`] if
-    /// none, as while another replica leads or this one is opening.
+    /// Returns the time when the next message may expire or is no longer delayed, in milliseconds since the Unix epoch;
+    /// [`NEVER_MS`] if none, as while another replica leads or this one is opening.
     #[inline]
     pub fn next_due_ms(&self) -> u64 {
         if self.is_following() || self.is_opening {
@@ -73,7 +72,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         others_ms.min(self.first.next_due_ms())
     }
 
-    /// Whether [`Self::expire`] must be called at some time, because messages may expire or are delayed.
+    /// Returns whether [`Self::expire`] must be called at some time, because messages may expire or are delayed.
     #[inline]
     pub fn may_expire(&self) -> bool {
         self.common.spares || self.next_due_ms() != NEVER_MS
@@ -200,7 +199,7 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// If the queue's time to live is over for a chunk's first messages and not for its last, finds out when each was
+    /// If the queue's time to live is over for a chunk's first messages and not for its last, determines when each was
     /// received: at once if the chunk is in memory, otherwise a survey reads it from disk.
     fn learn_received(&mut self, index: usize, rule: Rule) {
         let Some(held) = self.chunks.get(index) else { return };
@@ -219,7 +218,7 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Notes anew when a chunk must be looked at.
+    /// Reschedules a chunk's expiry check.
     pub(crate) fn note_chunk_due(&mut self, index: usize, ttl_ms: Option<u64>) {
         if let Some(held) = self.chunks.get(index) {
             let due_ms = held.first_due_ms(0, held.span - 1, ttl_ms);
@@ -240,7 +239,7 @@ impl<L: Copy> Backlog<L> {
         self.chunks.note_due(index, due_ms);
     }
 
-    /// Notes anew when each chunk must be looked at, because the settings have changed.
+    /// Reschedules the expiry checks of all chunks after the settings have changed.
     pub(crate) fn review_due(&mut self, ttl_ms: Option<u64>) {
         for index in 0..self.chunks.len() {
             let Some(held) = self.chunks.get(index) else { break };

@@ -1,5 +1,4 @@
-//! Removes messages: acknowledged ones, and those that leave without that, for good or for the queue's dead-letter
-//! exchange.
+//! Removes messages: acknowledged ones, and others that are discarded or dead-lettered.
 
 use posthouse_model::ids::{Seq, backlog_of};
 
@@ -49,17 +48,17 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         outcome
     }
 
-    /// Whether anything has left for good since [`Self::take_removed`].
+    /// Returns whether messages were permanently removed since [`Self::take_removed`].
     pub fn has_removed(&self) -> bool {
         !self.common.removed.ranges.is_empty()
     }
 
-    /// The messages that were removed for good since the last call.
+    /// Returns the messages that were removed for good since the last call.
     pub fn take_removed(&mut self) -> Removed {
         std::mem::take(&mut self.common.removed)
     }
 
-    /// How many have left since the machine was made.
+    /// Returns the counts of removed messages since the queue was created in memory.
     pub fn removed_counts(&self) -> RemovedCounts {
         *self.common.removed_counts
     }
@@ -74,7 +73,7 @@ impl<L: Copy> Backlog<L> {
         settled
     }
 
-    /// Removes `first..=last`, which are counted no more.
+    /// Removes `first..=last`, which are already subtracted from the counts.
     #[inline]
     pub(crate) fn remove(&mut self, first: Seq, last: Seq, common: &mut Common<L>) -> Settled {
         common.forget_values(first, last);
@@ -85,8 +84,8 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Removes `first..=last`, which are counted no more, for the dead-letter exchange where there is one, for good
-    /// otherwise. How many there were.
+    /// Dead-letters `first..=last` if there is a dead-letter exchange, and otherwise removes them. They are already
+    /// subtracted from the counts. Returns their number.
     pub(crate) fn discard(&mut self, first: Seq, last: Seq, reason: Reason, common: &mut Common<L>) -> u64 {
         common.forget_groups(first, last);
         let count = match &common.settings.dead_letter_exchange {
@@ -97,7 +96,7 @@ impl<L: Copy> Backlog<L> {
         count
     }
 
-    /// The same, for good whatever the queue's dead-letter exchange.
+    /// Does the same, but never dead-letters.
     pub(crate) fn drop_for_good(&mut self, first: Seq, last: Seq, common: &mut Common<L>) -> u64 {
         let settled = self.remove(first, last, common);
         common.removed.add(first, last, settled.persistent);

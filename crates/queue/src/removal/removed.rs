@@ -1,25 +1,25 @@
-//! Why messages are removed from a queue without having been acknowledged, and what the log must be told of it.
+//! Reasons for removing messages without an acknowledgement, and the removals that must be logged.
 
 use posthouse_model::ids::{self, Seq};
 use posthouse_model::rare::Unchanged;
 
-/// Why a message leaves.
+/// Why a message is removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reason {
-    /// The queue was longer than it may be.
+    /// The queue exceeded its length limit.
     MaxLength,
-    /// Its time to live was over.
+    /// Its time to live expired.
     Expired,
     /// A consumer rejected it with `basic.reject`.
     Rejected,
     /// A consumer rejected it with `basic.nack`.
     Nacked,
-    /// It came back more often than it may.
+    /// It was requeued more often than the delivery limit allows.
     DeliveryLimit,
 }
 
 impl Reason {
-    /// Its name in `x-death`.
+    /// Returns its name in `x-death`.
     pub fn name(self) -> &'static str {
         match self {
             Self::MaxLength => "maxlen",
@@ -29,8 +29,8 @@ impl Reason {
         }
     }
 
-    /// Whether a delivery of the message from the queue that it is dead-lettered to counts as a repeated one. RabbitMQ
-    /// makes this difference between its two ways of rejecting.
+    /// Returns whether a delivery of the message from the queue that it is dead-lettered to counts as a repeated one.
+    /// RabbitMQ makes this difference between its two ways of rejecting.
     pub fn marks_redelivered(self) -> bool {
         match self {
             Self::Rejected | Self::DeliveryLimit => true,
@@ -48,7 +48,7 @@ pub struct Removed {
     pub persistent: bool,
 }
 
-/// How many messages have left for each reason.
+/// Counts of removed messages, by reason.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RemovedCounts {
     /// [`Reason::MaxLength`].

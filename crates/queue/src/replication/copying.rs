@@ -1,4 +1,4 @@
-//! Copies of a replicated queue, for replicas that lack more changes than a log still has.
+//! Snapshots of a replicated queue, for replicas that are too far behind to catch up from the log.
 
 use posthouse_model::ids::{QueueId, Seq};
 
@@ -8,8 +8,8 @@ use crate::durable::{BlockRef, DurableQueue, QueueState, restore};
 use crate::queue::Queue;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// The state of the queue `id` for a replica that lacks changes that are applied: of each priority what a
-    /// checkpoint would say if all messages were in segments. [`Self::residence`] leads to the messages.
+    /// Returns a snapshot of the queue `id` for a lagging replica: for each priority, its checkpoint state as if all
+    /// messages were in segments. [`Self::residence`] locates the messages.
     pub fn copy(&mut self, id: QueueId, now_ms: u64) -> Vec<QueueState<()>> {
         self.in_each_backlog(|backlog, _| backlog.close_tail());
         let mut notes = self.notes(0, now_ms);
@@ -40,8 +40,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.backlogs().map(state).collect()
     }
 
-    /// Where the messages are that begin at `first_seq`; none when all of them are removed. It is valid for as long as
-    /// the queue's lock is held; later they may have moved to another segment.
+    /// Returns where the messages are that begin at `first_seq`; none when all of them are removed. It is valid for as
+    /// long as the queue's lock is held; later they may have moved to another segment.
     pub fn residence(&self, first_seq: Seq) -> Option<Residence<L>> {
         self.chunk_at(first_seq).map(|held| held.residence.clone())
     }

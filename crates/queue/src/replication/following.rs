@@ -1,10 +1,10 @@
-//! A replica that follows: it makes the changes that the leader of its group has decided on, and none of its own.
+//! A follower: it applies the changes that the leader of its group has decided on, and makes none of its own.
 //!
 //! It has no consumers, and nothing in it is delivered, expires or is dropped for a limit. So its settings are not in
 //! force until it leads, and then it is as after a restart: every message that was there counts as redelivered, because
-//! the leader of before may have delivered it.
+//! the previous leader may have delivered it.
 //!
-//! Requests of sessions to a queue that follows change nothing: the leader decides, and asks them again.
+//! Requests of sessions to a follower change nothing: the leader decides, and asks the sessions again.
 //!
 //! A leader that is deposed follows. Changes that it has proposed and that were not committed are undone: the new
 //! leader may never have seen them. Only how often messages failed may differ between replicas: attempts count when
@@ -33,13 +33,13 @@ pub(crate) struct Following {
 }
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Whether the changes of this queue are decided by another replica.
+    /// Returns whether the changes of this queue are decided by another replica.
     #[inline]
     pub fn is_following(&self) -> bool {
         self.following.is_some()
     }
 
-    /// Follows from now on. Forgets consumers, deliveries and what was proposed and is not committed.
+    /// Becomes a follower. Forgets consumers, deliveries and uncommitted proposals.
     pub fn follow(&mut self, now_ms: u64) {
         if self.is_following() {
             return;
@@ -59,7 +59,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         *self = follower;
     }
 
-    /// A queue that follows, with these messages.
+    /// Creates a follower with these messages.
     pub(crate) fn following(
         backlogs: BTreeMap<u8, Recovered<L>>,
         mut known: Known,
@@ -68,7 +68,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         let (mut follower, mut following) = (Self::default(), Following { settings, ..Following::default() });
         backlogs.into_iter().for_each(|(backlog, found)| follower.recover_backlog(backlog, found));
         known.delivery_times.sort_unstable_by_key(|range| range.first);
-        // Those that are due are ready when it leads.
+        // Messages that are due become ready when this replica leads.
         follower.restore_times(&known.delivery_times, 0);
         for range in known.attempts {
             follower.in_backlog(backlog_of(range.first), |backlog, _| backlog.restore_attempts(range));
@@ -102,8 +102,9 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.in_each_backlog(|backlog, common| backlog.end_times_of_leader(now_ms, common));
     }
 
-    /// All messages are unacknowledged that clients have from former leaders. The others may expire from now on, and
-    /// [`Self::take_removed`] returns those that exceed a limit. Returns false if that was so before.
+    /// Ends the opening phase, once all messages that clients hold from former leaders are marked unacknowledged. The
+    /// others may expire from now on, and [`Self::take_removed`] returns those that exceed a limit. Returns false if
+    /// the phase had already ended.
     pub fn end_opening(&mut self) -> bool {
         let was_opening = std::mem::take(&mut self.is_opening);
         if was_opening {
@@ -153,14 +154,14 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// Takes over which values a window has. Notes of a checkpoint come together: each of them has a part.
+    /// Restores the deduplication window. The notes of a checkpoint must be passed together, since each has a part.
     fn follow_values<'a>(&mut self, notes: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) {
         let everything = WindowLimits { size: usize::MAX, ttl_ms: None };
         let wanted = self.following.as_ref().and_then(|following| following.settings.window_limits());
         self.window.get_or_insert_default().remember(notes, wanted.unwrap_or(everything), 0);
     }
 
-    /// The delayed retries of one of its backlogs, in order, for a checkpoint.
+    /// Returns the delayed retries of one of its backlogs, in order, for a checkpoint.
     pub(crate) fn delays_of(&self, backlog: &Backlog<L>) -> Vec<DelayRange> {
         match &self.following {
             Some(following) => {
@@ -173,7 +174,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 }
 
 impl<L: Copy> Backlog<L> {
-    /// The state that a restart would find, with the messages that are in memory.
+    /// Returns the state that a restart would find, with the messages that are in memory.
     fn as_recovered(&self) -> Recovered<L> {
         let chunks = self.held().map(|held| {
             Held::recovered(held.first_seq, held.span, self.settled_for_good(held), held.residence.clone())

@@ -7,7 +7,7 @@ use crate::durable::{DurableQueue, QueueState, Segments};
 use crate::machine::Machine;
 
 impl<L: Copy, W: Clone> Machine<L, W> {
-    /// Has every change proposed first, from now on.
+    /// Turns on replication: from now on every change is proposed first.
     pub fn replicate(&mut self) {
         match self {
             Self::Queue(queue) => queue.replicate(),
@@ -15,7 +15,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Whether changes are proposed before they are made.
+    /// Returns whether changes are proposed before they are made.
     #[inline]
     pub fn is_replicated(&self) -> bool {
         match self {
@@ -24,7 +24,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Whether another replica decides on the changes.
+    /// Returns whether another replica decides on the changes.
     pub fn is_following(&self) -> bool {
         match self {
             Self::Queue(queue) => queue.is_following(),
@@ -32,7 +32,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Follows from now on. Forgets consumers, and what was proposed and is not committed.
+    /// Becomes a follower. Forgets consumers and uncommitted proposals.
     pub fn follow(&mut self, now_ms: u64) {
         match self {
             Self::Queue(queue) => queue.follow(now_ms),
@@ -40,7 +40,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Leads from now on: everything is applied that earlier leaders have committed.
+    /// Becomes the leader. Everything that earlier leaders committed must be applied.
     pub fn lead(&mut self, segments: &mut impl Segments<L>, now_ms: u64) {
         match self {
             Self::Queue(queue) => queue.lead(segments, now_ms),
@@ -48,7 +48,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// See [`Queue::end_opening`](crate::queue::Queue::end_opening). Streams know of no such messages.
+    /// See [`Queue::end_opening`](crate::queue::Queue::end_opening). Streams have no opening phase.
     pub fn end_opening(&mut self) -> bool {
         match self {
             Self::Queue(queue) => queue.end_opening(),
@@ -64,7 +64,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// The state of the queue `id` for a replica that lacks changes that are applied.
+    /// Returns a snapshot of the queue `id` for a lagging replica.
     pub fn copy(&mut self, id: QueueId, now_ms: u64) -> Vec<QueueState<()>> {
         match self {
             Self::Queue(queue) => queue.copy(id, now_ms),

@@ -11,7 +11,7 @@
 //! [`Queue::apply`] completes both, in the order of the records, so a checkpoint has the messages that the committed
 //! records leave. Attempts, delays and notes count at once.
 //!
-//! Replicas that do not lead make committed changes only: `following`. One that lacks more than a log has gets a copy:
+//! Followers apply committed changes only: `following`. A follower that is too far behind the log gets a snapshot:
 //! `copying`. Streams do the same in [a simpler way](crate::stream::replication).
 
 pub(crate) mod copying;
@@ -32,23 +32,23 @@ use crate::queue::Queue;
 use proposals::Fate;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Has every change proposed first, from now on.
+    /// Turns on replication: from now on every change is proposed first.
     pub fn replicate(&mut self) {
         self.common.proposals.get_or_insert_default();
     }
 
-    /// Whether changes are proposed first.
+    /// Returns whether changes are proposed first.
     pub fn is_replicated(&self) -> bool {
         self.common.proposals.is_some()
     }
 
-    /// Messages that have been promised numbers and are to enter.
+    /// Returns the messages that have been promised numbers and are to enter.
     pub fn entering(&self) -> u64 {
         self.common.proposals.as_ref().map_or(0, |proposals| proposals.entering())
     }
 
-    /// Messages that can be delivered, or will be when they have entered. Those that the length limit is going to drop
-    /// then are left out.
+    /// Returns the messages that can be delivered, or will be when they have entered. Those that the length limit is
+    /// going to drop then are left out.
     pub fn ready_or_entering(&self) -> u64 {
         let (ready, entering) = (self.ready(), self.entering());
         let settings = self.settings();
@@ -73,8 +73,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.common.proposals.get_or_insert_default().promise(backlog, next_seq, count, reserved)
     }
 
-    /// Has messages that were promised numbers leave as soon as they have entered, because there is no capacity for
-    /// them. Returns whether there are such.
+    /// Marks a proposed batch for removal as soon as it enters, because it exceeds the capacity. Returns whether the
+    /// batch exists.
     pub(crate) fn remove_excess_entering(&mut self, first: Seq) -> bool {
         let proposals = self.common.proposals.as_mut();
         let reserved = proposals.and_then(|proposals| proposals.remove_excess(first));
@@ -98,7 +98,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
                     });
                 }
             }
-            // Messages that came from another queue bring theirs.
+            // Messages from another queue bring their attempts.
             QueueRecord::Attempts(ranges) => self.restore_attempts(ranges.iter().copied()),
             QueueRecord::Note { key, .. } => self.note_committed(&key),
             QueueRecord::Delays(_) => {}
@@ -136,7 +136,7 @@ impl<L: Copy> Backlog<L> {
         };
     }
 
-    /// Removes those of `first..=last` that are there, all of which are ready or delayed.
+    /// Removes the messages in `first..=last` that are present, all of which are ready or delayed.
     fn remove_present(&mut self, first: Seq, last: Seq, common: &mut Common<L>) {
         self.close_tail();
         let there: Vec<_> = self.chunks.live_within(first, last).collect();

@@ -37,17 +37,17 @@ pub(crate) enum Fate {
 }
 
 impl Proposals {
-    /// Bytes of memory that they take.
+    /// Returns the bytes of memory that they take.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.removed.memory_bytes() + self.entering.len() * size_of::<(Seq, Entering)>() * 3 / 2
     }
 
-    /// The messages that are to be removed.
+    /// Returns the messages that are to be removed.
     pub(crate) fn removed(&self) -> &SeqRanges {
         &self.removed
     }
 
-    /// Messages that are to enter and will be ready.
+    /// Returns the messages that are to enter and will be ready.
     pub(crate) fn entering(&self) -> u64 {
         let ready = self.entering.values().filter(|batch| batch.fate == Fate::Ready);
         ready.map(|batch| u64::from(batch.count)).sum()
@@ -74,7 +74,7 @@ impl Proposals {
         self.entering.remove(&first).map(|batch| (batch.reserved, batch.fate))
     }
 
-    /// The number after the last one that was promised in a backlog; none when all have entered.
+    /// Returns the number after the last one that was promised in a backlog; none when all have entered.
     fn end_of(&self, backlog: u8) -> Option<Seq> {
         let last_of_backlog = first_of_backlog(backlog) | (first_of_backlog(1) - 1);
         let (first, last) = self.entering.range(first_of_backlog(backlog)..=last_of_backlog).next_back()?;
@@ -100,7 +100,7 @@ impl Proposals {
         Settled { count, persistent: count > 0 }
     }
 
-    /// The messages that are in `first..=last` are lost, or removed for good.
+    /// Forgets the proposed removal of `first..=last`, which are lost or permanently removed.
     pub(crate) fn forget_removed(&mut self, first: Seq, last: Seq) {
         self.removed.take_within(first, last);
     }

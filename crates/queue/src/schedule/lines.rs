@@ -1,8 +1,8 @@
-//! Messages that are due and have no capacity where they go.
+//! Scheduled messages that are due but stalled, because their target has no capacity.
 //!
-//! They stand in one line for each queue that is full, in the order in which they were due, and are tried when it has
-//! capacity; messages that are due later for such a queue join the line. Those that no capacity helps stand apart. All
-//! of them are looked at again when routes have changed: they may go elsewhere by then.
+//! There is one line for each full queue, in due order, which is retried when the queue has capacity; later messages
+//! for that queue join the line. Messages that capacity would not help are held separately. All are retried when routes
+//! change, since they may then go elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,44 +11,44 @@ use posthouse_model::ids::QueueId;
 use super::Waiting;
 use crate::removal::leaving::stalled::Obstacle;
 
-/// How long those that stand rest at least before all are looked at again.
+/// Minimum interval between retries of all stalled messages.
 const REVIEW_MS_MIN: u64 = 1_000;
 
-/// For so many of them a millisecond is added: looking at one takes some microseconds.
+/// The interval grows by a millisecond for this many messages: retrying one takes some microseconds.
 const REVIEWED_PER_MS: u64 = 10;
 
-/// After so long those that stand apart are tried though no route has changed: a limit may have.
+/// Separately held messages are retried after this time even if no route has changed, because a limit may have.
 const APART_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     behind: BTreeMap<QueueId, VecDeque<Waiting>>,
     apart: Vec<Waiting>,
-    /// Queues with a line of which somebody has said that they have capacity.
+    /// Queues with a line that were reported to have capacity.
     with_capacity: BTreeSet<QueueId>,
     messages: usize,
-    /// The routes with which the first of them was examined, or all were last.
+    /// The routing epoch at which the first message stalled, or at which all were last retried.
     epoch: u64,
     reviewed_ms: u64,
 }
 
 impl Lines {
-    /// How many messages stand in lines.
+    /// Returns the number of stalled messages.
     pub(super) fn messages(&self) -> usize {
         self.messages
     }
 
-    /// The queues with a line.
+    /// Returns the queues with a line.
     pub(super) fn queues(&self) -> impl Iterator<Item = QueueId> + '_ {
         self.behind.keys().copied()
     }
 
-    /// Whether messages stand behind that queue.
+    /// Returns whether messages are stalled on this queue.
     pub(super) fn has(&self, queue: QueueId) -> bool {
         self.behind.contains_key(&queue)
     }
 
-    /// A message cannot go on, as was found with routes of that epoch.
+    /// Stalls a message, which was routed with the routes of `epoch`.
     pub(super) fn stand(&mut self, waiting: Waiting, obstacle: Obstacle, epoch: u64, now_ms: u64) {
         if self.messages == 0 {
             (self.epoch, self.reviewed_ms) = (epoch, now_ms);
@@ -60,7 +60,7 @@ impl Lines {
         self.messages += 1;
     }
 
-    /// These, which were taken from the line, are first in it again, in this order.
+    /// Puts messages that were taken from the line back at its head, in this order.
     pub(super) fn stand_first(&mut self, queue: QueueId, messages: &[Waiting]) {
         if messages.is_empty() {
             return;
@@ -70,12 +70,12 @@ impl Lines {
         self.messages += messages.len();
     }
 
-    /// A queue has capacity; whether anybody stands there.
+    /// Records that a queue has capacity. Returns whether that enables a retry.
     pub(super) fn has_capacity(&mut self, queue: QueueId) -> bool {
         self.has(queue) && self.with_capacity.insert(queue)
     }
 
-    /// A queue that has capacity for those in its line.
+    /// Takes a queue that has capacity for its stalled messages.
     pub(super) fn next_with_capacity(&mut self) -> Option<QueueId> {
         self.with_capacity.pop_first()
     }
@@ -91,7 +91,7 @@ impl Lines {
         taken
     }
 
-    /// Takes all, when it is time to look at them again.
+    /// Takes all messages if their retry is due.
     pub(super) fn take_for_review(&mut self, epoch: u64, now_ms: u64) -> Vec<Waiting> {
         let rested_ms = now_ms.abs_diff(self.reviewed_ms);
         let pause_ms = REVIEW_MS_MIN + self.messages as u64 / REVIEWED_PER_MS;
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn each_line_keeps_its_order_and_is_tried_when_there_is_room() {
+    fn each_line_keeps_its_order_and_is_retried_when_there_is_capacity() {
         let mut lines = lines(8);
         assert_eq!(lines.next_with_capacity(), None);
         assert!(lines.has_capacity(A) && !lines.has_capacity(A) && !lines.has_capacity(QueueId(3)));
@@ -144,12 +144,16 @@ mod tests {
         assert_eq!((lines.messages(), lines.queues().collect::<Vec<_>>()), (7, vec![A, B]));
         assert_eq!(ids(&lines.take(A, 9)), [2, 4, 6]);
         lines.stand_first(A, &[]);
-        assert_eq!((lines.has(A), lines.has_capacity(A)), (false, false), "nobody stands there");
+        assert_eq!(
+            (lines.has(A), lines.has_capacity(A)),
+            (false, false),
+            "no message is stalled on that queue"
+        );
         assert_eq!((ids(&lines.take(B, 9)), lines.messages()), (vec![1, 3, 5, 7], 0));
     }
 
     #[test]
-    fn all_are_looked_at_again_when_routes_have_changed_but_not_all_the_time() {
+    fn route_changes_trigger_rate_limited_retries() {
         let mut lines = lines(60_000);
         assert!(lines.take_for_review(1, 1_000_000).is_empty(), "nothing has changed");
         assert!(lines.take_for_review(2, 6_999).is_empty());
@@ -162,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_no_room_helps_are_tried_from_time_to_time() {
+    fn messages_that_capacity_cannot_help_are_retried_periodically() {
         let mut lines = Lines::default();
         lines.stand(waiting(1), Obstacle::NoPlace, 1, 500);
         assert_eq!((lines.queues().count(), lines.messages()), (0, 1));

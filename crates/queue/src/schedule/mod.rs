@@ -1,10 +1,10 @@
-//! When messages that wait for a time are due.
+//! Timing of scheduled messages.
 //!
-//! They wait in a queue that nobody consumes from. Its backlogs are the slots of a *wheel* ([wheel]): a message enters
-//! the slot that its time falls into, the wider the farther away that is. Of a slot nothing is known but
-//! when it begins, so that memory does not grow with messages. Shortly before a slot begins, the [`Agenda`] has it
-//! read: a slot with few messages is noted message by message, one with many is taken apart into finer slots. Those
-//! that are due and find no capacity where they go stand in lines until there is some.
+//! They wait in a queue without consumers. Its backlogs are the slots of a *wheel* ([wheel]): a message enters the slot
+//! that contains its due time, and slots are wider the farther away they are. Only the start of each slot is tracked,
+//! so memory does not grow with the number of messages. Shortly before a slot begins, the [`Agenda`] schedules a read
+//! of it: a slot with few messages is tracked per message, a larger one is split into finer slots. Due messages whose
+//! target has no capacity wait in lines until it has.
 
 mod agenda;
 mod lines;

@@ -32,8 +32,8 @@ pub struct Place {
     pub start_ms: u64,
 }
 
-/// Where a message that is due at `due_ms` waits, when it is `now_ms`. One that is due after all wheels end goes to a
-/// slot of the last, and is looked at earlier than it would have to be.
+/// Returns where a message that is due at `due_ms` waits, when it is `now_ms`. One that is due after all wheels end
+/// goes to a slot of the last, and is looked at earlier than it would have to be.
 pub fn place(now_ms: u64, due_ms: u64) -> Place {
     let apart = now_ms ^ due_ms;
     let highest_bit = u64::BITS - 1 - (apart | 1).leading_zeros();
@@ -41,7 +41,7 @@ pub fn place(now_ms: u64, due_ms: u64) -> Place {
     on_wheel(wheel, due_ms)
 }
 
-/// The slot that `time_ms` falls into, of the same wheel as `slot`.
+/// Returns the slot that `time_ms` falls into, of the same wheel as `slot`.
 pub fn on_wheel_of(slot: u8, time_ms: u64) -> Place {
     on_wheel(u32::from(slot) / SLOTS as u32, time_ms)
 }
@@ -52,12 +52,12 @@ fn on_wheel(wheel: u32, time_ms: u64) -> Place {
     Place { slot: (u64::from(wheel) * SLOTS + number % SLOTS) as u8, start_ms: number << shift }
 }
 
-/// How wide a slot is, in milliseconds.
+/// Returns how wide a slot is, in milliseconds.
 pub fn width_ms(slot: u8) -> u64 {
     1 << (u32::from(slot) / SLOTS as u32 * DIGIT_BITS)
 }
 
-/// How long before it begins a slot is read, in milliseconds.
+/// Returns how long before it begins a slot is read, in milliseconds.
 pub fn lead_ms(slot: u8) -> u64 {
     (width_ms(slot) / SLOTS).max(LEAD_MS_MIN)
 }

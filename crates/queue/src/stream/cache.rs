@@ -28,12 +28,12 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    /// Bytes of memory taken.
+    /// Returns the bytes of memory taken.
     pub(super) fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
 
-    /// Whether a block is there.
+    /// Returns whether a block is there.
     pub(super) fn has(&self, first_seq: Seq) -> bool {
         self.entries.iter().any(|entry| entry.first_seq == first_seq)
     }
@@ -54,8 +54,7 @@ impl Cache {
         self.entries.push(Entry { first_seq, chunk, used: self.uses });
     }
 
-    /// Forgets the blocks that were not of use for longest and that nobody claims, until `bytes` more fit in; whether
-    /// they do.
+    /// Evicts the least recently used unclaimed blocks until `bytes` more fit. Returns whether they fit.
     pub(super) fn evict_for(&mut self, bytes: usize, claimed: impl Fn(Seq) -> bool) -> bool {
         while !self.entries.is_empty() && self.memory_bytes + bytes > CACHE_BYTES {
             let unclaimed = self.entries.iter().filter(|entry| !claimed(entry.first_seq));
@@ -67,7 +66,7 @@ impl Cache {
         true
     }
 
-    /// Whether most of what may be kept is claimed.
+    /// Returns whether most of the cache's capacity is claimed.
     pub(super) fn is_mostly(&self, claimed: impl Fn(Seq) -> bool) -> bool {
         let claimed = self.entries.iter().filter(|entry| claimed(entry.first_seq));
         claimed.map(|entry| entry.chunk.memory_bytes()).sum::<usize>() * 2 > CACHE_BYTES

@@ -60,7 +60,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             reader.cursor = cursor;
             match found {
                 Found::End => {
-                    // Whatever comes now is later.
+                    // All later messages are newer.
                     reader.not_before_ms = None;
                     self.release(id);
                     return TakeEnd::Parked;
@@ -109,7 +109,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// Has the block at an index read, if readers will not find it in memory.
+    /// Requests the block at an index, unless readers will find it in memory.
     fn read_ahead(&mut self, index: usize) {
         let in_memory = self.window.first_seq();
         let Some(block) = self.blocks.get(index).filter(|block| block.first_seq < in_memory) else { return };
@@ -120,7 +120,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// The reader waits until a block, or what its search needs, is read.
+    /// Makes the reader wait until a block, or the data for its search, is read.
     fn wait(&mut self, id: ConsumerId, claim: Option<Seq>) -> TakeEnd {
         if let Some(reader) = self.readers.get_mut(&id) {
             reader.claim = claim;
@@ -132,7 +132,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         TakeEnd::NeedsPageIn
     }
 
-    /// The reader is through with the block it was in.
+    /// Releases the reader's claim on its current block.
     fn release(&mut self, id: ConsumerId) {
         let Some(reader) = self.readers.get_mut(&id) else { return };
         if reader.claim.take().is_some() && !self.waiting.is_empty() {

@@ -30,28 +30,28 @@ pub struct Block<L> {
     pub span: u32,
     /// Bytes of its records.
     pub bytes: u32,
-    /// When its first message was received, in milliseconds since the Unix epoch; 0 while nobody has looked.
+    /// When its first message was received, in milliseconds since the Unix epoch; 0 until it was read.
     pub first_ms: u64,
     /// The numbers, less the first, that are not there; as a restart found them.
     pub settled: Option<Box<SeqBitmap>>,
-    /// Who published how much of it.
+    /// The bytes that each user published.
     pub shares: Shares,
     /// Where it is, and how many of its numbers are there: less than all while a longer one is being written.
     pub stored: Option<(L, u32)>,
 }
 
 impl<L: Copy> Block<L> {
-    /// The number after the last it covers.
+    /// Returns the number after the last it covers.
     pub fn end_seq(&self) -> Seq {
         self.first_seq + Seq::from(self.span)
     }
 
-    /// The number after the last that is in a segment.
+    /// Returns the number after the last that is in a segment.
     pub fn stored_end(&self) -> Seq {
         self.first_seq + self.stored.map_or(0, |(_, span)| Seq::from(span))
     }
 
-    /// Lets it cover the chunk that follows, too.
+    /// Extends the block by the chunk that follows.
     fn add(&mut self, chunk: &Chunk) {
         let bytes = chunk.bytes().len() as u32;
         self.shares = shares::joined(&self.shares, chunk.shares(), (self.bytes, bytes));
@@ -93,7 +93,7 @@ pub(super) struct Directory<L> {
 }
 
 impl<L: Copy> Directory<L> {
-    /// Of an empty stream, whose blocks have summaries of so many bytes.
+    /// Creates the directory of an empty stream, whose block summaries have this many bytes.
     pub(super) fn new(filter_bytes: u8) -> Self {
         Self { filter_bytes, blocks: VecDeque::new(), stored_below: 0, released: Vec::new() }
     }
@@ -110,7 +110,7 @@ impl<L: Copy> Directory<L> {
         self.blocks.push_back(block);
     }
 
-    /// All blocks, oldest first.
+    /// Returns all blocks, oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Block<L>> {
         self.blocks.iter()
     }
@@ -120,50 +120,50 @@ impl<L: Copy> Directory<L> {
         self.blocks.range(self.index_at_or_after(seq)..)
     }
 
-    /// Bytes of memory taken by the descriptors. Bitmaps of blocks with holes are left out.
+    /// Returns the bytes of memory taken by the descriptors. Bitmaps of blocks with holes are left out.
     pub(super) fn descriptor_bytes(&self) -> usize {
         self.blocks.capacity() * size_of::<Block<L>>()
     }
 
-    /// How many there are.
+    /// Returns the number of blocks.
     pub(super) fn len(&self) -> usize {
         self.blocks.len()
     }
 
-    /// The block at an index.
+    /// Returns the block at an index.
     pub(super) fn get(&self, index: usize) -> Option<&Block<L>> {
         self.blocks.get(index)
     }
 
-    /// Index of the first block that ends after `seq`.
+    /// Returns the index of the first block that ends after `seq`.
     pub(super) fn index_at_or_after(&self, seq: Seq) -> usize {
         self.blocks.partition_point(|block| block.end_seq() <= seq)
     }
 
-    /// The first block that ends after `seq`.
+    /// Returns the first block that ends after `seq`.
     pub(super) fn at_or_after(&self, seq: Seq) -> Option<&Block<L>> {
         self.blocks.get(self.index_at_or_after(seq))
     }
 
-    /// The block that begins at exactly `first_seq`.
+    /// Returns the block that begins at exactly `first_seq`.
     pub(super) fn find(&self, first_seq: Seq) -> Option<&Block<L>> {
         self.index_of(first_seq).and_then(|index| self.blocks.get(index))
     }
 
-    /// Every message below is in a segment; `window` has the others.
+    /// Returns the number below which every message is in a segment; `window` has the others.
     pub(super) fn covered(&self, window: &Window) -> Seq {
         let open = self.blocks.range(self.index_at_or_after(self.stored_below)..);
         let unstored = open.map(Block::stored_end).next();
         unstored.unwrap_or_else(|| window.next_at_or_after(self.stored_below))
     }
 
-    /// The window may forget messages below it: every block there is in a segment whole.
+    /// Returns the number below which the window may evict messages, because their blocks are fully stored.
     pub(super) fn evictable_below(&self) -> Seq {
         self.at_or_after(self.stored_below).map_or(self.stored_below, |open| open.first_seq)
     }
 
-    /// Appends what is to be written so that the messages of every chunk in the window that begins below `lsn` are
-    /// in a segment, up to about `most` bytes; a block that is written already by somebody else included.
+    /// Appends to `writes` the blocks, up to about `most` bytes, that cover every chunk in the window that begins below
+    /// `lsn`. This includes blocks that another thread is already writing.
     pub(super) fn plan(&mut self, window: &Window, lsn: Lsn, most: usize, writes: &mut Vec<ToStore>) {
         let mut planned = self.extend_last(window, lsn);
         let mut index = self.index_at_or_after(self.stored_below);
@@ -183,7 +183,7 @@ impl<L: Copy> Directory<L> {
         }
     }
 
-    /// Lets the newest block grow by what came since, while it is small and in memory; by how many bytes.
+    /// Extends the newest block with later messages, while it is small and in memory. Returns the bytes added.
     fn extend_last(&mut self, window: &Window, lsn: Lsn) -> usize {
         let Some(last) = self.blocks.back_mut() else { return 0 };
         if last.bytes as usize >= EXTEND_BYTES || window.first_seq() > last.first_seq {
@@ -232,8 +232,8 @@ impl<L: Copy> Directory<L> {
         true
     }
 
-    /// A block, or the first `records` of it, was written to `location`. A place that is not wanted any more is
-    /// released.
+    /// Records that a block, or its first `records`, was written to `location`. Releases a location that is no longer
+    /// needed.
     pub(super) fn written(&mut self, first_seq: Seq, records: u32, location: L) {
         let Some(index) = self.index_of(first_seq) else { return self.released.push(location) };
         let block = &mut self.blocks[index];
@@ -259,7 +259,7 @@ impl<L: Copy> Directory<L> {
         }
     }
 
-    /// Gives up a block; how many numbers it covered.
+    /// Removes a block. Returns how many numbers it covered.
     pub(super) fn remove(&mut self, first_seq: Seq) -> u32 {
         let removed = self.index_of(first_seq).and_then(|index| self.blocks.remove(index));
         let Some(block) = removed else { return 0 };
@@ -267,7 +267,7 @@ impl<L: Copy> Directory<L> {
         block.span
     }
 
-    /// Gives up every block that ends at or below `floor`.
+    /// Removes every block that ends at or below `floor`.
     pub(super) fn truncate_below(&mut self, floor: Seq) {
         while let Some(block) = self.blocks.front().filter(|block| block.end_seq() <= floor) {
             self.released.extend(block.stored.map(|(location, _)| location));

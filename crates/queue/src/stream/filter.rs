@@ -1,4 +1,4 @@
-//! Filter values: what a message says of itself, what a reader wants, and the summary of a block's values.
+//! Stream filtering: a message's filter value, a reader's filter, and the summary of a block's values.
 //!
 //! A message's filter value is its `x-stream-filter-value` header, a long string. A summary tells, without reading a
 //! block, that a value is *not* in it:
@@ -35,7 +35,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Whether the reader wants this message.
+    /// Returns whether the reader wants this message.
     pub fn matches(&self, record: &Record<'_>) -> bool {
         match value_of(record) {
             Some(value) => self.values.iter().any(|wanted| **wanted == *value),
@@ -43,7 +43,7 @@ impl Filter {
         }
     }
 
-    /// Whether a block of this summary may have a message that the reader wants.
+    /// Returns whether a block of this summary may have a message that the reader wants.
     pub fn may_match(&self, summary: &[u8]) -> bool {
         let Some((flags, bits)) = summary.split_first().filter(|(_, bits)| !bits.is_empty()) else {
             return true;
@@ -53,7 +53,7 @@ impl Filter {
     }
 }
 
-/// The summary of a block's filter values, in `1 + bytes` bytes.
+/// Returns the summary of a block's filter values, in `1 + bytes` bytes.
 pub fn summarize(chunk: &Chunk, bytes: u8) -> Vec<u8> {
     let mut summary = vec![0; 1 + usize::from(bytes)];
     for record in chunk.records() {
@@ -81,7 +81,7 @@ fn is_set(bits: &[u8], bit: usize) -> bool {
     bits[bit / 8] & 1 << (bit % 8) != 0
 }
 
-/// The bits that a value sets among those of `bytes` bytes, at least one.
+/// Returns the bits that a value sets among those of `bytes` bytes, at least one.
 fn bits_of(value: &[u8], bytes: usize) -> impl Iterator<Item = usize> {
     let hash = hash(value);
     let (h1, h2) = (hash & 0xffff_ffff, hash >> 32);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_summary_never_denies_what_is_there_and_mostly_what_is_not() {
+    fn summary_has_no_false_negatives_and_few_false_positives() {
         let there: Vec<String> = (0..8).map(|i| format!("customer-{i}")).collect();
         let values: Vec<_> = there.iter().map(|v| Some(v.as_str())).collect();
         for bytes in [16, 200, 255] {

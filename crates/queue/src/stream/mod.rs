@@ -2,9 +2,9 @@
 //! number of readers, each at a place of its own. Nothing is settled.
 //!
 //! Messages are numbered in order of arrival. The newest are in the `window` in memory, the older ones in blocks in
-//! segments, which the [`directory`] knows; what readers of older messages need is read back into a small `cache`.
-//! The window always has what no block has yet. So memory does not grow with the stream but by a descriptor per block,
-//! nor with the number of readers but by a cursor each.
+//! segments, listed by the [`directory`]; blocks for readers of older messages are read back into a small `cache`. The
+//! window always has the messages that are in no block yet. So memory grows only by a descriptor per block and a cursor
+//! per reader.
 //!
 //! As [`crate::queue`], it knows no lock, no log and no clock: `L` is where a block lies in a segment, `W` is how a
 //! reader is woken.
@@ -48,7 +48,7 @@ use window::{Recent, Window};
 /// One stream.
 #[derive(Debug)]
 pub struct Stream<L, W> {
-    /// Messages below were given up.
+    /// Messages below were removed by retention.
     floor: Seq,
     window: Window,
     blocks: Directory<L>,
@@ -56,7 +56,7 @@ pub struct Stream<L, W> {
     settings: QueueSettings,
     retention: Retention,
     readers: HashMap<ConsumerId, Reader, foldhash::fast::FixedState>,
-    /// Readers that something must be read for, in the order in which they came.
+    /// Readers that wait for a read from disk, in order of arrival.
     waiting: VecDeque<ConsumerId>,
     /// Blocks that readers will need next.
     ahead: VecDeque<Seq>,
@@ -66,7 +66,7 @@ pub struct Stream<L, W> {
     publishers: Publishers,
     /// Present in a cluster.
     replication: Option<Box<Replication>>,
-    /// Who reads.
+    /// The readers.
     pub consumers: Consumers<W>,
 }
 
@@ -80,17 +80,17 @@ pub struct ReaderOptions {
     /// The name under which its offset is stored; up to [`offsets::NAME_BYTES_MAX`] bytes. One that is stored wins
     /// over `start`.
     pub name: Option<Box<[u8]>>,
-    /// It takes turns with the others of its name: one of them reads, the one at this place in the order in which they
-    /// came, counted round.
+    /// Set for a single active consumer: among the readers of its name, the one at this index in order of arrival,
+    /// modulo their number, is active.
     pub turn: Option<u64>,
-    /// How far it came before it lost its connection to the stream's leader.
+    /// Its progress before it lost its connection to the stream's leader.
     pub progress: Progress,
 }
 
 /// The state in which a stream starts after a restart. Messages in memory are newer than every block.
 #[derive(Clone, Debug)]
 pub struct Recovered<L> {
-    /// Messages below were given up.
+    /// Messages below were removed by retention.
     pub floor: Seq,
     /// The number the next message gets.
     pub next_seq: Seq,
@@ -100,7 +100,7 @@ pub struct Recovered<L> {
     pub recent: Vec<(Seq, Arc<Chunk>)>,
 }
 
-/// Bytes of a block's filter summary.
+/// Returns the bytes of a block's filter summary.
 fn filter_bytes(settings: &QueueSettings) -> u8 {
     const DEFAULT: u8 = 16;
     settings.filter_bytes.unwrap_or(DEFAULT)
@@ -114,7 +114,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         Self::recover(settings, found)
     }
 
-    /// A stream with what a restart found.
+    /// Creates a stream from recovered state.
     pub fn recover(settings: QueueSettings, found: Recovered<L>) -> Self {
         let (limits, filter_bytes) = (Limits::of(&settings), filter_bytes(&settings));
         Self { settings, ..Self::with_limits(limits, filter_bytes, found) }
@@ -151,40 +151,40 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         stream
     }
 
-    /// The settings of the stream.
+    /// Returns the settings of the stream.
     pub fn settings(&self) -> &QueueSettings {
         &self.settings
     }
 
-    /// Changes what the stream is to keep; what is too much or too old then goes with the next [`Self::retain`]. Blocks
-    /// that are written from now on have filter summaries of the new size.
+    /// Changes the stream's settings. Messages beyond the new retention are removed by the next [`Self::retain`].
+    /// Blocks written from now on have filter summaries of the new size.
     pub fn set_settings(&mut self, settings: QueueSettings) {
         self.retention.set_limits(Limits::of(&settings));
         self.blocks.set_filter_bytes(filter_bytes(&settings));
         self.settings = settings;
     }
 
-    /// The number the next message gets.
+    /// Returns the number the next message gets.
     pub fn next_seq(&self) -> Seq {
         self.window.next_seq()
     }
 
-    /// Messages below were given up.
+    /// Returns the number below which messages were removed.
     pub fn floor(&self) -> Seq {
         self.floor
     }
 
-    /// How many messages are kept.
+    /// Returns how many messages are kept.
     pub fn messages(&self) -> u64 {
         self.next_seq() - self.floor
     }
 
-    /// Bytes of the records that are kept.
+    /// Returns the bytes of the records that are kept.
     pub fn bytes(&self) -> u64 {
         self.retention.bytes()
     }
 
-    /// Who published how much of what is kept.
+    /// Reports the retained bytes that each user published.
     pub fn shares(&self, mut to: impl FnMut(UserNumber, u64)) {
         let mut end = 0;
         for block in self.blocks.iter() {
@@ -194,22 +194,22 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.window.shares_from(end, to);
     }
 
-    /// Bytes of memory taken by messages.
+    /// Returns the bytes of memory taken by messages.
     pub fn memory_bytes(&self) -> usize {
         self.window.memory_bytes() + self.cache.memory_bytes()
     }
 
-    /// Bytes of memory taken by what is known of blocks in segments.
+    /// Returns the bytes of memory taken by block descriptors.
     pub fn descriptor_bytes(&self) -> usize {
         self.blocks.descriptor_bytes()
     }
 
-    /// Bytes of memory taken by the newest messages.
+    /// Returns the bytes of memory taken by the newest messages.
     pub fn window_bytes(&self) -> usize {
         self.window.memory_bytes()
     }
 
-    /// Adds a chunk whose deltas are `0..count`, by reference; the first message's number.
+    /// Adds a chunk whose deltas are `0..count`, by reference. Returns the first message's number.
     pub fn push_shared(&mut self, chunk: Arc<Chunk>, lsn: Lsn, wakes: &mut Vec<W>) -> Seq {
         let (first_seq, bytes) = (self.next_seq(), chunk.bytes().len());
         let first_ms = chunk.record_at(0).map_or(0, |record| record.received_ms());
@@ -218,7 +218,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         first_seq
     }
 
-    /// Adds a few records by copying them behind those that came before; the first message's number.
+    /// Adds a few records by copying them behind those that came before. Returns the first message's number.
     pub fn push_copied(&mut self, records: &[u8], count: u32, lsn: Lsn, wakes: &mut Vec<W>) -> Seq {
         let first_seq = self.next_seq();
         let first_ms = Record::parse(records).map_or(0, |record| record.received_ms());
@@ -234,8 +234,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.consumers.wake(u64::MAX, wakes);
     }
 
-    /// Gives up what is too much or too old at this time; readers that waited for some of it are woken. A replicated
-    /// stream proposes that, if it leads.
+    /// Removes messages beyond the size or age limit, and wakes the readers that waited for them. In a replicated
+    /// stream, the leader proposes the removal.
     pub fn retain(&mut self, now_ms: u64, wakes: &mut Vec<W>) {
         if self.is_following() {
             return;
@@ -264,7 +264,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// Takes over what was remembered before a restart; false when it has no form that is known.
+    /// Restores a note after a restart. Returns false if its form is unknown.
     pub fn remember(&mut self, key: &[u8], value: &[u8]) -> bool {
         match notes::read(key, value) {
             Some(Remembered::Offset(name, next)) => self.offsets.restore(name, next, self.next_seq()),
@@ -274,8 +274,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         true
     }
 
-    /// Notes who has published the messages of a chunk from the number `covered` on, which are not remembered
-    /// otherwise. Called after [`Self::remember`], for each chunk in order.
+    /// Records the publishers of a chunk's messages from the number `covered` on, which no note covers. Called after
+    /// [`Self::remember`], for each chunk in order.
     pub fn recall_publishers(&mut self, first_seq: Seq, chunk: &Chunk, covered: Seq) {
         self.publishers.restore_from(first_seq, chunk.records(), covered);
     }
@@ -294,8 +294,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// Adds a reader. It parks at its first [`Self::take`], or is handed something. A reader whose turn this makes it
-    /// is woken.
+    /// Adds a reader. It parks or gets messages at its first [`Self::take`]. Wakes a reader that becomes active as a
+    /// result.
     ///
     /// # Errors
     /// When it has a name and there are too many; it is not added then.
@@ -320,18 +320,18 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         })
     }
 
-    /// The number of the message that a reader wants next; `None` when that depends on a time.
+    /// Returns the number of the message that a reader wants next; `None` when that depends on a time.
     pub fn reads_from(&self, id: ConsumerId) -> Option<Seq> {
         self.readers.get(&id).filter(|reader| reader.seek_ms.is_none()).map(|reader| reader.cursor)
     }
 
-    /// How many messages the slowest reader has yet to read; none without readers.
+    /// Returns how many messages the slowest reader has yet to read; none without readers.
     pub fn longest_lag(&self) -> Option<u64> {
         let slowest = self.readers.values().map(|reader| reader.cursor.max(self.floor)).min()?;
         Some(self.next_seq().saturating_sub(slowest))
     }
 
-    /// Lets a reader begin somewhere.
+    /// Sets a reader's start position.
     fn place(&mut self, id: ConsumerId, start: StreamOffset) {
         let (floor, next_seq) = (self.floor, self.next_seq());
         let Some(reader) = self.readers.get_mut(&id) else { return };
@@ -345,7 +345,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// Removes a reader; whether it was there. The next of its group gets its turn.
+    /// Removes a reader and activates the next one of its group. Returns whether the reader existed.
     pub fn remove_reader(&mut self, id: ConsumerId, wakes: &mut Vec<W>) -> bool {
         self.block(id);
         self.leave(id, wakes);
@@ -353,7 +353,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.consumers.remove(id)
     }
 
-    /// A reader cannot take now.
+    /// Marks a reader as blocked.
     pub fn block(&mut self, id: ConsumerId) {
         self.consumers.set(id, Standing::Blocked);
         self.waiting.retain(|other| *other != id);
@@ -362,7 +362,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// Has a reader that waited try again.
+    /// Wakes a waiting reader to try again.
     fn resume(&mut self, id: ConsumerId, wakes: &mut Vec<W>) {
         if let Some(reader) = self.readers.get_mut(&id) {
             reader.claim = reader.claim.filter(|first_seq| self.cache.has(*first_seq));
@@ -375,7 +375,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     }
 }
 
-/// The runs of consecutive messages in a chunk.
+/// Returns the runs of consecutive messages in a chunk.
 fn without_holes(first_seq: Seq, chunk: Arc<Chunk>) -> Vec<Recent> {
     let last = chunk.records().last().map_or(0, |record| record.delta());
     if chunk.count() == last + 1 {

@@ -1,15 +1,15 @@
-//! Stored offsets: where the readers of a name go on when they come back; and groups, of which one reader reads.
+//! Stored offsets, at which named readers resume, and groups with a single active reader.
 //!
-//! A named reader's offset follows what it has settled: it is the number of the oldest message that was handed to it
-//! and is not settled, or of the next one to be delivered. Whatever is lost with a reader is delivered again. Of
-//! readers with one name the one that began last moves the offset; of a group, the one that is active.
+//! A named reader's offset follows its settlements: it is the number of its oldest unsettled message, or of the next
+//! one to be delivered. So messages that are lost with a reader are delivered again. Among readers of one name, the
+//! last one to start moves the offset; in a group, the active one does.
 //!
-//! The turns in a group follow from the order in which its readers came, and from a number that each partition of a
-//! super stream has of its own: so one group's readers of many partitions share them out. A turn passes on when the
-//! active reader leaves, or has settled what it has once it should be another one's.
+//! The active reader of a group follows from the readers' order of arrival and from a number that differs for each
+//! partition of a super stream, which spreads the partitions over the group's readers. The next reader takes over when
+//! the active one leaves, or has settled all its messages after another one was chosen.
 //!
-//! A reader may have [come](Progress) some way already, under another leader of the stream. It goes on there, and if it
-//! was the active one of its group, it still is.
+//! A reader may have made [progress](Progress) under another leader of the stream. It resumes there, and stays the
+//! active reader of its group if it was.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -46,13 +46,13 @@ pub struct StoredOffset {
 struct Entry {
     /// The next message to be read; none until that is known.
     next: Option<Seq>,
-    /// Who moves it.
+    /// The reader that moves the offset.
     reader: Option<ConsumerId>,
     /// The readers that take turns, in the order in which they came; empty when they do not.
     group: VecDeque<ConsumerId>,
     /// The one of them whose turn it is; the one that moves the offset, too.
     active: Option<ConsumerId>,
-    /// Which of them it should be: this one, counted round.
+    /// The index of the reader that should be active, modulo the size of the group.
     turn: u64,
 }
 
@@ -61,7 +61,7 @@ impl Entry {
         Self { next, reader: None, group: VecDeque::new(), active: None, turn: 0 }
     }
 
-    /// The reader whose turn it should be.
+    /// Returns the reader whose turn it should be.
     fn wanted(&self) -> Option<ConsumerId> {
         let at = self.turn.checked_rem(self.group.len() as u64)?;
         self.group.get(at as usize).copied()
@@ -80,12 +80,12 @@ pub(super) struct Offsets {
 #[derive(Clone, Debug)]
 pub(super) struct Tracking {
     name: Box<[u8]>,
-    /// Takes turns with the others of its name, of whom this one should be active, counted round.
+    /// Set in a group: the index of the reader that should be active, modulo the size of the group.
     turn: Option<u64>,
     /// Where it begins when nothing is stored.
     start: StreamOffset,
     outstanding: SeqRanges,
-    /// The oldest message that it has returned: it asked for it to come again, so the offset stays.
+    /// The oldest message that it has requeued; the offset does not move past it.
     requeued: Option<Seq>,
 }
 
@@ -95,12 +95,12 @@ impl Tracking {
         Self { name, turn, start, outstanding, requeued }
     }
 
-    /// Messages were delivered.
+    /// Records delivered messages.
     pub(super) fn note_delivered(&mut self, first: Seq, last: Seq) {
         self.outstanding.insert(first, last);
     }
 
-    /// The oldest message that is not settled, given where the reader goes on.
+    /// Returns the oldest message that is not settled, given where the reader goes on.
     fn next(&self, cursor: Seq) -> Seq {
         let oldest = self.outstanding.first().map_or(cursor, |(first, _)| first);
         self.requeued.map_or(oldest, |seq| seq.min(oldest))
@@ -108,7 +108,7 @@ impl Tracking {
 }
 
 impl Offsets {
-    /// Takes over what a restart found. A number that was lost with the message is another message's now.
+    /// Restores an offset after a restart. A number that was lost with its message now belongs to another message.
     pub(super) fn restore(&mut self, name: &[u8], next: Seq, next_seq: Seq) {
         self.by_name.insert(name.into(), Entry::at(Some(next.min(next_seq))));
     }
@@ -125,7 +125,7 @@ impl Offsets {
         }
     }
 
-    /// All that is remembered.
+    /// Returns the notes of all stored offsets.
     pub(super) fn notes(&self) -> impl Iterator<Item = Note> + '_ {
         self.iter().map(|(name, next)| Note::offset(name, Some(next)))
     }
@@ -136,12 +136,12 @@ impl Offsets {
 }
 
 impl<L: Copy, W: Clone> Stream<L, W> {
-    /// The notes since the last call, oldest first.
+    /// Returns the notes since the last call, oldest first.
     pub fn take_notes(&mut self) -> Vec<Note> {
         std::mem::take(&mut self.offsets.changed)
     }
 
-    /// The stored offsets, by name.
+    /// Returns the stored offsets, by name.
     pub fn stored_offsets(&self) -> Vec<StoredOffset> {
         self.offsets.iter().map(|(name, next)| StoredOffset { name: name.into(), next }).collect()
     }
@@ -159,8 +159,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         stored
     }
 
-    /// Messages that were handed to a named reader are done with. Where another one's turn has come since, that one is
-    /// woken once this one has none left.
+    /// Settles messages of a named reader. If another reader should be active, wakes it once this one has no unsettled
+    /// messages.
     pub fn settle(&mut self, id: ConsumerId, ranges: &[(Seq, Seq)], wakes: &mut Vec<W>) {
         let Some(reader) = self.readers.get_mut(&id) else { return };
         let cursor = reader.cursor;
@@ -174,7 +174,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.hand_over(id, wakes);
     }
 
-    /// Messages that were handed to a named reader are to come again, the next time that it begins.
+    /// Requeues messages of a named reader: they are delivered again when it next starts.
     pub fn requeue(&mut self, id: ConsumerId, ranges: &[(Seq, Seq)], wakes: &mut Vec<W>) {
         let tracking = self.readers.get_mut(&id).and_then(|reader| reader.tracking.as_mut());
         let Some(tracking) = tracking else { return };
@@ -185,7 +185,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.hand_over(id, wakes);
     }
 
-    /// A reader of a group has something less outstanding.
+    /// Re-evaluates a group's active reader after a reader has settled or requeued messages.
     fn hand_over(&mut self, id: ConsumerId, wakes: &mut Vec<W>) {
         let tracking = self.readers.get(&id).and_then(|reader| reader.tracking.as_deref());
         if let Some(Tracking { name, turn: Some(_), .. }) = tracking {
@@ -193,7 +193,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// Whether a reader is given messages: of a group only one is.
+    /// Returns whether a reader is given messages: of a group only one is.
     pub fn activity(&self, id: ConsumerId) -> Activity {
         let tracking = self.readers.get(&id).and_then(|reader| reader.tracking.as_deref());
         let Some(tracking) = tracking.filter(|tracking| tracking.turn.is_some()) else { return Activity::Up };
@@ -203,7 +203,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// Whether a reader may take: of a group the one that is active, unless it is another one's turn by now.
+    /// Returns whether a reader may take: of a group the one that is active, unless it is another one's turn by now.
     pub(super) fn may_take(&self, id: ConsumerId) -> bool {
         let tracking = self.readers.get(&id).and_then(|reader| reader.tracking.as_deref());
         let Some(tracking) = tracking.filter(|tracking| tracking.turn.is_some()) else { return true };
@@ -240,7 +240,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         Ok(())
     }
 
-    /// Whether a reader was the active one under the former leader, given the offset that is stored for its group.
+    /// Returns whether a reader was the active one under the former leader, given the offset that is stored for its
+    /// group.
     fn was_active(&self, id: ConsumerId, stored: Option<Seq>) -> bool {
         self.has_outstanding(Some(id)) || self.reads_from(id) > stored
     }
@@ -257,7 +258,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// A named reader leaves; the next of its group gets its turn.
+    /// Removes a named reader and activates the next one of its group.
     pub(super) fn leave(&mut self, id: ConsumerId, wakes: &mut Vec<W>) {
         let tracking = self.readers.get_mut(&id).and_then(|reader| reader.tracking.take());
         let Some(tracking) = tracking else { return };
@@ -272,7 +273,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.choose(&tracking.name, wakes);
     }
 
-    /// Gives the turn to the reader of a group whose it should be, once the active one has nothing outstanding.
+    /// Activates the chosen reader of a group, once the active one has no unsettled messages.
     fn choose(&mut self, name: &[u8], wakes: &mut Vec<W>) {
         let Some(entry) = self.offsets.by_name.get(name) else { return };
         let Some(wanted) = entry.wanted().filter(|wanted| entry.active != Some(*wanted)) else { return };
@@ -282,7 +283,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// A named reader begins: where its name's offset is, or else where it asked for. One that `resumes` goes on there.
+    /// Starts a named reader at its stored offset, or else at the requested one. A reader that `resumes` continues
+    /// where it was.
     fn begin(&mut self, id: ConsumerId, resumes: bool) {
         let tracking = self.readers.get_mut(&id).and_then(|reader| reader.tracking.as_deref_mut());
         let Some(tracking) = tracking else { return };

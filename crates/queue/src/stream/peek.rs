@@ -1,4 +1,4 @@
-//! Looking at messages without reading along: no reader's place changes.
+//! Browses a stream without changing any reader's position.
 
 use posthouse_model::chunk::Received;
 use posthouse_model::ids::Seq;
@@ -8,14 +8,14 @@ use crate::queue::browse::{ChunkView, MessageRun};
 use crate::stream::Stream;
 
 impl<L: Copy, W: Clone> Stream<L, W> {
-    /// The number of the message that `skip` others precede, those lost to damage counted as well; `None` when there
-    /// are not so many.
+    /// Returns the number of the message that `skip` others precede, those lost to damage counted as well; `None` when
+    /// there are not so many.
     pub fn nth(&self, skip: u64) -> Option<Seq> {
         self.floor.checked_add(skip).filter(|seq| *seq < self.next_seq())
     }
 
-    /// The next chunks with messages numbered `from` or above, until their records exceed `most` bytes; at least one,
-    /// unless no such message is left.
+    /// Returns the next chunks with messages numbered `from` or above, until their records exceed `most` bytes; at
+    /// least one, unless no such message is left.
     pub fn peek(&mut self, from: Seq, most: usize) -> Vec<ChunkView<L>> {
         self.window.close_tail();
         let in_memory = self.window.first_seq();

@@ -1,10 +1,10 @@
-//! How far a reader has come, as its own node knows it: with that it goes on under another leader of the stream.
+//! A reader's progress as tracked by its own node, with which it resumes under a new leader of the stream.
 
 use posthouse_model::ids::Seq;
 
 use crate::chunks::ranges::SeqRanges;
 
-/// How far a reader has come. One that begins has none.
+/// A reader's progress; empty for a new reader.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Progress {
     /// The number of the next message that it wants, once that is known.
@@ -16,7 +16,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The reader has got messages.
+    /// Records messages delivered to the reader.
     pub fn take(&mut self, first: Seq, last: Seq, is_named: bool) {
         self.next = Some(last + 1);
         if is_named {
@@ -26,12 +26,12 @@ impl Progress {
         }
     }
 
-    /// The reader has settled messages.
+    /// Records messages that the reader has settled.
     pub fn settle(&mut self, ranges: &[(Seq, Seq)]) {
         ranges.iter().for_each(|&(first, last)| _ = self.held.take_within(first, last));
     }
 
-    /// The reader has returned messages to the next one of its name.
+    /// Records messages that the reader has requeued for the next reader of its name.
     pub fn give_back(&mut self, ranges: &[(Seq, Seq)]) {
         self.settle(ranges);
         let oldest = ranges.iter().map(|(first, _)| *first);

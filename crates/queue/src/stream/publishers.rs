@@ -1,13 +1,13 @@
-//! Publishers that number what they publish, so that what they publish twice is kept once.
+//! Publisher deduplication: publishers number their messages, so that a republished message is stored only once.
 //!
 //! A message names its publisher in the header `x-stream-publisher-reference` (a long string of up to 255 bytes) and
 //! has an ascending number of that publisher in `x-stream-publishing-id` (an integer, not below 0). A message whose
-//! number is not above the highest one of its publisher was kept before, and is not kept again.
+//! number is not above the highest one of its publisher is a duplicate, and is not stored.
 //!
-//! The numbers are in the messages, so what a crash leaves of the log says what it leaves of them. Only of messages
-//! that have left the log the stream must remember the highest number, and no higher one: that of a message which a
-//! crash may still lose would deny it to the publisher that sends it again. So the highest numbers of messages that no
-//! segment has yet are kept apart.
+//! The numbers are in the messages, so replaying the log recovers them. The stream must persist the highest number only
+//! for messages that have left the log, and no higher one: the number of a message that a crash may still lose would
+//! make the publisher's retry look like a duplicate. So the highest numbers of messages that are not in a segment yet
+//! are tracked separately.
 
 use std::collections::VecDeque;
 
@@ -42,7 +42,7 @@ struct Highest {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Publishers {
-    /// Of each the highest number below what is in segments, if any, and those above batch by batch; never empty.
+    /// Per publisher: the highest number in segments, if any, then the highest of each later batch; never empty.
     by_name: HashMap<Box<[u8]>, VecDeque<Highest>, foldhash::fast::FixedState>,
 }
 
@@ -55,7 +55,7 @@ pub struct KnownPublisher {
     pub last_id: u64,
 }
 
-/// The publisher and its number that a message's headers name; `None` when they name none or make no sense.
+/// Returns the publisher and its number that a message's headers name; `None` when they name none or make no sense.
 pub fn publishing_of(headers: RawTable<'_>) -> Option<(&[u8], u64)> {
     let RawValue::LongStr(name) = headers.get(REFERENCE)? else { return None };
     let id = match headers.get(PUBLISHING_ID)? {
@@ -93,8 +93,8 @@ impl Publishers {
         }
     }
 
-    /// Whether a message is new; it is then noted. Messages from `batch` on are in one chunk, so only the last of them
-    /// matters; those below `covered` are in segments.
+    /// Returns whether a message is new; it is then noted. Messages from `batch` on are in one chunk, so only the last
+    /// of them matters; those below `covered` are in segments.
     fn admit(&mut self, name: &[u8], new: Highest, batch: Seq, covered: Seq) -> bool {
         let Some(recent) = self.by_name.get_mut(name) else {
             self.forget_one();
@@ -163,7 +163,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// The publishers that are remembered, by name.
+    /// Returns the publishers that are remembered, by name.
     pub fn known_publishers(&self) -> Vec<KnownPublisher> {
         let known = self.publishers.by_name.iter().filter_map(|(name, recent)| {
             Some(KnownPublisher { name: name.clone(), last_id: recent.back()?.id })

@@ -1,4 +1,4 @@
-//! A reader of a stream: its place, which it alone moves, and what it wants of what it finds there.
+//! A reader of a stream: its position, which only it moves, and its filter.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ pub(super) struct Left {
 }
 
 impl Left {
-    /// Whether a record of so many bytes is too much.
+    /// Returns whether a record of so many bytes is too much.
     fn refuses(&self, bytes: usize) -> bool {
         self.limits.messages == 0 || (self.took && bytes > self.limits.bytes)
     }
@@ -141,7 +141,7 @@ impl Reader {
         self.filter.as_ref().is_none_or(|filter| filter.matches(record))
     }
 
-    /// The cursor is behind a chunk that ends before `end_seq`.
+    /// Moves the cursor past a chunk that ends before `end_seq`.
     pub(super) fn through(&mut self, end_seq: Seq) -> Walked {
         self.cursor = end_seq;
         self.place = None;

@@ -31,14 +31,14 @@ pub(super) struct Replication {
     promised: Seq,
     /// Messages below are to be removed, once that is committed.
     condemned: Seq,
-    /// Those of them whose removal is not proposed yet.
+    /// The part of them whose removal is not proposed yet.
     unproposed: Option<(Seq, Seq)>,
     /// The committed offsets, by name.
     offsets: BTreeMap<Box<[u8]>, Seq>,
 }
 
 impl Replication {
-    /// The notes of offsets, for a checkpoint.
+    /// Returns the notes of offsets, for a checkpoint.
     pub(super) fn notes(&self) -> impl Iterator<Item = Note> + '_ {
         self.offsets.iter().map(|(name, next)| Note::offset(name, Some(*next)))
     }
@@ -53,7 +53,7 @@ impl Replication {
 }
 
 impl<L: Copy, W: Clone> Stream<L, W> {
-    /// Has every change proposed first, from now on.
+    /// Turns on replication: from now on every change is proposed first.
     pub fn replicate(&mut self) {
         if self.replication.is_none() {
             let offsets = self.stored_offsets().into_iter().map(|stored| (stored.name, stored.next));
@@ -62,17 +62,17 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// Whether changes are proposed first.
+    /// Returns whether changes are proposed first.
     pub fn is_replicated(&self) -> bool {
         self.replication.is_some()
     }
 
-    /// Whether another replica decides on changes.
+    /// Returns whether another replica decides on changes.
     pub fn is_following(&self) -> bool {
         self.replication.as_ref().is_some_and(|replication| replication.follows)
     }
 
-    /// Follows from now on. Forgets readers, and what was proposed and is not committed.
+    /// Becomes a follower. Forgets readers and uncommitted proposals.
     pub fn follow(&mut self) {
         self.replicate();
         let next_seq = self.next_seq();
@@ -91,14 +91,14 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         (self.cache, self.consumers) = (Cache::default(), Consumers::default());
     }
 
-    /// Leads from now on: everything is applied that earlier leaders have committed.
+    /// Becomes the leader. Everything that earlier leaders committed must be applied.
     pub fn lead(&mut self) {
         if let Some(replication) = &mut self.replication {
             replication.follows = false;
         }
     }
 
-    /// The number that the next message to be proposed gets.
+    /// Returns the number that the next message to be proposed gets.
     pub(super) fn next_number(&self) -> Seq {
         let promised = self.replication.as_ref().map_or(0, |replication| replication.promised);
         promised.max(self.next_seq())
@@ -113,12 +113,12 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         first
     }
 
-    /// Whether messages are to be removed, and that is to be proposed.
+    /// Returns whether messages are to be removed, and that is to be proposed.
     pub(crate) fn has_removed(&self) -> bool {
         self.replication.as_ref().is_some_and(|replication| replication.unproposed.is_some())
     }
 
-    /// The messages that are to be removed since the last call.
+    /// Returns the messages that are to be removed since the last call.
     pub(crate) fn take_removed(&mut self) -> Removed {
         let range = self.replication.as_mut().and_then(|replication| replication.unproposed.take());
         Removed { ranges: range.into_iter().collect(), persistent: true }
@@ -145,7 +145,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
                 }
             }
             QueueRecord::Note { key, value } => self.note_committed(&key, &value),
-            // Nothing in a stream comes back or is delayed.
+            // Streams have no delivery attempts and no delays.
             QueueRecord::Attempts(_) | QueueRecord::Delays(_) => {}
         }
     }
@@ -170,7 +170,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// The state of the stream `id` for a replica that lacks changes that are applied. Its messages are [`Gathered`].
+    /// Returns a snapshot of the stream `id` for a lagging replica. Its messages are [`Gathered`].
     pub(crate) fn copy(&mut self, id: QueueId) -> QueueState<()> {
         self.window.close_tail();
         // Every message is then in a block, if only a planned one.
@@ -228,7 +228,7 @@ impl Gathered {
         Self { first, next: first, end: first + Seq::from(span), builder: ChunkBuilder::default() }
     }
 
-    /// The number of the next message that may be missing.
+    /// Returns the number of the next message that may be missing.
     pub fn next(&self) -> Option<Seq> {
         (self.next < self.end).then_some(self.next)
     }
@@ -247,7 +247,7 @@ impl Gathered {
         self.next = end.max(self.next);
     }
 
-    /// The messages; none if all of them are removed.
+    /// Returns the messages; none if all of them are removed.
     pub fn finish(self) -> Option<Chunk> {
         (!self.builder.is_empty()).then(|| self.builder.finish())
     }

@@ -1,21 +1,21 @@
-//! How much of a stream is kept.
+//! Retention of streams.
 //!
-//! A stream is cut into segments of a declared size. Only whole segments go, the oldest first, and never the newest:
-//! when a segment is full, and now and then, those that are too much or too old are given up. (They have nothing to
-//! do with the files that messages lie in.)
+//! A stream is divided into segments of a declared size. Only whole segments are removed, oldest first, and never the
+//! newest. The size and age limits are checked when a segment fills, and periodically. (These segments are unrelated to
+//! segment files.)
 
 use std::collections::VecDeque;
 
 use posthouse_model::ids::Seq;
 use posthouse_model::queue_settings::QueueSettings;
 
-/// Bytes of a segment unless something else is said.
+/// Default size of a segment in bytes.
 const SEGMENT_BYTES: u64 = 500_000_000;
 
-/// A smaller segment would only be more of them.
+/// Minimum size of a segment; smaller ones would only add overhead.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 
-/// In how many segments what is to be kept should lie at least, so that about that much is kept.
+/// The retained bytes should span at least this many segments, so that retention stays close to the limit.
 const SEGMENTS_MIN: u64 = 8;
 
 /// The retention of a stream.
@@ -30,7 +30,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Those of a stream with these settings.
+    /// Returns the limits for these settings.
     pub(super) fn of(settings: &QueueSettings) -> Self {
         let (max_bytes, max_age_ms) = (settings.max_length_bytes, settings.max_age_ms);
         let usual = max_bytes.map_or(SEGMENT_BYTES, |most| (most / SEGMENTS_MIN).min(SEGMENT_BYTES));
@@ -43,7 +43,7 @@ impl Limits {
 struct Segment {
     first_seq: Seq,
     bytes: u64,
-    /// When its first message was received; 0 while nobody has looked.
+    /// When its first message was received; 0 until it was read.
     first_ms: u64,
 }
 
@@ -55,22 +55,22 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    /// Of an empty stream.
+    /// Creates the state of an empty stream.
     pub(super) fn new(limits: Limits) -> Self {
         Self { limits, segments: VecDeque::new(), bytes: 0 }
     }
 
-    /// Changes what is kept. Segments that there are stay as they are.
+    /// Changes the limits. Existing segments are unchanged.
     pub(super) fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
 
-    /// Bytes of records in all segments.
+    /// Returns the bytes of records in all segments.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Messages were added; whether that began another segment.
+    /// Accounts for added messages. Returns whether they began a new segment.
     pub(super) fn added(&mut self, first_seq: Seq, bytes: usize, first_ms: u64) -> bool {
         let bytes = bytes as u64;
         self.bytes += bytes;
@@ -94,8 +94,8 @@ impl Retention {
         }
     }
 
-    /// The messages before `next` are lost with which a segment began; `next_ms` says when that one was received, if it
-    /// is known.
+    /// Moves a segment's start to `next`, because the messages before it are lost; `next_ms` is that message's time of
+    /// arrival, if known.
     pub(super) fn begin_later(&mut self, first_seq: Seq, next: Seq, next_ms: u64) {
         let Some(index) = self.index_from(first_seq) else { return };
         if self.segments.get(index + 1).is_some_and(|after| after.first_seq <= next) {
@@ -106,19 +106,19 @@ impl Retention {
         }
     }
 
-    /// The segment that begins with this message.
+    /// Returns the segment that begins with this message.
     fn index_from(&self, first_seq: Seq) -> Option<usize> {
         self.segments.binary_search_by_key(&first_seq, |segment| segment.first_seq).ok()
     }
 
-    /// The message whose time must be known before the age of the oldest segment can be told.
+    /// Returns the message whose time must be known before the age of the oldest segment is known.
     pub(super) fn unknown_time(&self) -> Option<Seq> {
         self.limits.max_age_ms?;
         self.segments.get(1).filter(|second| second.first_ms == 0).map(|second| second.first_seq)
     }
 
-    /// The number of the first message to be kept, if segments before it are too much or too old. A segment is as old
-    /// as the message after it.
+    /// Returns the number of the first message to be kept, if segments before it are too much or too old. A segment is
+    /// as old as the message after it.
     pub(super) fn floor_at(&self, now_ms: u64) -> Option<Seq> {
         let (mut floor, mut bytes) = (None, self.bytes);
         for (first, second) in self.segments.iter().zip(self.segments.iter().skip(1)) {
@@ -134,7 +134,7 @@ impl Retention {
         floor
     }
 
-    /// Gives up the segments that end at or below `floor`.
+    /// Removes the segments that end at or below `floor`.
     pub(super) fn remove_below(&mut self, floor: Seq) {
         while self.segments.get(1).is_some_and(|second| second.first_seq <= floor) {
             self.bytes -= self.segments.pop_front().map_or(0, |first| first.bytes);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_asked_for() {
+    fn unknown_segment_time_is_requested() {
         let mut retention = Retention::new(Limits { max_bytes: None, max_age_ms: Some(5), segment_bytes: 1 });
         retention.added(0, 1, 0);
         assert_eq!(retention.unknown_time(), None);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn age_is_told_by_the_next_message_when_the_first_one_is_lost() {
+    fn age_comes_from_the_next_message_when_the_first_is_lost() {
         let mut retention = Retention::new(Limits { max_bytes: None, max_age_ms: Some(5), segment_bytes: 1 });
         retention.added(0, 1, 0);
         retention.added(7, 1, 0);
@@ -200,10 +200,6 @@ mod tests {
         assert_eq!((retention.unknown_time(), retention.apply(1000)), (None, Some(9)));
         retention.added(12, 1, 990);
         retention.begin_later(9, 12, 990);
-        assert_eq!(
-            (retention.bytes(), retention.segments.len()),
-            (1, 1),
-            "a segment of which nothing is left goes"
-        );
+        assert_eq!((retention.bytes(), retention.segments.len()), (1, 1), "an empty segment is removed");
     }
 }

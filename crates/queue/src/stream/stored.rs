@@ -1,4 +1,4 @@
-//! Blocks that leave memory, and those that are read again for readers of older messages.
+//! Pages blocks out, and pages them in for readers of older messages.
 
 use std::sync::Arc;
 
@@ -21,8 +21,8 @@ pub enum Read<L> {
 }
 
 impl<L: Copy, W: Clone> Stream<L, W> {
-    /// Frees memory beyond about `keep` bytes of the newest messages: what is in a segment is forgotten at once, what
-    /// is not is appended to `writes`, oldest first, about `most` bytes.
+    /// Frees memory beyond about `keep` bytes of the newest messages. Messages in a segment are evicted at once; others
+    /// are appended to `writes`, oldest first, up to about `most` bytes.
     pub fn plan_page_out(&mut self, keep: usize, most: usize, writes: &mut Vec<ToStore>) {
         self.window.evict(self.blocks.evictable_below(), keep);
         if self.window.memory_bytes() > keep {
@@ -37,22 +37,22 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.blocks.plan(&self.window, lsn, usize::MAX, writes);
     }
 
-    /// A block was written with `records` records. A place that is not wanted any more is released.
+    /// Records that a block was written with `records` records. Releases a location that is no longer needed.
     pub fn written(&mut self, first_seq: Seq, records: u32, location: L) {
         self.blocks.written(first_seq, records, location);
     }
 
-    /// Every message below is in a segment.
+    /// Returns the number below which every message is in a segment.
     pub fn covered(&self) -> Seq {
         self.blocks.covered(&self.window)
     }
 
-    /// Bytes of memory taken by what is in no segment yet.
+    /// Returns the bytes of memory taken by what is in no segment yet.
     pub fn unstored_bytes(&self) -> usize {
         self.window.bytes_from(self.covered())
     }
 
-    /// All blocks, oldest first.
+    /// Returns all blocks, oldest first.
     pub fn blocks(&self) -> impl Iterator<Item = &Block<L>> {
         self.blocks.iter()
     }
@@ -62,13 +62,13 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.blocks.take_released()
     }
 
-    /// Whether [`Self::next_read`] may have something.
+    /// Returns whether [`Self::next_read`] may have something.
     pub fn has_work(&self) -> bool {
         self.has_work
     }
 
-    /// The next block to read, for the reader that waited longest and can be served; readers that need nothing any more
-    /// are woken.
+    /// Returns the next block to read, for the reader that waited longest and can be served; readers that need nothing
+    /// any more are woken.
     pub fn next_read(&mut self, wakes: &mut Vec<W>) -> Option<Read<L>> {
         let mut at = 0;
         while let Some(&id) = self.waiting.get(at) {
@@ -83,13 +83,13 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         read
     }
 
-    /// The first message of a block was received at this time.
+    /// Records when the first message of a block was received.
     pub fn time_read(&mut self, first_seq: Seq, ms: u64) {
         self.blocks.set_time(first_seq, ms);
         self.retention.set_time(first_seq, ms);
     }
 
-    /// A block's summary was read; empty when it has none. Readers that want nothing in it go on to the next.
+    /// Takes a block's summary, which is empty if it has none. Readers whose filter does not match skip the block.
     pub fn summary_read(&mut self, first_seq: Seq, summary: &[u8]) {
         let Some(end_seq) = self.blocks.find(first_seq).map(Block::end_seq) else { return };
         let in_memory = self.window.first_seq();
@@ -105,7 +105,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// A block was read; readers that wait for it are woken.
+    /// Caches a block that was read, and wakes the readers that wait for it.
     pub fn block_read(&mut self, first_seq: Seq, chunk: Arc<Chunk>, wakes: &mut Vec<W>) {
         if self.blocks.find(first_seq).is_some() {
             self.cache.insert(first_seq, chunk);
@@ -117,8 +117,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.resume_claimants(first_seq, wakes);
     }
 
-    /// A block could not be read from `location`. False when it is not there any more, because it was moved or given
-    /// up meanwhile.
+    /// Returns whether a block that could not be read is still at `location`; it may have been moved or removed
+    /// meanwhile.
     pub fn is_at(&self, first_seq: Seq, location: L) -> bool
     where
         L: PartialEq,
@@ -126,7 +126,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.blocks.find(first_seq).is_some_and(|block| block.stored.is_some_and(|(at, _)| at == location))
     }
 
-    /// A block could not be read and is given up; how many messages were lost with it.
+    /// Drops a block that could not be read. Returns the number of lost messages.
     pub fn lost(&mut self, first_seq: Seq, wakes: &mut Vec<W>) -> u64 {
         let lost = self.blocks.remove(first_seq);
         let stored = self.blocks.at_or_after(first_seq).map(|block| (block.first_seq, block.first_ms));
@@ -139,12 +139,12 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         lost.into()
     }
 
-    /// Whether a reader has yet to find its place.
+    /// Returns whether a reader has yet to find its place.
     pub(super) fn is_seeking(&self, id: ConsumerId) -> bool {
         self.readers.get(&id).is_some_and(|reader| reader.seek_ms.is_some())
     }
 
-    /// Sets the cursor of a reader that begins at a time, or says whose time must be known first.
+    /// Sets the cursor of a reader that starts at a time, or returns the block whose time must be read first.
     pub(super) fn seek(&mut self, id: ConsumerId) -> Option<(Seq, L)> {
         let reader = self.readers.get_mut(&id)?;
         let ms = reader.seek_ms?;
@@ -233,6 +233,6 @@ enum Wanted<L> {
     Nothing,
     /// A block that does not fit into the cache now.
     Room,
-    /// This.
+    /// This read.
     This(Read<L>),
 }

@@ -22,12 +22,12 @@ pub(super) struct Recent {
 }
 
 impl Recent {
-    /// The number after the last.
+    /// Returns the number after the last.
     pub(super) fn end_seq(&self) -> Seq {
         self.first_seq + Seq::from(self.chunk.count())
     }
 
-    /// When the first message was received, in milliseconds since the Unix epoch.
+    /// Returns the time when the first message was received, in milliseconds since the Unix epoch.
     pub(super) fn first_ms(&self) -> u64 {
         self.chunk.record_at(0).map_or(0, |record| record.received_ms())
     }
@@ -49,12 +49,12 @@ impl Window {
         Self { next_seq, ..Self::default() }
     }
 
-    /// The number the next message gets.
+    /// Returns the number the next message gets.
     pub(super) fn next_seq(&self) -> Seq {
         self.next_seq
     }
 
-    /// The number of the oldest message in memory; the next message's when there is none.
+    /// Returns the number of the oldest message in memory; the next message's when there is none.
     pub(super) fn first_seq(&self) -> Seq {
         match self.chunks.front() {
             Some(first) => first.first_seq,
@@ -63,12 +63,12 @@ impl Window {
         }
     }
 
-    /// Bytes of memory taken.
+    /// Returns the bytes of memory taken.
     pub(super) fn memory_bytes(&self) -> usize {
         self.memory_bytes + self.tail.bytes().len()
     }
 
-    /// Adds what a restart found: its numbers are not below those there are.
+    /// Adds recovered state: its numbers are not below those there are.
     pub(super) fn restore(&mut self, recent: Recent) {
         debug_assert!(recent.first_seq >= self.chunks.back().map_or(0, Recent::end_seq));
         self.memory_bytes += recent.chunk.memory_bytes();
@@ -115,7 +115,7 @@ impl Window {
         }
     }
 
-    /// The chunk with the first message at or after `seq`; closes the tail when it is there.
+    /// Returns the chunk with the first message at or after `seq`; closes the tail when it is there.
     pub(super) fn at_or_after(&mut self, seq: Seq) -> Option<&Recent> {
         let index = self.index_at_or_after(seq);
         if index == self.chunks.len() {
@@ -134,7 +134,7 @@ impl Window {
         self.from(from).take_while(move |recent| recent.end_seq() <= to)
     }
 
-    /// The lowest number at or after `seq` that is in memory; the next message's when there is none.
+    /// Returns the lowest number at or after `seq` that is in memory; the next message's when there is none.
     pub(super) fn next_at_or_after(&self, seq: Seq) -> Seq {
         match self.chunks.get(self.index_at_or_after(seq)) {
             Some(recent) => recent.first_seq.max(seq),
@@ -161,7 +161,7 @@ impl Window {
         self.tail.shares().divide(self.tail.bytes().len() as u64, to);
     }
 
-    /// Bytes taken by the newest messages, from the chunk with `seq` on.
+    /// Returns the bytes taken by the newest messages, from the chunk with `seq` on.
     pub(super) fn bytes_from(&self, seq: Seq) -> usize {
         let newest_first = self.chunks.iter().rev().take_while(|recent| recent.end_seq() > seq);
         newest_first.map(|recent| recent.chunk.memory_bytes()).sum::<usize>() + self.tail.bytes().len()

@@ -1,4 +1,4 @@
-//! Binding, unbinding, and what goes when an end of a binding goes.
+//! Binds, unbinds, and removes bindings when their source or destination is deleted.
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::exchange::ExchangeKind;
@@ -79,13 +79,13 @@ impl Topology {
         Ok(changes)
     }
 
-    /// All bindings in order of source, destination and key, those of the default exchange included.
+    /// Returns all bindings in order of source, destination and key, those of the default exchange included.
     pub fn bindings(&self) -> Vec<BindingRecord> {
         let of_exchanges = self.exchanges.iter().flatten().flat_map(|exchange| self.outgoing(exchange));
         sorted(self.queue_names.keys().map(by_its_name).chain(of_exchanges))
     }
 
-    /// Those of one exchange.
+    /// Returns the bindings from one exchange.
     pub fn bindings_from(&self, source: &str) -> Vec<BindingRecord> {
         if source.is_empty() {
             return sorted(self.queue_names.keys().map(by_its_name));
@@ -94,7 +94,7 @@ impl Topology {
         sorted(exchange.into_iter().flat_map(|exchange| self.outgoing(exchange)))
     }
 
-    /// Those to one queue or exchange.
+    /// Returns the bindings to one queue or exchange.
     pub fn all_bindings_to(&self, to: &DestinationName) -> Vec<BindingRecord> {
         let own = match to {
             DestinationName::Queue(name) => self.queue_id(name).map(|_| by_its_name(name)),
@@ -109,13 +109,14 @@ impl Topology {
         })
     }
 
-    /// How many bindings lead from an exchange. Those with one key and several arguments count once.
+    /// Returns how many bindings lead from an exchange. Those with one key and several arguments count once.
     pub fn binding_count(&self, exchange: &str) -> usize {
         let id = self.exchange_names.get(exchange);
         id.and_then(|id| self.at(*id)).map_or(0, |exchange| exchange.bindings.len())
     }
 
-    /// The bindings to a queue or an exchange, without that of the default exchange, in order of source and key.
+    /// Returns the bindings to a queue or an exchange, without that of the default exchange, in order of source and
+    /// key.
     pub fn bindings_to(&self, to: &DestinationName) -> Vec<BindingRecord> {
         let Ok(destination) = self.find_destination(to) else { return Vec::new() };
         let mut ends: Vec<_> = self.incoming.get(&destination).into_iter().flat_map(DenseMap::keys).collect();
@@ -130,7 +131,7 @@ impl Topology {
         records
     }
 
-    /// Removes every binding from `source`. Its destinations never mind.
+    /// Removes every binding from `source`. This never affects its destinations.
     pub(super) fn remove_outgoing(&mut self, source: ExchangeId, changes: &mut Vec<TopologyChange>) {
         let Some(exchange) = self.at_mut(source) else { return };
         let mut bindings: Vec<_> = std::mem::take(&mut exchange.bindings).into_iter().collect();
@@ -229,7 +230,7 @@ impl Topology {
     }
 }
 
-/// The binding of a queue to the default exchange.
+/// Returns the binding of a queue to the default exchange.
 fn by_its_name(queue: &Name) -> BindingRecord {
     BindingRecord {
         source: Name::truncated(""),

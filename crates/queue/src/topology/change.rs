@@ -31,7 +31,7 @@ pub enum DestinationName {
 }
 
 impl DestinationName {
-    /// The name of the queue or exchange.
+    /// Returns the name of the queue or exchange.
     pub fn name(&self) -> &Name {
         match self {
             Self::Exchange(name) | Self::Queue(name) => name,

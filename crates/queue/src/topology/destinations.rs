@@ -62,12 +62,12 @@ impl<V: Copy + Eq + Hash> DenseSet<V> {
         true
     }
 
-    /// Whether nothing is in it.
+    /// Returns whether nothing is in it.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// The members.
+    /// Returns the members.
     #[inline]
     pub fn as_slice(&self) -> &[V] {
         &self.members

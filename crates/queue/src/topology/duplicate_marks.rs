@@ -1,4 +1,4 @@
-//! The values by which deduplication exchanges find duplicates, and whom they ask whether they have seen one before.
+//! The values by which deduplication exchanges find duplicates, and the interface for checking them.
 
 use posthouse_model::exchange::arguments::WindowLimits;
 use posthouse_model::field::raw_table::RawValue;
@@ -7,7 +7,7 @@ use posthouse_model::props::HeaderView;
 
 use crate::header_value;
 
-/// The header by which messages are told apart.
+/// The header that identifies duplicates.
 const HEADER: &[u8] = b"x-deduplication-header";
 
 /// The header that says how long the message's value is remembered, in milliseconds.
@@ -22,9 +22,9 @@ pub struct DuplicateMark {
     pub ttl_ms: Option<u64>,
 }
 
-/// Says of messages that are routed whether they are duplicates.
+/// Decides whether routed messages are duplicates.
 pub trait Duplicates {
-    /// Whether `exchange` has seen a message's value, within its window. It has from now on.
+    /// Returns whether `exchange` has a message's value in its window, and adds the value.
     fn is_duplicate(&mut self, exchange: &Name, window: WindowLimits, message: DuplicateMark) -> bool;
 }
 
@@ -39,7 +39,7 @@ impl Duplicates for NotCompared {
 }
 
 impl DuplicateMark {
-    /// Reads a message's headers; none when there is nothing to tell it from others by.
+    /// Reads a message's headers; `None` if they have no deduplication value.
     pub(crate) fn of(header: HeaderView<'_>) -> Option<Self> {
         let headers = header.headers()?;
         let value = headers.get(HEADER).and_then(header_value::hash)?;

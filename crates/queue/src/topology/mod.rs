@@ -146,7 +146,7 @@ impl Topology {
         exchange.durable || self.stores_all
     }
 
-    /// The virtual host's name.
+    /// Returns the virtual host's name.
     pub fn vhost(&self) -> &Name {
         &self.vhost
     }
@@ -161,7 +161,7 @@ impl Topology {
         self.epoch += 1;
     }
 
-    /// The exchange of that name.
+    /// Returns the exchange of that name.
     pub fn exchange(&self, name: &str) -> Option<&ExchangeRecord> {
         self.exchange_id(name).and_then(|id| self.at(id)).map(|exchange| &exchange.record)
     }
@@ -184,7 +184,8 @@ impl Topology {
         Ok(Vec::from_iter(change))
     }
 
-    /// The checks of [`Self::declare_exchange`], and nothing else; the arguments when the exchange is a new one.
+    /// Returns the checks of [`Self::declare_exchange`], and nothing else; the arguments when the exchange is a new
+    /// one.
     pub fn check_declaration(
         &self,
         declaration: &ExchangeRecord,
@@ -212,7 +213,7 @@ impl Topology {
         self.find_exchange(name).map(drop)
     }
 
-    /// Says which alternate exchange a policy gives to an exchange.
+    /// Sets the alternate exchange that a policy gives to an exchange.
     pub fn set_alternate_by_policy(&mut self, exchange: &str, alternate: Option<Name>) {
         let Some(exchange) = self.exchange_id(exchange).and_then(|id| self.at_mut(id)) else { return };
         if exchange.alternate_by_policy != alternate {
@@ -277,32 +278,32 @@ impl Topology {
         changes
     }
 
-    /// The queue of that name.
+    /// Returns the queue of that name.
     pub fn queue_id(&self, name: &str) -> Option<QueueId> {
         self.queue_names.get(name).copied()
     }
 
-    /// How many exchanges there are.
+    /// Returns how many exchanges there are.
     pub fn exchange_count(&self) -> usize {
         self.exchange_names.len()
     }
 
-    /// The deduplication window of the exchange of that name, if it drops duplicates.
+    /// Returns the deduplication window of the exchange of that name, if it drops duplicates.
     pub fn window_limits(&self, name: &str) -> Option<WindowLimits> {
         let arguments = &self.at(self.exchange_id(name)?)?.arguments;
         (arguments.routes_as == ExchangeKind::Deduplication).then_some(arguments.window_limits)
     }
 
-    /// All exchanges by name.
+    /// Returns all exchanges by name.
     pub fn exchanges(&self) -> Vec<&ExchangeRecord> {
         let mut records: Vec<_> = self.exchanges.iter().flatten().map(|exchange| &exchange.record).collect();
         records.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         records
     }
 
-    /// Carries out a change that was read back from the metadata store, without the checks that clients are
-    /// subject to. False when it makes no sense: a binding whose end is missing or whose arguments are invalid.
-    /// Durable queues must have been added before their bindings.
+    /// Carries out a change that was read back from the metadata store, without the checks that clients are subject to.
+    /// False when the change is invalid: a binding whose end is missing or whose arguments are invalid. Durable queues
+    /// must have been added before their bindings.
     pub fn restore(&mut self, change: &TopologyChange) -> bool {
         match change {
             TopologyChange::PutExchange(record) => {
@@ -386,7 +387,7 @@ impl Topology {
 }
 
 impl Exchange {
-    /// The name of the exchange that gets what this one routes to nothing.
+    /// Returns the name of the exchange that gets what this one routes to nothing.
     fn alternate(&self) -> Option<&str> {
         self.arguments.alternate_exchange.as_deref().or(self.alternate_by_policy.as_deref())
     }

@@ -20,14 +20,14 @@ pub struct RouteResult {
     targets: Targets,
     is_per_message: bool,
     histories: Vec<(Name, u64)>,
-    /// The number that the next choice by chance comes from.
+    /// The seed of the next random choice.
     draw: u64,
     /// The exchange that the message was published to.
     first: Option<ExchangeId>,
     visited: HashSet<ExchangeId, RandomState>,
     /// Destinations that were found again, and taken out.
     repeated: usize,
-    /// With how many destinations that is done next.
+    /// The number of destinations at which duplicates are next removed.
     full_at: usize,
     /// The steps that comparing the message with selectors may still take.
     steps: Steps,
@@ -58,24 +58,24 @@ impl Targets {
     }
 }
 
-/// With so many destinations, those that were found several times are taken out, and again whenever there are four
-/// times as many as were left: thousands of exchanges that all lead to thousands of queues would make it millions.
+/// At this many destinations duplicates are removed, and again whenever the remainder has grown fourfold: thousands of
+/// exchanges that all lead to thousands of queues would otherwise yield millions.
 const REPEATED_MAX: usize = 16_384;
 
 impl RouteResult {
-    /// The queues in ascending order, each once. Empty when the message is unroutable.
+    /// Returns the queues in ascending order, each once. Empty when the message is unroutable.
     pub fn queues(&self) -> &[QueueId] {
         &self.targets.queues
     }
 
-    /// Whether another message with the same exchange and routing key may go elsewhere: an exchange was asked that
-    /// looks at headers or properties, chooses by chance, keeps messages or drops duplicates, or there were extra keys.
-    /// Such a route must not be cached.
+    /// Returns whether another message with the same exchange and routing key may go elsewhere: an exchange was asked
+    /// that looks at headers or properties, chooses at random, keeps messages or drops duplicates, or there were extra
+    /// keys. Such a route must not be cached.
     pub fn is_per_message(&self) -> bool {
         self.is_per_message
     }
 
-    /// The exchanges that keep the message for what is bound to them later, and how many messages each keeps.
+    /// Returns the exchanges that keep the message for what is bound to them later, and how many messages each keeps.
     pub fn histories(&self) -> &[(Name, u64)] {
         &self.histories
     }
@@ -110,7 +110,7 @@ impl RouteResult {
         lists.clear();
     }
 
-    /// Takes one of them by chance. Every choice for one message comes from a number of its own.
+    /// Adds one random destination. Each choice for a message uses its own random number.
     fn push_one_of(&mut self, destinations: &[Destination]) {
         self.is_per_message = true;
         self.draw = mix(self.draw.wrapping_add(0x9e37_79b9_7f4a_7c15));
@@ -123,12 +123,12 @@ impl RouteResult {
         }
     }
 
-    /// How often a destination was found.
+    /// Returns how often a destination was found.
     fn found(&self) -> usize {
         self.targets.queues.len() + self.targets.pending.len() + self.repeated
     }
 
-    /// Takes out what was found several times when there are very many destinations.
+    /// Removes duplicate destinations when there are very many.
     fn forget_repeated(&mut self) {
         let before = self.targets.queues.len() + self.targets.pending.len();
         if before < self.full_at {
@@ -200,7 +200,7 @@ impl Topology {
         }
     }
 
-    /// Whether a message that was routed passed this exchange.
+    /// Returns whether a message that was routed passed this exchange.
     pub fn has_passed(&self, exchange: &str, result: &RouteResult) -> bool {
         let id = self.exchange_id(exchange);
         id.is_some_and(|id| result.first == Some(id) || result.visited.contains(&id))
@@ -392,7 +392,7 @@ mod tests {
         let expected: Vec<_> = (1..queues).map(QueueId).collect();
         assert_eq!(result.queues(), expected, "each once, and nothing by the alternate exchange");
         let room = result.targets.queues.capacity();
-        assert!(room < 2_000 && result.repeated == 0, "1.2 million ways were followed, room for {room}");
+        assert!(room < 2_000 && result.repeated == 0, "1.2 million paths were followed, capacity {room}");
     }
 
     #[test]
@@ -414,6 +414,6 @@ mod tests {
         topology.route("first", Routed::default(), &mut result).unwrap();
         assert_eq!(result.queues().len() as u64, queues);
         let room = result.targets.queues.capacity();
-        assert!(room < 40_000 && result.repeated > 40_000, "60,000 were found, room for {room}");
+        assert!(room < 40_000 && result.repeated > 40_000, "60,000 were found, capacity {room}");
     }
 }

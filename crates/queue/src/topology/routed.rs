@@ -11,6 +11,6 @@ pub struct Routed<'a> {
     pub extra_keys: &'a [&'a str],
     /// The content header, for exchanges that look at headers or properties.
     pub header: Option<HeaderView<'a>>,
-    /// A random number, for exchanges that choose by chance.
+    /// A random number, for exchanges that choose at random.
     pub draw: u64,
 }

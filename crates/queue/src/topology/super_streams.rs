@@ -14,7 +14,8 @@ pub const SUPER_STREAM: &str = "x-super-stream";
 pub const PARTITION_ORDER: &str = "x-stream-partition-order";
 
 impl Topology {
-    /// The queues that a super stream has as partitions, in order; `None` when the exchange is not there or is none.
+    /// Returns the queues that a super stream has as partitions, in order; `None` when the exchange is not there or is
+    /// none.
     pub fn partitions(&self, exchange: &str) -> Option<Vec<Name>> {
         let found = self.exchange_id(exchange).and_then(|id| self.at(id))?;
         if !is_super_stream(&found.record) {

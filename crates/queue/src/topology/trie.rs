@@ -36,7 +36,7 @@ impl Wildcards {
     /// AMQP topic exchanges.
     pub const AMQP: Self = Self { separator: '.', one: "*", many: "#" };
 
-    /// The words of a key or filter; the empty one has none.
+    /// Returns the words of a key or filter; the empty one has none.
     pub fn words<'a>(&self, key: &'a str) -> impl Iterator<Item = &'a str> + use<'a> {
         let mut words = key.split(self.separator);
         if key.is_empty() {
@@ -51,7 +51,7 @@ impl Wildcards {
 pub struct Trie<V: Copy + Eq + Hash> {
     wildcards: Wildcards,
     nodes: Vec<Node<V>>,
-    /// Nodes that were returned.
+    /// Unused nodes, for reuse.
     free: Vec<u32>,
     edges: HashMap<(u32, u32), u32, fast::RandomState>,
     words: HashMap<Box<str>, Word, quality::RandomState>,
@@ -150,7 +150,7 @@ impl<V: Copy + Eq + Hash> Trie<V> {
         scratch.expanded.clear();
     }
 
-    /// Whether no filter is in it.
+    /// Returns whether no filter is in it.
     pub fn is_empty(&self) -> bool {
         let root = &self.nodes[ROOT as usize];
         root.children == 0 && root.values.is_empty()
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn gives_back_nodes_and_words() {
+    fn frees_nodes_and_words() {
         let mut trie = Trie::default();
         for round in 0..3 {
             for i in 0..100 {

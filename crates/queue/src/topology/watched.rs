@@ -29,17 +29,17 @@ impl Topology {
         self.watched = on.then(Vec::new);
     }
 
-    /// The changes noted since [`Self::watch`] or the last call, in order.
+    /// Returns the changes noted since [`Self::watch`] or the last call, in order.
     pub fn take_watched(&mut self) -> Vec<Watched> {
         self.watched.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Whether anything is bound to an exchange.
+    /// Returns whether anything is bound to an exchange.
     pub fn is_bound(&self, exchange: &str) -> bool {
         self.exchange_id(exchange).and_then(|id| self.at(id)).is_some_and(|found| !found.bindings.is_empty())
     }
 
-    /// Notes a change, where anybody wants to know.
+    /// Records a change, if changes are being watched.
     pub(super) fn note(&mut self, change: impl FnOnce() -> Watched) {
         if let Some(watched) = &mut self.watched {
             watched.push(change());
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_happens_is_noted_with_what_it_brings_about() {
+    fn changes_are_recorded_with_their_side_effects() {
         let mut topology = Topology::new(Name::truncated("/"));
         topology.declare_exchange(exchange("unseen", false)).unwrap();
         assert!(topology.take_watched().is_empty());

@@ -1,13 +1,13 @@
-//! Which values were seen within a window: what duplicates are found by after their first message is gone.
+//! The deduplication window: recently seen values, which identify duplicates after the original message is removed.
 //!
-//! A value is remembered from when a message with it came, for a time or for ever, and until so many others came that
-//! it is forgotten for newer ones. It is stored as a hash of 128 bits, with about 100 bytes of memory.
+//! A value is remembered from the arrival of its message, for a limited time or for ever, until newer values evict it.
+//! It is stored as a 128-bit hash and takes about 100 bytes of memory.
 //!
-//! A value goes through up to three states. While its message is *on its way*, nobody knows yet whether that will have
-//! a place, so a duplicate cannot be answered either. When it has one, the value is *here*; and where the log keeps the
-//! message, the value is *logged*: the log has it in one record with the message ([`DeduplicationWindow::log`]), and
-//! every checkpoint has it, too ([`DeduplicationWindow::notes`]). A checkpoint has no value of which the log may still
-//! lose the message.
+//! A value goes through up to three states. While its message is *in flight*, it is unknown whether the message will be
+//! accepted, so a duplicate cannot be answered either. Once the message is accepted, the value is *here*. If the
+//! message is logged, the value is *logged*: it is in the same log record as the message ([`DeduplicationWindow::log`])
+//! and in every checkpoint ([`DeduplicationWindow::notes`]). A checkpoint never contains a value whose message the log
+//! may still lose.
 
 use std::collections::VecDeque;
 
@@ -20,25 +20,25 @@ use crate::chunks::times::NEVER_MS;
 use crate::notes::{KeptValue, Note};
 use crate::topology::duplicate_marks::DuplicateMark;
 
-/// Values that are gone are cleared out of the order when there are more of them than of others, and so many.
+/// Stale entries are purged from the order once they outnumber the live ones and exceed this count.
 const GONE_MAX: usize = 64;
 
-/// Values that a checkpoint has in one note.
+/// Values per note in a checkpoint.
 const VALUES_PER_NOTE: usize = 4096;
 
 /// Values that were seen within a window.
 #[derive(Clone, Debug, Default)]
 pub struct DeduplicationWindow {
     by_value: HashMap<u128, Entry, RandomState>,
-    /// The values in the order of their stamps; some may be gone, or have got another one.
+    /// The values in stamp order; an entry is stale if its value was removed or has a newer stamp.
     order: VecDeque<(u128, Stamp)>,
     next_stamp: Stamp,
-    /// Stamps from which on values are logged at or after a position that the log may not have on disk yet, and the
-    /// position after them; the oldest first. It is [`Lsn::MAX`] until it is known.
+    /// Logged batches that may not be durable yet, oldest first: the first stamp of each, and the log position after
+    /// it, which is [`Lsn::MAX`] until it is known.
     unproven: VecDeque<(Stamp, Lsn)>,
 }
 
-/// Tells the times apart that one value came.
+/// Distinguishes repeated arrivals of the same value.
 pub type Stamp = u64;
 
 #[derive(Clone, Copy, Debug)]
@@ -56,8 +56,8 @@ enum State {
 }
 
 impl DeduplicationWindow {
-    /// A message comes: none when its value was seen and is remembered, else the stamp to say with what has become of
-    /// it: [`Self::forget`], [`Self::arrived`] or [`Self::log`].
+    /// Registers an arriving message. Returns `None` for a duplicate, else the stamp with which to report the outcome:
+    /// [`Self::forget`], [`Self::arrived`] or [`Self::log`].
     pub fn enter(&mut self, message: DuplicateMark, window: WindowLimits, now_ms: u64) -> Option<Stamp> {
         if self.is_known(message.value, now_ms) {
             return None;
@@ -70,33 +70,33 @@ impl DeduplicationWindow {
         Some(stamp)
     }
 
-    /// Whether a value was seen and is remembered.
+    /// Returns whether a value was seen and is remembered.
     pub fn is_known(&self, value: u128, now_ms: u64) -> bool {
         self.by_value.get(&value).is_some_and(|entry| entry.until_ms > now_ms)
     }
 
-    /// The stamp of the message that has a value, while it is not known whether that will have a place.
+    /// Returns the stamp of the in-flight message with this value, if there is one.
     pub fn on_its_way(&self, value: u128) -> Option<Stamp> {
         let entry = self.by_value.get(&value).filter(|entry| entry.state == State::OnItsWay)?;
         Some(entry.stamp)
     }
 
-    /// The message that came with this stamp counts as not seen.
+    /// Forgets the message with this stamp, as if it had never arrived.
     pub fn forget(&mut self, value: u128, stamp: Stamp) {
         if self.entry(value, stamp).is_some() {
             self.by_value.remove(&value);
         }
     }
 
-    /// The message that came with this stamp has a place.
+    /// Marks the message with this stamp as accepted.
     pub fn arrived(&mut self, value: u128, stamp: Stamp) {
         if let Some(entry) = self.entry(value, stamp) {
             entry.state = State::Here;
         }
     }
 
-    /// The messages that came with these stamps have a place, and the log is about to get them: what it must be told of
-    /// them in one record with them, if anything. Then [`Self::logged`] must follow.
+    /// Marks the messages with these stamps as accepted and about to be logged. Returns the note to log in the same
+    /// record, if any. [`Self::logged`] must follow.
     pub fn log(&mut self, arrived: impl IntoIterator<Item = (u128, Stamp)>) -> Option<Note> {
         let first = self.next_stamp;
         let mut kept = Vec::new();
@@ -104,7 +104,7 @@ impl DeduplicationWindow {
             if self.entry(value, stamp).is_none() {
                 continue;
             }
-            // As the log has them in order.
+            // Stamps must follow the order of the log.
             let stamp = self.stamp(value);
             if let Some(entry) = self.by_value.get_mut(&value) {
                 (entry.stamp, entry.state) = (stamp, State::Logged);
@@ -119,7 +119,8 @@ impl DeduplicationWindow {
         Some(Note::new_values(&kept))
     }
 
-    /// The last notes of [`Self::log`] are in the log up to `until`, and the log is on disk up to `durable`.
+    /// Records that the last notes of [`Self::log`] end at log position `until`, and that the log is durable up to
+    /// `durable`.
     pub fn logged(&mut self, until: Lsn, durable: Lsn) {
         for (_, last) in self.unproven.iter_mut().rev().take_while(|(_, last)| *last == Lsn::MAX) {
             *last = until;
@@ -127,13 +128,12 @@ impl DeduplicationWindow {
         while self.unproven.pop_front_if(|(_, until)| *until <= durable).is_some() {}
     }
 
-    /// The first that [`Self::log`] said, of all that is not on disk yet, is committed by the queue's replication
-    /// group.
+    /// Records that the queue's replication group has committed the oldest pending note of [`Self::log`].
     pub(crate) fn note_committed(&mut self) {
         self.unproven.pop_front();
     }
 
-    /// The notes for a checkpoint when the log is on disk up to `durable`.
+    /// Returns the notes for a checkpoint when the log is on disk up to `durable`.
     pub fn notes(&self, durable: Lsn, now_ms: u64) -> Vec<Note> {
         let unproven = self.unproven.iter().find(|(_, until)| *until > durable);
         let end = unproven.map_or(Stamp::MAX, |(first, _)| *first);
@@ -150,8 +150,8 @@ impl DeduplicationWindow {
         kept.chunks(VALUES_PER_NOTE).map(Note::kept_values).collect()
     }
 
-    /// Takes over what a start found in the log and in a checkpoint; how many notes have no form that is known. To be
-    /// called before anything else.
+    /// Restores the values from the notes of the log and of a checkpoint. Returns the number of notes of an unknown
+    /// form. Must be called first.
     pub fn remember<'a>(
         &mut self,
         notes: impl IntoIterator<Item = (&'a [u8], &'a [u8])>,
@@ -167,7 +167,7 @@ impl DeduplicationWindow {
             }
         }
         kept.sort_unstable_by_key(|value| value.stamp);
-        // What the checkpoint does not have of what came before its last value had made room.
+        // Values older than the checkpoint's last one that it does not contain were evicted.
         let from = kept.last().map_or(0, |last| last.stamp + 1);
         new.retain(|value| value.stamp >= from);
         new.sort_unstable_by_key(|value| value.stamp);
@@ -180,23 +180,22 @@ impl DeduplicationWindow {
         unknown
     }
 
-    /// Lets the oldest values go of which there are more than `size`, after a start that did not know how many there
-    /// may be.
+    /// Evicts the oldest values beyond `size`, which was not known during recovery.
     pub fn limit(&mut self, size: usize) {
         self.forget_excess(size, 0);
     }
 
-    /// How many values are remembered.
+    /// Returns how many values are remembered.
     pub fn len(&self) -> usize {
         self.by_value.len()
     }
 
-    /// Whether none is.
+    /// Returns whether the window is empty.
     pub fn is_empty(&self) -> bool {
         self.by_value.is_empty()
     }
 
-    /// Bytes of memory they take.
+    /// Returns their memory use in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.by_value.capacity() * (size_of::<(u128, Entry)>() + 1)
             + self.order.capacity() * size_of::<(u128, Stamp)>()
@@ -207,7 +206,7 @@ impl DeduplicationWindow {
         self.by_value.get_mut(&value).filter(|entry| entry.stamp == stamp)
     }
 
-    /// The next stamp, for this value.
+    /// Assigns the next stamp to this value.
     fn stamp(&mut self, value: u128) -> Stamp {
         let stamp = self.next_stamp;
         self.next_stamp += 1;
@@ -215,7 +214,7 @@ impl DeduplicationWindow {
         stamp
     }
 
-    /// Lets the oldest values go whose time is over, or of which there are more than `size`.
+    /// Evicts the oldest values that have expired or exceed `size`.
     fn forget_excess(&mut self, size: usize, now_ms: u64) {
         while let Some(&(value, stamp)) = self.order.front() {
             let current = self.by_value.get(&value).filter(|entry| entry.stamp == stamp);
@@ -232,7 +231,7 @@ impl DeduplicationWindow {
 
     fn clear_order(&mut self) {
         if self.order.len() > GONE_MAX + 2 * self.by_value.len() {
-            // One that stays would keep all that are gone.
+            // One long-lived value would otherwise pin all stale entries behind it.
             let by_value = &self.by_value;
             self.order
                 .retain(|(value, stamp)| by_value.get(value).is_some_and(|entry| entry.stamp == *stamp));

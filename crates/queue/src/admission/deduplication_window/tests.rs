@@ -17,7 +17,7 @@ fn enter(values: &mut DeduplicationWindow, value: u128, window: WindowLimits, no
     stamp.inspect(|&stamp| values.arrived(value, stamp)).is_some()
 }
 
-/// One whose message the log gets, too, which is on disk at once.
+/// Enters a value whose message is logged and durable at once.
 fn log(values: &mut DeduplicationWindow, value: u128, window: WindowLimits, now_ms: u64) -> Option<Note> {
     let stamp = values.enter(mark(value), window, now_ms)?;
     let note = values.log([(value, stamp)]);
@@ -25,7 +25,7 @@ fn log(values: &mut DeduplicationWindow, value: u128, window: WindowLimits, now_
     note
 }
 
-/// After a restart that found these notes.
+/// Restores a window from these notes.
 fn again(notes: &[Note], window: WindowLimits, now_ms: u64) -> DeduplicationWindow {
     let mut values = DeduplicationWindow::default();
     let notes = notes.iter().map(|note| (&note.key[..], &note.value[..]));
@@ -34,7 +34,7 @@ fn again(notes: &[Note], window: WindowLimits, now_ms: u64) -> DeduplicationWind
 }
 
 #[test]
-fn the_oldest_make_room() {
+fn oldest_values_are_evicted_first() {
     let mut values = DeduplicationWindow::default();
     for value in [1, 2, 3] {
         assert!(enter(&mut values, value, FOREVER, 0));
@@ -42,25 +42,25 @@ fn the_oldest_make_room() {
     }
     assert!(enter(&mut values, 4, FOREVER, 0));
     assert_eq!(values.len(), 3);
-    assert!(enter(&mut values, 1, FOREVER, 0), "it made room");
+    assert!(enter(&mut values, 1, FOREVER, 0), "it was evicted");
     assert!(!enter(&mut values, 3, FOREVER, 0));
 }
 
 #[test]
-fn a_value_is_new_when_its_time_is_over() {
+fn expired_value_is_new_again() {
     let window = WindowLimits { size: 9, ttl_ms: Some(100) };
     let mut values = DeduplicationWindow::default();
     assert!(enter(&mut values, 1, window, 0));
     assert!(!enter(&mut values, 1, window, 99), "which does not prolong it");
     assert!(enter(&mut values, 1, window, 100));
     assert!(values.enter(DuplicateMark { value: 2, ttl_ms: Some(5) }, window, 100).is_some());
-    assert!(enter(&mut values, 2, window, 105), "the message's word goes first");
+    assert!(enter(&mut values, 2, window, 105), "the message's own value wins");
     assert!(enter(&mut values, 3, window, 300));
     assert_eq!((values.len(), values.order.len()), (1, 1), "the others are gone");
 }
 
 #[test]
-fn what_is_forgotten_is_new() {
+fn forgotten_value_is_new_again() {
     let mut values = DeduplicationWindow::default();
     let one = DuplicateMark { value: 1, ttl_ms: Some(10) };
     let first = values.enter(one, FOREVER, 0).unwrap();
@@ -77,11 +77,11 @@ fn what_is_forgotten_is_new() {
 }
 
 #[test]
-fn a_checkpoint_has_what_the_log_has_on_disk() {
+fn checkpoint_has_only_durable_values() {
     let window = WindowLimits { size: 9, ttl_ms: None };
     let mut values = DeduplicationWindow::default();
     let stamps = [1, 2, 3, 4].map(|value| (value, values.enter(mark(value), window, 0).unwrap()));
-    // The last one is in memory, and what is on its way is nobody's business.
+    // The last value is in memory only, and in-flight values are not in the checkpoint.
     values.arrived(4, stamps[3].1);
     let mut found = vec![values.log(stamps[1..2].to_vec()).unwrap()];
     assert_eq!(values.notes(u64::MAX - 1, 0), [], "it is not known yet where it is");
@@ -92,7 +92,7 @@ fn a_checkpoint_has_what_the_log_has_on_disk() {
     let known = |values: &DeduplicationWindow| [1, 2, 3, 4].map(|value| values.is_known(value, 0));
     assert_eq!(known(&again(&values.notes(10, 0), window, 0)), [false, true, false, false]);
     assert_eq!(known(&again(&values.notes(20, 0), window, 0)), [true, true, false, false]);
-    // What a crash leaves of the log comes on top, in the order in which it was logged.
+    // The notes that survive a crash are applied on top, in log order.
     found.extend(values.notes(10, 0));
     let mut values = again(&found, WindowLimits { size: 2, ttl_ms: None }, 0);
     assert!(enter(&mut values, 9, WindowLimits { size: 2, ttl_ms: None }, 0));
@@ -100,7 +100,7 @@ fn a_checkpoint_has_what_the_log_has_on_disk() {
 }
 
 #[test]
-fn what_had_made_room_does_not_come_back_from_the_log() {
+fn evicted_values_are_not_restored_from_the_log() {
     let mut values = DeduplicationWindow::default();
     let mut found: Vec<_> = (1..=5).filter_map(|value| log(&mut values, value, FOREVER, 0)).collect();
     found.extend(values.notes(1, 0));
@@ -109,7 +109,7 @@ fn what_had_made_room_does_not_come_back_from_the_log() {
 }
 
 #[test]
-fn a_time_goes_on_across_a_restart() {
+fn expiry_time_survives_a_restart() {
     let window = WindowLimits { size: 9, ttl_ms: Some(100) };
     let mut values = DeduplicationWindow::default();
     let found = [log(&mut values, 1, window, 0).unwrap(), log(&mut values, 2, window, 50).unwrap()];
@@ -122,7 +122,7 @@ fn a_time_goes_on_across_a_restart() {
     assert_eq!(DeduplicationWindow::default().remember(unknown, window, 0), 3);
 }
 
-/// What is done with a value.
+/// The outcome for a value.
 #[derive(Clone, Copy, Debug)]
 enum Fate {
     Forgotten,
@@ -149,7 +149,7 @@ proptest! {
             if let Some(stamp) = entered {
                 list.retain(|_, (known, _)| *known != value);
                 list.insert(stamp, (value, now_ms + own.unwrap_or(60)));
-                // The oldest go whose time is over, and then those that are too many.
+                // Expired values are evicted first, oldest first, then those beyond the size.
                 while list.first_key_value().is_some_and(|(_, (_, until_ms))| *until_ms <= now_ms) || list.len() > 5 {
                     list.pop_first();
                 }
@@ -162,7 +162,7 @@ proptest! {
     /// Whenever a checkpoint is made and wherever the log ends: what was logged before is known, what was logged after
     /// or in memory only is not.
     #[test]
-    fn a_crash_leaves_what_the_log_has(
+    fn logged_values_survive_a_crash(
         ops in prop::collection::vec((0u128..12, fate(), 0u64..30), 1..100),
         checkpoint in 0usize..100,
         durable_then in 0u64..100,

@@ -1,10 +1,10 @@
 //! Messages with a [delivery time](posthouse_model::headers::delivery_time): they are delayed from their arrival on.
 //!
-//! Such a message keeps its place, and counts as one that came back and must wait ([delays](crate::delivery::delays)).
-//! The cursor passes over it. When its time has come it is ready: at its place where the cursor has not been yet,
-//! otherwise among the messages that were returned, which are delivered first.
+//! Such a message keeps its position and is treated like a delayed retry ([delays](crate::delivery::delays)). The
+//! cursor skips it. When due, it becomes ready: in place if the cursor has not reached it, otherwise among the requeued
+//! messages, which are delivered first.
 //!
-//! The header says the time, so the log needs no record of it. Checkpoints have the times of messages in segments.
+//! The time is in the header, so the log needs no record of it. Checkpoints have the times of messages in segments.
 
 use posthouse_model::chunk::Records;
 use posthouse_model::headers::delivery_time;
@@ -22,8 +22,8 @@ use crate::queue::Queue;
 const BLOCKS_AT_ONCE: usize = 16;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Delays messages again that were delayed before a restart and whose delivery time has not come; in ascending
-    /// order. No message may have been taken yet.
+    /// Restores the delays of messages whose delivery time is still ahead, given in ascending order. Must be called
+    /// before any message is taken.
     pub fn restore_times(&mut self, times: &[DelayRange], now_ms: u64) {
         for of_one in times.chunk_by(|a, b| backlog_of(a.first) == backlog_of(b.first)) {
             self.in_backlog(backlog_of(of_one[0].first), |backlog, _| {
@@ -35,12 +35,13 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 }
 
 impl<L: Copy> Backlog<L> {
-    /// The messages that wait for their delivery time, in order.
+    /// Returns the messages that wait for their delivery time, in order.
     pub fn timed(&self) -> impl Iterator<Item = DelayRange> + '_ {
         self.timed.iter().flat_map(|timed| timed.times.ranges(0, Seq::MAX))
     }
 
-    /// Delays those of `records` that have a delivery time: the last messages, which were just counted as ready.
+    /// Delays the messages in `records` that have a delivery time. They are the newest messages, and were just counted
+    /// as ready.
     #[cold]
     pub(crate) fn hold_back(&mut self, records: &[u8], count: u32) {
         let timed = self.timed.get_or_insert_default();
@@ -55,7 +56,7 @@ impl<L: Copy> Backlog<L> {
         self.forget_no_times();
     }
 
-    /// Moves the cursor over delayed messages if that at `next`, the first one from the cursor on, is one.
+    /// Moves the cursor past delayed messages if `next`, the first message from the cursor on, is delayed.
     pub(crate) fn pass_delayed(&mut self, next: Seq) -> bool {
         let Some(timed) = self.timed.as_deref_mut() else { return false };
         let Some(last) = timed.end_of_delayed(next) else { return false };
@@ -64,7 +65,7 @@ impl<L: Copy> Backlog<L> {
         true
     }
 
-    /// The same for the first message of a chunk from the cursor on.
+    /// Does the same for a chunk's first message from the cursor on.
     #[inline]
     pub(crate) fn pass_delayed_in(&mut self, index: usize) -> bool {
         if self.timed.is_none() {
@@ -76,8 +77,8 @@ impl<L: Copy> Backlog<L> {
         next.is_some_and(|(next, _)| self.pass_delayed(first_seq + Seq::from(next)))
     }
 
-    /// How far `first..=last`, which are ready, are all known to be new or all not, and which: `is_repeated` says what
-    /// else speaks for a repeated delivery.
+    /// Returns whether the ready messages at the start of `first..=last` count as redelivered, and where that run ends.
+    /// `is_repeated` is the caller's own evidence of an earlier delivery.
     pub(crate) fn repeated_run(&self, first: Seq, last: Seq, is_repeated: bool) -> (bool, Seq) {
         match self.timed.as_ref().map(|timed| timed.next(first, last)) {
             None => (is_repeated, last),
@@ -87,7 +88,7 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// `first..=last` are delivered, or removed.
+    /// Records that `first..=last` were delivered or removed.
     #[inline]
     pub(crate) fn forget_unseen(&mut self, first: Seq, last: Seq) {
         if let Some(timed) = &mut self.timed {
@@ -96,8 +97,8 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// The first run of a chunk's messages at or after `from` that are neither settled nor delayed until their delivery
-    /// time: deltas, inclusive. From the cursor on these are the ready ones.
+    /// Returns the first run of a chunk's messages at or after `from` that are neither settled nor delayed until their
+    /// delivery time: deltas, inclusive. From the cursor on these are the ready ones.
     pub(crate) fn next_untouched(&self, held: &Held<L>, mut from: u32) -> Option<(u32, u32)> {
         loop {
             let (first, last) = held.next_live(from)?;
@@ -113,7 +114,7 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Makes messages ready whose delivery time has come, as far as one call does; whether there were any.
+    /// Makes a bounded number of messages ready whose delivery time has come. Returns whether there were any.
     pub(crate) fn end_times(&mut self, now_ms: u64, common: &mut Common<L>) -> bool {
         !self.take_due(now_ms, BLOCKS_AT_ONCE, common).is_empty()
     }
@@ -125,7 +126,7 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Makes messages ready whose delivery time has come, of so many blocks of times; which ones.
+    /// Makes the due messages of up to `blocks` blocks ready, and returns them.
     fn take_due(&mut self, now_ms: u64, blocks: usize, common: &mut Common<L>) -> Vec<(Seq, Seq)> {
         let mut runs = Vec::new();
         for _ in 0..blocks {

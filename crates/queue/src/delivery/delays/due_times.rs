@@ -1,7 +1,7 @@
-//! A time for each of many messages, in eight bytes each: which ones are due, whatever the order of their times.
+//! Due times of many messages, in any order, in eight bytes each.
 //!
-//! Messages are kept in blocks by number, and each block is noted with the earliest time in it. So a look at what is
-//! due costs a walk over a block, and memory does not depend on whether neighbours have the same time.
+//! Messages are stored in blocks by number, and each block is indexed by its earliest time. So finding due messages
+//! costs a scan of one block, and memory does not depend on whether neighbours have the same time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,18 +44,18 @@ fn delta(entry: u64) -> u64 {
 }
 
 impl DueTimes {
-    /// Whether no message has a time.
+    /// Returns whether no message has a time.
     pub(crate) fn is_empty(&self) -> bool {
         self.blocks.is_empty()
     }
 
-    /// The earliest time; [`NEVER_MS`] when there is none.
+    /// Returns the earliest time; [`NEVER_MS`] when there is none.
     #[inline]
     pub(crate) fn next_ms(&self) -> u64 {
         self.due.first().map_or(NEVER_MS, |&(at_ms, _)| at_ms)
     }
 
-    /// Bytes of memory it takes.
+    /// Returns its memory use in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let entries: usize = self.blocks.values().map(|block| block.entries.capacity()).sum();
         let of_block = size_of::<(Seq, Block)>() + size_of::<(u64, Seq)>();
@@ -83,7 +83,7 @@ impl DueTimes {
         self.note_earliest(first, earliest_ms);
     }
 
-    /// The messages among `first..=last` with their times, in order.
+    /// Returns the messages among `first..=last` with their times, in order.
     pub(crate) fn within(&self, first: Seq, last: Seq) -> impl Iterator<Item = (Seq, u64)> + '_ {
         let start = self.blocks.range(..=first).next_back().map_or(first, |(&start, _)| start);
         self.blocks.range(start..=last.max(start)).flat_map(move |(&start, block)| {
@@ -94,7 +94,7 @@ impl DueTimes {
         })
     }
 
-    /// The same as ranges of neighbours with one time.
+    /// Returns them as ranges of consecutive messages with the same time.
     pub(crate) fn ranges(&self, first: Seq, last: Seq) -> impl Iterator<Item = DelayRange> + '_ {
         let mut entries = self.within(first, last).peekable();
         std::iter::from_fn(move || {
@@ -107,7 +107,7 @@ impl DueTimes {
         })
     }
 
-    /// The same as ranges of neighbours, whatever their times.
+    /// Returns them as ranges of consecutive messages, whatever their times.
     pub(crate) fn runs(&self, first: Seq, last: Seq) -> impl Iterator<Item = (Seq, Seq)> + '_ {
         let mut entries = self.within(first, last).map(|(seq, _)| seq).peekable();
         std::iter::from_fn(move || {
@@ -120,14 +120,14 @@ impl DueTimes {
         })
     }
 
-    /// Takes those away that are due, of one block, and appends them to `runs`; false when none is.
+    /// Removes the due messages of one block and appends them to `runs`. Returns false if none is due.
     pub(crate) fn take_due(&mut self, now_ms: u64, runs: &mut Vec<(Seq, Seq)>) -> bool {
         let Some(&(_, first)) = self.due.first().filter(|&&(at_ms, _)| at_ms <= now_ms) else { return false };
         self.take_from(first, runs, |_, at_ms| at_ms <= now_ms);
         true
     }
 
-    /// Takes `first..=last` away and appends those that were there to `runs`.
+    /// Removes `first..=last` and appends the removed messages to `runs`.
     pub(crate) fn take_within(&mut self, first: Seq, last: Seq, runs: &mut Vec<(Seq, Seq)>) {
         let start = self.blocks.range(..=first).next_back().map_or(first, |(&start, _)| start);
         let touched: Vec<Seq> = self.blocks.range(start..=last.max(start)).map(|(&start, _)| start).collect();

@@ -1,9 +1,9 @@
-//! Delayed messages: those that came back and those with a delivery time wait before they are ready.
+//! Delayed messages: delayed retries, and messages with a delivery time.
 //!
-//! Such a message keeps its place, and is neither ready nor delivered. It counts wherever the length of the queue does,
-//! and expires, is purged and is dropped for others as if it were ready.
+//! Such a message keeps its position, and is neither ready nor delivered. It counts towards the queue's length, and
+//! expires, is purged and is dropped like a ready message.
 //!
-//! No message has a timer: the queue is looked at when the first one is due, as it is for what expires.
+//! There is no timer per message: as for expiry, the queue is checked when its first message is due.
 
 pub(crate) mod delivery_times;
 pub(crate) mod due_times;
@@ -23,33 +23,34 @@ use crate::queue::Queue;
 const ENTRIES_AT_ONCE: usize = 4096;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Messages that wait for a time.
+    /// Returns the messages that wait for a time.
     pub fn delayed(&self) -> u64 {
         self.counts().delayed.messages
     }
 
-    /// Whether delayed messages have become ready for which no consumer was woken: [`Self::wake_after_settling`] does.
+    /// Returns whether delayed messages have become ready for which no consumer was woken:
+    /// [`Self::wake_after_settling`] does.
     pub fn has_freed(&self) -> bool {
         self.common.freed
     }
 
-    /// Whether messages that come back may have to wait for a time.
+    /// Returns whether requeued messages may be delayed.
     #[inline]
     pub fn delays_retries(&self) -> bool {
         self.settings().delayed_retry.is_on()
     }
 
-    /// Appends to `delays` which of `first..=last`, which are of one priority and came back, are delayed.
+    /// Appends to `delays` the delayed messages among `first..=last`, which were requeued and are of one priority.
     pub fn note_delays(&self, first: Seq, last: Seq, delays: &mut Vec<DelayRange>) {
         if let Some(delayed) = self.backlog_with(first).and_then(|backlog| backlog.delays.as_ref()) {
             delays.extend(delayed.within(first, last));
         }
     }
 
-    /// Takes over which messages were delayed before a restart, as far as they still are by what the settings say now;
-    /// in ascending order. No message may have been taken yet.
+    /// Restores delayed retries, given in ascending order, as far as the current settings allow. Must be called before
+    /// any message is taken.
     ///
-    /// With groups all are ready: which group a message is of that came back is not known, and that keeps the order.
+    /// With message groups, all become ready: the group of a requeued message is unknown, and this preserves the order.
     pub fn restore_delays(&mut self, delays: &[DelayRange], now_ms: u64) {
         if !self.delays_retries() || self.common.groups.is_some() {
             return;
@@ -62,12 +63,12 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 }
 
 impl<L: Copy> Backlog<L> {
-    /// Whether a message is delayed.
+    /// Returns whether a message is delayed.
     pub(crate) fn has_delays(&self) -> bool {
         self.delays.is_some() || self.timed.as_ref().is_some_and(|timed| !timed.times.is_empty())
     }
 
-    /// When a delayed message is ready again.
+    /// Returns the time when a delayed message is ready again.
     #[inline]
     pub(crate) fn delays_due_ms(&self) -> u64 {
         let retries_ms = self.delays.as_ref().and_then(|delays| delays.next_due_ms());
@@ -75,7 +76,7 @@ impl<L: Copy> Backlog<L> {
         retries_ms.unwrap_or(NEVER_MS).min(timed_ms)
     }
 
-    /// Bytes of memory that what is known of delayed messages takes.
+    /// Returns the bytes of memory taken by the state of delayed messages.
     pub(crate) fn delays_bytes(&self) -> usize {
         let timed = self.timed.as_ref().map_or(0, |timed| timed.memory_bytes());
         timed + self.delays.as_ref().map_or(0, |delays| delays.memory_bytes())
@@ -114,7 +115,8 @@ impl<L: Copy> Backlog<L> {
         self.move_cursor(self.cursor.max(end.min(self.next_seq)));
     }
 
-    /// The delayed messages among `first..=last`: those that came back in order, then those with a delivery time.
+    /// Returns the delayed messages among `first..=last`: those that came back in order, then those with a delivery
+    /// time.
     pub(crate) fn delayed_within(&self, first: Seq, last: Seq) -> impl Iterator<Item = (Seq, Seq)> + '_ {
         let returned = self.delays.iter().flat_map(move |delays| delays.within(first, last));
         let timed = self.timed.iter().flat_map(move |timed| timed.times.runs(first, last));
@@ -132,7 +134,7 @@ impl<L: Copy> Backlog<L> {
         self.delays.get_or_insert_default().insert(range);
     }
 
-    /// Cancels the delays in `first..=last` without making the messages ready; what they were.
+    /// Cancels the delays in `first..=last` without making the messages ready. Returns their count and size.
     pub(crate) fn take_delayed(&mut self, first: Seq, last: Seq) -> Amount {
         let mut cancelled = Amount::default();
         if self.delays.is_none() && self.timed.is_none() {
@@ -153,7 +155,7 @@ impl<L: Copy> Backlog<L> {
         cancelled
     }
 
-    /// Makes returned messages ready whose time has come, as far as one call does; whether there were any.
+    /// Makes a bounded number of due retries ready. Returns whether there were any.
     pub(crate) fn end_delays(&mut self, now_ms: u64, common: &mut Common<L>) -> bool {
         let mut any = false;
         for _ in 0..ENTRIES_AT_ONCE {
@@ -187,7 +189,7 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Lets the memory go when nothing is delayed.
+    /// Frees the memory when no message is delayed.
     fn forget_no_delays(&mut self) {
         self.delays.take_if(|delays| delays.is_empty());
     }

@@ -22,7 +22,7 @@ pub(crate) enum Next {
 }
 
 impl Timed {
-    /// Bytes of memory it takes.
+    /// Returns its memory use in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.times.memory_bytes() + self.unseen.memory_bytes()
     }
@@ -31,7 +31,7 @@ impl Timed {
         self.times.is_empty() && self.unseen.is_empty()
     }
 
-    /// Removes what is known of `first..=last`.
+    /// Forgets that `first..=last` were never delivered.
     pub(crate) fn forget_unseen(&mut self, first: Seq, last: Seq) {
         if !self.unseen.is_empty() {
             self.unseen.take_within(first, last);
@@ -44,12 +44,12 @@ impl Timed {
         self.unseen.insert(first, last);
     }
 
-    /// The last of the delayed messages that follow `first` without a gap; none where that is not delayed.
+    /// Returns the last of the delayed messages that follow `first` without a gap; none where that is not delayed.
     pub(crate) fn end_of_delayed(&self, first: Seq) -> Option<Seq> {
         self.times.runs(first, Seq::MAX).next().filter(|run| run.0 == first).map(|run| run.1)
     }
 
-    /// The messages with which `first..=last` begins.
+    /// Returns the messages with which `first..=last` begins.
     pub(crate) fn next(&self, first: Seq, last: Seq) -> Next {
         let delayed = self.times.within(first, last).next();
         let last = match delayed {

@@ -1,11 +1,11 @@
-//! Messages of groups that came back and wait for a time. They are in line, and what is behind them is not delivered.
+//! Delayed retries in message groups. They keep their position and block the later messages of their group.
 
 use posthouse_model::ids::Seq;
 
 use crate::delivery::groups::{Entry, Groups, State};
 
 impl Groups {
-    /// Messages that were delivered are returned, and wait for a time. Those without a group need no telling.
+    /// Marks delivered messages as requeued with a delay. Messages without a group need no tracking.
     pub(crate) fn delay(&mut self, first: Seq, last: Seq) {
         let known: Vec<(Seq, Entry)> = self.entries.range(first..=last).map(|(&s, &e)| (s, e)).collect();
         for (seq, entry) in known {
@@ -18,7 +18,7 @@ impl Groups {
         }
     }
 
-    /// Messages have waited long enough.
+    /// Ends the delay of messages.
     pub(crate) fn end_delay(&mut self, first: Seq, last: Seq) {
         self.return_each(first, last, |groups, seq, entry| {
             groups.leave_line(entry, seq);

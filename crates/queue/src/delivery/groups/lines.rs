@@ -1,18 +1,18 @@
-//! The line of each group: its messages that wait, in order, and who may have the first one.
+//! The waiting messages of each group, in order, and which consumer may take the first one.
 
 use posthouse_model::ids::{Seq, backlog_of, first_of_backlog};
 
 use super::{Entry, Group, GroupId, Groups, State};
 
 impl Groups {
-    /// The first of a group that waits in the backlog of `seq`.
+    /// Returns a group's first waiting message in the backlog of `seq`.
     pub(super) fn head(&self, group: GroupId, seq: Seq) -> Option<Seq> {
         let backlog = first_of_backlog(backlog_of(seq));
         let mut line = self.lines.range((group, backlog)..=(group, Seq::MAX));
         line.next().map(|&(_, head)| head).filter(|&head| backlog_of(head) == backlog_of(seq))
     }
 
-    /// The first of a group that waits in each backlog.
+    /// Returns a group's first waiting message in each backlog.
     pub(super) fn heads(&self, group: GroupId) -> Vec<Seq> {
         let (mut heads, mut from) = (Vec::new(), Seq::MIN);
         while let Some(&(_, head)) = self.lines.range((group, from)..=(group, Seq::MAX)).next() {
@@ -25,7 +25,7 @@ impl Groups {
         heads
     }
 
-    /// A message of a group begins to wait.
+    /// Marks a message of a group as waiting.
     pub(super) fn wait(&mut self, group: GroupId, seq: Seq) {
         let state = self.groups.entry(group).or_default();
         state.waiting += 1;
@@ -41,7 +41,7 @@ impl Groups {
         self.join_line(group, state, seq);
     }
 
-    /// A message of a group is in its line.
+    /// Adds a message to its group's line.
     pub(super) fn join_line(&mut self, group: GroupId, state: Group, seq: Seq) {
         let head = self.head(group, seq);
         self.lines.insert((group, seq));
@@ -53,7 +53,7 @@ impl Groups {
         }
     }
 
-    /// A message of a group ceases to wait.
+    /// Marks a message of a group as no longer waiting.
     pub(super) fn end_waiting(&mut self, entry: Entry, seq: Seq) {
         if entry.state == State::Passed {
             self.passed -= 1;
@@ -66,7 +66,7 @@ impl Groups {
         self.leave_line(entry, seq);
     }
 
-    /// A message of a group leaves its line, where it waited as its entry says.
+    /// Removes a message from its group's line, according to its entry.
     pub(super) fn leave_line(&mut self, entry: Entry, seq: Seq) {
         let Some(state) = self.groups.get_mut(&entry.group) else { return };
         match entry.state {
@@ -85,7 +85,7 @@ impl Groups {
         self.forget_group(entry.group, state);
     }
 
-    /// One unacknowledged message less of a group.
+    /// Decrements a group's count of unacknowledged messages.
     pub(super) fn uncount_unacked(&mut self, group: GroupId) {
         let Some(state) = self.groups.get_mut(&group) else { return };
         let before = *state;
@@ -104,7 +104,7 @@ impl Groups {
         }
     }
 
-    /// A group goes to a consumer, or is free.
+    /// Assigns a group to a consumer, or frees it.
     pub(super) fn hand_over(&mut self, group: GroupId, before: Group, after: Group) {
         for head in self.heads(group) {
             self.remove_head(before, head);

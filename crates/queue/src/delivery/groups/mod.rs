@@ -1,14 +1,14 @@
-//! Message groups: which group is with which consumer, and which messages wait for that to change.
+//! Message groups: which consumer owns which group, and which messages wait for an owner.
 //!
-//! A group is with a consumer while that has an unacknowledged message of it. Until then no other consumer gets any;
-//! when the last one is settled or returned, the group is free for the consumer that takes its next message.
+//! A consumer owns a group while it has an unacknowledged message of that group. Meanwhile no other consumer gets the
+//! group's messages. When the last one is settled or requeued, the group is free for the consumer that takes its next
+//! message.
 //!
 //! Messages that a consumer must leave to others are *passed over*: the queue's cursor moves on, and they wait here,
-//! among what was returned. How many may wait is bounded ([`WINDOW_MESSAGES`], [`WINDOW_BYTES`]), so that one busy
+//! among the requeued messages. How many may wait is bounded ([`WINDOW_MESSAGES`], [`WINDOW_BYTES`]), so that one busy
 //! group neither stops the others nor makes the queue read all of its backlog.
 //!
-//! A message that came back and must wait for a time keeps its group back: the messages behind it are not delivered
-//! before that.
+//! A delayed retry blocks its group: later messages are not delivered before it.
 //!
 //! Only groups with a message that waits or is unacknowledged are known here. All backlogs of a queue with priorities
 //! share it.
@@ -30,7 +30,7 @@ use crate::chunks::ranges::SeqRanges;
 use crate::delivery::consumers::ConsumerId;
 use crate::header_value;
 
-/// The header that says which group a message is of.
+/// The header with a message's group.
 const HEADER: &[u8] = b"x-message-group";
 
 /// Messages passed over at most.
@@ -39,10 +39,10 @@ pub(crate) const WINDOW_MESSAGES: usize = 10_000;
 /// Bytes of their records at most, but for the last one.
 pub(crate) const WINDOW_BYTES: u64 = 64 << 20;
 
-/// A group's name, hashed. Two groups with one hash are one group, which costs them nothing but time.
+/// A group's name, hashed. Groups with the same hash are treated as one, which only reduces their parallelism.
 pub(crate) type GroupId = u64;
 
-/// The group of a message: none without the header, or where its value is no scalar.
+/// Returns the group of a message: none without the header, or where its value is no scalar.
 pub(crate) fn group_of(record: &Record<'_>) -> Option<GroupId> {
     let value = header_value::find(record, HEADER)?;
     match value {
@@ -67,7 +67,7 @@ enum State {
     Returned,
     /// Was returned, and waits for a time.
     Delayed,
-    /// Is with a consumer.
+    /// Delivered and unacknowledged.
     Unacked,
 }
 
@@ -81,16 +81,16 @@ struct Group {
     delayed: u32,
 }
 
-/// Who is taking, and what it may take.
+/// The consumer that is taking messages, and its restrictions.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Taker {
     /// The consumer; none for a `basic.get`.
     pub(crate) consumer: Option<ConsumerId>,
     /// How many consumers share the groups, itself included.
     pub sharers: usize,
-    /// Consumers of a higher priority are there: no group but those it has.
+    /// Consumers of a higher priority are active, so this one gets only the groups it already owns.
     pub own_only: bool,
-    /// It settles at once what it takes, so that no group is ever with it.
+    /// The taker settles messages at once, so it never owns a group.
     pub settles: bool,
 }
 
@@ -98,11 +98,11 @@ pub(crate) struct Taker {
 pub(crate) struct Groups {
     /// Every message of a group that waits or is unacknowledged.
     entries: BTreeMap<Seq, Entry>,
-    /// Those that wait, also for a time, by group.
+    /// Waiting and delayed messages, by group.
     lines: BTreeSet<(GroupId, Seq)>,
-    /// The first that waits of each free group, in each backlog; none where that one waits for a time.
+    /// The first waiting message of each free group, per backlog, unless that message is delayed.
     free: BTreeSet<Seq>,
-    /// The same of each group that is with a consumer.
+    /// The same for each owned group.
     reserved: BTreeSet<(ConsumerId, Seq)>,
     /// Messages without a group that were returned.
     loose: SeqRanges,
@@ -110,7 +110,7 @@ pub(crate) struct Groups {
     /// when a consumer takes them.
     unread: SeqRanges,
     groups: HashMap<GroupId, Group, FixedState>,
-    /// How many groups are with each consumer.
+    /// The number of groups that each consumer owns.
     owned: HashMap<ConsumerId, usize, FixedState>,
     all_owned: usize,
     passed: usize,
@@ -120,39 +120,39 @@ pub(crate) struct Groups {
     taker: Taker,
     /// The taker left a free group to others, because it has its share.
     left_to_others: bool,
-    /// A consumer would have passed over more, and nothing has ceased to wait since but by being taken.
+    /// A consumer hit the limit of passed-over messages, and since then waiting messages were only removed by delivery.
     window_was_full: bool,
     /// Messages have become free since a consumer was woken for it.
     freed: bool,
-    /// The message that must be read so that a consumer can go on.
+    /// The message that must be paged in before a consumer can continue.
     wanted: Option<Seq>,
-    /// Consumers for whom something has begun to wait.
+    /// Consumers with newly waiting messages.
     owed: Vec<ConsumerId>,
 }
 
 impl Groups {
-    /// Says who takes now.
+    /// Sets the current taker.
     pub(crate) fn begin(&mut self, taker: Taker) {
         self.taker = taker;
         self.left_to_others = false;
     }
 
-    /// Whether the last taker left a free group to others, because it has its share.
+    /// Returns whether the last taker left a free group to others, because it has its share.
     pub(crate) fn left_to_others(&self) -> bool {
         self.left_to_others
     }
 
-    /// Whether the taker may have messages only of the groups it has.
+    /// Returns whether the taker may have messages only of the groups it has.
     pub(crate) fn takes_own_only(&self) -> bool {
         self.taker.own_only
     }
 
-    /// Messages that wait for the consumer that has their group: no other can take them.
+    /// Returns the messages that wait for the consumer that has their group: no other can take them.
     pub(crate) fn closed(&self) -> u64 {
         self.waiting_for_owner
     }
 
-    /// Whether messages wait for a consumer.
+    /// Returns whether messages wait for a consumer.
     pub(crate) fn waits_for(&self, consumer: ConsumerId) -> bool {
         self.reserved.range((consumer, Seq::MIN)..=(consumer, Seq::MAX)).next().is_some()
     }
@@ -168,7 +168,7 @@ impl Groups {
         consumers
     }
 
-    /// A message must be read before anything else.
+    /// Requests that a message is paged in first.
     pub(crate) fn want(&mut self, seq: Seq) {
         self.wanted = Some(seq);
     }
@@ -178,20 +178,20 @@ impl Groups {
         self.wanted.take()
     }
 
-    /// Takes the consumers for whom something has begun to wait.
+    /// Takes the consumers with newly waiting messages.
     pub(crate) fn take_owed(&mut self) -> Vec<ConsumerId> {
         std::mem::take(&mut self.owed)
     }
 
-    /// Whether messages have become free since the last call, or wait for a consumer that was not told.
+    /// Whether messages have become free since the last call, or wait for a consumer that was not woken.
     pub(crate) fn take_freed(&mut self) -> bool {
         std::mem::take(&mut self.freed) || !self.owed.is_empty()
     }
 
-    /// Whether a consumer has no more than its share of the groups. Of those that share them, one always has.
+    /// Returns whether a consumer has no more than its share of the groups. Of those that share them, one always has.
     pub(crate) fn has_capacity(&self, consumer: ConsumerId, sharers: usize) -> bool {
         let has = self.owned.get(&consumer).copied().unwrap_or(0);
-        // A fifth more where they are many, so that small groups go over in batches.
+        // Allows a fifth more when there are many groups, so that small groups are assigned in batches.
         (has - has / 5) * sharers <= self.all_owned
     }
 
@@ -204,7 +204,7 @@ impl Groups {
         }
     }
 
-    /// The first message among `first..=last` that waits and that the taker may have.
+    /// Returns the first message among `first..=last` that waits and that the taker may have.
     pub(crate) fn next_waiting(&mut self, first: Seq, last: Seq) -> Option<Seq> {
         let own = self.taker.consumer.and_then(|consumer| {
             let mut heads = self.reserved.range((consumer, first)..=(consumer, last));
@@ -226,7 +226,7 @@ impl Groups {
         }
     }
 
-    /// Whether the taker may have a message of a group that comes behind all that wait in its backlog.
+    /// Returns whether the taker may have a message of a group that comes behind all that wait in its backlog.
     pub(crate) fn may_take(&mut self, group: GroupId, seq: Seq) -> bool {
         if self.head(group, seq).is_some() {
             return false;
@@ -241,8 +241,8 @@ impl Groups {
         }
     }
 
-    /// The taker leaves a message of a group, which comes behind all others. False when too much waits already: it must
-    /// not go on.
+    /// Passes over a message of a group, which follows all others. Returns false if too many messages are waiting; the
+    /// taker must then stop.
     pub(crate) fn pass(&mut self, seq: Seq, group: GroupId, bytes: usize) -> bool {
         if self.is_window_full() {
             self.window_was_full = true;
@@ -256,7 +256,7 @@ impl Groups {
         true
     }
 
-    /// The taker gets a message that waits. Whether that was never delivered.
+    /// Gives a waiting message to the taker. Returns whether it was never delivered.
     pub(crate) fn take_waiting(&mut self, seq: Seq) -> bool {
         let Some(entry) = self.entries.get(&seq).copied() else {
             self.loose.take_within(seq, seq);
@@ -267,7 +267,7 @@ impl Groups {
         entry.state == State::Passed
     }
 
-    /// The taker gets a message of a group that comes behind all that wait.
+    /// Gives the taker a message of a group that follows all waiting ones.
     pub(crate) fn take_new(&mut self, seq: Seq, group: GroupId) {
         if self.taker.settles {
             self.entries.remove(&seq);
@@ -283,7 +283,7 @@ impl Groups {
         }
     }
 
-    /// Messages that were delivered are returned.
+    /// Requeues delivered messages.
     pub(crate) fn requeue(&mut self, first: Seq, last: Seq) {
         self.return_each(first, last, |groups, seq, entry| {
             groups.entries.insert(seq, Entry { bytes: 0, state: State::Returned, ..entry });
@@ -292,7 +292,7 @@ impl Groups {
         });
     }
 
-    /// Puts back those of `first..=last` whose group is known one by one, and the others as ranges.
+    /// Requeues `first..=last`: messages with a known group one by one, the others as ranges.
     fn return_each(&mut self, first: Seq, last: Seq, mut put_back: impl FnMut(&mut Self, Seq, Entry)) {
         let known: Vec<(Seq, Entry)> = self.entries.range(first..=last).map(|(&s, &e)| (s, e)).collect();
         let mut next = first;
@@ -308,7 +308,7 @@ impl Groups {
         }
     }
 
-    /// Messages are settled, or have left.
+    /// Forgets messages that were settled or removed.
     pub(crate) fn forget(&mut self, first: Seq, last: Seq) {
         while let Some((&seq, &entry)) = self.entries.range(first..=last).next() {
             self.entries.remove(&seq);
@@ -332,12 +332,12 @@ impl Groups {
         }
     }
 
-    /// Whether a message waits that was never delivered.
+    /// Returns whether a message waits that was never delivered.
     pub(crate) fn is_passed(&self, seq: Seq) -> bool {
         self.entries.get(&seq).is_some_and(|entry| entry.state == State::Passed)
     }
 
-    /// Bytes of memory all of it takes, about.
+    /// Returns the approximate memory use in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         // Nodes of the trees are two thirds full.
         let of_trees = self.entries.len() * size_of::<(Seq, Entry)>()
@@ -350,7 +350,7 @@ impl Groups {
             + self.owned.capacity() * size_of::<(ConsumerId, usize)>()
     }
 
-    /// Whether nothing is known of any message, or of whom a group is with.
+    /// Returns whether no messages and no owners are tracked.
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -364,7 +364,7 @@ impl Groups {
             && (self.all_owned, self.passed, self.passed_bytes, self.waiting_for_owner) == (0, 0, 0, 0)
     }
 
-    /// Whether no more messages may be passed over.
+    /// Returns whether no more messages may be passed over.
     pub(crate) fn is_window_full(&self) -> bool {
         self.passed >= WINDOW_MESSAGES || self.passed_bytes >= WINDOW_BYTES
     }

@@ -1,9 +1,8 @@
-//! Delivers messages of [groups](crate::delivery::groups): message by message, each to the consumer that its group is
-//! with.
+//! Delivers messages of [groups](crate::delivery::groups): message by message, each to the owner of its group.
 //!
-//! A consumer first gets what was passed over or returned and is for it, then goes on from the cursor and passes over
-//! what is not. Free groups go to consumers by turns, so that each has about as many. A consumer that others of a
-//! higher priority keep from the rest still gets the messages of the groups it has, which no other can have.
+//! A consumer first gets its passed-over and requeued messages, then continues from the cursor and passes over those of
+//! other owners. Free groups are assigned in turn, so that each consumer has about as many. A consumer that is
+//! outranked by higher priorities still gets the messages of its own groups, since no other consumer may.
 
 use std::sync::Arc;
 
@@ -60,7 +59,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             self.wake(wakes);
         }
         self.wake_others_of_groups(sharers, wakes);
-        // No other consumer would wake it for what only it can have.
+        // No other consumer would wake this one for messages of its own groups.
         if end != TakeEnd::Limit || (share_is_over && !self.waits_for(consumer)) {
             self.consumers.set(consumer, Standing::Parked);
             return (if end == TakeEnd::Limit { TakeEnd::Parked } else { end }, settled);
@@ -68,7 +67,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         (end, settled)
     }
 
-    /// Says that messages are taken for no consumer.
+    /// Prepares to take messages without a consumer.
     #[inline]
     pub(crate) fn begin_taking_without_consumer(&mut self, settle: bool) {
         if let Some(groups) = &mut self.common.groups {
@@ -82,13 +81,13 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 }
 
 impl<L: Copy> Backlog<L> {
-    /// One step of taking: a message is taken, or passed over.
+    /// Takes or passes over one message.
     pub(crate) fn take_or_pass(&mut self, groups: &mut Groups, batch: &mut Batch<'_>) -> Step {
         let first = first_of_backlog(self.number());
         let last = first + (first_of_backlog(1) - 1);
         let unread = groups.next_unread(first, last);
         if let Some(seq) = unread.filter(|_| !groups.is_window_full()) {
-            // Which group it is of must be known first: it may come before others of that.
+            // Its group must be read first, because it may precede other messages of that group.
             self.take_or_pass_unread(groups, seq, batch)
         } else if let Some(seq) = groups.next_waiting(first, last) {
             self.take_waiting(groups, seq, batch)
@@ -99,7 +98,7 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// A message before the cursor; otherwise how the taking goes on without it.
+    /// Finds a message before the cursor, or returns the step to continue with.
     fn find_passed(&self, groups: &mut Groups, seq: Seq) -> Result<Found, Step> {
         let held = self.chunks.get(self.chunks.index_at_or_after(seq)).ok_or(Step::Empty)?;
         let Some(chunk) = held.residence.chunk() else {
@@ -155,7 +154,7 @@ impl<L: Copy> Backlog<L> {
         Step::Took
     }
 
-    /// The same with a message that the cursor passed before its delivery time.
+    /// Takes or passes over a message that the cursor skipped before its delivery time.
     fn take_or_pass_unread(&mut self, groups: &mut Groups, seq: Seq, batch: &mut Batch<'_>) -> Step {
         let found = match self.find_passed(groups, seq) {
             Ok(found) => found,
@@ -172,7 +171,7 @@ impl<L: Copy> Backlog<L> {
         Step::Took
     }
 
-    /// A message that was not looked at goes to the taker, or is left for whom its group is with.
+    /// Gives an unexamined message to the taker, or leaves it for the owner of its group.
     fn take_or_pass_new(&mut self, groups: &mut Groups, found: Found, batch: &mut Batch<'_>) -> New {
         let record = found.chunk.record_at(found.offset);
         match record.and_then(|record| group_of(&record)) {
@@ -223,7 +222,7 @@ impl<L: Copy> Backlog<L> {
 enum New {
     Taken,
     Passed,
-    /// It is where it was; how the taking goes on.
+    /// The message stays in place; the step to continue with.
     Left(Step),
 }
 
@@ -236,7 +235,7 @@ impl Found {
 
 /// The messages that are being taken.
 pub(crate) struct Batch<'a> {
-    /// How much more may be.
+    /// The remaining limits.
     pub left: &'a mut Limits,
     pub runs: &'a mut Vec<Run>,
     /// Where the runs begin that count as taken before.

@@ -5,22 +5,22 @@ use posthouse_model::ids::Seq;
 use crate::delivery::groups::Groups;
 
 impl Groups {
-    /// Messages are ready that the cursor has passed and no consumer has looked at.
+    /// Adds ready messages that the cursor has passed and no consumer has examined.
     pub(crate) fn enter_unread(&mut self, first: Seq, last: Seq) {
         self.unread.insert(first, last);
     }
 
-    /// The first of them among `first..=last`.
+    /// Returns the first unexamined message in `first..=last`.
     pub(crate) fn next_unread(&self, first: Seq, last: Seq) -> Option<Seq> {
         self.unread.within(first, last).next().map(|(seq, _)| seq)
     }
 
-    /// A message without a group waits for a consumer that may have it.
+    /// Sets a message without a group aside for an eligible consumer.
     pub(crate) fn set_aside(&mut self, seq: Seq) {
         self.loose.insert(seq, seq);
     }
 
-    /// One of them was looked at.
+    /// Marks a message as examined.
     pub(crate) fn was_read(&mut self, seq: Seq) {
         self.unread.take_within(seq, seq);
     }

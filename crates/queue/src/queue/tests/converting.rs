@@ -68,7 +68,7 @@ fn messages_keep_their_order_and_go_before_later_ones_of_their_priority() {
     let new = publish(&mut queue, &[None, Some(5), Some(0), None], Persistence::Persistent);
     let order = [new[1], old[1], old[2], new[0], new[3], new[2]];
     assert_eq!((seen(&mut queue), browsed(&mut queue)), (order.to_vec(), order.to_vec()));
-    // What comes back has its old place.
+    // A requeued message keeps its position.
     queue.requeue_failed(old[0], old[0], &mut Vec::new());
     assert_eq!(take(&mut queue, 3), [new[1], old[0], old[1]]);
     queue.requeue_failed(new[1], new[1], &mut Vec::new());
@@ -87,7 +87,7 @@ fn messages_keep_their_order_and_go_before_later_ones_of_their_priority() {
 }
 
 #[test]
-fn room_is_made_by_the_priority_that_messages_have_by_now() {
+fn overflow_drops_by_current_priority() {
     let mut queue = TestQueue::default();
     let old = publish(&mut queue, &[None, None], Persistence::Persistent);
     convert(&mut queue, quorum());
@@ -107,7 +107,7 @@ fn room_is_made_by_the_priority_that_messages_have_by_now() {
 }
 
 #[test]
-fn weights_are_those_of_the_priorities_by_now() {
+fn weights_follow_current_priorities() {
     let mut queue = TestQueue::default();
     publish(&mut queue, &[None; 20], Persistence::Persistent);
     convert(&mut queue, QueueSettings { priority_order: PriorityOrder::Weighted, ..quorum() });
@@ -147,7 +147,7 @@ fn never_converted_costs_nothing() {
 }
 
 #[test]
-fn transient_messages_survive_once_their_chunks_are_where_those_do_that_survive() {
+fn transient_messages_survive_once_their_chunks_are_persisted() {
     let mut queue = TestQueue::default();
     let kept = publish(&mut queue, &[None], Persistence::Persistent);
     let first = publish(&mut queue, &[None, None], Persistence::Transient);
@@ -173,7 +173,7 @@ fn transient_messages_survive_once_their_chunks_are_where_those_do_that_survive(
     }
     assert!(!queue.has_transient());
     assert_eq!(take(&mut queue, 1), [first[1]]);
-    assert!(queue.settle(first[1], first[1]).persistent, "the log must be told from now on");
+    assert!(queue.settle(first[1], first[1]).persistent, "changes must be logged from now on");
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn all_backlogs_are_kept() {
 }
 
 #[test]
-fn backlogs_are_used_again_by_and_by_and_no_order_is_lost() {
+fn reused_backlogs_preserve_order() {
     let mut queue = TestQueue::default();
     let mut types = [quorum(), plain()].into_iter().cycle();
     let mut expected = VecDeque::new();
@@ -207,7 +207,7 @@ fn backlogs_are_used_again_by_and_by_and_no_order_is_lost() {
         let backlog = backlog_of(seqs[0]);
         assert!(!queue.is_backlog_empty(backlog));
         assert_eq!(take(&mut queue, 1), [expected.pop_front().unwrap()]);
-        assert!(!queue.is_backlog_empty(backlog), "it is with a consumer");
+        assert!(!queue.is_backlog_empty(backlog), "it is unacknowledged");
         queue.settle(seqs[2], seqs[2]);
         assert!(queue.is_backlog_empty(backlog));
     }

@@ -1,4 +1,4 @@
-//! The delivery limit: who leaves when, what is counted, and the machine against a plain model.
+//! The delivery limit: when messages are removed, what is counted, and a comparison with a simple model.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ fn a_limit_of_n_means_n_plus_1_deliveries() {
 }
 
 #[test]
-fn failures_in_other_queues_are_told_and_do_not_count() {
+fn failures_in_other_queues_are_reported_but_do_not_count() {
     let mut queue = limited(1);
     push(&mut queue, 2);
     assert!(queue.inherit_failures(0, 1, 21));
@@ -94,7 +94,7 @@ fn a_dead_letter_takes_its_failures_along() {
 }
 
 #[test]
-fn what_is_released_was_handed_out_and_has_not_failed() {
+fn released_message_counts_as_acquired_but_not_failed() {
     let mut queue = limited(1);
     push(&mut queue, 2);
     assert_eq!(take_counted(&mut queue, 9), [(0, 0, 0), (1, 0, 0)]);
@@ -110,7 +110,7 @@ fn what_is_released_was_handed_out_and_has_not_failed() {
 }
 
 #[test]
-fn some_of_a_range_leave() {
+fn only_messages_over_the_limit_are_removed_from_a_range() {
     let mut queue = limited(1);
     push(&mut queue, 5);
     take_counted(&mut queue, 9);
@@ -124,7 +124,7 @@ fn some_of_a_range_leave() {
 }
 
 #[test]
-fn without_a_limit_nothing_is_kept() {
+fn attempts_are_not_tracked_without_a_limit() {
     let mut queue = TestQueue::default();
     push(&mut queue, 1);
     take_counted(&mut queue, 1);
@@ -141,7 +141,7 @@ fn without_a_limit_nothing_is_kept() {
 }
 
 #[test]
-fn counts_survive_a_restart_for_what_does() {
+fn attempts_are_restored_for_surviving_messages() {
     let mut queue = limited(5);
     push(&mut queue, 6);
     take_counted(&mut queue, 5);
@@ -163,7 +163,7 @@ fn counts_survive_a_restart_for_what_does() {
     assert_eq!(
         take_counted(&mut kept, 9),
         [(0, 0, 0), (1, 1, 1), (3, 1, 1), (4, 1, 1), (5, 0, 0)],
-        "what is settled stays away"
+        "settled messages are not restored"
     );
 }
 
@@ -227,7 +227,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// What is known of each message, and where it is.
+/// The attempts and the state of each message.
 #[derive(Default)]
 struct Counts {
     limit: Option<u64>,

@@ -40,7 +40,7 @@ fn a_queue_drops_from_the_head() {
 }
 
 #[test]
-fn what_is_handed_out_does_not_count_and_what_comes_back_does() {
+fn requeued_messages_count_and_unacknowledged_ones_do_not() {
     let mut queue = limited(Some(2), None, Overflow::DropHead);
     push(&mut queue, 2);
     assert_eq!(take_any(&mut queue, 2), [0, 1]);
@@ -270,7 +270,7 @@ fn the_limit_holds_behind_a_chunk_that_has_no_more() {
 }
 
 #[test]
-fn room_that_is_kept_is_not_for_others() {
+fn reserved_capacity_is_unavailable_to_others() {
     let mut queue = TestQueue::default();
     assert_eq!(queue.capacity(), Amount::UNLIMITED);
     let settings = QueueSettings {
@@ -291,7 +291,7 @@ fn room_that_is_kept_is_not_for_others() {
     let mut refused = Vec::new();
     queue.refuse(chunk(1, 2).bytes(), 2, &mut refused);
     assert_eq!(refused, [1], "14 bytes are left");
-    // What room was kept for comes.
+    // The messages of the reservation arrive.
     queue.end_reservation(one);
     push(&mut queue, 1);
     assert_eq!(queue.capacity(), capacity);

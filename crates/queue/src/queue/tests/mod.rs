@@ -36,19 +36,19 @@ const CONSUMER: u64 = 1;
 const ALL: Limits = Limits { messages: u32::MAX, bytes: usize::MAX };
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// A queue with what a restart found of its first backlog.
+    /// A queue with recovered state of its first backlog.
     pub(crate) fn recover(found: Recovered<L>) -> Self {
         let mut queue = Self::default();
         queue.recover_backlog(0, found);
         queue
     }
 
-    /// Gives back what was handed out, as a failure, in a queue that delays nothing.
+    /// Requeues delivered messages as failed, in a queue without delayed retries.
     pub(crate) fn requeue_failed(&mut self, first: Seq, last: Seq, wakes: &mut Vec<W>) {
         self.requeue(first, last, Requeue { why: Return::Failed, now_ms: 0 }, wakes);
     }
 
-    /// The same, but nobody is to blame.
+    /// Requeues delivered messages without counting a failure.
     pub(crate) fn release(&mut self, first: Seq, last: Seq, wakes: &mut Vec<W>) {
         self.requeue(first, last, Requeue { why: Return::Released, now_ms: 0 }, wakes);
     }
@@ -140,7 +140,7 @@ fn byte_limits_let_one_message_through() {
 }
 
 #[test]
-fn after_a_restart_the_old_are_marked_and_the_settled_stay_away() {
+fn restart_marks_messages_redelivered_and_omits_settled_ones() {
     let mut queue = TestQueue::default();
     push(&mut queue, 6);
     queue.take_any(Limits { messages: 4, bytes: usize::MAX }, false, &mut Vec::new());
@@ -159,7 +159,7 @@ fn after_a_restart_the_old_are_marked_and_the_settled_stay_away() {
 }
 
 #[test]
-fn what_is_lost_on_disk_leaves_the_counts_right() {
+fn counts_stay_correct_when_a_chunk_is_lost() {
     let mut queue = TestQueue::default();
     push(&mut queue, 6);
     push(&mut queue, 2);
@@ -289,7 +289,7 @@ fn apply(op: &Op, queue: &mut TestQueue, model: &mut Model, disk: &mut Disk) {
             if let Some((first, last)) = model.pick(at, count) {
                 queue.requeue_failed(first, last, &mut Vec::new());
                 model.ready.extend((first..=last).map(|seq| (seq, true)));
-                // Given-back messages precede all that were never handed out.
+                // Requeued messages precede all that were never delivered.
                 model.ready.sort_unstable();
             }
         }
@@ -353,7 +353,7 @@ fn load_next(queue: &mut TestQueue, count: u32) {
 }
 
 #[test]
-fn what_was_handed_out_of_a_lost_chunk_cannot_come_back() {
+fn delivered_messages_of_a_lost_chunk_cannot_be_requeued() {
     let mut queue = TestQueue::default();
     consumer(&mut queue);
     push(&mut queue, 4);
@@ -405,7 +405,7 @@ fn a_chunk_that_could_not_be_read_is_read_again_later() {
 }
 
 #[test]
-fn consumers_of_one_queue_share_what_is_there() {
+fn consumers_of_one_queue_share_its_messages() {
     let mut queue = TestQueue::default();
     for id in 0..3u32 {
         queue.consumers.add(u64::from(id), id, 0, false);
@@ -425,7 +425,7 @@ fn consumers_of_one_queue_share_what_is_there() {
         counts[id as usize] += runs.iter().map(|run| run.count).sum::<u32>();
         awake.extend(wakes.drain(..));
     }
-    assert_eq!(queue.ready(), 0, "nothing stays behind while everybody is parked");
+    assert_eq!(queue.ready(), 0, "no message is ready while all consumers are parked");
     assert_eq!(counts.iter().sum::<u32>(), 1000);
     let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
     assert!(most - least <= 64, "{counts:?}");

@@ -50,7 +50,7 @@ fn backlogs(queue: &mut TestQueue, messages: u32) -> Vec<u8> {
 }
 
 #[test]
-fn the_highest_is_first_and_above_the_maximum_is_the_maximum() {
+fn highest_priority_comes_first_and_is_capped_at_the_maximum() {
     let mut queue = with_priorities(10);
     publish(&mut queue, &[0, 4, 255, 9, 10, 5, 0]);
     assert_eq!((queue.ready(), queue.backlogs().count()), (7, 5));
@@ -60,7 +60,7 @@ fn the_highest_is_first_and_above_the_maximum_is_the_maximum() {
 }
 
 #[test]
-fn what_is_handed_out_stays_and_the_next_take_looks_again() {
+fn each_take_rechecks_priorities_without_recalling_deliveries() {
     let mut queue = with_priorities(5);
     publish(&mut queue, &[1, 1, 0]);
     assert_eq!(take_numbered(&mut queue, 1), [(1, 0)]);
@@ -108,13 +108,13 @@ fn weighted_priorities_share_by_their_weights_and_none_starves() {
     }
     assert_eq!(backlogs(&mut queue, 5), round[..5]);
     publish(&mut queue, &[2]);
-    assert_eq!(backlogs(&mut queue, 3), [2, 1, 0], "a backlog that comes has its turn in the same round");
+    assert_eq!(backlogs(&mut queue, 3), [2, 1, 0], "a new backlog has its turn in the same round");
     queue.set_settings(QueueSettings { priority_order: PriorityOrder::Strict, ..queue.settings().clone() });
     assert_eq!(backlogs(&mut queue, 9), [vec![3; 8], vec![1]].concat());
 }
 
 #[test]
-fn the_lowest_makes_room_or_the_highest_where_that_is_said() {
+fn overflow_drops_the_lowest_priority_or_the_highest_if_configured() {
     for (overflow_priority, left) in
         [(OverflowPriority::Lowest, [(9, 0), (5, 0)]), (OverflowPriority::Highest, [(1, 0), (0, 0)])]
     {
@@ -188,7 +188,7 @@ fn open_tails_of_many_backlogs_do_not_stay_in_memory() {
 }
 
 #[test]
-fn of_slots_of_time_the_nearest_stay_in_memory() {
+fn nearest_time_slots_stay_in_memory() {
     let mut queue = with_priorities(255);
     queue.order_backlogs_by_time();
     // Numbers of backlogs say nothing of it: slots are used again and again.
@@ -237,7 +237,7 @@ struct Plain {
     unacked: Vec<Seq>,
     next: BTreeMap<u8, u64>,
     settings: QueueSettings,
-    /// By backlog: how many it handed out in this round.
+    /// Messages delivered in this round, by backlog.
     handed: HashMap<u8, u32>,
     dropped: Vec<Seq>,
 }

@@ -42,7 +42,7 @@ fn one_batch(chunk: &Chunk, may_refuse: bool) -> Batch<'_> {
     Batch { records: chunk.bytes(), logged: true, may_refuse, now_ms: 0 }
 }
 
-/// Publishes messages as the broker does; which of them entered, which were refused, and what the log is told.
+/// Publishes messages as the broker does. Returns the accepted and the refused messages, and the notes to log.
 fn offer(queue: &mut TestQueue, messages: &[(&str, i64)]) -> (Vec<i64>, Vec<i64>, Vec<Note>) {
     let chunk = records(messages);
     let mut admission = Admission::default();
@@ -77,7 +77,7 @@ fn refusing(max_length: u64) -> TestQueue {
 }
 
 #[test]
-fn what_was_refused_enters_when_it_comes_again() {
+fn refused_message_is_accepted_when_resent() {
     let mut queue = refusing(3);
     let (new, refused, _) = offer(&mut queue, &[("a", 1), ("a", 2), ("a", 3), ("a", 4), ("a", 6), ("a", 6)]);
     assert_eq!((new, refused), (vec![1, 2, 3], vec![4, 6, 6]));
@@ -86,7 +86,7 @@ fn what_was_refused_enters_when_it_comes_again() {
     let (new, refused, notes) = offer(&mut queue, &[("a", 8), ("a", 9)]);
     assert_eq!((new, refused, notes), (vec![8, 9], vec![], vec![Note::entered(b"a", 9, &[(4, 7)])]));
     assert_eq!(offer(&mut queue, &[("a", 8), ("a", 6), ("a", 3)]).0, [6]);
-    assert_eq!(offer(&mut queue, &[("a", 4)]).1, [4], "there is no room again");
+    assert_eq!(offer(&mut queue, &[("a", 4)]).1, [4], "the capacity is used up again");
     queue.purge(&mut Vec::new());
     let (new, _, notes) = offer(&mut queue, &[("a", 4), ("a", 6), ("a", 4), ("a", 10)]);
     assert_eq!(new, [4, 10]);
@@ -120,7 +120,7 @@ fn other_replicas_know_only_what_is_committed() {
 }
 
 #[test]
-fn what_was_refused_before_a_restart_enters_when_it_comes_again() {
+fn message_refused_before_a_restart_is_accepted_when_resent() {
     let mut disk = Disk::default();
     let mut queue = refusing(1);
     let (new, refused, notes) = offer(&mut queue, &[("a", 5), ("a", 6)]);
@@ -130,12 +130,12 @@ fn what_was_refused_before_a_restart_enters_when_it_comes_again() {
     let refusing = QueueSettings { max_length: Some(100), overflow: Overflow::RejectPublish, ..settings() };
     queue.set_settings(refusing);
     assert_eq!(publish(&mut queue, &[("a", 7), ("a", 5), ("a", 6), ("a", 6), ("a", 7)]).0, [7, 6]);
-    // Nothing is known of who was refused only.
+    // A publisher whose messages were all refused is unknown.
     assert_eq!(publish(&mut queue, &[("b", 3), ("b", 1), ("b", 3), ("b", 9), ("b", 7)]).0, [3, 1, 9, 7]);
 }
 
 #[test]
-fn the_lowest_gap_is_given_up_for_another() {
+fn lowest_gap_is_evicted_first() {
     let mut queue = refusing(1);
     for id in 0..2 * GAPS_MAX as i64 + 2 {
         // Every other number is refused.
@@ -143,7 +143,7 @@ fn the_lowest_gap_is_given_up_for_another() {
         queue.purge(&mut Vec::new());
     }
     let (new, refused, notes) = offer(&mut queue, &[("a", 1)]);
-    assert_eq!((new, refused, notes), (vec![], vec![], vec![]), "taken for one that has entered");
+    assert_eq!((new, refused, notes), (vec![], vec![], vec![]), "mistaken for a duplicate");
     let last = 2 * (2 * GAPS_MAX as i64 + 1);
     assert_eq!(offer(&mut queue, &[("a", last - 1)]).0, [last - 1]);
     let note = &queue.notes(Lsn::MAX, 0)[0];
@@ -159,7 +159,7 @@ fn limits_that_were_set_after_a_batch_was_gathered_refuse_nothing() {
 }
 
 #[test]
-fn a_checkpoint_says_what_is_on_disk() {
+fn checkpoint_has_only_durable_numbers() {
     let mut queue = numbered();
     publish(&mut queue, &[("a", 1)]);
     publish(&mut queue, &[("a", 2), ("b", 5)]);
@@ -176,7 +176,7 @@ fn a_checkpoint_says_what_is_on_disk() {
     assert_eq!(told(&queue, 3), [note(b"a", 2), note(b"b", 5)]);
     assert_eq!(told(&queue, 4), [note(b"a", 3), note(b"b", 5)]);
     queue.admitted(4, 3);
-    assert_eq!(queue.notes(0, 0).len(), 2, "what is known to be on disk is not undone any more");
+    assert_eq!(queue.notes(0, 0).len(), 2, "durable state is not undone");
     queue.admit(one_batch(&records(&[("c", 1)]), true), &mut Admission::default());
     assert_eq!(queue.notes(Lsn::MAX - 1, 0).len(), 2, "where it ends is not known yet");
 }
@@ -185,7 +185,7 @@ fn a_checkpoint_says_what_is_on_disk() {
 fn a_number_enters_once() {
     let mut queue = numbered();
     assert_eq!(publish(&mut queue, &[("a", 0), ("a", 1), ("a", 1), ("b", 1)]).0, [0, 1, 1]);
-    assert_eq!(publish(&mut queue, &[("a", 0), ("a", 5), ("a", 3), ("b", 1)]).0, [5], "a gap is no matter");
+    assert_eq!(publish(&mut queue, &[("a", 0), ("a", 5), ("a", 3), ("b", 1)]).0, [5], "gaps are allowed");
     queue.purge(&mut Vec::new());
     assert_eq!(publish(&mut queue, &[("a", 5), ("a", 6)]).0, [6], "whatever becomes of the messages");
     let chunk = chunk(0, 3);
@@ -195,14 +195,14 @@ fn a_number_enters_once() {
 }
 
 #[test]
-fn a_plain_queue_looks_at_no_numbers() {
+fn plain_queue_ignores_publisher_numbers() {
     let mut queue = TestQueue::default();
     assert_eq!(publish(&mut queue, &[("a", 0), ("a", 0)]), (vec![0, 0], vec![]));
     assert_eq!(queue.descriptor_bytes() - queue.first.chunks.descriptor_bytes(), 0);
 }
 
 #[test]
-fn the_log_is_told_once_for_a_batch() {
+fn publisher_is_logged_once_per_batch() {
     let mut queue = numbered();
     let (_, notes) = publish(&mut queue, &[("a", 4), ("b", 1), ("a", 7)]);
     assert_eq!(notes, [Note::entered(b"a", 7, &[]), Note::entered(b"b", 1, &[])]);
@@ -212,7 +212,7 @@ fn the_log_is_told_once_for_a_batch() {
 }
 
 #[test]
-fn who_is_quiet_for_longest_is_forgotten() {
+fn least_recently_active_publisher_is_forgotten() {
     let mut queue = numbered();
     let names: Vec<String> = (0..PRODUCERS_MAX).map(|n| n.to_string()).collect();
     for name in &names {
@@ -220,8 +220,8 @@ fn who_is_quiet_for_longest_is_forgotten() {
     }
     publish(&mut queue, &[("0", 9)]);
     publish(&mut queue, &[("another", 9)]);
-    assert_eq!(publish(&mut queue, &[("0", 9)]).0, [] as [i64; 0], "what is sent again counts");
-    assert_eq!(publish(&mut queue, &[("1", 9)]).0, [9], "it had to make room");
+    assert_eq!(publish(&mut queue, &[("0", 9)]).0, [] as [i64; 0], "resent messages count");
+    assert_eq!(publish(&mut queue, &[("1", 9)]).0, [9], "it was evicted");
     assert_eq!(queue.notes(Lsn::MAX, 0).len(), PRODUCERS_MAX);
     assert!(queue.descriptor_bytes() < 250 * PRODUCERS_MAX, "{} bytes", queue.descriptor_bytes());
 }
@@ -235,7 +235,7 @@ fn other_notes_are_not_known() {
     }
 }
 
-/// Older brokers told the log of a number in a record of its own, before the batch.
+/// Older brokers logged a number in a separate record, before the batch.
 #[test]
 fn older_notes_count_if_their_batch_is_there() {
     let start = |notes: &[Note], next_seq| {
@@ -248,14 +248,14 @@ fn older_notes_count_if_their_batch_is_there() {
     assert_eq!(told.len(), 2);
     assert_eq!(publish(&mut queue, &[("a", 8), ("a", 9), ("b", 1)]).0, [] as [i64; 0]);
     let (mut queue, told) = start(&notes, 3);
-    assert_eq!(told.len(), 1, "who had published nothing before is not known");
+    assert_eq!(told.len(), 1, "a publisher without earlier messages is unknown");
     assert_eq!(publish(&mut queue, &[("a", 7), ("a", 9), ("b", 1)]).0, [9, 1]);
     // A newer one goes before.
     let (mut queue, _) = start(&[notes[0].clone(), Note::entered(b"a", 20, &[])], 4);
     assert_eq!(publish(&mut queue, &[("a", 20), ("a", 21)]).0, [21]);
 }
 
-/// What is on disk: the last note of each publisher, and how far the messages go.
+/// The durable state: the last note of each publisher, and the end of the messages.
 #[derive(Default)]
 struct Disk {
     notes: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -288,8 +288,8 @@ impl Disk {
 }
 
 proptest! {
-    /// Whatever is published again, before or after crashes that cut the log anywhere, each number that is on disk is
-    /// there once, and none that is not is taken for one that is.
+    /// With any republishing and crashes at any log position, each durable number is in the queue once, and no lost
+    /// number is treated as a duplicate.
     #[test]
     fn crashes_lose_and_repeat_nothing(
         batches in prop::collection::vec(
@@ -344,10 +344,10 @@ proptest! {
         }
     }
 
-    /// In a queue that refuses messages: nothing enters twice, and what was refused is never taken for something that
-    /// has entered, whatever was published meanwhile and whatever a crash has taken.
+    /// In a refusing queue no message enters twice, and a refused message is never treated as a duplicate, despite
+    /// later publishes and crashes.
     #[test]
-    fn what_was_refused_may_always_come_again(
+    fn refused_messages_can_always_be_resent(
         batches in prop::collection::vec(
             (prop::collection::vec((0usize..3, 0i64..30), 1..6), 0u8..8, any::<bool>()),
             1..60,

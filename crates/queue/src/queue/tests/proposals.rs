@@ -94,7 +94,7 @@ pub(super) struct Driven {
     pub(super) queue: TestQueue,
     pub(super) records: Vec<Record>,
     pub(super) committed: usize,
-    /// What the committed records give, by backlog.
+    /// The state that the committed records produce, by backlog.
     pub(super) durable: BTreeMap<u8, DurableQueue<u32>>,
     pub(super) taken: Vec<Seq>,
 }
@@ -230,7 +230,7 @@ impl Driven {
         state_of(&mut self.queue)
     }
 
-    /// What the committed records say of it.
+    /// Returns the state that the committed records produce.
     pub(super) fn durable_state(&mut self) -> State {
         let states = self.durable.iter_mut().map(|(backlog, durable)| {
             durable.close();
@@ -252,7 +252,7 @@ impl Driven {
     }
 }
 
-/// What a checkpoint would say of the queue, with the messages that are in memory.
+/// Returns the queue's checkpoint state, including the messages in memory.
 pub(super) fn state_of(queue: &mut TestQueue) -> State {
     let mut state = State::new();
     queue.in_each_backlog(|backlog, _| {

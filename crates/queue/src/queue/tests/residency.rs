@@ -1,4 +1,4 @@
-//! What is known of memory without walking all chunks.
+//! Memory accounting that does not scan all chunks.
 
 use posthouse_model::queue_record::delays::DelayRange;
 
@@ -45,7 +45,7 @@ fn a_chunk_per_message_costs_no_more_when_there_are_many() {
     check(&mut queue);
 }
 
-/// A taker that waited for it would be told at once, and ask again without end.
+/// A consumer that waited for this chunk would be woken at once, and spin.
 #[test]
 fn chunk_with_only_removed_messages_ahead_is_not_waited_for() {
     let mut queue = TestQueue::default();
@@ -58,7 +58,7 @@ fn chunk_with_only_removed_messages_ahead_is_not_waited_for() {
     assert!(queue.plan_page_in(1, |_| 1).is_empty());
 }
 
-/// What is known of a chunk stays in memory while its messages lie on disk.
+/// Chunk descriptors stay in memory while the messages are on disk.
 #[test]
 fn batches_for_a_backlog_on_disk_share_chunks() {
     let mut machine = Machine::<u32, u32>::default();
@@ -72,7 +72,7 @@ fn batches_for_a_backlog_on_disk_share_chunks() {
     spill_all(machine.queue().unwrap());
     (0..50).for_each(|_| push(&mut machine, 1));
     assert_eq!(chunks(&mut machine), 5, "the others are in the open tail");
-    // What several queues have is on disk once.
+    // A chunk shared by several queues is stored once.
     push(&mut machine, 2);
     assert_eq!(chunks(&mut machine), 7);
     let queue = machine.queue().unwrap();

@@ -1,4 +1,4 @@
-//! Who published what a queue holds.
+//! The bytes that each user has in a queue.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use posthouse_model::record::stamp;
 
 use crate::queue::tests::*;
 
-/// Messages of 100 bytes of these users.
+/// Returns the messages of 100 bytes of these users.
 fn of_users(users: &[u16]) -> Chunk {
     let mut builder = ChunkBuilder::default();
     for &user in users {

@@ -55,12 +55,12 @@ fn the_first_is_active_and_the_next_takes_over() {
     push(&mut queue, 6);
     assert_eq!(take_as(&mut queue, 2, 9), NOTHING);
     assert_eq!(take_as(&mut queue, 3, 9), NOTHING);
-    assert_eq!(take_as(&mut queue, 1, 2), [0, 1], "alone, whoever else is there");
+    assert_eq!(take_as(&mut queue, 1, 2), [0, 1], "alone, regardless of other consumers");
     assert_eq!(status(&queue), [(1, "single_active"), (2, "waiting"), (3, "waiting")]);
     assert_eq!(queue.consumers.active_waker(), Some(&1));
     assert_eq!(leave(&mut queue, 3), NOBODY, "nothing changes for the active one");
     assert_eq!(leave(&mut queue, 1), [2], "parked since it asked");
-    // What the former one still has stays its own.
+    // The former active consumer keeps its unacknowledged messages.
     assert_eq!(take_as(&mut queue, 2, 9), [2, 3, 4, 5]);
     assert_eq!(settle(&mut queue, 0, 1), NOBODY);
     queue.requeue_failed(2, 3, &mut Vec::new());
@@ -70,7 +70,7 @@ fn the_first_is_active_and_the_next_takes_over() {
 }
 
 #[test]
-fn a_blocked_one_stays_active() {
+fn blocked_consumer_stays_active() {
     let mut queue = single_active();
     join(&mut queue, 1, 0);
     join(&mut queue, 2, 0);
@@ -108,7 +108,7 @@ fn a_higher_priority_takes_over_once_nothing_is_outstanding() {
 }
 
 #[test]
-fn the_active_one_goes_on_when_the_higher_one_leaves() {
+fn active_consumer_continues_when_the_higher_priority_one_leaves() {
     let mut queue = single_active();
     join(&mut queue, 1, 0);
     push(&mut queue, 4);
@@ -120,7 +120,7 @@ fn the_active_one_goes_on_when_the_higher_one_leaves() {
 }
 
 #[test]
-fn what_nobody_has_any_more_does_not_hinder_a_handover() {
+fn messages_of_a_removed_consumer_do_not_block_a_handover() {
     let mut queue = single_active();
     join(&mut queue, 1, 0);
     join(&mut queue, 2, 0);
@@ -252,7 +252,7 @@ fn apply(op: &Op, queue: &mut TestQueue, crowd: &mut Crowd) {
 
 proptest! {
     #[test]
-    fn agrees_with_the_model_of_a_crowd(ops in prop::collection::vec(op(), 1..120)) {
+    fn agrees_with_a_model_of_many_consumers(ops in prop::collection::vec(op(), 1..120)) {
         let (mut queue, mut crowd) = (single_active(), Crowd::default());
         for op in &ops {
             apply(op, &mut queue, &mut crowd);
@@ -263,7 +263,7 @@ proptest! {
                 prop_assert_eq!(waits, crowd.active != Some(id));
             }
         }
-        // Whoever is left gets the rest, one after the other.
+        // The remaining consumers get the rest, one after the other.
         while crowd.active.is_some() {
             let held: Vec<Seq> = crowd.held.drain(..).map(|(_, seq)| seq).collect();
             for seq in held {

@@ -45,7 +45,7 @@ fn with_ttl(ms: u64) -> TestQueue {
     queue
 }
 
-/// What has gone by that time.
+/// Returns the messages that have expired by this time.
 fn expired(queue: &mut TestQueue, at_ms: u64) -> Vec<Seq> {
     while queue.expire(at_ms) {}
     queue.take_removed().ranges.into_iter().flat_map(|(first, last)| first..=last).collect()
@@ -58,7 +58,7 @@ fn take_any(queue: &mut TestQueue, messages: u32) -> Vec<Seq> {
 }
 
 #[test]
-fn messages_go_when_their_time_is_over_and_not_before() {
+fn messages_expire_on_time_and_not_before() {
     let mut queue = with_ttl(500);
     publish(&mut queue, 1_000, &[None, None]);
     publish(&mut queue, 1_200, &[None]);
@@ -73,7 +73,7 @@ fn messages_go_when_their_time_is_over_and_not_before() {
 }
 
 #[test]
-fn the_shorter_time_counts_and_nothing_waits_for_what_stands_before_it() {
+fn shorter_ttl_wins_at_any_queue_position() {
     let mut queue = with_ttl(500);
     publish(&mut queue, 1_000, &[None, Some(100), Some(900), Some(200)]);
     assert_eq!(queue.next_due_ms(), 1_100);
@@ -86,7 +86,7 @@ fn the_shorter_time_counts_and_nothing_waits_for_what_stands_before_it() {
 }
 
 #[test]
-fn what_is_handed_out_expires_when_it_is_given_back() {
+fn delivered_message_expires_when_requeued() {
     let mut queue = with_ttl(500);
     publish(&mut queue, 1_000, &[None, Some(90), None]);
     assert_eq!(take_any(&mut queue, 2), [0, 1]);
@@ -99,10 +99,10 @@ fn what_is_handed_out_expires_when_it_is_given_back() {
 }
 
 #[test]
-fn a_consumer_that_waits_gets_what_may_not_wait() {
+fn waiting_consumer_gets_messages_with_zero_ttl() {
     let mut queue = with_ttl(0);
     publish(&mut queue, 1_000, &[None]);
-    assert_eq!(expired(&mut queue, 1_000), [0], "nobody waits");
+    assert_eq!(expired(&mut queue, 1_000), [0], "no waiters");
     consumer(&mut queue);
     publish(&mut queue, 1_000, &[None, Some(3)]);
     assert_eq!(expired(&mut queue, 1_000 + GRACE_MS - 1), NOTHING);
@@ -118,7 +118,7 @@ fn a_consumer_that_waits_gets_what_may_not_wait() {
 }
 
 #[test]
-fn a_consumer_that_waits_does_not_get_what_has_waited() {
+fn waiting_consumer_does_not_get_old_expired_messages() {
     let mut queue = with_ttl(500);
     consumer(&mut queue);
     publish(&mut queue, 1_000, &[None, Some(400), Some(10)]);
@@ -128,7 +128,7 @@ fn a_consumer_that_waits_does_not_get_what_has_waited() {
 }
 
 #[test]
-fn another_time_applies_to_what_is_there() {
+fn changed_ttl_applies_to_existing_messages() {
     let mut queue = with_ttl(500);
     publish(&mut queue, 1_000, &[None, Some(700)]);
     queue.set_settings(ttl(None));
@@ -139,7 +139,7 @@ fn another_time_applies_to_what_is_there() {
 }
 
 #[test]
-fn chunks_on_disk_go_without_being_read_where_they_can() {
+fn chunks_on_disk_expire_unread_where_possible() {
     let mut queue = with_ttl(500);
     publish(&mut queue, 1_000, &[None]);
     publish(&mut queue, 1_015, &[None]);
@@ -225,7 +225,7 @@ fn the_work_of_one_call_is_bounded() {
 }
 
 #[test]
-fn a_large_chunk_whose_messages_go_one_by_one_is_exact() {
+fn messages_of_a_large_chunk_expire_exactly_one_by_one() {
     const MESSAGES: u64 = 500;
     let mut queue = TestQueue::default();
     // Due in an order of their own, 7 ms apart.
@@ -411,7 +411,7 @@ proptest! {
             let (queue, plain) = (&mut both.queue, &mut both.plain);
             prop_assert_eq!(queue.ready() as usize, plain.ready.len());
             prop_assert_eq!(queue.unacked() as usize, plain.unacked.len());
-            prop_assert!(queue.next_due_ms() <= plain.next_due_ms(), "nobody would look in time");
+            prop_assert!(queue.next_due_ms() <= plain.next_due_ms(), "the next check would be too late");
             prop_assert!(queue.next_due_ms() > both.now_ms);
             gone.extend(queue.take_removed().ranges.into_iter().flat_map(|(first, last)| first..=last));
             gone.sort_unstable();

@@ -100,7 +100,7 @@ fn a_dead_letters_value_is_free_when_it_leaves() {
     assert_eq!((queue.leaving(), queue.ready()), (0, 2), "the one that came after it is there");
 }
 
-/// One message that nobody settles must not keep the values of all that came after it.
+/// One message that is never settled must not keep the values of all that came after it.
 #[test]
 fn memory_follows_what_is_in_the_queue() {
     let mut queue = unique_queue();
@@ -149,7 +149,7 @@ proptest! {
                     let given_back = unacked.remove(usize::from(value) % unacked.len());
                     queue.requeue_failed(given_back.0, given_back.0, &mut Vec::new());
                     ready.push(given_back);
-                    // Those that were given back come first.
+                    // Requeued messages come first.
                     let cursor = queue.first.cursor;
                     ready.sort_by_key(|(seq, _)| (*seq >= cursor, *seq));
                 }
@@ -180,7 +180,7 @@ fn dead_lettering(queue: &mut TestQueue) {
 }
 
 #[test]
-fn a_duplicate_that_is_turned_away_counts_once() {
+fn refused_duplicate_counts_once() {
     let mut queue = unique_queue();
     dead_lettering(&mut queue);
     push_values(&mut queue, false, &[text("a")]);
@@ -191,7 +191,7 @@ fn a_duplicate_that_is_turned_away_counts_once() {
 
 /// A value is one value in all of a queue's priorities, before a restart and after it.
 #[test]
-fn priorities_share_what_is_known() {
+fn duplicates_are_detected_across_priorities() {
     let settings = || QueueSettings { unique: true, max_priority: 9, ..QueueSettings::default() };
     let push_at = |queue: &mut TestQueue, backlog: u8, values: &[Option<FieldValue>]| {
         let next = queue.backlogs().map(|line| line.next_seq()).find(|&next| backlog_of(next) == backlog);

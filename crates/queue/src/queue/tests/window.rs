@@ -29,8 +29,8 @@ fn records(values: &[i64]) -> Chunk {
     builder.finish()
 }
 
-/// Publishes messages with these values as the broker does; which entered, which were refused, and what the log is
-/// told.
+/// Publishes messages with these values as the broker does. Returns the accepted and the refused messages, and the
+/// notes to log.
 fn offer(
     queue: &mut TestQueue,
     values: &[i64],
@@ -71,14 +71,14 @@ fn a_value_stays_when_its_message_is_gone() {
     queue.purge(&mut Vec::new());
     assert_eq!(publish(&mut queue, &[1, 3], 99), [3]);
     assert_eq!(queue.removed_counts().duplicate, 2);
-    assert_eq!(publish(&mut queue, &[1, 2, 3], 100), [1, 2], "their time is over");
+    assert_eq!(publish(&mut queue, &[1, 2, 3], 100), [1, 2], "they have expired");
     queue.purge(&mut Vec::new());
-    assert_eq!(publish(&mut queue, &[4, 2, 5, 2, 1], 101), [4, 5, 1], "the oldest made room");
+    assert_eq!(publish(&mut queue, &[4, 2, 5, 2, 1], 101), [4, 5, 1], "the oldest was evicted");
 }
 
 /// As in a queue without a window.
 #[test]
-fn a_message_that_is_there_has_its_value_however_old_it_is() {
+fn queued_message_marks_duplicates_beyond_the_window() {
     let mut queue = queue_with(window(1, Some(10)));
     assert_eq!(publish(&mut queue, &[1, 2], 0), [1, 2]);
     assert_eq!(publish(&mut queue, &[1, 2], 1_000), [] as [i64; 0]);
@@ -87,7 +87,7 @@ fn a_message_that_is_there_has_its_value_however_old_it_is() {
 }
 
 #[test]
-fn what_is_refused_is_not_remembered() {
+fn refused_values_are_not_remembered() {
     let mut queue = queue_with(QueueSettings {
         max_length: Some(2),
         overflow: Overflow::RejectPublish,
@@ -99,9 +99,9 @@ fn what_is_refused_is_not_remembered() {
     assert_eq!(publish(&mut queue, &[1, 3, 3], 0), [3]);
 }
 
-/// They come back when no place is found elsewhere, and must not be duplicates of themselves.
+/// Such messages return when no other queue accepts them, and must not count as duplicates of themselves.
 #[test]
-fn what_clients_do_not_publish_is_not_compared_with_what_has_left() {
+fn moved_messages_bypass_the_window() {
     let mut queue = queue_with(window(9, None));
     publish(&mut queue, &[1], 0);
     queue.purge(&mut Vec::new());
@@ -113,7 +113,7 @@ fn what_clients_do_not_publish_is_not_compared_with_what_has_left() {
 }
 
 #[test]
-fn a_restart_brings_back_what_the_log_has() {
+fn restart_restores_logged_values() {
     let mut queue = queue_with(window(9, None));
     let (_, _, notes) = offer(&mut queue, &[1, 2], true, 0);
     let (_, _, none) = offer(&mut queue, &[3], false, 0);
@@ -127,7 +127,7 @@ fn a_restart_brings_back_what_the_log_has() {
 }
 
 #[test]
-fn a_plain_queue_looks_at_no_values() {
+fn plain_queue_ignores_deduplication_values() {
     let mut queue = queue_with(QueueSettings { unique: true, ..QueueSettings::default() });
     let mut admission = Admission::default();
     let chunk = records(&[1, 1]);

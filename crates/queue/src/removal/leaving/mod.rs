@@ -34,17 +34,17 @@ pub struct Run {
     pub first: Seq,
     /// The last one's number.
     pub last: Seq,
-    /// Why.
+    /// The reason.
     pub reason: Reason,
 }
 
 impl Run {
-    /// How many numbers it covers.
+    /// Returns how many numbers it covers.
     pub fn count(self) -> u64 {
         self.last - self.first + 1
     }
 
-    /// Whether another one is its continuation.
+    /// Returns whether another one is its continuation.
     pub fn is_before(self, next: Self) -> bool {
         self.last + 1 == next.first && self.reason == next.reason
     }
@@ -54,7 +54,7 @@ impl Run {
 /// moved to another segment.
 #[derive(Clone, Debug)]
 pub struct Parcel<L> {
-    /// Which ones.
+    /// The messages.
     pub run: Run,
     /// How often the delivery of each has failed.
     pub failures: u32,
@@ -66,7 +66,7 @@ pub struct Parcel<L> {
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Leaving {
-    /// Where those of [`Self::waiting`] are to go.
+    /// The target of the messages in [`Self::waiting`].
     target: Option<DeadLetterTarget>,
     /// Messages whose move was not tried yet, in the order in which they left.
     waiting: VecDeque<Run>,
@@ -90,7 +90,7 @@ pub(crate) struct Moved {
 }
 
 impl Leaving {
-    /// Bytes of memory it takes, without the messages.
+    /// Returns the bytes of memory it takes, without the messages.
     pub(crate) fn memory_bytes(&self) -> usize {
         size_of::<Self>()
             + self.waiting.capacity() * size_of::<Run>()
@@ -98,12 +98,12 @@ impl Leaving {
             + self.stalled.memory_bytes()
     }
 
-    /// The target of messages whose move was not tried yet.
+    /// Returns the target of messages whose move was not tried yet.
     pub(crate) fn target(&self) -> Option<&DeadLetterTarget> {
         self.target.as_ref()
     }
 
-    /// Messages leave for a target.
+    /// Adds messages that leave for a target.
     pub(crate) fn add(&mut self, run: Run, target: DeadLetterTarget) {
         self.target = Some(target);
         self.waiting_messages += run.count();
@@ -113,17 +113,17 @@ impl Leaving {
         }
     }
 
-    /// Whether a line has messages.
+    /// Returns whether a line has messages.
     pub(crate) fn has(&self, line: Line) -> bool {
         if line == Line::New { !self.waiting.is_empty() } else { self.stalled.has(line) }
     }
 
-    /// How many messages stand in a line.
+    /// Returns the number of messages in a line.
     pub(crate) fn messages_in(&self, line: Line) -> u64 {
         if line == Line::New { self.waiting_messages } else { self.stalled.messages_in(line) }
     }
 
-    /// The reason of the newest message whose move was not tried yet.
+    /// Returns the reason of the newest message whose move was not tried yet.
     pub(crate) fn newest_reason(&self) -> Option<Reason> {
         self.waiting.back().map(|run| run.reason)
     }

@@ -1,14 +1,13 @@
-//! Messages that left and cannot get where they are to go.
+//! Stalled messages: they have left the queue but cannot reach their target.
 //!
-//! They stand apart from those that were not tried yet, so that however many they are no other waits behind them: in
-//! one line for each queue that has no capacity, in the order in which they left, and in one for all that no queue
-//! takes. A line is tried again when its queue has capacity, the others from time to time and when routes change; what
-//! comes to a line later joins it without being tried.
+//! They are held separately from untried messages, so they never block those: one line for each full target queue, in
+//! the order in which they left, and one for all messages that no queue accepts. A queue's line is retried when that
+//! queue has capacity, the other line periodically and when routes change. Later messages join a line without an
+//! attempt.
 //!
-//! A queue with a length limit that dead-letters must not grow without bound beside that limit. Where it refuses
-//! publishes for want of capacity, those that are stalled count. Where it drops instead, it keeps as many of them as
-//! its limit allows, but [`KEPT_MIN`] and [`KEPT_BYTES_MIN`] in any case; those that come after that are dropped for
-//! good.
+//! Stalled dead letters must not let a queue with a length limit grow without bound. If the queue refuses publishes,
+//! stalled messages count against the limit. If it drops from the head, it holds as many stalled messages as its limit
+//! allows, but at least [`KEPT_MIN`] and [`KEPT_BYTES_MIN`]; further ones are discarded.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,7 +16,7 @@ use posthouse_model::ids::QueueId;
 use crate::backlog::counts::Amount;
 use crate::removal::leaving::Run;
 
-/// So many messages are kept that are stalled, whatever the limit.
+/// This many stalled messages are held whatever the limit.
 pub const KEPT_MIN: u64 = 1_000;
 
 /// The same in bytes of bodies.
@@ -26,29 +25,30 @@ pub const KEPT_BYTES_MIN: u64 = 1 << 20;
 /// A line of messages that leave.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Line {
-    /// Those that were not tried yet, in the order in which they left.
+    /// Messages that were not tried yet, in the order in which they left.
     New,
-    /// Those for which that queue has no capacity, in that order.
+    /// Messages for which this queue has no capacity, in the same order.
     Behind(QueueId),
-    /// The others that could not go on, in the order in which they were tried.
+    /// All other stalled messages, in the order in which they were tried.
     Apart,
 }
 
-/// Why a message cannot go on.
+/// Why a message is stalled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Obstacle {
-    /// That queue, one of those that it goes to, has no capacity.
+    /// This target queue has no capacity.
     Full(QueueId),
-    /// It goes to no queue, or to one that is smaller than it.
+    /// The message is unroutable, or larger than a target queue's limit.
     NoPlace,
-    /// No node leads a queue that it goes to.
+    /// A target queue has no leader.
     NoLeader,
-    /// Its chunk cannot be read now, or what it may be a duplicate of has no place yet: that passes soon.
+    /// Its chunk cannot be read now, or a message with the same deduplication value is still in flight. Both are
+    /// temporary.
     Unreadable,
 }
 
 impl Obstacle {
-    /// Where it stands then.
+    /// Returns the line for messages with this obstacle.
     pub fn line(self) -> Line {
         match self {
             Self::Full(queue) => Line::Behind(queue),
@@ -72,7 +72,7 @@ pub(crate) struct Stalled {
     /// How many entries all lines have.
     runs: usize,
     amount: Amount,
-    /// The messages that are being tried again: they count until that is over.
+    /// The messages that are being retried; they count until the attempt ends.
     tried: Amount,
 }
 
@@ -101,7 +101,7 @@ impl Stalled {
         self.line(line).into_iter().flatten().map(|standing| standing.run.count()).sum()
     }
 
-    /// The queues that messages stand behind, in order.
+    /// Returns the target queues with stalled messages, in order.
     pub(crate) fn queues(&self) -> impl Iterator<Item = QueueId> + '_ {
         self.behind.keys().copied()
     }
@@ -110,12 +110,12 @@ impl Stalled {
         self.amount
     }
 
-    /// The same, with what is being tried again.
+    /// Returns the count and size of the stalled messages, including those being retried.
     pub(crate) fn amount_with_tried(&self) -> Amount {
         self.amount + self.tried
     }
 
-    /// Bytes of memory they take, without what is allocated for more.
+    /// Returns the bytes of memory in use, without spare capacity.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.runs * size_of::<Standing>()
     }
@@ -148,13 +148,13 @@ impl Stalled {
         self.amount += Amount { messages: run.count(), bytes };
     }
 
-    /// Messages were taken from a line, and it is tried whether they can go on; before, there were so many.
+    /// Begins a retry of messages taken from a line; `before` is the stalled amount before they were taken.
     pub(crate) fn begin_try(&mut self, before: Amount) {
         let bytes = before.bytes.saturating_sub(self.amount.bytes);
         self.tried = Amount { messages: before.messages - self.amount.messages, bytes };
     }
 
-    /// The messages that were tried have gone on, or were put back.
+    /// Ends a retry: its messages were moved or stalled again.
     pub(crate) fn end_try(&mut self) {
         self.tried = Amount::default();
     }

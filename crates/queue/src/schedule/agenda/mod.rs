@@ -1,10 +1,10 @@
 //! The next step for scheduled messages, and when it is due.
 //!
-//! The agenda knows when each slot must be read, and each message of the slots that it had read. It says one step at
-//! a time what whoever keeps the messages is to do: hand some over, read on, or wait.
+//! The agenda tracks when each slot must be read, and each message of the slots that were read. It returns one step at
+//! a time to the owner of the messages: hand some over, read a slot, or wait.
 //!
-//! Nothing is handed over while a slot that began before is still to be read. So messages leave in the order of their
-//! times, and those with the same time in the order of the identities that they were given when they came.
+//! Nothing is handed over while an earlier slot is still unread. So messages leave in the order of their due times, and
+//! for equal times in the order of the ids they got on arrival.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -17,10 +17,10 @@ use crate::chunks::times::NEVER_MS;
 use crate::queue::lookup::Extent;
 use crate::removal::leaving::stalled::Obstacle;
 
-/// Messages of a slot that are noted one by one at most; what has more is taken apart.
+/// Maximum messages of a slot that are tracked individually; a larger slot is split.
 const NOTED_MAX: u64 = 128 << 10;
 
-/// Bytes of records, the same.
+/// The same limit in bytes of records.
 const NOTED_BYTES_MAX: usize = 32 << 20;
 
 /// A message that waits.
@@ -39,7 +39,7 @@ pub struct Waiting {
 pub enum Step {
     /// Hand these over, in this order.
     HandOver(Vec<Waiting>),
-    /// Those that stand behind this queue may go on, as far as it has capacity: [`Agenda::take_line`].
+    /// Retry the messages blocked by this queue, as far as it has capacity: [`Agenda::take_line`].
     GoOn(QueueId),
     /// Read a part of a slot: [`Agenda::begin`].
     Read(u8),
@@ -61,7 +61,7 @@ pub struct Pass {
 /// The fate of a message that was read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fate {
-    /// It is noted, and handed over when it is due.
+    /// It is tracked, and handed over when it is due.
     Noted,
     /// It is to be moved there.
     Moves(Place),
@@ -76,7 +76,7 @@ pub struct Agenda {
     read_below: Box<[Seq; 256]>,
     noted: BinaryHeap<Reverse<Waiting>>,
     lines: Lines,
-    /// Whether a line went on last, so that it is the turn of others.
+    /// Whether the last step retried a line, so that other steps are next.
     line_was_last: bool,
     bounds: Extent,
 }
@@ -99,30 +99,30 @@ impl Agenda {
         }
     }
 
-    /// A slot has got messages.
+    /// Records that a slot has received messages.
     pub fn arrived(&mut self, place: Place) {
         let start = &mut self.starts[usize::from(place.slot)];
         *start = place.start_ms.min(*start);
     }
 
-    /// A restart has found messages in a slot, none of which is due before `first_ms`.
+    /// Records that recovery found messages in a slot, none of which is due before `first_ms`.
     pub fn found(&mut self, slot: u8, first_ms: u64) {
         self.arrived(on_wheel_of(slot, first_ms));
     }
 
-    /// When something is to be done at the latest, in milliseconds since the Unix epoch.
+    /// Returns the latest time for the next step, in milliseconds since the Unix epoch.
     pub fn next_ms(&self) -> u64 {
         let read_ms = self.first_to_read().0;
         self.noted.peek().map_or(read_ms, |Reverse(first)| read_ms.min(first.due_ms))
     }
 
-    /// How many messages are noted one by one, those that stand in lines included.
+    /// Returns the number of individually tracked messages, including stalled ones.
     pub fn noted(&self) -> usize {
         self.noted.len() + self.lines.messages()
     }
 
-    /// The step to take now; at most `most` messages are handed over at once. Lines that may go on take turns with what
-    /// is due.
+    /// Returns the next step, which hands over at most `most` messages. Retries of stalled messages alternate with due
+    /// messages.
     pub fn step(&mut self, now_ms: u64, most: usize) -> Step {
         if !std::mem::replace(&mut self.line_was_last, false)
             && let Some(queue) = self.lines.next_with_capacity()
@@ -142,7 +142,7 @@ impl Agenda {
 
     fn step_of_time(&mut self, now_ms: u64, most: usize) -> Step {
         let (barrier_ms, slot) = self.first_unread();
-        // More messages for one millisecond than are noted at once leave as they are read.
+        // If one millisecond has more messages than can be tracked at once, they are handed over as they are read.
         let is_full = width_ms(slot) == 1 && self.noted.len() as u64 >= self.bounds.messages;
         let mut due = Vec::new();
         while due.len() < most
@@ -165,22 +165,23 @@ impl Agenda {
         }
     }
 
-    /// A message could not be handed over: it is tried again when it is due now.
+    /// Reschedules a message that could not be handed over, for its new due time.
     pub fn again(&mut self, waiting: Waiting) {
         self.noted.push(Reverse(waiting));
     }
 
-    /// A message that is due cannot go on, as was found with routes of that epoch.
+    /// Stalls a due message, which was routed with the routes of `epoch`.
     pub fn stand(&mut self, waiting: Waiting, obstacle: Obstacle, epoch: u64, now_ms: u64) {
         self.lines.stand(waiting, obstacle, epoch, now_ms);
     }
 
-    /// The queues that messages stand behind, in order: what goes there must join them, or it overtakes.
+    /// Returns the target queues with stalled messages, in order. Later messages for them must join the line, or they
+    /// would overtake.
     pub fn stand_behind(&self) -> impl Iterator<Item = QueueId> + '_ {
         self.lines.queues()
     }
 
-    /// A queue has capacity, or is gone; whether there is anything to be done for that.
+    /// Records that a queue has capacity or was deleted. Returns whether that enables a retry.
     pub fn has_capacity(&mut self, queue: QueueId) -> bool {
         self.lines.has_capacity(queue)
     }
@@ -190,30 +191,29 @@ impl Agenda {
         self.lines.take(queue, most)
     }
 
-    /// These, which were taken from the line, are first in it again, in this order.
+    /// Puts messages that were taken from the line back at its head, in this order.
     pub fn stand_first(&mut self, queue: QueueId, messages: &[Waiting]) {
         self.lines.stand_first(queue, messages);
     }
 
-    /// Has all that stand looked at again, in the order in which they were due, if routes have changed and they have
-    /// rested for long enough.
+    /// Reschedules all stalled messages in due order, if routes have changed and the minimum interval has passed.
     pub fn review_lines(&mut self, epoch: u64, now_ms: u64) {
         self.noted.extend(self.lines.take_for_review(epoch, now_ms).into_iter().map(Reverse));
     }
 
-    /// How much of a slot is noted message by message at most.
+    /// Returns the limits up to which a slot's messages are tracked individually.
     pub fn bounds(&self) -> Extent {
         self.bounds
     }
 
-    /// Begins to read a slot, of which so much was not read. It need not be counted beyond [`Self::bounds`].
+    /// Begins to read a slot. `unread` is its unread part, which need not be counted beyond [`Self::bounds`].
     pub fn begin(&mut self, slot: u8, now_ms: u64, unread: Extent) -> Pass {
         let start_ms = std::mem::replace(&mut self.starts[usize::from(slot)], NEVER_MS);
         let takes_apart = width_ms(slot) > 1 && !unread.is_within(self.bounds);
         Pass { slot, start_ms, from: self.read_below(slot), takes_apart, now_ms }
     }
 
-    /// The messages of a slot below the result were read.
+    /// Returns the number below which a slot's messages were read.
     pub fn read_below(&self, slot: u8) -> Seq {
         self.read_below[usize::from(slot)]
     }
@@ -223,7 +223,7 @@ impl Agenda {
         debug_assert_eq!(pass.slot, backlog_of(waiting.seq));
         let due_ms = waiting.due_ms;
         if due_ms >= pass.start_ms.saturating_add(width_ms(pass.slot)) {
-            // It is of a later turn of the wheel: the clock was set, or the broker stood still.
+            // It belongs to a later revolution of the wheel: the clock was changed, or the broker was paused.
             Fate::Moves(place(pass.now_ms, due_ms))
         } else if pass.takes_apart && due_ms >= pass.start_ms {
             Fate::Moves(place(pass.start_ms, due_ms))
@@ -243,7 +243,7 @@ impl Agenda {
         }
     }
 
-    /// When a slot is to be read.
+    /// Returns the time when a slot is to be read.
     fn read_at_ms(&self, slot: u8) -> u64 {
         match self.starts[usize::from(slot)] {
             NEVER_MS => NEVER_MS,
@@ -251,14 +251,14 @@ impl Agenda {
         }
     }
 
-    /// The slot to be read first, and when.
+    /// Returns the slot to be read first, and when.
     fn first_to_read(&self) -> (u64, u8) {
         let all = (0..=u8::MAX).map(|slot| (self.read_at_ms(slot), slot));
         all.min().unwrap_or((NEVER_MS, 0))
     }
 
-    /// When the first slot begins that was not read, and which it is. Among those that begin together the widest is
-    /// read first: it may be taken apart into the others.
+    /// Returns the start time and the number of the first unread slot. Among those that begin together
+    /// the widest is read first: it may be taken apart into the others.
     fn first_unread(&self) -> (u64, u8) {
         let all = (0..=u8::MAX).rev().map(|slot| (self.starts[usize::from(slot)], slot));
         all.min_by_key(|&(start_ms, _)| start_ms).unwrap_or((NEVER_MS, 0))

@@ -31,7 +31,7 @@ impl Keeper {
         self.next_id
     }
 
-    /// Does all that is to be done at a time; what was handed over, and when the next is to be done.
+    /// Runs all steps that are due at a time. Returns the messages handed over and the time of the next step.
     fn run(&mut self, agenda: &mut Agenda, now_ms: u64, part: usize) -> (Vec<(u64, u64)>, u64) {
         let mut out = Vec::new();
         for _ in 0..1_000_000 {
@@ -46,11 +46,11 @@ impl Keeper {
                     }
                 }
                 Step::Read(slot) => self.read(agenda, slot, now_ms, part),
-                Step::GoOn(queue) => panic!("nobody stands behind {queue:?}"),
+                Step::GoOn(queue) => panic!("no message is stalled on {queue:?}"),
             }
             self.most_noted = self.most_noted.max(agenda.noted());
         }
-        panic!("it does not come to rest at {now_ms}");
+        panic!("the agenda does not become idle at {now_ms}");
     }
 
     fn read(&mut self, agenda: &mut Agenda, slot: u8, now_ms: u64, part: usize) {
@@ -100,7 +100,7 @@ fn a_message_is_handed_over_when_it_is_due_and_not_before() {
 }
 
 #[test]
-fn a_crowded_slot_is_taken_apart_and_little_is_noted() {
+fn crowded_slot_is_split_and_few_messages_are_tracked() {
     let (mut agenda, mut keeper, now) = (small(), Keeper::default(), 1_800_000_000_000);
     let dues: Vec<u64> = (0..500).map(|n| now + 3_000_000 + n * 7_919 % 4_001).collect();
     for &due in &dues {
@@ -116,7 +116,7 @@ fn a_crowded_slot_is_taken_apart_and_little_is_noted() {
     expected.sort_unstable();
     assert_eq!(all, expected);
     assert!(keeper.moves <= 500 * 6, "{} moves", keeper.moves);
-    // Those of some slots that are read ahead.
+    // The messages of a few slots that are read ahead.
     assert!(keeper.most_noted <= 64, "{} noted at once", keeper.most_noted);
 }
 
@@ -133,7 +133,7 @@ fn many_messages_of_one_millisecond_leave_as_they_came() {
 }
 
 #[test]
-fn what_is_overdue_after_a_restart_leaves_at_once_in_order() {
+fn overdue_messages_leave_at_once_and_in_order_after_a_restart() {
     let (mut agenda, mut keeper, now) = (small(), Keeper::default(), 1_800_000_000_000);
     let mut dues: Vec<u64> = (0..200).map(|n| now + n * 7_919 % 1_000_003).collect();
     for &due in &dues {
@@ -213,7 +213,7 @@ proptest! {
 }
 
 #[test]
-fn lines_that_may_go_on_and_what_is_due_take_turns() {
+fn stalled_and_due_messages_take_turns() {
     const NOW: u64 = 1_800_000_000_000;
     let queue = posthouse_model::ids::QueueId(5);
     let mut agenda = Agenda::default();
@@ -224,7 +224,7 @@ fn lines_that_may_go_on_and_what_is_due_take_turns() {
     for id in [10, 12] {
         assert!(agenda.has_capacity(queue));
         assert_eq!(agenda.step(NOW, 1), Step::GoOn(queue));
-        assert!(agenda.has_capacity(queue), "there is room for more");
+        assert!(agenda.has_capacity(queue), "there is capacity for more");
         assert_eq!(agenda.step(NOW, 1), Step::HandOver(vec![waiting(id)]));
         assert_eq!(agenda.step(NOW, 1), Step::GoOn(queue));
         assert_eq!(agenda.step(NOW, 1), Step::HandOver(vec![waiting(id + 1)]));

@@ -15,7 +15,7 @@ fn a_slow_stream_gets_few_blocks_however_often_it_is_written() {
 }
 
 #[test]
-fn what_two_threads_write_at_a_time_is_kept_once() {
+fn block_written_by_two_threads_is_stored_once() {
     let mut rig = Rig::new(UNLIMITED);
     rig.push(10, 100, false, None);
     let (mut first, mut second) = (Vec::new(), Vec::new());
@@ -42,7 +42,7 @@ fn an_extended_block_covers_what_was_stored_before() {
     rig.stream.plan_migration(Lsn::MAX, &mut writes);
     assert_eq!(rig.stream.covered(), 10, "the first ten lie where they lay");
     rig.stream.plan_page_out(0, 0, &mut Vec::new());
-    assert_eq!(rig.stream.window.first_seq(), 0, "what is being written must not be forgotten");
+    assert_eq!(rig.stream.window.first_seq(), 0, "messages being written must not be evicted");
     rig.store(writes);
     assert_eq!(rig.stream.covered(), 20);
 }
@@ -88,7 +88,7 @@ fn holes_that_damage_left_are_no_messages() {
 }
 
 #[test]
-fn blocks_know_who_published_how_much_of_them() {
+fn blocks_track_bytes_per_publisher() {
     let mut rig = Rig::new(UNLIMITED);
     let mut expected = BTreeMap::new();
     for (user, body) in [(1, 100), (2, 50), (1, 30_000), (3, 200_000), (2, 10), (2, 90_000), (1, 7)] {

@@ -208,7 +208,7 @@ fn readers_are_woken_once_there_is_something() {
     assert_eq!(rig.drain(2), [0, 1]);
     rig.woken.clear();
     rig.push(1, 10, false, None);
-    assert_eq!(rig.woken, [2], "a blocked reader comes by itself");
+    assert_eq!(rig.woken, [2], "a blocked reader needs no wake-up");
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn a_bounded_window_serves_the_tail_and_blocks_serve_the_rest() {
 }
 
 #[test]
-fn more_readers_than_the_cache_has_room_for_all_get_on() {
+fn readers_beyond_the_cache_capacity_all_make_progress() {
     let mut rig = Rig::new(UNLIMITED);
     for _ in 0..400 {
         rig.push(50, 1000, true, None);
@@ -260,7 +260,7 @@ fn more_readers_than_the_cache_has_room_for_all_get_on() {
         rig.read();
         assert!(rig.stream.cache.memory_bytes() < 5 << 20);
         busy.append(&mut rig.woken);
-        assert!(waiting.is_empty() || !busy.is_empty(), "somebody must get on");
+        assert!(waiting.is_empty() || !busy.is_empty(), "at least one reader must make progress");
     }
     for (id, seqs) in read {
         assert_eq!(seqs, (id * 300..20_000).collect::<Vec<_>>());
@@ -268,7 +268,7 @@ fn more_readers_than_the_cache_has_room_for_all_get_on() {
 }
 
 #[test]
-fn filter_summaries_have_the_size_that_the_settings_say_when_they_are_written() {
+fn filter_summaries_have_the_size_configured_when_written() {
     let mut rig = Rig::new(UNLIMITED);
     for (filter_bytes, expected) in [(None, 16), (Some(64), 64), (Some(200), 200), (None, 16)] {
         rig.stream.set_settings(QueueSettings { filter_bytes, ..QueueSettings::default() });
@@ -310,7 +310,7 @@ fn filters_pass_over_whole_blocks() {
 }
 
 #[test]
-fn retention_wakes_readers_of_what_is_gone() {
+fn retention_wakes_readers_of_removed_messages() {
     let mut rig = Rig::new(Limits { max_bytes: Some(1 << 20), max_age_ms: None, segment_bytes: 256 << 10 });
     for _ in 0..8 {
         rig.push(100, 1000, true, None);
@@ -343,7 +343,7 @@ fn age_is_looked_up_after_a_restart() {
     let found = Recovered { floor: 0, next_seq: 200, blocks, recent: Vec::new() };
     rig.stream = Stream::with_limits(limits, 16, found);
     rig.stream.retain(10_000, &mut rig.woken);
-    assert_eq!(rig.stream.floor(), 0, "nobody has looked yet");
+    assert_eq!(rig.stream.floor(), 0, "not examined yet");
     assert!(rig.stream.has_work());
     rig.read();
     rig.stream.retain(1999, &mut rig.woken);
@@ -353,7 +353,7 @@ fn age_is_looked_up_after_a_restart() {
 }
 
 #[test]
-fn looking_shows_every_message_where_it_is() {
+fn browsing_finds_every_message_in_memory_or_on_disk() {
     let mut rig = Rig::new(UNLIMITED);
     for round in 0..6 {
         rig.push(100, 1000, round % 2 == 0, None);
@@ -406,7 +406,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..80)
 }
 
-/// What each reader of the property below wants: reader 3 begins at a time.
+/// Returns whether a reader in the property test below wants a message; reader 3 starts at a time.
 fn wants(reader: u64, message: (u64, Option<u8>)) -> bool {
     match reader {
         1 => message.1.is_some_and(|value| value < 2),
@@ -474,7 +474,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_given_up_is_a_prefix(pushes in proptest::collection::vec((1u32..20, 0usize..2000), 1..60)) {
+    fn retention_removes_only_a_prefix(pushes in proptest::collection::vec((1u32..20, 0usize..2000), 1..60)) {
         let limits = Limits { max_bytes: Some(100_000), max_age_ms: None, segment_bytes: 20_000 };
         let mut rig = Rig::new(limits);
         rig.add(1, StreamOffset::First, None);

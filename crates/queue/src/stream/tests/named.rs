@@ -27,7 +27,7 @@ impl Rig {
         wakes
     }
 
-    /// What a restart makes of the stream, when everything that was staged is on disk.
+    /// Returns the stream after a restart, assuming that everything staged is durable.
     fn restarted(&mut self, checkpoint: Vec<Note>, covered: Seq, log: &[Note]) -> Stream<u64, ConsumerId> {
         let stored = self.stream.blocks().cloned().collect();
         let (floor, next_seq) = (self.stream.floor(), self.stream.next_seq());
@@ -68,14 +68,14 @@ fn an_offset_follows_what_is_settled() {
     assert_eq!(rig.stream.notes(), [Note::offset(b"app", Some(11))]);
     assert!(rig.leave(1).is_empty());
     rig.add_named(2, "app", StreamOffset::First, false);
-    assert_eq!(limited(&mut rig, 2, 2), [11, 12], "what is stored wins");
+    assert_eq!(limited(&mut rig, 2, 2), [11, 12], "the stored offset wins");
     rig.leave(2);
     rig.add_named(3, "app", StreamOffset::Since(0), false);
     assert_eq!(limited(&mut rig, 3, 2), [11, 12], "over a time, too; and nothing of it was settled");
 }
 
 #[test]
-fn what_is_given_back_comes_again_for_the_next_one() {
+fn requeued_messages_are_delivered_to_the_next_reader() {
     let mut rig = Rig::new(UNLIMITED);
     rig.push(20, 0, true, None);
     rig.add_named(1, "app", StreamOffset::First, false);
@@ -112,7 +112,7 @@ fn one_of_a_group_reads_until_it_leaves() {
     assert_eq!(rig.leave(3), [] as [u64; 0], "it was not its turn");
     rig.woken.clear();
     rig.push(1, 0, true, None);
-    assert_eq!(rig.woken, [] as [u64; 0], "nobody waits for messages");
+    assert_eq!(rig.woken, [] as [u64; 0], "no consumer waits for messages");
     assert_eq!(rig.leave(1), [2]);
     assert!(rig.stream.activity(2) == Activity::SingleActive);
     assert_eq!(rig.drain(2), (5..21).collect::<Vec<_>>());
@@ -124,7 +124,7 @@ fn one_of_a_group_reads_until_it_leaves() {
 }
 
 #[test]
-fn turns_are_counted_round_and_pass_when_nothing_is_outstanding() {
+fn active_reader_is_chosen_modulo_group_size_once_nothing_is_outstanding() {
     let mut rig = Rig::new(UNLIMITED);
     rig.push(20, 0, true, None);
     let add = |rig: &mut Rig, id| rig.add_in_turn(id, "group", StreamOffset::First, Some(1));
@@ -173,7 +173,7 @@ fn names_are_bounded_and_can_be_forgotten() {
 }
 
 #[test]
-fn a_restart_brings_offsets_back_but_none_above_what_is_there() {
+fn restart_restores_offsets_up_to_the_end_of_the_stream() {
     let mut rig = Rig::new(UNLIMITED);
     rig.push(20, 0, true, None);
     let notes = [Note::offset(b"a", Some(7)), Note::offset(b"b", Some(25))];
@@ -218,19 +218,19 @@ fn known(rig: &Rig, name: &str) -> Option<u64> {
 }
 
 #[test]
-fn what_was_published_before_is_not_kept_again() {
+fn republished_messages_are_not_stored_again() {
     let mut rig = Rig::new(UNLIMITED);
     assert_eq!(publish(&mut rig, "p", &[1, 2, 2, 5]), [2]);
     assert_eq!(publish(&mut rig, "p", &[3, 5, 6]), [0, 1]);
     assert_eq!(publish(&mut rig, "q", &[1]), [] as [u32; 0], "publishers are apart");
-    assert_eq!(publish(&mut rig, "p", &[-1, 7]), [] as [u32; 0], "what makes no sense is no number");
+    assert_eq!(publish(&mut rig, "p", &[-1, 7]), [] as [u32; 0], "an invalid value is ignored");
     assert_eq!(rig.stream.messages(), 7);
     let p = KnownPublisher { name: b"p"[..].into(), last_id: 7 };
     assert_eq!(rig.stream.known_publishers()[0], p);
 }
 
 #[test]
-fn a_restart_knows_the_publishers_of_what_is_left() {
+fn restart_restores_the_publishers_of_surviving_messages() {
     let mut rig = Rig::new(UNLIMITED);
     publish(&mut rig, "p", &[1, 2]);
     publish(&mut rig, "p", &[3]);
@@ -239,7 +239,7 @@ fn a_restart_knows_the_publishers_of_what_is_left() {
     publish(&mut rig, "p", &[4]);
     publish(&mut rig, "q", &[9]);
     let checkpoint = rig.stream.notes();
-    assert_eq!(checkpoint, [Note::publisher(b"p", 3, 2)], "what a crash may lose is not remembered");
+    assert_eq!(checkpoint, [Note::publisher(b"p", 3, 2)], "state that a crash may lose is not persisted");
     // The log is whole.
     let whole = rig.restarted(checkpoint.clone(), covered, &[]);
     // The log has lost what came after the checkpoint.

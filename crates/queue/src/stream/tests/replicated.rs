@@ -100,7 +100,7 @@ struct Replicas {
     follower: Replica,
     records: Vec<Record>,
     committed: usize,
-    /// What a restart makes of the committed records.
+    /// The state that a restart recovers from the committed records.
     durable: DurableQueue<u64>,
     /// Messages that were published, and those of them that were committed.
     published: u64,
@@ -328,7 +328,7 @@ proptest! {
 }
 
 #[test]
-fn what_publishers_number_is_known_to_each_leader() {
+fn publisher_numbers_are_known_to_each_leader() {
     let mut replicas = Replicas::new(&QueueSettings::default());
     let chunk = |id: i64| {
         let entries = vec![

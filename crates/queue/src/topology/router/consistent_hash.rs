@@ -87,7 +87,7 @@ impl ConsistentHash {
 }
 
 impl Member {
-    /// An exponentially distributed number with the weight as its rate: the lowest of several is each one's in
+    /// Returns an exponentially distributed number with the weight as its rate: the lowest of several is each one's in
     /// proportion to its weight.
     #[inline]
     fn draw(&self, hash: u64) -> f64 {
@@ -115,7 +115,7 @@ fn hash(hash_on: &HashOn, message: Routed<'_>) -> u64 {
     let header = message.header;
     let bytes = |value: Option<&[u8]>| stable_hash(value.unwrap_or_default());
     match hash_on {
-        // Not those of `CC` and `BCC`: a copy for somebody else would take the message out of its key's order.
+        // Ignores `CC` and `BCC`: a copy for another recipient would break the ordering of the message's key.
         HashOn::RoutingKey => stable_hash(message.key.as_bytes()),
         HashOn::MessageId => bytes(header.and_then(|header| header.message_id())),
         HashOn::CorrelationId => bytes(header.and_then(|header| header.correlation_id())),

@@ -123,7 +123,7 @@ impl<'a> SortedHeaders<'a> {
     }
 }
 
-/// Whether a header has the wanted value. Types must agree, except that integers are compared by value whatever
+/// Returns whether a header has the wanted value. Types must agree, except that integers are compared by value whatever
 /// their width, and so are floats and the two types of byte strings.
 fn equal(wanted: &FieldValue, value: RawValue<'_>) -> bool {
     match (wanted, value) {

@@ -43,7 +43,7 @@ pub(super) enum Router {
     ConsistentHash(ConsistentHash),
     /// One, chosen by a hash of the routing key.
     ModulusHash(ModulusHash),
-    /// One by chance.
+    /// One at random.
     Random(Everything),
     /// All of them; the message is one for the history, which is so long.
     RecentHistory(Everything, u64),
@@ -54,7 +54,7 @@ pub(super) enum Router {
 /// Topic filters of MQTT, as patterns on keys.
 #[derive(Debug, Default)]
 pub(super) struct MqttFilters {
-    /// Those that begin with a wildcard, which matches no topic that begins with `$` (MQTT-4.7.2-1).
+    /// Filters that begin with a wildcard, which matches no topic that begins with `$` (MQTT-4.7.2-1).
     pub(super) open: Trie<Destination>,
     /// All others.
     pub(super) others: Trie<Destination>,
@@ -74,7 +74,7 @@ pub(super) struct Everything {
 }
 
 impl Everything {
-    /// The destinations.
+    /// Returns the destinations.
     pub(super) fn as_slice(&self) -> &[Destination] {
         self.all.as_slice()
     }

@@ -1,5 +1,5 @@
-//! The JMS topic exchange: the selectors of its bindings against messages. Keys are not looked at: what has to do with
-//! topics was decided by the topic exchange that it is bound to.
+//! The JMS topic exchange: the selectors of its bindings against messages. Keys are not looked at: topics were already
+//! matched by the topic exchange that it is bound to.
 
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;

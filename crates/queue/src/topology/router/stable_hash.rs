@@ -54,7 +54,7 @@ mod tests {
     use crate::topology::router::stable_hash::*;
 
     #[test]
-    fn is_the_same_for_ever() {
+    fn hash_is_stable() {
         assert_eq!(stable_hash(b""), 0x4f2d_b50f_1240_40cd);
         assert_eq!(stable_hash(b"orders.eu"), 0xeb78_ca7c_2d53_0cd7);
     }

@@ -43,7 +43,7 @@ fn bind(topology: &mut Topology, queue: usize, key: &str) {
     topology.bind(binding(queue, key)).unwrap();
 }
 
-/// The number of the queue that gets the message, and whether that may be remembered for its key.
+/// Returns the number of the queue that gets the message, and whether that may be remembered for its key.
 fn chosen(topology: &Topology, message: Routed<'_>) -> (Option<usize>, bool) {
     let mut result = RouteResult::default();
     topology.route("e", message, &mut result).unwrap();
@@ -184,7 +184,7 @@ fn modulus_hash_spreads_over_bindings() {
 }
 
 #[test]
-fn chance_reaches_every_queue_equally() {
+fn random_exchange_reaches_every_queue_equally() {
     for kind in [ExchangeKind::Random, ExchangeKind::LocalRandom] {
         let mut topology = topology(kind, &[]);
         (0..4).for_each(|queue| bind(&mut topology, queue, ""));

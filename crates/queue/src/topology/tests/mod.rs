@@ -219,7 +219,7 @@ fn alternate_exchange_gets_what_routes_to_nothing() {
 }
 
 #[test]
-fn routes_that_depend_on_headers_say_so() {
+fn routes_that_depend_on_headers_are_marked_per_message() {
     let mut topology = topology();
     topology.bind(to_queue("amq.fanout", "q1", "")).unwrap();
     let depends = |topology: &Topology, exchange, extra: &[&str]| {

@@ -220,7 +220,7 @@ impl Model {
         lines
     }
 
-    /// What must be in the metadata store.
+    /// Returns the expected contents of the metadata store.
     fn durable(&self) -> Vec<String> {
         let exchanges =
             self.exchanges.iter().filter(|exchange| exchange.durable && !exchange.name.starts_with("amq."));
@@ -397,7 +397,7 @@ fn check_ends(topology: &Topology) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// What the store holds makes the durable half of the same topology.
+/// Checks that the stored changes restore the durable part of the topology.
 fn check_restored(model: &Model) -> Result<(), TestCaseError> {
     let mut restored = Topology::new(name("/"));
     let mut expected = Model { queues: model.queues.clone(), ..Model::default() };

@@ -1,4 +1,4 @@
-//! Delayed retries: who waits for how long, what waiting messages count for, and what ends it.
+//! Delayed retries: their length, what delayed messages count towards, and what ends a delay.
 
 use crate::queue::browse::Which;
 use posthouse_model::ids::first_of_backlog;
@@ -76,7 +76,7 @@ fn a_failed_message_waits_longer_each_time_and_keeps_its_place() {
         assert_eq!((counts(&queue), queue.next_due_ms()), ((2, 0, 1), NEVER_MS));
         let mut runs = Vec::new();
         queue.take_any(Limits { messages: 1, bytes: 1 }, false, &mut runs);
-        assert_eq!(taken(&runs), [(0, true)], "before what was never handed out");
+        assert_eq!(taken(&runs), [(0, true)], "before messages that were never delivered");
         assert_eq!((runs[0].attempts.failed, runs[0].attempts.acquired), (times, times));
     }
     queue.settle(0, 1);
@@ -84,7 +84,7 @@ fn a_failed_message_waits_longer_each_time_and_keeps_its_place() {
 }
 
 #[test]
-fn types_choose_who_waits() {
+fn retry_type_selects_which_messages_are_delayed() {
     use Return::{Failed, Nacked, Released};
     for (kind, expected) in [
         (RetryType::All, [true, true, true]),
@@ -105,7 +105,7 @@ fn types_choose_who_waits() {
 }
 
 #[test]
-fn what_comes_back_together_is_one_entry_and_nothing_is_left_of_it() {
+fn messages_requeued_together_share_one_entry_that_is_freed() {
     let mut queue = queue(delaying());
     push(&mut queue, 10_000);
     seqs(&mut queue, 10_000);
@@ -124,7 +124,7 @@ fn what_comes_back_together_is_one_entry_and_nothing_is_left_of_it() {
 }
 
 #[test]
-fn a_waiting_consumer_is_woken_when_time_is_over() {
+fn waiting_consumer_is_woken_when_a_delay_ends() {
     let mut queue = queue(delaying());
     consumer(&mut queue);
     push(&mut queue, 1);
@@ -147,7 +147,7 @@ fn a_waiting_consumer_is_woken_when_time_is_over() {
 }
 
 #[test]
-fn time_to_live_goes_on() {
+fn delayed_messages_still_expire() {
     let mut queue = queue(QueueSettings { message_ttl_ms: Some(100), ..delaying() });
     let mut builder = ChunkBuilder::default();
     for at_ms in [0, 50] {
@@ -168,7 +168,7 @@ fn time_to_live_goes_on() {
 }
 
 #[test]
-fn the_delivery_limit_and_rejecting_end_it() {
+fn delivery_limit_and_rejection_end_retries() {
     let exchange = Name::new("dlx").ok();
     let mut queue =
         queue(QueueSettings { delivery_limit: Some(1), dead_letter_exchange: exchange, ..delaying() });
@@ -184,7 +184,7 @@ fn the_delivery_limit_and_rejecting_end_it() {
 }
 
 #[test]
-fn a_purge_and_whoever_moves_messages_take_them_too() {
+fn purge_and_move_include_delayed_messages() {
     let mut queue = queue(delaying());
     push(&mut queue, 6);
     seqs(&mut queue, 5);
@@ -204,7 +204,7 @@ fn a_purge_and_whoever_moves_messages_take_them_too() {
 }
 
 #[test]
-fn they_are_claimed_in_their_places() {
+fn delayed_messages_are_claimed_in_queue_order() {
     let mut queue = queue(delaying());
     push(&mut queue, 3);
     seqs(&mut queue, 2);
@@ -218,7 +218,7 @@ fn they_are_claimed_in_their_places() {
 }
 
 #[test]
-fn they_count_where_a_length_is_limited() {
+fn delayed_messages_count_against_the_length_limit() {
     let limits = QueueSettings { max_length: Some(3), max_length_bytes: Some(1 << 20), ..delaying() };
     let mut dropping = queue(limits.clone());
     push(&mut dropping, 3);
@@ -227,7 +227,7 @@ fn they_count_where_a_length_is_limited() {
     let delayed_bytes = dropping.counts().delayed.bytes;
     assert!(delayed_bytes > 0 && counts(&dropping) == (1, 2, 0));
     push(&mut dropping, 1);
-    assert_eq!(dropping.take_removed().ranges, [(0, 0)], "the oldest makes room, delayed or not");
+    assert_eq!(dropping.take_removed().ranges, [(0, 0)], "the oldest is dropped, delayed or not");
     assert_eq!((counts(&dropping), dropping.counts().delayed.bytes), ((2, 1, 0), delayed_bytes / 2));
     pass(&mut dropping, 80);
     assert_eq!((counts(&dropping), dropping.counts().delayed.bytes), ((3, 0, 0), 0));
@@ -256,11 +256,15 @@ fn a_consumer_that_waits_does_not_let_delayed_messages_pile_up() {
     fail(&mut queue, 0, 4, 0);
     assert_eq!(queue.take_removed().ranges, [(0, 2)]);
     push(&mut queue, 3);
-    assert_eq!((counts(&queue), queue.has_removed()), ((3, 2, 0), false), "what it can take is not too much");
+    assert_eq!(
+        (counts(&queue), queue.has_removed()),
+        ((3, 2, 0), false),
+        "messages that it can take do not exceed the limit"
+    );
 }
 
 #[test]
-fn of_a_priority_only_what_is_ready_comes_first() {
+fn delayed_messages_do_not_block_lower_priorities() {
     let mut queue = queue(QueueSettings { max_priority: 5, max_length: Some(4), ..delaying() });
     let high = first_of_backlog(5);
     let add = |queue: &mut TestQueue, backlog, first, count| {
@@ -278,7 +282,7 @@ fn of_a_priority_only_what_is_ready_comes_first() {
     fail(&mut queue, 0, 0, 80);
     fail(&mut queue, high, high + 1, 80);
     add(&mut queue, 5, high + 2, 2);
-    assert_eq!(queue.take_removed().ranges, [(0, 0)], "the lowest makes room, although it is delayed");
+    assert_eq!(queue.take_removed().ranges, [(0, 0)], "the lowest is dropped, although it is delayed");
     assert_eq!(counts(&queue), (2, 2, 0));
     let mut wakes = Vec::new();
     queue.set_settings(QueueSettings { delayed_retry: DelayedRetry::default(), ..queue.settings().clone() });
@@ -288,7 +292,7 @@ fn of_a_priority_only_what_is_ready_comes_first() {
 }
 
 #[test]
-fn changed_settings_hold_for_what_comes_back_later_and_off_ends_all_delays() {
+fn new_settings_apply_to_later_requeues_and_disabling_ends_all_delays() {
     let mut queue = queue(delaying());
     push(&mut queue, 4);
     seqs(&mut queue, 4);
@@ -302,7 +306,7 @@ fn changed_settings_hold_for_what_comes_back_later_and_off_ends_all_delays() {
         fail(&mut queue, 2, 2, 0);
         queue.set_settings(QueueSettings { delayed_retry: off, ..delaying() });
         assert_eq!((queue.delayed(), queue.next_due_ms()), (0, NEVER_MS));
-        assert!(queue.common.freed, "somebody is to be woken");
+        assert!(queue.common.freed, "a consumer must be woken");
         queue.set_settings(delaying());
         assert_eq!(seqs(&mut queue, 3), [0, 1, 2]);
         fail(&mut queue, 0, 1, 0);
@@ -357,12 +361,12 @@ fn recovered(settings: QueueSettings) -> TestQueue {
 }
 
 #[test]
-fn delays_go_on_after_a_restart() {
+fn delays_survive_a_restart() {
     let range = |first, last, due| DelayRange { first, last, due_ms: START_MS + due };
     let kept = [range(1, 2, 100), range(4, 6, 120), range(8, 8, 1_000_000)];
     let mut queue = recovered(delaying());
     queue.restore_delays(&kept, START_MS);
-    assert_eq!((counts(&queue), due(&queue)), ((4, 5, 0), 100), "what is settled stays away");
+    assert_eq!((counts(&queue), due(&queue)), ((4, 5, 0), 100), "settled messages are not restored");
     let delays: Vec<_> = queue.first.delays().collect();
     let expected = [range(1, 2, 100), range(5, 6, 120), range(8, 8, 200)];
     assert_eq!(delays, expected, "none waits for longer than the settings say");

@@ -74,7 +74,7 @@ struct Message {
     had: bool,
 }
 
-/// The flags and the header of a message that is to be delivered then.
+/// Returns the flags and the header of a message that is to be delivered then.
 pub(crate) fn timed_header(due_ms: u64) -> (u16, Vec<u8>) {
     let time = FieldValue::I64(due_ms.try_into().unwrap());
     let headers = Some(FieldTable(vec![("x-opt-delivery-time".to_owned(), time)]));
@@ -105,7 +105,7 @@ impl World {
         }
     }
 
-    /// Waiting messages, those that are handed out first first.
+    /// Returns the waiting messages in delivery order.
     fn waiting(&self) -> Vec<Seq> {
         let mut waiting: Vec<Seq> =
             self.messages.iter().filter(|(_, m)| m.fate != Fate::Unacked).map(|(&seq, _)| seq).collect();
@@ -361,7 +361,7 @@ impl World {
             .collect();
         assert_eq!(kept, expected);
         let next_ms = expected.values().min().copied().unwrap_or(NEVER_MS);
-        assert!(queue.next_due_ms() <= next_ms, "nobody would look in time");
+        assert!(queue.next_due_ms() <= next_ms, "the next check would be too late");
         assert!(queue.next_due_ms() > self.now_ms);
         assert!(
             queue.backlogs().all(|backlog| backlog.delays.is_none() == (backlog.delays().next().is_none()))
@@ -381,7 +381,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_is_early_and_little_is_late(now_ms in 0u64..1 << 42, delay_ms in 1u64..400_000_000_000) {
+    fn delays_never_end_early_and_only_slightly_late(now_ms in 0u64..1 << 42, delay_ms in 1u64..400_000_000_000) {
         let late = due_ms(now_ms, delay_ms) - now_ms - delay_ms;
         prop_assert!(late < 8.max(delay_ms / 128 + 1));
     }

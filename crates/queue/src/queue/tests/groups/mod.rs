@@ -1,4 +1,4 @@
-//! Message groups: who gets which, who is woken for it, and the machine against a plain model.
+//! Message groups: ownership, wake-ups, and a comparison with a simple model.
 
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::first_of_backlog;
@@ -40,7 +40,7 @@ fn records_of(first: Seq, groups: &[Option<FieldValue>]) -> Chunk {
     builder.finish()
 }
 
-/// Publishes messages of the groups with these one-letter names, `-` for none, and says who is woken.
+/// Publishes messages of the groups with these one-letter names, `-` for none, and returns the woken consumers.
 fn publish(queue: &mut TestQueue, groups: &str) -> Vec<u32> {
     let names: Vec<&str> = groups.split("").filter(|name| !name.is_empty()).collect();
     let names: Vec<&str> = names.iter().map(|name| if *name == "-" { "" } else { *name }).collect();
@@ -55,7 +55,7 @@ fn join(queue: &mut TestQueue, id: ConsumerId, priority: i64) {
     queue.consumers.set(id, Standing::Parked);
 }
 
-/// What a consumer with a credit of `messages` gets, and who is woken by its taking.
+/// Returns the messages that a consumer with a credit of `messages` gets, and the consumers that this wakes.
 fn take_as(queue: &mut TestQueue, id: ConsumerId, messages: u32) -> (Vec<Seq>, Vec<u32>) {
     let (mut runs, mut wakes, mut left) = (Vec::new(), Vec::new(), messages);
     while left > 0 {
@@ -94,7 +94,7 @@ fn a_group_stays_until_its_last_message_is_settled() {
     publish(&mut queue, "aabab-");
     assert_eq!(take_as(&mut queue, 1, 2).0, [0, 1]);
     join(&mut queue, 2, 0);
-    assert_eq!(take_as(&mut queue, 2, 9).0, [2, 4, 5], "what is blocked at the head stops nobody");
+    assert_eq!(take_as(&mut queue, 2, 9).0, [2, 4, 5], "a blocked head does not stop other consumers");
     assert_eq!((queue.ready(), queue.unacked()), (1, 5));
     assert_eq!(settle(&mut queue, &[0]), NOBODY);
     assert_eq!(take_as(&mut queue, 2, 9).0, NOTHING);
@@ -103,7 +103,7 @@ fn a_group_stays_until_its_last_message_is_settled() {
 }
 
 #[test]
-fn whom_a_group_is_with_gets_more_of_it_and_is_woken_for_it() {
+fn group_owner_is_woken_for_new_messages() {
     let mut queue = grouped();
     join(&mut queue, 1, 0);
     join(&mut queue, 2, 0);
@@ -112,7 +112,7 @@ fn whom_a_group_is_with_gets_more_of_it_and_is_woken_for_it() {
     assert_eq!(take_as(&mut queue, 2, 9).0, NOTHING);
     assert_eq!(publish(&mut queue, "a"), [1]);
     assert_eq!(take_as(&mut queue, 1, 9).0, [1]);
-    assert_eq!(publish(&mut queue, "a"), [2], "who waits longest looks first");
+    assert_eq!(publish(&mut queue, "a"), [2], "the longest waiter is served first");
     assert_eq!(take_as(&mut queue, 2, 9), (vec![], vec![1]), "and passes it over");
     assert_eq!(take_as(&mut queue, 1, 9).0, [2]);
 }
@@ -139,7 +139,7 @@ fn groups_are_spread() {
 }
 
 #[test]
-fn what_comes_back_comes_first_and_in_order() {
+fn requeued_messages_come_first_and_in_order() {
     let mut queue = grouped();
     join(&mut queue, 1, 0);
     publish(&mut queue, "a-aba");
@@ -154,11 +154,11 @@ fn what_comes_back_comes_first_and_in_order() {
     queue.take(2, ALL, false, &mut runs, &mut Vec::new());
     assert_eq!(taken(&runs), [(0, true), (1, true), (2, true), (4, false)]);
     queue.requeue_failed(1, 2, &mut Vec::new());
-    assert_eq!(take_as(&mut queue, 2, 9).0, [1, 2], "of a group that is still with it");
+    assert_eq!(take_as(&mut queue, 2, 9).0, [1, 2], "of a group that the consumer still owns");
 }
 
 #[test]
-fn who_is_gone_keeps_its_groups_until_they_are_settled_or_come_back() {
+fn removed_consumer_keeps_its_groups_until_settled_or_requeued() {
     let mut queue = grouped();
     join(&mut queue, 1, 0);
     publish(&mut queue, "aa");
@@ -186,7 +186,7 @@ fn getting_takes_one_message_of_a_group_at_a_time() {
 }
 
 #[test]
-fn what_is_settled_at_once_is_with_nobody() {
+fn auto_acknowledged_groups_have_no_owner() {
     let mut queue = grouped();
     join(&mut queue, 1, 0);
     publish(&mut queue, "aab");
@@ -203,7 +203,7 @@ fn what_is_settled_at_once_is_with_nobody() {
 }
 
 #[test]
-fn a_lower_priority_gets_what_is_of_its_groups() {
+fn lower_priority_consumer_gets_messages_of_its_groups() {
     let mut queue = grouped();
     join(&mut queue, 1, 0);
     publish(&mut queue, "a");
@@ -230,7 +230,7 @@ fn the_window_is_bounded_and_opens_again() {
     publish(&mut queue, "ab");
     assert_eq!(take_as(&mut queue, 2, 9).0, NOTHING, "too much is blocked");
     assert!(queue.descriptor_bytes() < WINDOW_MESSAGES * 150, "{} bytes", queue.descriptor_bytes());
-    // Some are gone without anyone having taken them.
+    // Some messages are removed without being delivered.
     let mut claimed = Vec::new();
     queue.claim(5, 6, &mut claimed);
     let mut wakes = Vec::new();
@@ -263,7 +263,7 @@ fn groups_have_any_scalar_for_a_name() {
 }
 
 #[test]
-fn looking_finds_what_is_passed_over() {
+fn browsing_finds_passed_over_messages() {
     let mut queue = grouped();
     publish(&mut queue, "aab");
     assert_eq!([get(&mut queue), get(&mut queue)], [Some((0, false)), Some((2, false))]);
@@ -274,9 +274,9 @@ fn looking_finds_what_is_passed_over() {
     assert_eq!(ready, [one(1, false), one(2, true)]);
 }
 
-/// A consumer that waits for a message on disk has that read, whatever else is there.
+/// The message that a consumer waits for is paged in, whatever else is on disk.
 #[test]
-fn what_waits_on_disk_is_read_when_its_turn_comes() {
+fn waiting_message_is_paged_in_when_its_turn_comes() {
     let mut queue = grouped();
     join(&mut queue, 1, 0);
     for groups in ["aa", "bb", "cc"] {
@@ -321,7 +321,7 @@ fn a_blocked_priority_does_not_stop_a_lower_one() {
 }
 
 #[test]
-fn a_delayed_message_keeps_its_group_back() {
+fn delayed_message_blocks_its_group() {
     let mut queue = grouped();
     let delayed_retry = DelayedRetry { kind: Some(RetryType::All), min_ms: Some(80), max_ms: None };
     queue.set_settings(QueueSettings { delayed_retry, ..queue.settings().clone() });
@@ -343,7 +343,7 @@ fn a_delayed_message_keeps_its_group_back() {
     queue.expire(80);
     assert_eq!((get(&mut queue), get(&mut queue), get(&mut queue)), (Some(0), Some(3), None), "in order");
     back(&mut queue, 0);
-    // What was before it is gone: the next one need not wait any longer.
+    // The delayed message before it is removed, so the next one need not wait.
     queue.claim(0, 0, &mut Vec::new());
     queue.settle_leaving(0, 0);
     assert!(queue.take_freed());

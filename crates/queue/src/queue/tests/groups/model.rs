@@ -1,4 +1,4 @@
-//! Consumers that behave as sessions do, against a list of messages and of who has which.
+//! Simulated sessions, compared with a list of messages and their holders.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,15 @@ const DELAY_MS: u64 = 80;
 const RETRY: DelayedRetry =
     DelayedRetry { kind: Some(RetryType::Failed), min_ms: Some(DELAY_MS), max_ms: None };
 
-/// What became of a message.
+/// The state of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fate {
     Ready,
-    /// Came back, and waits for this time.
+    /// Requeued and delayed until this time.
     Until(u64),
     /// Waits for this time because its publisher says so: it does not hold up its group.
     Timed(u64),
-    /// With a consumer, or with nobody in particular.
+    /// Delivered, to a consumer or without one.
     With(Option<ConsumerId>),
 }
 
@@ -58,7 +58,7 @@ enum Op {
     Purge,
     Spill,
     Load,
-    /// Everybody is served for as long as somebody is woken.
+    /// Consumers are served until none is woken.
     Settled,
 }
 
@@ -123,7 +123,7 @@ impl World {
         }
     }
 
-    /// Who has a message of a group.
+    /// Returns the holder of a group's messages.
     fn owner(&self, group: u8) -> Option<Option<ConsumerId>> {
         self.messages.values().find_map(|&(of, fate)| match fate {
             Fate::With(who) if of == Some(group) => Some(who),
@@ -131,7 +131,7 @@ impl World {
         })
     }
 
-    /// Whether somebody may have a message, by the rules.
+    /// Returns whether the rules allow `who` to take a message.
     fn may_have(&self, seq: Seq, who: Option<ConsumerId>) -> bool {
         let (group, fate) = self.messages[&seq];
         let Some(group) = group else { return fate == Fate::Ready };
@@ -157,7 +157,7 @@ impl World {
         self.messages.values().filter(|(_, fate)| *fate == Fate::With(Some(id))).count() as u32
     }
 
-    /// Has a consumer's turn as a session would.
+    /// Runs a consumer's turn as a session would.
     fn serve(&mut self, id: ConsumerId) {
         let credit = self.sessions[&id].prefetch - self.unacked_of(id);
         let session = self.sessions.get_mut(&id).unwrap();
@@ -201,7 +201,7 @@ impl World {
         panic!("they wake each other forever");
     }
 
-    /// Everybody waits: nothing is there for anyone who has credit.
+    /// Checks that no consumer with credit waits while it could take a message.
     fn check_that_nobody_starves(&self) {
         for (&id, session) in self.sessions.iter().filter(|(_, session)| !session.is_gone) {
             if session.prefetch > self.unacked_of(id) {
@@ -215,7 +215,7 @@ impl World {
         }
     }
 
-    /// A run of consecutive messages that one has: the `at`-th and up to `count` in all.
+    /// Returns a run of consecutive messages that one has: the `at`-th and up to `count` in all.
     fn pick(&self, at: usize, count: usize) -> Option<(Seq, Seq, Option<ConsumerId>)> {
         let with: Vec<(Seq, Option<ConsumerId>)> = self
             .messages

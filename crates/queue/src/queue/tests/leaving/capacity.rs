@@ -1,4 +1,4 @@
-//! What there is capacity for: dead letters that cannot go on, and what they take from others.
+//! Capacity for stalled dead letters, and how they count against a queue's limits.
 
 use posthouse_model::queue_settings::{DeadLetterStrategy, Overflow};
 
@@ -6,7 +6,7 @@ use crate::admission::limits::Capacity;
 use crate::queue::tests::leaving::*;
 use crate::removal::leaving::stalled::{KEPT_BYTES_MIN, KEPT_MIN};
 
-/// A queue with so many messages that left and could not go on; what there was no capacity to keep.
+/// Returns a queue with `count` stalled messages, and those that exceeded its capacity.
 fn overfull(settings: QueueSettings, count: u32) -> (TestQueue, Vec<(Seq, Seq)>) {
     let mut queue = TestQueue::default();
     queue.set_settings(settings);
@@ -21,7 +21,7 @@ fn a_queue_that_drops_keeps_as_many_dead_letters_as_its_limit_allows() {
     assert_eq!(excess, [(2_000, 2_499)]);
     queue.settle_leaving(2_000, 2_499);
     assert_eq!((queue.ready(), queue.leaving()), (2_000, 2_000));
-    // Those that are tried again stay whatever comes.
+    // Messages that are being retried are never dropped.
     assert_eq!(stall_all(&mut queue, BEHIND, FULL), []);
     push(&mut queue, 1);
     assert_eq!(stall_all(&mut queue, Line::New, FULL), [(2_500, 2_500)]);
@@ -32,14 +32,14 @@ fn a_queue_that_drops_keeps_as_many_dead_letters_as_its_limit_allows() {
     queue.stall(BEHIND, &[(run(10, 1_999, Reason::MaxLength), FULL)], &mut Vec::new());
     push(&mut queue, 11);
     assert_eq!(stall_all(&mut queue, Line::New, FULL), [(2_511, 2_511)]);
-    // A small limit does not mean that there is no patience at all.
+    // Even a small limit allows a minimum of stalled messages.
     let (_, excess) = overfull(with_dead_letters(Some(0)), KEPT_MIN as u32 + 1);
     assert_eq!(excess, [(KEPT_MIN, KEPT_MIN)]);
-    // What cannot be read now is another matter.
+    // Temporarily unreadable messages are exempt.
     let (mut queue, _) = overfull(with_dead_letters(Some(0)), KEPT_MIN as u32);
     push(&mut queue, 1);
     assert_eq!(stall_all(&mut queue, Line::New, Obstacle::Unreadable), []);
-    // Without a limit there is none for them.
+    // Without a length limit, stalled messages are unlimited too.
     let (mut queue, _) = overfull(with_dead_letters(None), 3_000);
     take_any(&mut queue, 3_000);
     queue.reject(0, 2_999, Reason::Rejected);
@@ -57,7 +57,7 @@ fn a_limit_in_bytes_bounds_dead_letters_that_wait() {
 }
 
 #[test]
-fn in_a_queue_that_refuses_those_that_wait_take_room() {
+fn stalled_messages_use_capacity_in_a_refusing_queue() {
     for overflow in [Overflow::RejectPublish, Overflow::RejectPublishDlx] {
         let settings = QueueSettings { overflow, max_length_bytes: Some(40), ..with_dead_letters(Some(4)) };
         let mut queue = TestQueue::default();
@@ -75,11 +75,7 @@ fn in_a_queue_that_refuses_those_that_wait_take_room() {
         push(&mut queue, 1);
         assert_eq!(queue.capacity(), Capacity { messages: 0, bytes: 8 });
         let runs = leave_line(&mut queue, BEHIND, usize::MAX);
-        assert_eq!(
-            queue.capacity().messages,
-            0,
-            "while it is tried whether they can go on, they still take room"
-        );
+        assert_eq!(queue.capacity().messages, 0, "stalled messages use capacity during a retry");
         let mut excess = Vec::new();
         queue.moved(0, 0, 1);
         queue.stall(BEHIND, &[(Leaving { first: 1, ..runs[0] }, FULL)], &mut excess);
@@ -89,7 +85,7 @@ fn in_a_queue_that_refuses_those_that_wait_take_room() {
 }
 
 #[test]
-fn what_was_refused_is_not_kept_beyond_the_limit() {
+fn refused_messages_are_not_held_beyond_the_limit() {
     let settings = QueueSettings { overflow: Overflow::RejectPublishDlx, ..with_dead_letters(Some(1)) };
     let mut queue = TestQueue::default();
     queue.set_settings(settings);
@@ -99,11 +95,11 @@ fn what_was_refused_is_not_kept_beyond_the_limit() {
     assert_eq!(stall_all(&mut queue, Line::New, FULL), [(KEPT_MIN + 1, KEPT_MIN + 4)]);
     take_any(&mut queue, 1);
     queue.reject(0, 0, Reason::Rejected);
-    assert_eq!(stall_all(&mut queue, Line::New, FULL), [], "nobody was told of that one");
+    assert_eq!(stall_all(&mut queue, Line::New, FULL), [], "that one was never reported");
 }
 
 #[test]
-fn drops_that_are_not_moved_as_fast_hold_publishers_back() {
+fn backlog_of_dead_letters_throttles_publishers() {
     let mut queue = TestQueue::default();
     queue.set_settings(with_dead_letters(Some(0)));
     push(&mut queue, 10_000);
@@ -120,7 +116,7 @@ fn drops_that_are_not_moved_as_fast_hold_publishers_back() {
 }
 
 #[test]
-fn what_is_turned_away_leaves_though_it_came_last() {
+fn refused_message_is_dead_lettered_although_it_is_newest() {
     let mut queue = TestQueue::default();
     let overflow = Overflow::RejectPublishDlx;
     queue.set_settings(QueueSettings { overflow, max_length: Some(2), ..with_dead_letters(None) });
@@ -136,7 +132,7 @@ fn what_is_turned_away_leaves_though_it_came_last() {
 }
 
 #[test]
-fn those_that_stay_for_want_of_a_place_count_as_long_as_they_do() {
+fn stalled_messages_count_while_they_are_stalled() {
     let mut queue = TestQueue::default();
     let settings = QueueSettings {
         overflow: Overflow::RejectPublish,

@@ -1,4 +1,4 @@
-//! Messages on their way to other queues: what has become of each, and what a restart would find.
+//! Messages being moved to other queues: their states, and what a restart recovers.
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
@@ -40,7 +40,7 @@ fn leave_line(queue: &mut TestQueue, line: Line, most: usize) -> Vec<Leaving> {
 const FULL: Obstacle = Obstacle::Full(QueueId(1));
 const BEHIND: Line = Line::Behind(QueueId(1));
 
-/// Takes all from a line and says that none of it can go on; what there is no capacity to keep.
+/// Takes all messages of a line and stalls them. Returns those that exceed the capacity.
 fn stall_all(queue: &mut TestQueue, from: Line, obstacle: Obstacle) -> Vec<(Seq, Seq)> {
     let runs: Vec<_> = leave_line(queue, from, usize::MAX).into_iter().map(|run| (run, obstacle)).collect();
     let mut excess = Vec::new();
@@ -56,7 +56,7 @@ fn expand(runs: &[Leaving]) -> Vec<Seq> {
     runs.iter().flat_map(|run| run.first..=run.last).collect()
 }
 
-/// What a restart would find ready.
+/// Returns the messages that would be ready after a restart.
 fn recovered(queue: &mut TestQueue) -> Vec<Seq> {
     queue.first.close_tail();
     let chunks = queue.first.held().map(|held| {
@@ -75,7 +75,7 @@ fn recovered(queue: &mut TestQueue) -> Vec<Seq> {
 }
 
 #[test]
-fn the_rejected_leave_in_the_order_of_their_rejection() {
+fn messages_are_dead_lettered_in_order_of_rejection() {
     let mut queue = dead_lettering();
     push(&mut queue, 6);
     assert_eq!(take_any(&mut queue, 5).len(), 5);
@@ -93,7 +93,7 @@ fn the_rejected_leave_in_the_order_of_their_rejection() {
 }
 
 #[test]
-fn without_an_exchange_the_rejected_are_done_with() {
+fn rejected_messages_are_dropped_without_a_dead_letter_exchange() {
     let mut queue = TestQueue::default();
     push(&mut queue, 3);
     take_any(&mut queue, 3);
@@ -103,7 +103,7 @@ fn without_an_exchange_the_rejected_are_done_with() {
 }
 
 #[test]
-fn what_was_moved_is_settled_when_the_log_has_it() {
+fn moved_message_is_settled_when_the_move_is_durable() {
     let mut queue = dead_lettering();
     push(&mut queue, 4);
     take_any(&mut queue, 4);
@@ -120,7 +120,7 @@ fn what_was_moved_is_settled_when_the_log_has_it() {
 }
 
 #[test]
-fn those_that_cannot_go_on_are_in_nobodys_way() {
+fn stalled_messages_do_not_block_others() {
     let mut queue = dead_lettering();
     push(&mut queue, 9);
     take_any(&mut queue, 9);
@@ -132,7 +132,7 @@ fn those_that_cannot_go_on_are_in_nobodys_way() {
     assert_eq!(queue.stand_behind().collect::<Vec<_>>(), [QueueId(1)]);
     assert_eq!(leave(&mut queue, usize::MAX), [run(4, 4, Reason::Nacked), run(5, 5, Reason::Rejected)]);
     let mut excess = Vec::new();
-    // One more comes to the line, and one that nobody takes.
+    // One more message joins the line, and another is unroutable.
     let stalled = [(run(4, 4, Reason::Nacked), Obstacle::NoPlace), (run(5, 5, Reason::Rejected), FULL)];
     queue.stall(Line::New, &stalled, &mut excess);
     let line = leave_line(&mut queue, BEHIND, usize::MAX);
@@ -152,7 +152,7 @@ fn those_that_cannot_go_on_are_in_nobodys_way() {
 }
 
 #[test]
-fn one_pass_tries_each_that_stands_apart_once() {
+fn one_pass_retries_each_unroutable_message_once() {
     let mut queue = dead_lettering();
     push(&mut queue, 3);
     take_any(&mut queue, 3);
@@ -168,7 +168,7 @@ fn one_pass_tries_each_that_stands_apart_once() {
 }
 
 #[test]
-fn what_is_claimed_is_not_remembered_to_have_come_back() {
+fn claiming_a_message_forgets_its_requeues() {
     let mut queue = TestQueue::default();
     queue.set_settings(QueueSettings { delivery_limit: Some(5), ..QueueSettings::default() });
     push(&mut queue, 4);
@@ -183,7 +183,7 @@ fn what_is_claimed_is_not_remembered_to_have_come_back() {
 }
 
 #[test]
-fn turns_are_bounded_and_go_on_where_the_last_one_ended() {
+fn turns_are_bounded_and_resume_where_the_last_one_ended() {
     let mut queue = dead_lettering();
     for _ in 0..3 {
         push(&mut queue, 10);
@@ -196,7 +196,7 @@ fn turns_are_bounded_and_go_on_where_the_last_one_ended() {
 }
 
 #[test]
-fn a_lost_chunk_takes_what_was_leaving_with_it() {
+fn lost_chunk_loses_its_leaving_messages() {
     let mut queue = dead_lettering();
     push(&mut queue, 3);
     push(&mut queue, 3);
@@ -210,7 +210,7 @@ fn a_lost_chunk_takes_what_was_leaving_with_it() {
 }
 
 #[test]
-fn those_that_are_too_many_leave_and_need_not_be_read_for_others() {
+fn overflow_is_dead_lettered_and_not_paged_in_for_consumers() {
     let mut queue = TestQueue::default();
     queue.set_settings(with_dead_letters(Some(2)));
     push(&mut queue, 2);
@@ -225,7 +225,7 @@ fn those_that_are_too_many_leave_and_need_not_be_read_for_others() {
 }
 
 #[test]
-fn backlogs_leave_by_one_way() {
+fn backlogs_share_one_dead_letter_line() {
     let mut queue = TestQueue::default();
     queue.set_settings(QueueSettings { max_priority: 9, ..with_dead_letters(Some(3)) });
     let mut wakes = Vec::new();
@@ -252,7 +252,7 @@ fn backlogs_leave_by_one_way() {
 }
 
 #[test]
-fn what_is_known_of_those_that_leave_counts_as_memory() {
+fn state_of_leaving_messages_counts_as_memory() {
     const MESSAGES: u32 = 1_000;
     let mut queue = dead_lettering();
     push(&mut queue, MESSAGES);
@@ -266,17 +266,17 @@ fn what_is_known_of_those_that_leave_counts_as_memory() {
     let a_range = size_of::<(Seq, Seq)>();
     let (a_run, mut expected) = (size_of::<Leaving>(), runs * (size_of::<Leaving>() + a_range));
     let counted = |queue: &TestQueue| queue.descriptor_bytes() - before;
-    assert!(counted(&queue) >= expected, "those not tried yet");
+    assert!(counted(&queue) >= expected, "untried messages");
     stall_all(&mut queue, Line::New, FULL);
-    // What has got room for many keeps it.
+    // A collection that has grown keeps its capacity.
     expected += runs * a_run;
-    assert!(counted(&queue) >= expected, "those that cannot go on: {} of {expected}", counted(&queue));
+    assert!(counted(&queue) >= expected, "stalled messages: {} of {expected}", counted(&queue));
     for seq in (0..Seq::from(MESSAGES)).step_by(2) {
         assert_eq!(leave_line(&mut queue, BEHIND, 1), [run(seq, seq, Reason::Rejected)]);
         queue.moved(seq, seq, seq);
     }
     let stood = counted(&queue);
-    assert!(stood >= expected, "those that the log has not got on disk: {stood} of {expected}");
+    assert!(stood >= expected, "moves that are not durable: {stood} of {expected}");
     queue.finish_moves(Seq::MAX);
     assert!(counted(&queue) <= stood - runs * a_range, "{} after {stood}", counted(&queue));
 }

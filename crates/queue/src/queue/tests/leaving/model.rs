@@ -134,7 +134,7 @@ fn act_as_clients(step: &Step, queue: &mut TestQueue, plain: &mut Plain, disk: &
         Step::Purge => {
             let mut ranges = Vec::new();
             assert_eq!(queue.purge(&mut ranges).count as usize, plain.ready.len());
-            // The log is told of these: nothing else may be among them.
+            // These removals are logged, so they must include no other message.
             let purged = ranges.iter().flat_map(|&(first, last)| first..=last);
             let unsettled = plain.unsettled();
             let purged: Vec<Seq> = purged.filter(|seq| unsettled.contains(seq)).collect();
@@ -220,7 +220,7 @@ fn act_as_mover(step: &Step, queue: &mut TestQueue, plain: &mut Plain, hand: &mu
 
 proptest! {
     #[test]
-    fn a_restart_finds_all_that_had_not_arrived(
+    fn restart_recovers_messages_whose_move_was_incomplete(
         max_length in prop_oneof![Just(usize::MAX), 0usize..30],
         steps in prop::collection::vec(step(), 1..100),
     ) {

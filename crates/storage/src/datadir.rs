@@ -97,7 +97,7 @@ pub enum DataDirError {
     Foreign {
         /// The directory.
         path: String,
-        /// One of the things in it.
+        /// One of its entries.
         found: String,
     },
     /// It is no data directory, and must not be created.
@@ -119,7 +119,7 @@ pub enum DataDirError {
 }
 
 impl DataDir {
-    /// Locks the directory, creating it and what belongs in it, and wipes `spill/`.
+    /// Locks the directory, creating it and its subdirectories, and wipes `spill/`.
     ///
     /// # Errors
     /// When another process uses it, its format is newer, it has replication groups, it holds something else, or it is
@@ -195,12 +195,12 @@ impl DataDir {
         }
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The metadata store's file.
+    /// Returns the metadata store's file.
     pub fn meta_file(&self) -> PathBuf {
         self.path.join("meta.redb")
     }
@@ -249,7 +249,7 @@ fn note_process(lock: &mut File) -> io::Result<()> {
     lock.set_len(line.len() as u64)
 }
 
-/// The format of a data directory; none when it is not there, or none.
+/// Returns the format of a data directory; `None` if it does not exist or is not a data directory.
 ///
 /// # Errors
 /// It is newer than this build, or damaged.
@@ -356,7 +356,7 @@ mod tests {
         drop(data);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o750)).unwrap();
         DataDir::open(&path).unwrap();
-        assert_eq!(mode(&path), 0o750, "what is there stays as it is");
+        assert_eq!(mode(&path), 0o750, "existing messages are unchanged");
         let left: Vec<_> = SUB_DIRECTORIES.iter().filter(|n| path.join(n).join("file").exists()).collect();
         assert_eq!(left, [&"wal", &"segments"]);
     }
@@ -379,10 +379,10 @@ mod tests {
         fs::set_permissions(&elsewhere, fs::Permissions::from_mode(0o644)).unwrap();
         std::os::unix::fs::symlink(&elsewhere, data.join("link")).unwrap();
         drop(DataDir::open_read_only(&data).unwrap());
-        assert_eq!(mode("LOCK"), 0o644, "a read-only look changes nothing");
+        assert_eq!(mode("LOCK"), 0o644, "a read-only open changes nothing");
         DataDir::open(&data).unwrap();
         assert_eq!(names.map(mode), [0o600; 6]);
-        assert_eq!(mode("link"), 0o644, "what a link names is not in the directory");
+        assert_eq!(mode("link"), 0o644, "the target of a link is outside the directory");
     }
 
     #[test]

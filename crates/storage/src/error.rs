@@ -47,7 +47,7 @@ pub enum StorageError {
     },
     /// A file was written by a build between two releases.
     #[error(
-        "{} has format version {version} as it never was in a release: {problem}: it cannot be read",
+        "{} has an unreleased variant of format version {version}: {problem}: it cannot be read",
         path.display()
     )]
     Unreleased {
@@ -60,8 +60,8 @@ pub enum StorageError {
     },
     /// A part of a data directory is missing that other parts refer to.
     #[error(
-        "data directory {} is incomplete: {missing} is missing, found {found}: put back what belongs to it, or move \
-         these away to give up all messages",
+        "data directory {} is incomplete: {missing} is missing, found {found}: restore the missing part, or move \
+         the remaining files away to discard all messages",
         dir.display()
     )]
     Incomplete {
@@ -74,7 +74,7 @@ pub enum StorageError {
     },
     /// The disk is so full that not even the smallest log file can be made.
     #[error(
-        "no room for a log file in {}: free at least {bytes} bytes on its file system and start again, nothing is lost",
+        "no space for a log file in {}: free at least {bytes} bytes on its file system and restart; no data is lost",
         dir.display()
     )]
     NoRoom {
@@ -93,7 +93,7 @@ pub enum StorageError {
         /// The value given.
         got: u64,
     },
-    /// A part of the log was read back that the checkpoints do not keep.
+    /// A read requested a part of the log that was already released.
     #[error("log position {lsn} was released")]
     Released {
         /// The position.
@@ -135,19 +135,20 @@ impl StorageError {
         Self::Io { action, path: path.to_owned(), offset: Some(offset), source }
     }
 
-    /// Whether the cause may end by itself, and nothing was lost: the disk was full, or no file descriptor was left.
+    /// Returns whether the cause may end by itself, and nothing was lost: the disk was full, or no file descriptor was
+    /// left.
     pub fn may_pass(&self) -> bool {
         self.is_disk_full() || self.is_out_of_files()
     }
 
-    /// Whether the process, or the machine, may open no more files for now.
+    /// Returns whether the process, or the machine, may open no more files for now.
     pub fn is_out_of_files(&self) -> bool {
         use rustix::io::Errno;
         let limits = [Errno::MFILE.raw_os_error(), Errno::NFILE.raw_os_error()];
         matches!(self, Self::Io { source, .. } if source.raw_os_error().is_some_and(|os| limits.contains(&os)))
     }
 
-    /// Whether the disk, or the user's share of it, is full.
+    /// Returns whether the disk, or the user's share of it, is full.
     pub fn is_disk_full(&self) -> bool {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
         matches!(self, Self::Io { source, .. } if matches!(source.kind(), StorageFull | QuotaExceeded))

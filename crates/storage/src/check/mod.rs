@@ -39,7 +39,7 @@ pub struct CheckReport {
     pub log_bytes: u64,
     /// The last stop was orderly.
     pub clean: bool,
-    /// Every damaged place, each naming file, offset, expected and got. Empty when all is well.
+    /// Every damaged place, each naming file, offset, expected and got. Empty if there is no damage.
     pub damages: Vec<String>,
 }
 
@@ -49,7 +49,7 @@ impl CheckReport {
         self.queues.iter().map(|(_, messages)| messages).sum()
     }
 
-    /// Bytes of segment files outside of such blocks.
+    /// Returns the bytes of segment files outside of such blocks.
     pub fn dead_bytes(&self) -> u64 {
         self.segment_bytes.saturating_sub(self.live_bytes)
     }

@@ -33,8 +33,8 @@
 //! Up to version 2 the header had no length and no checksum, the trailer's checksum was of everything before, and the
 //! file ended with it; blocks had no times and no `may expire` bit: `span<<1 + has bitmap`, and after the length the
 //! bitmap. They are read as received at any time, and no message of theirs expires. Version 1 had no notes either. Up
-//! to version 3 there were no ranges, which are what is known of messages that came back. Up to version 4 no block was
-//! shared, and there was no bit for it: `span<<2 + may expire<<1 + has bitmap`. Up to version 5 publishers were not
+//! to version 3 there were no ranges, which hold the delivery attempts of requeued messages. Up to version 4 no block
+//! was shared, and there was no bit for it: `span<<2 + may expire<<1 + has bitmap`. Up to version 5 publishers were not
 //! recorded, and there was no bit for that either. Up to version 6 there were no delays, and up to version 7 no
 //! delivery times.
 //!
@@ -86,7 +86,7 @@ pub struct Checkpoint {
     pub number: u64,
     /// Replay the log from here.
     pub lsn: Lsn,
-    /// Where an orderly stop ended the log: nothing happened after it. None if the broker went on.
+    /// Where an orderly stop ended the log; `None` if the broker kept running.
     pub stopped_at: Option<Lsn>,
     /// Every queue's state.
     pub queues: Vec<QueueState>,
@@ -105,8 +105,8 @@ pub struct Loaded {
     pub next_number: u64,
 }
 
-/// Appends a queue's state as a checkpoint has it, after the checkpoint's version as u16: for another node, to which
-/// the places of blocks say nothing.
+/// Appends a queue's state in checkpoint format, preceded by the checkpoint's version as u16. For another node, which
+/// ignores the locations of blocks.
 pub fn encode_state(state: &QueueState, out: &mut Vec<u8>) {
     out.extend_from_slice(&VERSION.to_le_bytes());
     encode_queue(state, out);
@@ -306,7 +306,7 @@ fn file_name(number: u64) -> String {
     format!("checkpoint-{number:016x}")
 }
 
-/// The checkpoint in a file, and its length.
+/// Returns the checkpoint in a file, and its length.
 fn read(disk: &dyn Disk, path: &Path, number: u64) -> Result<(Checkpoint, u64), StorageError> {
     let file = disk.open(path, Access::Read).map_err(io("open", path))?;
     let size = file.size().map_err(io("read", path))?;
@@ -393,7 +393,7 @@ fn length_in_header(bytes: &[u8], path: &Path) -> Result<usize, StorageError> {
     })
 }
 
-/// The queues; or, for damage, the number of bytes after it, what was expected there, and what was found.
+/// Returns the queues; or, for damage, the number of bytes after it, what was expected there, and what was found.
 fn decode_queues(
     mut rest: &[u8],
     version: u16,

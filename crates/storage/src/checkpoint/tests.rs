@@ -194,7 +194,7 @@ fn version_9_is_written_only_when_records_follow_an_orderly_stop() {
     assert_eq!(reload(&disk).unwrap().checkpoint, Some(checkpoint));
 }
 
-/// The bytes of checkpoint 5 in a version whose header has a length.
+/// Returns the bytes of checkpoint 5 in a version whose header has a length.
 fn file_of(version: u8, queues: &[u8]) -> Vec<u8> {
     let mut bytes = b"PHCK\0\0\x01\0\x05\0\0\0\0\0\0\0\x04\x03\x02\x01\0\0\0\0".to_vec();
     bytes[4] = version;
@@ -297,7 +297,7 @@ fn version_3_without_times_is_refused() {
         reload(&disk).map(|loaded| loaded.checkpoint)
     };
     let error = refused(QUEUES_WITHOUT_TIMES).unwrap_err().to_string();
-    let expected = "/d/checkpoint-0000000000000005 has format version 3 as it never was in a release: its blocks have \
+    let expected = "/d/checkpoint-0000000000000005 has an unreleased variant of format version 3: its blocks have \
                     no times: it cannot be read";
     assert_eq!(error, expected);
     // Without blocks both are the same.
@@ -365,7 +365,7 @@ fn reserved_checkpoint_file_needs_no_free_space() {
         save(&disk, &new(number)).unwrap();
         let loaded = reload(&disk.crash()).unwrap();
         assert_eq!((loaded.checkpoint, loaded.next_number), (Some(new(number)), number + 1));
-        assert!(loaded.bytes < 200, "what an earlier one has left does not count: {}", loaded.bytes);
+        assert!(loaded.bytes < 200, "leftovers of an earlier one do not count: {}", loaded.bytes);
         reserve(&disk, dir, loaded.bytes).unwrap();
         assert!(disk.contents().values().all(|file| file.len() as u64 == RESERVED_MIN));
     }

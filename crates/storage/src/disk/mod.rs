@@ -43,7 +43,7 @@ pub trait Disk: Send + Sync {
     /// Makes `dir` and its parents, durably; no error when they exist.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
 
-    /// Bytes that an unprivileged process may still allocate on the file system that holds `path`.
+    /// Returns the bytes that an unprivileged process may still allocate on the file system that holds `path`.
     fn free_space(&self, path: &Path) -> io::Result<u64>;
 }
 
@@ -67,7 +67,7 @@ pub trait DiskFile: Send + Sync {
     /// Cuts or extends the file to `len` bytes; new bytes read as zero and are not reserved.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
-    /// The file's length in bytes.
+    /// Returns the file's length in bytes.
     fn size(&self) -> io::Result<u64>;
 
     /// Fills `buf` from `offset`; `UnexpectedEof` when the file ends before.

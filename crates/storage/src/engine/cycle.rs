@@ -1,5 +1,5 @@
-//! The checkpoint cycle: live messages leave the log, a checkpoint says so, the log's files are used again; then
-//! segments that are mostly dead are rewritten.
+//! The checkpoint cycle: moves live messages from the log to segments, writes a checkpoint, releases log files for
+//! reuse, and then rewrites segments that are mostly dead.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,9 +18,9 @@ use crate::segment::{Class, Location, SegmentId};
 /// A chunk that is not in a durable segment yet.
 #[derive(Clone, Debug)]
 pub struct LiveChunk {
-    /// Whose.
+    /// The queue.
     pub queue: QueueId,
-    /// The sequence number that delta 0 stands for; what [`QueueOwner::relocated`] names it by.
+    /// The sequence number that delta 0 stands for; identifies the chunk in [`QueueOwner::relocated`].
     pub first_seq: Seq,
     /// The records.
     pub chunk: Arc<Chunk>,
@@ -33,25 +33,25 @@ pub struct LiveChunk {
 /// Receives the chunks of [`QueueOwner::collect`].
 pub type ChunkSink<'a> = &'a mut dyn FnMut(LiveChunk) -> Result<(), StorageError>;
 
-/// Who owns the queues, as the checkpoint cycle sees it. The calls come from the thread that runs
-/// [`MessageStore::checkpoint`], one at a time. `sink` may call back `relocated`, so neither `collect` nor `states`
-/// may hold a lock that `relocated` takes while it calls `sink`.
+/// The owner of the queues, as seen by the checkpoint cycle. The calls come from the thread that runs
+/// [`MessageStore::checkpoint`], one at a time. `sink` may call back `relocated`, so neither `collect` nor `states` may
+/// hold a lock that `relocated` takes while it calls `sink`.
 pub trait QueueOwner {
-    /// Hands every chunk with live durable messages that is not in a durable segment, and whose enqueue was staged
-    /// below `below`, to `sink`: per queue in ascending order. Chunks recovered in memory always belong to them. It
-    /// may hand out more, as long as it goes on from the lowest number. Every enqueue staged before the call must be
-    /// visible to it.
+    /// Passes to `sink` every chunk with live durable messages that is not in a durable segment and whose enqueue was
+    /// staged below `below`, per queue in ascending order. This always includes chunks recovered into memory. It may
+    /// pass more, as long as it continues from the lowest number. Every enqueue staged before the call must be visible
+    /// to it.
     ///
     /// # Errors
     /// The error that `sink` returned, at once.
     fn collect(&self, below: Lsn, sink: ChunkSink<'_>) -> Result<(), StorageError>;
 
-    /// The chunk of `queue` that begins at `first_seq` is in a durable segment now, without the records that were
-    /// settled when it was handed out. The owner replaces its source, releasing a former location. When it has no
-    /// such chunk any more, it releases `location`.
+    /// Reports that the chunk of `queue` that begins at `first_seq` is now in a durable segment, without the records
+    /// that were settled when it was collected. The owner replaces its source and releases any former location. If the
+    /// chunk no longer exists, the owner releases `location`.
     fn relocated(&self, queue: QueueId, first_seq: Seq, location: Location);
 
-    /// Hands every queue's state to `sink`. Each one's `covered` is the lowest number of a live durable message that
+    /// Passes every queue's state to `sink`. Each one's `covered` is the lowest number of a live durable message that
     /// is in no durable segment, or `next_seq`; `blocks` has the blocks that lie below it, and only those. Every
     /// settle, purge and deletion staged below the position last given to `collect` must be in it.
     fn states(&self, sink: &mut dyn FnMut(QueueState));
@@ -68,10 +68,11 @@ pub trait QueueOwner {
         Ok(target)
     }
 
-    /// The checkpoint that [`Self::release_point`] was called for last is durable. Not called when the broker stops.
+    /// Reports that the checkpoint of the last [`Self::release_point`] call is durable. Not called when the broker
+    /// stops.
     fn checkpoint_written(&self) {}
 
-    /// Hands every block of every queue that is in a spill file to `sink`. Called from the thread that runs
+    /// Passes every block of every queue that is in a spill file to `sink`. Called from the thread that runs
     /// [`MessageStore::rewrite_spill`].
     fn spilled(&self, sink: &mut dyn FnMut(QueueId, BlockRef));
 }
@@ -95,7 +96,7 @@ pub struct CheckpointReport {
     pub damages: Vec<StorageError>,
 }
 
-/// How far checkpoints have come.
+/// The progress of checkpointing.
 #[derive(Debug)]
 pub(super) struct Progress {
     /// The number of the next one. Numbers of those that failed are not used again.
@@ -138,10 +139,10 @@ impl MessageStore {
         }
     }
 
-    /// Has `change` replace the states of queues by others, whose messages are all in segments, and returns when that
-    /// is durable. No checkpoint is made meanwhile, and the next start finds all of the change or nothing of it. The
-    /// log stays as it is: what it has of these queues is for their owner to leave out. Needs no space but that which
-    /// is reserved.
+    /// Runs `change`, which replaces the states of queues by others whose messages are all in segments, and returns
+    /// when the result is durable. No other checkpoint is made meanwhile, and the next start recovers all of the change
+    /// or none of it. The log is unchanged: the owner must skip its records for these queues. Needs only the reserved
+    /// disk space.
     ///
     /// # Errors
     /// When anything fails. The change is made then unless the store is [closed](Self::close), and may be durable or
@@ -184,7 +185,7 @@ impl MessageStore {
                 Ok(rewritten) => {
                     (report.rewritten_bytes, report.damages) = (rewritten.bytes, rewritten.damages)
                 }
-                // It only saves space in the end; before, it takes some.
+                // Rewriting saves space in the end, but needs some first.
                 Err(error) if error.may_pass() => {}
                 Err(error) => return Err(error),
             }

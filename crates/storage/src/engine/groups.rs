@@ -1,5 +1,5 @@
-//! Replication groups, as far as a data directory has to do with them: their records are between those of the queues.
-//! Only `posthouse-cluster` knows what they mean.
+//! The interface to replication groups, whose records are interleaved with those of the queues. Only
+//! `posthouse-cluster` interprets them.
 
 use posthouse_model::ids::Lsn;
 use posthouse_model::queue_record::QueueRecord;
@@ -13,12 +13,12 @@ use crate::wal::{Damage, Group, LogRecord, RaftHead};
 /// and whether the checkpoint has all of them and later ones.
 pub type Committed<'a> = &'a mut dyn FnMut(&[u8], bool) -> Result<(), StorageError>;
 
-/// Receives what the log has of replication groups when a data directory is opened.
+/// Receives the log records of replication groups when a data directory is opened.
 pub trait GroupRecovery {
-    /// Takes a look at what the checkpoint has of a queue, before everything else.
+    /// Inspects a queue's state in the checkpoint. Called before the other methods.
     fn state(&mut self, _: &QueueState) {}
 
-    /// The log is read from position `start` on.
+    /// Reports that the log is read from position `start` on.
     fn begin(&mut self, start: Lsn);
 
     /// Takes the next record of a group, which is at `lsn`. Passes changes on to `committed` in the order of their
@@ -35,7 +35,7 @@ pub trait GroupRecovery {
         committed: Committed<'_>,
     ) -> Result<(), StorageError>;
 
-    /// The log ends here. `damage` is what could not be read of it.
+    /// Reports the end of the log; `damage` lists its unreadable parts.
     fn end(&mut self, damage: &[Damage]);
 }
 
@@ -46,7 +46,7 @@ impl GroupRecovery for NoGroups {
     fn begin(&mut self, _: Lsn) {}
 
     fn record(&mut self, _: Lsn, head: RaftHead, _: &[u8], _: Committed<'_>) -> Result<(), StorageError> {
-        // Going on without them would lose their messages with the next checkpoint.
+        // Continuing without the groups would lose their messages at the next checkpoint.
         Err(StorageError::Replicated { group: head.group })
     }
 
@@ -67,8 +67,8 @@ impl Replay<'_> {
             if !are_known {
                 return self.apply(LogRecord::Group(changes));
             }
-            // Only of notes the last one counts, and that may be in the checkpoint. Others change nothing when they are
-            // repeated, and some removed messages from queues of which the checkpoint does not have that.
+            // For notes the last one wins, and that may be in the checkpoint. Other records are idempotent, and some of
+            // them remove messages that the checkpoint still has.
             let is_note = |record: &LogRecord<'_>| {
                 matches!(record, LogRecord::Queue { record: QueueRecord::Note { .. }, .. })
             };

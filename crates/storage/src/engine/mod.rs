@@ -27,19 +27,18 @@
 //! the log is left alone: what is not in segments is in the log above that L still. That deletes retired segments and
 //! so may free space for step 2.
 //!
-//! Settles go the same way: one that is staged below L is in the states, one above is replayed. A state may be ahead
-//! of the log when it is taken (it may know a settle that is not durable yet, or a message), so step 4 waits for the
-//! log before the checkpoint counts; applying the record again changes nothing. Otherwise a crash could leave a message
-//! that was moved in both queues: the one that it left forgets it when the log has the move, while the other may have
-//! written it to a segment before. A settle never comes back once the log had it durable, or a checkpoint.
+//! Settlements work the same way: one staged below L is in the states, one above is replayed. A state may be ahead of
+//! the log when it is taken (it may include a settlement or a message that is not durable yet), so step 4 waits for the
+//! log before the checkpoint counts; applying the record again changes nothing. Otherwise a crash could leave a moved
+//! message in both queues: the source forgets it when the log has the move, while the target may have written it to a
+//! segment earlier. A settlement is never undone once it is durable in the log or in a checkpoint.
 //!
 //! A log that is stuck on a full disk is not waited for, since the checkpoint may be what frees space. A crash right
 //! then can leave what was moved at that moment in both queues. Both deliver it as redelivered.
 //!
 //! Several queues may refer to one block. Each queue's state names it like a block of its own, so all of the above
-//! holds for each of them. It is synced like any block that was written before the sync, whoever wrote it; and it is in
-//! no retired file: such a file has no block that anybody refers to, and only a block that somebody refers to gets one
-//! more reference.
+//! holds for each of them. It is synced like any block written before the sync, whichever queue wrote it. It is in no
+//! retired file: such a file has no referenced block, and only a referenced block can gain another reference.
 //!
 //! Segments written while the log is replayed are not synced: the log they came from is released only by a
 //! checkpoint, which syncs them.
@@ -76,10 +75,10 @@ use crate::wal::{self, LogRecord, Wal, WalEvents, WalOptions};
 pub(crate) use presence::Presence;
 pub(crate) use replay::Replay;
 
-/// A queue that there never is.
+/// An id that is never assigned.
 const NO_QUEUE: QueueId = QueueId(u64::MAX);
 
-/// How storage is kept.
+/// Options of the message store.
 #[derive(Clone, Debug)]
 pub struct StorageOptions {
     /// The log's options.
@@ -88,8 +87,8 @@ pub struct StorageOptions {
     pub replay_bytes: usize,
     /// Bytes from which a segment file is closed: some hundred to 1 GiB.
     pub segment_bytes: u32,
-    /// Bytes from which on what the log has for several queues stays one chunk that all of them hold when it is
-    /// replayed; less becomes part of a chunk of each queue.
+    /// Minimum size in bytes at which a replayed record for several queues stays one shared chunk; smaller records are
+    /// copied into a chunk of each queue.
     pub shared_bytes: usize,
 }
 
@@ -192,12 +191,12 @@ impl Storage {
         }
     }
 
-    /// A data directory of parts that were opened one by one: messages may lie on another disk than the rest.
+    /// Assembles a data directory from separately opened parts, so that messages can be on another disk than the rest.
     pub fn of_parts(dir: DataDir, meta: MetaStore, messages: MessageStore) -> Self {
         Self { meta: Arc::new(meta), messages, dir }
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         self.dir.path()
     }
@@ -207,9 +206,9 @@ impl Storage {
         self.dir.abandon();
     }
 
-    /// An orderly stop: the metadata flushed, a clean checkpoint, the log closed. The owner has stopped: nothing is
-    /// staged any more. In this order, so that a clean checkpoint never has a queue that the metadata does not. A disk
-    /// that is full is not waited for.
+    /// Stops in order: flushes the metadata, writes a clean checkpoint, closes the log. The owner must have stopped
+    /// staging. This order ensures that a clean checkpoint never has a queue that the metadata lacks. Does not wait on
+    /// a full disk.
     ///
     /// # Errors
     /// When any of it fails; what was durable stays so.
@@ -231,7 +230,7 @@ pub struct MessageStore {
     dir: PathBuf,
     /// Held while a cycle runs.
     progress: Mutex<Progress>,
-    /// A clean checkpoint was written: none may follow that says otherwise.
+    /// A clean checkpoint was written, so no other may follow.
     closed: AtomicBool,
 }
 
@@ -268,7 +267,8 @@ impl MessageStore {
         }
         let presence = Presence::of(&*disk, dir)?;
         let loaded = checkpoint::load(&*disk, dir)?;
-        // A process that was killed may have renamed it and not synced that: nothing may be given up on its word yet.
+        // A killed process may have renamed the checkpoint without syncing the directory. Nothing may be deleted until
+        // it is durable.
         disk.sync_dir(dir).map_err(|e| StorageError::io("sync", dir, e))?;
         let mut recovered =
             Recovered { new: presence.is_empty(), damages: loaded.damages, ..Recovered::default() };
@@ -305,9 +305,9 @@ impl MessageStore {
         Ok((Self { wal, segments, disk, dir: dir.to_owned(), progress, closed }, recovered))
     }
 
-    /// Writes down that the store is used from now on. Deliveries leave no record: without this one, a crash after
-    /// nothing else would pass for the clean stop before. The owner calls it when it has taken what was recovered, and
-    /// before it hands anything out; a start that is given up before leaves the directory as it was.
+    /// Logs that the store is in use. Deliveries leave no record, so without this one a crash could be mistaken for the
+    /// preceding clean stop. The owner calls it after taking the recovered state and before delivering anything; a
+    /// start that is aborted earlier leaves the directory unchanged.
     ///
     /// # Errors
     /// The log stopped.
@@ -316,17 +316,17 @@ impl MessageStore {
         self.wal.sync()
     }
 
-    /// The log.
+    /// Returns the log.
     pub fn wal(&self) -> &Arc<Wal> {
         &self.wal
     }
 
-    /// The segments.
+    /// Returns the segments.
     pub fn segments(&self) -> &Arc<SegmentStore> {
         &self.segments
     }
 
-    /// Gives up the blocks of a recovered queue that the metadata does not know.
+    /// Releases the blocks of a recovered queue that the metadata does not know.
     pub fn discard(&self, queue: &RecoveredQueue) {
         queue.release(&self.segments);
     }
@@ -339,7 +339,7 @@ impl MessageStore {
     pub fn close(&self, owner: &dyn QueueOwner) -> Result<CheckpointReport, StorageError> {
         self.wal.begin_close();
         let written = self.checkpoint(owner, true);
-        // Without a checkpoint, too: what is in the log is in good order then.
+        // Close the log even if the checkpoint failed: its records are intact.
         let closed = self.wal.close();
         let report = written?;
         closed?;

@@ -1,8 +1,8 @@
-//! Whether the parts of a data directory belong together: what an operator may have lost or left out of a copy.
+//! Checks that no part of a data directory is missing, such as one that an operator lost or left out of a copy.
 //!
-//! A part that is missing must not pass for one that was never made, or the rest is taken for leftovers and deleted.
-//! The two differ by the order in which a first start makes them: definitions, log, then segments and checkpoints, each
-//! durable before the next one begins.
+//! A part that is missing must not be mistaken for one that was never made, or the rest is taken for leftovers and
+//! deleted. The two differ by the order in which a first start makes them: definitions, log, then segments and
+//! checkpoints, each durable before the next one begins.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ pub(crate) struct Presence {
 }
 
 impl Presence {
-    /// Looks at what is in `dir`. Changes nothing.
+    /// Lists the contents of `dir`. Changes nothing.
     ///
     /// # Errors
     /// When files cannot be listed or read, or the log has a newer format.
@@ -33,12 +33,12 @@ impl Presence {
         })
     }
 
-    /// Whether there is nothing yet.
+    /// Returns whether there is nothing yet.
     pub(crate) fn is_empty(&self) -> bool {
         self.checkpoints == 0 && self.segments == 0 && self.log.used_files == 0
     }
 
-    /// Whether the definitions may be missing: without them every message would be nobody's.
+    /// Checks that the definitions may be missing: without them no message would belong to a queue.
     ///
     /// # Errors
     /// [`StorageError::Incomplete`] when there are messages, or were.
@@ -46,11 +46,11 @@ impl Presence {
         if self.is_empty() { Ok(()) } else { Err(self.without(dir, "meta.redb")) }
     }
 
-    /// Whether everything that must have been made before what is there is still there. `names_segments` says that
-    /// the newest checkpoint names a segment file.
+    /// Checks that every part that is created before the existing ones still exists. `names_segments` is whether the
+    /// newest checkpoint names a segment file.
     ///
     /// # Errors
-    /// [`StorageError::Incomplete`] names the first part that is not.
+    /// [`StorageError::Incomplete`] names the first part that is missing.
     pub(crate) fn check(&self, dir: &Path, names_segments: bool) -> Result<(), StorageError> {
         if self.log.files == 0 && (self.checkpoints > 0 || self.segments > 0) {
             return Err(self.without(dir, "the log in wal"));

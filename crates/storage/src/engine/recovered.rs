@@ -15,16 +15,14 @@ pub struct Recovered {
     /// queue that is not here never had a message. One that the metadata does not know is to be dropped: see
     /// `MessageStore::discard`.
     pub queues: Vec<RecoveredQueue>,
-    /// Above the identity, without its backlog, of every queue that the checkpoint or the log names, deleted ones
-    /// included. A queue with one of these would be given, or denied, another one's messages when the log is replayed
-    /// again.
+    /// Above the id, without its backlog, of every queue named by the checkpoint or the log, including deleted ones. A
+    /// new queue that reused such an id could gain or lose messages when the log is replayed again.
     pub next_queue_id: u64,
-    /// The queues of which the log says that they are deleted, whatever it says of them after that.
-    /// When the metadata still knows one, because its deletion was not kept there before a crash or because it is an
-    /// older copy, the queue must go on under another identity: messages that it gets would be taken for a deleted
-    /// one's.
+    /// The queues that the log records as deleted, whatever records follow. The metadata may still have one, if its
+    /// deletion was not persisted before a crash or the metadata is an older copy. That queue must get a new id, or its
+    /// new messages would be discarded as those of a deleted queue.
     pub deleted: HashSet<QueueId>,
-    /// Nothing was ever kept here.
+    /// Nothing was ever stored here.
     pub new: bool,
     /// The last stop was orderly: nothing happened after the checkpoint.
     pub clean: bool,
@@ -37,17 +35,17 @@ pub struct Recovered {
 /// A queue, or one priority of it, as it was found.
 #[derive(Debug, PartialEq)]
 pub struct RecoveredQueue {
-    /// Which queue.
+    /// The queue.
     pub id: QueueId,
     /// Messages that were in damaged or missing files, as far as is known.
     pub lost: u64,
-    /// Its messages, each chunk with one at least, and all else that is known of it. What is in memory is also in the
-    /// log: the owner hands it out in `QueueOwner::collect` of the next checkpoint, whatever position that asks for.
+    /// Its state; every chunk has at least one message. Chunks in memory are also in the log: the owner passes them to
+    /// `QueueOwner::collect` at the next checkpoint, whatever position that asks for.
     pub state: DurableQueue<Location>,
 }
 
 impl RecoveredQueue {
-    /// Gives up its blocks in segments.
+    /// Releases the queue's blocks in segments.
     pub(super) fn release(&self, segments: &SegmentStore) {
         for chunk in self.state.chunks() {
             if let Source::Block(location) = &chunk.source {

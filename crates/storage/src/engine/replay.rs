@@ -1,8 +1,8 @@
 //! Recovery: the checkpoint's states, then the log's records applied to them, in bounded memory.
 //!
-//! [`posthouse_queue::durable`] has the effect of a record on one queue. Here is what several queues have in common:
+//! [`posthouse_queue::durable`] applies a record to one queue. This module handles what concerns several queues:
 //!
-//! * What the log says of a queue after its deletion means nothing.
+//! * Records of a queue after its deletion are ignored.
 //! * A large record of several queues becomes one chunk that all of them hold, as it was when it was published; in the
 //!   budget it counts once per queue, since each of them may be the last to have it.
 //! * When all that is in memory exceeds the budget it goes to segments at once, so a log of any size is replayed in the
@@ -30,7 +30,7 @@ pub(crate) struct Replay<'a> {
     segments: &'a SegmentStore,
     /// Bytes of records that may be in memory.
     budget: usize,
-    /// Bytes of a record from which on its queues hold it together.
+    /// Minimum size in bytes at which a record's queues share one chunk.
     shared_bytes: usize,
     /// Messages are counted, and forgotten instead of written.
     counting: bool,
@@ -57,7 +57,7 @@ impl<'a> Replay<'a> {
         Self { segments, budget, shared_bytes, counting, in_memory, queues, deleted, damages, records }
     }
 
-    /// As [`Self::new`], for a look that writes nothing: the chunks of what it finishes may be without records.
+    /// As [`Self::new`], for a read-only check: the resulting chunks may have no records.
     pub(crate) fn counting(segments: &'a SegmentStore, states: Vec<QueueState>) -> Self {
         Self { counting: true, ..Self::new(segments, 64 << 20, usize::MAX, states) }
     }
@@ -89,7 +89,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Above every queue that was named so far.
+    /// Returns an id above that of every queue seen so far.
     pub(super) fn next_queue_id(&self) -> u64 {
         let named = self.queues.keys().chain(&self.deleted).filter(|&&id| id != NO_QUEUE);
         named.map(|id| id.without_backlog().0 + 1).max().unwrap_or(0)
@@ -100,7 +100,7 @@ impl<'a> Replay<'a> {
         self.deleted.iter().filter(|&&id| id != NO_QUEUE).map(|id| id.without_backlog()).collect()
     }
 
-    /// The recovered queues. `clean` says that nothing happened after the checkpoint.
+    /// Returns the recovered queues. `clean` says that nothing happened after the checkpoint.
     pub(crate) fn finish(&mut self, clean: bool) -> Vec<RecoveredQueue> {
         self.drop_settled();
         let mut queues: Vec<_> = std::mem::take(&mut self.queues).into_values().collect();
@@ -110,7 +110,8 @@ impl<'a> Replay<'a> {
         queues
     }
 
-    /// The queue's state; a settle may be the first that is heard of it, when its messages were never logged.
+    /// Returns the queue's state, creating it if needed: a settlement may be its first record, if its messages were
+    /// never logged.
     fn known(&mut self, id: QueueId) -> Option<&mut DurableQueue<Location>> {
         if self.deleted.contains(&id) {
             return None;
@@ -203,8 +204,8 @@ impl<'a> Replay<'a> {
         }
         match written {
             Err(error) if error.may_pass() => {
-                tracing::warn!(%error, bytes = self.in_memory, "what is replayed stays in memory for now");
-                // To be tried again when it is twice as much.
+                tracing::warn!(%error, bytes = self.in_memory, "cannot page out messages during replay");
+                // Try again when the memory use has doubled.
                 self.budget = self.budget.max(2 * self.in_memory);
                 Ok(())
             }

@@ -1,8 +1,8 @@
-//! Rewriting: what is live in a segment file that is mostly dead is copied to another one, so that a message that
-//! nobody settles does not hold the space of those around it.
+//! Compaction: copies the live messages of a mostly dead segment file to another file, so that one unsettled message
+//! does not pin the space of its neighbours.
 //!
-//! Durable files are rewritten after a checkpoint, which knows what is live in each of them. Spill files are looked at
-//! by themselves, now and then. Both are bounded per turn, and no lock is held while anything is copied.
+//! Durable files are rewritten after a checkpoint, which knows their live bytes. Spill files are checked separately and
+//! periodically. Both are bounded per turn, and no lock is held while copying.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -37,8 +37,8 @@ pub struct Rewritten {
 }
 
 impl MessageStore {
-    /// Copies what is live in closed durable files that are mostly dead, given what is live in each. The old blocks
-    /// stay named by the checkpoint just written; when the next one no longer names them, their files go.
+    /// Copies the live messages of closed durable files that are mostly dead, given the live bytes of each. The
+    /// checkpoint just written still names the old blocks; their files are deleted when the next one no longer does.
     pub(super) fn rewrite_durable(
         &self,
         owner: &dyn QueueOwner,
@@ -55,8 +55,9 @@ impl MessageStore {
         self.copy_live(owner, Class::Durable, blocks)
     }
 
-    /// Copies what is live in closed spill files that are mostly dead, and in which as much was live when it last
-    /// looked: what consumers are at empties by itself. A file is deleted as its last block is released.
+    /// Copies the live messages of closed spill files that are mostly dead and whose live bytes have not changed since
+    /// the last check; files that consumers are reading empty by themselves. A file is deleted when its last block is
+    /// released.
     ///
     /// # Errors
     /// When a block cannot be read or written; nothing is lost, and it may be tried again.
@@ -101,7 +102,7 @@ impl MessageStore {
                 // Released meanwhile.
                 Err(error) if is_gone(&error) => {}
                 Err(error @ StorageError::Corrupt { .. }) => {
-                    // Once is enough to say so, and others are to be rewritten as well.
+                    // Report the damage only once, and continue with the other files.
                     self.segments.set_aside(block.location.file);
                     damages.push(error);
                 }
@@ -112,7 +113,7 @@ impl MessageStore {
     }
 }
 
-/// The first files, up to the bytes of one turn; at least one.
+/// Returns the first files, up to the bytes of one turn; at least one.
 fn for_one_turn(files: Vec<SegmentId>, live: &HashMap<SegmentId, u64>) -> HashSet<SegmentId> {
     let mut bytes = 0;
     let fits = |file: &SegmentId| {
@@ -130,12 +131,12 @@ fn live_bytes(location: &Location, span: u32, settled: Option<&SeqBitmap>) -> u6
     u64::from(location.len) * live.min(records) / records.max(1)
 }
 
-/// How many bytes of each file are live, by what queues say of their blocks. What is live in a shared block is what one
-/// of its queues has not settled, so these are kept until all queues were heard.
+/// The live bytes of each file, summed from the queues' blocks. A message in a shared block is live while any queue has
+/// not settled it, so shared blocks are held until all queues have reported.
 #[derive(Default)]
 pub(super) struct LiveBytes {
     by_file: HashMap<SegmentId, u64>,
-    /// How many numbers each covers, and what all queues so far have settled of it.
+    /// The span of each shared block, and the messages that all queues so far have settled.
     shared: HashMap<Location, (u32, Option<SeqBitmap>)>,
 }
 
@@ -161,7 +162,7 @@ impl LiveBytes {
     }
 }
 
-/// Leaves of what some queues have settled of a block what another one has settled as well.
+/// Intersects the settled messages of a block with those of another queue.
 fn merge(settled: &mut Option<SeqBitmap>, other: Option<&SeqBitmap>) {
     let both = settled.take().zip(other).map(|(mut settled, other)| {
         settled.retain(other);
@@ -170,15 +171,15 @@ fn merge(settled: &mut Option<SeqBitmap>, other: Option<&SeqBitmap>) {
     *settled = both.filter(|settled| settled.count() > 0);
 }
 
-/// A block to be copied, and who refers to it.
+/// A block to be copied, and the queues that refer to it.
 struct Referred {
-    /// As the first queue names it, but that only those are settled that all queues have settled.
+    /// The first queue's reference, with only the messages settled that all queues have settled.
     block: BlockRef,
     queue: QueueId,
     others: Vec<(QueueId, Seq)>,
 }
 
-/// Puts what several queues say of a shared block together. The order is that of the first of them.
+/// Merges the references of several queues to each shared block, in the order of the first references.
 fn by_block(blocks: Vec<(QueueId, BlockRef)>) -> Vec<Referred> {
     let mut referred: Vec<Referred> = Vec::with_capacity(blocks.len());
     let mut shared = HashMap::new();
@@ -196,13 +197,13 @@ fn by_block(blocks: Vec<(QueueId, BlockRef)>) -> Vec<Referred> {
     referred
 }
 
-/// Writes chunks to segments of a class in batches and tells the owner.
+/// Writes chunks to segments of a class in batches and notifies the owner.
 pub(super) struct Mover<'a> {
     store: &'a MessageStore,
     owner: &'a dyn QueueOwner,
     class: Class,
     batch: Vec<BlockIn>,
-    /// More queues that refer to a block of the batch: its index, whose messages, and from which number on.
+    /// Further queues that refer to a block of the batch: the block's index, the queue, and its first sequence number.
     others: Vec<(usize, QueueId, Seq)>,
     batch_bytes: usize,
     moved: u64,
@@ -213,14 +214,14 @@ impl<'a> Mover<'a> {
         Self { store, owner, class, batch: Vec::new(), others: Vec::new(), batch_bytes: 0, moved: 0 }
     }
 
-    /// Takes a chunk of one queue. What it has settled of one that other queues hold is written nevertheless, since
-    /// they may need it, and are to find it there.
+    /// Adds a chunk of one queue. If other queues share the chunk, settled messages are written too, because those
+    /// queues may need them.
     pub(super) fn add(&mut self, mut live: LiveChunk) -> Result<(), StorageError> {
         live.settled.take_if(|_| live.chunk.is_fanned_out());
         self.add_for(live, Vec::new())
     }
 
-    /// Takes a chunk for all queues that are to refer to it, without what is settled.
+    /// Adds a chunk for all queues that will refer to it, without its settled messages.
     fn add_for(&mut self, live: LiveChunk, others: Vec<(QueueId, Seq)>) -> Result<(), StorageError> {
         let chunk = match &live.settled {
             Some(settled) if settled.count() > 0 => {
@@ -241,7 +242,7 @@ impl<'a> Mover<'a> {
 
     fn flush(&mut self) -> Result<(), StorageError> {
         let locations = self.store.segments.write(self.class, &self.batch)?;
-        // All of them before anybody releases the block.
+        // Add all references before any queue can release the block.
         self.others.iter().for_each(|&(at, ..)| self.store.segments.refer(&locations[at]));
         for (at, queue, first_seq) in self.others.drain(..) {
             self.owner.relocated(queue, first_seq, locations[at]);
@@ -265,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_turn_has_at_least_one_file_and_ends_after_so_many_bytes() {
+    fn turn_has_at_least_one_file_and_ends_at_the_byte_limit() {
         let live = |bytes: &[u64]| (0..).map(SegmentId).zip(bytes.iter().copied()).collect::<HashMap<_, _>>();
         let files = |count| (0..count).map(SegmentId).collect::<Vec<_>>();
         assert_eq!(for_one_turn(files(3), &live(&[TURN_BYTES * 9, 1, 1])).len(), 1);

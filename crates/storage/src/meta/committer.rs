@@ -14,7 +14,7 @@ use super::{MetaError, MetaFatal, MetaOp, MetaPos, MetaWaiter};
 pub(super) trait Commit: Send + Sync {
     fn commit(&self, ops: &[MetaOp]) -> Result<(), MetaError>;
 
-    /// Whether a commit waits on a full disk, or failed after waiting.
+    /// Returns whether a commit waits on a full disk, or failed after waiting.
     fn is_disk_full(&self) -> bool;
 
     /// Makes commits fail on a full disk instead of waiting, including one that is waiting.
@@ -141,7 +141,7 @@ impl Drop for Writer {
     }
 }
 
-/// Fails the writer when its thread panics: otherwise everyone would wait for it.
+/// Fails the writer when its thread panics: otherwise all waiters would block for ever.
 struct FailOnPanic<'a>(&'a Shared, &'a MetaFatal);
 
 impl Drop for FailOnPanic<'_> {
@@ -165,7 +165,7 @@ fn run(shared: &Shared, store: &dyn Commit, fatal: &MetaFatal) {
             shared.done.notify_all();
             if store.is_disk_full() {
                 // The commit waited until the broker stopped. These changes were never reported as stored.
-                tracing::error!(changes = ops.len(), %error, "last changes of definitions lost: disk full");
+                tracing::error!(changes = ops.len(), %error, "disk full: last definition changes lost");
             } else {
                 fatal(&text);
             }

@@ -34,7 +34,7 @@ impl SmallDisk {
         self.writes_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take).is_ok()
     }
 
-    /// The contents after a crash.
+    /// Returns the contents after a crash.
     fn crashed(&self) -> Self {
         let copy = Self::new();
         let mut bytes = vec![0; self.bytes.len().unwrap() as usize];
@@ -95,7 +95,7 @@ fn keys(store: &MetaStore) -> Vec<String> {
 fn wait_until(what: &str, mut reached: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !reached() {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         std::thread::yield_now();
     }
 }

@@ -88,7 +88,7 @@ impl MetaTable {
         Self::SharedLog,
     ];
 
-    /// The table's name on disk. Never changes.
+    /// Returns the table's name on disk. Never changes.
     pub fn name(self) -> &'static str {
         match self {
             Self::Vhosts => "vhosts",
@@ -111,7 +111,7 @@ impl MetaTable {
 pub enum MetaOp {
     /// Sets a key's value, whether or not it existed.
     Put {
-        /// Where.
+        /// The table.
         table: MetaTable,
         /// The key.
         key: Vec<u8>,
@@ -120,7 +120,7 @@ pub enum MetaOp {
     },
     /// Removes a key; nothing happens when it is not there.
     Delete {
-        /// Where.
+        /// The table.
         table: MetaTable,
         /// The key.
         key: Vec<u8>,
@@ -143,8 +143,8 @@ pub struct MetaPos(pub u64);
 
 /// Is notified when a position is committed.
 pub trait MetaWaiter: Send + Sync {
-    /// Everything up to `pos` is on disk. Called once per registration, from the writer thread (or from the
-    /// registering one when the position had passed already): it must not block.
+    /// Reports that everything up to `pos` is on disk. Called once per registration, from the writer thread (or from
+    /// the registering one when the position had passed already): it must not block.
     fn committed(&self, pos: MetaPos);
 }
 
@@ -153,7 +153,7 @@ pub trait Consensus: Send + Sync {
     /// Proposes changes, which are decided on together and in the order of calls. Never blocks.
     fn propose(&self, ops: Vec<MetaOp>) -> MetaPos;
 
-    /// Everything up to here was decided.
+    /// Returns the position up to which everything is decided.
     fn decided(&self) -> MetaPos;
 
     /// Calls `waiter` once as soon as `pos` is decided.
@@ -165,7 +165,7 @@ pub trait Consensus: Send + Sync {
     /// When it takes too long: then it is unknown whether it will be.
     fn wait(&self) -> Result<(), MetaError>;
 
-    /// Whether so much waits for a decision that callers should wait, too.
+    /// Returns whether so many changes are pending that callers should wait.
     fn is_congested(&self) -> bool;
 }
 
@@ -287,7 +287,7 @@ impl MetaStore {
         }
     }
 
-    /// Whether more than 8 MiB of changes are queued: stop taking new ones until what was applied is committed.
+    /// Returns whether more than 8 MiB of changes are queued: stop taking new ones until what was applied is committed.
     pub fn congested(&self) -> bool {
         let is_here = match &self.kind {
             Kind::Disk { writer, .. } => writer.queued_bytes() > CONGESTED_BYTES,
@@ -296,7 +296,7 @@ impl MetaStore {
         is_here || self.shared.get().is_some_and(|consensus| consensus.is_congested())
     }
 
-    /// Whether a commit waits for free space on the disk. Everything applied waits with it.
+    /// Returns whether a commit waits for free space on the disk. Everything applied waits with it.
     pub fn is_disk_full(&self) -> bool {
         match &self.kind {
             Kind::Disk { writer, .. } => writer.is_disk_full(),
@@ -304,12 +304,12 @@ impl MetaStore {
         }
     }
 
-    /// Everything up to here is on disk.
+    /// Returns the position up to which everything is on disk.
     pub fn committed(&self) -> MetaPos {
         self.shared.get().map_or_else(|| self.stored(), |consensus| consensus.decided())
     }
 
-    /// Everything up to here, as [`Self::store`] counts it, is on this node's disk.
+    /// Returns the position, as [`Self::store`] counts it, up to which everything is on this node's disk.
     pub fn stored(&self) -> MetaPos {
         match &self.kind {
             Kind::Disk { writer, .. } => writer.committed(),

@@ -31,7 +31,7 @@ impl Room {
         self.changed.notify_all();
     }
 
-    /// Whether a write waits on a full disk, or failed after waiting.
+    /// Returns whether a write waits on a full disk, or failed after waiting.
     pub(super) fn is_full(&self) -> bool {
         self.full.load(Ordering::Relaxed)
     }
@@ -43,8 +43,8 @@ impl Room {
             let full = matches!(&result, Err(error) if is_full(error));
             if self.full.swap(full, Ordering::Relaxed) != full {
                 match full {
-                    true => tracing::warn!("disk full: changes of definitions wait"),
-                    false => tracing::info!("disk has free space again: changes of definitions resumed"),
+                    true => tracing::warn!("disk full: definition changes paused"),
+                    false => tracing::info!("disk has free space again: definition changes resumed"),
                 }
             }
             if !full || !self.wait() {

@@ -68,7 +68,7 @@ impl RedbStore {
         Ok(store)
     }
 
-    /// Whether a write waits on a full disk, or failed after waiting.
+    /// Returns whether a write waits on a full disk, or failed after waiting.
     pub(super) fn is_disk_full(&self) -> bool {
         self.room.is_full()
     }
@@ -78,8 +78,8 @@ impl RedbStore {
         self.room.set_waits(false);
     }
 
-    /// One durable transaction. Quick repair keeps the allocator's state in every commit, so that an unclean stop
-    /// does not make the next start walk the whole file; it costs a second sync, shared by the whole batch.
+    /// Commits one durable transaction. Quick repair keeps the allocator's state in every commit, so that an unclean
+    /// stop does not make the next start walk the whole file; it costs a second sync, shared by the whole batch.
     pub(super) fn commit(&self, ops: &[MetaOp]) -> Result<(), MetaError> {
         guarded(&self.path, || self.try_commit(ops).map_err(|e| failed(&self.path, &*e)))
     }
@@ -199,7 +199,7 @@ fn try_inspect(path: &Path) -> Result<MetaCensus, MetaError> {
     Ok(census)
 }
 
-/// Whether there is a store; an empty file is none.
+/// Returns whether there is a store; an empty file is none.
 pub(crate) fn exists(path: &Path) -> bool {
     match fs::metadata(path) {
         Ok(found) => found.len() > 0,

@@ -129,7 +129,7 @@ fn block_bytes(block: &BlockIn) -> u32 {
     u32::try_from(block.chunk.bytes().len() + BLOCK_HEADER + summary_bytes).unwrap_or(u32::MAX)
 }
 
-/// The number of blocks that one write appends to the file: at least one, even when it is larger than a file.
+/// Returns the number of blocks that one write appends to the file: at least one, even when it is larger than a file.
 fn count_fitting(mut end: u32, blocks: &[&BlockIn], limit: u32) -> usize {
     let mut count = 0;
     for block in blocks.iter().take(BLOCKS_PER_WRITE) {
@@ -173,7 +173,7 @@ fn write_blocks(
     Ok(locations)
 }
 
-/// The block header, with the summary behind it where there is one.
+/// Returns the block header, with the summary behind it where there is one.
 fn header(block: &BlockIn, location: &Location) -> Vec<u8> {
     let bytes = block.chunk.bytes();
     let header = BlockHeader {

@@ -12,11 +12,11 @@
 //! file:         file header | block | block | ...
 //! ```
 //!
-//! `count` is the number of records; which backlog of the queue they are in, only the first seq says. A summary is what
-//! a stream needs to know of a block without reading its records (`queue/src/stream/filter.rs`); a block without one is
-//! of version 1, with zero for its bytes. A block of version 3 is *shared*: several queues refer to it, each with
-//! another first seq, so that it names none of them, but its own place. A file is appended to only by the process that
-//! made it; what follows its last whole block was never named by a checkpoint.
+//! `count` is the number of records; which backlog of the queue they are in, only the first seq says. A summary
+//! describes a block to a stream without reading its records (`queue/src/stream/filter.rs`); a block without one is of
+//! version 1, with zero for its bytes. A block of version 3 is *shared*: several queues refer to it, each with another
+//! first seq, so that it names none of them, but its own place. A file is appended to only by the process that made it;
+//! what follows its last whole block was never named by a checkpoint.
 
 use std::fmt;
 use std::path::Path;
@@ -31,7 +31,7 @@ use crate::fields::{crc_around, put, seal, u16_at, u32_at, u64_at};
 const FILE_VERSION: u16 = 1;
 /// The newest version of a block.
 const BLOCK_VERSION: u16 = 3;
-/// The first version with shared blocks, which are all of it.
+/// The version of shared blocks; every block of this version is shared.
 const BLOCK_VERSION_OF_SHARED: u16 = 3;
 /// The version of blocks with a summary.
 const BLOCK_VERSION_OF_SUMMARY: u16 = 2;
@@ -88,7 +88,7 @@ pub(crate) enum Owner {
 }
 
 impl Owner {
-    /// The owner in the header of a block at `location`, for a queue with messages from `first_seq` on.
+    /// Returns the owner in the header of a block at `location`, for a queue with messages from `first_seq` on.
     pub(super) fn of(location: &Location, queue: QueueId, first_seq: Seq) -> Self {
         match location.shared {
             true => Self::Shared(location.file, location.offset),
@@ -183,7 +183,7 @@ impl BlockHeader {
     }
 }
 
-/// Bytes that a summary takes in a block, its checksum included.
+/// Returns the bytes that a summary takes in a block, its checksum included.
 pub(super) fn summary_bytes(summary: usize) -> usize {
     if summary == 0 { 0 } else { summary + 4 }
 }

@@ -103,7 +103,7 @@ pub struct BlockIn {
 }
 
 impl BlockIn {
-    /// Whether other queues are to refer to the block as well. A summary belongs to one queue.
+    /// Returns whether other queues are to refer to the block as well. A summary belongs to one queue.
     fn is_shared(&self) -> bool {
         self.chunk.is_fanned_out() && self.summary.is_empty()
     }
@@ -314,7 +314,7 @@ impl SegmentStore {
         self.files.lock().set_aside(file);
     }
 
-    /// The space that the files of a class use.
+    /// Returns the space that the files of a class use.
     pub fn usage(&self, class: Class) -> SegmentUsage {
         self.files.lock().usage(class)
     }
@@ -327,15 +327,15 @@ impl SegmentStore {
         let path = self.dirs[1].join(file_name(id));
         // Only space is lost, and the next start clears the directory.
         if let Err(error) = self.disk.remove(&path) {
-            tracing::warn!(path = %path.display(), %error, "a spill file cannot be deleted");
+            tracing::warn!(path = %path.display(), %error, "cannot delete a spill file");
         }
         self.files.lock().forget(id);
         self.handles.lock().forget(id);
     }
 }
 
-/// Whether a read failed because the block was released and its file deleted meanwhile. Then the queue has a new
-/// location for the messages, or they are removed.
+/// Returns whether a read failed because the block was released and its file deleted meanwhile. Then the queue has a
+/// new location for the messages, or they are removed.
 pub fn is_gone(error: &StorageError) -> bool {
     matches!(error, StorageError::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound)
 }
@@ -359,7 +359,7 @@ pub(crate) fn file_name(id: SegmentId) -> String {
     format!("{id}.seg")
 }
 
-/// The number in a segment file's name; `None` for other names.
+/// Returns the number in a segment file's name; `None` for other names.
 pub(crate) fn parse_name(name: &str) -> Option<SegmentId> {
     let digits = name.strip_suffix(".seg").filter(|digits| digits.len() == 16)?;
     u64::from_str_radix(digits, 16).ok().map(SegmentId)

@@ -103,7 +103,7 @@ impl SegmentStore {
         Ok(BlockHead { file, header, summary, records_at })
     }
 
-    /// The file that a block is in.
+    /// Returns the file that a block is in.
     fn file_of(&self, location: &Location, path: &Path) -> Result<Arc<dyn DiskFile>, StorageError> {
         if let Some(file) = self.handles.lock().get(location.file) {
             return Ok(file);

@@ -19,7 +19,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// The location of a chunk's block, if it was written. The block may be dead.
+    /// Returns the location of a chunk's block, if it was written. The block may be dead.
     fn find(&self, chunk: &Arc<Chunk>) -> Option<Location> {
         self.by_address.get(&address(chunk)).map(|(_, location)| *location)
     }

@@ -40,17 +40,17 @@ pub(super) struct Maker {
     pub(super) salt_seed: u64,
 }
 
-/// The name of log file `number`.
+/// Returns the name of log file `number`.
 pub(super) fn file_name(number: u64) -> String {
     format!("{number:016}.log")
 }
 
-/// The length of a file that holds one batch with `length` bytes of records.
+/// Returns the length of a file that holds one batch with `length` bytes of records.
 pub(super) fn file_bytes_for(length: u64) -> u64 {
     FIRST_BATCH_AT + batch_file_bytes(length)
 }
 
-/// Bytes of records that one batch in a file of `file_bytes` bytes may have.
+/// Returns the bytes of records that one batch in a file of `file_bytes` bytes may have.
 pub(super) fn batch_limit(file_bytes: u64) -> u64 {
     file_bytes - FIRST_BATCH_AT - batch_file_bytes(0)
 }

@@ -168,7 +168,7 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// The position to continue from.
+    /// Returns the position to continue from.
     fn position(&self) -> Lsn {
         self.expected.map_or(self.start, |expected| expected.max(self.start))
     }
@@ -433,7 +433,7 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// The intact record that starts at `at`.
+/// Returns the intact record that starts at `at`.
 fn record_at<'r>(records: &'r [u8], at: usize, batch: &BatchHeader) -> Option<&'r [u8]> {
     let rest = records.get(at..).filter(|rest| rest.len() >= RECORD_HEADER_BYTES)?;
     let record = rest.get(..record_length(rest, 0))?;

@@ -54,18 +54,19 @@ use waiters::Watermark;
 /// Notifications of the log to its owner. Called on the log's own threads (or within [`Wal::release_below`]), without
 /// any of its locks.
 pub trait WalEvents: Send + Sync {
-    /// Writing or syncing failed: the log has stopped for good and nothing more becomes durable. Called once.
+    /// Reports that a write or sync failed: the log has stopped permanently and nothing more becomes durable. Called
+    /// once.
     fn fatal(&self, error: &StorageError);
 
-    /// The log lacks disk space or file descriptors, or does no longer (`None`). Meanwhile records are written to the
-    /// files made ahead: throttle publishers, and accept settlements.
+    /// Reports that the log lacks disk space or file descriptors, or no longer does (`None`). Meanwhile records go to
+    /// the preallocated files: throttle publishers, and accept settlements.
     fn shortage(&self, of: Option<Shortage>);
 
-    /// More than half of the ring waits to be released: write live messages below `up_to` to segments, write a
-    /// checkpoint, release. Called anew with each file filled.
+    /// Requests a checkpoint, because more than half of the ring waits to be released: write live messages below
+    /// `up_to` to segments, write a checkpoint, release. Called again for each file filled.
     fn checkpoint_wanted(&self, up_to: Lsn);
 
-    /// [`Wal::is_congested`] was true when it was called, and is false again.
+    /// Reports that the log is no longer congested, after [`Wal::is_congested`] returned true.
     fn drained(&self);
 }
 
@@ -167,18 +168,18 @@ impl Wal {
         Stage::new(self)
     }
 
-    /// The position after everything staged.
+    /// Returns the position after everything staged.
     pub fn appended(&self) -> Lsn {
         self.inner.appended.load(Ordering::Acquire)
     }
 
-    /// The position below which everything is on disk.
+    /// Returns the position below which everything is on disk.
     pub fn durable(&self) -> Lsn {
         self.inner.durable.position()
     }
 
-    /// The position below which everything was written to the operating system: it survives a crash of this process,
-    /// not of the machine.
+    /// Returns the position below which everything was written to the operating system: it survives a crash of this
+    /// process, not of the machine.
     pub fn written(&self) -> Lsn {
         self.inner.written.position()
     }
@@ -209,8 +210,8 @@ impl Wal {
         if self.durable() < lsn { self.inner.check_running() } else { Ok(()) }
     }
 
-    /// Whether callers should stop accepting messages: too much is staged, too many files wait to be released, or the
-    /// log has stopped. [`WalEvents::drained`] follows when it is over (not after a stop).
+    /// Returns whether callers should stop accepting messages: too much is staged, too many files wait to be released,
+    /// or the log has stopped. [`WalEvents::drained`] follows when it is over (not after a stop).
     pub fn is_congested(&self) -> bool {
         if !self.inner.over(1) {
             return false;
@@ -220,18 +221,18 @@ impl Wal {
         self.inner.over(1)
     }
 
-    /// The resource that was missing for another log file, or for a write, at the last attempt.
+    /// Returns the resource that was missing for another log file, or for a write, at the last attempt.
     pub fn shortage(&self) -> Option<Shortage> {
         self.inner.ring.lock().shortage()
     }
 
-    /// The position up to which messages should be written to segments for a checkpoint, when more than half of the
-    /// ring waits for one.
+    /// Returns the position up to which messages should be written to segments for a checkpoint, when more than half of
+    /// the ring waits for one.
     pub fn checkpoint_wanted(&self) -> Option<Lsn> {
         self.inner.ring.lock().checkpoint_wanted(self.inner.options.ring_files)
     }
 
-    /// Whether a checkpoint at the durable position would release a file.
+    /// Returns whether a checkpoint at the durable position would release a file.
     pub fn could_release(&self) -> bool {
         !self.inner.ring.lock().sealed.is_empty()
     }
@@ -241,21 +242,21 @@ impl Wal {
         self.inner.release_files(lsn);
     }
 
-    /// Where the last `bytes` begin, or less if they are more than half of what there may be before
-    /// [`Self::is_congested`] is true.
+    /// Returns where the last `bytes` of the log begin, limited to half the size at which [`Self::is_congested`]
+    /// becomes true.
     pub fn last_bytes(&self, bytes: u64) -> Lsn {
         let WalOptions { max_files, file_bytes, .. } = self.inner.options;
         let end = self.appended().saturating_sub(bytes.min(max_files as u64 * file_bytes / 2));
         self.inner.ring.lock().last_files(max_files / 2).max(end)
     }
 
-    /// Bytes of all log files.
+    /// Returns the bytes of all log files.
     pub fn total_bytes(&self) -> u64 {
         self.inner.ring.lock().total_bytes
     }
 
-    /// [`Self::close`] follows. On a disk that stays full the log now stops after a few attempts, [`WalOptions::retry`]
-    /// apart, and drops records that are not durable. None of them was reported as durable.
+    /// Prepares for [`Self::close`]. On a disk that stays full the log now stops after a few attempts,
+    /// [`WalOptions::retry`] apart, and drops records that are not durable. None of them was reported as durable.
     pub fn begin_close(&self) {
         self.inner.ring.lock().closing = true;
         self.inner.ring_changed.notify_all();
@@ -365,7 +366,8 @@ impl Inner {
         self.check_drained();
     }
 
-    /// Whether more than `1 / part` of the allowed bytes is staged, or the log cannot continue for another reason.
+    /// Returns whether more than `1 / part` of the allowed bytes is staged, or the log cannot continue for another
+    /// reason.
     fn over(&self, part: u64) -> bool {
         let durable = self.durable.position();
         let staged = self.appended.load(Ordering::SeqCst).saturating_sub(durable);

@@ -36,7 +36,7 @@ pub struct Bookmark {
 }
 
 impl Bookmark {
-    /// Where to begin in `file` to find position `at`.
+    /// Returns where to begin in `file` to find position `at`.
     fn offset_in(&self, file: &LogFile, at: Lsn) -> u64 {
         let is_before = self.file == file.header.number && self.first <= at;
         if is_before { self.offset } else { FIRST_BATCH_AT }
@@ -85,7 +85,7 @@ impl Wal {
 }
 
 impl Ring {
-    /// The file that has position `lsn`, and the position at its end; none for the file being written.
+    /// Returns the file that has position `lsn`, and the position at its end; none for the file being written.
     fn file_with(&self, lsn: Lsn) -> Option<(LogFile, Lsn)> {
         let after = self.sealed.partition_point(|sealed| sealed.end <= lsn);
         match self.sealed.get(after) {

@@ -72,7 +72,7 @@ pub enum DamageKind {
 }
 
 impl DamageKind {
-    /// The damaged part in words.
+    /// Returns the damaged part in words.
     pub fn name(self) -> &'static str {
         match self {
             Self::FileHeader => "log file header",
@@ -85,7 +85,7 @@ impl DamageKind {
 }
 
 impl Damage {
-    /// The error for the operator.
+    /// Returns the error for the operator.
     pub(crate) fn error(&self) -> StorageError {
         StorageError::Corrupt {
             path: self.path.clone(),

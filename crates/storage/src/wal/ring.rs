@@ -62,17 +62,17 @@ enum Job {
 }
 
 impl Ring {
-    /// The missing resource that stops the log, or soon will.
+    /// Returns the missing resource that stops the log, or soon will.
     pub(super) fn shortage(&self) -> Option<Shortage> {
         self.shortages.now()
     }
 
-    /// Whether the writer thread waits for disk space that a checkpoint may free.
+    /// Returns whether the writer thread waits for disk space that a checkpoint may free.
     pub(super) fn is_stuck(&self) -> bool {
         self.shortages.stop_writing(self.need.is_some())
     }
 
-    /// The sealed files are more than half of the ring: where the newest quarter of them starts.
+    /// Returns where the newest quarter of the sealed files starts, if they are more than half of the ring.
     pub(super) fn checkpoint_wanted(&self, ring_files: usize) -> Option<Lsn> {
         if self.sealed.len() <= ring_files / 2 {
             return None;
@@ -81,7 +81,7 @@ impl Ring {
         self.sealed.get(self.sealed.len() - ring_files / 4).or(self.sealed.back()).map(|sealed| sealed.first)
     }
 
-    /// Where the newest `count` of the sealed files start, or all if there are no more.
+    /// Returns where the newest `count` of the sealed files start, or all if there are no more.
     pub(super) fn last_files(&self, count: usize) -> Lsn {
         let first = self.sealed.len().saturating_sub(count);
         self.sealed.get(first).map_or(0, |sealed| sealed.first)
@@ -187,7 +187,7 @@ impl Inner {
         self.change_shortages(|ring| ring.shortages.wrote());
     }
 
-    /// The keeper's thread.
+    /// Runs the keeper thread.
     pub(super) fn keep_files(&self, maker: &Maker) {
         while let Some(job) = self.next_job() {
             if let Err(error) = self.do_job(maker, job) {
@@ -255,7 +255,7 @@ impl Inner {
             Err(error) => {
                 let Some(shortage) = Shortage::of(&error) else { return Err(error) };
                 if self.ring.lock().shortage().is_none() {
-                    tracing::warn!(%error, "cannot make another log file");
+                    tracing::warn!(%error, "cannot create another log file");
                 }
                 self.change_shortages(|ring| ring.shortages.no_file(shortage, ring.closing));
                 self.ring_changed.notify_all();

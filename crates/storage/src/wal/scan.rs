@@ -150,7 +150,7 @@ impl Window {
         Self { ahead: bytes, ..self }
     }
 
-    /// The bytes from `offset` to `offset + length`, or to the file's end.
+    /// Returns the bytes from `offset` to `offset + length`, or to the file's end.
     pub(super) fn get(&mut self, offset: u64, length: u64) -> Result<&[u8], StorageError> {
         let length = length.min(self.bytes.saturating_sub(offset));
         let inside = offset >= self.start && offset + length <= self.start + self.buffer.len() as u64;
@@ -172,14 +172,14 @@ impl Window {
             .map_err(|error| StorageError::io_at("read", &self.path, offset, error))
     }
 
-    /// The batch header at `offset`, if one of this file is there and its records fit into the file.
+    /// Returns the batch header at `offset`, if one of this file is there and its records fit into the file.
     pub(super) fn batch_at(&mut self, offset: u64, salt: u64) -> Result<Option<BatchHeader>, StorageError> {
         let file_bytes = self.bytes;
         let header = BatchHeader::decode(self.get(offset, BATCH_HEADER_BYTES as u64)?, salt);
         Ok(header.filter(|header| header.file_bytes() <= file_bytes.saturating_sub(offset)))
     }
 
-    /// The first batch header at or after `offset`.
+    /// Returns the first batch header at or after `offset`.
     pub(super) fn next_batch(
         &mut self,
         offset: u64,

@@ -21,7 +21,7 @@ pub enum Shortage {
 }
 
 impl Shortage {
-    /// The resource whose lack caused an error; none when it has another cause.
+    /// Returns the resource whose lack caused an error; none when it has another cause.
     pub(super) fn of(error: &StorageError) -> Option<Self> {
         match error {
             error if error.is_disk_full() => Some(Self::Disk),
@@ -66,12 +66,12 @@ pub(super) struct Shortages {
 }
 
 impl Shortages {
-    /// The missing resource.
+    /// Returns the missing resource.
     pub(super) fn now(&self) -> Option<Shortage> {
         if self.for_write { Some(Shortage::Disk) } else { self.for_file }
     }
 
-    /// Whether they stop the writer thread, which may need another file.
+    /// Returns whether they stop the writer thread, which may need another file.
     pub(super) fn stop_writing(&self, needs_file: bool) -> bool {
         self.for_write || needs_file && self.for_file.is_some()
     }

@@ -10,9 +10,9 @@ use posthouse_model::sync::{Condvar, Mutex};
 
 /// Is notified when the log has passed a position.
 pub trait LogWaiter: Send + Sync {
-    /// Everything below `lsn`, a position at or past the one asked for, is durable, or written, whichever was asked
-    /// for. Called on the log's writer thread, or on the asking thread when it was so already, never under a lock of
-    /// the log: must be quick.
+    /// Reports that everything below `lsn`, a position at or past the one asked for, is durable, or written, whichever
+    /// was asked for. Called on the log's writer thread, or on the asking thread when it was so already, never under a
+    /// lock of the log: must be quick.
     fn passed(&self, lsn: Lsn);
 }
 
@@ -60,8 +60,8 @@ impl Watermark {
         waiter.passed(position);
     }
 
-    /// Blocks until the position is at `lsn` or past it, or `gives_up` says so; [`Self::wake_blocked`] has it asked
-    /// again.
+    /// Blocks until the position reaches `lsn` or `gives_up` returns true; [`Self::wake_blocked`] triggers another
+    /// check.
     pub(super) fn wait(&self, lsn: Lsn, gives_up: impl Fn() -> bool) {
         let mut waiters = self.waiters.lock();
         waiters.blocked += 1;

@@ -125,8 +125,8 @@ impl SimDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// A possible state of the disk after a loss of power now. This disk is unchanged; faults and capacity are not
-    /// copied.
+    /// Returns a possible state of the disk after a loss of power now. This disk is unchanged; faults and capacity are
+    /// not copied.
     pub fn crash(&self) -> Self {
         let state = self.state.lock();
         let seed = mix(state.seed, 0xc5a5);
@@ -160,7 +160,7 @@ impl SimDisk {
         self.state.lock().faults.clear();
     }
 
-    /// How many operations of kind `op` were done, failed ones included.
+    /// Returns how many operations of kind `op` were done, failed ones included.
     pub fn count(&self, op: Op) -> u64 {
         self.state.lock().counts.get(&op).copied().unwrap_or(0)
     }
@@ -184,7 +184,7 @@ impl SimDisk {
         }
     }
 
-    /// Every file's path and the bytes that programs see.
+    /// Returns every file's path and the bytes that programs see.
     pub fn contents(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let state = self.state.lock();
         state.names.iter().map(|(path, &index)| (path.clone(), state.files[index].seen.clone())).collect()

@@ -1,9 +1,9 @@
-//! A full disk: nothing is lost, what is dead makes room, and a directory is opened all the same.
+//! A full disk: nothing is lost, dead segments free space, and a directory can still be opened.
 
 use super::*;
 
 #[test]
-fn a_full_disk_passes() {
+fn store_recovers_from_a_full_disk() {
     let disk = new_disk(1);
     let (owner, _) = start(&disk, None);
     owner.enqueue(&[1], 20, 300, 0);
@@ -17,7 +17,7 @@ fn a_full_disk_passes() {
     restart(&disk, owner);
 }
 
-/// The log waits for room that does not come: an orderly stop ends all the same, and nothing that was durable is lost.
+/// The log waits for space that never comes: an orderly stop still ends, and nothing durable is lost.
 #[test]
 fn closing_on_a_full_disk_ends_and_keeps_what_was_durable() {
     let disk = new_disk(1);
@@ -61,9 +61,9 @@ fn used(disk: &SimDisk) -> u64 {
     disk.contents().values().map(|bytes| bytes.len() as u64).sum()
 }
 
-/// What is new cannot be moved for want of room; what is dead makes some.
+/// New messages cannot be moved for lack of space; deleting dead segments frees some.
 #[test]
-fn dead_segments_go_while_the_disk_is_full() {
+fn dead_segments_are_deleted_while_the_disk_is_full() {
     for clean in [false, true] {
         let mut disk = new_disk(1);
         let (owner, _) = start(&disk, None);
@@ -71,7 +71,7 @@ fn dead_segments_go_while_the_disk_is_full() {
         disk.set_capacity(0);
         let dead = owner.store.segments().retired().len() as u64;
         assert!(dead > 1, "{dead} dead files");
-        // What they leave is still too little.
+        // The freed space is still too little.
         let error = owner.store.checkpoint(&owner, false).unwrap_err();
         assert!(error.is_disk_full(), "{error}");
         assert_eq!(owner.store.segments().retired().len(), 0);
@@ -87,7 +87,7 @@ fn dead_segments_go_while_the_disk_is_full() {
 }
 
 #[test]
-fn what_dead_segments_leave_is_used_at_once() {
+fn space_of_dead_segments_is_reused_at_once() {
     let mut disk = new_disk(1);
     let (owner, _) = start(&disk, None);
     dead_and_live(&owner);
@@ -97,7 +97,7 @@ fn what_dead_segments_leave_is_used_at_once() {
     crash(&mut disk, owner);
 }
 
-/// The files of the log that are whole and in which nothing was written yet.
+/// Returns the files of the log that are whole and in which nothing was written yet.
 fn prepared(disk: &SimDisk) -> Vec<PathBuf> {
     let is_prepared = |path: &PathBuf| {
         let file = disk.open(path, crate::disk::Access::Read).unwrap();
@@ -111,7 +111,7 @@ fn prepared(disk: &SimDisk) -> Vec<PathBuf> {
     disk.contents().into_keys().filter(is_prepared).collect()
 }
 
-/// A crash at a moment when the log's keeper, which works beside, has a file ready.
+/// Simulates a crash at a moment when the log's keeper thread has a file ready.
 fn crash_with_a_prepared_file(disk: &SimDisk) -> SimDisk {
     loop {
         let crashed = disk.crash();
@@ -131,23 +131,23 @@ fn a_full_disk_is_opened_and_what_cannot_be_spilled_stays_in_memory() {
     }
     owner.store.wal().sync().unwrap();
     let crashed = crash_with_a_prepared_file(&disk);
-    // Room for a small part of what replay would write, and for no whole log file.
+    // Space for a small part of what replay would write, and not for a whole log file.
     crashed.set_capacity(used(&crashed) + 10_000);
     let (reopened, recovered) = start(&crashed, Some(&owner));
     owner.check(owner.store.wal().durable(), &reopened);
     assert_eq!(recovered.queues.iter().map(|queue| queue.state.live()).sum::<u64>(), 1000);
-    // It goes on in what was prepared; then there is none.
+    // The log continues in the prepared file; then no file is left.
     let full = disk.crash();
     prepared(&full).iter().for_each(|path| full.remove(path).unwrap());
     full.set_capacity(0);
     let error = open(&full).err().unwrap().to_string();
-    assert!(error.starts_with("no room for a log file in /data/wal: free at least 16384 bytes"), "{error}");
+    assert!(error.starts_with("no space for a log file in /data/wal: free at least 16384 bytes"), "{error}");
     full.set_capacity(u64::MAX);
     let (reopened, _) = start(&full, Some(&owner));
     owner.check(owner.store.wal().durable(), &reopened);
 }
 
-/// The log waits for room that only a checkpoint makes.
+/// The log waits for space that only a checkpoint frees.
 #[test]
 fn a_log_that_is_stuck_does_not_hold_up_the_checkpoint() {
     let mut disk = new_disk(1);
@@ -157,7 +157,7 @@ fn a_log_that_is_stuck_does_not_hold_up_the_checkpoint() {
     // More than what is left of the files that were made ahead.
     (0..20).for_each(|_| owner.enqueue(&[2], 20, 300, 0));
     assert!(owner.store.checkpoint(&owner, false).unwrap_err().is_disk_full());
-    assert_eq!(owner.store.segments().retired().len(), 0, "what is dead went");
+    assert_eq!(owner.store.segments().retired().len(), 0, "dead space was reclaimed");
     assert!(owner.store.wal().durable() < owner.store.wal().appended());
     disk.set_capacity(u64::MAX);
     owner.store.wal().sync().unwrap();

@@ -138,7 +138,7 @@ fn current(owner: &Owner, queue: u64) -> u64 {
     (0..).map(|generation| generation * 4 + queue).find(|id| !owner.was_deleted(*id)).unwrap()
 }
 
-/// Does it, and says whether the store still works.
+/// Runs a command. Fails if the store has stopped working.
 fn act(owner: &Owner, command: &Command) -> Result<(), StorageError> {
     match *command {
         Command::Enqueue { queue, fan_out, count, bytes, gap } => {
@@ -178,7 +178,7 @@ fn crash(disk: &mut SimDisk, owner: Owner) -> Owner {
 
 type End = fn(&mut SimDisk, Owner) -> Owner;
 
-/// The power stays on: the next process finds what this one wrote, synced or not.
+/// Returns the power stays on: the next process finds what this one wrote, synced or not.
 fn end_process(disk: &mut SimDisk, owner: Owner) -> Owner {
     disk.heal();
     drop(owner.store.wal().close());
@@ -201,7 +201,7 @@ fn restart(disk: &SimDisk, owner: Owner) -> Owner {
     reopened
 }
 
-/// What was handed out is not in the log, so a run that did nothing else must leave a trace.
+/// Deliveries are not logged, so a run that did nothing else must still leave a record.
 #[test]
 fn a_crash_right_after_a_clean_stop_is_no_clean_stop() {
     let disk = new_disk(1);
@@ -218,7 +218,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_happens_what_was_durable_is_there(
+    fn durable_state_survives_any_sequence_of_operations(
         seed: u64,
         commands in prop::collection::vec(command(), 1..60),
     ) {
@@ -275,7 +275,7 @@ fn a_failure_at_any_place_loses_nothing() {
                 let failed = script().iter().any(|command| act(&owner, command).is_err());
                 let reached = disk.count(op) >= before + nth;
                 let owner = end(&mut disk, owner);
-                // And it goes on.
+                // The store keeps working.
                 assert!(script().iter().all(|command| act(&owner, command).is_ok()), "{op:?} {nth}");
                 crash(&mut disk, owner);
                 if !reached {
@@ -308,9 +308,9 @@ fn a_checkpoint_that_is_ahead_of_the_log_does_not_count() {
     }
 }
 
-/// A process that ends right after it renamed a checkpoint leaves one that counts, and that power loss takes back.
+/// A process that ends right after renaming a checkpoint leaves a valid one, which a power loss may still undo.
 #[test]
-fn a_checkpoint_counts_for_good_before_the_log_is_used_again() {
+fn checkpoint_is_durable_before_the_log_is_reused() {
     for seed in 0..40 {
         let mut disk = new_disk(seed);
         let (owner, _) = start(&disk, None);
@@ -354,9 +354,9 @@ fn a_failure_while_opening_loses_nothing() {
     }
 }
 
-/// Whatever there was no file descriptor for is done at the next try.
+/// An operation that lacked a file descriptor succeeds at the next attempt.
 #[test]
-fn a_lack_of_file_descriptors_passes() {
+fn store_recovers_from_a_lack_of_file_descriptors() {
     for op in [Op::Create, Op::SyncDir, Op::Open, Op::List] {
         let mut nth = 1;
         loop {
@@ -380,7 +380,7 @@ fn a_lack_of_file_descriptors_passes() {
     }
 }
 
-/// A backlog behind a few stuck messages: what is dead around them goes.
+/// A backlog behind a few stuck messages: the dead space around them is reclaimed.
 #[test]
 fn mostly_dead_segments_are_rewritten() {
     let disk = new_disk(1);
@@ -397,7 +397,7 @@ fn mostly_dead_segments_are_rewritten() {
     assert_eq!(owner.unsettled(), 40);
     let rewritten: Vec<_> =
         (0..8).map(|_| owner.store.checkpoint(&owner, false).unwrap().rewritten_bytes).collect();
-    assert_eq!(rewritten[7], 0, "what was rewritten once stays: {rewritten:?}");
+    assert_eq!(rewritten[7], 0, "blocks are rewritten only once: {rewritten:?}");
     let now = owner.store.segments().usage(Class::Durable);
     assert!(now.bytes * 4 < full.bytes, "{full:?} to {now:?}");
     let (reopened, _) = start(&disk.crash(), Some(&owner));
@@ -446,7 +446,7 @@ fn a_missing_segment_is_reported_and_the_rest_kept() {
 }
 
 #[test]
-fn a_discarded_queue_gives_its_space_back() {
+fn space_of_a_discarded_queue_is_reclaimed() {
     let disk = new_disk(1);
     let (owner, _) = start(&disk, None);
     owner.enqueue(&[1], 100, 300, 0);
@@ -459,7 +459,7 @@ fn a_discarded_queue_gives_its_space_back() {
 }
 
 #[test]
-fn identities_named_by_the_log_are_not_given_out_again() {
+fn queue_ids_in_the_log_are_not_reused() {
     let disk = SimDisk::new(1);
     let (store, recovered) = open(&disk).unwrap();
     assert_eq!(recovered.next_queue_id, 0);
@@ -471,7 +471,7 @@ fn identities_named_by_the_log_are_not_given_out_again() {
 }
 
 #[test]
-fn the_mark_of_a_start_is_no_identity() {
+fn start_marker_is_not_counted_as_a_queue_id() {
     let disk = new_disk(1);
     let (owner, _) = start(&disk, None);
     owner.enqueue(&[6], 1, 10, 0);

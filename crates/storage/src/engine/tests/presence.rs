@@ -31,7 +31,7 @@ fn live(recovered: &Recovered) -> u64 {
 }
 
 #[test]
-fn each_part_is_missed() {
+fn each_missing_part_is_detected() {
     for (part, missing) in [
         ("/checkpoint-", "the checkpoint that the log goes on from is missing, found "),
         ("/wal/", "the log in wal is missing, found 1 x checkpoint, "),
@@ -55,7 +55,7 @@ fn each_part_is_missed() {
 }
 
 #[test]
-fn definitions_are_missed_once_there_was_anything() {
+fn missing_definitions_are_detected_once_the_store_was_used() {
     let dir = Path::new(DIR);
     let allowed = |disk: &SimDisk| Presence::of(disk, dir).unwrap().allows_no_definitions(dir);
     let disk = new_disk(1);
@@ -77,7 +77,7 @@ fn definitions_are_missed_once_there_was_anything() {
 }
 
 #[test]
-fn a_log_without_a_checkpoint_is_whole_until_there_was_one() {
+fn log_without_a_checkpoint_is_valid_until_the_first_checkpoint() {
     let disk = new_disk(1);
     let (owner, recovered) = start(&disk, None);
     assert!(recovered.new && !recovered.clean);
@@ -93,7 +93,7 @@ fn a_log_without_a_checkpoint_is_whole_until_there_was_one() {
 }
 
 #[test]
-fn a_start_that_is_given_up_leaves_the_stop_before_an_orderly_one() {
+fn aborted_start_preserves_a_clean_stop() {
     let disk = stopped();
     for _ in 0..3 {
         let (store, recovered) = open(&disk).unwrap();

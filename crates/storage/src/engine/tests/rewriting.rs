@@ -1,4 +1,4 @@
-//! Spill files of which little is live: what is live moves, what is dead goes, nothing is lost.
+//! Mostly dead spill files: live messages move, dead space is reclaimed, nothing is lost.
 
 use posthouse_model::chunk::bitmap::SeqBitmap;
 use posthouse_model::chunk::shares::Shares;
@@ -54,7 +54,7 @@ impl Spilled {
         }
     }
 
-    /// The numbers of all live messages, read from where they are.
+    /// Returns the numbers of all live messages, read from where they are.
     fn live(&self) -> Vec<Seq> {
         let mut found = Vec::new();
         for (&first_seq, (location, settled)) in &*self.chunks.lock() {
@@ -113,26 +113,26 @@ impl QueueOwner for Spilled {
 }
 
 #[test]
-fn what_nobody_settles_does_not_hold_what_is_around_it() {
+fn unsettled_messages_do_not_pin_dead_space() {
     let owner = Spilled::new(&new_disk(1), 40);
     let full = owner.bytes();
     owner.settle_most();
     let live = owner.live();
     let mut survey = SpillSurvey::default();
-    assert_eq!(owner.rewrite(&mut survey).unwrap().bytes, 0, "consumers may be at it");
+    assert_eq!(owner.rewrite(&mut survey).unwrap().bytes, 0, "consumers may be reading it");
     assert!(owner.rewrite(&mut survey).unwrap().bytes > 40 * 300);
     assert!(owner.bytes() * 4 < full, "{full} bytes became {}", owner.bytes());
     assert_eq!(owner.live(), live);
     assert_eq!(live.len(), 40);
     // The file that was being written has dead blocks, too, once it is full.
     let turns: Vec<_> = (0..6).map(|_| owner.rewrite(&mut survey).unwrap().bytes).collect();
-    assert_eq!(turns[2..], [0; 4], "what was rewritten stays: {turns:?}");
+    assert_eq!(turns[2..], [0; 4], "blocks are rewritten only once: {turns:?}");
     live.into_iter().for_each(|seq| owner.settle(seq));
     assert!(owner.store.segments().usage(Class::Spill).files <= 1);
 }
 
 #[test]
-fn files_that_consumers_are_at_are_let_alone() {
+fn files_being_consumed_are_not_rewritten() {
     let owner = Spilled::new(&new_disk(1), 40);
     let mut survey = SpillSurvey::default();
     for delta in 1..u64::from(RUN) {
@@ -170,7 +170,7 @@ fn a_failure_while_rewriting_loses_nothing() {
 }
 
 #[test]
-fn a_damaged_block_is_told_once_and_the_others_move() {
+fn damaged_block_is_reported_once_and_the_others_move() {
     let disk = new_disk(1);
     let owner = Spilled::new(&disk, 40);
     owner.settle_most();

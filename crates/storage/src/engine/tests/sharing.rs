@@ -1,4 +1,4 @@
-//! What was sent to several queues is in segments once, as long as one of them needs it.
+//! Messages routed to several queues are stored once, as long as any queue needs them.
 
 use super::*;
 use crate::checkpoint::BlockRef;
@@ -29,7 +29,7 @@ fn stored(owner: &Owner) -> u64 {
     owner.store.segments().usage(Class::Durable).bytes
 }
 
-/// Bytes of what was sent, written once.
+/// Bytes of the messages when written once.
 const ONCE: u64 = (CHUNKS * RUN * 330) as u64;
 
 #[test]
@@ -49,7 +49,7 @@ fn a_backlog_of_many_queues_is_written_once() {
     owner.accounts_agree();
     let owner = restart(&disk, owner);
     assert_eq!(owner.unsettled(), QUEUES.len() * RUN * CHUNKS - 79);
-    // It goes with the last queue that has it.
+    // The block is deleted with its last queue.
     for queue in QUEUES {
         assert!(stored(&owner) > ONCE / 2);
         owner.purge(queue);
@@ -61,7 +61,7 @@ fn a_backlog_of_many_queues_is_written_once() {
 }
 
 #[test]
-fn what_any_queue_needs_is_copied_and_nothing_else() {
+fn only_messages_that_a_queue_needs_are_copied() {
     let mut disk = new_disk(1);
     let (owner, _) = start(&disk, None);
     fan_out(&owner);
@@ -83,7 +83,7 @@ fn what_any_queue_needs_is_copied_and_nothing_else() {
     let rewritten: Vec<_> = (0..8).map(|_| checkpoint(&owner).rewritten_bytes).collect();
     let copied: u64 = rewritten.iter().sum();
     assert!(copied > 0 && copied < full, "{rewritten:?}");
-    assert_eq!(rewritten[6..], [0, 0], "what was rewritten stays: {rewritten:?}");
+    assert_eq!(rewritten[6..], [0, 0], "blocks are rewritten only once: {rewritten:?}");
     assert!(stored(&owner) * 2 < full, "{full} bytes became {}", stored(&owner));
     assert_eq!(owner.unsettled(), 3 * CHUNKS);
     crash(&mut disk, owner).accounts_agree();
@@ -95,13 +95,13 @@ fn a_log_is_replayed_into_chunks_that_queues_share() {
     let (owner, _) = start(&disk, None);
     fan_out(&owner);
     owner.settle(4, 0, 25);
-    // There is room for this one.
+    // This chunk fits into memory.
     owner.enqueue(&QUEUES[..2], RUN as u32, 300, 0);
     owner.store.wal().sync().unwrap();
     let (reopened, recovered) = start(&disk.crash(), Some(&owner));
     owner.check(owner.store.wal().durable(), &reopened);
     reopened.accounts_agree();
-    // What was too much for memory was written once for all of them.
+    // The chunks that exceeded the memory budget were written once for all queues.
     assert!((1..ONCE * 5 / 4).contains(&stored(&reopened)), "{} of {ONCE}", stored(&reopened));
     let last = |queue: usize| match &recovered.queues[queue].state.chunks().next_back().unwrap().source {
         Source::Memory(chunk) => Arc::clone(chunk),
@@ -140,7 +140,7 @@ fn block(first_seq: u64, settled: &[u32], shared: bool) -> BlockRef {
 }
 
 #[test]
-fn of_a_shared_block_is_live_what_one_queue_has_not_settled() {
+fn shared_message_is_live_until_every_queue_settles_it() {
     let of = |blocks: &[BlockRef]| {
         let mut live = LiveBytes::default();
         blocks.iter().for_each(|block| live.add(block));

@@ -180,7 +180,7 @@ impl BatchHeader {
         })
     }
 
-    /// The lsn after its last record.
+    /// Returns the lsn after its last record.
     pub(super) fn end(&self) -> Lsn {
         self.first + u64::from(self.length)
     }
@@ -191,18 +191,18 @@ impl BatchHeader {
     }
 }
 
-/// Whether `bytes` start like a batch of any file.
+/// Returns whether `bytes` start like a batch of any file.
 pub(super) fn looks_like_batch(bytes: &[u8]) -> bool {
     bytes.starts_with(&BATCH_MAGIC.to_le_bytes())
 }
 
-/// Whether `bytes`, no valid batch header, are the damaged header of the batch at position `first` in the file with
-/// `salt`.
+/// Returns whether `bytes`, no valid batch header, are the damaged header of the batch at position `first` in the file
+/// with `salt`.
 pub(super) fn was_batch(bytes: &[u8], salt: u64, first: Lsn) -> bool {
     bytes.len() >= BATCH_HEADER_BYTES && (u64_at(bytes, 24) == salt || u64_at(bytes, 40) == first)
 }
 
-/// Bytes that a batch with `length` bytes of records takes in a file.
+/// Returns the bytes that a batch with `length` bytes of records takes in a file.
 pub(super) fn batch_file_bytes(length: u64) -> u64 {
     (BATCH_HEADER_BYTES as u64 + length).next_multiple_of(BATCH_ALIGN)
 }
@@ -215,7 +215,7 @@ pub(super) fn record_header(kind: u8, length: u32) -> [u8; RECORD_HEADER_BYTES] 
     bytes
 }
 
-/// The whole length of the record whose bytes start at `at`.
+/// Returns the whole length of the record whose bytes start at `at`.
 pub(super) fn record_length(bytes: &[u8], at: usize) -> usize {
     u32_at(bytes, at) as usize
 }
@@ -226,13 +226,13 @@ pub(super) fn seal_record(own: &mut [u8], shared: &[u8], salt: u64, lsn: Lsn) {
     put(own, RECORD_CRC_AT, crc.to_le_bytes());
 }
 
-/// Whether a complete record has the right checksum.
+/// Returns whether a complete record has the right checksum.
 pub(super) fn record_is_intact(record: &[u8], salt: u64, lsn: Lsn) -> bool {
     record.len() >= RECORD_HEADER_BYTES && u32_at(record, RECORD_CRC_AT) == record_crc(record, &[], salt, lsn)
 }
 
-/// Whether a record may start here: cheaper than its checksum, and enough to rule out most places. It relies on the
-/// zeroes in the header.
+/// Returns whether a record may start here: cheaper than its checksum, and enough to rule out most places. It relies on
+/// the zeroes in the header.
 pub(super) fn could_be_record(bytes: &[u8]) -> bool {
     let Some(header) = bytes.first_chunk() else { return false };
     let zero_from = if RaftHead::decode(header).is_some() { 7..8 } else { 5..RECORD_CRC_AT };
@@ -348,7 +348,7 @@ impl<'a> Group<'a> {
         Some(Self(body))
     }
 
-    /// The records, in order. None of them is a group, or one of Raft.
+    /// Returns the records, in order. None of them is a group, or one of Raft.
     pub fn records(&self) -> impl Iterator<Item = LogRecord<'a>> + use<'a> {
         let mut rest = self.0;
         std::iter::from_fn(move || {
@@ -378,17 +378,17 @@ pub struct Enqueue<'a> {
 }
 
 impl<'a> Enqueue<'a> {
-    /// How many messages.
+    /// Returns how many messages.
     pub fn count(&self) -> u32 {
         self.count
     }
 
-    /// The queues they entered, and each queue's number for the first of them.
+    /// Returns the queues they entered, and each queue's number for the first of them.
     pub fn targets(&self) -> impl ExactSizeIterator<Item = (QueueId, Seq)> + use<'a> {
         self.targets.chunks_exact(16).map(|pair| (QueueId(u64_at(pair, 0)), u64_at(pair, 8)))
     }
 
-    /// The message records, laid end to end.
+    /// Returns the message records, laid end to end.
     pub fn records(&self) -> &'a [u8] {
         self.records
     }

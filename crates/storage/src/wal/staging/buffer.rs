@@ -137,7 +137,7 @@ impl Buffer {
     }
 }
 
-/// The shared part that the record at `cursor`, of `length` bytes in all, ends with.
+/// Returns the shared part that the record at `cursor`, of `length` bytes in all, ends with.
 fn shared_of(parts: &[SharedPart], cursor: Cursor, length: usize) -> Option<&SharedPart> {
     // A part of a later record lies at least that record's header past this one's end.
     parts.get(cursor.shared).filter(|part| part.at < cursor.at + length)

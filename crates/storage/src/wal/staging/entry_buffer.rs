@@ -16,8 +16,8 @@ impl Default for EntryBuffer {
 }
 
 impl EntryBuffer {
-    /// The right to add records; with the same place in the order of locks as [`Wal::stage`](crate::wal::Wal::stage).
-    /// Positions count the bytes that were ever added here.
+    /// Locks the buffer to add records, at the same place in the order of locks as
+    /// [`Wal::stage`](crate::wal::Wal::stage). Positions count the bytes that were ever added here.
     pub fn stage(&self) -> Stage<'_> {
         Stage::of_entry(self.0.lock())
     }

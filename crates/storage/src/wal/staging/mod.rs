@@ -85,7 +85,7 @@ impl Staging {
         self.buffer.urgent || self.closing || self.sync_wanted || self.buffer.bytes.len() > LAZY_BYTES
     }
 
-    /// Whether there are records that become durable without delay only on request.
+    /// Returns whether there are records that become durable without delay only on request.
     pub(super) fn is_lazy(&self) -> bool {
         !self.buffer.strict && (self.unsynced || !self.buffer.is_empty())
     }
@@ -100,7 +100,7 @@ impl Staging {
         self.must_wake()
     }
 
-    /// Whether the writer thread must be woken; the caller then does so.
+    /// Returns whether the writer thread must be woken; the caller then does so.
     pub(super) fn must_wake(&mut self) -> bool {
         let wake = match self.writer {
             Writer::Awake => false,
@@ -149,7 +149,7 @@ impl Staging {
         }
         // Records staged after the log has stopped are dropped.
         if let Some(field) = self.buffer.bytes.get_mut(at..at + 4) {
-            // The bound of a group and of the last record in it leave no doubt.
+            // The limits on a group and on its last record keep the length within 32 bits.
             field.copy_from_slice(&(length as u32).to_le_bytes());
         }
     }

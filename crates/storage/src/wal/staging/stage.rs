@@ -19,9 +19,9 @@ use crate::wal::log_format::{
 /// Smaller parts of an entry are copied, which costs less than one more buffer for the write.
 const SHARED_BYTES_MIN: usize = 4096;
 
-/// The right to stage records, and with it the log's one staging lock. Held while the queues concerned are locked
-/// (lock order: stage, then queue), so that log order and queue order agree. Dropping it wakes the writer thread
-/// where needed.
+/// The guard of the log's staging lock, through which records are staged. Held while the queues concerned are locked
+/// (lock order: stage, then queue), so that log order and queue order agree. Dropping it wakes the writer thread where
+/// needed.
 ///
 /// Each method returns the position after its record: when the log is durable up to there, so is the record.
 /// Nothing here blocks or fails; callers look at [`Wal::is_congested`] before they take in more.
@@ -250,7 +250,7 @@ impl<'a> Stage<'a> {
         self.position()
     }
 
-    /// Where the next record will be.
+    /// Returns where the next record will be.
     pub fn position(&self) -> Lsn {
         self.staging.as_ref().map_or(0, |staging| staging.position)
     }
@@ -276,7 +276,8 @@ fn note_staging(_is_staging: bool) {
     STAGES.set(if _is_staging { STAGES.get() + 1 } else { STAGES.get() - 1 });
 }
 
-/// Whether this thread holds a [`Stage`], under which it must not wake sessions. For assertions in debug builds only.
+/// Returns whether this thread holds a [`Stage`], under which it must not wake sessions. For assertions in debug builds
+/// only.
 pub fn is_staging() -> bool {
     #[cfg(debug_assertions)]
     return STAGES.get() > 0;

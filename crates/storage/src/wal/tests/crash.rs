@@ -1,4 +1,4 @@
-//! Power lost at any moment: what was reported durable is there, in order, and nothing else is but what was staged
+//! Power loss at any moment: all records reported as durable are recovered in order, followed only by those staged
 //! next.
 
 use super::*;
@@ -94,8 +94,8 @@ fn run() -> impl Strategy<Value = Run> {
         .prop_map(|(entries, release_after, end, grows)| Run { entries, release_after, end, grows })
 }
 
-/// What must be on the disk: all records from `start` on, with their ends; those that end at or before `durable`
-/// are promised.
+/// The records that must be on disk: all from `start` on, with their ends; those that end at or before `durable` are
+/// guaranteed.
 struct Model {
     start: Lsn,
     durable: Lsn,
@@ -131,7 +131,7 @@ fn check(seed: u64, runs: &[Run]) {
         let options = if run.grows { growing() } else { small() };
         let (wal, report, replayed, _events) = open(&disk, options, model.start).unwrap();
         model.check(&report, &replayed);
-        // What was read back may be acted upon, whether or not it was durable when the run before ended.
+        // Recovered records may be acted upon, whether or not they were durable when the previous run ended.
         model.durable = report.end;
         match run.end {
             End::FailedSync(nth) | End::Stopped(nth) => disk.fail(Op::Sync, nth, Fault::Io),
@@ -204,7 +204,7 @@ fn incomplete_write_is_truncated_for_good() {
         } else {
             kept += usize::from(entries.len() == 2);
         }
-        // What comes after the cut takes the same positions; the next start must not mistake it for damage.
+        // New records reuse the truncated positions; the next start must not mistake them for damage.
         let end = enqueue(1, 9, 1, 100).stage(&wal, false);
         wal.sync().unwrap();
         let survivors = entries.len();

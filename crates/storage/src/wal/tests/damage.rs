@@ -15,7 +15,7 @@ fn written(disk: &SimDisk) -> Vec<(Lsn, Entry)> {
     staged
 }
 
-/// Where in the files the batches are: `(path, offset, first lsn, length)`.
+/// Returns where in the files the batches are: `(path, offset, first lsn, length)`.
 fn batches(disk: &SimDisk) -> Vec<(PathBuf, u64, Lsn, u32)> {
     let mut found = Vec::new();
     for (path, bytes) in disk.contents() {

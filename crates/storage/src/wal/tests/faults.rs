@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A fixed workload: fills files, has them released and used again, includes a record larger than a file.
+/// Runs a fixed workload: fills, releases and reuses files, and includes a record larger than a file.
 fn workload(wal: &Wal) -> Vec<(Lsn, Entry)> {
     let mut staged = Vec::new();
     for round in 0..24 {
@@ -98,7 +98,7 @@ fn every_lack_of_a_file_descriptor() {
     walk(Op::SyncDir, Fault::TooManyFiles, 4);
 }
 
-/// Until there is one: publishers are told, and everything staged becomes durable in the end.
+/// The shortage is reported until a descriptor is free, and everything staged becomes durable in the end.
 #[test]
 fn long_lack_of_file_descriptors_is_reported_until_it_ends() {
     let disk = SimDisk::new(1);
@@ -151,7 +151,7 @@ fn full_disk_is_reported_before_the_reserve_is_used_up() {
         std::thread::yield_now();
     }
     disk.set_capacity(0);
-    // Two of the four files; what the owner stages after he is told goes into the others.
+    // Two of the four files; records that the owner stages after the notification go into the others.
     let rounds = 6;
     for round in 0..rounds {
         enqueue(1, round, 1, 3000).stage(&wal, false);
@@ -171,7 +171,7 @@ fn full_disk_is_reported_before_the_reserve_is_used_up() {
     assert_eq!((entries.len() as u64, report.damage.len()), (rounds + 11, 0));
 }
 
-/// There is room for small files only, then for none: those that are there go on being used.
+/// There is space for small files only, then for none: the existing files keep being reused.
 #[test]
 fn busy_log_uses_small_files_when_large_ones_do_not_fit() {
     let disk = SimDisk::new(1);
@@ -223,7 +223,7 @@ fn closing_on_a_full_disk_reports_unsynced_records() {
     assert!(!events.try_iter().any(|event| matches!(event, Event::Fatal(_))), "no failure of the disk");
 }
 
-/// Connections that are gone leave descriptors: closing does not give up at the first file that cannot be opened.
+/// Closed connections free descriptors, so closing the log does not give up at the first failed open.
 #[test]
 fn closing_waits_a_little_for_a_file_descriptor() {
     let disk = SimDisk::new(1);

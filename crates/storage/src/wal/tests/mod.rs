@@ -29,7 +29,7 @@ mod running;
 
 const DIR: &str = "/data/wal";
 
-/// What the log told its owner.
+/// A notification from the log to its owner.
 #[derive(Debug, PartialEq, Eq)]
 enum Event {
     Fatal(String),
@@ -215,7 +215,7 @@ fn entries_of(entries: &[(Lsn, Entry)]) -> Vec<Entry> {
     entries.iter().map(|(_, entry)| entry.clone()).collect()
 }
 
-/// The log files that hold batches, by name.
+/// Returns the log files that hold batches, by name.
 fn used_files(disk: &SimDisk) -> Vec<PathBuf> {
     let contents = disk.contents();
     let used = contents.iter().filter(|(path, bytes)| {

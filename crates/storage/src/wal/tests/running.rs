@@ -57,7 +57,7 @@ fn waiters_are_notified_once_and_not_early() {
     wal.notify_when_durable(wal.durable(), waiter.clone());
     assert_eq!(told.try_recv(), Ok(wal.durable()), "at once when it is durable already");
     assert_eq!(waiter.0.load(Ordering::SeqCst), 51);
-    // Settlements are held back, but not from one who waits.
+    // Settlements are delayed, unless a waiter requests them.
     drop(wal);
     let patient = WalOptions { settle_delay: Duration::from_secs(3600), ..small() };
     let (wal, _, _, _) = open(&disk, patient, 0).unwrap();
@@ -108,7 +108,7 @@ fn relaxed_records_are_synced_on_request_or_after_the_delay() {
     while wal.durable() < end {
         std::thread::yield_now();
     }
-    // It has come to too much: the last of these batches need not be synced.
+    // Too many bytes are unsynced; only the last of these batches may stay so.
     let patient = WalOptions { sync_delay: Duration::from_secs(3600), staging_bytes: 1 << 30, ..small() };
     drop(wal);
     let (wal, _, _, _) = open(&disk, patient, 0).unwrap();

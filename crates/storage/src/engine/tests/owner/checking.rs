@@ -1,9 +1,9 @@
-//! What must be true of an owner's queues, and of what another start has recovered of them.
+//! Invariants of an owner's queues and of their recovered state.
 
 use super::*;
 
 impl Owner {
-    /// What the store counts as live is what queues refer to, each block once.
+    /// Checks that the store's live bytes are those of the referenced blocks, each counted once.
     pub(in super::super) fn accounts_agree(&self) {
         let queues = self.queues.lock();
         let chunks = queues.values().flat_map(|queue| &queue.chunks);
@@ -17,7 +17,7 @@ impl Owner {
         assert_eq!(self.store.segments().usage(Class::Durable).live_bytes, live);
     }
 
-    /// Every live message of a recovered queue, read from where it is.
+    /// Returns every live message of a recovered queue, read from where it is.
     pub(super) fn read_all(&self, queue: &RecoveredQueue) -> BTreeMap<Seq, Message> {
         let state = &queue.state;
         let mut messages = BTreeMap::new();

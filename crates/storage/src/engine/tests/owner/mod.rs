@@ -18,7 +18,7 @@ use posthouse_queue::notes::Note;
 mod checking;
 mod cycle;
 
-/// What the test knows of a message.
+/// The model of a message.
 #[derive(Clone, Debug)]
 pub(super) struct Message {
     nonce: u64,
@@ -26,9 +26,9 @@ pub(super) struct Message {
     settled: Option<Lsn>,
     /// Where it was moved to, by the record that ends here; it is settled for this reason only when the log has that.
     moved: Option<(QueueId, Seq, Lsn)>,
-    /// How often it had come back when it was recovered, and the ends of the records that told of it since.
+    /// How often it had been requeued at recovery, and the end positions of its later attempt records.
     came_back: (u32, Vec<Lsn>),
-    /// The times for which it was said to wait, with the ends of the records that said so.
+    /// Its logged due times, each with the end position of its record.
     waits: Vec<(Lsn, u64)>,
 }
 
@@ -37,13 +37,13 @@ impl Message {
         Self { nonce, enqueued, settled: None, moved: None, came_back: (0, Vec::new()), waits: Vec::new() }
     }
 
-    /// How often it came back, by what is durable.
+    /// Returns how often it was requeued, according to the durable records.
     fn attempts(&self, durable: Lsn) -> u32 {
         let (before, told) = &self.came_back;
         before + told.iter().filter(|&&lsn| lsn <= durable).count() as u32
     }
 
-    /// For which time it waits, by what is durable.
+    /// Returns its due time, according to the durable records.
     fn waits_until(&self, durable: Lsn) -> u64 {
         self.waits.iter().filter(|(lsn, _)| *lsn <= durable).map(|&(_, due_ms)| due_ms).max().unwrap_or(0)
     }
@@ -70,7 +70,7 @@ struct OwnerQueue {
     chunks: Vec<OwnerChunk>,
     messages: BTreeMap<Seq, Message>,
     deleted: Option<Lsn>,
-    /// Every value that each note had, and when; none for a note that was taken back.
+    /// Every value that each note had, and when; none for a note that was deleted.
     notes: BTreeMap<u8, Vec<(Lsn, Option<u32>)>>,
 }
 
@@ -93,7 +93,7 @@ fn attempted(seq: Seq, times: u32) -> AttemptRange {
     AttemptRange { first: seq, last: seq, attempts: Attempts { failed: times, acquired: times } }
 }
 
-/// A message that has come back so often waits for this time.
+/// Returns the delay for a message with these attempts.
 fn delayed(attempt: &AttemptRange) -> DelayRange {
     DelayRange {
         first: attempt.first,
@@ -133,7 +133,7 @@ impl Owner {
         owner
     }
 
-    /// Publishes to all of `targets` at once, after `gap` transient messages that nobody logs.
+    /// Publishes to all of `targets` at once, after `gap` transient messages that are not logged.
     pub(super) fn enqueue(&self, targets: &[u64], count: u32, bytes: usize, gap: u64) {
         let mut stage = self.store.wal().stage();
         let mut queues = self.queues.lock();
@@ -231,7 +231,7 @@ impl Owner {
         }
     }
 
-    /// Remembers a value, or takes back what was remembered.
+    /// Stores or deletes a note.
     pub(super) fn note(&self, id: u64, key: u8, value: Option<u32>) {
         let mut stage = self.store.wal().stage();
         let mut queues = self.queues.lock();
@@ -240,7 +240,7 @@ impl Owner {
         queues.entry(QueueId(id)).or_default().notes.entry(key).or_default().push((lsn, value));
     }
 
-    /// Up to `count` unsettled messages from the `skip`th on come back.
+    /// Requeues up to `count` unsettled messages from the `skip`th on.
     pub(super) fn requeue(&self, id: u64, skip: usize, count: usize) {
         let mut queues = self.queues.lock();
         let Some(queue) = queues.get_mut(&QueueId(id)) else { return };

@@ -12,7 +12,7 @@ pub struct QueueId(pub u64);
 /// (3 << 56) + 1 ...
 pub type Seq = u64;
 
-/// Appends a range of messages, or extends the last one if it goes on from there.
+/// Appends a range of messages, or extends the last one if it continues it.
 #[inline]
 pub fn join(ranges: &mut Vec<(Seq, Seq)>, first: Seq, last: Seq) {
     match ranges.last_mut() {
@@ -24,26 +24,26 @@ pub fn join(ranges: &mut Vec<(Seq, Seq)>, first: Seq, last: Seq) {
 /// Bits of a [`Seq`] below the number of its backlog.
 const BACKLOG_SHIFT: u32 = 56;
 
-/// The backlog that a message is in. Queues without priorities have backlog 0 only.
+/// Returns the backlog that a message is in. Queues without priorities have backlog 0 only.
 #[inline]
 pub fn backlog_of(seq: Seq) -> u8 {
     (seq >> BACKLOG_SHIFT) as u8
 }
 
-/// The number of the first message of a backlog.
+/// Returns the number of the first message of a backlog.
 pub fn first_of_backlog(backlog: u8) -> Seq {
     Seq::from(backlog) << BACKLOG_SHIFT
 }
 
 impl QueueId {
-    /// The id that storage uses for the backlog of a message: there each backlog is a queue of its own, with its number
-    /// in the top byte of the id.
+    /// Returns the id that storage uses for the backlog of a message: there each backlog is a queue of its own, with
+    /// its number in the top byte of the id.
     #[must_use]
     pub fn with_backlog_of(self, seq: Seq) -> Self {
         Self(self.without_backlog().0 | first_of_backlog(backlog_of(seq)))
     }
 
-    /// The queue that this backlog belongs to.
+    /// Returns the queue that this backlog belongs to.
     #[must_use]
     pub fn without_backlog(self) -> Self {
         Self(self.0 & ((1 << BACKLOG_SHIFT) - 1))
@@ -51,7 +51,7 @@ impl QueueId {
 }
 
 /// A position in the write-ahead log: the count of bytes staged before it since the data directory was made.
-/// What is `appended` is `written` to the file later, and `durable` when that is synced.
+/// Records are `appended`, then `written` to the file, and are `durable` once it is synced.
 pub type Lsn = u64;
 
 impl fmt::Display for QueueId {

@@ -16,7 +16,7 @@ pub struct VhostLimits {
     pub max_connections: Option<i64>,
     /// `max-queues`: queues at a time; negative for any number.
     pub max_queues: Option<i64>,
-    /// How fast may be published.
+    /// Limits on the publish rate.
     pub publish: PublishLimits,
     /// `max-stored-bytes`: bytes of messages in its queues; negative for any number.
     pub max_stored_bytes: Option<i64>,
@@ -31,13 +31,13 @@ pub struct UserLimits {
     pub max_connections: Option<i64>,
     /// `max-channels`: channels of all connections together; negative for any number.
     pub max_channels: Option<i64>,
-    /// How fast may be published.
+    /// Limits on the publish rate.
     pub publish: PublishLimits,
     /// `max-stored-bytes`: bytes of the user's messages in queues; negative for any number. RabbitMQ has no such limit.
     pub max_stored_bytes: Option<i64>,
 }
 
-/// How fast may be published by all connections of a user or a virtual host together. RabbitMQ has no such limits.
+/// Limits on the combined publish rate of all connections of a user or a virtual host. RabbitMQ has no such limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PublishLimits {
     /// `max-publish-messages-per-second`; negative for any number.
@@ -57,7 +57,7 @@ impl PublishLimits {
         bound(self.bytes)
     }
 
-    /// Whether nothing is limited.
+    /// Returns whether nothing is limited.
     pub fn is_off(self) -> bool {
         self.messages_per_second().is_none() && self.bytes_per_second().is_none()
     }
@@ -88,7 +88,7 @@ impl VhostLimits {
         Ok(Self { max_connections, max_queues, publish, max_stored_bytes, max_scheduled_messages })
     }
 
-    /// The form that [`Self::from_value`] reads.
+    /// Returns the form that [`Self::from_value`] reads.
     pub fn to_value(&self) -> Value {
         let Self { max_connections, max_queues, publish, max_stored_bytes, max_scheduled_messages } = self;
         let PublishLimits { messages, bytes } = publish;
@@ -98,7 +98,7 @@ impl VhostLimits {
         )
     }
 
-    /// Whether nothing is limited.
+    /// Returns whether nothing is limited.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -121,7 +121,7 @@ impl UserLimits {
         Ok(Self { max_connections, max_channels, publish, max_stored_bytes })
     }
 
-    /// The form that [`Self::from_value`] reads.
+    /// Returns the form that [`Self::from_value`] reads.
     pub fn to_value(&self) -> Value {
         let Self { max_connections, max_channels, publish, max_stored_bytes } = self;
         write(
@@ -130,7 +130,7 @@ impl UserLimits {
         )
     }
 
-    /// Bytes that the user's messages may take in queues; none for any number.
+    /// Returns the bytes that the user's messages may take in queues; none for any number.
     pub fn stored_bytes(&self) -> Option<u64> {
         self.max_stored_bytes.and_then(|max| u64::try_from(max).ok())
     }
@@ -158,7 +158,7 @@ impl UserLimits {
     }
 }
 
-/// The number at which a limit is reached; none when there is no limit.
+/// Returns the number at which a limit is reached; none when there is no limit.
 pub fn bound(limit: Option<i64>) -> Option<u32> {
     limit.filter(|limit| *limit >= 0).map(|limit| u32::try_from(limit).unwrap_or(u32::MAX))
 }

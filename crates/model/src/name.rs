@@ -26,7 +26,7 @@ impl Name {
         Self(text[..text.floor_char_boundary(Self::MAX_BYTES)].into())
     }
 
-    /// The name as text.
+    /// Returns the name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

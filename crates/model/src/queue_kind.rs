@@ -20,7 +20,7 @@ impl QueueKind {
         Self::ALL.into_iter().find(|known| known.name() == name)
     }
 
-    /// Its name in `x-queue-type`.
+    /// Returns its name in `x-queue-type`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Classic => "classic",
@@ -29,8 +29,8 @@ impl QueueKind {
         }
     }
 
-    /// The type that a declaration without `x-queue-type` gets where `self` is the default: classic when it cannot be
-    /// one of those.
+    /// Returns the type that a declaration without `x-queue-type` gets where `self` is the default: classic when it
+    /// cannot be one of those.
     pub fn as_default(self, durable: bool, exclusive: bool, auto_delete: bool, server_named: bool) -> Self {
         let plain = durable && !exclusive && !auto_delete;
         match self {

@@ -1,10 +1,10 @@
-//! Values that few of many objects have.
+//! Lazily allocated values, for fields that few objects use.
 
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 
 /// A value that takes no more than a pointer until it is changed for the first time. Changing it goes through
-/// [`DerefMut`], which therefore allocates: whoever only looks must not borrow it mutably.
+/// [`DerefMut`], which therefore allocates: readers must not borrow it mutably.
 #[derive(Clone, Debug, Default)]
 pub struct Rare<T>(Option<Box<T>>);
 

@@ -1,4 +1,4 @@
-//! Values that many objects have in common, in memory once.
+//! Interns values that many objects share.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ const VALUES_MAX: usize = 16;
 pub struct Recent<T: ?Sized>(Mutex<VecDeque<Arc<T>>>);
 
 impl<T: PartialEq + ?Sized> Recent<T> {
-    /// Remembers nothing yet.
+    /// Creates an empty cache.
     pub const fn new() -> Self {
         Self(Mutex::new(VecDeque::new()))
     }
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_values_are_one_until_many_others_came() {
+    fn equal_values_are_shared_until_evicted() {
         let recent = Recent::<str>::new();
         let first = recent.share("a".into());
         assert!(Arc::ptr_eq(&first, &recent.share("a".into())));

@@ -19,7 +19,7 @@
 //!   properties), unchanged but for [long tags](crate::field::long_tags).
 //! * `time` is when the broker received the message, in milliseconds since the Unix epoch; of a message that waits for
 //!   a time, when it is due.
-//! * `user` is who published it, by number ([`UserNumber`]); 0 where that is the broker or not known. Together with the
+//! * `user` is the publisher's number ([`UserNumber`]); 0 where that is the broker or not known. Together with the
 //!   time it is the record's *stamp* ([`stamp`]).
 //! * `flags` are the `FLAG_*` bits below.
 //!
@@ -86,7 +86,7 @@ impl<'a> Record<'a> {
         Some(Self { bytes: &bytes[..length], route_end, header_end })
     }
 
-    /// Bytes of the whole record.
+    /// Returns the bytes of the whole record.
     #[inline]
     #[allow(clippy::len_without_is_empty, reason = "a record is never empty")]
     pub fn len(&self) -> usize {
@@ -105,37 +105,37 @@ impl<'a> Record<'a> {
         u16_at(self.bytes, 8)
     }
 
-    /// Whether it was published with delivery mode 2.
+    /// Returns whether it was published with delivery mode 2.
     #[inline]
     pub fn persistent(&self) -> bool {
         self.flags() & FLAG_PERSISTENT != 0
     }
 
-    /// Whether every delivery of it is a repeated one.
+    /// Returns whether every delivery of it is a repeated one.
     #[inline]
     pub fn redelivered(&self) -> bool {
         self.flags() & (FLAG_REDELIVERED | FLAG_MAYBE_DELIVERED) != 0
     }
 
-    /// Whether its `x-death` header is the broker's own.
+    /// Returns whether its `x-death` header is the broker's own.
     #[inline]
     pub fn has_deaths(&self) -> bool {
         self.flags() & FLAG_DEATHS != 0
     }
 
-    /// Whether it is routed by its routing key alone, without its `CC` header.
+    /// Returns whether it is routed by its routing key alone, without its `CC` header.
     #[inline]
     pub fn has_one_key(&self) -> bool {
         self.flags() & FLAG_ONE_KEY != 0
     }
 
-    /// When the broker received it, in milliseconds since the Unix epoch.
+    /// Returns the time when the broker received it, in milliseconds since the Unix epoch.
     #[inline]
     pub fn received_ms(&self) -> u64 {
         time_of(stamp_at(self.bytes))
     }
 
-    /// The user who published it.
+    /// Returns the user who published it.
     #[inline]
     pub fn publisher(&self) -> UserNumber {
         publisher_of(stamp_at(self.bytes))
@@ -150,7 +150,7 @@ impl<'a> Record<'a> {
         &all[..all.len().min(exchange + key)]
     }
 
-    /// The keys of the `BCC` header that it was published with.
+    /// Returns the keys of the `BCC` header that it was published with.
     pub fn hidden_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let mut rest = &self.routes()[self.route().len()..];
         std::iter::from_fn(move || {
@@ -166,25 +166,25 @@ impl<'a> Record<'a> {
         &self.bytes[FIXED_BYTES..self.route_end]
     }
 
-    /// The content header frame's payload.
+    /// Returns the content header frame's payload.
     #[inline]
     pub fn header(&self) -> &'a [u8] {
         &self.bytes[self.route_end..self.header_end]
     }
 
-    /// The body.
+    /// Returns the body.
     #[inline]
     pub fn body(&self) -> &'a [u8] {
         &self.bytes[self.header_end..]
     }
 
-    /// Where the body starts within the record.
+    /// Returns where the body starts within the record.
     #[inline]
     pub fn body_offset(&self) -> usize {
         self.header_end
     }
 
-    /// The exchange's and the routing key's bytes (without their length bytes); empty where malformed.
+    /// Returns the exchange's and the routing key's bytes (without their length bytes); empty where malformed.
     pub fn exchange_and_key(&self) -> (&'a [u8], &'a [u8]) {
         let (exchange, rest) = short_string(self.route());
         (exchange, short_string(rest).0)
@@ -202,13 +202,13 @@ pub fn stamp(time_ms: u64, publisher: UserNumber) -> u64 {
     time_ms.min(TIME_MASK) | u64::from(publisher.0) << TIME_BITS
 }
 
-/// The time of a stamp.
+/// Returns the time of a stamp.
 #[inline]
 pub(crate) fn time_of(stamp: u64) -> u64 {
     stamp & TIME_MASK
 }
 
-/// The publisher of a stamp.
+/// Returns the publisher of a stamp.
 #[inline]
 pub(crate) fn publisher_of(stamp: u64) -> UserNumber {
     UserNumber((stamp >> TIME_BITS) as u16)
@@ -239,7 +239,7 @@ pub fn append_head(
     out.extend_from_slice(header);
 }
 
-/// When the message was received, of the fixed part of its record.
+/// Returns the time when the message was received, of the fixed part of its record.
 pub fn received_ms(fixed: &[u8; FIXED_BYTES]) -> u64 {
     time_of(stamp_at(fixed))
 }
@@ -253,13 +253,13 @@ pub(crate) struct Noted {
 }
 
 impl Noted {
-    /// Of a whole record.
+    /// Reads the properties of a whole record.
     #[inline]
     pub(crate) fn of(record: &Record<'_>) -> Self {
         Self { delta: record.delta(), flags: record.flags(), stamp: stamp_at(record.bytes) }
     }
 
-    /// Of the bytes of a whole record, which are not checked.
+    /// Reads the properties from the bytes of a whole record, without validating them.
     #[inline]
     pub(crate) fn read(record: &[u8]) -> Self {
         Self { delta: u32_at(record, 4), flags: u16_at(record, 8), stamp: stamp_at(record) }

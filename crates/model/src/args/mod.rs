@@ -19,14 +19,14 @@ const OF_OTHER_QUEUE_TYPES_CONSUMERS: [&str; 3] =
 /// The argument with a queue's type.
 pub const QUEUE_TYPE: &str = "x-queue-type";
 
-/// Whether an argument of a queue's declaration has a known name and a valid value.
+/// Returns whether an argument of a queue's declaration has a known name and a valid value.
 pub fn is_understood(name: &str, arguments: &FieldTable) -> bool {
     let value = arguments.get(name);
     let readable = |row: &Setting| value.is_none_or(|value| row.values.read(value).is_ok());
     SETTINGS.iter().any(|row| row.argument == Some(name) && readable(row))
 }
 
-/// The arguments that have a meaning for queues of some type.
+/// Returns the arguments that have a meaning for queues of some type.
 pub fn queue_arguments() -> impl Iterator<Item = &'static str> + Clone {
     SETTINGS.iter().filter_map(|row| row.argument)
 }
@@ -76,7 +76,7 @@ impl QueueKind {
         table.get(QUEUE_TYPE).filter(|value| !is_none(value))
     }
 
-    /// The type of a queue that was declared with these arguments.
+    /// Returns the type of a queue that was declared with these arguments.
     pub fn of_declared(table: &FieldTable) -> Self {
         let Some(FieldValue::LongStr(name)) = table.get(QUEUE_TYPE) else { return Self::Classic };
         Self::from_name(&String::from_utf8_lossy(name)).unwrap_or(Self::Classic)

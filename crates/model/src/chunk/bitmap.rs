@@ -24,13 +24,13 @@ impl SeqBitmap {
         Self { words: vec![0; len.div_ceil(64) as usize], len, set: 0 }
     }
 
-    /// How many numbers it covers.
+    /// Returns how many numbers it covers.
     #[allow(clippy::len_without_is_empty, reason = "the length is fixed; whether bits are set is `count`")]
     pub fn len(&self) -> u32 {
         self.len
     }
 
-    /// Whether `at` is in the set; numbers past the end are not.
+    /// Returns whether `at` is in the set; numbers past the end are not.
     #[inline]
     pub fn get(&self, at: u32) -> bool {
         self.words.get((at / 64) as usize).is_some_and(|w| w >> (at % 64) & 1 == 1)
@@ -81,7 +81,7 @@ impl SeqBitmap {
         self.set = self.words.iter().map(|word| word.count_ones()).sum();
     }
 
-    /// The first number at or after `from` that is not in the set.
+    /// Returns the first number at or after `from` that is not in the set.
     pub fn next_unset(&self, from: u32) -> Option<u32> {
         let mut at = from;
         while at < self.len {
@@ -95,7 +95,7 @@ impl SeqBitmap {
         None
     }
 
-    /// The first number at or after `from` that is in the set.
+    /// Returns the first number at or after `from` that is in the set.
     pub fn next_set(&self, from: u32) -> Option<u32> {
         let mut at = from;
         while at < self.len {
@@ -108,17 +108,17 @@ impl SeqBitmap {
         None
     }
 
-    /// How many are in the set.
+    /// Returns how many are in the set.
     pub fn count(&self) -> u32 {
         self.set
     }
 
-    /// Whether every number is in the set.
+    /// Returns whether every number is in the set.
     pub fn all_set(&self) -> bool {
         self.set == self.len
     }
 
-    /// Bytes of memory it holds.
+    /// Returns the bytes of memory it holds.
     pub fn memory_bytes(&self) -> usize {
         self.words.capacity() * 8 + size_of::<Self>()
     }

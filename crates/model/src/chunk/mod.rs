@@ -31,7 +31,7 @@ impl Received {
 }
 
 impl Default for Received {
-    /// Of an empty run.
+    /// Returns the times of an empty run.
     fn default() -> Self {
         Self { first_ms: u64::MAX, last_ms: 0 }
     }
@@ -86,12 +86,12 @@ impl Chunk {
         Some(builder.finish())
     }
 
-    /// The records' bytes.
+    /// Returns the records' bytes.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// How many records it holds.
+    /// Returns how many records it holds.
     pub fn count(&self) -> u32 {
         self.count
     }
@@ -101,12 +101,12 @@ impl Chunk {
         self.flags
     }
 
-    /// When its messages were received.
+    /// Returns the time when its messages were received.
     pub fn received(&self) -> Received {
         self.received
     }
 
-    /// The bytes that each user published.
+    /// Returns the bytes that each user published.
     pub fn shares(&self) -> &Shares {
         &self.shares
     }
@@ -118,18 +118,18 @@ impl Chunk {
         self
     }
 
-    /// Whether it was made for several queues, so that one copy on disk is enough for all of them.
+    /// Returns whether it was made for several queues, so that one copy on disk is enough for all of them.
     pub fn is_fanned_out(&self) -> bool {
         self.fanned_out
     }
 
-    /// Bytes of memory it holds, its index included.
+    /// Returns the bytes of memory it holds, its index included.
     pub fn memory_bytes(&self) -> usize {
         let index_bytes = self.index.capacity() * size_of::<(u32, u32)>();
         self.bytes.capacity() + index_bytes + self.shares.memory_bytes() + size_of::<Self>()
     }
 
-    /// The place of the first record whose delta is at least `delta`.
+    /// Returns the place of the first record whose delta is at least `delta`.
     pub fn find(&self, delta: u32) -> Option<Place> {
         let slot = self.index.partition_point(|&(d, _)| d <= delta).saturating_sub(1);
         let mut offset = self.index.get(slot)?.1;
@@ -142,18 +142,18 @@ impl Chunk {
         }
     }
 
-    /// The record that starts at `offset`; `None` at the end of the chunk.
+    /// Returns the record that starts at `offset`; `None` at the end of the chunk.
     #[inline]
     pub fn record_at(&self, offset: u32) -> Option<Record<'_>> {
         Record::parse(self.bytes.get(offset as usize..)?)
     }
 
-    /// All records in order.
+    /// Returns all records in order.
     pub fn records(&self) -> Records<'_> {
         Records { bytes: &self.bytes }
     }
 
-    /// A copy without the records whose delta is set in `deltas`; the others keep theirs.
+    /// Returns a copy without the records whose delta is set in `deltas`; the others keep theirs.
     #[must_use]
     pub fn without(&self, deltas: &SeqBitmap) -> Self {
         let mut builder = ChunkBuilder::default();
@@ -200,7 +200,7 @@ pub struct ChunkBuilder {
     count: u32,
     flags: u16,
     received: Received,
-    /// The last record's.
+    /// The stamp of the last record.
     stamp: u64,
     /// The shares of publishers before the last one.
     shares: Vec<Share>,
@@ -253,12 +253,12 @@ impl ChunkBuilder {
         record::replace_long_tags(&mut self.bytes[at..]);
     }
 
-    /// The records so far.
+    /// Returns the records so far.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// How many records so far.
+    /// Returns how many records so far.
     pub fn count(&self) -> u32 {
         self.count
     }
@@ -268,12 +268,12 @@ impl ChunkBuilder {
         self.flags
     }
 
-    /// When the messages so far were received.
+    /// Returns the time when the messages so far were received.
     pub fn received(&self) -> Received {
         self.received
     }
 
-    /// The bytes of the records so far that each user published.
+    /// Returns the bytes of the records so far that each user published.
     pub fn shares(&self) -> Shares {
         if self.shares.is_empty() {
             return Shares::One(record::publisher_of(self.stamp));
@@ -283,12 +283,12 @@ impl ChunkBuilder {
         Shares::of(&list)
     }
 
-    /// The delta after the last record's.
+    /// Returns the delta after the last record's.
     pub fn end_delta(&self) -> u32 {
         self.end_delta
     }
 
-    /// Whether nothing was pushed yet.
+    /// Returns whether nothing was pushed yet.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -300,7 +300,7 @@ impl ChunkBuilder {
         Self { bytes: room, ..Self::default() }
     }
 
-    /// Bytes of memory it holds, used or not.
+    /// Returns the bytes of memory it holds, used or not.
     pub fn spare_bytes(&self) -> usize {
         self.bytes.capacity() + self.index.capacity() * size_of::<(u32, u32)>()
     }
@@ -318,7 +318,7 @@ impl ChunkBuilder {
         self.end_delta = 0;
     }
 
-    /// The finished chunk.
+    /// Returns the finished chunk.
     pub fn finish(self) -> Chunk {
         let shares = self.shares();
         let Self { bytes, count, flags, received, index, .. } = self;
@@ -329,7 +329,7 @@ impl ChunkBuilder {
     fn note(&mut self, noted: Noted, offset: usize) {
         let Noted { delta, flags, stamp } = noted;
         self.flags |= flags;
-        // The messages of one read have one.
+        // The messages of one read share a stamp.
         if stamp != self.stamp {
             self.note_stamp(stamp, offset);
         }

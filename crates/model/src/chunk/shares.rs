@@ -34,7 +34,7 @@ pub struct Share {
 pub enum Shares {
     /// All of it is one user's.
     One(UserNumber),
-    /// Those of several users, in ascending order, each once.
+    /// The shares of several users, in ascending order, each user once.
     Several(Box<[Share]>),
 }
 
@@ -68,7 +68,7 @@ impl Shares {
         }
     }
 
-    /// Bytes of memory it takes beside itself.
+    /// Returns the bytes of memory it takes beside itself.
     pub fn memory_bytes(&self) -> usize {
         match self {
             Self::One(_) => 0,
@@ -85,7 +85,7 @@ pub fn add(list: &mut Vec<Share>, user: UserNumber, bytes: u32) {
     }
 }
 
-/// The shares of two runs together, of which the first has `bytes.0` bytes and the second `bytes.1`.
+/// Returns the shares of two runs together, of which the first has `bytes.0` bytes and the second `bytes.1`.
 pub fn joined(first: &Shares, second: &Shares, bytes: (u32, u32)) -> Shares {
     if let (Shares::One(one), Shares::One(other)) = (first, second)
         && one == other

@@ -1,4 +1,4 @@
-//! Why the broker refuses what it was asked for, or ends a connection: one list for every protocol and for operators.
+//! Errors with which the broker refuses a request or ends a connection, shared by all protocols and operator tools.
 //!
 //! Texts are RabbitMQ's where it has the situation, because programs match on them. A protocol adds its own code where
 //! it answers: AMQP's are in `posthouse_amqp::reply`. Errors about frames, methods and channels are AMQP's alone, and
@@ -24,7 +24,7 @@ pub enum BrokerError {
     /// The queue belongs to another node of the cluster, and can only be published to here.
     #[error("{queue} is on node '{node}': connect to that node to use it")]
     QueueElsewhere { queue: OwnedResource, node: String },
-    /// The nodes of a replicated queue are choosing who leads it, or cannot, because most of them are not connected.
+    /// The replicated queue has no leader: an election is running, or a majority of its nodes is not connected.
     #[error("{0} has no leader at the moment: try again, and see that most nodes of the cluster run")]
     QueueLeaderless(OwnedResource),
     /// The virtual host does not exist.
@@ -87,7 +87,7 @@ pub enum BrokerError {
     /// The message's body is larger than the broker is configured for; sizes in bytes.
     #[error("message size {size} is larger than configured max size {max}")]
     MessageTooLarge { size: u64, max: u64 },
-    /// A consumer whose offset is to be stored under one name more than a stream stores offsets for.
+    /// The stream already stores the maximum number of named offsets.
     #[error("{stream} has offsets of {limit} consumer names, which is the most that are stored")]
     TooManyStoredOffsets { stream: OwnedResource, limit: usize },
 
@@ -97,8 +97,8 @@ pub enum BrokerError {
     /// An exchange type that RabbitMQ or its plugins have and this broker does not have yet.
     #[error("type '{kind}' of {exchange} is not supported yet")]
     UnsupportedExchangeType { kind: String, exchange: OwnedResource },
-    /// An argument's value is not acceptable; `reason` is an Erlang term such as `{value_zero,0}`, which `expected`
-    /// explains to those who read none.
+    /// An argument has an invalid value; `reason` is an Erlang term such as `{value_zero,0}`, which `expected` explains
+    /// in words.
     #[error("invalid arg '{argument}' for {resource}: {reason}{}", in_brackets(.expected))]
     InvalidArgument { argument: String, resource: OwnedResource, reason: String, expected: Option<String> },
     /// A name in an argument is not a long string.
@@ -116,7 +116,7 @@ pub enum BrokerError {
     /// A queue declared as what its type cannot be: `non-durable`, `auto-delete`, `exclusive-owner`.
     #[error("invalid property '{property}' for {queue}")]
     InvalidProperty { property: &'static str, queue: OwnedResource },
-    /// A stream whose name the broker should make up.
+    /// A stream was declared with a server-generated name.
     #[error("Cannot declare a server-named queue for type rabbit_stream_queue")]
     ServerNamedStream,
     /// A feature that RabbitMQ 4.3 no longer permits, such as `queue_master_locator`.
@@ -126,10 +126,10 @@ pub enum BrokerError {
     )]
     DeprecatedFeature(&'static str),
 
-    /// A delayed message exchange is not told how to route.
+    /// A delayed message exchange has no `x-delayed-type`.
     #[error("Invalid argument, 'x-delayed-type' must be an existing exchange type")]
     MissingDelayedType,
-    /// A delayed message exchange is told to route as it does itself.
+    /// The `x-delayed-type` of a delayed message exchange is the delayed type itself.
     #[error("Invalid argument, 'x-delayed-message' can't be used for 'x-delayed-type'")]
     DelayedTypeIsItself,
     /// A consistent hash exchange can hash one thing only.
@@ -141,13 +141,13 @@ pub enum BrokerError {
     /// The length of a recent history exchange is no positive integer; the value as Erlang prints it.
     #[error("Invalid argument {0}, 'x-recent-history-length' must be a positive integer")]
     InvalidHistoryLength(String),
-    /// A deduplication exchange is not told how many values it is to remember.
+    /// A deduplication exchange has a missing or invalid `x-cache-size`.
     #[error("Missing or invalid argument, 'x-cache-size' must be an integer greater than 0")]
     InvalidCacheSize,
-    /// A deduplication exchange is told a time that is none.
+    /// A deduplication exchange has an invalid `x-cache-ttl`.
     #[error("Invalid argument, 'x-cache-ttl' must be an integer greater than 0")]
     InvalidCacheTtl,
-    /// A deduplication exchange is told to remember in some other place.
+    /// A deduplication exchange has an invalid `x-cache-persistence`.
     #[error("Invalid argument, 'x-cache-persistence' must be either 'disk' or 'memory'")]
     InvalidCachePersistence,
 
@@ -169,7 +169,7 @@ pub enum BrokerError {
     /// A headers binding whose `x-match` is not a long string; the value as Erlang prints it.
     #[error("Invalid x-match field type {type_name} (value {value}); expected longstr")]
     InvalidXMatchType { type_name: &'static str, value: String },
-    /// The selector of a binding to a JMS topic exchange is none.
+    /// A binding to a JMS topic exchange has an invalid selector.
     #[error("invalid JMS selector: {0}")]
     InvalidSelector(String),
     /// A topic binding key with more `#` than are allowed: matching costs a power of their number.
@@ -179,7 +179,7 @@ pub enum BrokerError {
     /// The `expiration` property is no number of milliseconds; `reason` is an Erlang term such as `no_integer`.
     #[error("invalid expiration '{value}': {reason} (expected {expected})")]
     InvalidExpiration { value: String, reason: String, expected: String },
-    /// The `user_id` property is not who is logged in.
+    /// The `user_id` property differs from the authenticated user.
     #[error("user_id property set to '{claimed}' but authenticated user was '{user}'")]
     UserIdMismatch { claimed: String, user: String },
     /// The `CC` or `BCC` header is not an array of long strings.
@@ -196,12 +196,12 @@ pub enum BrokerError {
          in seconds"
     )]
     TimeInSeconds { header: &'static str, got: i128 },
-    /// A message would wait for longer than one may.
+    /// A message's delay exceeds the maximum.
     #[error(
         "invalid message: header '{header}' asks for a delay of {delay_ms} ms, expected at most {max_ms} (ten years)"
     )]
     DelayTooLong { header: &'static str, delay_ms: i128, max_ms: u64 },
-    /// A message that names its publisher for deduplication, and cannot be told from others of it.
+    /// A message has a missing or invalid header for publisher deduplication.
     #[error("invalid header '{header}': expected {expected}")]
     InvalidPublishing { header: &'static str, expected: &'static str },
     /// A request from `amq.rabbitmq.reply-to` by a client that does not consume replies.
@@ -217,7 +217,7 @@ pub enum BrokerError {
     /// A consumer of a stream without a prefetch limit.
     #[error("consumer prefetch count is not set for stream {0}")]
     StreamConsumerWithoutPrefetch(OwnedResource),
-    /// A consumer whose offset is to be stored, without a name of its client's.
+    /// A consumer asks for a stored offset but has no client-chosen name.
     #[error(
         "consumer name is not set for stream {0}: its offset is stored under its tag or 'x-stream-consumer-name'"
     )]
@@ -237,7 +237,7 @@ pub enum BrokerError {
     Shutdown,
 }
 
-// Publishing hands results on for every message.
+// Publishing returns a result for every message, so the error must stay small.
 const _: () = assert!(size_of::<BrokerError>() <= 96);
 
 /// Kinds of [`BrokerError`], for protocols that have few codes.
@@ -251,7 +251,7 @@ pub enum ErrorKind {
     Conflict,
     /// A limit is reached.
     Limit,
-    /// The request makes no sense, whatever exists.
+    /// The request is invalid, whatever the broker's state.
     Invalid,
     /// The broker ends the connection, and the client did nothing wrong.
     Closed,
@@ -338,8 +338,8 @@ impl BrokerError {
         }
     }
 
-    /// The values that would have been accepted, if the text ends in ` (expected ...)`. That is ours: RabbitMQ's text,
-    /// which programs match, ends before it, in terms that not everybody can read.
+    /// Returns the accepted values, if the text ends in ` (expected ...)`. That suffix is this broker's explanation of
+    /// RabbitMQ's text, which programs match and which ends before it.
     pub fn expected(&self) -> Option<&str> {
         match self {
             Self::InvalidArgument { expected, .. } => expected.as_deref(),
@@ -348,7 +348,7 @@ impl BrokerError {
         }
     }
 
-    /// The text as RabbitMQ has it.
+    /// Returns RabbitMQ's text, without the explanation.
     #[cfg(test)]
     pub(crate) fn unexplained(&self) -> String {
         let text = self.to_string();

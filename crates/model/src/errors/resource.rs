@@ -38,7 +38,7 @@ pub enum ResourceKind {
 }
 
 impl Permission {
-    /// The word texts and commands use.
+    /// Returns the word texts and commands use.
     pub fn name(self) -> &'static str {
         match self {
             Self::Configure => "configure",
@@ -61,7 +61,7 @@ impl<'a> Resource<'a> {
 }
 
 impl OwnedResource {
-    /// The resource.
+    /// Returns the resource.
     pub fn get(&self) -> Resource<'_> {
         let (kind, vhost, name) = &*self.0;
         Resource { kind: *kind, vhost, name }

@@ -202,7 +202,7 @@ impl HashOn {
     }
 }
 
-/// The type that a delayed message exchange routes as, with the plugin's texts.
+/// Returns the type that a delayed message exchange routes as, with the plugin's texts.
 fn delayed_type(table: &FieldTable, exchange: Resource<'_>) -> Result<ExchangeKind, BrokerError> {
     let Some(FieldValue::LongStr(name)) = table.get(DELAYED_TYPE) else {
         return Err(BrokerError::MissingDelayedType);

@@ -22,9 +22,9 @@ pub enum ExchangeKind {
     ConsistentHash,
     /// To one binding, chosen by a hash of the routing key modulo the number of bindings.
     ModulusHash,
-    /// To one bound destination, by chance.
+    /// To one bound destination, at random.
     Random,
-    /// To one bound queue of the node that the publisher is connected to, by chance.
+    /// To one bound queue of the node that the publisher is connected to, at random.
     LocalRandom,
     /// To all bound destinations; the last messages are stored and also routed to later bindings.
     RecentHistory,
@@ -70,7 +70,7 @@ impl ExchangeKind {
         }
     }
 
-    /// The type's name in declarations and listings.
+    /// Returns the type's name in declarations and listings.
     pub fn name(self) -> &'static str {
         match self {
             Self::Direct => "direct",

@@ -57,7 +57,8 @@ mod tests {
         header
     }
 
-    /// The places of the tags of 64-bit integers: where another value of theirs makes another octet, eight before it.
+    /// Returns the places of the tags of 64-bit integers: where another value of theirs makes another octet, eight
+    /// before it.
     fn as_sent(table: &FieldTable) -> Vec<u8> {
         let mut sent = header(Some(table.clone()));
         let changed =

@@ -100,17 +100,17 @@ impl Unchanged for FieldTable {
 }
 
 impl FieldTable {
-    /// The first value of that name.
+    /// Returns the first value of that name.
     pub fn get(&self, key: &str) -> Option<&FieldValue> {
         self.0.iter().find(|(k, _)| k == key).map(|(_, v)| v)
     }
 
-    /// Whether there is nothing in it.
+    /// Returns whether there is nothing in it.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Reads the table at the start of `bytes` (its length first) and says how many bytes it took.
+    /// Reads the table at the start of `bytes` (its length first) and returns how many bytes it took.
     pub fn decode(bytes: &[u8]) -> Result<(Self, usize), FieldError> {
         let (raw, used) = RawTable::parse(bytes)?;
         Ok((Self::from_raw(raw, 1)?, used))
@@ -142,7 +142,8 @@ impl FieldTable {
     }
 }
 
-/// A field table as bytes, which take a fraction of its memory: for what every client has and few ask for.
+/// An encoded field table, which takes a fraction of the memory: for tables that every client has and that are rarely
+/// read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredTable(Arc<[u8]>);
 
@@ -164,13 +165,13 @@ impl From<FieldTable> for StoredTable {
 }
 
 impl StoredTable {
-    /// Returns it as it is to be kept: in memory once for many clients.
+    /// Returns a copy that shares its memory with equal tables of other clients.
     #[must_use]
     pub fn shared(self) -> Self {
         Self(RECENT.share(self.0))
     }
 
-    /// The first value of that name.
+    /// Returns the first value of that name.
     pub fn get(&self, key: &str) -> Option<RawValue<'_>> {
         RawTable::parse(&self.0).ok()?.0.get(key.as_bytes())
     }
@@ -182,14 +183,15 @@ impl StoredTable {
     }
 }
 
-/// A field table that is encoded as it grows, without values of its own: for what is written often and seldom read.
+/// A field table that is encoded as it is built, without owned values: for tables that are often written and rarely
+/// read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TableWriter(Vec<u8>);
 
 impl Default for TableWriter {
     /// An empty table.
     fn default() -> Self {
-        // Room for the headers of most events.
+        // Capacity for the headers of most events.
         let mut bytes = Vec::with_capacity(512);
         bytes.extend_from_slice(&[0; 4]);
         Self(bytes)
@@ -248,7 +250,7 @@ impl FieldValue {
         }
     }
 
-    /// The value of any of the integer types; timestamps and decimals are none.
+    /// Returns the value of any of the integer types; timestamps and decimals are none.
     pub fn as_int(&self) -> Option<i64> {
         match *self {
             Self::I8(v) => Some(v.into()),
@@ -262,7 +264,7 @@ impl FieldValue {
         }
     }
 
-    /// The text of a long string in UTF-8.
+    /// Returns the text of a long string in UTF-8.
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::LongStr(bytes) => str::from_utf8(bytes).ok(),

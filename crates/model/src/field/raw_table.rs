@@ -41,7 +41,7 @@ pub enum RawValue<'a> {
 }
 
 impl<'a> RawTable<'a> {
-    /// Takes the table at the start of `bytes` (its length first) and says how many bytes it has.
+    /// Takes the table at the start of `bytes` (its length first) and returns how many bytes it has.
     pub fn parse(bytes: &'a [u8]) -> Result<(Self, usize), FieldError> {
         let mut rest = bytes;
         let entries = take_long(&mut rest)?;
@@ -58,7 +58,7 @@ impl<'a> RawTable<'a> {
         RawEntries { rest: self.entries }
     }
 
-    /// The first value of that name; `None` also when the bytes before it are malformed.
+    /// Returns the first value of that name; `None` also when the bytes before it are malformed.
     pub fn get(&self, key: &[u8]) -> Option<RawValue<'a>> {
         self.iter().find(|(k, _)| *k == key).map(|(_, v)| v)
     }
@@ -68,7 +68,7 @@ impl<'a> RawTable<'a> {
         check_entries(self.entries, true, 1)
     }
 
-    /// Whether there is nothing in it.
+    /// Returns whether there is nothing in it.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -89,7 +89,7 @@ pub struct RawEntries<'a> {
 }
 
 impl<'a> RawEntries<'a> {
-    /// The next name and value, or the error in them.
+    /// Returns the next name and value, or the error in them.
     #[inline]
     pub fn next_entry(&mut self) -> Result<Option<(&'a [u8], RawValue<'a>)>, FieldError> {
         if self.rest.is_empty() {
@@ -100,7 +100,7 @@ impl<'a> RawEntries<'a> {
         Ok(Some((key, take_value(&mut self.rest)?)))
     }
 
-    /// The remaining bytes.
+    /// Returns the remaining bytes.
     pub fn remainder(&self) -> &'a [u8] {
         self.rest
     }
@@ -126,7 +126,7 @@ pub struct RawValues<'a> {
 }
 
 impl<'a> RawValues<'a> {
-    /// The next value, or the error in it.
+    /// Returns the next value, or the error in it.
     #[inline]
     pub fn next_value(&mut self) -> Result<Option<RawValue<'a>>, FieldError> {
         if self.rest.is_empty() {
@@ -137,7 +137,7 @@ impl<'a> RawValues<'a> {
 }
 
 impl<'a> RawValues<'a> {
-    /// The remaining bytes.
+    /// Returns the remaining bytes.
     pub fn remainder(&self) -> &'a [u8] {
         self.rest
     }

@@ -34,7 +34,7 @@ pub struct Death<'a> {
     pub seconds: u64,
 }
 
-/// The content header of the dead message: the death is added to its headers, and its expiration is removed.
+/// Returns the content header of the dead message: the death is added to its headers, and its expiration is removed.
 /// `has_deaths` says whether `x-death` is the broker's own; else it is replaced.
 pub fn after_death(header: HeaderView<'_>, has_deaths: bool, death: &Death<'_>) -> Vec<u8> {
     let empty = RawTable::from_entries(&[]);
@@ -63,8 +63,8 @@ pub fn after_death(header: HeaderView<'_>, has_deaths: bool, death: &Death<'_>) 
     }
 }
 
-/// Whether a message with this content header, which includes its last death, would be in an automatic cycle if it
-/// entered `queue`: it has died there, and no consumer has rejected it since.
+/// Returns whether a message with this content header, which includes its last death, would be in an automatic cycle if
+/// it entered `queue`: it has died there, and no consumer has rejected it since.
 pub fn is_cycle(header: HeaderView<'_>, queue: &str) -> bool {
     let Some(RawValue::Array(deaths)) = header.headers().and_then(|table| table.get(DEATHS)) else {
         return false;
@@ -81,8 +81,8 @@ pub fn is_cycle(header: HeaderView<'_>, queue: &str) -> bool {
     false
 }
 
-/// The queue in which a message died last, and the exchange and the key by which it was routed there; none when the
-/// headers have no such entry.
+/// Returns the queue in which a message died last, and the exchange and the key by which it was routed there; none when
+/// the headers have no such entry.
 pub fn origin(header: HeaderView<'_>) -> Option<Origin<'_>> {
     let RawValue::Array(deaths) = header.headers()?.get(DEATHS)? else { return None };
     let RawValue::Table(last) = deaths.iter().next()? else { return None };
@@ -113,7 +113,7 @@ pub struct Origin<'a> {
 fn copy_others(table: RawTable<'_>, keep_first: bool, out: &mut Vec<u8>) {
     let mut entries = table.iter();
     let mut before = entries.remainder();
-    // A publisher's headers were checked as they came.
+    // A publisher's headers were validated on arrival.
     while let Ok(Some((name, _))) = entries.next_entry() {
         let after = entries.remainder();
         let replaced = name == DEATHS

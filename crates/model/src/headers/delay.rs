@@ -52,7 +52,7 @@ pub fn due_ms(headers: RawTable<'_>, now_ms: u64) -> Result<Option<u64>, BrokerE
     }
 }
 
-/// Whether a value of `x-delay` is a number that causes no delay.
+/// Returns whether a value of `x-delay` is a number that causes no delay.
 #[inline]
 pub fn is_none(value: RawValue<'_>) -> bool {
     number(value).is_some_and(|delay_ms| delay_ms <= 0)
@@ -87,7 +87,7 @@ fn with_delay(header: HeaderView<'_>, delay: i128) -> Option<Vec<u8>> {
     Some(header.with_headers(Some(&encoded)))
 }
 
-/// The milliseconds of `x-delay`; `None` when it is no number.
+/// Returns the milliseconds of `x-delay`; `None` when it is no number.
 fn delay_of(value: RawValue<'_>) -> Result<Option<i128>, BrokerError> {
     match value {
         RawValue::LongStr(text) => {
@@ -98,7 +98,7 @@ fn delay_of(value: RawValue<'_>) -> Result<Option<i128>, BrokerError> {
     }
 }
 
-/// The time of `x-deliver-at`.
+/// Returns the time of `x-deliver-at`.
 fn at(value: RawValue<'_>) -> Result<i128, BrokerError> {
     let at = match value {
         RawValue::Timestamp(seconds) => return Ok(i128::from(seconds) * 1000),
@@ -121,7 +121,7 @@ fn parse(text: &[u8]) -> Option<i128> {
     str::from_utf8(text).ok()?.parse::<i64>().ok().map(i128::from)
 }
 
-/// The whole part of a number.
+/// Returns the whole part of a number.
 fn number(value: RawValue<'_>) -> Option<i128> {
     Some(match value {
         RawValue::I8(n) => n.into(),

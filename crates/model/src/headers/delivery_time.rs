@@ -9,7 +9,7 @@ use crate::record::{FLAG_DELIVERY_TIME, Record};
 /// The header's name.
 pub const HEADER: &[u8] = b"x-opt-delivery-time";
 
-/// The time in a value of the header; none for a value that is no time after the epoch.
+/// Returns the time in a value of the header; none for a value that is no time after the epoch.
 #[inline]
 pub fn read(value: RawValue<'_>) -> Option<u64> {
     match value {
@@ -18,18 +18,19 @@ pub fn read(value: RawValue<'_>) -> Option<u64> {
     }
 }
 
-/// Whether a time in milliseconds was probably meant in seconds. RabbitMQ delivers such a message at once, like any
-/// whose time has passed.
+/// Returns whether a time in milliseconds was probably meant in seconds. RabbitMQ delivers such a message at once, like
+/// any whose time has passed.
 pub fn is_in_seconds(at_ms: u64) -> bool {
     SECONDS.contains(&i128::from(at_ms))
 }
 
-/// The delivery time in a content header.
+/// Returns the delivery time in a content header.
 pub fn in_header(header: HeaderView<'_>) -> Option<u64> {
     read(header.headers()?.get(HEADER)?)
 }
 
-/// When a message becomes ready, in milliseconds since the Unix epoch; none for one that was ready on arrival.
+/// Returns the time when a message becomes ready, in milliseconds since the Unix epoch; none for one that was ready on
+/// arrival.
 #[inline]
 pub fn of_record(record: &Record<'_>) -> Option<u64> {
     if record.flags() & FLAG_DELIVERY_TIME == 0 {

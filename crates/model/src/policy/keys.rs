@@ -59,7 +59,7 @@ impl PolicySettings {
         Self(keys().filter_map(read).collect())
     }
 
-    /// The exchange that gets messages for which an exchange has no route. The argument of the same name wins.
+    /// Returns the exchange that gets messages for which an exchange has no route. The argument of the same name wins.
     pub fn alternate_exchange(&self) -> Option<Name> {
         self.get("alternate-exchange").cloned().and_then(Given::name)
     }
@@ -92,7 +92,7 @@ impl PolicySettings {
     }
 }
 
-/// The settings that policies can have.
+/// Returns the settings that policies can have.
 fn keys() -> impl Iterator<Item = (&'static Setting, &'static Key)> {
     SETTINGS.iter().filter_map(|row| Some((row, row.policy.as_ref()?)))
 }
@@ -101,9 +101,9 @@ fn find(name: &str) -> Option<(&'static Setting, &'static Key)> {
     keys().find(|(_, key)| key.name == name)
 }
 
-/// Whether a policy with this definition can match that object. An exchange can have any policy, and uses the keys for
-/// exchanges. A queue is not matched by a policy with a key that RabbitMQ's queues of that type do not have, unless
-/// they have it here and the policy is for them alone.
+/// Returns whether a policy with this definition can match that object. An exchange can have any policy, and uses the
+/// keys for exchanges. A queue is not matched by a policy with a key that RabbitMQ's queues of that type do not have,
+/// unless they have it here and the policy is for them alone.
 pub(super) fn can_match(definition: &Definition, apply_to: ApplyTo, object: Object) -> bool {
     let Object::Queue(kind) = object else { return true };
     let allows = |name: &String| {
@@ -142,7 +142,7 @@ fn explain(name: &str, is_only: bool) -> String {
     }
 }
 
-/// Of a policy's and an operator policy's value for a key, the one that counts.
+/// Returns the winning value of a key that both a policy and an operator policy have.
 pub(super) fn merged<'a>(key: &str, said: &'a Value, bound: &'a Value) -> &'a Value {
     let Some((row, key)) = find(key) else { return bound };
     match (key.operator, row.values.read_policy(said), row.values.read_policy(bound)) {

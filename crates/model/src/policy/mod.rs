@@ -31,7 +31,7 @@ impl PolicyKind {
     /// Both.
     pub const ALL: [Self; 2] = [Self::User, Self::Operator];
 
-    /// Its component among runtime parameters.
+    /// Returns its component among runtime parameters.
     pub fn component(self) -> &'static str {
         match self {
             Self::User => "policy",
@@ -61,7 +61,7 @@ impl ApplyTo {
     const ALL: [Self; 6] =
         [Self::All, Self::Exchanges, Self::Queues, Self::ClassicQueues, Self::QuorumQueues, Self::Streams];
 
-    /// Its name in RabbitMQ.
+    /// Returns its name in RabbitMQ.
     pub fn name(self) -> &'static str {
         match self {
             Self::All => "all",
@@ -84,7 +84,7 @@ impl ApplyTo {
         })
     }
 
-    /// Whether a policy that applies to this can apply to that object.
+    /// Returns whether a policy that applies to this can apply to that object.
     pub fn covers(self, object: Object) -> bool {
         match object {
             Object::Exchange => matches!(self, Self::All | Self::Exchanges),
@@ -92,7 +92,7 @@ impl ApplyTo {
         }
     }
 
-    /// Whether it is queues of that type and nothing else.
+    /// Returns whether it is queues of that type and nothing else.
     fn is_only(self, kind: QueueKind) -> bool {
         match self {
             Self::ClassicQueues => kind == QueueKind::Classic,
@@ -203,8 +203,8 @@ impl Policy {
         Ok(Self { name, pattern: pattern.to_owned(), apply_to, priority, definition })
     }
 
-    /// Whether it can apply to that object, if its pattern matches: it is for such objects, and has no key that a queue
-    /// of that type does not have. Otherwise the policy of the next lower priority may apply, as in RabbitMQ.
+    /// Returns whether it can apply to that object, if its pattern matches: it is for such objects, and has no key that
+    /// a queue of that type does not have. Otherwise the policy of the next lower priority may apply, as in RabbitMQ.
     pub fn can_match(&self, object: Object) -> bool {
         self.apply_to.covers(object) && keys::can_match(&self.definition, self.apply_to, object)
     }
@@ -215,7 +215,7 @@ impl Policy {
         keys::check_supported(&self.definition)
     }
 
-    /// The form that [`Self::from_value`] reads.
+    /// Returns the form that [`Self::from_value`] reads.
     pub fn to_value(&self) -> Value {
         serde_json::json!({
             "pattern": self.pattern,

@@ -96,38 +96,38 @@ impl<'a> HeaderView<'a> {
         }
     }
 
-    /// The bytes of the header.
+    /// Returns the bytes of the header.
     #[inline]
     pub fn payload(&self) -> &'a [u8] {
         self.payload
     }
 
-    /// The class id; 60 is `basic`.
+    /// Returns the class id; 60 is `basic`.
     #[inline]
     pub fn class(&self) -> u16 {
         u16::from_be_bytes([self.payload[0], self.payload[1]])
     }
 
-    /// Bytes of body that follow the header.
+    /// Returns the bytes of body that follow the header.
     #[inline]
     pub fn body_size(&self) -> u64 {
         // In one piece: octet by octet each has a check of its own.
         self.payload.get(4..).and_then(|rest| rest.first_chunk()).map_or(0, |size| u64::from_be_bytes(*size))
     }
 
-    /// The flags word: which properties there are.
+    /// Returns the flags word: which properties there are.
     #[inline]
     pub fn flags(&self) -> u16 {
         u16::from_be_bytes([self.payload[12], self.payload[13]])
     }
 
-    /// The flags word and the properties as bytes: all but the class and the size of the body.
+    /// Returns the flags word and the properties as bytes: all but the class and the size of the body.
     #[inline]
     pub fn property_bytes(&self) -> &'a [u8] {
         &self.payload[FIXED_BYTES - 2..]
     }
 
-    /// Whether a property is there.
+    /// Returns whether a property is there.
     #[inline]
     pub fn has(&self, property: Property) -> bool {
         self.flags() >> (property as u8) & 1 != 0
@@ -143,19 +143,19 @@ impl<'a> HeaderView<'a> {
         }
     }
 
-    /// Whether the publisher asked for delivery mode 2.
+    /// Returns whether the publisher asked for delivery mode 2.
     #[inline]
     pub fn is_persistent(&self) -> bool {
         self.delivery_mode() == Some(2)
     }
 
-    /// The headers table, unchecked.
+    /// Returns the headers table, unchecked.
     pub fn headers(&self) -> Option<RawTable<'a>> {
         let raw = self.headers_bytes()?;
         RawTable::parse(raw).ok().map(|(table, _)| table)
     }
 
-    /// The headers table's bytes, its length first.
+    /// Returns the headers table's bytes, its length first.
     #[inline]
     pub fn headers_bytes(&self) -> Option<&'a [u8]> {
         self.bytes(Property::Headers)
@@ -170,7 +170,7 @@ impl<'a> HeaderView<'a> {
         }
     }
 
-    /// Where the headers table is, its length first; where it would be, and empty, when there is none.
+    /// Returns where the headers table is, its length first; where it would be, and empty, when there is none.
     #[inline]
     pub fn headers_span(&self) -> Range<usize> {
         self.span(Property::Headers)
@@ -204,37 +204,37 @@ impl<'a> HeaderView<'a> {
         self.short(Property::ContentEncoding)
     }
 
-    /// The application's id to match replies with requests.
+    /// Returns the application's id to match replies with requests.
     pub fn correlation_id(&self) -> Option<&'a [u8]> {
         self.short(Property::CorrelationId)
     }
 
-    /// The queue for replies.
+    /// Returns the queue for replies.
     pub fn reply_to(&self) -> Option<&'a [u8]> {
         self.short(Property::ReplyTo)
     }
 
-    /// The message's time to live: milliseconds in decimal, not checked.
+    /// Returns the message's time to live: milliseconds in decimal, not checked.
     pub fn expiration(&self) -> Option<&'a [u8]> {
         self.short(Property::Expiration)
     }
 
-    /// The application's message id.
+    /// Returns the application's message id.
     pub fn message_id(&self) -> Option<&'a [u8]> {
         self.short(Property::MessageId)
     }
 
-    /// The application's message type.
+    /// Returns the application's message type.
     pub fn message_type(&self) -> Option<&'a [u8]> {
         self.short(Property::Type)
     }
 
-    /// The user that the publisher claims to be.
+    /// Returns the user that the publisher claims to be.
     pub fn user_id(&self) -> Option<&'a [u8]> {
         self.short(Property::UserId)
     }
 
-    /// The application's name.
+    /// Returns the application's name.
     pub fn app_id(&self) -> Option<&'a [u8]> {
         self.short(Property::AppId)
     }
@@ -244,8 +244,8 @@ impl<'a> HeaderView<'a> {
         self.short(Property::ClusterId)
     }
 
-    /// A copy of the header with a short-string property set (cut to 255 bytes) or removed. All else is unchanged.
-    /// The property must not be one of another type: `Headers`, `DeliveryMode`, `Priority`, `Timestamp`.
+    /// Returns a copy of the header with a short-string property set (cut to 255 bytes) or removed. All else is
+    /// unchanged. The property must not be one of another type: `Headers`, `DeliveryMode`, `Priority`, `Timestamp`.
     pub fn with_short(&self, property: Property, value: Option<&[u8]>) -> Vec<u8> {
         debug_assert!(is_short(property));
         match value {
@@ -260,18 +260,19 @@ impl<'a> HeaderView<'a> {
         }
     }
 
-    /// A copy of the header with another `reply-to`, or none. All else is unchanged.
+    /// Returns a copy of the header with another `reply-to`, or none. All else is unchanged.
     pub fn with_reply_to(&self, value: Option<&[u8]>) -> Vec<u8> {
         self.with_short(Property::ReplyTo, value)
     }
 
-    /// A copy of the header with this headers table (encoded, its length first), or none. All else is unchanged.
+    /// Returns a copy of the header with this headers table (encoded, its length first), or none. All else is
+    /// unchanged.
     pub fn with_headers(&self, table: Option<&[u8]>) -> Vec<u8> {
         self.splice(Property::Headers, table)
     }
 
-    /// A copy of the header whose headers table has no entry named `key`; the other entries keep their bytes. `None`
-    /// when there is no such entry, so that the header can be used as it is.
+    /// Returns a copy of the header whose headers table has no entry named `key`; the other entries keep their bytes.
+    /// `None` when there is no such entry, so that the header can be used as it is.
     pub fn without_header(&self, key: &[u8]) -> Result<Option<Vec<u8>>, FieldError> {
         let Some(raw) = self.headers_bytes() else { return Ok(None) };
         let (table, _) = RawTable::parse(raw)?;
@@ -293,7 +294,7 @@ impl<'a> HeaderView<'a> {
         Ok(Some(self.splice(Property::Headers, Some(&kept))))
     }
 
-    /// The property's bytes as on the wire, lengths included.
+    /// Returns the property's bytes as on the wire, lengths included.
     #[inline]
     fn bytes(&self, property: Property) -> Option<&'a [u8]> {
         if !self.has(property) {
@@ -310,12 +311,12 @@ impl<'a> HeaderView<'a> {
         self.bytes(property)?.get(1..)
     }
 
-    /// Where the property starts, or would start.
+    /// Returns where the property starts, or would start.
     fn start_of(&self, property: Property) -> usize {
         walk(self.payload, property as u8 + 1).unwrap_or(self.payload.len())
     }
 
-    /// Where the property is, or, when it is not there, the empty range where it would be.
+    /// Returns where the property is, or, when it is not there, the empty range where it would be.
     fn span(&self, property: Property) -> Range<usize> {
         let start = self.start_of(property);
         // The view was checked, so the walk cannot fail.
@@ -339,7 +340,7 @@ impl<'a> HeaderView<'a> {
     }
 }
 
-/// Whether a content header has the property `expiration`; false for bytes that are none.
+/// Returns whether a content header has the property `expiration`; false for bytes that are none.
 #[inline]
 pub fn has_expiration(header: &[u8]) -> bool {
     const AT: usize = FIXED_BYTES - 2;
@@ -357,7 +358,7 @@ fn flags_of(fixed: &[u8; FIXED_BYTES]) -> u16 {
     u16::from_be_bytes([fixed[12], fixed[13]])
 }
 
-/// Where the properties end whose bits are `lowest` or above.
+/// Returns where the properties end whose bits are `lowest` or above.
 fn walk(payload: &[u8], lowest: u8) -> Result<usize, HeaderError> {
     let mut at = FIXED_BYTES;
     let truncated = |expected| HeaderError::Truncated { expected, got: payload.len() };
@@ -394,7 +395,7 @@ pub struct Properties {
     pub delivery_mode: Option<u8>,
     /// 0 to 255
     pub priority: Option<u8>,
-    /// What a reply is matched by
+    /// The id that matches a reply to its request
     pub correlation_id: Option<String>,
     /// Where replies go
     pub reply_to: Option<String>,

@@ -33,7 +33,7 @@ impl Property {
         Self::ClusterId,
     ];
 
-    /// Its name in RabbitMQ's listings and copies.
+    /// Returns its name in RabbitMQ's listings and copies.
     pub fn name(self) -> &'static str {
         match self {
             Self::ContentType => "content_type",
@@ -55,7 +55,7 @@ impl Property {
 }
 
 impl<'a> HeaderView<'a> {
-    /// A property's value; none when it is not set, or the headers have no length.
+    /// Returns a property's value; none when it is not set, or the headers have no length.
     pub fn property(&self, property: Property) -> Option<PropertyValue<'a>> {
         match property {
             Property::Headers => self.headers().map(PropertyValue::Table),
@@ -66,7 +66,7 @@ impl<'a> HeaderView<'a> {
         }
     }
 
-    /// The properties that are set, in order.
+    /// Returns the properties that are set, in order.
     pub fn properties(&self) -> impl Iterator<Item = (Property, PropertyValue<'a>)> {
         let view = *self;
         Property::ALL.into_iter().filter_map(move |property| Some((property, view.property(property)?)))

@@ -27,7 +27,7 @@ pub enum Return {
 }
 
 impl Return {
-    /// Whether it counts as a failed delivery.
+    /// Returns whether it counts as a failed delivery.
     pub fn counts(self) -> bool {
         self != Self::Released
     }
@@ -51,19 +51,19 @@ pub struct AttemptMap {
 }
 
 impl AttemptMap {
-    /// Whether no message has attempts.
+    /// Returns whether no message has attempts.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.by_first.is_empty()
     }
 
-    /// About as many bytes of memory as it takes.
+    /// Returns the approximate memory use in bytes.
     pub fn memory_bytes(&self) -> usize {
         const NODE_SHARE: usize = 16;
         self.by_first.len() * (size_of::<(Seq, (Seq, Attempts))>() + NODE_SHARE)
     }
 
-    /// The attempts of `first`, and the last number, `last` at most, up to which they are the same.
+    /// Returns the attempts of `first`, and the last number, `last` at most, up to which they are the same.
     pub fn run_at(&self, first: Seq, last: Seq) -> (Attempts, Seq) {
         if let Some((_, &(end, attempts))) = self.by_first.range(..=first).next_back()
             && end >= first
@@ -76,7 +76,7 @@ impl AttemptMap {
         }
     }
 
-    /// One more attempt for each of `first..=last`.
+    /// Adds one attempt to each of `first..=last`.
     ///
     /// A message with more failures than deliveries has some from another queue. Of its deliveries only those that fail
     /// are counted, so that they tell how many of the failures are of this queue.
@@ -113,12 +113,12 @@ impl AttemptMap {
         self.by_first.clear();
     }
 
-    /// All ranges in order.
+    /// Returns all ranges in order.
     pub fn iter(&self) -> impl Iterator<Item = AttemptRange> + '_ {
         self.by_first.iter().map(|(&first, &(last, attempts))| AttemptRange { first, last, attempts })
     }
 
-    /// The ranges within `first..=last`, in order, without numbers that have no attempts.
+    /// Returns the ranges within `first..=last`, in order, without numbers that have no attempts.
     pub fn within(&self, first: Seq, last: Seq) -> impl Iterator<Item = AttemptRange> + '_ {
         let start = self.by_first.range(..first).next_back().map_or(first, |(&before, _)| before);
         let touched = self.by_first.range(start..=last.max(start));

@@ -25,23 +25,23 @@ pub struct DelayMap {
 }
 
 impl DelayMap {
-    /// Whether no message is delayed.
+    /// Returns whether no message is delayed.
     pub fn is_empty(&self) -> bool {
         self.by_first.is_empty()
     }
 
-    /// When the first of them are ready.
+    /// Returns the time when the first of them are ready.
     #[inline]
     pub fn next_due_ms(&self) -> Option<u64> {
         self.due.first().map(|&(due_ms, _)| due_ms)
     }
 
-    /// The lowest of them.
+    /// Returns the lowest of them.
     pub fn first(&self) -> Option<DelayRange> {
         self.by_first.first_key_value().map(|(&first, &(last, due_ms))| DelayRange { first, last, due_ms })
     }
 
-    /// The ranges within `first..=last`, in order.
+    /// Returns the ranges within `first..=last`, in order.
     pub fn within(&self, first: Seq, last: Seq) -> impl Iterator<Item = DelayRange> + '_ {
         let start = self.by_first.range(..first).next_back().map_or(first, |(&before, _)| before);
         let touched = self.by_first.range(start..=last.max(start));
@@ -114,7 +114,7 @@ impl DelayMap {
         taken
     }
 
-    /// Bytes of memory it takes, about.
+    /// Returns the approximate memory use in bytes.
     pub fn memory_bytes(&self) -> usize {
         let of_entry = size_of::<(Seq, (Seq, u64))>() + size_of::<(u64, Seq)>();
         size_of::<Self>() + self.by_first.len() * of_entry * 3 / 2

@@ -51,7 +51,7 @@ pub enum Payload<'a> {
 }
 
 impl Payload<'_> {
-    /// The records' bytes.
+    /// Returns the records' bytes.
     pub fn bytes(&self) -> &[u8] {
         match self {
             Self::Copy(bytes) => bytes,

@@ -19,9 +19,9 @@ pub enum RetryType {
     Disabled,
     /// All.
     All,
-    /// Those whose delivery failed, which counts against the delivery limit.
+    /// Messages whose delivery failed, which counts against the delivery limit.
     Failed,
-    /// Those that were returned with `basic.nack` or `basic.recover`, or taken from the consumer.
+    /// Messages that were requeued with `basic.nack` or `basic.recover`, or taken from the consumer.
     Returned,
 }
 
@@ -38,7 +38,7 @@ impl RetryType {
         Self::ALL.into_iter().find(|(known, _)| *known == name).map(|(_, known)| known)
     }
 
-    /// Whether it covers a message that is requeued for that reason.
+    /// Returns whether it covers a message that is requeued for that reason.
     fn covers(self, why: Return) -> bool {
         match self {
             Self::Disabled => false,
@@ -61,21 +61,21 @@ pub struct DelayedRetry {
 }
 
 impl DelayedRetry {
-    /// Whether any message can be delayed.
+    /// Returns whether any message can be delayed.
     #[inline]
     pub fn is_on(self) -> bool {
         self.kind.is_some_and(|kind| kind != RetryType::Disabled) && self.min_ms.is_some()
     }
 
-    /// The delay in milliseconds of a message that is requeued for that reason and has these attempts, the last one
-    /// included; `None` for no delay.
+    /// Returns the delay in milliseconds of a message that is requeued for that reason and has these attempts, the last
+    /// one included; `None` for no delay.
     pub fn delay_ms(self, why: Return, attempts: Attempts) -> Option<u64> {
         let min_ms = self.min_ms.filter(|_| self.kind.is_some_and(|kind| kind.covers(why)))?;
         let max_ms = self.max_ms.unwrap_or(min_ms);
         Some(min_ms.saturating_mul(attempts.failed.max(1).into()).min(max_ms).min(MAX_TTL_MS))
     }
 
-    /// The longest delay of any message in milliseconds; `None` when none is delayed.
+    /// Returns the longest delay of any message in milliseconds; `None` when none is delayed.
     pub fn longest_ms(self) -> Option<u64> {
         self.is_on().then(|| self.max_ms.or(self.min_ms).map(|ms| ms.min(MAX_TTL_MS)))?
     }

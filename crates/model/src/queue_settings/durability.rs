@@ -15,7 +15,7 @@ pub enum Durability {
 }
 
 impl Durability {
-    /// The name in arguments and policies.
+    /// Returns the name in arguments and policies.
     pub fn name(self) -> &'static str {
         match self {
             Self::Memory => "memory",

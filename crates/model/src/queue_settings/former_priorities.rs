@@ -39,8 +39,8 @@ pub struct ServingOrder {
 }
 
 impl FormerPriorities {
-    /// The backlogs of former types, the oldest first, in a queue whose own backlogs begin at `base`; none when they
-    /// overlap, or exceed the backlogs of a queue.
+    /// Returns the backlogs of former types, the oldest first, in a queue whose own backlogs begin at `base`; none when
+    /// they overlap, or exceed the backlogs of a queue.
     pub fn of(types: &[Priorities], base: u8) -> Option<Self> {
         if types.is_empty() && base == 0 {
             return Some(Self::default());
@@ -56,23 +56,23 @@ impl FormerPriorities {
         is_free.then(|| Self(Some(Arc::new(Former { types: types.into(), base }))))
     }
 
-    /// The backlogs of former types, the oldest first.
+    /// Returns the backlogs of former types, the oldest first.
     pub fn types(&self) -> &[Priorities] {
         self.0.as_ref().map(|former| &former.types[..]).unwrap_or_default()
     }
 
-    /// Whether the queue was never converted.
+    /// Returns whether the queue was never converted.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// The first backlog of the queue's type.
+    /// Returns the first backlog of the queue's type.
     pub fn base(&self) -> u8 {
         self.0.as_ref().map_or(0, |former| former.base)
     }
 
-    /// The former priorities of a queue that has had `now` after these and is to have `next`, where `is_empty` says of
-    /// a backlog that no message is in it: none when there are not as many in a row as `next` has priorities.
+    /// Returns the former priorities of a queue that is converted from `now` to `next`; `is_empty` tells whether a
+    /// backlog has no messages. `None` if there are not enough consecutive free backlogs for the priorities of `next`.
     pub fn then(&self, now: Priorities, next: Priorities, is_empty: impl Fn(u8) -> bool) -> Option<Self> {
         if (now.max, now.effective_default()) == (next.max, next.effective_default()) {
             return Some(self.clone());
@@ -89,9 +89,9 @@ impl FormerPriorities {
         Some(Self(Some(Arc::new(Former { types: types.into(), base }))))
     }
 
-    /// The order in which these backlogs and those of the queue's type are served. With each conversion a message keeps
-    /// its priority, but gets at least the default priority of the new type and at most its highest one. Within a
-    /// priority, existing messages go first, in their order.
+    /// Returns the order in which these backlogs and those of the queue's type are served. With each conversion a
+    /// message keeps its priority, but gets at least the default priority of the new type and at most its highest one.
+    /// Within a priority, existing messages go first, in their order.
     pub fn order(&self, now: Priorities) -> ServingOrder {
         // Priorities and backlogs by place.
         let mut served: Vec<(u8, u8)> = Vec::new();
@@ -119,22 +119,22 @@ impl FormerPriorities {
 }
 
 impl ServingOrder {
-    /// The backlog at a place.
+    /// Returns the backlog at a place.
     pub fn backlog(&self, place: u8) -> u8 {
         self.backlogs.get(usize::from(place)).copied().unwrap_or(place)
     }
 
-    /// The place of a backlog.
+    /// Returns the place of a backlog.
     pub fn place(&self, backlog: u8) -> u8 {
         self.places.get(usize::from(backlog)).copied().unwrap_or(backlog)
     }
 
-    /// The current priority of the messages at a place.
+    /// Returns the current priority of the messages at a place.
     pub fn priority(&self, place: u8) -> u8 {
         self.priorities.get(usize::from(place)).copied().unwrap_or(place)
     }
 
-    /// Bytes of memory it takes.
+    /// Returns its memory use in bytes.
     pub fn memory_bytes(&self) -> usize {
         size_of::<Self>() + self.backlogs.capacity() + self.places.capacity() + self.priorities.capacity()
     }
@@ -153,7 +153,7 @@ mod tests {
     const PLAIN: Priorities = Priorities { base: 0, max: 0, default: 0 };
     const QUORUM: Priorities = Priorities { base: 0, max: 31, default: 4 };
 
-    /// The backlogs in the order in which they are served, but for those that were forgotten.
+    /// Returns the backlogs in the order in which they are served, but for those that were forgotten.
     fn served(former: &FormerPriorities, now: Priorities) -> Vec<u8> {
         let order = former.order(now);
         let served: Vec<u8> = (0..=u8::MAX).rev().map(|place| order.backlog(place)).collect();

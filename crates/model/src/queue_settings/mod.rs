@@ -65,7 +65,7 @@ impl DeadLetterStrategy {
 impl Overflow {
     const ALL: [Self; 3] = [Self::DropHead, Self::RejectPublish, Self::RejectPublishDlx];
 
-    /// The name in arguments.
+    /// Returns the name in arguments.
     pub fn name(self) -> &'static str {
         match self {
             Self::DropHead => "drop-head",
@@ -148,11 +148,11 @@ const QUORUM_MAX_PRIORITY: u8 = 31;
 const QUORUM_DEFAULT_PRIORITY: u8 = 4;
 const QUORUM_DELIVERY_LIMIT: u64 = 20;
 
-/// Settings that queues keep.
+/// Recently used settings, which queues share.
 static RECENT: Recent<QueueSettings> = Recent::new();
 
 impl QueueSettings {
-    /// The default settings of a queue type.
+    /// Returns the default settings of a queue type.
     fn of_kind(kind: QueueKind) -> Self {
         match kind {
             QueueKind::Classic | QueueKind::Stream => Self::default(),
@@ -165,13 +165,13 @@ impl QueueSettings {
         }
     }
 
-    /// Returns the default settings as a queue keeps them.
+    /// Returns the shared default settings.
     pub fn shared_default() -> Arc<Self> {
         static DEFAULT: LazyLock<Arc<QueueSettings>> = LazyLock::new(Arc::default);
         DEFAULT.clone()
     }
 
-    /// Returns them as a queue keeps them: in memory once for many queues.
+    /// Returns a copy that shares its memory with equal settings of other queues.
     pub fn shared(self) -> Arc<Self> {
         let default = Self::shared_default();
         if self == *default { default } else { RECENT.share(Arc::new(self)) }
@@ -224,7 +224,7 @@ impl QueueSettings {
         }
     }
 
-    /// The settings of a queue with these arguments and policies.
+    /// Returns the settings of a queue with these arguments and policies.
     pub fn of(arguments: &FieldTable, policy: &PolicySettings) -> Self {
         let kind = QueueKind::of_declared(arguments);
         let mut settings = Self::of_kind(kind);
@@ -246,17 +246,18 @@ impl QueueSettings {
         settings
     }
 
-    /// Whether RabbitMQ refuses to declare a queue of this type with the argument.
+    /// Returns whether RabbitMQ refuses to declare a queue of this type with the argument.
     pub fn rabbitmq_refuses_argument(name: &str, kind: QueueKind) -> bool {
         SETTINGS.iter().any(|row| row.argument == Some(name) && row.refused_by_rabbitmq.contains(&kind))
     }
 
-    /// Whether RabbitMQ refuses a policy with the key.
+    /// Returns whether RabbitMQ refuses a policy with the key.
     pub fn rabbitmq_refuses_key(name: &str) -> bool {
         SETTINGS.iter().any(|row| row.is_own_key && row.policy.as_ref().is_some_and(|key| key.name == name))
     }
 
-    /// The deduplication window for values of removed messages; none when only messages in the queue mark duplicates.
+    /// Returns the deduplication window for values of removed messages; none when only messages in the queue mark
+    /// duplicates.
     pub fn window_limits(&self) -> Option<WindowLimits> {
         if !self.unique || (self.cache_size.is_none() && self.cache_ttl_ms.is_none()) {
             return None;
@@ -265,31 +266,31 @@ impl QueueSettings {
         Some(WindowLimits { size: size as usize, ttl_ms: self.cache_ttl_ms })
     }
 
-    /// The queue's priorities, with their backlogs.
+    /// Returns the queue's priorities, with their backlogs.
     pub fn priorities(&self) -> Priorities {
         let base = self.former_priorities.base();
         Priorities { base, max: self.max_priority, default: self.default_priority }
     }
 
-    /// How often a message may be requeued; none when failures are not counted. They are counted when delays depend on
-    /// them.
+    /// Returns how often a message may be requeued; none when failures are not counted. They are counted when delays
+    /// depend on them.
     pub fn delivery_limit(&self) -> Option<u64> {
         let limit = self.delivery_limit.or(self.default_delivery_limit);
         limit.or_else(|| self.delayed_retry.is_on().then_some(u64::MAX))
     }
 
-    /// Whether messages can be refused at the maximum length.
+    /// Returns whether messages can be refused at the maximum length.
     pub fn refuses(&self) -> bool {
         self.overflow != Overflow::DropHead && (self.max_length.is_some() || self.max_length_bytes.is_some())
     }
 
-    /// Whether a message that is refused at the maximum length is dead-lettered.
+    /// Returns whether a message that is refused at the maximum length is dead-lettered.
     pub fn dead_letters_refused(&self) -> bool {
         self.overflow == Overflow::RejectPublishDlx && self.dead_letter_exchange.is_some()
     }
 
-    /// Whether dead letters without a route are stored. As in RabbitMQ only together with `reject-publish`, because
-    /// nothing else limits the length of such a queue.
+    /// Returns whether dead letters without a route are stored. As in RabbitMQ only together with `reject-publish`,
+    /// because nothing else limits the length of such a queue.
     pub fn keeps_dead_letters(&self) -> bool {
         self.dead_letter_strategy == Some(DeadLetterStrategy::AtLeastOnce)
             && self.overflow == Overflow::RejectPublish

@@ -13,23 +13,23 @@ pub struct Priorities {
 }
 
 impl Priorities {
-    /// Whether all messages are in backlog 0, as in a queue without priorities.
+    /// Returns whether all messages are in backlog 0, as in a queue without priorities.
     pub fn has_one(self) -> bool {
         self.max == 0 && self.base == 0
     }
 
-    /// The backlogs, of which a queue has 256 at most.
+    /// Returns the backlogs, of which a queue has 256 at most.
     pub(crate) fn backlogs(self) -> std::ops::RangeInclusive<usize> {
         let base = usize::from(self.base);
         base..=base + usize::from(self.max)
     }
 
-    /// The effective priority of a message without one.
+    /// Returns the effective priority of a message without one.
     pub(crate) fn effective_default(self) -> u8 {
         self.default.min(self.max)
     }
 
-    /// The backlog of messages with this priority, or without one; the last one for higher priorities.
+    /// Returns the backlog of messages with this priority, or without one; the last one for higher priorities.
     pub fn backlog_of(self, priority: Option<u8>) -> u8 {
         // A queue has 256 backlogs at most.
         self.base.saturating_add(priority.unwrap_or(self.default).min(self.max))
@@ -46,7 +46,7 @@ pub enum PriorityOrder {
     Weighted,
 }
 
-/// Of which priority messages are dropped when a queue is too long.
+/// The priority from which messages are dropped when a queue is too long.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum OverflowPriority {
     /// The lowest one with ready messages.

@@ -28,7 +28,7 @@ fn arguments() -> String {
     SETTINGS.iter().filter_map(line).collect()
 }
 
-/// The source of the value in force, for each type of queue where that differs.
+/// Returns the source of the value in force, for each type of queue where that differs.
 fn with_argument(row: &Setting) -> String {
     let word = |kind| match row.queues.of(kind) {
         Some(Precedence::First) => "argument",

@@ -36,8 +36,8 @@ pub(crate) struct Setting {
 }
 
 impl Setting {
-    /// The values that arguments and policies have for it. Arguments were checked when the queue was declared; an
-    /// invalid one has no effect.
+    /// Returns the values that arguments and policies have for it. Arguments were checked when the queue was declared;
+    /// an invalid one has no effect.
     pub(crate) fn given<'a>(
         &self,
         arguments: &FieldTable,
@@ -74,7 +74,7 @@ pub(crate) enum Precedence {
 }
 
 impl Precedence {
-    /// The winning value, or the only one.
+    /// Returns the winning value, or the only one.
     pub(crate) fn choose(self, first: Option<Given>, second: Option<Given>) -> Option<Given> {
         match (&first, &second) {
             (Some(a), Some(b)) if self.takes_first(a, b) => first,
@@ -82,7 +82,7 @@ impl Precedence {
         }
     }
 
-    /// Whether the first of two values wins.
+    /// Returns whether the first of two values wins.
     pub(crate) fn takes_first(self, first: &Given, second: &Given) -> bool {
         match self {
             Self::First => true,

@@ -25,7 +25,7 @@ fn text(value: &str) -> FieldValue {
     FieldValue::string(value)
 }
 
-/// The settings of a queue of that type with these arguments and this policy.
+/// Returns the settings of a queue of that type with these arguments and this policy.
 fn under(kind: &str, arguments: &[(&str, FieldValue)], policy: Value) -> QueueSettings {
     let Value::Object(policy) = policy else { panic!("expected an object, got {policy}") };
     let mut arguments = table(arguments);
@@ -139,7 +139,7 @@ fn arguments_win_for_dead_letters_and_policies_for_this_brokers_own_settings() {
 }
 
 #[test]
-fn policies_can_say_more_than_arguments() {
+fn policies_allow_more_values_than_arguments() {
     let century_ms = 100 * 365 * 86_400_000_u64;
     let policy = json!({
         "message-ttl": century_ms, "expires": century_ms, "consumer-timeout": 0, "max-length": u64::MAX

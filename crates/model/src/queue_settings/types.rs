@@ -261,7 +261,7 @@ impl Given {
         if let Self::Name(name) = self { Some(name) } else { None }
     }
 
-    /// Whether it is a flag that is set.
+    /// Returns whether it is a flag that is set.
     pub(crate) fn is_true(&self) -> bool {
         *self == Self::Flag(true)
     }
@@ -272,7 +272,7 @@ impl Given {
 }
 
 impl Refusal {
-    /// The reply to a declaration of `queue` with such an argument, which can have these values.
+    /// Returns the reply to a declaration of `queue` with such an argument, which can have these values.
     pub(crate) fn reply(self, argument: &str, queue: Resource<'_>, values: Type) -> BrokerError {
         match self {
             // It is in words already.

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-/// What some programs put before UTF-8 in files.
+/// The byte order mark that some programs put before UTF-8.
 pub const UTF_8_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Why bytes are no text.

@@ -1,6 +1,6 @@
 //! Finds the name that a misspelt one was probably meant to be.
 
-/// The known name that differs least from `name`, and in how many places.
+/// Returns the known name that differs least from `name`, and in how many places.
 pub fn nearest<T: AsRef<str>>(name: &str, known: impl Iterator<Item = T>) -> Option<(T, usize)> {
     known
         .map(|known| (edit_distance(name, known.as_ref()), known))
@@ -8,7 +8,7 @@ pub fn nearest<T: AsRef<str>>(name: &str, known: impl Iterator<Item = T>) -> Opt
         .map(|(distance, known)| (known, distance))
 }
 
-/// The known name that was probably meant by `name`: a third of its letters may differ, or two.
+/// Returns the known name that was probably meant by `name`: a third of its letters may differ, or two.
 pub fn meant<T: AsRef<str>>(name: &str, known: impl Iterator<Item = T>) -> Option<T> {
     let (known, slips) = nearest(name, known)?;
     (slips <= (name.len() / 3).max(2)).then_some(known)

@@ -12,7 +12,7 @@ impl Class {
     /// None.
     pub(super) const EMPTY: Self = Self([false; 256]);
 
-    /// The bytes for which `holds`.
+    /// Returns the bytes for which `holds`.
     pub(super) fn of(holds: impl Fn(u8) -> bool) -> Self {
         let mut class = Self::EMPTY;
         for (byte, is_in) in (0..=u8::MAX).zip(&mut class.0) {
@@ -21,7 +21,7 @@ impl Class {
         class
     }
 
-    /// The class of `\` and this letter; none when it is another escape.
+    /// Returns the class of `\` and this letter; none when it is another escape.
     pub(super) fn of_escape(letter: u8) -> Option<Self> {
         let class = match letter.to_ascii_lowercase() {
             b'd' => Self::of(|byte| byte.is_ascii_digit()),
@@ -34,7 +34,7 @@ impl Class {
         Some(if letter.is_ascii_uppercase() { class.complement() } else { class })
     }
 
-    /// The class of `\p` or `\P` with the name of a Unicode property.
+    /// Returns the class of `\p` or `\P` with the name of a Unicode property.
     pub(super) fn of_property(letter: u8, name: &[u8]) -> Option<Self> {
         let name = str::from_utf8(name).ok()?;
         let (is_negated, name) = name.strip_prefix('^').map_or((false, name), |name| (true, name));
@@ -45,7 +45,7 @@ impl Class {
         Some(if is_negated != (letter == b'P') { class.complement() } else { class })
     }
 
-    /// The class of `[:name:]` within a class.
+    /// Returns the class of `[:name:]` within a class.
     pub(super) fn of_name(name: &[u8]) -> Option<Self> {
         Some(match name {
             b"alpha" => Self::of(|byte| byte.is_ascii_alphabetic()),

@@ -43,8 +43,8 @@ impl Pattern {
         Ok(Self(pieces))
     }
 
-    /// Whether it matches a whole text; none when that takes more steps than are left, because a pattern with several
-    /// `%` may have to backtrack often.
+    /// Returns whether it matches a whole text; none when that takes more steps than are left, because a pattern with
+    /// several `%` may have to backtrack often.
     pub(super) fn matches(&self, text: &[u8], steps: &Steps) -> Option<bool> {
         let (mut at, mut piece) = (0, 0);
         // The position of the last `%`, and where in the text the part after it was tried last.
@@ -80,7 +80,7 @@ impl Pattern {
     }
 }
 
-/// Bytes of the first character; one where it is none of UTF-8.
+/// Returns the bytes of the first character; one where it is none of UTF-8.
 fn character_len(text: &[u8]) -> usize {
     let continued = text[1..].iter().take(3).take_while(|&&byte| byte & 0xc0 == 0x80).count();
     let announced = text[0].leading_ones() as usize;

@@ -104,7 +104,7 @@ impl Selector {
         term::parse(text).map(Self)
     }
 
-    /// Whether a message with this content header is selected. It is not when the comparison takes more than
+    /// Returns whether a message with this content header is selected. It is not when the comparison takes more than
     /// [`Steps::OF_A_SELECTOR`].
     pub fn matches(&self, header: HeaderView<'_>) -> bool {
         self.matches_within(header, &Steps::new(Steps::OF_A_SELECTOR))
@@ -137,7 +137,7 @@ impl InvalidSelector {
 }
 
 impl Expression {
-    /// The header or property of a name.
+    /// Returns the header or property of a name.
     fn named(name: &str, at: usize) -> Result<Self, InvalidSelector> {
         let Some(property) = name.strip_prefix(PROPERTIES) else { return Ok(Self::Header(name.to_owned())) };
         let known = || Property::ALL.into_iter().filter(|known| *known != Property::Headers);
@@ -207,7 +207,7 @@ impl Expression {
     }
 }
 
-/// The members of two conditions of a kind as one list, where `members` takes one apart if it is of that kind.
+/// Returns the members of two conditions of a kind as one list, where `members` takes one apart if it is of that kind.
 fn joined(
     left: Expression,
     right: Expression,
@@ -221,8 +221,8 @@ fn joined(
     all
 }
 
-/// The conjunction where `decisive` is false, the disjunction where it is true: the first such value decides, otherwise
-/// an unknown one.
+/// Returns the conjunction where `decisive` is false, the disjunction where it is true: the first such value decides,
+/// otherwise an unknown one.
 fn join<'a>(members: &'a [Expression], header: HeaderView<'a>, steps: &Steps, decisive: bool) -> Value<'a> {
     let mut unknown = false;
     for member in members {

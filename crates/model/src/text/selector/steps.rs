@@ -21,12 +21,12 @@ impl Steps {
         Self(Cell::new(Some(left)))
     }
 
-    /// Whether there are any.
+    /// Returns whether there are any.
     pub fn are_left(&self) -> bool {
         self.left() > 0
     }
 
-    /// Whether more were asked for than there were.
+    /// Returns whether more were asked for than there were.
     pub(super) fn are_used_up(&self) -> bool {
         self.0.get().is_none()
     }

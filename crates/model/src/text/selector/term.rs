@@ -222,7 +222,7 @@ impl Term {
         literals.collect()
     }
 
-    /// The escape character of a pattern, if it has one.
+    /// Returns the escape character of a pattern, if it has one.
     fn escape(self) -> Result<Option<char>, InvalidSelector> {
         let at = self.at;
         match self.kind {
@@ -233,7 +233,7 @@ impl Term {
     }
 }
 
-/// The expression of a tuple: an atom and its operands.
+/// Returns the expression of a tuple: an atom and its operands.
 fn operation(members: Vec<Term>, at: usize) -> Result<Expression, InvalidSelector> {
     let mut members = members.into_iter();
     let name = match members.next().map(|first| first.kind) {

@@ -2,7 +2,7 @@ use super::*;
 use crate::field::{FieldTable, FieldValue};
 use crate::props::Properties;
 
-/// The content header of a message with headers of every kind.
+/// Returns the content header of a message with headers of every kind.
 fn header() -> Vec<u8> {
     let headers = [
         ("tenant", FieldValue::string("acme")),
@@ -207,7 +207,7 @@ fn size_is_bounded() {
 
 #[test]
 #[rustfmt::skip]
-fn terms_say_the_same() {
+fn erlang_terms_match_their_sql_form() {
     for (term, text) in [
         (r#"{'and',{'=',{'ident',<<"tenant">>},<<"acme">>},{'>',{'ident',<<"retries">>},2}}."#,
             "tenant = 'acme' AND retries > 2"),

@@ -65,7 +65,7 @@ impl<'a> Value<'a> {
         i64::try_from(it).map_or(Self::Float(it as f64), Self::Int)
     }
 
-    /// The number with the other sign.
+    /// Returns the number with the other sign.
     pub(super) fn negated(self) -> Self {
         match self {
             Self::Int(it) => it.checked_neg().map_or(Self::Float(-(it as f64)), Self::Int),
@@ -83,7 +83,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Whether two values are the same: numbers by value, and things of different kinds never.
+/// Returns whether two values are the same: numbers by value, and things of different kinds never.
 pub(super) fn equal(left: Value<'_>, right: Value<'_>) -> bool {
     match (left, right) {
         (Value::Unknown | Value::Other, _) | (_, Value::Unknown | Value::Other) => false,
@@ -117,7 +117,7 @@ pub(super) fn binary<'a>(operator: Operator, left: Value<'a>, right: Value<'a>) 
     }
 }
 
-/// The order of two numbers or two texts.
+/// Returns the order of two numbers or two texts.
 fn compare(left: Value<'_>, right: Value<'_>) -> Option<Ordering> {
     match (left, right) {
         (Value::Int(left), Value::Int(right)) => Some(left.cmp(&right)),

@@ -263,7 +263,7 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    /// The class of `\` and this letter, if it matches one of several bytes.
+    /// Returns the class of `\` and this letter, if it matches one of several bytes.
     fn class_of(&mut self, letter: u8) -> Result<Option<Class>, String> {
         if !letter.eq_ignore_ascii_case(&b'p') {
             return Ok(Class::of_escape(letter));
@@ -318,7 +318,7 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    /// The number of a group by its number, its distance or its name.
+    /// Returns the number of a group by its number, its distance or its name.
     fn group_of(&self, name: &[u8]) -> Result<u32, String> {
         let missing = || format!("there is no group '{}' before", String::from_utf8_lossy(name));
         let number = |text: &[u8]| str::from_utf8(text).ok()?.parse::<u32>().ok();
@@ -344,7 +344,7 @@ impl<'a> Translator<'a> {
         self.item(&format!(r"(?:\g<{number}>)"));
     }
 
-    /// The byte that a letter behind `\` stands for.
+    /// Returns the byte that a letter behind `\` stands for.
     fn byte_of(&mut self, letter: u8) -> Result<u8, String> {
         Ok(match letter {
             b'a' => 7,
@@ -462,12 +462,12 @@ impl<'a> Translator<'a> {
         Ok(Some(if is_negated { class.complement() } else { class }))
     }
 
-    /// Whether a hyphen follows that does not stand for itself.
+    /// Returns whether a hyphen follows that does not stand for itself.
     fn begins_range(&self) -> bool {
         self.rest.first() == Some(&b'-') && !matches!(self.rest.get(1), None | Some(b']'))
     }
 
-    /// The last byte of a range that begins with `first`, if it is one; otherwise that itself.
+    /// Returns the last byte of a range that begins with `first`, if it is one; otherwise that itself.
     fn end_of_range(&mut self, first: u8) -> Result<u8, String> {
         if !self.begins_range() {
             return Ok(first);

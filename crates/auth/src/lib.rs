@@ -1,4 +1,4 @@
-//! Users, passwords and permissions: who may log in, and what they may do.
+//! Users, passwords and permissions: authentication and authorization.
 //!
 //! [`authorities::Authorities`] holds all users and permissions in memory. It knows no sockets, no metadata store
 //! and no tasks: changes are returned to be written, and checking a password, which costs tens of milliseconds

@@ -33,7 +33,7 @@ pub struct Credentials<'a> {
 }
 
 impl Mechanism {
-    /// The mechanism of that name.
+    /// Returns the mechanism of that name.
     pub fn parse(name: &str) -> Option<Self> {
         match name {
             "PLAIN" => Some(Self::Plain),

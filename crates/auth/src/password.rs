@@ -114,7 +114,7 @@ impl PasswordHash {
         Ok(Self(Hash::Argon2id { cost, lanes: 1, salt, hash, key: None }))
     }
 
-    /// The same, with a key for SCRAM-SHA-256, with which one can try many passwords quickly.
+    /// Does the same, and adds a key for SCRAM-SHA-256, which allows fast password guessing.
     pub fn with_scram_key(password: &[u8], cost: HashCost) -> Result<Self, PasswordError> {
         let mut hashed = Self::new(password, cost)?;
         if let Hash::Argon2id { key, .. } = &mut hashed.0 {
@@ -123,7 +123,7 @@ impl PasswordHash {
         Ok(hashed)
     }
 
-    /// The key for SCRAM-SHA-256, if it was made.
+    /// Returns the key for SCRAM-SHA-256, if it was made.
     pub(crate) fn scram_key(&self) -> Option<&ScramKey> {
         match &self.0 {
             Hash::Argon2id { key, .. } => key.as_deref(),
@@ -131,8 +131,8 @@ impl PasswordHash {
         }
     }
 
-    /// Hashes a password as RabbitMQ does unless told otherwise, for programs that send hashes to a broker. Whoever has
-    /// such a hash can try many passwords quickly.
+    /// Hashes a password as RabbitMQ does unless told otherwise, for programs that send hashes to a broker. Such a hash
+    /// allows fast password guessing.
     pub fn rabbitmq_sha256(password: &[u8]) -> Result<Self, PasswordError> {
         if password.is_empty() {
             return Err(PasswordError::Blank);
@@ -167,7 +167,7 @@ impl PasswordHash {
         }
     }
 
-    /// The algorithm's name.
+    /// Returns the algorithm's name.
     pub fn algorithm(&self) -> &'static str {
         match self.0 {
             Hash::Argon2id { .. } => "argon2id",
@@ -178,7 +178,7 @@ impl PasswordHash {
         }
     }
 
-    /// The algorithm's name in definitions, which is RabbitMQ's where it has the algorithm.
+    /// Returns the algorithm's name in definitions, which is RabbitMQ's where it has the algorithm.
     pub fn exported_algorithm(&self) -> &'static str {
         match self.0 {
             Hash::Argon2id { .. } => "argon2id",
@@ -189,7 +189,7 @@ impl PasswordHash {
         }
     }
 
-    /// The hash as text. For storing and exporting, never for logs.
+    /// Returns the hash as text. For storing and exporting, never for logs.
     pub fn to_text(&self) -> String {
         match &self.0 {
             Hash::Argon2id { cost, lanes, salt, hash, key } => {
@@ -205,8 +205,8 @@ impl PasswordHash {
         }
     }
 
-    /// Whether this is the password. An Argon2id hash takes as long and as much memory as its cost says, a PBKDF2 hash
-    /// a tenth of a second: call it on a blocking thread. Blank passwords never match.
+    /// Returns whether this is the password. An Argon2id hash takes as long and as much memory as its cost says, a
+    /// PBKDF2 hash a tenth of a second: call it on a blocking thread. Blank passwords never match.
     pub fn verify(&self, password: &[u8]) -> bool {
         if password.is_empty() {
             return false;
@@ -225,13 +225,13 @@ impl PasswordHash {
         }
     }
 
-    /// Whether verifying takes microseconds.
+    /// Returns whether verifying takes microseconds.
     pub(crate) fn is_fast(&self) -> bool {
         !matches!(self.0, Hash::Argon2id { .. } | Hash::Pbkdf2Sha256 { .. })
     }
 }
 
-/// Takes as long as verifying a password of this cost, so that a refusal does not tell by its time why.
+/// Takes as long as verifying a password of this cost, so that timing does not reveal the reason for a refusal.
 pub(crate) fn waste_time(password: &[u8], cost: HashCost) {
     std::hint::black_box(argon2id(password, &[0; SALT_BYTES], cost, 1, HASH_BYTES).is_ok());
 }

@@ -54,12 +54,12 @@ impl Permissions {
         })
     }
 
-    /// The pattern as it was given.
+    /// Returns the pattern as it was given.
     pub fn pattern(&self, permission: Permission) -> &str {
         &self.of(permission).text
     }
 
-    /// Whether the permission covers the resource.
+    /// Returns whether the permission covers the resource.
     pub fn allow(&self, permission: Permission, resource: Resource<'_>) -> bool {
         let default_exchange = resource.kind == ResourceKind::Exchange && resource.name.is_empty();
         let name = if default_exchange { DEFAULT_EXCHANGE } else { resource.name };
@@ -76,7 +76,7 @@ impl Permissions {
 }
 
 impl Pattern {
-    /// Whether a name matches. A match that takes too many steps counts as none.
+    /// Returns whether a name matches. A match that takes too many steps counts as none.
     pub(crate) fn matches(&self, name: &str) -> bool {
         self.compiled.as_ref().is_none_or(|compiled| compiled.matches(name) == Ok(true))
     }
@@ -145,12 +145,12 @@ impl Access {
         Self { user, vhost, generation, permissions, topics, device: None, granted: Vec::new(), oldest: 0 }
     }
 
-    /// The user.
+    /// Returns the user.
     pub fn user(&self) -> &Name {
         &self.user
     }
 
-    /// The virtual host.
+    /// Returns the virtual host.
     pub fn vhost(&self) -> &Name {
         &self.vhost
     }
@@ -180,12 +180,12 @@ impl Access {
         Ok(())
     }
 
-    /// The permissions alone.
+    /// Returns the permissions alone.
     pub(crate) fn into_granted(self) -> Granted {
         Granted { permissions: self.permissions, topics: self.topics }
     }
 
-    /// Whether the user has topic permissions; otherwise [`Self::check_topic`] need not be called.
+    /// Returns whether the user has topic permissions; otherwise [`Self::check_topic`] need not be called.
     #[inline]
     pub fn has_topics(&self) -> bool {
         self.topics.is_some()

@@ -1,5 +1,5 @@
-//! SCRAM-SHA-256 (RFC 5802 and 7677): a login that sends no password, and in which the server proves to know the user,
-//! too.
+//! SCRAM-SHA-256 (RFC 5802 and 7677): a login that sends no password, and in which the server also proves that it knows
+//! the user.
 //!
 //! ```text
 //! client   n,,n=<user>,r=<client nonce>
@@ -41,7 +41,7 @@ const HEADER: &str = "n,,";
 
 type Digest32 = [u8; 32];
 
-/// The key that stands for a password. With it one can try passwords quickly, and pretend to be the broker.
+/// The key derived from a password. It allows fast password guessing, and impersonating the broker.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct ScramKey {
     salt: [u8; SALT_BYTES],
@@ -69,7 +69,7 @@ fn random<const N: usize>() -> Result<[u8; N], PasswordError> {
     Ok(bytes)
 }
 
-/// The client's key for a salted password, and the server's.
+/// Returns the client's key for a salted password, and the server's.
 fn keys(password: &[u8], salt: &[u8], rounds: u32) -> [Digest32; 2] {
     let salted = pbkdf2_hmac_array::<Sha256, 32>(password, salt, rounds);
     [sign(&salted, "Client Key"), sign(&salted, "Server Key")]
@@ -86,7 +86,7 @@ impl ScramKey {
         Self { salt, rounds, stored: Sha256::digest(client).into(), server }
     }
 
-    /// The key of no password, for users who have none: the same salt each time, as if there were one.
+    /// Returns a dummy key for a user who has none, with the same salt each time, so that it looks real.
     fn of_nobody(user: &str) -> Self {
         static SECRET: OnceLock<Digest32> = OnceLock::new();
         let secret = SECRET.get_or_init(|| random().unwrap_or_default());
@@ -162,12 +162,12 @@ impl Exchange {
         Some(Self { signed: format!("{first},{challenge}"), user, key, nonce, challenge })
     }
 
-    /// The user whom the client has named.
+    /// Returns the user whom the client has named.
     pub fn user(&self) -> &str {
         &self.user
     }
 
-    /// The answer to the first message.
+    /// Returns the answer to the first message.
     pub fn challenge(&self) -> &str {
         &self.challenge
     }
@@ -221,7 +221,7 @@ impl ScramClient {
         Self { first: format!("n={user},r={nonce}"), nonce: nonce.to_owned() }
     }
 
-    /// The first message.
+    /// Returns the first message.
     pub fn first(&self) -> String {
         format!("{HEADER}{}", self.first)
     }
@@ -287,7 +287,7 @@ mod tests {
             let proof = client.answer(exchange.challenge().as_bytes(), password).unwrap();
             assert!(!exchange.end(proof.message.as_bytes()).unwrap().is_right);
         }
-        // An answer to another challenge is none to this one.
+        // A response to another challenge is not valid for this one.
         let client = ScramClient::new("u").unwrap();
         let [first, second] =
             [(); 2].map(|()| Exchange::begin(client.first().as_bytes(), |_| Some(key.clone())).unwrap());

@@ -158,7 +158,7 @@ struct StoredPermissions {
 }
 
 impl User {
-    /// The stored form.
+    /// Returns the stored form.
     pub fn encode(&self) -> Vec<u8> {
         let Self { name, password, tags, limits, number: UserNumber(number) } = self.clone();
         let limits = limits.to_value().as_object().cloned().unwrap_or_default();
@@ -179,7 +179,7 @@ impl User {
 }
 
 impl PermissionRecord {
-    /// The stored form.
+    /// Returns the stored form.
     pub fn encode(&self) -> Vec<u8> {
         let Self { user, vhost, configure, write, read } = self.clone();
         let (user, vhost) = (user.to_string(), vhost.to_string());
@@ -196,7 +196,7 @@ impl PermissionRecord {
 }
 
 impl TopicPermissionRecord {
-    /// The stored form.
+    /// Returns the stored form.
     pub fn encode(&self) -> Vec<u8> {
         let Self { user, vhost, exchange, write, read } = self.clone();
         let [user, vhost, exchange] = [user, vhost, exchange].map(|name| name.to_string());

@@ -31,7 +31,7 @@ impl VerifiedLogins {
         Self { key: [0; 32], known: HashSet::new(), order: VecDeque::new() }
     }
 
-    /// Whether this login is in the cache.
+    /// Returns whether this login is in the cache.
     pub(crate) fn contains(&self, user: &str, stored: &PasswordHash, password: &[u8]) -> bool {
         !self.known.is_empty() && self.known.contains(&self.digest(user, stored, password))
     }

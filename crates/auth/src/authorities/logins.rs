@@ -25,7 +25,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The user whom the response named; empty where it named none.
+    /// Returns the user whom the response named; empty where it named none.
     pub fn user(&self) -> &str {
         match self {
             Self::UnknownMechanism(_) | Self::MalformedResponse(_) => "",
@@ -33,7 +33,7 @@ impl Refusal {
         }
     }
 
-    /// Whether the credentials were understood, and are not accepted.
+    /// Returns whether the credentials were understood, and are not accepted.
     pub fn is_for_credentials(&self) -> bool {
         match self {
             Self::UnknownMechanism(_) | Self::MalformedResponse(_) => false,
@@ -93,7 +93,7 @@ impl Authorities {
         self.admit(user, peer_is_loopback)
     }
 
-    /// Begins a login by SCRAM-SHA-256. It goes on whether there is such a user or not. `name_of` finds the user in the
+    /// Begins a login by SCRAM-SHA-256. It continues whether or not the user exists. `name_of` finds the user in the
     /// name that the client gives.
     ///
     /// # Errors

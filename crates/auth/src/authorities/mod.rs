@@ -85,7 +85,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Whether the user has this tag.
+    /// Returns whether the user has this tag.
     pub fn has_tag(&self, tag: &str) -> bool {
         self.tags.iter().any(|known| known == tag)
     }
@@ -100,7 +100,7 @@ pub enum AuthError {
     /// The user exists already.
     #[error("user '{0}' already exists")]
     UserExists(String),
-    /// No number is left that would tell the user's stored messages from those of others.
+    /// No user number is left, so the user's stored messages cannot be accounted.
     #[error(
         "user '{0}' cannot have the limit max-stored-bytes: expected at most {max} users, got more",
         max = u16::MAX
@@ -278,7 +278,7 @@ impl Authorities {
         self.update_user(name, |user| user.limits = limits)
     }
 
-    /// A user's limits; `None` when there is no such user (any more).
+    /// Returns a user's limits; `None` when there is no such user (any more).
     pub fn user_limits(&self, name: &str) -> Option<UserLimits> {
         self.users.read().get(name).map(|entry| entry.user.limits.clone())
     }
@@ -332,7 +332,7 @@ impl Authorities {
         Ok(())
     }
 
-    /// All users by name.
+    /// Returns all users by name.
     pub fn users(&self) -> Vec<User> {
         self.users.read().values().map(|entry| entry.user.clone()).collect()
     }
@@ -342,7 +342,7 @@ impl Authorities {
         self.users.read().get(name).map(|entry| entry.user.clone())
     }
 
-    /// All permissions by user and virtual host.
+    /// Returns all permissions by user and virtual host.
     pub fn permissions(&self) -> Vec<PermissionRecord> {
         let users = self.users.read();
         let of_one = |entry: &Entry| {
@@ -353,12 +353,12 @@ impl Authorities {
         users.values().flat_map(of_one).collect()
     }
 
-    /// The user as logged in; `None` when there is no such user (any more).
+    /// Returns the user as logged in; `None` when there is no such user (any more).
     pub fn identity(&self, user: &str) -> Option<Arc<Identity>> {
         self.users.read().get(user).map(|entry| entry.identity.clone())
     }
 
-    /// A user's permissions in a virtual host that exists; an error when there are none.
+    /// Returns a user's permissions in a virtual host that exists; an error when there are none.
     pub fn access(&self, user: &str, vhost: &str) -> Result<Access, BrokerError> {
         // Before the look-up, so that a change in between is noticed by the next refresh.
         let generation = self.generation();

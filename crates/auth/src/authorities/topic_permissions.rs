@@ -53,7 +53,7 @@ impl Authorities {
         Ok(changes)
     }
 
-    /// All topic permissions by user, virtual host and exchange.
+    /// Returns all topic permissions by user, virtual host and exchange.
     pub fn topic_permissions(&self) -> Vec<TopicPermissionRecord> {
         let mut records = Vec::new();
         for entry in self.users.read().values() {

@@ -79,7 +79,7 @@ impl fmt::Display for AssemblyError {
 impl std::error::Error for AssemblyError {}
 
 impl AssemblyError {
-    /// The reply to the client.
+    /// Returns the reply to the client.
     pub fn reply(&self) -> ReplyError {
         let code = match self {
             Self::NotMethod | Self::NotHeader | Self::WrongClass(_) | Self::NotBody => {
@@ -92,7 +92,7 @@ impl AssemblyError {
         ReplyError::new(code, self.to_string())
     }
 
-    /// The class and method ids to close with: the publish whose content it is, or none.
+    /// Returns the class and method ids to close with: the publish whose content it is, or none.
     pub fn ids(&self) -> (u16, u16) {
         if *self == Self::NotMethod { (0, 0) } else { (CLASS_BASIC, 40) }
     }
@@ -115,7 +115,7 @@ enum Expected {
 }
 
 impl Assembler {
-    /// Whether a method's content is still awaited.
+    /// Returns whether a method's content is still awaited.
     pub fn in_content(&self) -> bool {
         self.expected != Expected::Method
     }
@@ -165,7 +165,7 @@ impl Assembler {
     }
 }
 
-/// Whether content follows the method: `basic.publish`, `.return`, `.deliver`, `.get-ok`.
+/// Returns whether content follows the method: `basic.publish`, `.return`, `.deliver`, `.get-ok`.
 #[inline]
 pub fn has_content(payload: &[u8]) -> bool {
     matches!(payload, [0, 60, 0, 40 | 50 | 60 | 71, ..])

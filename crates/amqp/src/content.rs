@@ -46,7 +46,7 @@ fn write_split(out: &mut Vec<u8>, channel: u16, body: &[u8], frame_max: u32) {
     }
 }
 
-/// The largest payload of a frame under `frame_max`, where 0 means no limit.
+/// Returns the largest payload of a frame under `frame_max`, where 0 means no limit.
 #[inline]
 pub fn max_payload(frame_max: u32) -> usize {
     match frame_max {
@@ -75,12 +75,12 @@ pub struct BodyFrames {
 }
 
 impl BodyFrames {
-    /// The frames of a body of `body_bytes` under `frame_max` (0: no limit).
+    /// Returns the frames of a body of `body_bytes` under `frame_max` (0: no limit).
     pub fn new(channel: u16, body_bytes: usize, frame_max: u32) -> Self {
         Self { channel, at: 0, end: body_bytes, max_payload: max_payload(frame_max) }
     }
 
-    /// Bytes of all frames that are left, heads and ends included.
+    /// Returns the bytes of all frames that are left, heads and ends included.
     pub fn total_bytes(&self) -> usize {
         let left = self.end - self.at;
         left + left.div_ceil(self.max_payload) * OVERHEAD_BYTES

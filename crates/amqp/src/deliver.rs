@@ -47,7 +47,7 @@ impl DeliverPrefix {
     ) {
         out.reserve(self.head_bytes(route, header) + body.len() + frame::OVERHEAD_BYTES);
         self.begin_method(out, delivery_tag, redelivered, route);
-        // Each append checks for room: the end of a frame and the head of the next are one.
+        // Each append checks the capacity, so the end of a frame and the head of the next are appended together.
         out.extend_from_slice(&frame::end_and_head(FrameKind::Header, self.channel, header.len()));
         out.extend_from_slice(header);
         if body.is_empty() || body.len() > content::max_payload(frame_max) {
@@ -74,7 +74,7 @@ impl DeliverPrefix {
         content::write_header(out, self.channel, header);
     }
 
-    /// Bytes that a delivery takes beside its body frames.
+    /// Returns the bytes that a delivery takes beside its body frames.
     #[inline]
     pub fn head_bytes(&self, route: &[u8], header: &[u8]) -> usize {
         self.start.len() + 9 + route.len() + header.len() + 2 * frame::OVERHEAD_BYTES
@@ -141,7 +141,7 @@ pub struct Return<'a> {
 }
 
 impl<'a> Return<'a> {
-    /// The return of a mandatory message that was routed nowhere.
+    /// Returns the return of a mandatory message that was routed nowhere.
     pub fn no_route(route: &'a [u8]) -> Self {
         Self { reply_code: 312, reply_text: "NO_ROUTE", route }
     }

@@ -105,14 +105,14 @@ impl fmt::Display for FrameError {
 impl std::error::Error for FrameError {}
 
 impl FrameError {
-    /// The reply to the client: 501 with RabbitMQ's text.
+    /// Returns the reply to the client: 501 with RabbitMQ's text.
     pub fn reply(&self) -> ReplyError {
         ReplyError::new(ReplyCode::FrameError, self.to_string())
     }
 }
 
 impl Frame<'_> {
-    /// The reply to a frame out of place, such as a heartbeat on a channel: 505.
+    /// Returns the reply to a frame out of place, such as a heartbeat on a channel: 505.
     pub fn unexpected(&self) -> ReplyError {
         let payload = Octets::snippet(self.payload);
         let text = format!("type {}, {} octets = {payload}", self.kind as u8, payload.extent());
@@ -164,7 +164,7 @@ pub fn head(kind: FrameKind, channel: u16, payload_bytes: usize) -> [u8; HEAD_BY
     [kind as u8, c0, c1, s0, s1, s2, s3]
 }
 
-/// The end of a frame and the head of the next.
+/// Returns the end of a frame and the head of the next.
 #[inline]
 pub(crate) fn end_and_head(kind: FrameKind, channel: u16, payload_bytes: usize) -> [u8; OVERHEAD_BYTES] {
     let [c0, c1] = channel.to_be_bytes();

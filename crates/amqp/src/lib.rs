@@ -1,4 +1,4 @@
-//! AMQP 0-9-1 bytes to methods and back, server and client role, and how errors are said in it.
+//! Encodes and decodes AMQP 0-9-1 methods and error replies, for the server and the client role.
 //!
 //! Knows no socket, clock or broker: bytes in, values out, and back.
 

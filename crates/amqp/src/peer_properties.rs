@@ -20,7 +20,7 @@ const SERVER_CAPABILITIES: [&str; 9] = [
     "direct_reply_to",
 ];
 
-/// The server's properties. `version` is the broker's own.
+/// Returns the server's properties. `version` is the broker's own.
 pub fn server_properties(cluster_name: &str, version: &str) -> FieldTable {
     let text = |key: &str, value: &str| (key.to_owned(), FieldValue::string(value));
     FieldTable(vec![
@@ -35,7 +35,7 @@ pub fn server_properties(cluster_name: &str, version: &str) -> FieldTable {
     ])
 }
 
-/// Those of a client's properties that change the server's behaviour.
+/// The client properties that change the server's behaviour.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClientTraits {
     /// Wants `connection.blocked` and `connection.unblocked`.

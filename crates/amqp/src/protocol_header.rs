@@ -45,7 +45,7 @@ impl ProtocolHeader {
         }
     }
 
-    /// The answer to send before the socket is closed; `None` for AMQP 0-9-1.
+    /// Returns the answer to send before the socket is closed; `None` for AMQP 0-9-1.
     pub fn refusal(self) -> Option<[u8; 8]> {
         match self {
             Self::Incomplete | Self::Amqp091 => None,
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn protocols_are_told_by_their_first_octets() {
+    fn protocols_are_detected_by_their_first_octets() {
         use ProtocolHeader::*;
         let rows: [(&[u8], ProtocolHeader); 9] = [
             (b"", Incomplete),

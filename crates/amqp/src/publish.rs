@@ -31,7 +31,7 @@ pub struct PublishView<'a> {
     pub immediate: bool,
 }
 
-/// Whether a method frame's payload is a `basic.publish`.
+/// Returns whether a method frame's payload is a `basic.publish`.
 #[inline]
 pub fn is_publish(payload: &[u8]) -> bool {
     payload.first_chunk() == Some(&IDS)
@@ -54,7 +54,7 @@ impl<'a> PublishView<'a> {
     }
 }
 
-/// Where exchange and routing key end, if exactly the octet of bits follows.
+/// Returns where exchange and routing key end, if exactly the octet of bits follows.
 #[inline]
 fn ends(payload: &[u8]) -> Option<(usize, usize)> {
     let exchange_end = ROUTE_START + 1 + usize::from(*payload.get(ROUTE_START)?);
@@ -62,7 +62,7 @@ fn ends(payload: &[u8]) -> Option<(usize, usize)> {
     (payload.len() == key_end + 1).then_some((exchange_end, key_end))
 }
 
-/// The full decoder's error for a payload whose lengths do not fit.
+/// Returns the full decoder's error for a payload whose lengths do not fit.
 #[cold]
 fn malformed(payload: &[u8]) -> DecodeError {
     let cut = || DecodeError::Malformed { class: 60, method: 40, fields: Octets::new(payload) };

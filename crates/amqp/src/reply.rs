@@ -51,7 +51,7 @@ pub enum Scope {
 }
 
 impl ReplyCode {
-    /// The name the reply text starts with.
+    /// Returns the name the reply text starts with.
     pub fn name(self) -> &'static str {
         match self {
             Self::ConnectionForced => "CONNECTION_FORCED",
@@ -70,7 +70,7 @@ impl ReplyCode {
         }
     }
 
-    /// The part that an error of this code ends.
+    /// Returns the part that an error of this code ends.
     pub fn scope(self) -> Scope {
         match self {
             Self::AccessRefused | Self::NotFound | Self::ResourceLocked | Self::PreconditionFailed => {
@@ -105,7 +105,7 @@ impl ReplyError {
         self
     }
 
-    /// The text that goes to the client: `CODE_NAME - explanation`, the code's name alone when there is no
+    /// Returns the text that goes to the client: `CODE_NAME - explanation`, the code's name alone when there is no
     /// explanation. At most 255 bytes; what is longer is cut at a character boundary and ends in `...`.
     pub fn reply_text(&self) -> String {
         let mut text = self.code.name().to_owned();
@@ -134,7 +134,7 @@ impl From<BrokerError> for ReplyError {
     fn from(error: BrokerError) -> Self {
         let code = code_of(&error);
         let mut text = error.to_string();
-        // Without room for the explanation, RabbitMQ's own text stays whole.
+        // If the explanation does not fit, it is omitted so that RabbitMQ's own text stays whole.
         if let Some(expected) = error.expected()
             && code.name().len() + " - ".len() + text.len() > REPLY_TEXT_MAX_BYTES
         {

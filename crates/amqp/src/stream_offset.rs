@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use crate::frame::next_frame;
 
-    /// The header frame's payload for a message with these properties' bytes.
+    /// Returns the header frame's payload for a message with these properties' bytes.
     fn written(flags: u16, properties: &[u8], number: u64) -> Vec<u8> {
         let header = [&[0, 60, 0, 0][..], &5u64.to_be_bytes(), &flags.to_be_bytes(), properties].concat();
         let mut out = Vec::new();

@@ -56,13 +56,13 @@ pub enum TuneError {
 }
 
 impl Tune {
-    /// The server's proposal as a method.
+    /// Returns the server's proposal as a method.
     pub fn proposal(&self) -> Method<'static> {
         let Self { channel_max, frame_max, heartbeat } = *self;
         Method::ConnectionTune { channel_max, frame_max, heartbeat }
     }
 
-    /// The client's answer as a method.
+    /// Returns the client's answer as a method.
     pub fn answer(&self) -> Method<'static> {
         let Self { channel_max, frame_max, heartbeat } = *self;
         Method::ConnectionTuneOk { channel_max, frame_max, heartbeat }

@@ -173,7 +173,7 @@ impl<'a> Wire<'a> for FieldTable {
     }
 }
 
-/// The longest start of `text` that a short string can hold.
+/// Returns the longest start of `text` that a short string can hold.
 pub(crate) fn cut(text: &str) -> &str {
     &text[..text.floor_char_boundary(255)]
 }

@@ -56,7 +56,7 @@ pub fn unimplemented_method() -> ReplyError {
     ReplyError::new(CommandInvalid, "unimplemented method")
 }
 
-/// The messages of which a connection has sent only a part take too much memory together. RabbitMQ has no such limit.
+/// The incomplete messages of a connection take too much memory. RabbitMQ has no such limit.
 pub fn too_many_unfinished_bytes(got: usize, max: usize) -> ReplyError {
     let text = format!("messages sent in part may take {max} bytes together, got {got}");
     ReplyError::new(ResourceError, text)

@@ -53,7 +53,8 @@ impl fmt::Display for DecodeError {
 impl std::error::Error for DecodeError {}
 
 impl DecodeError {
-    /// The reply to the client. RabbitMQ resets the connection after an unknown method; here a 540 precedes that.
+    /// Returns the reply to the client. RabbitMQ resets the connection after an unknown method; here a 540 precedes
+    /// that.
     pub fn reply(&self) -> ReplyError {
         let code = match self {
             Self::Malformed { .. } | Self::BadUtf8 => ReplyCode::FrameError,
@@ -62,7 +63,7 @@ impl DecodeError {
         ReplyError::new(code, self.to_string())
     }
 
-    /// The class and method ids to close with. RabbitMQ gives none for text that is not UTF-8.
+    /// Returns the class and method ids to close with. RabbitMQ gives none for text that is not UTF-8.
     pub fn ids(&self) -> (u16, u16) {
         match *self {
             Self::Malformed { class, method, .. } | Self::Unknown { class, method } => (class, method),
@@ -138,7 +139,7 @@ macro_rules! methods {
                 }
             }
 
-            /// The specification's name, such as `queue.declare`.
+            /// Returns the specification's name, such as `queue.declare`.
             pub fn name(&self) -> &'static str {
                 match self {
                     $(Self::$variant { .. } => $name,)*
@@ -266,12 +267,12 @@ methods! {
 }
 
 impl Method<'_> {
-    /// The class id.
+    /// Returns the class id.
     pub fn class_id(&self) -> u16 {
         self.ids().0
     }
 
-    /// The method id within its class.
+    /// Returns the method id within its class.
     pub fn method_id(&self) -> u16 {
         self.ids().1
     }

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Ids and names copied by hand from the documentation, not from the table under test.
+/// Ids and names copied from the documentation, not from the table under test.
 const EXPECTED: &str = "\
 10.10 connection.start 10.11 connection.start-ok 10.20 connection.secure 10.21 connection.secure-ok \
 10.30 connection.tune 10.31 connection.tune-ok 10.40 connection.open 10.41 connection.open-ok \

@@ -232,7 +232,7 @@ impl PasswordHash {
 }
 
 /// Takes as long as verifying a password of this cost, so that timing does not reveal the reason for a refusal.
-pub(crate) fn waste_time(password: &[u8], cost: HashCost) {
+pub(crate) fn dummy_verify(password: &[u8], cost: HashCost) {
     std::hint::black_box(argon2id(password, &[0; SALT_BYTES], cost, 1, HASH_BYTES).is_ok());
 }
 

@@ -87,7 +87,7 @@ impl ScramKey {
     }
 
     /// Returns a dummy key for a user who has none, with the same salt each time, so that it looks real.
-    fn of_nobody(user: &str) -> Self {
+    fn dummy_for(user: &str) -> Self {
         static SECRET: OnceLock<Digest32> = OnceLock::new();
         let secret = SECRET.get_or_init(|| random().unwrap_or_default());
         let [salt, stored, server] =
@@ -156,7 +156,7 @@ impl Exchange {
         let mut fields = first.split(',');
         let user = fields.next()?.strip_prefix("n=")?.replace("=2C", ",").replace("=3D", "=");
         let client_nonce = fields.next()?.strip_prefix("r=").filter(|nonce| !nonce.is_empty())?;
-        let key = find(&user).unwrap_or_else(|| ScramKey::of_nobody(&user));
+        let key = find(&user).unwrap_or_else(|| ScramKey::dummy_for(&user));
         let nonce = format!("{client_nonce}{nonce}");
         let challenge = format!("r={nonce},s={},i={}", STANDARD.encode(key.salt), key.rounds);
         Some(Self { signed: format!("{first},{challenge}"), user, key, nonce, challenge })
@@ -294,7 +294,7 @@ mod tests {
         let proof = client.answer(first.challenge().as_bytes(), b"secret").unwrap();
         assert!(first.end(proof.message.as_bytes()).unwrap().is_right);
         assert!(!second.end(proof.message.as_bytes()).unwrap().is_right);
-        assert_eq!(ScramKey::of_nobody("eve").salt, ScramKey::of_nobody("eve").salt);
+        assert_eq!(ScramKey::dummy_for("eve").salt, ScramKey::dummy_for("eve").salt);
     }
 
     #[test]

@@ -55,7 +55,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if report.records > 0 {
         return Err(format!("{} has a log already", dir.display()).into());
     }
-    wal.keep_ahead();
+    wal.start_preallocating();
     let logs = Replay::new(LogOptions::default()).finish(Arc::clone(&wal));
     let (before, began) = (wal.counts(), Instant::now());
     let mut tasks = Vec::new();

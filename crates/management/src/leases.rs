@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_node::admin::messages::take::Lease;
-use posthouse_node::session::survey::{Lender, Lent, Wanted};
+use posthouse_node::session::survey::{LeaseHolder, Leased, Wanted};
 
 /// All open leases.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub(crate) struct Held {
 
 impl Leases {
     /// Requeues the messages of expired leases.
-    pub(crate) fn end_overdue(&self) {
+    pub(crate) fn requeue_expired(&self) {
         let now = Instant::now();
         let overdue: Vec<Held> = self
             .lock()
@@ -39,11 +39,11 @@ impl Leases {
     }
 }
 
-impl Lender for Leases {
-    fn lent(&self, wanted: &Wanted) -> Vec<Lent> {
+impl LeaseHolder for Leases {
+    fn lent(&self, wanted: &Wanted) -> Vec<Leased> {
         let now = Instant::now();
         let lent = |held: &Held| {
-            Some(Lent {
+            Some(Leased {
                 user: held.user.clone(),
                 left: held.until.saturating_duration_since(now),
                 runs: held.lease.as_ref()?.held(wanted),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_node::broker::Broker;
 use posthouse_node::clock;
-use posthouse_node::monitoring::tally::Tally;
+use posthouse_node::monitoring::tally::LogRateLimiter;
 use posthouse_node::session::logins::pending::PendingLogins;
 use posthouse_sockets::{Address, Source};
 use posthouse_tls::server::Tls;
@@ -86,7 +86,7 @@ pub(crate) struct Shared {
     pub(crate) scrapes: Arc<Semaphore>,
     /// Connections that have not sent an authenticated request yet.
     pub(crate) pending_logins: Arc<PendingLogins>,
-    pub(crate) turned_away: Tally,
+    pub(crate) turned_away: LogRateLimiter,
 }
 
 impl Shared {
@@ -96,7 +96,7 @@ impl Shared {
     }
 
     /// Counts a refused client and logs it, rate-limited.
-    pub(crate) fn turn_away(&self, peer: Source, reason: &str) {
+    pub(crate) fn refuse_client(&self, peer: Source, reason: &str) {
         self.broker.connections().count_turned_away();
         if let Some(times) = self.turned_away.count(clock::now_ms()) {
             let limit = self.facts.max_connections;

@@ -134,7 +134,7 @@ impl Sending {
                         }
                         return true;
                     }
-                    Ok(Ok(status)) if !may_pass(status) => break format!("HTTP status {status}").into(),
+                    Ok(Ok(status)) if !is_transient(status) => break format!("HTTP status {status}").into(),
                     Ok(Ok(status)) => format!("HTTP status {status}").into(),
                     Ok(Err(problem)) => problem,
                     Err(late) => late.into(),
@@ -152,7 +152,7 @@ impl Sending {
 }
 
 /// Returns whether a status is transient, so that a retry may succeed.
-fn may_pass(status: StatusCode) -> bool {
+fn is_transient(status: StatusCode) -> bool {
     matches!(status.as_u16(), 429 | 502 | 503 | 504)
 }
 

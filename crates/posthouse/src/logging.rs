@@ -50,7 +50,7 @@ pub(crate) fn recent() -> Arc<RecentLog> {
 
 /// Starts logging with a filter that was checked when the settings were read.
 pub(crate) fn start(filter: &str, format: LogFormat) {
-    let filter = without_steps(filter).unwrap_or_else(|| EnvFilter::new("info"));
+    let filter = without_raft_logs(filter).unwrap_or_else(|| EnvFilter::new("info"));
     let builder = tracing_subscriber::fmt().with_env_filter(filter);
     let reload: Reload = match format {
         LogFormat::Text => {
@@ -76,7 +76,7 @@ pub(crate) fn start(filter: &str, format: LogFormat) {
 
 /// Changes the log filter. Levels may have RabbitMQ's names.
 pub(crate) fn set_filter(wanted: &str) -> Result<(), String> {
-    let filter = without_steps(wanted).ok_or_else(|| {
+    let filter = without_raft_logs(wanted).ok_or_else(|| {
         let expected = "expected debug, info, notice, warning, error, critical, none or directives like";
         format!("{expected} \"info,posthouse_node=debug\", got {wanted:?}")
     })?;
@@ -87,7 +87,7 @@ pub(crate) fn set_filter(wanted: &str) -> Result<(), String> {
 }
 
 /// Parses directives, and silences the Raft library's progress logs unless the directives name it.
-fn without_steps(wanted: &str) -> Option<EnvFilter> {
+fn without_raft_logs(wanted: &str) -> Option<EnvFilter> {
     let filter = parse(wanted)?;
     if wanted.contains("openraft") || filter.max_level_hint() == Some(LevelFilter::OFF) {
         return Some(filter);

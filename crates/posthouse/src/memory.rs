@@ -17,7 +17,7 @@ const FRUGAL: [(&str, &str); 2] = [("MIMALLOC_PURGE_DELAY", "0"), ("MIMALLOC_ARE
 
 /// Stops the allocator from caching free memory, which would exceed the usage of an idle broker. Re-executes the
 /// program in the same process to do so, unless one of the variables is set.
-pub(crate) fn keep_none_free() {
+pub(crate) fn disable_free_cache() {
     let mut words = std::env::args_os();
     let (Some(name), Ok(program)) = (words.next(), std::env::current_exe()) else { return };
     if FRUGAL.iter().all(|(variable, _)| std::env::var_os(variable).is_none()) {

@@ -87,7 +87,7 @@ async fn run_nodes(dir: &Path) -> Result<(), String> {
                 ));
                 tokio::select! {
                     () = stop.wait() => Ok(()),
-                    problem = trial.look_after(&mut nodes) => Err(problem),
+                    problem = trial.supervise(&mut nodes) => Err(problem),
                 }
             }
             Ok(Err(name)) => {
@@ -166,7 +166,7 @@ impl Trial {
     }
 
     /// Restarts nodes that have exited, so that users can try out failures. Returns the error if a restart fails.
-    async fn look_after(&self, nodes: &mut [Node]) -> String {
+    async fn supervise(&self, nodes: &mut [Node]) -> String {
         loop {
             for (index, node) in nodes.iter_mut().enumerate() {
                 match node.ended_at {

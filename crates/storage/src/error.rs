@@ -137,7 +137,7 @@ impl StorageError {
 
     /// Returns whether the cause may end by itself, and nothing was lost: the disk was full, or no file descriptor was
     /// left.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         self.is_disk_full() || self.is_out_of_files()
     }
 
@@ -179,10 +179,15 @@ mod tests {
         assert!(full.is_disk_full() && !error.is_disk_full());
         let out_of_files = |os| StorageError::io("create", Path::new("x"), io::Error::from_raw_os_error(os));
         assert!(
-            [23, 24].into_iter().all(|os| out_of_files(os).is_out_of_files() && out_of_files(os).may_pass())
+            [23, 24]
+                .into_iter()
+                .all(|os| out_of_files(os).is_out_of_files() && out_of_files(os).is_transient())
         );
         assert!(
-            full.may_pass() && !full.is_out_of_files() && !error.may_pass() && !out_of_files(5).may_pass()
+            full.is_transient()
+                && !full.is_out_of_files()
+                && !error.is_transient()
+                && !out_of_files(5).is_transient()
         );
     }
 }

@@ -24,7 +24,8 @@ pub struct ClientSettings {
 /// # Errors
 /// The host is neither a name nor an address, or a file is missing or damaged.
 pub fn connect(host: &str, settings: &ClientSettings) -> Result<ClientConnection, TlsError> {
-    let config = if settings.accepts_any { for_anybody(&settings.files)? } else { settings.files.load()? };
+    let config =
+        if settings.accepts_any { accept_any_config(&settings.files)? } else { settings.files.load()? };
     let name = ServerName::try_from(host.to_owned()).map_err(|error| Error::General(error.to_string()))?;
     Ok(ClientConnection::new(config, name)?)
 }
@@ -37,20 +38,20 @@ pub fn connect_to_anybody(host: &str) -> Result<ClientConnection, TlsError> {
     connect(host, &ClientSettings { accepts_any: true, ..ClientSettings::default() })
 }
 
-pub(crate) fn for_anybody(files: &OutgoingTls) -> Result<Arc<ClientConfig>, TlsError> {
+pub(crate) fn accept_any_config(files: &OutgoingTls) -> Result<Arc<ClientConfig>, TlsError> {
     let provider = crate::provider();
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anybody(provider)));
+        .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)));
     files.show_own(builder)
 }
 
 /// Accepts every certificate, but still verifies that the server holds its key.
 #[derive(Debug)]
-struct Anybody(Arc<CryptoProvider>);
+struct AcceptAnyCertificate(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

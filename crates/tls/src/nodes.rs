@@ -10,7 +10,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsConnector, client, server};
 
-use crate::client::for_anybody;
+use crate::client::accept_any_config;
 use crate::outgoing::OutgoingTls;
 use crate::server::{Tls, TlsError};
 
@@ -33,7 +33,7 @@ impl NodeTls {
     /// # Errors
     /// The library refuses its settings.
     pub fn new(listeners: Arc<Tls>) -> Result<Self, TlsError> {
-        Ok(Self { listeners, outgoing: for_anybody(&OutgoingTls::default())? })
+        Ok(Self { listeners, outgoing: accept_any_config(&OutgoingTls::default())? })
     }
 
     /// Encrypts a connection that this node has made.

@@ -127,7 +127,7 @@ impl Authorities {
         let verified = stored.as_ref().is_some_and(|stored| stored.verify(password));
         if !verified {
             if stored.as_ref().is_none_or(PasswordHash::is_fast) || password.is_empty() {
-                password::waste_time(password, self.settings.hash_cost);
+                password::dummy_verify(password, self.settings.hash_cost);
             }
             return Err(refusal());
         }

@@ -25,13 +25,13 @@ use crate::link::{Frame, Purpose};
 use crate::peers::{AskError, Peers};
 
 /// Maximum bytes of parts in flight, unless a single part is larger.
-const UNDERWAY_BYTES: usize = 8 << 20;
+const IN_FLIGHT_BYTES: usize = 8 << 20;
 
 /// How long a node may take to store a part. Large messages and slow disks take their time.
 const PART_TIME: Duration = Duration::from_secs(60);
 
 /// The destination of a snapshot.
-pub(crate) struct Way {
+pub(crate) struct Route {
     pub(super) peers: Peers,
     pub(super) group: u16,
     pub(super) to: u64,
@@ -47,7 +47,7 @@ pub(crate) trait StateCopy: Sized + Send + 'static {
 
     /// Sends the parts, if any. Returns the body of the final request, and a guard to drop once the snapshot is
     /// installed.
-    fn send(self, way: &Way) -> impl Future<Output = io::Result<(Bytes, Box<dyn Send>)>> + Send;
+    fn send(self, way: &Route) -> impl Future<Output = io::Result<(Bytes, Box<dyn Send>)>> + Send;
 
     /// Receives a part. Returns the response, or `None` if the part is rejected.
     fn take(arrivals: Self::Arrivals, part: Bytes) -> impl Future<Output = Option<Bytes>> + Send;
@@ -60,7 +60,7 @@ impl StateCopy for Bytes {
     type Arrivals = ();
     const PURPOSE: Purpose = Purpose::Data;
 
-    async fn send(self, _: &Way) -> io::Result<(Bytes, Box<dyn Send>)> {
+    async fn send(self, _: &Route) -> io::Result<(Bytes, Box<dyn Send>)> {
         Ok((self, Box::new(())))
     }
 
@@ -131,7 +131,7 @@ impl StateCopy for QueuesCopy {
     type Arrivals = Arrivals;
     const PURPOSE: Purpose = Purpose::Copy;
 
-    async fn send(self, way: &Way) -> io::Result<(Bytes, Box<dyn Send>)> {
+    async fn send(self, way: &Route) -> io::Result<(Bytes, Box<dyn Send>)> {
         let Self::Outgoing(mut outgoing, kept) = self else {
             return Err(io::Error::other("cannot send a snapshot marker: it contains no data"));
         };
@@ -144,7 +144,7 @@ impl StateCopy for QueuesCopy {
             outgoing = rest;
             let next = next?;
             let size = next.iter().flatten().map(Bytes::len).sum::<usize>();
-            while !underway.is_empty() && (next.is_none() || bytes + size > UNDERWAY_BYTES) {
+            while !underway.is_empty() && (next.is_none() || bytes + size > IN_FLIGHT_BYTES) {
                 if let Some((answer, size)) = underway.pop_front() {
                     timeout(PART_TIME, answer).await?.map_err(io::Error::other)?;
                     bytes -= size;

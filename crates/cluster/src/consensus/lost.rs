@@ -90,7 +90,7 @@ impl Lost {
 }
 
 /// Waits until the group's leader has removed this node's replica, which must stay silent until then.
-pub(crate) async fn wait_until_out(peers: &Peers, group: u16) {
+pub(crate) async fn wait_until_removed(peers: &Peers, group: u16) {
     loop {
         for node in peers.connected() {
             let question = Frame { kind: LOST, group, ..Frame::default() };

@@ -48,7 +48,7 @@ where
                 (members.nodes().map(|(node, ())| *node).collect(), members.voter_ids().collect());
             let wanted = lost.wanted(metrics.current_term, wanted.borrow().as_ref(), &voters);
             wanted.as_ref().filter(|_| metrics.state == ServerState::Leader).and_then(|wanted| {
-                next(members.get_joint_config(), &all, wanted, |node| has_most(&metrics, node))
+                next(members.get_joint_config(), &all, wanted, |node| is_caught_up(&metrics, node))
             })
         };
         let Some(change) = change else { continue };
@@ -81,7 +81,7 @@ pub(crate) fn is_of<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>, nodes: &B
 }
 
 /// Whether a replica lacks only a few entries.
-fn has_most(metrics: &RaftMetrics<Types>, node: u64) -> bool {
+fn is_caught_up(metrics: &RaftMetrics<Types>, node: u64) -> bool {
     let matched = metrics.replication.as_ref().and_then(|all| all.get(&node).copied().flatten());
     let last = metrics.last_log_index.unwrap_or_default();
     matched.is_some_and(|id: LogIdOf<Types>| id.index + LAG > last)
@@ -92,7 +92,7 @@ fn next(
     voters: &[BTreeSet<u64>],
     all: &BTreeSet<u64>,
     wanted: &BTreeSet<u64>,
-    has_most: impl Fn(u64) -> bool,
+    is_caught_up: impl Fn(u64) -> bool,
 ) -> Option<Change> {
     let [voters] = voters else {
         // Complete the joint configuration that an earlier leader began.
@@ -107,7 +107,7 @@ fn next(
         return Some(Change::AddNodes([(*new, ())].into()));
     }
     let waits = coming.clone().next().is_some();
-    let ready = coming.find(|node| has_most(**node));
+    let ready = coming.find(|node| is_caught_up(**node));
     if waits && ready.is_none() {
         return None;
     }

@@ -10,7 +10,7 @@ mod service;
 mod tests;
 
 pub(crate) use copies::{Arrivals, QueuesCopy};
-pub(crate) use lost::{Lost, wait_until_out};
+pub(crate) use lost::{Lost, wait_until_removed};
 pub use members::Wanted;
 pub(crate) use members::{follow, is_of};
 pub(crate) use messages::{decode_members, encode_members};

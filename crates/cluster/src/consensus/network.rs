@@ -45,25 +45,25 @@ impl<D> Network<D> {
         Self { peers, group, state: PhantomData }
     }
 
-    fn way(&self, to: u64, purpose: Purpose) -> Way<D> {
-        Way { peers: self.peers.clone(), group: self.group, to, purpose, state: PhantomData }
+    fn way(&self, to: u64, purpose: Purpose) -> Route<D> {
+        Route { peers: self.peers.clone(), group: self.group, to, purpose, state: PhantomData }
     }
 }
 
 impl<D: StateCopy> RaftNetworkFactory<Types> for Network<D> {
-    type Network = Way<D>;
+    type Network = Route<D>;
 
-    async fn new_client(&mut self, target: u64, (): &()) -> Way<D> {
+    async fn new_client(&mut self, target: u64, (): &()) -> Route<D> {
         self.way(target, Purpose::Data)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, (): &()) -> Way<D> {
+    async fn new_heartbeat_client(&mut self, target: u64, (): &()) -> Route<D> {
         self.way(target, Purpose::Control)
     }
 }
 
 /// The client for one replica.
-pub(crate) struct Way<D> {
+pub(crate) struct Route<D> {
     peers: Peers,
     group: u16,
     to: u64,
@@ -76,7 +76,7 @@ fn unreachable(problem: impl ToString) -> Unreachable<Types> {
     Unreachable::from_string(problem)
 }
 
-impl<D> Way<D> {
+impl<D> Route<D> {
     /// Sends the request immediately; the returned future waits for the response.
     fn ask<Q: Message, A: Message>(
         &self,
@@ -96,7 +96,7 @@ impl<D> Way<D> {
     }
 }
 
-impl<D: StateCopy> RaftNetworkV2<Types> for Way<D> {
+impl<D: StateCopy> RaftNetworkV2<Types> for Route<D> {
     type SnapshotData = D;
 
     async fn append_entries(
@@ -177,7 +177,7 @@ impl<D: StateCopy> RaftNetworkV2<Types> for Way<D> {
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let Self { peers, group, to, .. } = &*self;
-        let way = copies::Way { peers: peers.clone(), group: *group, to: *to };
+        let way = copies::Route { peers: peers.clone(), group: *group, to: *to };
         let send = async {
             if !peers.can_ask(*to, D::PURPOSE) {
                 // The node may be down for a long time, and needs a fresh snapshot when it returns.

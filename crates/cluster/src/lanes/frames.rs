@@ -213,9 +213,9 @@ impl Answers {
         out.put_u64_le(self.through);
         write_refusals(out, self.refused.iter());
         out.put_u32_le(self.pressed.len() as u32);
-        for (queue, is_pressed) in &self.pressed {
+        for (queue, is_throttling) in &self.pressed {
             out.put_u64_le(queue.0);
-            out.put_u8((*is_pressed).into());
+            out.put_u8((*is_throttling).into());
         }
     }
 

@@ -78,7 +78,7 @@ impl<T> Sender<T> {
     }
 
     /// Whether a queue is too long, so that its publishers must wait.
-    pub fn is_pressed(&self, queue: QueueId) -> bool {
+    pub fn is_throttling(&self, queue: QueueId) -> bool {
         self.pressed.contains(&queue)
     }
 
@@ -157,8 +157,8 @@ impl<T> Sender<T> {
             self.oldest += 1;
         }
         self.is_closed = from.is_closed;
-        for (queue, is_pressed) in from.pressed {
-            if is_pressed {
+        for (queue, is_throttling) in from.pressed {
+            if is_throttling {
                 self.pressed.insert(queue)
             } else {
                 self.pressed.remove(&queue)

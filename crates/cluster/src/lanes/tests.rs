@@ -101,19 +101,19 @@ fn closed_leader_gets_no_batches_and_throttled_queues_are_reported() {
     receiver.press(NODE, QUEUE);
     assert_eq!(answer(&mut receiver, &mut sender), []);
     sender.push(messages(1, 10), 1);
-    assert!(sender.is_pressed(QUEUE) && sender.next_batch().is_none());
+    assert!(sender.is_throttling(QUEUE) && sender.next_batch().is_none());
     // Throttling carries over to the next connection, and answers from the old connection are stale.
     receiver.press(NODE, QueueId(2));
     let (_, late) = receiver.answers().remove(0);
     receiver.relieve(QueueId(2));
     greet(&mut receiver, &mut sender).unwrap();
     assert_eq!(sender.answer(late, &mut Vec::new()), Ok(()));
-    assert!(!sender.is_pressed(QueueId(2)));
-    assert!(sender.is_pressed(QUEUE) && sender.next_batch().is_none());
+    assert!(!sender.is_throttling(QueueId(2)));
+    assert!(sender.is_throttling(QUEUE) && sender.next_batch().is_none());
     receiver.close(false);
     receiver.relieve(QUEUE);
     assert_eq!(answer(&mut receiver, &mut sender), []);
-    assert!(!sender.is_pressed(QUEUE) && sender.next_batch().is_some());
+    assert!(!sender.is_throttling(QUEUE) && sender.next_batch().is_some());
 }
 
 #[test]

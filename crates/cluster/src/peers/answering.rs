@@ -27,7 +27,7 @@ pub(super) const ANSWER: u8 = 1;
 pub(super) const UNANSWERED: u8 = 2;
 
 /// Maximum concurrent handshakes.
-const STRANGERS_MAX: usize = 64;
+const HANDSHAKES_MAX: usize = 64;
 /// Maximum concurrent requests per connection. Reading pauses at this limit.
 const OPEN_MAX: usize = 1024;
 /// Maximum responses queued for writing.
@@ -35,7 +35,7 @@ const WRITTEN_MAX: usize = 1024;
 
 /// Accepts connections for ever.
 pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
-    let strangers = Arc::new(Semaphore::new(STRANGERS_MAX));
+    let strangers = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     loop {
         let Ok(permit) = strangers.clone().acquire_owned().await else { return };
         let (socket, address) = match listener.accept().await {
@@ -53,7 +53,7 @@ pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
             match shared.welcome(socket).await {
                 Ok((link, peer, _caller)) => {
                     drop(permit);
-                    shared.is_well(&source);
+                    shared.clear_last_error(&source);
                     let (node, name) = (peer.identity.node, &peer.identity.name);
                     if peer.port > 0 {
                         shared.know(node, SocketAddr::new(address.ip(), peer.port));

@@ -54,17 +54,17 @@ pub(super) struct Line {
     queued: Arc<AtomicUsize>,
 }
 
-/// The receiving end of the queue, drained by [`Questions::send`].
-pub(super) struct Questions {
+/// The receiving end of the queue, drained by [`RequestQueue::send`].
+pub(super) struct RequestQueue {
     receiver: UnboundedReceiver<(Frame, Answered)>,
     queued: Arc<AtomicUsize>,
 }
 
 impl Line {
-    pub(super) fn new(peer: Peer, address: SocketAddr) -> (Self, Questions) {
+    pub(super) fn new(peer: Peer, address: SocketAddr) -> (Self, RequestQueue) {
         let (questions, receiver) = unbounded_channel();
         let queued = Arc::<AtomicUsize>::default();
-        (Self { peer, address, questions, queued: queued.clone() }, Questions { receiver, queued })
+        (Self { peer, address, questions, queued: queued.clone() }, RequestQueue { receiver, queued })
     }
 
     /// Queues a request.
@@ -120,7 +120,7 @@ fn size(question: &Frame) -> usize {
     question.body_bytes() + QUESTION_BYTES
 }
 
-impl Questions {
+impl RequestQueue {
     /// Sends requests and receives responses until the connection is lost.
     pub(super) async fn send<S: AsyncRead + AsyncWrite>(mut self, link: Link<S>) -> LinkError {
         let (mut reader, mut writer) = link.split();

@@ -32,7 +32,7 @@ pub(super) async fn follow(shared: Arc<Shared>, peers: Vec<String>) {
             let looking_up = format!("looking up {name}");
             match lookup_host(name).await {
                 Ok(addresses) => {
-                    shared.is_well(&looking_up);
+                    shared.clear_last_error(&looking_up);
                     // These addresses are kept if a later lookup fails.
                     shared.called.lock().insert(name.clone(), addresses.collect());
                 }
@@ -180,7 +180,7 @@ impl Shared {
         let held = Held { shared: self, key };
         let is_first = key.1 == Purpose::Control;
         if is_first {
-            self.is_well(address);
+            self.clear_last_error(address);
             self.log_change(&name, address, None);
         }
         self.changes.send_modify(|changes| *changes += 1);

@@ -48,7 +48,7 @@ const BODY_BYTES_MAX: u32 = 1 << 30;
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// Maximum number of addresses whose last error is remembered.
-const TOLD_MAX: usize = 256;
+const LAST_ERRORS_MAX: usize = 256;
 
 /// Link settings.
 #[derive(Clone, Debug)]
@@ -321,13 +321,13 @@ impl Shared {
     /// Whether an error differs from the previous one for this address, and so should be logged.
     fn is_new(&self, address: &str, problem: &str) -> bool {
         let mut told = self.told.lock();
-        if told.len() >= TOLD_MAX && !told.contains_key(address) {
+        if told.len() >= LAST_ERRORS_MAX && !told.contains_key(address) {
             told.clear();
         }
         told.insert(address.to_owned(), problem.to_owned()).is_none_or(|before| before != problem)
     }
 
-    fn is_well(&self, address: &str) {
+    fn clear_last_error(&self, address: &str) {
         self.told.lock().remove(address);
     }
 }

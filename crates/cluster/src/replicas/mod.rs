@@ -33,7 +33,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use crate::consensus::{Arrivals, Lost, Network, QueuesCopy, Wanted, floor, follow, is_of, wait_until_out};
+use crate::consensus::{
+    Arrivals, Lost, Network, QueuesCopy, Wanted, floor, follow, is_of, wait_until_removed,
+};
 use crate::copying::{Incoming, Outgoing};
 use crate::group::{Change, Timing, Types, config};
 use crate::group_log::ReplicaLost;
@@ -310,7 +312,7 @@ impl Replica {
         if let (Err(lost), Some(members)) = (logs.log(group), members) {
             warn!(%lost, "replica cannot vote until it has a snapshot from another node: waiting for the group to \
                           remove it");
-            wait_until_out(&members.peers, group).await;
+            wait_until_removed(&members.peers, group).await;
             let (apply, from) = (Arc::clone(&apply), logs.end());
             let begun = spawn_blocking(move || apply.begin_anew(group, from)).await;
             begun.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;

@@ -98,11 +98,12 @@ impl Watch {
             return false;
         };
         let last = metrics.last_log_index.unwrap_or_default();
-        let has_most = |id: &Option<_>| id.as_ref().is_some_and(|id: &LogIdOf<Types>| id.index + LAG > last);
+        let is_caught_up =
+            |id: &Option<_>| id.as_ref().is_some_and(|id: &LogIdOf<Types>| id.index + LAG > last);
         let voters = metrics.membership_config.membership().voter_ids();
         home(voters, self.group) != Some(metrics.id)
             && answered.values().all(|at| at.as_ref().is_some_and(|at| at.elapsed() < self.lease()))
-            && replicated.values().all(has_most)
+            && replicated.values().all(is_caught_up)
     }
 
     fn role(&self, metrics: &RaftMetrics<Types>, before: Role) -> Role {

@@ -304,7 +304,8 @@ impl Cluster {
         }
         for node in &self.nodes {
             assert!(
-                !node.lane.is_full() && (0..QUEUES as u64).all(|queue| !node.lane.is_pressed(QueueId(queue)))
+                !node.lane.is_full()
+                    && (0..QUEUES as u64).all(|queue| !node.lane.is_throttling(QueueId(queue)))
             );
         }
     }

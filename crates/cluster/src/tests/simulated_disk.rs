@@ -58,7 +58,7 @@ pub(super) fn open(disk: &SimDisk, start: Lsn) -> (Arc<Wal>, Logs, ReplayReport)
         },
     )
     .unwrap();
-    wal.keep_ahead();
+    wal.start_preallocating();
     replay.end(&report.damage);
     let logs = replay.finish(Arc::clone(&wal));
     (wal, logs, report)

@@ -79,7 +79,7 @@ fn name(text: &str) -> Result<Name, Refusal> {
 }
 
 /// Waits until all definition changes so far are persisted.
-fn wait_until_kept(call: &Call<'_>) -> Result<(), Refusal> {
+fn wait_until_persisted(call: &Call<'_>) -> Result<(), Refusal> {
     let kept = call.broker().store().meta().flush();
     Ok(kept.map_err(AdminError::from)?)
 }

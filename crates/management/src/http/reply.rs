@@ -43,7 +43,7 @@ pub(crate) enum Reply {
     /// An object was created; with its path, if it has one.
     Created(Option<String>),
     /// No result yet: the server retries the call shortly.
-    AskAgain,
+    RetryLater,
     /// Success without a body.
     Done,
 }
@@ -89,7 +89,7 @@ impl Refusal {
     }
 
     /// Reports a partial publish: the message after the first `published` was refused.
-    pub(crate) fn of_a_part(published: u64, refused: Value) -> Self {
+    pub(crate) fn partial_publish(published: u64, refused: Value) -> Self {
         let body =
             json!({"error": "bad_request", "reason": refused, "published": published, "refused": refused});
         Self { body: Some(body), ..Self::bad_request(Value::Null) }
@@ -220,8 +220,8 @@ pub(crate) fn response(answer: Answer) -> Response<ResponseBody> {
             kind = "text/event-stream";
             (StatusCode::OK, Some(ResponseBody::Live(live)))
         }
-        // The server retries on `AskAgain` and never sends it.
-        Ok(Reply::Done | Reply::AskAgain) => (StatusCode::NO_CONTENT, None),
+        // The server retries on `RetryLater` and never sends it.
+        Ok(Reply::Done | Reply::RetryLater) => (StatusCode::NO_CONTENT, None),
         Ok(Reply::Created(path)) => {
             if let Some(path) = path.and_then(|path| HeaderValue::from_str(&path).ok()) {
                 set(LOCATION, path);

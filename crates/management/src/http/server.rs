@@ -19,9 +19,9 @@ use posthouse_node::admin::messages::import_lines::Imported;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::nodes::About;
 use posthouse_node::definitions::MAX_BYTES;
-use posthouse_node::monitoring::tally::Tally;
+use posthouse_node::monitoring::tally::LogRateLimiter;
 use posthouse_node::session::logins::pending::PendingLogin;
-use posthouse_node::session::survey::Lender;
+use posthouse_node::session::survey::LeaseHolder;
 use posthouse_sockets::{Address, Listener, Source, Stream};
 use posthouse_tls::proxy;
 use posthouse_tls::server::Tls;
@@ -46,7 +46,7 @@ use crate::leases::Leases;
 use crate::shared::{Facts, PATIENCE, SCRAPES_MAX, Shared, blocking};
 
 /// Maximum number of requests handled concurrently; further requests wait.
-const ANSWERED_MAX: usize = 16;
+const HANDLERS_MAX: usize = 16;
 /// Pause before a waiting call is retried.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// Maximum KiB of request bodies being read or handled; further requests wait.
@@ -82,7 +82,7 @@ impl HttpServer {
     /// A thread cannot be spawned.
     pub fn start(broker: Arc<Broker>, facts: Facts, listeners: Listeners) -> io::Result<Self> {
         let leases = Arc::new(Leases::default());
-        let lender: Arc<dyn Lender> = leases.clone();
+        let lender: Arc<dyn LeaseHolder> = leases.clone();
         broker.connections().add_lender(Arc::downgrade(&lender));
         let sessions = Sessions::open(facts.data_dir.as_deref());
         let shared = Arc::new(Shared {
@@ -93,11 +93,11 @@ impl HttpServer {
             leases,
             sessions,
             started: Instant::now(),
-            answering: Arc::new(Semaphore::new(ANSWERED_MAX)),
+            answering: Arc::new(Semaphore::new(HANDLERS_MAX)),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             bodies: Semaphore::new(BODIES_KIB_MAX),
             pending_logins: Arc::default(),
-            turned_away: Tally::default(),
+            turned_away: LogRateLimiter::default(),
         });
         let stop = watch::Sender::new(false);
         let Listeners { api, secure, metrics, web_sockets } = listeners;
@@ -132,7 +132,7 @@ impl HttpServer {
         let all = async {
             let _ = self.shared.connections.acquire_many(self.shared.facts.max_connections as u32).await;
             // A call keeps running after its client has disconnected.
-            let _ = self.shared.answering.acquire_many(ANSWERED_MAX as u32).await;
+            let _ = self.shared.answering.acquire_many(HANDLERS_MAX as u32).await;
         };
         if timeout(patience, all).await.is_err() {
             warn!("timed out waiting for pending HTTP requests at shutdown");
@@ -151,7 +151,7 @@ async fn accept(
         match listener.accept().await {
             Ok((socket, peer)) => {
                 let Ok(place) = places.clone().try_acquire_owned() else {
-                    shared.turn_away(peer, "too many connections are open");
+                    shared.refuse_client(peer, "too many connections are open");
                     continue;
                 };
                 let (shared, stop, tls) = (shared.clone(), stop.clone(), tls.clone());
@@ -198,7 +198,7 @@ async fn greet(
         // This connection already holds a slot.
         let free = shared.connections.available_permits() + 1;
         let Some(pending) = shared.pending_logins.add(peer.ip(), free) else {
-            return shared.turn_away(peer, "too many unauthenticated connections from this address");
+            return shared.refuse_client(peer, "too many unauthenticated connections from this address");
         };
         Some(pending)
     };
@@ -303,7 +303,7 @@ async fn answer(
         });
         match answer.await {
             // Wait without holding a permit or a thread: many calls may be waiting.
-            Ok(Reply::AskAgain) => tokio::time::sleep(ASK_AGAIN).await,
+            Ok(Reply::RetryLater) => tokio::time::sleep(ASK_AGAIN).await,
             answer => return reply::response(answer),
         }
     }
@@ -314,7 +314,7 @@ async fn end_leases(shared: Arc<Shared>) {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let shared = shared.clone();
-        blocking(move || shared.leases.end_overdue()).await;
+        blocking(move || shared.leases.requeue_expired()).await;
     }
 }
 

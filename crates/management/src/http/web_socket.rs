@@ -42,21 +42,21 @@ pub struct WebSockets {
 }
 
 /// A protocol carried over WebSocket.
-struct Spoken<'a> {
+struct Subprotocol<'a> {
     entrance: &'a Entrance,
     /// Its accepted subprotocol names.
     names: &'static [&'static str],
 }
 
 impl WebSockets {
-    fn at(&self, path: &str) -> Option<Spoken<'_>> {
+    fn at(&self, path: &str) -> Option<Subprotocol<'_>> {
         // The first path is ours; the second is LavinMQ's and RabbitMQ's.
         let (entrance, names): (_, &[_]) = match path {
             "/amqp" | "/ws/amqp" => (&self.amqp, &["amqp"]),
             "/mqtt" | "/ws" => (&self.mqtt, &["mqtt", "mqttv3.1"]),
             _ => return None,
         };
-        entrance.as_ref().map(|entrance| Spoken { entrance, names })
+        entrance.as_ref().map(|entrance| Subprotocol { entrance, names })
     }
 
     /// Handles an upgrade request and hands its connection over; `None` if the path has no WebSocket endpoint.
@@ -65,7 +65,7 @@ impl WebSockets {
         request: &mut Request<Incoming>,
         (peer, local): (Source, &Address),
     ) -> Option<Response<ResponseBody>> {
-        let Spoken { entrance, names } = self.at(request.uri().path())?;
+        let Subprotocol { entrance, names } = self.at(request.uri().path())?;
         let accepted = match accept(request.method(), request.headers(), names, &self.origins) {
             Ok(accepted) => accepted,
             Err(refusal) => {

@@ -145,7 +145,7 @@ type Result<T> = std::result::Result<T, AdminError>;
 /// Makes changes on behalf of a user, whom events will name. One call runs at a time, so that changes are stored in the
 /// order in which they were made.
 pub fn change<T>(broker: &Broker, user: &Name, changes: impl FnOnce() -> T) -> T {
-    let _turn = broker.turn_to_change();
+    let _turn = broker.lock_changes();
     events::acting(user, changes)
 }
 

@@ -14,7 +14,7 @@ use crate::monitoring::statistics::Sample;
 use crate::publish::quotas::stored_bytes;
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names::{QUEUE_PREFIX, client_id_in, of_cluster, queue_name, session_in};
-use crate::session::connections::departures::Departure;
+use crate::session::connections::departures::LastDisconnect;
 use crate::session::connections::{ConnectionInfo, addresses};
 use crate::vhost::VirtualHost;
 use crate::vhost::declare::DeleteIf;
@@ -86,7 +86,7 @@ pub struct SessionDetails {
     /// Settings that limit each of its queues.
     pub limits: Vec<SettingRow>,
     /// The end of the client's last connection, if that was within an hour.
-    pub last_disconnect: Option<Departure>,
+    pub last_disconnect: Option<LastDisconnect>,
 }
 
 /// Maximum number of queues per session.

@@ -32,7 +32,7 @@ impl Broker {
     }
 
     /// Sets the handler of cluster membership changes.
-    pub fn change_members_with(&self, membership: Arc<dyn Membership>) {
+    pub fn set_membership(&self, membership: Arc<dyn Membership>) {
         // Only the first call has an effect.
         let _ = self.membership.set(membership);
         if self.all_queues().any(|queue| queue.has_stream_here && queue.definition.group.is_some()) {

@@ -353,7 +353,7 @@ impl Broker {
     }
 
     /// Takes the lock that serializes operators' changes.
-    pub(crate) fn turn_to_change(&self) -> MutexGuard<'_, ()> {
+    pub(crate) fn lock_changes(&self) -> MutexGuard<'_, ()> {
         self.changing.lock()
     }
 

@@ -176,7 +176,7 @@ impl Forwarding {
     /// Ends the threads of all nodes but these.
     pub(crate) fn keep(&self, nodes: &[Name]) {
         for (_, gone) in self.threads.lock().extract_if(|name, _| !nodes.contains(name)) {
-            gone.is_useless.store(true, Ordering::Release);
+            gone.is_retired.store(true, Ordering::Release);
             gone.waker.resume();
         }
     }
@@ -207,13 +207,13 @@ pub(crate) struct Forwarder {
     pub(crate) waker: Arc<SessionWaker>,
     new: Mutex<Vec<Arc<QueueHandle>>>,
     /// The node is permanently gone.
-    is_useless: AtomicBool,
+    is_retired: AtomicBool,
 }
 
 impl Forwarder {
     /// Whether the node is permanently gone, along with its queues.
-    pub(crate) fn is_useless(&self) -> bool {
-        self.is_useless.load(Ordering::Acquire)
+    pub(crate) fn is_retired(&self) -> bool {
+        self.is_retired.load(Ordering::Acquire)
     }
 
     /// Queues that were added since the last call.

@@ -88,9 +88,9 @@ impl LazyPublishing {
         self.0.as_ref().is_some_and(|publishing| publishing.is_blocked())
     }
 
-    /// See [`Publishing::look_at_alarms`].
-    pub fn look_at_alarms(&mut self, client: &Client) -> Option<Alarm> {
-        self.0.as_mut()?.look_at_alarms(client)
+    /// See [`Publishing::check_alarms`].
+    pub fn check_alarms(&mut self, client: &Client) -> Option<Alarm> {
+        self.0.as_mut()?.check_alarms(client)
     }
 
     /// See [`Publishing::trace_deliveries`].

@@ -209,11 +209,11 @@ impl Publishing {
     }
 
     /// Whether publishing is atomic: after a crash, a message of this route is in all of its durable queues or in none.
-    pub fn is_one_step(&self, client: &Client, route: RouteId) -> bool {
+    pub fn is_atomic(&self, client: &Client, route: RouteId) -> bool {
         let route = self.routes.get(route);
         // With per-message routing the queues are unknown, but a standalone broker has only one log.
         let is_known = !route.is_per_message || !client.broker.is_in_cluster();
-        is_known && route.slot.is_none_or(|slot| self.publisher.is_one_step(slot))
+        is_known && route.slot.is_none_or(|slot| self.publisher.is_atomic(slot))
     }
 
     /// Whether a message's headers can be stored as they are: every client can read them to their end. Others would end

@@ -112,7 +112,7 @@ impl Publishing {
         let over_quota = self.charge(client);
         let pause = match over_quota {
             _ if self.throttle.paused.is_some() => None,
-            _ if self.publisher.is_pressed() || client.broker.is_congested() => {
+            _ if self.publisher.is_throttling() || client.broker.is_congested() => {
                 self.throttle.pause(ConnectionState::Flow, PRESSURE_WAIT)
             }
             Some(wait) => self.throttle.pause(ConnectionState::Throttled, wait),
@@ -172,11 +172,11 @@ impl Publishing {
         }
         self.throttle.publishes = true;
         client.info.publishes.store(true, Ordering::Relaxed);
-        self.look_at_alarms(client)
+        self.check_alarms(client)
     }
 
     /// Returns the alarm that begins or ceases to block the client.
-    pub fn look_at_alarms(&mut self, client: &Client) -> Option<Alarm> {
+    pub fn check_alarms(&mut self, client: &Client) -> Option<Alarm> {
         let throttle = &mut self.throttle;
         match client.broker.alarm_reason() {
             Some(reason) if throttle.publishes && !throttle.is_blocked => {

@@ -9,7 +9,7 @@ use crate::publish::Origin;
 
 /// Batches are numbered from 1.
 #[derive(Debug, Default)]
-pub(crate) struct Handed {
+pub(crate) struct InFlightBatches {
     /// All batches up to this one are answered.
     answered: AtomicU64,
     state: Mutex<State>,
@@ -22,7 +22,7 @@ struct State {
     refused: Vec<Origin>,
 }
 
-impl Handed {
+impl InFlightBatches {
     /// Begins another batch, and returns its number.
     pub(crate) fn begin(&self) -> u64 {
         let mut state = self.state.lock();
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn batches_count_as_answered_in_their_order() {
-        let handed = Handed::default();
+        let handed = InFlightBatches::default();
         assert_eq!([(); 3].map(|()| handed.begin()), [1, 2, 3]);
         handed.end(2, [(1, 7)]);
         assert_eq!((handed.answered(), handed.take_refused()), (0, vec![(1, 7)]));

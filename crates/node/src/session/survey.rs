@@ -23,13 +23,13 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// A request for a session's state, with the channel for the response.
 #[derive(Clone, Debug)]
-pub struct Asker {
+pub struct ReportRequest {
     answers: mpsc::Sender<SessionReport>,
     /// The messages for which the session must report whether it holds them.
     pub wanted: Option<Arc<Wanted>>,
 }
 
-impl Asker {
+impl ReportRequest {
     /// Sends the response. The requester may have timed out.
     pub fn send(&self, report: SessionReport) {
         let _ = self.answers.send(report);
@@ -69,14 +69,14 @@ pub struct HeldRun {
 }
 
 /// A holder of unacknowledged messages that has no session to query, such as HTTP leases.
-pub trait Lender: std::fmt::Debug + Send + Sync {
+pub trait LeaseHolder: std::fmt::Debug + Send + Sync {
     /// Returns the leases that hold any of these messages.
-    fn lent(&self, wanted: &Wanted) -> Vec<Lent>;
+    fn lent(&self, wanted: &Wanted) -> Vec<Leased>;
 }
 
 /// Messages leased to a user.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Lent {
+pub struct Leased {
     /// The user.
     pub user: String,
     /// Time until they are requeued.
@@ -152,7 +152,7 @@ pub fn ask(
     wanted: Option<Arc<Wanted>>,
 ) -> Result<Vec<SessionReport>, usize> {
     let (sender, answers) = mpsc::channel();
-    let asker = Asker { answers: sender, wanted };
+    let asker = ReportRequest { answers: sender, wanted };
     let mut missing = HashSet::new();
     for info in connections.list().into_iter().filter(|info| which(info)) {
         missing.insert(info.id);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     /// Waits until a connection is queried, and returns the request.
-    fn asked(info: &ConnectionInfo) -> Asker {
+    fn asked(info: &ConnectionInfo) -> ReportRequest {
         let mut inbox = Inbox::default();
         loop {
             info.waker.take(&mut inbox);

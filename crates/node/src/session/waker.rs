@@ -13,9 +13,9 @@ use posthouse_model::sync::Mutex;
 use tokio::sync::Notify;
 
 use crate::publish::Origin;
-use crate::session::handed::Handed;
+use crate::session::handed::InFlightBatches;
 use crate::session::positions::Positions;
-use crate::session::survey::Asker;
+use crate::session::survey::ReportRequest;
 
 /// Events since the task last took them.
 #[derive(Debug, Default)]
@@ -37,7 +37,7 @@ pub struct Inbox {
     /// The connection is to be closed by the broker.
     pub close: Option<Box<BrokerError>>,
     /// Listings that ask for the session's state.
-    pub asked: Rare<Vec<Asker>>,
+    pub asked: Rare<Vec<ReportRequest>>,
 }
 
 /// Wakes one connection's task. Every event sets a bit or adds to a short list, then notifies; the task takes
@@ -47,7 +47,7 @@ pub struct SessionWaker {
     notify: Notify,
     inbox: Mutex<Inbox>,
     /// Absent until the session has published to a replication group.
-    handed: OnceLock<Box<Handed>>,
+    handed: OnceLock<Box<InFlightBatches>>,
 }
 
 /// An operation that a session waits for; it completes when this is dropped.
@@ -99,7 +99,7 @@ impl SessionWaker {
     }
 
     /// Messages of the session that are in flight to the leaders of replication groups.
-    pub(crate) fn handed(&self) -> &Handed {
+    pub(crate) fn handed(&self) -> &InFlightBatches {
         self.handed.get_or_init(Box::default)
     }
 
@@ -177,7 +177,7 @@ impl SessionWaker {
     }
 
     /// Requests the session's state for a listing.
-    pub fn ask(&self, asker: Asker) {
+    pub fn ask(&self, asker: ReportRequest) {
         self.post(|inbox| inbox.asked.push(asker));
     }
 

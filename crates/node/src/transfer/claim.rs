@@ -4,7 +4,7 @@ use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::ids::{QueueId, Seq, join};
 use posthouse_model::props::HeaderView;
 use posthouse_model::record::{FLAG_PERSISTENT, Record};
-use posthouse_queue::removal::leaving::stalled::Obstacle;
+use posthouse_queue::removal::leaving::stalled::StallReason;
 use posthouse_queue::topology::Routed;
 use smallvec::SmallVec;
 
@@ -73,8 +73,8 @@ impl Transfer<'_> {
                     let next = open.another();
                     entering.extend([std::mem::replace(&mut open, next), alone]);
                 }
-                Entry::Rerouted => self.stay(seq, seq, group.reason, Obstacle::NoPlace),
-                Entry::Undecided => self.stay(seq, seq, group.reason, Obstacle::Unreadable),
+                Entry::Rerouted => self.stay(seq, seq, group.reason, StallReason::NoPlace),
+                Entry::Undecided => self.stay(seq, seq, group.reason, StallReason::Unreadable),
                 Entry::Gone => {}
             }
         }

@@ -1,7 +1,7 @@
 //! Reserves capacity in all queues that messages go to, before they leave their own.
 
 use posthouse_model::record::Record;
-use posthouse_queue::removal::leaving::stalled::Obstacle;
+use posthouse_queue::removal::leaving::stalled::StallReason;
 use smallvec::SmallVec;
 
 use super::Transfer;
@@ -12,7 +12,7 @@ impl Transfer<'_> {
     /// of the queues, and those that would overtake them.
     pub(super) fn make_fit(&mut self, group: &mut Group) {
         let full = group.targets.iter().find(|(queue, _)| self.full.contains_key(&queue.id));
-        if let Some(obstacle) = full.map(|(queue, _)| Obstacle::Full(queue.id)) {
+        if let Some(obstacle) = full.map(|(queue, _)| StallReason::Full(queue.id)) {
             return self.take_out(group, obstacle, |_, _| true);
         }
         while !group.targets.is_empty() && !group.is_empty() && !self.try_to_fit(group) {}
@@ -29,7 +29,7 @@ impl Transfer<'_> {
             {
                 // Waiting longer would hold up all other moves.
                 self.end_reservations(group, &reserved);
-                self.take_out(group, Obstacle::NoLeader, |_, _| true);
+                self.take_out(group, StallReason::NoLeader, |_, _| true);
                 return false;
             }
             let mut state = queue.lock();
@@ -60,18 +60,18 @@ impl Transfer<'_> {
             }
             self.end_reservations(group, &reserved);
             if too_large.contains(&true) {
-                self.take_out(group, Obstacle::NoPlace, |position, _| too_large[position as usize]);
+                self.take_out(group, StallReason::NoPlace, |position, _| too_large[position as usize]);
             } else {
                 let body =
                     group.messages().nth(first as usize).map_or(0, |(_, record, _)| record.body().len());
                 self.full.insert(queue.id, Some(body as u64));
-                self.take_out(group, Obstacle::Full(queue.id), |position, _| position >= first);
+                self.take_out(group, StallReason::Full(queue.id), |position, _| position >= first);
             }
             return false;
         }
         if !any {
             // All targets were deleted a moment ago: the messages are routed again.
-            self.take_out(group, Obstacle::NoPlace, |_, _| true);
+            self.take_out(group, StallReason::NoPlace, |_, _| true);
         }
         true
     }
@@ -88,7 +88,7 @@ impl Transfer<'_> {
     pub(super) fn take_out(
         &mut self,
         group: &mut Group,
-        obstacle: Obstacle,
+        obstacle: StallReason,
         mut is_taken: impl FnMut(u32, &Record<'_>) -> bool,
     ) {
         let mut position = 0;

@@ -16,7 +16,7 @@ use posthouse_model::record::{
     FLAG_DELIVERY_TIME, FLAG_EXPIRES, FLAG_MAYBE_DELIVERED, FLAG_MOVED, FLAG_PERSISTENT, stamp,
 };
 use posthouse_queue::removal::leaving::Run;
-use posthouse_queue::removal::leaving::stalled::{Line, Obstacle};
+use posthouse_queue::removal::leaving::stalled::{Line, StallReason};
 use posthouse_queue::removal::removed::Reason;
 use smallvec::SmallVec;
 
@@ -78,7 +78,7 @@ pub(crate) struct Done {
 pub(crate) struct Outcome {
     pub(crate) done: Done,
     /// Messages that never left their queue, and why.
-    pub(crate) stayed: Vec<((Seq, Seq), Obstacle)>,
+    pub(crate) stayed: Vec<((Seq, Seq), StallReason)>,
     /// Full queues, with the body size of the first message that did not fit.
     pub(crate) full: Vec<(QueueId, u64)>,
 }
@@ -93,10 +93,10 @@ pub(crate) struct Transfer<'a> {
     /// Queues that no further message may enter: they lacked capacity for some, which others must not overtake. With
     /// the body size of the first of these, unless messages waited for the queue before.
     full: BTreeMap<QueueId, Option<u64>>,
-    stalled: Vec<(Run, Obstacle)>,
+    stalled: Vec<(Run, StallReason)>,
     /// Messages that stall after all those in `stalled`.
-    behind: Vec<(Run, Obstacle)>,
-    stayed: Vec<((Seq, Seq), Obstacle)>,
+    behind: Vec<(Run, StallReason)>,
+    stayed: Vec<((Seq, Seq), StallReason)>,
     dropped: Vec<(Seq, Seq)>,
     now_ms: u64,
     /// For each priority, the end of the numbers of messages from before the broker's start: they may have been
@@ -119,7 +119,7 @@ impl<'a> Transfer<'a> {
         {
             before_start.extend(machine.delivered_before_start());
             if let Mode::Leaving(from) = mode {
-                let others = machine.stand_behind().filter(|&queue| Line::Behind(queue) != from);
+                let others = machine.blocking_queues().filter(|&queue| Line::Behind(queue) != from);
                 full.extend(others.map(|queue| (queue, None)));
             }
         }
@@ -157,7 +157,7 @@ impl<'a> Transfer<'a> {
     /// Adds a message that goes to `targets`, of which there is at least one unless exchanges record the message.
     pub(crate) fn add(&mut self, targets: &Targets, message: Moving<'_>) {
         if let Some(full) = targets.iter().find(|target| self.full.contains_key(&target.queue.id)) {
-            let obstacle = Obstacle::Full(full.queue.id);
+            let obstacle = StallReason::Full(full.queue.id);
             return self.stay(message.seq, message.seq, message.reason, obstacle);
         }
         let persistent = message.flags & FLAG_PERSISTENT != 0;
@@ -198,17 +198,17 @@ impl<'a> Transfer<'a> {
     }
 
     /// Adds messages that cannot be moved now, and stay.
-    pub(crate) fn stall(&mut self, run: Run, obstacle: Obstacle) {
+    pub(crate) fn stall(&mut self, run: Run, obstacle: StallReason) {
         join_stalled(&mut self.stalled, run, obstacle);
     }
 
     /// Like [`Self::stall`], but ordered after all other stalled messages.
-    pub(crate) fn stall_behind(&mut self, run: Run, obstacle: Obstacle) {
+    pub(crate) fn stall_behind(&mut self, run: Run, obstacle: StallReason) {
         join_stalled(&mut self.behind, run, obstacle);
     }
 
     /// Like [`Self::stall`]; messages without a reason have not left their queue, and stay where they are.
-    fn stay(&mut self, first: Seq, last: Seq, reason: Option<Reason>, obstacle: Obstacle) {
+    fn stay(&mut self, first: Seq, last: Seq, reason: Option<Reason>, obstacle: StallReason) {
         match (reason, self.stayed.last_mut()) {
             (Some(reason), _) => self.stall(Run { first, last, reason }, obstacle),
             (None, Some((range, before))) if range.1 + 1 == first && *before == obstacle => range.1 = last,
@@ -256,7 +256,8 @@ impl<'a> Transfer<'a> {
             let stayed = self.stayed.iter().map(|((first, last), _)| last - first + 1).sum::<u64>();
             done.stalled = stayed + self.stalled.iter().map(|(run, _)| run.count()).sum::<u64>();
             done.excess = done.dropped - dropped;
-            let waits_again = |&(_, obstacle): &(Run, Obstacle)| self.mode == Mode::Leaving(obstacle.line());
+            let waits_again =
+                |&(_, obstacle): &(Run, StallReason)| self.mode == Mode::Leaving(obstacle.line());
             done.blocked = self.stalled.iter().any(waits_again);
             done.stalled -= done.excess;
             self.settle_dropped(recorder.as_mut());
@@ -278,7 +279,7 @@ fn time_flags(header: &[u8]) -> u16 {
     expires | if is_timed { FLAG_DELIVERY_TIME } else { 0 }
 }
 
-fn join_stalled(stalled: &mut Vec<(Run, Obstacle)>, run: Run, obstacle: Obstacle) {
+fn join_stalled(stalled: &mut Vec<(Run, StallReason)>, run: Run, obstacle: StallReason) {
     match stalled.last_mut() {
         Some((last, before)) if last.is_before(run) && *before == obstacle => last.last = run.last,
         _ => stalled.push((run, obstacle)),

@@ -19,7 +19,7 @@ pub(crate) fn apply(services: &Services, vhost: &VirtualHost) {
     let changed = vhost.change(Inner::apply_policies);
     // Not under the virtual host's lock: messages that this removes are logged.
     for queue in &changed {
-        put_in_force(services, queue);
+        apply_settings(services, queue);
     }
     if !changed.is_empty() {
         vhost.change(|inner| inner.topology.forget_routes());
@@ -29,7 +29,7 @@ pub(crate) fn apply(services: &Services, vhost: &VirtualHost) {
 /// Applies a queue's setup and policy to its messages. Both are read here and not earlier, so that the last of several
 /// changes counts. When the queue begins or ceases to refuse messages, the virtual host must get a new epoch, which
 /// sessions check.
-pub(crate) fn put_in_force(services: &Services, queue: &Arc<QueueHandle>) {
+pub(crate) fn apply_settings(services: &Services, queue: &Arc<QueueHandle>) {
     update(services, queue, |state, _| {
         let settings = effective_settings(&state.setup, state.policy.as_deref());
         let lease_changes = state.machine.settings().expires_ms != settings.expires_ms;

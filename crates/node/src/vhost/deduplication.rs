@@ -302,7 +302,7 @@ impl Duplicates for Comparison<'_> {
             }
             None => {
                 self.outcome.is_duplicate = true;
-                if let Some(stamp) = known.values.on_its_way(value) {
+                if let Some(stamp) = known.values.in_flight_stamp(value) {
                     self.outcome.awaited.push(known.awaited.entry(stamp).or_default().clone());
                 }
                 true

@@ -33,7 +33,7 @@ const CHANGE_TIME: Duration = Duration::from_secs(60);
 /// How often a joining node checks whether its replicas are voters.
 const PAUSE: Duration = Duration::from_millis(200);
 
-pub(super) struct Changing {
+pub(super) struct MembershipManager {
     pub(super) itself: Weak<Self>,
     pub(super) broker: Weak<Broker>,
     pub(super) definitions: Arc<Definitions>,
@@ -48,7 +48,7 @@ pub(super) struct Changing {
     pub(super) turn: Mutex<()>,
 }
 
-impl Changing {
+impl MembershipManager {
     fn own(&self) -> u64 {
         self.peers.identity().node
     }
@@ -127,8 +127,8 @@ impl Changing {
             let _turn = deciding.turn.lock();
             match request {
                 Request::Join => Err("malformed request".to_owned()),
-                Request::JoinFor(newcomer) => deciding.take_in(&newcomer),
-                Request::Forget { name } => deciding.take_out(&name),
+                Request::JoinFor(newcomer) => deciding.add_node(&newcomer),
+                Request::Forget { name } => deciding.remove_node(&name),
             }
         });
         decided.await.unwrap_or_else(|problem| Err(problem.to_string()))
@@ -143,7 +143,7 @@ impl Changing {
     }
 
     /// Adds a node, with the next unused number.
-    fn take_in(&self, Newcomer { id, address, name }: &Newcomer) -> Reply {
+    fn add_node(&self, Newcomer { id, address, name }: &Newcomer) -> Reply {
         let members = self.members();
         if let Some(known) = members.values().find(|member| member.id == *id) {
             return match known.state {
@@ -186,7 +186,7 @@ impl Changing {
     }
 
     /// Removes a node.
-    fn take_out(&self, name: &str) -> Reply {
+    fn remove_node(&self, name: &str) -> Reply {
         let members = self.members();
         let found =
             members.iter().find(|(_, member)| member.name == name && member.state != MemberState::Gone);
@@ -277,7 +277,7 @@ impl Changing {
     }
 }
 
-impl Membership for Changing {
+impl Membership for MembershipManager {
     fn changed(&self) {
         let members = self.definitions.members();
         let cluster = self.cluster(&members);
@@ -346,7 +346,7 @@ impl Membership for Changing {
 }
 
 /// Serves membership requests, from joining nodes or forwarded by members.
-impl Service for Changing {
+impl Service for MembershipManager {
     fn answer(&self, from: u64, question: Frame) -> Answer {
         let deciding = self.itself.upgrade();
         Box::pin(async move {

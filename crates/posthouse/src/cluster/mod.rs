@@ -38,7 +38,7 @@ use tokio::time::timeout;
 
 use crate::config::{self, Settings, Storage};
 use crate::terminal::{self, absolute};
-use members::Changing;
+use members::MembershipManager;
 
 /// The minimum length of a secret, in characters.
 const SECRET_MIN: usize = 16;
@@ -165,7 +165,7 @@ pub(crate) struct Node {
     peers: Peers,
     group: Arc<Shared>,
     definitions: Arc<Definitions>,
-    members: Arc<Changing>,
+    members: Arc<MembershipManager>,
     arrivals: Arc<Arrivals>,
 }
 
@@ -211,7 +211,7 @@ impl Prepared {
         if is_first {
             runtime.block_on(group.found(founders.clone())).map_err(text)?;
         }
-        let members = Arc::new_cyclic(|itself| Changing {
+        let members = Arc::new_cyclic(|itself| MembershipManager {
             itself: itself.clone(),
             broker: Arc::downgrade(broker),
             definitions: definitions.clone(),
@@ -223,7 +223,7 @@ impl Prepared {
             want,
             turn: Mutex::default(),
         });
-        broker.change_members_with(members.clone());
+        broker.set_membership(members.clone());
         // The node may have stopped before it had persisted the last change.
         members.changed();
         let node = Node { runtime, peers, group, definitions, members, arrivals: Arc::default() };
@@ -324,7 +324,8 @@ impl Node {
             _ => None,
         };
         let describe = describe.unwrap_or_else(|| Arc::new(without_http));
-        let describing = Describing(Arc::new(move |about| obeying.obey(about).or_else(|| describe(about))));
+        let describing =
+            Describing(Arc::new(move |about| obeying.execute_command(about).or_else(|| describe(about))));
         self.peers.serve(kind::DESCRIBE, Arc::new(describing));
     }
 

@@ -141,7 +141,7 @@ pub(super) const FIELDS: &[Field] = &[
         amqp.tls_listeners,
         "addresses with TLS, \"off\" for none",
         |g| optional_listeners(g, 5671),
-        |v| { listeners_or_off(v) }
+        |v| listeners_or_off(v)
     ),
     field!(amqp.frame_max, "bytes, largest frame offered", |g| small(g, 4_096, 16 << 20), |v| v.to_string()),
     field!(amqp.channel_max, "channels of a connection", |g| small(g, 1, 65_535), |v| v.to_string()),
@@ -167,7 +167,7 @@ pub(super) const FIELDS: &[Field] = &[
         mqtt.tls_listeners,
         "addresses with TLS, \"off\" for none",
         |g| optional_listeners(g, 8883),
-        |v| { listeners_or_off(v) }
+        |v| listeners_or_off(v)
     ),
     field!(
         mqtt.web_listeners,

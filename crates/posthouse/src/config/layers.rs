@@ -120,10 +120,10 @@ pub(super) fn from_env(env: impl Iterator<Item = (OsString, OsString)>) -> Resul
 }
 
 /// Maximum edit distance at which a variable counts as a misspelt setting.
-const SLIPS: usize = 2;
+const MAX_EDITS: usize = 2;
 
-/// Parts of the product's name, one more than [`SLIPS`]: a misspelling leaves one of them whole.
-const PARTS: [&str; SLIPS + 1] = ["POS", "THO", "USE"];
+/// Parts of the product's name, one more than [`MAX_EDITS`]: a misspelling leaves one of them whole.
+const PARTS: [&str; MAX_EDITS + 1] = ["POS", "THO", "USE"];
 
 /// Returns warnings for variables that set nothing but resemble a setting: other underscores, no section, another case,
 /// a misspelling. Each names the setting.
@@ -142,7 +142,7 @@ pub(super) fn near_misses<'a>(names: impl Iterator<Item = &'a str>) -> Vec<Strin
             (meant, slips)
         };
         let name = escaped(name);
-        (slips <= SLIPS)
+        (slips <= MAX_EDITS)
             .then(|| format!("the environment variable {name} sets nothing, the nearest setting is {meant}"))
     });
     let mut missed: Vec<String> = missed.collect();

@@ -140,14 +140,14 @@ fn show(request: &Request, answer: &Value) -> String {
             text + &table::table(columns, answer, request.headers, aligned)
         }
         (Formatter::Table, Answer::Status) => table::facts(commands::STATUS, answer),
-        (Formatter::Table, Answer::Done(said)) if !request.quiet => said_of(said, request, answer),
+        (Formatter::Table, Answer::Done(said)) if !request.quiet => fill_sentence(said, request, answer),
         // All other results are printed by the code that runs their commands.
         (Formatter::Table, _) => String::new(),
     }
 }
 
 /// Fills in the placeholders of a sentence.
-fn said_of(said: &str, request: &Request, answer: &Value) -> String {
+fn fill_sentence(said: &str, request: &Request, answer: &Value) -> String {
     let mut text = said.replace("{vhost}", request.vhost());
     for (name, value) in &request.args {
         if name != "password" {

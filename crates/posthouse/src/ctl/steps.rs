@@ -41,7 +41,7 @@ pub(super) fn run(request: &Request, broker: &Target, said: &str) -> Result<Stri
         Formatter::Table if request.quiet => String::new(),
         Formatter::Table => {
             let answer = json!({"messages": done});
-            let mut text = super::said_of(said, request, &answer);
+            let mut text = super::fill_sentence(said, request, &answer);
             if stayed > 0 {
                 text += &format!("{stayed} stayed: they have nowhere to go, or there is no room\n");
             }

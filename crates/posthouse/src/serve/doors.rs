@@ -27,7 +27,7 @@ use crate::{http, logging, mqtt, tls};
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The running servers for clients and operators.
-pub(super) struct Doors {
+pub(super) struct Entrypoints {
     server: Server,
     mqtt: Option<Arc<Mqtt>>,
     pub(super) http: Option<HttpServer>,
@@ -35,7 +35,7 @@ pub(super) struct Doors {
     spans: Option<Exporter>,
 }
 
-impl Doors {
+impl Entrypoints {
     /// Waits for a command to stop from the control socket, if there is one.
     pub(super) async fn stop_requested(&self) {
         match &self.control {
@@ -97,12 +97,12 @@ impl Sockets {
 }
 
 /// Starts the listeners and the control socket, after every step that can fail.
-pub(super) fn let_in(
+pub(super) fn start_servers(
     broker: &Arc<Broker>,
     loaded: &Loaded,
     (sockets, tls): (Sockets, Option<Arc<Tls>>),
     places: Places,
-) -> Result<Doors, String> {
+) -> Result<Entrypoints, String> {
     let settings = &loaded.settings;
     let amqp = &settings.amqp;
     let listeners = listen_for_amqp(amqp, (sockets.amqp, sockets.amqps), tls.as_ref())?;
@@ -169,7 +169,7 @@ pub(super) fn let_in(
             writeln!(greeting, "posthouse ctl is off: there is no data directory and no --control-socket");
     }
     cli::print(&greeting);
-    Ok(Doors { server, mqtt, http, control, spans })
+    Ok(Entrypoints { server, mqtt, http, control, spans })
 }
 
 /// Listens on the addresses for AMQP, the second ones with TLS.

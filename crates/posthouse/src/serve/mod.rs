@@ -18,7 +18,7 @@ use crate::files::Places;
 use crate::signals::StopSignals;
 use crate::{cluster, logging, tls};
 
-use doors::{Sockets, let_in};
+use doors::{Sockets, start_servers};
 use options::start_options;
 
 /// Runs the broker until SIGTERM or SIGINT. Exit code 0 after an orderly stop, 1 when the state of the machine or
@@ -26,7 +26,7 @@ use options::start_options;
 pub(crate) fn serve(loaded: &Loaded) -> ExitCode {
     let settings = &loaded.settings;
     if settings.server.profile == Profile::Edge {
-        crate::memory::keep_none_free();
+        crate::memory::disable_free_cache();
     }
     logging::start(&settings.logging.filter, settings.logging.format);
     for warning in &loaded.warnings {
@@ -77,13 +77,13 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     runtime.block_on(async {
         let stop = StopSignals::new().map_err(|e| format!("cannot watch for signals: {e}"));
         starting.abort();
-        let ready = stop.and_then(|stop| Ok((stop, let_in(&broker, loaded, (sockets, tls), places)?)));
+        let ready = stop.and_then(|stop| Ok((stop, start_servers(&broker, loaded, (sockets, tls), places)?)));
         let (mut stop, doors) = ready.inspect_err(|_| start::abandon(&broker))?;
         if let Some(node) = &node {
             let http = doors.http.as_ref();
             node.serve(&broker, http.map(|http| Arc::new(http.describe()) as cluster::Describe));
         }
-        tell_of_users(&broker, settings, &first_user);
+        report_users(&broker, settings, &first_user);
         tokio::select! {
             () = stop.wait() => {}
             () = doors.stop_requested() => {}
@@ -130,7 +130,7 @@ fn places(loaded: &Loaded, keep: &Keep, files: Option<u64>) -> Places {
 }
 
 /// Prints a generated password, once. With the hardened profile, warns if the user `guest` exists.
-fn tell_of_users(broker: &Broker, settings: &Settings, (user, password): &(String, String)) {
+fn report_users(broker: &Broker, settings: &Settings, (user, password): &(String, String)) {
     if broker.has_new_user() && settings.auth.default_pass.is_empty() {
         cli::print(&format!("made the user {user} with the password {password}, which is not shown again\n"));
     }

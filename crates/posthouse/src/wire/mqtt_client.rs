@@ -20,7 +20,7 @@ use super::uri::Uri;
 use super::{CLOSE_PATIENCE, PATIENCE};
 
 /// DISCONNECT of 3.x.
-const GOOD_BYE: [u8; 2] = [0xe0, 0];
+const DISCONNECT_V3: [u8; 2] = [0xe0, 0];
 
 /// An open connection.
 pub(crate) struct MqttClient {
@@ -234,7 +234,7 @@ impl MqttClient {
     pub(crate) fn close(mut self) -> Result<()> {
         match self.version {
             Version::V5 => write_disconnect(&mut self.out, Reason::SUCCESS, ""),
-            _ => self.out.extend_from_slice(&GOOD_BYE),
+            _ => self.out.extend_from_slice(&DISCONNECT_V3),
         }
         self.flush()?;
         // Wait for the end of the stream, which `read` reports as an error.

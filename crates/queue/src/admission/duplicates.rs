@@ -45,7 +45,7 @@ impl<L: Copy> Backlog<L> {
         self.close_tail();
         for seq in duplicates.drain(..) {
             self.uncount(seq, seq);
-            let dropped = self.drop_for_good(seq, seq, common);
+            let dropped = self.drop_permanently(seq, seq, common);
             common.removed_counts.duplicate += dropped;
         }
         if let Some(values) = &mut common.values {

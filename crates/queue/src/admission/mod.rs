@@ -17,7 +17,7 @@ use posthouse_model::props::HeaderView;
 use posthouse_model::record::Record;
 
 use crate::admission::deduplication_window::{DeduplicationWindow, Stamp};
-use crate::admission::publisher_numbers::{Changed, Recalled};
+use crate::admission::publisher_numbers::{Changed, RestoredNote};
 use crate::notes::Note;
 use crate::queue::Queue;
 use crate::stream::publishers::publishing_of_record;
@@ -160,22 +160,22 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     }
 
     /// Restores a publisher's note. Called in key order, after all messages are restored.
-    pub fn remember_producer(&mut self, key: &[u8], value: &[u8]) -> Recalled {
+    pub fn remember_producer(&mut self, key: &[u8], value: &[u8]) -> RestoredNote {
         if let Some((name, highest, gaps)) = Note::read_entered(key, value) {
             self.producers.get_or_insert_default().restore(name, highest, gaps);
-            return Recalled::AsItSays;
+            return RestoredNote::AsItSays;
         }
         let Some((name, id, first_seq, before)) = Note::read_producer(key, value) else {
-            return Recalled::Unknown;
+            return RestoredNote::Unknown;
         };
         let is_there = first_seq < self.first.next_seq();
         if let Some(highest) = if is_there { Some(id) } else { before } {
             self.producers.get_or_insert_default().restore(name, highest, Vec::new());
         }
         match before {
-            _ if is_there => Recalled::AsItSays,
-            Some(before) => Recalled::NotThere(Note::producer(name, before, 0, None)),
-            None => Recalled::NotThere(Note { key: key.to_vec(), value: Vec::new() }),
+            _ if is_there => RestoredNote::AsItSays,
+            Some(before) => RestoredNote::NotThere(Note::producer(name, before, 0, None)),
+            None => RestoredNote::NotThere(Note { key: key.to_vec(), value: Vec::new() }),
         }
     }
 

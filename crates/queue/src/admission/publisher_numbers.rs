@@ -241,7 +241,7 @@ impl Producers {
 
 /// The meaning of a note that was read.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Recalled {
+pub enum RestoredNote {
     /// The note has an unknown form.
     Unknown,
     /// The note is valid.

@@ -210,7 +210,7 @@ impl<L: Copy> Backlog<L> {
         self.next_seq += Seq::from(count);
         self.counts.ready += Amount { messages: u64::from(count), bytes };
         if flags & FLAG_DELIVERY_TIME != 0 {
-            self.hold_back(records, count);
+            self.delay_until_delivery_time(records, count);
         }
         self.drop_duplicates(common);
     }

@@ -168,7 +168,7 @@ fn block<L: Copy>(backlog: &Backlog<L>, held: &Held<L>) -> Option<BlockRef<L>> {
         location: held.residence.location()?,
         first_seq: held.first_seq,
         span: held.span,
-        settled: backlog.settled_for_good(held),
+        settled: backlog.permanently_settled(held),
         received: held.received,
         expires: held.expires,
         shares: held.shares.clone(),

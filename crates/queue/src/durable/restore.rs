@@ -11,7 +11,7 @@ use posthouse_model::queue_record::delays::DelayRange;
 use posthouse_model::queue_settings::QueueSettings;
 
 use super::{DurableQueue, Source};
-use crate::admission::publisher_numbers::Recalled;
+use crate::admission::publisher_numbers::RestoredNote;
 use crate::backlog::Recovered;
 use crate::chunks::{Held, Residence};
 use crate::machine::Machine;
@@ -162,9 +162,9 @@ fn remember<L: Copy, W: Clone>(
     let mut corrections = Vec::new();
     for (key, value) in notes {
         match queue.remember_producer(&key, &value) {
-            Recalled::Unknown => unknown += 1,
-            Recalled::AsItSays => {}
-            Recalled::NotThere(note) => corrections.push(note),
+            RestoredNote::Unknown => unknown += 1,
+            RestoredNote::AsItSays => {}
+            RestoredNote::NotThere(note) => corrections.push(note),
         }
     }
     (corrections, unknown)

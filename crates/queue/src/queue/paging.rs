@@ -28,7 +28,7 @@ pub struct ToWrite {
 impl ToWrite {
     fn new<L: Copy>(chunks: &Chunks<L>, held: &Held<L>, chunk: &Arc<Chunk>) -> Self {
         let (first_seq, persistence) = (held.first_seq, held.persistence);
-        Self { first_seq, chunk: chunk.clone(), persistence, settled: chunks.settled_for_good(held) }
+        Self { first_seq, chunk: chunk.clone(), persistence, settled: chunks.permanently_settled(held) }
     }
 }
 
@@ -321,8 +321,8 @@ impl<L: Copy> Backlog<L> {
     }
 
     /// Returns the messages of a chunk that recovery must treat as settled.
-    pub fn settled_for_good(&self, held: &Held<L>) -> Option<SeqBitmap> {
-        self.chunks.settled_for_good(held)
+    pub fn permanently_settled(&self, held: &Held<L>) -> Option<SeqBitmap> {
+        self.chunks.permanently_settled(held)
     }
 
     /// Returns all chunks in order, without the open tail.

@@ -32,7 +32,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             plan.extend(transient.map(|held| ToPersist {
                 first_seq: held.first_seq,
                 residence: held.residence.clone(),
-                settled: backlog.chunks.settled_for_good(held),
+                settled: backlog.chunks.permanently_settled(held),
             }));
         });
     }

@@ -8,8 +8,8 @@ use crate::backlog::common::Common;
 use crate::backlog::counts::Amount;
 use crate::chunks::Settled;
 use crate::queue::Queue;
-use crate::removal::leaving::stalled::{KEPT_BYTES_MIN, KEPT_MIN, Line, Obstacle};
-use crate::removal::leaving::{DeadLetterTarget, Moved, Parcel, Run};
+use crate::removal::leaving::stalled::{KEPT_BYTES_MIN, KEPT_MIN, Line, StallReason};
+use crate::removal::leaving::{DeadLetterTarget, MoveBatch, Moved, Run};
 use crate::removal::removed::Reason;
 
 /// Publishers are throttled when this many dropped messages wait for their first dead-lettering attempt.
@@ -85,7 +85,7 @@ impl<L: Copy> Backlog<L> {
         run: Run,
         left: &mut usize,
         bytes_of: &impl Fn(L) -> usize,
-        parcels: &mut Vec<Parcel<L>>,
+        parcels: &mut Vec<MoveBatch<L>>,
     ) -> Option<Seq> {
         for (first, last) in self.chunks.leaving().within(run.first, run.last) {
             for held in self.chunks.covering(first, last) {
@@ -102,7 +102,7 @@ impl<L: Copy> Backlog<L> {
                     let (attempts, end) = self.attempts.run_at(next, to);
                     let run = Run { first: next, last: end, ..run };
                     let (failures, residence) = (attempts.failed, held.residence.clone());
-                    parcels.push(Parcel { run, failures, first_seq: held.first_seq, residence });
+                    parcels.push(MoveBatch { run, failures, first_seq: held.first_seq, residence });
                     next = end + 1;
                 }
             }
@@ -171,7 +171,12 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     /// Takes messages from the head of a line until their chunks' records exceed `most` bytes, but at least one run if
     /// there is any; `bytes_of` returns a block's size. The caller must report each outcome: [`Self::moved`],
     /// [`Self::stall`] or [`Self::settle_leaving`].
-    pub fn take_leaving(&mut self, from: Line, most: usize, bytes_of: impl Fn(L) -> usize) -> Vec<Parcel<L>> {
+    pub fn take_leaving(
+        &mut self,
+        from: Line,
+        most: usize,
+        bytes_of: impl Fn(L) -> usize,
+    ) -> Vec<MoveBatch<L>> {
         let Some(mut leaving) = self.common.leaving.take() else { return Vec::new() };
         let stalled = leaving.stalled.amount();
         let (mut parcels, mut left) = (Vec::new(), most);
@@ -237,7 +242,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 
     /// Returns the target queues with stalled messages, in order. Later messages for them must join the line, or they
     /// would overtake.
-    pub fn stand_behind(&self) -> impl Iterator<Item = QueueId> + '_ {
+    pub fn blocking_queues(&self) -> impl Iterator<Item = QueueId> + '_ {
         self.common.leaving.iter().flat_map(|leaving| leaving.stalled.queues())
     }
 
@@ -259,16 +264,16 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     /// Stalls `runs`, given in the order in which they were taken from a line; the other messages taken with them were
     /// moved. Runs blocked by the same queue as before return to the head of its line. Runs that exceed the capacity
     /// are appended to `excess`, and the caller must [settle](Self::settle_leaving) them.
-    pub fn stall(&mut self, from: Line, runs: &[(Run, Obstacle)], excess: &mut Vec<(Seq, Seq)>) {
+    pub fn stall(&mut self, from: Line, runs: &[(Run, StallReason)], excess: &mut Vec<(Seq, Seq)>) {
         if self.is_following() {
             return;
         }
         if let Some(leaving) = &mut self.common.leaving {
             leaving.stalled.end_try();
         }
-        let is_back = |obstacle: Obstacle| from != Line::Apart && obstacle.line() == from;
+        let is_back = |obstacle: StallReason| from != Line::Apart && obstacle.line() == from;
         for &(run, obstacle) in runs.iter().filter(|&&(_, obstacle)| !is_back(obstacle)) {
-            let kept = if obstacle == Obstacle::Unreadable { run.count() } else { self.capacity_for(run) };
+            let kept = if obstacle == StallReason::Unreadable { run.count() } else { self.capacity_for(run) };
             let kept = kept.min(run.count());
             if kept < run.count() {
                 excess.push((run.first + kept, run.last));

@@ -85,7 +85,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         if self.common.spares && !self.consumers.any_active() {
             self.common.spares = false;
             self.in_each_backlog(|backlog, common| {
-                backlog.end_sparing(now_ms, common.settings.message_ttl_ms);
+                backlog.end_grace_period(now_ms, common.settings.message_ttl_ms);
             });
         }
         self.next_due_ms() <= now_ms && self.expire_due(now_ms)
@@ -252,7 +252,7 @@ impl<L: Copy> Backlog<L> {
     /// Notes that spared messages are due, because no consumer is about to take them any more. Only the newest chunks
     /// can have some: messages are spared for [`GRACE_MS`] after they were received.
     #[cold]
-    fn end_sparing(&mut self, now_ms: u64, ttl_ms: Option<u64>) {
+    fn end_grace_period(&mut self, now_ms: u64, ttl_ms: Option<u64>) {
         for index in (0..self.chunks.len()).rev() {
             let young = |held: &Held<L>| held.received.last_ms.saturating_add(2 * GRACE_MS) > now_ms;
             if !self.chunks.get(index).is_some_and(young) {

@@ -90,14 +90,14 @@ impl<L: Copy> Backlog<L> {
         common.forget_groups(first, last);
         let count = match &common.settings.dead_letter_exchange {
             Some(_) => self.dead_letter(first, last, reason, common),
-            None => self.drop_for_good(first, last, common),
+            None => self.drop_permanently(first, last, common),
         };
         common.removed_counts.add(reason, count);
         count
     }
 
     /// Does the same, but never dead-letters.
-    pub(crate) fn drop_for_good(&mut self, first: Seq, last: Seq, common: &mut Common<L>) -> u64 {
+    pub(crate) fn drop_permanently(&mut self, first: Seq, last: Seq, common: &mut Common<L>) -> u64 {
         let settled = self.remove(first, last, common);
         common.removed.add(first, last, settled.persistent);
         settled.count

@@ -19,7 +19,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
                 location: (),
                 first_seq: held.first_seq,
                 span: held.span,
-                settled: backlog.settled_for_good(held),
+                settled: backlog.permanently_settled(held),
                 received: held.received,
                 expires: held.expires,
                 shares: held.shares.clone(),

@@ -177,7 +177,7 @@ impl<L: Copy> Backlog<L> {
     /// Returns the state that a restart would find, with the messages that are in memory.
     fn as_recovered(&self) -> Recovered<L> {
         let chunks = self.held().map(|held| {
-            Held::recovered(held.first_seq, held.span, self.settled_for_good(held), held.residence.clone())
+            Held::recovered(held.first_seq, held.span, self.permanently_settled(held), held.residence.clone())
                 .with_times(held.received, held.expires)
                 .with_shares(held.shares.clone())
         });

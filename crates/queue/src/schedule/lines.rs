@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use posthouse_model::ids::QueueId;
 
 use super::Waiting;
-use crate::removal::leaving::stalled::Obstacle;
+use crate::removal::leaving::stalled::StallReason;
 
 /// Minimum interval between retries of all stalled messages.
 const REVIEW_MS_MIN: u64 = 1_000;
@@ -49,13 +49,15 @@ impl Lines {
     }
 
     /// Stalls a message, which was routed with the routes of `epoch`.
-    pub(super) fn stand(&mut self, waiting: Waiting, obstacle: Obstacle, epoch: u64, now_ms: u64) {
+    pub(super) fn stand(&mut self, waiting: Waiting, obstacle: StallReason, epoch: u64, now_ms: u64) {
         if self.messages == 0 {
             (self.epoch, self.reviewed_ms) = (epoch, now_ms);
         }
         match obstacle {
-            Obstacle::Full(queue) => self.behind.entry(queue).or_default().push_back(waiting),
-            Obstacle::NoPlace | Obstacle::NoLeader | Obstacle::Unreadable => self.apart.push(waiting),
+            StallReason::Full(queue) => self.behind.entry(queue).or_default().push_back(waiting),
+            StallReason::NoPlace | StallReason::NoLeader | StallReason::Unreadable => {
+                self.apart.push(waiting)
+            }
         }
         self.messages += 1;
     }
@@ -128,7 +130,7 @@ mod tests {
         let mut lines = Lines::default();
         for id in 0..messages {
             let queue = if id % 2 == 0 { A } else { B };
-            lines.stand(waiting(id), Obstacle::Full(queue), 1, 0);
+            lines.stand(waiting(id), StallReason::Full(queue), 1, 0);
         }
         lines
     }
@@ -160,7 +162,7 @@ mod tests {
         lines.has_capacity(B);
         assert_eq!(lines.take_for_review(2, 7_000).len(), 60_000);
         assert_eq!((lines.messages(), lines.next_with_capacity()), (0, None));
-        lines.stand(waiting(1), Obstacle::Full(A), 2, 7_500);
+        lines.stand(waiting(1), StallReason::Full(A), 2, 7_500);
         assert!(lines.take_for_review(2, 9_000).is_empty());
         assert_eq!(ids(&lines.take_for_review(3, 9_000)), [1]);
     }
@@ -168,7 +170,7 @@ mod tests {
     #[test]
     fn messages_that_capacity_cannot_help_are_retried_periodically() {
         let mut lines = Lines::default();
-        lines.stand(waiting(1), Obstacle::NoPlace, 1, 500);
+        lines.stand(waiting(1), StallReason::NoPlace, 1, 500);
         assert_eq!((lines.queues().count(), lines.messages()), (0, 1));
         assert!(lines.take_for_review(1, 60_499).is_empty());
         assert_eq!(ids(&lines.take_for_review(1, 60_500)), [1]);

@@ -25,9 +25,9 @@ pub(super) fn argument_bytes(arguments: &FieldTable) -> Box<[u8]> {
 
 /// The arguments of a binding as it keeps them: in memory once for many bindings, and nothing if there are none.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct KeptArguments(Option<Arc<[u8]>>);
+pub(super) struct EncodedArguments(Option<Arc<[u8]>>);
 
-impl KeptArguments {
+impl EncodedArguments {
     /// Encodes arguments.
     pub(super) fn new(arguments: &FieldTable) -> Self {
         Self((!arguments.is_empty()).then(|| argument_bytes(arguments).into()))

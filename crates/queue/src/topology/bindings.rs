@@ -6,7 +6,7 @@ use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
 use posthouse_model::text::topic_keys;
 
-use super::arguments::{KeptArguments, sorted_arguments};
+use super::arguments::{EncodedArguments, sorted_arguments};
 use super::change::{BindingRecord, DestinationName, TopologyChange};
 use super::{ArgumentSets, DenseMap, Destination, Exchange, ExchangeId, Topology, Watched};
 use crate::topology::router::consistent_hash::parse_weight;
@@ -30,7 +30,7 @@ impl Topology {
         let Some(exchange) = self.at_mut(source) else { return Ok(Vec::new()) };
         validate(exchange.arguments.routes_as, destination, &key, &arguments)?;
         let sets = exchange.bindings.entry((destination, key.clone())).or_default();
-        if !sets.insert(KeptArguments::new(&arguments).shared(), ()) {
+        if !sets.insert(EncodedArguments::new(&arguments).shared(), ()) {
             return Ok(Vec::new());
         }
         exchange.router.insert(destination, binding.destination.name(), &key, &arguments, sets.len() == 1);
@@ -57,7 +57,7 @@ impl Topology {
         let is_stored = self.is_stored(source, destination);
         let Some(exchange) = self.at_mut(source) else { return Ok(Vec::new()) };
         let Some(sets) = exchange.bindings.get_mut(&key) else { return Ok(Vec::new()) };
-        if sets.remove(&KeptArguments::new(&arguments)).is_none() {
+        if sets.remove(&EncodedArguments::new(&arguments)).is_none() {
             return Ok(Vec::new());
         }
         let last = sets.is_empty();
@@ -219,7 +219,7 @@ impl Topology {
         source: &Name,
         destination: Destination,
         key: &Name,
-        arguments: &KeptArguments,
+        arguments: &EncodedArguments,
     ) -> Option<BindingRecord> {
         let destination = match destination {
             Destination::Exchange(id) => DestinationName::Exchange(self.at(id)?.record.name.clone()),

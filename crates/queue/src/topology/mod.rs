@@ -34,7 +34,7 @@ use posthouse_model::name::Name;
 
 use crate::dense_map::DenseMap;
 
-use arguments::KeptArguments;
+use arguments::EncodedArguments;
 pub use arguments::sorted_arguments;
 pub use bindings::MAX_MANY_WILDCARDS;
 pub use change::{BindingRecord, DestinationName, ExchangeRecord, TopologyChange};
@@ -69,7 +69,7 @@ enum Destination {
 }
 
 /// Bindings of one pair and key differ by their arguments, as bytes; nearly always there is one.
-type ArgumentSets = DenseMap<KeptArguments, ()>;
+type ArgumentSets = DenseMap<EncodedArguments, ()>;
 
 #[derive(Debug)]
 struct Exchange {

@@ -4,7 +4,7 @@ use posthouse_model::field::FieldValue;
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 
-use super::arguments::KeptArguments;
+use super::arguments::EncodedArguments;
 use super::{Destination, ExchangeRecord, Topology};
 
 /// The argument of an exchange that makes it a super stream, when it is true.
@@ -47,7 +47,7 @@ fn is_super_stream(exchange: &ExchangeRecord) -> bool {
     exchange.arguments.get(SUPER_STREAM) == Some(&FieldValue::Bool(true))
 }
 
-fn order_of(arguments: &KeptArguments) -> Option<u64> {
+fn order_of(arguments: &EncodedArguments) -> Option<u64> {
     u64::try_from(arguments.read().get(PARTITION_ORDER)?.as_int()?).ok()
 }
 

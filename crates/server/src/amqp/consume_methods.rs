@@ -37,7 +37,7 @@ impl Session {
         let Some(channel) = channel::find(&mut self.channels, number) else { return Ok(()) };
         if global {
             channel.deliveries.prefetch = prefetch_count;
-            self.consuming.line_up_all(&channel.deliveries);
+            self.consuming.schedule_all_consumers(&channel.deliveries);
         } else {
             channel.prefetch = prefetch_count;
             if self.peer.qos_of_specification {
@@ -266,7 +266,7 @@ impl Session {
         let why = if self.forced { Return::Released } else { Return::Failed };
         self.consuming.release(&self.client, &mut channel.deliveries, held, why);
         if !channel.is_closing {
-            self.tell_channel_closed(number);
+            self.emit_channel_closed(number);
         }
     }
 }

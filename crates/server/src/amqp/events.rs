@@ -4,7 +4,7 @@ use super::session::Session;
 
 impl Session {
     /// Emits `channel.created`.
-    pub(super) fn tell_channel_created(&self, number: u16) {
+    pub(super) fn emit_channel_created(&self, number: u16) {
         self.client.emit("channel.created", |fields| {
             let info = &self.client.info;
             fields
@@ -18,7 +18,7 @@ impl Session {
     }
 
     /// Emits `channel.closed`.
-    pub(super) fn tell_channel_closed(&self, number: u16) {
+    pub(super) fn emit_channel_closed(&self, number: u16) {
         self.client.emit("channel.closed", |fields| fields.text("pid", &self.client.channel_pid(number)));
     }
 }

@@ -125,7 +125,7 @@ impl Session {
         }
         self.channels[index] = Some(Box::new(Channel::open(number)));
         self.count_channels(1);
-        self.tell_channel_created(number);
+        self.emit_channel_created(number);
         self.send(number, &Method::ChannelOpenOk {});
         Ok(())
     }

@@ -124,7 +124,7 @@ impl Session {
     ) -> Result<(), ReplyError> {
         self.client.check_message_size(body.len() as u64)?;
         if let Some(alarm) = self.publishing.get(&self.client).note_publish(&self.client) {
-            self.tell_alarm(alarm);
+            self.notify_alarm(alarm);
         }
         let route = self.route_of(publish)?;
         let Some(channel) = channel::find(&mut self.channels, number) else { return Ok(()) };

@@ -27,7 +27,7 @@ use posthouse_node::vhost::declare::DeleteIf;
 use super::channel::{self, Channel};
 use super::handshake::{Agreed, write_close};
 use crate::net::outbox::{Outbox, STOP_READING_BYTES};
-use crate::net::protocol::{self, Farewell, Session as _};
+use crate::net::protocol::{self, FinalOutput, Session as _};
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -229,7 +229,7 @@ impl Session {
     }
 
     /// Sends `connection.blocked` or `connection.unblocked` to a client with the capability.
-    pub(crate) fn tell_alarm(&mut self, alarm: Alarm) {
+    pub(crate) fn notify_alarm(&mut self, alarm: Alarm) {
         if !self.peer.connection_blocked {
             return;
         }
@@ -315,7 +315,7 @@ impl protocol::Session for Session {
             return Err(Failure::general((*why).into()));
         }
         for &slot in &inbox.ready {
-            self.consuming.line_up(slot);
+            self.consuming.schedule_consumer(slot);
         }
         for slot in inbox.cancelled.take() {
             self.on_queue_gone(slot);
@@ -329,9 +329,9 @@ impl protocol::Session for Session {
             self.note_confirms();
         }
         if inbox.alarms_changed
-            && let Some(alarm) = self.publishing.look_at_alarms(&self.client)
+            && let Some(alarm) = self.publishing.check_alarms(&self.client)
         {
-            self.tell_alarm(alarm);
+            self.notify_alarm(alarm);
         }
         if inbox.overdue {
             self.end_overdue()?;
@@ -365,11 +365,15 @@ impl protocol::Session for Session {
         self.out.bytes.extend_from_slice(&frame::HEARTBEAT);
     }
 
-    fn farewell(&self, failure: &Failure) -> Farewell {
+    fn farewell(&self, failure: &Failure) -> FinalOutput {
         let mut bytes = Vec::new();
         write_close(&mut bytes, failure);
         let frame_max = self.peer.frame_max as usize;
-        Farewell { bytes, is_last: false, find_answer: Box::new(move |input| find_close(input, frame_max)) }
+        FinalOutput {
+            bytes,
+            is_last: false,
+            find_answer: Box::new(move |input| find_close(input, frame_max)),
+        }
     }
 }
 

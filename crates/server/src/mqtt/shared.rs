@@ -10,12 +10,12 @@ use posthouse_node::cluster::remote::mqtt_clients::MqttClients;
 
 use crate::mqtt::clients::Clients;
 use crate::mqtt::clients::listeners::Listeners;
-use crate::mqtt::clients::newcomers::Newcomers;
+use crate::mqtt::clients::newcomers::PendingTakeovers;
 use crate::mqtt::counts::Packets;
 use crate::mqtt::retained::{Limits, Retained};
 use crate::mqtt::sys_topics::SysTopics;
 use crate::mqtt::wills::delayed::DelayedWills;
-use crate::mqtt::wills::of_all::WillsOfAll;
+use crate::mqtt::wills::of_all::ClusterWills;
 
 /// The MQTT settings.
 #[derive(Clone, Debug)]
@@ -69,7 +69,7 @@ pub(crate) struct Rules {
     /// Whether the client gets messages. If not, it only sets up subscriptions.
     pub(crate) delivers: bool,
     /// Whether the client has lost its state and reuses packet identifiers for new messages.
-    pub(crate) begins_anew: bool,
+    pub(crate) resets_packet_ids: bool,
 }
 
 impl MqttSettings {
@@ -79,7 +79,7 @@ impl MqttSettings {
             prefetch: self.prefetch,
             limits: self.session_limits,
             delivers: true,
-            begins_anew: false,
+            resets_packet_ids: false,
         }
     }
 }
@@ -92,11 +92,11 @@ pub struct Mqtt {
     /// The rules for clients.
     pub(super) rules: Arc<Rules>,
     pub(super) clients: Clients,
-    pub(super) newcomers: Newcomers,
+    pub(super) newcomers: PendingTakeovers,
     pub(super) listeners: Listeners,
     pub(super) retained: Retained,
     pub(super) wills: DelayedWills,
-    pub(super) wills_of_all: WillsOfAll,
+    pub(super) cluster_wills: ClusterWills,
     pub(super) packets: Packets,
     /// Connections since the broker started.
     pub(super) connects: AtomicU64,
@@ -111,7 +111,7 @@ impl Mqtt {
         let retained = Retained::load(&broker, limits);
         let (clients, newcomers, listeners, wills, packets, connects, sys_topics) = Default::default();
         let rules = Arc::new(settings.rules());
-        let wills_of_all = WillsOfAll::default();
+        let cluster_wills = ClusterWills::default();
         let mqtt = Arc::new(Self {
             broker,
             settings,
@@ -121,7 +121,7 @@ impl Mqtt {
             listeners,
             retained,
             wills,
-            wills_of_all,
+            cluster_wills,
             packets,
             connects,
             sys_topics,

@@ -44,7 +44,7 @@ pub(super) async fn open<O: Opening>(
 ) -> Option<Box<Open<O::Session>>> {
     let Accepted { mut io, settings, ends: (peer, local), opening } = *accepted;
     let name = format!("{peer} -> {local}");
-    let opened = shake_hands(&mut io, &name, peer, (opening, &settings), shared);
+    let opened = run_handshakes(&mut io, &name, peer, (opening, &settings), shared);
     let opened = tokio::select! {
         opened = timeout(settings.handshake_timeout, opened) => opened,
         () = shared.stop_began() => {
@@ -62,7 +62,7 @@ pub(super) async fn open<O: Opening>(
 }
 
 /// Runs the TLS and protocol handshakes, without a timeout.
-async fn shake_hands<O: Opening>(
+async fn run_handshakes<O: Opening>(
     io: &mut Io,
     name: &str,
     peer: Source,

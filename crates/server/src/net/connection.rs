@@ -23,12 +23,12 @@ use tracing::{debug, warn};
 
 use super::accepted::Open;
 use super::events;
-use super::heartbeat::{Beat, Ear, Heartbeat};
+use super::heartbeat::{Beat, Heartbeat, ReadState};
 use super::io::Io;
 use super::keepalive;
 use super::listen::Shared;
 use super::outbox::Outbox;
-use super::protocol::{Farewell, FindAnswer, Opened, Session};
+use super::protocol::{FinalOutput, FindAnswer, Opened, Session};
 
 /// How long a peer is waited for after an error.
 const CLOSE_WAIT: Duration = Duration::from_secs(3);
@@ -117,7 +117,7 @@ async fn finish<S: Session>(
             debug!(name = %info.name, client_id = info.client_id(), %error, "connection lost");
         }
     }
-    if let Some(Farewell { bytes, is_last, find_answer }) = farewell {
+    if let Some(FinalOutput { bytes, is_last, find_answer }) = farewell {
         out(&mut io.out).extend_from_slice(&bytes);
         if matches!(timeout(CLOSE_WAIT, io.write_all()).await, Ok(Ok(()))) {
             if is_last {
@@ -132,7 +132,7 @@ async fn finish<S: Session>(
 /// Describes why a connection ended.
 fn describe<F: Display>(outcome: &Result<(), End<F>>) -> String {
     match outcome {
-        Ok(()) => departures::BY_ITSELF.to_owned(),
+        Ok(()) => departures::CLEAN_DISCONNECT.to_owned(),
         Err(End::Failed(failure)) => failure.to_string(),
         Err(End::Lost(problem)) if problem.kind() == io::ErrorKind::UnexpectedEof => {
             "the client closed its socket unexpectedly".to_owned()
@@ -382,11 +382,11 @@ fn on_beat<S: Session>(
         return Ok(());
     }
     let ear = match reads {
-        true => Ear::Open,
+        true => ReadState::Open,
         false if io.is_write_blocked && session.may_write() => {
-            Ear::Full { unread: ioctl_fionread(io.socket()).map_err(io::Error::from)? as u32 }
+            ReadState::Full { unread: ioctl_fionread(io.socket()).map_err(io::Error::from)? as u32 }
         }
-        false => Ear::Shut,
+        false => ReadState::Shut,
     };
     match heartbeat.tick(ear) {
         Beat::Rest => {}

@@ -18,7 +18,7 @@ pub(crate) struct Heartbeat {
 
 /// The state of reading from the peer at the end of a half interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Ear {
+pub(crate) enum ReadState {
     /// The broker is reading.
     Open,
     /// The broker is not reading because output is backed up. The peer counts as alive if it accepts output or if its
@@ -69,17 +69,17 @@ impl Heartbeat {
     }
 
     /// Advances by half an interval and returns the action to take.
-    pub(crate) fn tick(&mut self, ear: Ear) -> Beat {
+    pub(crate) fn tick(&mut self, ear: ReadState) -> Beat {
         let unread_before = std::mem::take(&mut self.unread);
         let received = std::mem::take(&mut self.received);
         let taken = std::mem::take(&mut self.taken);
         let alive = match ear {
-            Ear::Open => received,
-            Ear::Full { unread } => {
+            ReadState::Open => received,
+            ReadState::Full { unread } => {
                 self.unread = unread;
                 received || taken || unread > unread_before
             }
-            Ear::Shut => true,
+            ReadState::Shut => true,
         };
         self.silent = if alive { 0 } else { self.silent + 1 };
         let sent = std::mem::take(&mut self.sent);
@@ -99,9 +99,9 @@ mod tests {
     fn sends_when_nothing_else_was_sent() {
         let mut heartbeat = Heartbeat::new(2, 5);
         assert_eq!(heartbeat.period(), Some(Duration::from_secs(1)));
-        assert_eq!(heartbeat.tick(Ear::Open), Beat::Send);
+        assert_eq!(heartbeat.tick(ReadState::Open), Beat::Send);
         heartbeat.sent();
-        assert_eq!(heartbeat.tick(Ear::Open), Beat::Rest);
+        assert_eq!(heartbeat.tick(ReadState::Open), Beat::Rest);
         assert_eq!(Heartbeat::new(0, 5).period(), None);
     }
 
@@ -110,29 +110,29 @@ mod tests {
         let mut heartbeat = Heartbeat::new(2, 5);
         for _ in 0..4 {
             heartbeat.taken();
-            assert_eq!(heartbeat.tick(Ear::Open), Beat::Send);
+            assert_eq!(heartbeat.tick(ReadState::Open), Beat::Send);
         }
         heartbeat.received();
         for _ in 0..5 {
-            assert_eq!(heartbeat.tick(Ear::Open), Beat::Send);
+            assert_eq!(heartbeat.tick(ReadState::Open), Beat::Send);
         }
-        assert_eq!(heartbeat.tick(Ear::Open), Beat::PeerGone);
-        assert_eq!(heartbeat.tick(Ear::Shut), Beat::Send);
+        assert_eq!(heartbeat.tick(ReadState::Open), Beat::PeerGone);
+        assert_eq!(heartbeat.tick(ReadState::Shut), Beat::Send);
     }
 
     #[test]
     fn peer_that_neither_reads_nor_sends_times_out() {
         let mut heartbeat = Heartbeat::new(2, 5);
         for unread in 1..20 {
-            assert_eq!(heartbeat.tick(Ear::Full { unread }), Beat::Send, "it sends");
+            assert_eq!(heartbeat.tick(ReadState::Full { unread }), Beat::Send, "it sends");
         }
         for _ in 0..20 {
             heartbeat.taken();
-            assert_eq!(heartbeat.tick(Ear::Full { unread: 19 }), Beat::Send, "it takes");
+            assert_eq!(heartbeat.tick(ReadState::Full { unread: 19 }), Beat::Send, "it takes");
         }
         for _ in 0..4 {
-            assert_eq!(heartbeat.tick(Ear::Full { unread: 19 }), Beat::Send);
+            assert_eq!(heartbeat.tick(ReadState::Full { unread: 19 }), Beat::Send);
         }
-        assert_eq!(heartbeat.tick(Ear::Full { unread: 19 }), Beat::PeerGone);
+        assert_eq!(heartbeat.tick(ReadState::Full { unread: 19 }), Beat::PeerGone);
     }
 }

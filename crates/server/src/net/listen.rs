@@ -8,7 +8,7 @@ use std::time::Duration;
 use posthouse_model::errors::BrokerError;
 use posthouse_node::broker::Broker;
 use posthouse_node::clock;
-use posthouse_node::monitoring::tally::Tally;
+use posthouse_node::monitoring::tally::LogRateLimiter;
 use posthouse_node::session::logins::pending::PendingLogins;
 use posthouse_sockets::{Address, Bound, Source, Stream};
 use posthouse_tls::handed_over::{Entrance, HandedOver};
@@ -82,8 +82,8 @@ pub(crate) struct Shared {
     open: AtomicUsize,
     all_closed: Notify,
     pending_logins: Arc<PendingLogins>,
-    turned_away: Tally,
-    not_accepted: Tally,
+    turned_away: LogRateLimiter,
+    not_accepted: LogRateLimiter,
 }
 
 impl Shared {
@@ -127,8 +127,8 @@ impl Server {
             open: AtomicUsize::new(0),
             all_closed: Notify::new(),
             pending_logins: Arc::default(),
-            turned_away: Tally::default(),
-            not_accepted: Tally::default(),
+            turned_away: LogRateLimiter::default(),
+            not_accepted: LogRateLimiter::default(),
         };
         Self { shared: Arc::new(shared), tasks: Vec::new() }
     }
@@ -252,7 +252,7 @@ fn start<O: Opening + 'static>(
     let accepted = Box::new(Accepted { io, settings, ends, opening: begin(shared.broker.clone()) });
     if accepted.settings.proxy_protocol {
         tokio::spawn(async move {
-            if let Some(accepted) = Box::pin(learn_ends(accepted, &count.0)).await {
+            if let Some(accepted) = Box::pin(read_proxy_addresses(accepted, &count.0)).await {
                 serve(accepted, count).await;
             }
         });
@@ -291,7 +291,10 @@ pub(crate) fn task_bytes<O: Opening>() -> usize {
 }
 
 /// Reads the client's and the server's addresses from the PROXY header. None if no valid header arrives.
-async fn learn_ends<O>(mut accepted: Box<Accepted<O>>, shared: &Shared) -> Option<Box<Accepted<O>>> {
+async fn read_proxy_addresses<O>(
+    mut accepted: Box<Accepted<O>>,
+    shared: &Shared,
+) -> Option<Box<Accepted<O>>> {
     let peer = accepted.ends.0;
     let header = proxy::read_header(&mut accepted.io.transport.socket);
     let header = timeout(accepted.settings.handshake_timeout, header);

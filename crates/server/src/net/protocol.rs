@@ -129,11 +129,11 @@ pub(crate) trait Session: Sized + Send {
     fn write_heartbeat(&mut self);
 
     /// Encodes the error that is sent to the client for a failure.
-    fn farewell(&self, failure: &Self::Failure) -> Farewell;
+    fn farewell(&self, failure: &Self::Failure) -> FinalOutput;
 }
 
 /// The final output of a failed connection.
-pub(crate) struct Farewell {
+pub(crate) struct FinalOutput {
     /// The bytes that are written.
     pub bytes: Vec<u8>,
     /// Whether to shut down writing afterwards, because the client is expected to close rather than reply.

@@ -172,7 +172,7 @@ fn write(socket: &Stream, secured: &mut Option<Box<Secured>>, parts: &[IoSlice<'
 impl Drop for Transport {
     fn drop(&mut self) {
         if let Some(web_socket) = &mut self.web_socket {
-            web_socket.say_goodbye();
+            web_socket.queue_close();
             let _ = self.flush();
         }
         // Without it the client cannot tell the end from a connection that was cut.
@@ -184,9 +184,9 @@ impl Drop for Transport {
 }
 
 /// A non-blocking [`Write`] adapter for a socket.
-struct Unwaiting<'a>(&'a Stream);
+struct NonBlocking<'a>(&'a Stream);
 
-impl Write for Unwaiting<'_> {
+impl Write for NonBlocking<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.try_write(bytes)
     }
@@ -280,7 +280,7 @@ impl Secured {
     /// Writes buffered records. Returns whether nothing is left.
     fn flush(&mut self, socket: &Stream) -> io::Result<bool> {
         while self.connection.wants_write() {
-            match self.connection.write_tls(&mut Unwaiting(socket)) {
+            match self.connection.write_tls(&mut NonBlocking(socket)) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(_) => {}
                 Err(problem) if problem.kind() == ErrorKind::WouldBlock => return Ok(false),

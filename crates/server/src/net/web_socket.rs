@@ -118,7 +118,7 @@ impl WebSocket {
     }
 
     /// Queues a normal close frame, once.
-    pub(super) fn say_goodbye(&mut self) {
+    pub(super) fn queue_close(&mut self) {
         self.close(Status::Normal);
     }
 
@@ -359,8 +359,8 @@ mod tests {
                     prop_assert!(rest.is_empty() || !socket.has_pending() || !socket.head.is_empty());
                 }
             }
-            socket.say_goodbye();
-            socket.say_goodbye();
+            socket.queue_close();
+            socket.queue_close();
             while !socket.flush(&mut write).unwrap() {}
             let mut expected: Vec<(u8, Vec<u8>)> = Vec::new();
             for (place, message) in messages.into_iter().enumerate() {

@@ -257,7 +257,7 @@ pub fn reserve(disk: &dyn Disk, dir: &Path, last_bytes: u64) -> Result<(), Stora
         file.allocate(wanted).map_err(io("allocate", &path))
     });
     match reserved {
-        Err(error) if error.may_pass() => Ok(()),
+        Err(error) if error.is_transient() => Ok(()),
         reserved => reserved,
     }
 }

@@ -119,7 +119,7 @@ impl MessageStore {
     /// one cycle runs at a time, and none after a clean one.
     ///
     /// # Errors
-    /// When anything fails. When [`StorageError::may_pass`], nothing is lost and it may be tried again; any other
+    /// When anything fails. When [`StorageError::is_transient`], nothing is lost and it may be tried again; any other
     /// error is fatal.
     pub fn checkpoint(&self, owner: &dyn QueueOwner, clean: bool) -> Result<CheckpointReport, StorageError> {
         let mut progress = self.progress.lock();
@@ -146,7 +146,7 @@ impl MessageStore {
     ///
     /// # Errors
     /// When anything fails. The change is made then unless the store is [closed](Self::close), and may be durable or
-    /// not. When [`StorageError::may_pass`], it can be tried again without a change.
+    /// not. When [`StorageError::is_transient`], it can be tried again without a change.
     pub fn replace(&self, owner: &dyn QueueOwner, change: impl FnOnce()) -> Result<(), StorageError> {
         let mut progress = self.progress.lock();
         if self.closed.load(Ordering::Relaxed) {
@@ -186,7 +186,7 @@ impl MessageStore {
                     (report.rewritten_bytes, report.damages) = (rewritten.bytes, rewritten.damages)
                 }
                 // Rewriting saves space in the end, but needs some first.
-                Err(error) if error.may_pass() => {}
+                Err(error) if error.is_transient() => {}
                 Err(error) => return Err(error),
             }
         }

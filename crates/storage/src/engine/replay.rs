@@ -203,7 +203,7 @@ impl<'a> Replay<'a> {
             self.in_memory += queue.state.memory_bytes();
         }
         match written {
-            Err(error) if error.may_pass() => {
+            Err(error) if error.is_transient() => {
                 tracing::warn!(%error, bytes = self.in_memory, "cannot page out messages during replay");
                 // Try again when the memory use has doubled.
                 self.budget = self.budget.max(2 * self.in_memory);

@@ -92,7 +92,7 @@ impl MessageStore {
     ) -> Result<Rewritten, StorageError> {
         let mut damages = Vec::new();
         let mut mover = Mover::new(self, owner, class);
-        for Referred { block, queue, others } in by_block(blocks) {
+        for ReferencedBlock { block, queue, others } in by_block(blocks) {
             match self.segments.read_with_summary(&block.location, queue, block.first_seq) {
                 Ok((chunk, summary)) => {
                     let chunk = Arc::new(chunk.for_queues(1 + others.len()));
@@ -172,7 +172,7 @@ fn merge(settled: &mut Option<SeqBitmap>, other: Option<&SeqBitmap>) {
 }
 
 /// A block to be copied, and the queues that refer to it.
-struct Referred {
+struct ReferencedBlock {
     /// The first queue's reference, with only the messages settled that all queues have settled.
     block: BlockRef,
     queue: QueueId,
@@ -180,8 +180,8 @@ struct Referred {
 }
 
 /// Merges the references of several queues to each shared block, in the order of the first references.
-fn by_block(blocks: Vec<(QueueId, BlockRef)>) -> Vec<Referred> {
-    let mut referred: Vec<Referred> = Vec::with_capacity(blocks.len());
+fn by_block(blocks: Vec<(QueueId, BlockRef)>) -> Vec<ReferencedBlock> {
+    let mut referred: Vec<ReferencedBlock> = Vec::with_capacity(blocks.len());
     let mut shared = HashMap::new();
     for (queue, block) in blocks {
         let next = referred.len();
@@ -191,7 +191,7 @@ fn by_block(blocks: Vec<(QueueId, BlockRef)>) -> Vec<Referred> {
                 merge(&mut known.block.settled, block.settled.as_ref());
                 known.others.push((queue, block.first_seq));
             }
-            None => referred.push(Referred { block, queue, others: Vec::new() }),
+            None => referred.push(ReferencedBlock { block, queue, others: Vec::new() }),
         }
     }
     referred

@@ -69,18 +69,18 @@ fn is_full(error: &io::Error) -> bool {
 
 /// A file whose writes may wait on a full disk.
 #[derive(Debug)]
-pub(super) struct PatientFile<F> {
+pub(super) struct RetryingFile<F> {
     file: F,
     room: Arc<Room>,
 }
 
-impl<F: StorageBackend> PatientFile<F> {
+impl<F: StorageBackend> RetryingFile<F> {
     pub(super) fn new(file: F, room: Arc<Room>) -> Self {
         Self { file, room }
     }
 }
 
-impl<F: StorageBackend> StorageBackend for PatientFile<F> {
+impl<F: StorageBackend> StorageBackend for RetryingFile<F> {
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }

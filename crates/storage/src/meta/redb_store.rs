@@ -12,7 +12,7 @@ use redb::{
     Database, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, TableError,
 };
 
-use super::patient::{PatientFile, Room};
+use super::patient::{RetryingFile, Room};
 use super::{FORMAT_KEY, META_FORMAT, MetaEntries, MetaError, MetaOp, MetaTable, SHARED_FORMAT, format_op};
 use crate::disk::real::private;
 
@@ -58,7 +58,7 @@ impl RedbStore {
         let room = Arc::new(Room::default());
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_BYTES);
-        let opened = builder.create_with_backend(PatientFile::new(file, Arc::clone(&room)));
+        let opened = builder.create_with_backend(RetryingFile::new(file, Arc::clone(&room)));
         let store = Self { database: opened.map_err(|e| failed(&name, &e))?, path: name, room };
         match store.format()? {
             Some(_) => {}

@@ -34,7 +34,7 @@ pub(super) struct LogFile {
 
 /// Makes files.
 #[derive(Clone)]
-pub(super) struct Maker {
+pub(super) struct LogFileFactory {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) dir: PathBuf,
     pub(super) salt_seed: u64,
@@ -55,7 +55,7 @@ pub(super) fn batch_limit(file_bytes: u64) -> u64 {
     file_bytes - FIRST_BATCH_AT - batch_file_bytes(0)
 }
 
-impl Maker {
+impl LogFileFactory {
     /// Creates a durable file of `bytes` bytes. While `may_take_time` is true it is filled with zeroes, so that later
     /// writes change no file system metadata and sync faster.
     pub(super) fn create(

@@ -15,15 +15,15 @@ use posthouse_model::ids::Lsn;
 use crate::disk::{Access, Disk};
 use crate::error::StorageError;
 use crate::wal::WalOptions;
-use crate::wal::log_file::{LogFile, Maker};
+use crate::wal::log_file::{LogFile, LogFileFactory};
 use crate::wal::log_format::{
     BATCH_HEADER_BYTES, BatchHeader, FIRST_BATCH_AT, FLAG_CLOSED, LogRecord, RECORD_HEADER_BYTES,
     could_be_record, record_is_intact, record_length, was_batch,
 };
 use crate::wal::report::{Damage, DamageKind, ReplayReport, TornTail};
 use crate::wal::ring::{Ring, Sealed};
-use crate::wal::scan::{Beyond, Headless, Place, Source, Survey, Window, look_beyond};
-use crate::wal::unproven::Unproven;
+use crate::wal::scan::{Beyond, HeaderlessFile, Place, Source, Survey, Window, find_continuation};
+use crate::wal::unproven::UnsyncedBatches;
 
 /// Where damaged bytes are copied, within the log's directory.
 const QUARANTINE: &str = "quarantine";
@@ -61,7 +61,7 @@ pub fn verify(
 /// Reads the log, makes everything that was read durable, and sorts its files: those with records from `start` on stay,
 /// others are free. The file to continue in is made before the replay, which may use the last space on the disk.
 pub(super) fn recover(
-    maker: &Maker,
+    maker: &LogFileFactory,
     options: &WalOptions,
     start: Lsn,
     replay: Replay<'_>,
@@ -96,7 +96,7 @@ struct Recovery<'a> {
     start: Lsn,
     quarantine: bool,
     sources: Vec<Source>,
-    headless: Vec<Headless>,
+    headless: Vec<HeaderlessFile>,
     /// The file being read, by its index.
     window: Option<(usize, Window)>,
     /// Per source: the position at its end.
@@ -104,7 +104,7 @@ struct Recovery<'a> {
     /// The next batch's position, once one was read.
     expected: Option<Lsn>,
     next_batch: u64,
-    unproven: Unproven,
+    unproven: UnsyncedBatches,
     replay: Replay<'a>,
     report: ReplayReport,
 }
@@ -138,7 +138,7 @@ impl<'a> Recovery<'a> {
             ends: vec![0; files],
             expected: None,
             next_batch: 0,
-            unproven: Unproven::default(),
+            unproven: UnsyncedBatches::default(),
             replay,
             report,
         }
@@ -263,7 +263,7 @@ impl<'a> Recovery<'a> {
         records: &[u8],
     ) -> Result<Option<Place>, StorageError> {
         let after = Place { offset: place.offset + header.file_bytes(), ..place };
-        match look_beyond(&self.sources, after, header.first, true)? {
+        match find_continuation(&self.sources, after, header.first, true)? {
             Beyond::Resumes(place) => Ok(Some(place)),
             Beyond::Gap(..) => {
                 self.replay_batch(place, header, records)?;
@@ -285,7 +285,7 @@ impl<'a> Recovery<'a> {
             // The log was closed here, so nothing follows in this file.
             from = Place { source: place.source + 1, offset: FIRST_BATCH_AT };
         }
-        match look_beyond(&self.sources, from, at, self.expected.is_some())? {
+        match find_continuation(&self.sources, from, at, self.expected.is_some())? {
             Beyond::Resumes(next) => {
                 // The batches up to the start may have been in a released file; the log continues after them.
                 self.expected = self.expected.map(|_| at);

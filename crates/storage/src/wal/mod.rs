@@ -46,7 +46,7 @@ pub use waiters::LogWaiter;
 
 use crate::disk::Disk;
 use crate::error::StorageError;
-use log_file::Maker;
+use log_file::LogFileFactory;
 use ring::Ring;
 use staging::Staging;
 use waiters::Watermark;
@@ -120,7 +120,7 @@ impl Wal {
         options.check()?;
         options.small_file_bytes = options.small_file_bytes.min(options.file_bytes);
         disk.create_dir_all(dir).map_err(|error| StorageError::io("make", dir, error))?;
-        let maker = Maker { disk, dir: dir.to_owned(), salt_seed: options.salt_seed };
+        let maker = LogFileFactory { disk, dir: dir.to_owned(), salt_seed: options.salt_seed };
         let found = log_reader::recover(&maker, &options, start, replay)?;
         let position = found.report.end;
         let mut ring = found.ring;
@@ -158,8 +158,8 @@ impl Wal {
 
     /// Starts making files ahead of need. Not done at opening, because writing the first ones takes as much disk and
     /// processor time as the rest of a start.
-    pub fn keep_ahead(&self) {
-        self.inner.ring.lock().keep_ahead();
+    pub fn start_preallocating(&self) {
+        self.inner.ring.lock().start_preallocating();
         self.inner.ring_changed.notify_all();
     }
 

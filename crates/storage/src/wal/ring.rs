@@ -14,7 +14,7 @@ use std::time::Instant;
 use posthouse_model::ids::Lsn;
 
 use super::Inner;
-use super::log_file::{LogFile, Maker};
+use super::log_file::{LogFile, LogFileFactory};
 use super::shortage::{Shortage, Shortages};
 use crate::error::StorageError;
 
@@ -112,7 +112,7 @@ impl Ring {
         if surplus { self.free.pop_back().map(Job::Remove) } else { None }
     }
 
-    pub(super) fn keep_ahead(&mut self) {
+    pub(super) fn start_preallocating(&mut self) {
         self.ahead = true;
     }
 
@@ -188,7 +188,7 @@ impl Inner {
     }
 
     /// Runs the keeper thread.
-    pub(super) fn keep_files(&self, maker: &Maker) {
+    pub(super) fn keep_files(&self, maker: &LogFileFactory) {
         while let Some(job) = self.next_job() {
             if let Err(error) = self.do_job(maker, job) {
                 self.stop(error);
@@ -213,7 +213,7 @@ impl Inner {
         }
     }
 
-    fn do_job(&self, maker: &Maker, job: Job) -> Result<(), StorageError> {
+    fn do_job(&self, maker: &LogFileFactory, job: Job) -> Result<(), StorageError> {
         let reused = matches!(job, Job::Reuse { .. });
         let made = match job {
             Job::Remove(file) => {
@@ -287,7 +287,7 @@ impl Inner {
         false
     }
 
-    fn remove(&self, maker: &Maker, file: &LogFile) {
+    fn remove(&self, maker: &LogFileFactory, file: &LogFile) {
         if let Err(error) = maker.disk.remove(&file.path) {
             tracing::warn!(path = %file.path.display(), %error, "cannot remove an unused log file");
         }

@@ -29,7 +29,7 @@ pub(super) struct Source {
 }
 
 /// A file with a log file's name and no readable header.
-pub(super) struct Headless {
+pub(super) struct HeaderlessFile {
     pub(super) path: PathBuf,
     pub(super) bytes: u64,
     /// It contains batches, so it was in use.
@@ -40,7 +40,7 @@ pub(super) struct Headless {
 /// All files with a log file's name, in order of use.
 pub(super) struct Survey {
     pub(super) sources: Vec<Source>,
-    pub(super) headless: Vec<Headless>,
+    pub(super) headless: Vec<HeaderlessFile>,
     /// Larger than every file's number.
     pub(super) next_number: u64,
 }
@@ -59,7 +59,7 @@ impl Survey {
             let untouched = first_sector.iter().all(|&byte| byte == 0);
             let used = looks_like_batch(first_sector);
             let Some(header) = read_header(&mut window)? else {
-                survey.headless.push(Headless { path, bytes, used, number });
+                survey.headless.push(HeaderlessFile { path, bytes, used, number });
                 continue;
             };
             survey.next_number = survey.next_number.max(header.number + 1);
@@ -220,7 +220,7 @@ pub(super) enum Beyond {
 
 /// Searches from `place` on for the continuation of the log after position `at`. With `exact` it must start at exactly
 /// that position, otherwise there or before.
-pub(super) fn look_beyond(
+pub(super) fn find_continuation(
     sources: &[Source],
     place: Place,
     at: Lsn,

@@ -18,7 +18,7 @@ const RUN: u64 = 1 << 20;
 
 /// Batches that may not be on disk, as recovery finds them, in order.
 #[derive(Default)]
-pub(super) struct Unproven {
+pub(super) struct UnsyncedBatches {
     batches: Vec<Batch>,
 }
 
@@ -28,7 +28,7 @@ struct Batch {
     end: Lsn,
 }
 
-impl Unproven {
+impl UnsyncedBatches {
     /// Adds a batch. It proves that all batches below its durable position are on disk, so only those written between
     /// two syncs stay in the list.
     pub(super) fn note(&mut self, place: Place, header: &BatchHeader) {

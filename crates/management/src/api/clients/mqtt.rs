@@ -171,7 +171,7 @@ fn disconnects(call: &Call<'_>) -> Answer {
     let mut all = call.broker().connections().departures().list(now_ms());
     all.retain(|gone| {
         gone.client_id.contains(wanted)
-            && (is_any || gone.reason != departures::BY_ITSELF)
+            && (is_any || gone.reason != departures::CLEAN_DISCONNECT)
             && (call.sees_all() || gone.user == call.user())
     });
     listed(call.request, all.into_iter().map(|row| json!(row)).collect())

@@ -41,6 +41,6 @@ fn import(call: &Call<'_>) -> Answer {
     let mut done = import_lines::import(call.client(&vhost)?, queue, call.payload, call.before)?;
     match done.refused.take() {
         None => Ok(Reply::Imported(done)),
-        Some(reason) => Err(Refusal::of_a_part(done.messages, reason.into())),
+        Some(reason) => Err(Refusal::partial_publish(done.messages, reason.into())),
     }
 }

@@ -118,7 +118,7 @@ fn publish(call: &Call<'_>) -> Answer {
     let published = send::publish(call.client(&vhost)?, exchange, outgoing)?;
     match published.refused {
         None => Ok(Reply::Json(json!({"published": published.messages, "refused": null}))),
-        Some(refused) => Err(Refusal::of_a_part(published.messages, json!(refused))),
+        Some(refused) => Err(Refusal::partial_publish(published.messages, json!(refused))),
     }
 }
 
@@ -169,13 +169,13 @@ fn lease(call: &Call<'_>) -> Answer {
     let is_waiting = call.since.elapsed() < wait;
     // The length of a queue on another node is unknown here.
     if is_waiting && vhost.home_elsewhere(found.id).is_none() && found.lock().machine.ready() == 0 {
-        return Ok(Reply::AskAgain);
+        return Ok(Reply::RetryLater);
     }
     let mut lease = Lease::new(call.client(&vhost)?);
     let rows = lease.take(queue, count)?;
     if rows.is_empty() {
         return Ok(if is_waiting {
-            Reply::AskAgain
+            Reply::RetryLater
         } else {
             Reply::Json(json!({"lease": null, "messages": []}))
         });
@@ -228,7 +228,7 @@ fn settle(call: &Call<'_>, how: Settled) -> Answer {
         match held.ok_or_else(Refusal::not_found)?.lease.take() {
             Some(lease) => lease,
             // Another call is settling messages of this lease.
-            None => return Ok(Reply::AskAgain),
+            None => return Ok(Reply::RetryLater),
         }
     };
     let settled = lease.settle(tags.as_deref(), verdict);

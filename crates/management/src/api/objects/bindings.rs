@@ -13,7 +13,7 @@ use posthouse_queue::topology::{BindingRecord, DestinationName, Topology, sorted
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::api::{name, table, text, wait_until_kept};
+use crate::api::{name, table, text, wait_until_persisted};
 use crate::http::access::Needs::Management;
 use crate::http::call::{Call, decode};
 use crate::http::reply::{Answer, Refusal, Reply};
@@ -221,7 +221,7 @@ fn bind(call: &Call<'_>, destination: DestinationName, kind: &str) -> Answer {
         [&**vhost.name(), &*binding.source, &**binding.destination.name(), &*properties].map(quoted);
     let mut client = call.client(&vhost)?;
     client.bind(&mut LazyPublishing::default(), binding)?;
-    wait_until_kept(call)?;
+    wait_until_persisted(call)?;
     let path = format!("/api/bindings/{vhost_name}/e/{source}/{kind}/{destination}/{properties}");
     Ok(Reply::Created(Some(path)))
 }
@@ -237,7 +237,7 @@ fn bind_exchange(call: &Call<'_>) -> Answer {
 fn unbind(call: &Call<'_>, destination: &DestinationName) -> Answer {
     let (vhost, binding) = (call.vhost()?, find(call, destination)?);
     call.client(&vhost)?.unbind(binding)?;
-    wait_until_kept(call)?;
+    wait_until_persisted(call)?;
     Ok(Reply::Done)
 }
 

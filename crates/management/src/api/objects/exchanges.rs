@@ -12,7 +12,7 @@ use posthouse_node::vhost::activity::ExchangeCounts;
 use posthouse_queue::topology::ExchangeRecord;
 use serde_json::{Map, Value, json};
 
-use crate::api::{flag, name, table, text, wait_until_kept};
+use crate::api::{flag, name, table, text, wait_until_persisted};
 use crate::http::access::Needs::Management;
 use crate::http::call::Call;
 use crate::http::reply::{Answer, Refusal, Reply};
@@ -109,7 +109,7 @@ fn declare(call: &Call<'_>) -> Answer {
         arguments: table(&body)?,
     };
     call.client(&vhost)?.declare_exchange(exchange)?;
-    wait_until_kept(call)?;
+    wait_until_persisted(call)?;
     Ok(if existed { Reply::Done } else { Reply::Created(None) })
 }
 
@@ -119,6 +119,6 @@ fn delete(call: &Call<'_>) -> Answer {
         return Err(Refusal::not_found());
     }
     call.client(&vhost)?.delete_exchange(exchange, call.request.is_set("if-unused"))?;
-    wait_until_kept(call)?;
+    wait_until_persisted(call)?;
     Ok(Reply::Done)
 }

@@ -26,7 +26,7 @@ use time::OffsetDateTime;
 
 use crate::api::clients::channels;
 use crate::api::status::problems;
-use crate::api::{flag, name, table, wait_until_kept};
+use crate::api::{flag, name, table, wait_until_persisted};
 use crate::http::access::Needs::{Administrator, Management};
 use crate::http::call::Call;
 use crate::http::reply::{Answer, Refusal, Reply};
@@ -406,7 +406,7 @@ fn declare(call: &Call<'_>) -> Answer {
     };
     let existed = vhost.find_queue(&name).is_some();
     call.client(&vhost)?.declare_queue(declaration)?;
-    wait_until_kept(call)?;
+    wait_until_persisted(call)?;
     Ok(if existed { Reply::Done } else { Reply::Created(None) })
 }
 
@@ -420,7 +420,7 @@ fn client(call: &Call<'_>) -> Result<Client, Refusal> {
 fn delete(call: &Call<'_>) -> Answer {
     let when = DeleteIf { unused: call.request.is_set("if-unused"), empty: call.request.is_set("if-empty") };
     client(call)?.delete_queue(call.part(1), when)?;
-    wait_until_kept(call)?;
+    wait_until_persisted(call)?;
     Ok(Reply::Done)
 }
 

@@ -177,7 +177,7 @@ impl Route {
             Ok(Reply::Lines(_)) => self.gives == LINES,
             Ok(Reply::Imported(_)) => self.gives == Content::Document,
             Ok(Reply::Created(_) | Reply::Done) => self.gives == Content::Nothing,
-            Ok(Reply::AskAgain) | Err(_) => true,
+            Ok(Reply::RetryLater) | Err(_) => true,
         }
     }
 

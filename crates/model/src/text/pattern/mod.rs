@@ -24,7 +24,7 @@ const LENGTH_MAX: usize = 16 << 10;
 /// A match was aborted because it takes too many steps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the match takes more than {BACKTRACK_LIMIT} steps")]
-pub struct GivenUp;
+pub struct StepLimitExceeded;
 
 /// A compiled pattern. It may match anywhere in a text.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ impl Pattern {
     ///
     /// # Errors
     /// When the match takes too many steps.
-    pub fn matches(&self, text: &str) -> Result<bool, GivenUp> {
+    pub fn matches(&self, text: &str) -> Result<bool, StepLimitExceeded> {
         let bytes: Cow<'_, str> = match text.is_ascii() {
             true => text.into(),
             false => text.bytes().map(char::from).collect(),
@@ -62,7 +62,7 @@ impl Pattern {
             true => self.before_line_feed.get_or_init(|| compile(&self.text, true).ok()).as_ref(),
             false => Some(&self.regex),
         };
-        regex.ok_or(GivenUp)?.is_match(&*bytes).map_err(|_| GivenUp)
+        regex.ok_or(StepLimitExceeded)?.is_match(&*bytes).map_err(|_| StepLimitExceeded)
     }
 }
 

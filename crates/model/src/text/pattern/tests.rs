@@ -58,7 +58,7 @@ fn patterns_match_what_pcre_matches() {
 #[test]
 fn match_beyond_the_step_limit_fails() {
     let pattern = Pattern::new(r"^((a|aa)+)\1b$").unwrap();
-    assert_eq!(pattern.matches(&"a".repeat(255)), Err(GivenUp));
+    assert_eq!(pattern.matches(&"a".repeat(255)), Err(StepLimitExceeded));
     assert_eq!(pattern.matches("aab"), Ok(true));
 }
 

@@ -114,7 +114,7 @@ fn carry_out(
     }
     adopt_setup(vhost, queue, setup)?;
     // Not under the virtual host's lock: messages that this removes are logged.
-    apply_policies::put_in_force(broker.services(), queue);
+    apply_policies::apply_settings(broker.services(), queue);
     // Publishers must look up again what the queue persists, which priorities it has, and whether it rejects messages.
     vhost.change(|inner| inner.topology.forget_routes());
     queue.set_persists_all(to != QueueKind::Classic);
@@ -144,14 +144,14 @@ fn persist_all(broker: &Broker, queue: &QueueHandle) -> Result<(), AdminError> {
             (Ok(_), _) => {}
             (Err(problem), _) => {
                 broker.check_fatal(&problem);
-                return Err(not_kept(queue, &problem.to_string()));
+                return Err(not_persisted(queue, &problem.to_string()));
             }
         }
     }
-    Err(not_kept(queue, "they are damaged, or the broker is stopping"))
+    Err(not_persisted(queue, "they are damaged, or the broker is stopping"))
 }
 
-fn not_kept(queue: &QueueHandle, why: &str) -> AdminError {
+fn not_persisted(queue: &QueueHandle, why: &str) -> AdminError {
     let why = format!("its transient messages cannot be made durable: {why}");
     AdminError::NotConvertible(queue.definition.name.to_string(), QueueKind::Quorum.name(), why)
 }
@@ -180,7 +180,7 @@ fn check_exists(queue: &QueueHandle) -> Result<(), AdminError> {
 impl Broker {
     /// Ends the process after a permanent disk failure: durability can no longer be guaranteed.
     fn check_fatal(&self, problem: &StorageError) {
-        if !problem.may_pass() {
+        if !problem.is_transient() {
             self.fatal(&problem.to_string());
         }
     }
@@ -220,7 +220,7 @@ mod tests {
         let (_, setup) = begin(&queue, QueueKind::Quorum).unwrap();
         adopt_setup(&vhost, &queue, setup).unwrap();
         set_length(3);
-        apply_policies::put_in_force(broker.services(), &queue);
+        apply_policies::apply_settings(broker.services(), &queue);
         assert_eq!(length(), Some(3));
         assert_eq!(queue.lock().setup.kind(), QueueKind::Quorum);
     }

@@ -39,7 +39,7 @@ enum Outcome {
 impl Broker {
     /// Executes a command that another node sends on behalf of its authorized clients; `None` if the request is only a
     /// query.
-    pub fn obey(&self, about: &About) -> Option<Value> {
+    pub fn execute_command(&self, about: &About) -> Option<Value> {
         let outcome = match about {
             About::Purge { vhost, queue } => {
                 let queue = self.vhost(vhost).ok()?.find_queue(queue)?;
@@ -125,7 +125,7 @@ impl Broker {
                 vhost.home_elsewhere(queue.id).unwrap_or_else(|| Name::truncated(&self.settings().node_name));
             // Waiting for the response blocks, so the other sessions of this thread move to other threads.
             let answer = tokio::task::block_in_place(|| match *leader == *self.settings().node_name {
-                true => self.obey(order),
+                true => self.execute_command(order),
                 false => self.ask_node(&leader, order),
             });
             match answer.and_then(|answer| serde_json::from_value(answer).ok()) {

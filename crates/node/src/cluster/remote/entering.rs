@@ -11,14 +11,14 @@ use crate::clock::now_ms;
 use crate::cluster::replicated::GroupId;
 use crate::publish::Publisher;
 
-pub(super) struct Entering {
+pub(super) struct BatchPublisher {
     group: GroupId,
     publisher: Publisher,
     /// The overlong queue for which publishers are throttled.
     pressed: Option<QueueId>,
 }
 
-impl Entering {
+impl BatchPublisher {
     pub(super) fn new(broker: &Arc<Broker>, shard: &Shard, group: GroupId) -> Self {
         let publisher = Publisher::of_leader(broker.clone(), shard.waker.clone());
         Self { group, publisher, pressed: None }

@@ -37,7 +37,7 @@ use crate::queue::handle::QueueHandle;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use mqtt_clients::MqttClients;
 pub(crate) use wants::Outgoing;
-use wants::Wants;
+use wants::ShardClient;
 
 /// Deliveries to a node pause once this many bytes are in flight to it.
 const CONGESTED_BYTES: usize = 8 << 20;
@@ -110,7 +110,7 @@ struct State {
     leadership: Option<u64>,
     /// The number of the next leadership.
     next_leadership: u64,
-    wants: Wants,
+    wants: ShardClient,
     /// When a connection was lost: the next attempt waits.
     lost_at: Option<Instant>,
     /// The thread must call the leader.
@@ -126,17 +126,17 @@ struct State {
 /// A node's request to the shard.
 struct Arrived {
     from: NodeNumber,
-    said: Said,
+    said: PeerMessage,
     done: Option<Done>,
 }
 
 /// A message between nodes.
-enum Said {
+enum PeerMessage {
     Lane(LaneFrame),
     Consuming(ConsumingFrame),
 }
 
-impl Said {
+impl PeerMessage {
     fn encode(&self, group: u16) -> Frame {
         match self {
             Self::Lane(frame) => frame.encode(group),
@@ -196,7 +196,7 @@ impl Shards {
     }
 
     fn receive(&self, from: NodeNumber, frame: &Frame, done: Done) {
-        let said = match Said::decode(frame) {
+        let said = match PeerMessage::decode(frame) {
             Ok(said) => said,
             // Without a response, the other node reconnects.
             Err(problem) => return warn!(node = from.0, %problem, "malformed message from another node"),
@@ -207,7 +207,7 @@ impl Shards {
             group => self.groups.get(&group).cloned(),
         };
         if let Some(shard) = shard {
-            shard.hear(from, said, Some(done));
+            shard.handle_message(from, said, Some(done));
         }
     }
 }
@@ -291,12 +291,12 @@ impl Shard {
     }
 
     /// Handles a message from a node.
-    fn hear(self: &Arc<Self>, from: NodeNumber, said: Said, done: Option<Done>) {
+    fn handle_message(self: &Arc<Self>, from: NodeNumber, said: PeerMessage, done: Option<Done>) {
         if said.is_for_leader() {
             return self.change(|state| state.arrived.push_back(Arrived { from, said, done }));
         }
         let mut state = self.lock();
-        if let Said::Lane(LaneFrame::Welcome(welcome)) = said {
+        if let PeerMessage::Lane(LaneFrame::Welcome(welcome)) = said {
             match state.wants.welcome(welcome) {
                 Ok(true) => {
                     state.leader = Some(from);
@@ -360,14 +360,14 @@ impl Shard {
         });
     }
 
-    fn send(self: &Arc<Self>, node: NodeNumber, said: Said) {
+    fn send(self: &Arc<Self>, node: NodeNumber, said: PeerMessage) {
         self.send_to_start(node, None, said);
     }
 
     /// Sends a message that is valid only for one boot of the node, if `boot` is given.
-    fn send_to_start(self: &Arc<Self>, node: NodeNumber, boot: Option<u32>, said: Said) {
+    fn send_to_start(self: &Arc<Self>, node: NodeNumber, boot: Option<u32>, said: PeerMessage) {
         if node == self.own {
-            return self.hear(node, said, None);
+            return self.handle_message(node, said, None);
         }
         let Some(neighbour) = self.neighbour(node) else { return };
         let frame = said.encode(self.group);

@@ -18,9 +18,9 @@ use crate::session::consuming::Others;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use crate::vhost::VirtualHost;
 
-pub(super) struct Seats {
+pub(super) struct RemoteConsumers {
     waker: Arc<SessionWaker>,
-    seats: Vec<Option<Seat>>,
+    seats: Vec<Option<RemoteConsumer>>,
     free: Vec<u32>,
     /// By node and consumer.
     by_consumer: HashMap<(u64, ConsumerId), u32>,
@@ -36,7 +36,7 @@ pub(super) struct Seats {
     pub(super) displaced: Vec<(u64, ConsumerId)>,
 }
 
-pub(super) struct Seat {
+pub(super) struct RemoteConsumer {
     pub(super) node: u64,
     /// The consumer's id on its node, and here.
     pub(super) consumer: ConsumerId,
@@ -55,10 +55,10 @@ struct Owner {
 /// The consumers of other nodes, with the broker that has their queues.
 pub(super) struct Changing<'a> {
     pub(super) broker: &'a Broker,
-    pub(super) seats: &'a mut Seats,
+    pub(super) seats: &'a mut RemoteConsumers,
 }
 
-impl Seats {
+impl RemoteConsumers {
     /// Creates an empty list. Queues notify `waker`.
     pub(super) fn new(waker: Arc<SessionWaker>) -> Self {
         Self {
@@ -74,11 +74,11 @@ impl Seats {
         }
     }
 
-    pub(super) fn get(&self, slot: u32) -> Option<&Seat> {
+    pub(super) fn get(&self, slot: u32) -> Option<&RemoteConsumer> {
         self.seats.get(slot as usize)?.as_ref()
     }
 
-    pub(super) fn remove(&mut self, slot: u32) -> Option<Seat> {
+    pub(super) fn remove(&mut self, slot: u32) -> Option<RemoteConsumer> {
         let seat = self.seats.get_mut(slot as usize)?.take()?;
         self.free.push(slot);
         self.by_consumer.remove(&(seat.node, seat.consumer));
@@ -115,7 +115,7 @@ impl Changing<'_> {
             if before > since {
                 return Err("a later connection has its session");
             }
-            if let Some(Seat { node, consumer, id, vhost, queue, .. }) = self.seats.remove(slot) {
+            if let Some(RemoteConsumer { node, consumer, id, vhost, queue, .. }) = self.seats.remove(slot) {
                 self.broker.remove_consumer(&vhost, &queue, id);
                 self.seats.displaced.push((node, consumer));
             }
@@ -155,7 +155,7 @@ impl Changing<'_> {
         if let Some(since) = since {
             self.seats.owners.insert(queue.id, Owner { slot, since });
         }
-        let seat = Some(Seat { node, consumer, id, gets, vhost, queue });
+        let seat = Some(RemoteConsumer { node, consumer, id, gets, vhost, queue });
         match self.seats.free.pop() {
             Some(free) => self.seats.seats[free as usize] = seat,
             None => self.seats.seats.push(seat),
@@ -178,7 +178,7 @@ impl Queues for Changing<'_> {
     fn detach(&mut self, node: u64, consumer: ConsumerId, _: QueueId) {
         let slot = self.seats.by_consumer.get(&(node, consumer)).copied();
         let seat = slot.and_then(|slot| self.seats.remove(slot));
-        if let Some(Seat { id, vhost, queue, .. }) = seat.filter(|seat| !seat.gets) {
+        if let Some(RemoteConsumer { id, vhost, queue, .. }) = seat.filter(|seat| !seat.gets) {
             self.broker.remove_consumer(&vhost, &queue, id);
         }
     }

@@ -10,9 +10,9 @@ use posthouse_cluster::lanes::LaneFrame;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::run::{Limits, TakeEnd};
 
-use super::entering::Entering;
-use super::seats::{Changing, Seat, Seats};
-use super::{Arrived, Done, Said, Shard, answer};
+use super::entering::BatchPublisher;
+use super::seats::{Changing, RemoteConsumer, RemoteConsumers};
+use super::{Arrived, Done, PeerMessage, Shard, answer};
 use crate::broker::Broker;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::GroupId;
@@ -32,11 +32,11 @@ pub(super) struct Serving {
     /// Identifies this node's current leadership; `None` while it does not lead.
     leads: Option<u64>,
     leader: Leader,
-    consumers: Seats,
+    consumers: RemoteConsumers,
     /// Consumers whose nodes take messages too slowly, or who wait for a message on disk.
     postponed: Vec<u32>,
     /// Takes messages for a replication group.
-    entering: Option<Entering>,
+    entering: Option<BatchPublisher>,
     /// The nodes that have called, by their numbers.
     callers: BTreeMap<u16, Caller>,
     /// When delivery starts even if some nodes have not reported their holds.
@@ -57,7 +57,7 @@ impl Serving {
         Self {
             leads: None,
             leader: Leader::default(),
-            consumers: Seats::new(shard.waker.clone()),
+            consumers: RemoteConsumers::new(shard.waker.clone()),
             postponed: Vec::new(),
             entering: None,
             callers: BTreeMap::new(),
@@ -81,14 +81,14 @@ impl Serving {
         }
         self.leads = leads;
         // Its queues have forgotten their consumers.
-        self.consumers = Seats::new(shard.waker.clone());
+        self.consumers = RemoteConsumers::new(shard.waker.clone());
         self.postponed.clear();
         (self.entering, self.leader, self.opens_at) = (None, Leader::default(), None);
         if leads.is_none() {
             return;
         }
         if let Some(group) = GroupId::new(shard.group) {
-            self.entering = Some(Entering::new(broker, shard, group));
+            self.entering = Some(BatchPublisher::new(broker, shard, group));
             // The nodes may hold messages from an earlier leader.
             let nodes = shard.nodes.read();
             self.leader = Leader::lead(nodes.keys().copied().map(u64::from));
@@ -116,7 +116,7 @@ impl Serving {
         if let Some(welcome) = welcome {
             self.leader.welcome(number, boot, welcome.epoch, &mut queues);
             // Sent to another boot, the welcome would answer for messages that this node never received from it.
-            shard.send_to_start(node, Some(boot), Said::Lane(LaneFrame::Welcome(welcome)));
+            shard.send_to_start(node, Some(boot), PeerMessage::Lane(LaneFrame::Welcome(welcome)));
         }
     }
 
@@ -125,14 +125,14 @@ impl Serving {
         let Arrived { from, said, done } = arrived;
         let number = u64::from(from.0);
         match said {
-            Said::Lane(LaneFrame::Call { boot }) => {
+            PeerMessage::Lane(LaneFrame::Call { boot }) => {
                 let caller =
                     self.callers.entry(from.0).or_insert(Caller { boot, call: None, lost_since: None });
                 (caller.boot, caller.lost_since) = (boot, None);
                 answer(std::mem::replace(&mut caller.call, done));
                 return self.greet(broker, shard, from);
             }
-            Said::Lane(LaneFrame::Batch(batch)) => {
+            PeerMessage::Lane(LaneFrame::Batch(batch)) => {
                 let turn = shard.receiver().take(number, &batch);
                 match (turn, &mut self.entering) {
                     (Ok(Some(turn)), Some(entering)) => entering.enter(broker, shard, (number, turn), &batch),
@@ -141,7 +141,7 @@ impl Serving {
                     (Err(problem), _) => return shard.refuse(from, &problem),
                 }
             }
-            Said::Consuming(ConsumingFrame::Requests(requests)) => {
+            PeerMessage::Consuming(ConsumingFrame::Requests(requests)) => {
                 let mut queues = Changing { broker, seats: &mut self.consumers };
                 self.leader.receive(number, requests, &mut queues);
                 for (queue, node) in std::mem::take(&mut queues.seats.taken_over) {
@@ -172,7 +172,7 @@ impl Serving {
         }
         self.consumers.ready.extend(inbox.ready.into_iter().chain(self.postponed.drain(..)));
         for slot in inbox.cancelled.take() {
-            if let Some(Seat { node, consumer, .. }) = self.consumers.remove(slot) {
+            if let Some(RemoteConsumer { node, consumer, .. }) = self.consumers.remove(slot) {
                 self.leader.end(node, consumer, Bytes::from_static(b"the queue was deleted"));
             }
         }
@@ -190,13 +190,13 @@ impl Serving {
         self.leader.propose(begun);
         self.leader.apply(applied);
         for (node, notices) in self.leader.notices() {
-            shard.send(NodeNumber(node as u16), Said::Consuming(ConsumingFrame::Notices(notices)));
+            shard.send(NodeNumber(node as u16), PeerMessage::Consuming(ConsumingFrame::Notices(notices)));
         }
         if let Some(entering) = &mut self.entering {
             entering.relieve(shard);
             let answers = shard.receiver().answers();
             for (node, answers) in answers {
-                shard.send(NodeNumber(node as u16), Said::Lane(LaneFrame::Answers(answers)));
+                shard.send(NodeNumber(node as u16), PeerMessage::Lane(LaneFrame::Answers(answers)));
             }
         }
     }
@@ -215,7 +215,9 @@ impl Serving {
     }
 
     fn deliver(&mut self, broker: &Broker, shard: &Arc<Shard>, slot: u32) {
-        let Some(Seat { node, consumer, id, gets, queue, .. }) = self.consumers.get(slot) else { return };
+        let Some(RemoteConsumer { node, consumer, id, gets, queue, .. }) = self.consumers.get(slot) else {
+            return;
+        };
         let (node, consumer, queue) = (*node, *consumer, queue.clone());
         if shard.is_congested(NodeNumber(node as u16)) {
             return self.postponed.push(slot);
@@ -246,7 +248,10 @@ impl Serving {
         }
         match self.leader.deliver(node, consumer, &runs) {
             Some(deliveries) => {
-                shard.send(NodeNumber(node as u16), Said::Consuming(ConsumingFrame::Deliveries(deliveries)));
+                shard.send(
+                    NodeNumber(node as u16),
+                    PeerMessage::Consuming(ConsumingFrame::Deliveries(deliveries)),
+                );
             }
             // The consumer has just ended.
             None => {

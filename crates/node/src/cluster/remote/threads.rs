@@ -13,7 +13,7 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_storage::meta::MetaPos;
 
 use super::serving::Serving;
-use super::{Neighbour, Said, Shard, Shards, State, Wire};
+use super::{Neighbour, PeerMessage, Shard, Shards, State, Wire};
 use crate::broker::Broker;
 use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::queue::handle::QueueHandle;
@@ -154,7 +154,7 @@ impl Shard {
         };
         serving.change_role(broker, self, leads);
         if let Some(leader) = call {
-            self.send(leader, Said::Lane(LaneFrame::Call { boot }));
+            self.send(leader, PeerMessage::Lane(LaneFrame::Call { boot }));
         }
         for node in must_greet {
             serving.greet(broker, self, NodeNumber(node));
@@ -163,12 +163,12 @@ impl Shard {
             serving.receive(broker, self, arrived);
         }
         serving.serve(broker, self);
-        self.send_wants(broker);
+        self.send_pending(broker);
         retry_at
     }
 
     /// Sends this node's pending publishes and consumer requests to the leader.
-    fn send_wants(self: &Arc<Self>, broker: &Broker) {
+    fn send_pending(self: &Arc<Self>, broker: &Broker) {
         let (Some(leader), meta) = (self.lock().leader, broker.store().meta()) else { return };
         let committed = meta.committed().0;
         let messages = self.fill_lane(broker, committed);
@@ -179,12 +179,12 @@ impl Shard {
         loop {
             let batch = self.lock().wants.next_batch();
             let Some(batch) = batch else { break };
-            self.send(leader, Said::Lane(LaneFrame::Batch(batch)));
+            self.send(leader, PeerMessage::Lane(LaneFrame::Batch(batch)));
         }
         loop {
             let requests = self.lock().wants.consumers.next_requests();
             let Some(requests) = requests else { return };
-            self.send(leader, Said::Consuming(ConsumingFrame::Requests(requests)));
+            self.send(leader, PeerMessage::Consuming(ConsumingFrame::Requests(requests)));
         }
     }
 }

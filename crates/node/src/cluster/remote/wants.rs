@@ -12,7 +12,7 @@ use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use tracing::debug;
 
 use super::seats::Arguments;
-use super::{Said, Shard};
+use super::{PeerMessage, Shard};
 use crate::broker::Broker;
 use crate::publish::Origin;
 use crate::queue::handle::QueueHandle;
@@ -22,10 +22,10 @@ use crate::session::waker::{ConsumerWaker, SessionWaker};
 /// Publishers are throttled once this many bytes wait for queues that are not yet defined on all nodes.
 const UNDEFINED_BYTES: usize = 16 << 20;
 
-pub(super) struct Wants {
+pub(super) struct ShardClient {
     lane: Sender<Ticket>,
     /// Messages that are not in the lane yet.
-    coming: VecDeque<Coming>,
+    coming: VecDeque<PendingPublish>,
     coming_bytes: usize,
     /// Sessions to be notified when the lane has capacity again.
     waiting: Vec<Arc<SessionWaker>>,
@@ -67,7 +67,7 @@ pub(super) struct NewConsumer {
     pub(super) arguments: Bytes,
 }
 
-struct Coming {
+struct PendingPublish {
     messages: Outgoing,
     ticket: Ticket,
 }
@@ -79,7 +79,7 @@ pub(super) struct Ticket {
     origins: Vec<Origin>,
 }
 
-impl Default for Wants {
+impl Default for ShardClient {
     fn default() -> Self {
         Self {
             lane: Sender::new(),
@@ -108,7 +108,7 @@ impl Ticket {
     }
 }
 
-impl Wants {
+impl ShardClient {
     /// Handles the loss of the connection to the leader.
     pub(super) fn disconnect(&mut self) {
         self.lane.disconnect();
@@ -136,15 +136,18 @@ impl Wants {
     }
 
     /// Handles any other message from the leader. Returns whether there is something to send.
-    pub(super) fn take(&mut self, said: Said) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
+    pub(super) fn take(
+        &mut self,
+        said: PeerMessage,
+    ) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
         match said {
-            Said::Lane(LaneFrame::Answers(from)) => {
+            PeerMessage::Lane(LaneFrame::Answers(from)) => {
                 let mut answers = Vec::new();
                 self.lane.answer(from, &mut answers)?;
                 self.answer(answers);
                 Ok(true)
             }
-            Said::Consuming(ConsumingFrame::Deliveries(deliveries)) => {
+            PeerMessage::Consuming(ConsumingFrame::Deliveries(deliveries)) => {
                 match self.consumers.receive(&deliveries)?.and_then(|id| self.wakers.get(&id)) {
                     Some(waker) => waker.wake(),
                     // The consumer has ended: its messages are requeued.
@@ -152,7 +155,7 @@ impl Wants {
                 }
                 Ok(false)
             }
-            Said::Consuming(ConsumingFrame::Notices(notices)) => {
+            PeerMessage::Consuming(ConsumingFrame::Notices(notices)) => {
                 let mut events = Vec::new();
                 self.consumers.notice(notices, &mut events)?;
                 self.answer_settled();
@@ -208,9 +211,9 @@ impl Wants {
 
     /// Takes out the messages whose queues are defined in the metadata store at `position`. Returns the position that
     /// the next ones wait for, too.
-    fn take_defined(&mut self, position: u64) -> (Vec<Coming>, Option<u64>) {
+    fn take_defined(&mut self, position: u64) -> (Vec<PendingPublish>, Option<u64>) {
         let mut defined = Vec::new();
-        while let Some(Coming { messages, .. }) = self.coming.front() {
+        while let Some(PendingPublish { messages, .. }) = self.coming.front() {
             // Other nodes would take a queue that they do not know for a deleted one.
             let defined_at = messages.queues.iter().map(|queue| queue.defined_at()).max().unwrap_or(0);
             if defined_at > position {
@@ -244,7 +247,7 @@ impl Shard {
     pub(super) fn fill_lane(&self, broker: &Broker, position: u64) -> Option<u64> {
         let (defined, next) = self.lock().wants.take_defined(position);
         // Virtual hosts may be locked for long. Publishers wait for this shard's lock with the log's staging lock held.
-        let defined = defined.into_iter().map(|Coming { messages, ticket }| {
+        let defined = defined.into_iter().map(|PendingPublish { messages, ticket }| {
             let Outgoing { queues, is_numbered, must_enter, count, records, .. } = messages;
             let queues = queues.iter().map(|queue| broker.defined_id(queue)).collect();
             (Messages { queues, is_numbered, must_enter, count, records }, ticket)
@@ -269,7 +272,7 @@ impl Shard {
         let wants = &mut self.lock().wants;
         wants.is_used = true;
         wants.coming_bytes += messages.records.len();
-        wants.coming.push_back(Coming { messages, ticket });
+        wants.coming.push_back(PendingPublish { messages, ticket });
         number
     }
 
@@ -286,9 +289,9 @@ impl Shard {
     }
 
     /// Whether publishers of a queue must be throttled.
-    pub(crate) fn is_pressed(&self, queue: QueueId) -> bool {
+    pub(crate) fn is_throttling(&self, queue: QueueId) -> bool {
         let wants = &self.lock().wants;
-        wants.is_full() || wants.lane.is_pressed(queue)
+        wants.is_full() || wants.lane.is_throttling(queue)
     }
 
     /// Notifies a session when the shard has capacity again.

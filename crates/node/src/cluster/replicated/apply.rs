@@ -25,7 +25,7 @@ use tracing::info;
 use crate::broker::{Broker, Store};
 use crate::clock::now_ms;
 use crate::cluster::nodes::NodeNumber;
-use crate::cluster::replicated::copying::{Arriving, Leaving};
+use crate::cluster::replicated::copying::{IncomingSnapshot, OutgoingSnapshot};
 use crate::cluster::replicated::groups::Groups;
 use crate::cluster::replicated::{GroupId, lanes};
 use crate::lifecycle::start::SegmentsOfQueue;
@@ -172,14 +172,14 @@ impl Apply for Applier {
                 states.extend(copies.into_iter().map(|copy| (Some(queue.clone()), copy)));
             }
         }
-        Box::new(Leaving::new(self.broker.clone(), states))
+        Box::new(OutgoingSnapshot::new(self.broker.clone(), states))
     }
 
     fn receive(&self, group: u16) -> io::Result<Box<dyn Incoming>> {
         let broker = self.broker.upgrade();
         let segments = broker.as_ref().and_then(|broker| broker.segments());
         let segments = segments.ok_or_else(ended)?;
-        Ok(Box::new(Arriving::new(self.own.clone(), segments.clone(), group)))
+        Ok(Box::new(IncomingSnapshot::new(self.own.clone(), segments.clone(), group)))
     }
 
     fn begin_anew(&self, group: u16, from: Lsn) -> io::Result<()> {
@@ -239,7 +239,7 @@ fn replace(broker: &Broker, change: impl FnOnce(&SegmentStore)) -> io::Result<()
     while let Err(problem) =
         messages.replace(broker, || change.take().into_iter().for_each(|change| change()))
     {
-        if !problem.may_pass() {
+        if !problem.is_transient() {
             if !matches!(problem, StorageError::Stopped { .. }) {
                 broker.fatal(&problem.to_string());
             }

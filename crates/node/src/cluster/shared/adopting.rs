@@ -169,7 +169,7 @@ fn put_replicated_queue(
     match vhost.find_queue(&name) {
         Some(known) if known.id == id => {
             known.lock().setup = setup;
-            apply_policies::put_in_force(broker.services(), &known);
+            apply_policies::apply_settings(broker.services(), &known);
             return Ok(());
         }
         Some(known) if !known.definition.durable => {

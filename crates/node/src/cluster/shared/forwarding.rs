@@ -47,7 +47,7 @@ pub(super) fn serve(broker: &Arc<Broker>, forwarding: &Forwarding, nodes: &[Name
         broker.workers().spawn("forward", move |stopping| {
             let (queues, ready) = Default::default();
             let mut work = Work { forwarder: theirs, node: name, carrier, number, queues, ready };
-            let must_end = |work: &Work| stopping.is_requested() || work.forwarder.is_useless();
+            let must_end = |work: &Work| stopping.is_requested() || work.forwarder.is_retired();
             while let Some(broker) = broker_of.upgrade().filter(|_| !must_end(&work)) {
                 work.turn(&broker, stopping);
                 // Dropping the broker must not wait for this thread.
@@ -104,7 +104,7 @@ impl Work {
             match self.carrier.carry(&self.node, bytes.clone()) {
                 Some(answer) => break answer,
                 // The node's queues are gone with it.
-                None if self.forwarder.is_useless() => break all(&batch),
+                None if self.forwarder.is_retired() => break all(&batch),
                 // Queues that are not durable end with their node.
                 None if !is_durable && begun.elapsed() > PATIENCE => break all(&batch),
                 None if stopping.pause(PAUSE) => {

@@ -34,7 +34,7 @@ struct Changing {
     /// The position of the last change.
     last: u64,
     /// Another node has changed it, too: it must be adopted when this is decided.
-    is_disturbed: bool,
+    needs_adoption: bool,
 }
 
 impl Progress {
@@ -80,10 +80,11 @@ impl Progress {
     /// Records a proposed change to these definitions.
     pub(super) fn propose(&mut self, position: u64, keys: impl Iterator<Item = Key>, bytes: usize) {
         for key in keys {
-            let was_disturbed = self.changing.get(&key).is_some_and(|before| before.is_disturbed);
+            let was_disturbed = self.changing.get(&key).is_some_and(|before| before.needs_adoption);
             // An adoption in progress may overwrite the change.
-            let is_disturbed = was_disturbed || self.adopting.as_ref() == Some(&key) || changes_early(key.0);
-            self.changing.insert(key, Changing { last: position, is_disturbed });
+            let needs_adoption =
+                was_disturbed || self.adopting.as_ref() == Some(&key) || changes_early(key.0);
+            self.changing.insert(key, Changing { last: position, needs_adoption });
         }
         self.proposed.push_back((position, bytes));
         self.undecided_bytes += bytes;
@@ -100,11 +101,11 @@ impl Progress {
         let mut adopted = self.changed_by_others(besides);
         for (key, is_as_made) in made {
             let Some(changing) = self.changing.get_mut(&key) else { continue };
-            changing.is_disturbed |= !is_as_made;
+            changing.needs_adoption |= !is_as_made;
             if changing.last == position {
-                let is_disturbed = changing.is_disturbed;
+                let needs_adoption = changing.needs_adoption;
                 self.changing.remove(&key);
-                adopted.extend(is_disturbed.then_some(key));
+                adopted.extend(needs_adoption.then_some(key));
             }
         }
         (Some(position), adopted)
@@ -141,7 +142,7 @@ impl Progress {
     pub(super) fn changed_by_others(&mut self, mut keys: Vec<Key>) -> Vec<Key> {
         keys.retain(|key| match self.changing.get_mut(key) {
             Some(changing) => {
-                changing.is_disturbed = true;
+                changing.needs_adoption = true;
                 false
             }
             None => true,
@@ -157,7 +158,7 @@ impl Progress {
     /// Returns whether a definition can still be adopted.
     pub(super) fn begin_adopting(&mut self, key: &Key) -> bool {
         if let Some(changing) = self.changing.get_mut(key) {
-            changing.is_disturbed = true;
+            changing.needs_adoption = true;
             return false;
         }
         self.adopting = Some(key.clone());

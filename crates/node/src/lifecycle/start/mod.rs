@@ -248,7 +248,7 @@ fn begin(
     schedule::worker::start(broker)?;
     statistics::start(broker)?;
     if let Some(wal) = broker.wal() {
-        wal.keep_ahead();
+        wal.start_preallocating();
     }
     Ok(())
 }

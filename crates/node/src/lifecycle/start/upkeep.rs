@@ -60,7 +60,7 @@ pub(super) fn start_checkpoints(
                     }
                 }
                 // The log grows until the next checkpoint succeeds, or publishers are blocked.
-                Err(problem) if problem.may_pass() => {
+                Err(problem) if problem.is_transient() => {
                     failed = true;
                     // It is retried every second, and logged once.
                     if !failed_before {

@@ -170,7 +170,7 @@ impl LatestEvents {
     }
 
     /// Whether an event without a watcher is worth storing. If not, it counts as dropped.
-    pub(super) fn has_room_for(&self, key: &'static str, at_ms: u64) -> bool {
+    pub(super) fn should_store(&self, key: &'static str, at_ms: u64) -> bool {
         let inner = &mut *self.0.lock();
         let second = at_ms / 1_000;
         if (inner.alike.key, inner.alike.second) != (key, second) {
@@ -290,7 +290,7 @@ mod tests {
     #[test]
     fn bursts_of_one_key_are_counted_and_not_stored() {
         let latest = Arc::new(LatestEvents::default());
-        let kept = |key, at_ms| (0..5_000).filter(|_| latest.has_room_for(key, at_ms)).count();
+        let kept = |key, at_ms| (0..5_000).filter(|_| latest.should_store(key, at_ms)).count();
         assert_eq!([kept("binding.created", 1_999), kept("binding.created", 1_000)], [1_000, 0]);
         assert_eq!([kept("queue.created", 1_000), kept("queue.created", 2_000)], [1_000; 2]);
         let mut watcher = Watcher::new(&latest, "#", Some(0));

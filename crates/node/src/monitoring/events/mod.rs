@@ -197,7 +197,7 @@ impl Events {
     /// Whether the event has a subscriber or watcher, or is worth storing for later.
     fn is_wanted(&self, key: &'static str, at_ms: u64) -> bool {
         let is_watched = self.is_bound.load(Ordering::Relaxed) || Arc::strong_count(&self.latest) > 1;
-        is_watched || self.latest.has_room_for(key, at_ms)
+        is_watched || self.latest.should_store(key, at_ms)
     }
 
     fn add(&self, key: &'static str, at_ms: u64, headers: Headers) {

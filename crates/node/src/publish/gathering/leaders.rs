@@ -33,7 +33,7 @@ impl Enqueuer {
             let Some(shard) = broker.replicated_shard_of(&queue) else { continue };
             let of_shard = self.led.extract_if(.., |other| other.definition.group == queue.definition.group);
             let queues: Vec<_> = of_shard.chain([queue.clone()]).collect();
-            pressed = queues.iter().find(|queue| shard.is_pressed(queue.id)).cloned().or(pressed);
+            pressed = queues.iter().find(|queue| shard.is_throttling(queue.id)).cloned().or(pressed);
             let messages = Outgoing {
                 queues,
                 is_numbered: slot.numbered,

@@ -234,8 +234,8 @@ impl Publisher {
     }
 
     /// Whether enqueuing is atomic: after a crash, this slot's messages are in all of its durable queues or in none.
-    pub(super) fn is_one_step(&self, id: SlotId) -> bool {
-        self.slots.get(id as usize).is_none_or(|slot| slot.is_one_step)
+    pub(super) fn is_atomic(&self, id: SlotId) -> bool {
+        self.slots.get(id as usize).is_none_or(|slot| slot.is_atomic)
     }
 
     /// Records the origin of the last appended message.
@@ -310,7 +310,7 @@ impl Publisher {
 
     /// Whether a queue throttles publishers: the session stops reading until that queue notifies it, and polls
     /// [`Self::must_wait`] in case the queue cannot.
-    pub fn is_pressed(&self) -> bool {
+    pub fn is_throttling(&self) -> bool {
         self.pressed.is_some()
     }
 
@@ -318,7 +318,7 @@ impl Publisher {
     pub fn must_wait(&mut self, now_ms: u64) -> bool {
         let Some(queue) = self.pressed.take() else { return false };
         let must_wait = match self.shard_of(&queue) {
-            Some(shard) => shard.is_pressed(queue.id),
+            Some(shard) => shard.is_throttling(queue.id),
             None => paging::must_wait(self.broker.services(), &queue, now_ms),
         };
         if must_wait {
@@ -443,7 +443,7 @@ impl Publisher {
             enqueuer.effects.record(recorder);
         }
         drop(recorder);
-        self.tell_schedule(ids);
+        self.notify_schedule(ids);
         if self.spare_bytes > SPARE_BYTES_MAX {
             self.free_buffers();
         }

@@ -44,7 +44,7 @@ pub(super) struct Slot {
     /// Whether a queue has no priorities.
     pub(super) any_plain: bool,
     /// Whether one log record covers all durable queues, so that enqueuing is atomic.
-    pub(super) is_one_step: bool,
+    pub(super) is_atomic: bool,
     /// Its part of [`Publisher::spare_bytes`].
     pub(super) spare_bytes: usize,
     /// The backlog that messages enter in queues without priorities.
@@ -68,7 +68,7 @@ impl Slot {
         let any_plain = any_plain || !led.is_empty();
         let durable = targets.iter().filter(|target| target.queue.definition.durable);
         let mut places = durable.map(|target| target.queue.definition.group);
-        let is_one_step = places.next().is_none_or(|first| places.all(|other| other == first));
+        let is_atomic = places.next().is_none_or(|first| places.all(|other| other == first));
         Self {
             targets,
             durability,
@@ -81,7 +81,7 @@ impl Slot {
             listed: false,
             by_priority,
             any_plain,
-            is_one_step,
+            is_atomic,
             spare_bytes: 0,
             backlog: 0,
             waits: None,

@@ -99,7 +99,7 @@ impl Publisher {
     }
 
     /// Notifies the schedule of its new messages. Called without a lock.
-    pub(super) fn tell_schedule(&mut self, ids: &[SlotId]) {
+    pub(super) fn notify_schedule(&mut self, ids: &[SlotId]) {
         if self.schedule.is_none() {
             return;
         }

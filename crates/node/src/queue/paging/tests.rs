@@ -138,7 +138,7 @@ fn queue_state_is_flow_while_its_publishers_are_throttled() {
     publish(&mut publisher, &queue, 25, 0);
     assert_eq!(listed(), "running");
     publish(&mut publisher, &queue, 25, 0);
-    assert!(publisher.is_pressed());
+    assert!(publisher.is_throttling());
     assert_eq!(listed(), "flow");
     while crate::queue::operations::get(broker.services(), &queue, true, &Arc::default()).1.is_some() {}
     assert_eq!(listed(), "running");
@@ -201,7 +201,7 @@ fn publishers_are_throttled_while_dropped_messages_are_moved() {
         text("x-dead-letter-exchange", ""),
         text("x-dead-letter-routing-key", "grave"),
     ]));
-    crate::vhost::apply_policies::put_in_force(broker.services(), &queue);
+    crate::vhost::apply_policies::apply_settings(broker.services(), &queue);
     let mut publisher = Publisher::new(broker.clone(), Arc::default());
     let slot = publisher.slot(&[queue.id], |_| Some(queue.clone())).unwrap();
     // Enough that the thread that moves them does not finish in the turn that it may begin before it must wait.
@@ -212,7 +212,7 @@ fn publishers_are_throttled_while_dropped_messages_are_moved() {
         publisher.append(slot, false, b"\0\x01q", &header, b"x");
     }
     publisher.flush();
-    assert!(publisher.is_pressed() && is_throttled(&mut queue.lock()));
+    assert!(publisher.is_throttling() && is_throttled(&mut queue.lock()));
     drop(held);
     let patience = std::time::Instant::now() + std::time::Duration::from_secs(20);
     while publisher.must_wait(0) {

@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::session::connections::{self, ConnectionInfo};
 
 /// The reason for a client that sent DISCONNECT, which needs no attention.
-pub const BY_ITSELF: &str = "the client disconnected";
+pub const CLEAN_DISCONNECT: &str = "the client disconnected";
 
 /// How long a reason is retained.
 const KEPT_MS: u64 = 3_600_000;
@@ -22,7 +22,7 @@ const REASON_BYTES_MAX: usize = 500;
 
 /// The end of a client's last connection.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub struct Departure {
+pub struct LastDisconnect {
     /// The client identifier.
     pub client_id: String,
     /// Its virtual host.
@@ -78,23 +78,23 @@ type Key = (String, String);
 
 /// Why MQTT clients were disconnected.
 #[derive(Debug, Default)]
-pub struct Departures(Mutex<Inner>);
+pub struct Disconnects(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    clients: HashMap<Key, (u64, Departure), foldhash::quality::RandomState>,
+    clients: HashMap<Key, (u64, LastDisconnect), foldhash::quality::RandomState>,
     /// The same clients by the number of their departure.
     by_age: BTreeMap<u64, Key>,
     next: u64,
 }
 
-impl Departures {
+impl Disconnects {
     /// Notes why a connection ended, if its client has an identifier.
     pub fn note(&self, info: &ConnectionInfo, reason: &str, now_ms: u64) {
         let Some(client_id) = info.client_id() else { return };
         let [(peer_host, peer_port), _] = connections::addresses(&info.name);
         let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
-        let departure = Departure {
+        let departure = LastDisconnect {
             client_id: client_id.to_owned(),
             vhost: info.vhost.clone(),
             user: info.user.clone(),
@@ -115,14 +115,14 @@ impl Departures {
             departure.unexpected.lately(now_ms)
         });
         let before = before.unwrap_or_default();
-        let unexpected = if reason == BY_ITSELF { before } else { before.and_at(now_ms) };
-        inner.clients.insert(key.clone(), (number, Departure { unexpected, ..departure }));
+        let unexpected = if reason == CLEAN_DISCONNECT { before } else { before.and_at(now_ms) };
+        inner.clients.insert(key.clone(), (number, LastDisconnect { unexpected, ..departure }));
         inner.by_age.insert(number, key);
         inner.forget_old(now_ms);
     }
 
     /// Returns the last departures of all clients, latest first.
-    pub fn list(&self, now_ms: u64) -> Vec<Departure> {
+    pub fn list(&self, now_ms: u64) -> Vec<LastDisconnect> {
         let mut inner = self.0.lock();
         inner.forget_old(now_ms);
         let latest = inner.by_age.values().rev().filter_map(|key| inner.clients.get(key));
@@ -130,7 +130,7 @@ impl Departures {
     }
 
     /// Returns the last departure of a client.
-    pub fn find(&self, vhost: &str, client_id: &str, now_ms: u64) -> Option<Departure> {
+    pub fn find(&self, vhost: &str, client_id: &str, now_ms: u64) -> Option<LastDisconnect> {
         let mut inner = self.0.lock();
         inner.forget_old(now_ms);
         inner.clients.get(&(vhost.to_owned(), client_id.to_owned())).map(|(_, departure)| departure.clone())
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn last_reason_is_kept_for_an_hour() {
-        let departures = Departures::default();
+        let departures = Disconnects::default();
         departures.note(&client("a"), "first", 1_000);
         departures.note(&client("b"), "other", 2_000);
         departures.note(&client("a"), "second", 3_000);
@@ -182,23 +182,23 @@ mod tests {
 
     #[test]
     fn repeated_disconnects_are_counted() {
-        let departures = Departures::default();
+        let departures = Disconnects::default();
         let leave = |reason, now_ms| {
             departures.note(&client("a"), reason, now_ms);
             let Repeats { times, first_at, last_at } = departures.find("/", "a", now_ms).unwrap().unexpected;
             (times, first_at, last_at)
         };
-        assert_eq!(leave(BY_ITSELF, 1_000), (0, 0, 0));
+        assert_eq!(leave(CLEAN_DISCONNECT, 1_000), (0, 0, 0));
         assert_eq!(leave("no keep-alive", 2_000), (1, 2_000, 2_000));
         assert_eq!(leave("taken over", 3_000), (2, 2_000, 3_000));
-        assert_eq!(leave(BY_ITSELF, KEPT_MS), (2, 2_000, 3_000));
-        assert_eq!(leave(BY_ITSELF, KEPT_MS + 3_001), (0, 0, 0));
+        assert_eq!(leave(CLEAN_DISCONNECT, KEPT_MS), (2, 2_000, 3_000));
+        assert_eq!(leave(CLEAN_DISCONNECT, KEPT_MS + 3_001), (0, 0, 0));
         assert_eq!(leave("no keep-alive", KEPT_MS + 4_000), (1, KEPT_MS + 4_000, KEPT_MS + 4_000));
     }
 
     #[test]
     fn clients_are_bounded_and_others_have_no_identifier() {
-        let departures = Departures::default();
+        let departures = Disconnects::default();
         for number in 0..=CLIENTS_MAX {
             departures.note(&client(&number.to_string()), "", 0);
         }
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn long_reasons_are_cut_between_characters() {
-        let departures = Departures::default();
+        let departures = Disconnects::default();
         departures.note(&client("a"), &"\u{20ac}".repeat(REASON_BYTES_MAX), 0);
         assert_eq!(departures.list(0)[0].reason.len(), REASON_BYTES_MAX / 3 * 3);
     }

@@ -15,8 +15,8 @@ use posthouse_model::sync::Mutex;
 
 use crate::clock::now_ms;
 use crate::session::connections::bridges::Bridges;
-use crate::session::connections::departures::Departures;
-use crate::session::survey::Lender;
+use crate::session::connections::departures::Disconnects;
+use crate::session::survey::LeaseHolder;
 
 pub use info::{
     ConnectionInfo, ConnectionState, StateCell, Terms, TlsTerms, Traffic, TrafficCounts, addresses,
@@ -35,12 +35,12 @@ pub struct Connections {
     counts: Arc<Mutex<Counts>>,
     /// Traffic of closed connections, by virtual host.
     closed: Mutex<BTreeMap<String, TrafficCounts>>,
-    departures: Departures,
+    departures: Disconnects,
     bridges: Bridges,
     /// Clients whose packets are logged, by identifier, and until when.
     traced: Mutex<HashMap<String, u64, foldhash::quality::RandomState>>,
     /// Holders of unacknowledged messages that have no connection, such as HTTP leases.
-    lenders: Mutex<Vec<Weak<dyn Lender>>>,
+    lenders: Mutex<Vec<Weak<dyn LeaseHolder>>>,
 }
 
 /// How many connections and channels were opened and closed since the start.
@@ -104,7 +104,7 @@ impl Connections {
     }
 
     /// Why MQTT clients were disconnected.
-    pub fn departures(&self) -> &Departures {
+    pub fn departures(&self) -> &Disconnects {
         &self.departures
     }
 
@@ -114,12 +114,12 @@ impl Connections {
     }
 
     /// Registers a holder of unacknowledged messages that has no connection, for as long as it exists.
-    pub fn add_lender(&self, lender: Weak<dyn Lender>) {
+    pub fn add_lender(&self, lender: Weak<dyn LeaseHolder>) {
         self.lenders.lock().push(lender);
     }
 
     /// Returns the holders of unacknowledged messages that have no connection.
-    pub fn lenders(&self) -> Vec<Arc<dyn Lender>> {
+    pub fn lenders(&self) -> Vec<Arc<dyn LeaseHolder>> {
         let lenders = self.lenders.lock();
         lenders.iter().filter_map(Weak::upgrade).collect()
     }

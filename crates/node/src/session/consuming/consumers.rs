@@ -85,7 +85,7 @@ impl<W> Consumer<W> {
         });
     }
 
-    pub(super) fn tell_deleted(&self, client: &Client) {
+    pub(super) fn emit_deleted(&self, client: &Client) {
         client.emit("consumer.deleted", |fields| self.fields(fields, client));
     }
 
@@ -157,7 +157,7 @@ impl<W> Consumers<W> {
     }
 
     /// Appends a consumer to the ready list, unless it is already there.
-    pub(super) fn line_up(&mut self, slot: u32) {
+    pub(super) fn schedule_consumer(&mut self, slot: u32) {
         if let Some(consumer) = self.get_mut(slot)
             && !std::mem::replace(&mut consumer.is_in_line, true)
         {

@@ -159,7 +159,7 @@ impl<W> Consuming<W> {
         consumer.tell_created(client, new.others != Others::Allowed);
         client.info.consumers.fetch_add(1, Ordering::Relaxed);
         self.consumers.insert(consumer);
-        self.consumers.line_up(slot);
+        self.consumers.schedule_consumer(slot);
         Ok(Positions { handed, ..Positions::default() })
     }
 
@@ -172,14 +172,14 @@ impl<W> Consuming<W> {
     ) -> Option<Box<Consumer<W>>> {
         let consumer = self.consumers.remove(slot)?;
         client.info.consumers.fetch_sub(1, Ordering::Relaxed);
-        consumer.tell_deleted(client);
+        consumer.emit_deleted(client);
         deliver::detach(&client.broker, &client.vhost, &consumer.queue, consumer.id);
         deliveries.consumers.remove(&*consumer.tag);
         let forgotten = deliveries.unacked.forget_consumer(slot);
         deliveries.give_credit(forgotten);
         if deliveries.prefetch != 0 {
             // Its credit is available to the channel's other consumers.
-            self.line_up_all(deliveries);
+            self.schedule_all_consumers(deliveries);
         }
         Some(consumer)
     }
@@ -200,7 +200,7 @@ impl<W> Consuming<W> {
         deliver::give_up_get(&client.broker, client.waker());
         // Ended consumers must get nothing that is requeued, and an auto-delete queue must exist until then.
         for consumer in &ended {
-            consumer.tell_deleted(client);
+            consumer.emit_deleted(client);
             deliver::block(&client.broker, &consumer.queue, consumer.id);
         }
         deliveries.consumers = DenseMap::default();
@@ -268,7 +268,7 @@ impl<W> Consuming<W> {
         self.await_deadline(client, due_ms);
         if end == TakeEnd::Limit {
             // Without credit, the next turn marks the consumer as blocked in its queue.
-            self.consumers.line_up(slot);
+            self.consumers.schedule_consumer(slot);
         }
     }
 
@@ -335,7 +335,7 @@ impl<W> Consuming<W> {
             deliveries.counts.ack += u64::from(run.count);
         }
         if deliveries.prefetch != 0 {
-            self.line_up_all(deliveries);
+            self.schedule_all_consumers(deliveries);
         }
         self.spans.end(run.queue.id, run.first_seq, run.last_seq(), verdict.outcome());
         let named = run.consumer.and_then(|slot| self.consumers.get_mut(slot)).filter(|c| c.is_named);
@@ -361,14 +361,14 @@ impl<W> Consuming<W> {
     }
 
     /// Schedules a consumer to be served, because its queue may have messages or it has credit again.
-    pub fn line_up(&mut self, slot: u32) {
-        self.consumers.line_up(slot);
+    pub fn schedule_consumer(&mut self, slot: u32) {
+        self.consumers.schedule_consumer(slot);
     }
 
     /// Schedules all consumers of a channel to be served.
-    pub fn line_up_all(&mut self, deliveries: &Deliveries) {
+    pub fn schedule_all_consumers(&mut self, deliveries: &Deliveries) {
         for slot in deliveries.slots() {
-            self.consumers.line_up(slot);
+            self.consumers.schedule_consumer(slot);
         }
     }
 
@@ -404,7 +404,7 @@ impl<W> Consuming<W> {
                 consumer.prefetch = prefetch;
             }
         }
-        self.line_up_all(deliveries);
+        self.schedule_all_consumers(deliveries);
     }
 
     /// All consumers.
@@ -429,7 +429,7 @@ impl<W> Consuming<W> {
         let Some(consumer) = self.consumers.get_mut(slot) else { return };
         consumer.unacked = consumer.unacked.saturating_sub(run.count);
         if consumer.blocked {
-            self.consumers.line_up(slot);
+            self.consumers.schedule_consumer(slot);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::Seq;
-use posthouse_queue::removal::leaving::Parcel;
+use posthouse_queue::removal::leaving::MoveBatch;
 use posthouse_storage::segment::Location;
 
 /// Limit of cached chunks.
@@ -22,7 +22,7 @@ impl Reading {
     /// Returns a parcel's chunk, which `read` gets if it is not in memory; `None` if it cannot be read.
     pub(super) fn chunk_of(
         &mut self,
-        parcel: &Parcel<Location>,
+        parcel: &MoveBatch<Location>,
         read: impl FnOnce() -> Option<Arc<Chunk>>,
     ) -> Option<Arc<Chunk>> {
         if let Some(chunk) = parcel.residence.chunk() {
@@ -50,7 +50,7 @@ mod tests {
 
     use crate::transfer::dead_letters::chunks::*;
 
-    fn parcel(first_seq: Seq, at: Seq) -> Parcel<Location> {
+    fn parcel(first_seq: Seq, at: Seq) -> MoveBatch<Location> {
         let location = Location {
             file: SegmentId(1),
             class: Class::Durable,
@@ -60,7 +60,7 @@ mod tests {
             records: 1,
         };
         let run = Run { first: first_seq + at, last: first_seq + at, reason: Reason::Rejected };
-        Parcel { run, failures: 0, first_seq, residence: Residence::Stored(location) }
+        MoveBatch { run, failures: 0, first_seq, residence: Residence::Stored(location) }
     }
 
     #[test]

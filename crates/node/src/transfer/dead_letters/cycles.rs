@@ -36,7 +36,7 @@ impl Cycle {
                 .lock()
                 .machine
                 .queue()
-                .map(|machine| machine.stand_behind().collect())
+                .map(|machine| machine.blocking_queues().collect())
                 .unwrap_or_default();
             if obstacles.contains(&source.id) {
                 return Some(Self::ending_with(queue, source, &found));

@@ -11,8 +11,8 @@ use posthouse_model::record::{
     FLAG_DEATHS, FLAG_MAYBE_DELIVERED, FLAG_ONE_KEY, FLAG_PERSISTENT, FLAG_REDELIVERED, Record,
 };
 use posthouse_queue::admission::limits::Capacity;
-use posthouse_queue::removal::leaving::stalled::{Line, Obstacle};
-use posthouse_queue::removal::leaving::{DeadLetterTarget, Parcel, Run};
+use posthouse_queue::removal::leaving::stalled::{Line, StallReason};
+use posthouse_queue::removal::leaving::{DeadLetterTarget, MoveBatch, Run};
 use posthouse_queue::removal::removed::Reason;
 use posthouse_queue::topology::Routed;
 use posthouse_storage::segment::Location;
@@ -107,7 +107,7 @@ pub(super) fn move_some(
     let mut count = 0;
     for parcel in parcels {
         count += parcel.run.count();
-        if letters.goes_on_waiting(parcel.run) {
+        if letters.stays_blocked(parcel.run) {
             continue;
         }
         let read = || {
@@ -116,7 +116,7 @@ pub(super) fn move_some(
         };
         match reading.chunk_of(&parcel, read) {
             Some(chunk) => letters.add_all(&parcel, &chunk),
-            None => letters.transfer.stall(parcel.run, Obstacle::Unreadable),
+            None => letters.transfer.stall(parcel.run, StallReason::Unreadable),
         }
     }
     let mut dropped = letters.dropped;
@@ -154,15 +154,15 @@ struct Route {
 }
 
 impl Letters<'_> {
-    fn add_all(&mut self, parcel: &Parcel<Location>, chunk: &Chunk) {
+    fn add_all(&mut self, parcel: &MoveBatch<Location>, chunk: &Chunk) {
         let run = parcel.run;
         let first = (run.first - parcel.first_seq) as u32;
         let Some(mut place) = chunk.find(first) else {
-            return self.transfer.stall(run, Obstacle::Unreadable);
+            return self.transfer.stall(run, StallReason::Unreadable);
         };
         while let Some(record) = chunk.record_at(place.offset) {
             let seq = parcel.first_seq + u64::from(record.delta());
-            if seq > run.last || self.goes_on_waiting(Run { first: seq, ..run }) {
+            if seq > run.last || self.stays_blocked(Run { first: seq, ..run }) {
                 break;
             }
             self.add(&record, Run { first: seq, last: seq, ..run }, parcel.failures);
@@ -174,14 +174,14 @@ impl Letters<'_> {
     }
 
     /// Whether a run stays where it is, unread, because its target has no more capacity.
-    fn goes_on_waiting(&mut self, run: Run) -> bool {
+    fn stays_blocked(&mut self, run: Run) -> bool {
         // The first message is tried even if no bytes are left: it may need none, and otherwise this finds out how many
         // it needs.
         let full = self
             .capacity
             .filter(|(_, capacity)| capacity.messages == 0 || capacity.bytes == 0 && self.transfer.has_any());
         if let Some((target, _)) = full {
-            self.transfer.stall_behind(run, Obstacle::Full(target));
+            self.transfer.stall_behind(run, StallReason::Full(target));
         }
         full.is_some()
     }
@@ -238,7 +238,7 @@ impl Letters<'_> {
             targets.retain(|target| !deaths::is_cycle(view, &target.queue.definition.name));
         }
         match (targets.is_empty(), found) {
-            (true, 0) if self.keeps => self.transfer.stall(run, Obstacle::NoPlace),
+            (true, 0) if self.keeps => self.transfer.stall(run, StallReason::NoPlace),
             (true, found) if traces.is_none() => {
                 match found {
                     0 if self.vhost.has_exchange(&self.target.exchange) => self.dropped.unroutable += 1,

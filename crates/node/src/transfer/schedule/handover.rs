@@ -10,7 +10,7 @@ use posthouse_model::name::Name;
 use posthouse_model::props::HeaderView;
 use posthouse_model::record::Record;
 use posthouse_queue::admission::limits::Capacity;
-use posthouse_queue::removal::leaving::stalled::{Line, Obstacle};
+use posthouse_queue::removal::leaving::stalled::{Line, StallReason};
 use posthouse_queue::schedule::Waiting;
 use posthouse_queue::schedule::wheel::place;
 use posthouse_queue::topology::Routed;
@@ -39,7 +39,7 @@ const CROWDED: usize = 256 << 10;
 const SOON_MS: u64 = 1_000;
 
 /// State that the thread shares between all steps.
-pub(super) struct Lent<'a> {
+pub(super) struct StepContext<'a> {
     pub(super) cache: &'a mut Cache,
     pub(super) draws: &'a mut Draws,
     pub(super) losses: &'a mut Losses,
@@ -50,7 +50,7 @@ pub(super) struct Handover<'a> {
     vhost: &'a VirtualHost,
     schedule: &'a Arc<Schedule>,
     now_ms: u64,
-    lent: Lent<'a>,
+    lent: StepContext<'a>,
     transfer: Transfer<'a>,
     /// The line that all messages come from.
     from: Line,
@@ -79,10 +79,10 @@ impl<'a> Handover<'a> {
         schedule: &'a Arc<Schedule>,
         (from, capacity): (Line, Capacity),
         now_ms: u64,
-        lent: Lent<'a>,
+        lent: StepContext<'a>,
     ) -> Self {
         let mut transfer = Transfer::new(broker, &schedule.queue, Mode::Ready, now_ms).entering(vhost);
-        let lines: Vec<QueueId> = schedule.agenda.lock().stand_behind().collect();
+        let lines: Vec<QueueId> = schedule.agenda.lock().blocking_queues().collect();
         transfer.mark_full(lines.into_iter().filter(|&queue| Line::Behind(queue) != from));
         Self {
             broker,
@@ -140,7 +140,7 @@ impl<'a> Handover<'a> {
             let mut agenda = schedule.agenda.lock();
             for (waiting, obstacle) in stayed {
                 match obstacle {
-                    Obstacle::NoLeader | Obstacle::Unreadable => {
+                    StallReason::NoLeader | StallReason::Unreadable => {
                         agenda.again(Waiting { due_ms: now_ms + SOON_MS, ..waiting })
                     }
                     _ => agenda.stand(waiting, obstacle, epoch, now_ms),
@@ -241,10 +241,10 @@ fn put_back(
     schedule: &Schedule,
     from: Line,
     tried: &[Waiting],
-    stayed: &[((Seq, Seq), Obstacle)],
+    stayed: &[((Seq, Seq), StallReason)],
     rest: &[Waiting],
-) -> Vec<(Waiting, Obstacle)> {
-    let by_first: BTreeMap<Seq, (Seq, Obstacle)> =
+) -> Vec<(Waiting, StallReason)> {
+    let by_first: BTreeMap<Seq, (Seq, StallReason)> =
         stayed.iter().map(|&((first, last), obstacle)| (first, (last, obstacle))).collect();
     let obstacle_of = |waiting: &Waiting| {
         let (_, &(last, obstacle)) = by_first.range(..=waiting.seq).next_back()?;
@@ -258,7 +258,7 @@ fn put_back(
         return stayed;
     };
     let (behind, others): (Vec<_>, Vec<_>) =
-        stayed.into_iter().partition(|&(_, obstacle)| obstacle == Obstacle::Full(queue));
+        stayed.into_iter().partition(|&(_, obstacle)| obstacle == StallReason::Full(queue));
     let behind = behind.into_iter().map(|(waiting, _)| waiting);
     let first: Vec<Waiting> = behind.chain(rest.iter().copied()).collect();
     schedule.agenda.lock().stand_first(queue, &first);
@@ -350,7 +350,7 @@ mod tests {
         let seq = first_of_backlog(place(now_ms, now_ms + RETRY_LATER_MS).slot);
         let waiting = Waiting { seq, ..waiting };
         let due = (Line::New, Capacity::UNLIMITED);
-        let lent = Lent { cache: &mut cache, draws: &mut draws, losses: &mut losses };
+        let lent = StepContext { cache: &mut cache, draws: &mut draws, losses: &mut losses };
         let handover = Handover::new(&broker, &vhost, &schedule, due, now_ms, lent);
         handover.hand_over(&[waiting]);
         let run = operations::get(broker.services(), &queue, true, &Arc::default()).1.unwrap();

@@ -15,7 +15,7 @@ use crate::draws::Draws;
 use crate::lifecycle::workers::Stopping;
 use crate::transfer::losses::Losses;
 use crate::transfer::schedule::due::{self, Cache};
-use crate::transfer::schedule::handover::{Handover, Lent};
+use crate::transfer::schedule::handover::{Handover, StepContext};
 use crate::transfer::schedule::{Schedule, ScheduleWaker};
 use crate::transfer::unfinished::Unfinished;
 use crate::vhost::VirtualHost;
@@ -129,7 +129,7 @@ impl Worker {
         now_ms: u64,
         messages: &[Waiting],
     ) -> Lsn {
-        let lent = Lent { cache: &mut self.cache, draws: &mut self.draws, losses: &mut self.losses };
+        let lent = StepContext { cache: &mut self.cache, draws: &mut self.draws, losses: &mut self.losses };
         Handover::new(broker, vhost, schedule, from, now_ms, lent).hand_over(messages)
     }
 }

@@ -61,7 +61,7 @@ impl Broker {
             true
         });
         if changes {
-            apply_policies::put_in_force(self.services(), queue);
+            apply_policies::apply_settings(self.services(), queue);
         }
         changes
     }

@@ -24,7 +24,7 @@ impl<'a> Producer<'a> {
     }
 
     /// Waits for the reply to a method sent after all messages. Used when confirms are off.
-    fn see_all_taken(&mut self) -> Result<()> {
+    fn sync_with_broker(&mut self) -> Result<()> {
         let Some(queue) = self.any_queue else {
             let any = Method::BasicQos { prefetch_size: 0, prefetch_count: 0, global: false };
             return self.client.call(&any, |m| matches!(m, Method::BasicQosOk {}).then_some(()));
@@ -83,7 +83,7 @@ impl Publishes for Producer<'_> {
 
     fn close(mut self, all_confirmed: bool) -> Result<()> {
         if !all_confirmed {
-            self.see_all_taken()?;
+            self.sync_with_broker()?;
         }
         self.client.close();
         Ok(())

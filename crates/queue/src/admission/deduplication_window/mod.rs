@@ -76,7 +76,7 @@ impl DeduplicationWindow {
     }
 
     /// Returns the stamp of the in-flight message with this value, if there is one.
-    pub fn on_its_way(&self, value: u128) -> Option<Stamp> {
+    pub fn in_flight_stamp(&self, value: u128) -> Option<Stamp> {
         let entry = self.by_value.get(&value).filter(|entry| entry.state == State::OnItsWay)?;
         Some(entry.stamp)
     }

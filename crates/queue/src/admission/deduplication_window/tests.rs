@@ -68,9 +68,9 @@ fn forgotten_value_is_new_again() {
     values.forget(1, first);
     assert_eq!(values.enter(one, FOREVER, 11), None, "the second one was not forgotten");
     values.arrived(1, first);
-    assert_eq!(values.on_its_way(1), Some(second), "another one has arrived");
+    assert_eq!(values.in_flight_stamp(1), Some(second), "another one has arrived");
     values.arrived(1, second);
-    assert_eq!(values.on_its_way(1), None);
+    assert_eq!(values.in_flight_stamp(1), None);
     values.forget(1, second);
     assert!(values.is_empty());
     assert!(values.enter(one, FOREVER, 11).is_some());

@@ -43,7 +43,7 @@ impl<L: Copy> Backlog<L> {
     /// Delays the messages in `records` that have a delivery time. They are the newest messages, and were just counted
     /// as ready.
     #[cold]
-    pub(crate) fn hold_back(&mut self, records: &[u8], count: u32) {
+    pub(crate) fn delay_until_delivery_time(&mut self, records: &[u8], count: u32) {
         let timed = self.timed.get_or_insert_default();
         for (seq, record) in (self.next_seq - Seq::from(count)..).zip(Records::new(records)) {
             let Some(due_ms) = delivery_time::of_record(&record) else { continue };

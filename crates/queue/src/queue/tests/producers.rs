@@ -10,7 +10,7 @@ use posthouse_model::queue_record::QueueRecord;
 
 use posthouse_model::queue_settings::Overflow;
 
-use crate::admission::publisher_numbers::{GAPS_MAX, PRODUCERS_MAX, Recalled};
+use crate::admission::publisher_numbers::{GAPS_MAX, PRODUCERS_MAX, RestoredNote};
 use crate::admission::{Admission, Batch};
 use crate::notes::Note;
 use crate::queue::tests::*;
@@ -231,7 +231,7 @@ fn other_notes_are_not_known() {
     let mut queue = numbered();
     for (key, value) in [(&b"\x02a"[..], &[0; 16][..]), (b"\x03a", &[0; 9]), (b"\x04a", &[0; 9]), (b"", &[])]
     {
-        assert_eq!(queue.remember_producer(key, value), Recalled::Unknown);
+        assert_eq!(queue.remember_producer(key, value), RestoredNote::Unknown);
     }
 }
 
@@ -277,8 +277,8 @@ impl Disk {
         let mut queue = TestQueue::recover(found);
         for (key, value) in self.notes.clone() {
             match queue.remember_producer(&key, &value) {
-                Recalled::NotThere(truth) => self.keep(vec![truth]),
-                recalled => assert_eq!(recalled, Recalled::AsItSays),
+                RestoredNote::NotThere(truth) => self.keep(vec![truth]),
+                recalled => assert_eq!(recalled, RestoredNote::AsItSays),
             }
         }
         queue.was_restarted();

@@ -259,7 +259,7 @@ pub(super) fn state_of(queue: &mut TestQueue) -> State {
         backlog.close_tail();
         let mut messages = Vec::new();
         for held in backlog.held() {
-            let settled = backlog.settled_for_good(held);
+            let settled = backlog.permanently_settled(held);
             let is_there = |delta: &u32| settled.as_ref().is_none_or(|settled| !settled.get(*delta));
             let seqs = (0..held.span).filter(is_there).map(|delta| held.first_seq + Seq::from(delta));
             messages.extend(seqs.map(|seq| (seq, attempts_of(backlog.attempts(), seq))));

@@ -53,7 +53,7 @@ impl Run {
 /// Messages to be moved, all of one chunk. Valid for as long as the queue's lock is held; later the chunk may have
 /// moved to another segment.
 #[derive(Clone, Debug)]
-pub struct Parcel<L> {
+pub struct MoveBatch<L> {
     /// The messages.
     pub run: Run,
     /// How often the delivery of each has failed.

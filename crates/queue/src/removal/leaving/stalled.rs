@@ -35,7 +35,7 @@ pub enum Line {
 
 /// Why a message is stalled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Obstacle {
+pub enum StallReason {
     /// This target queue has no capacity.
     Full(QueueId),
     /// The message is unroutable, or larger than a target queue's limit.
@@ -47,7 +47,7 @@ pub enum Obstacle {
     Unreadable,
 }
 
-impl Obstacle {
+impl StallReason {
     /// Returns the line for messages with this obstacle.
     pub fn line(self) -> Line {
         match self {

@@ -15,7 +15,7 @@ use super::lines::Lines;
 use super::wheel::{Place, lead_ms, on_wheel_of, place, width_ms};
 use crate::chunks::times::NEVER_MS;
 use crate::queue::lookup::Extent;
-use crate::removal::leaving::stalled::Obstacle;
+use crate::removal::leaving::stalled::StallReason;
 
 /// Maximum messages of a slot that are tracked individually; a larger slot is split.
 const NOTED_MAX: u64 = 128 << 10;
@@ -171,13 +171,13 @@ impl Agenda {
     }
 
     /// Stalls a due message, which was routed with the routes of `epoch`.
-    pub fn stand(&mut self, waiting: Waiting, obstacle: Obstacle, epoch: u64, now_ms: u64) {
+    pub fn stand(&mut self, waiting: Waiting, obstacle: StallReason, epoch: u64, now_ms: u64) {
         self.lines.stand(waiting, obstacle, epoch, now_ms);
     }
 
     /// Returns the target queues with stalled messages, in order. Later messages for them must join the line, or they
     /// would overtake.
-    pub fn stand_behind(&self) -> impl Iterator<Item = QueueId> + '_ {
+    pub fn blocking_queues(&self) -> impl Iterator<Item = QueueId> + '_ {
         self.lines.queues()
     }
 

@@ -218,7 +218,7 @@ fn stalled_and_due_messages_take_turns() {
     let queue = posthouse_model::ids::QueueId(5);
     let mut agenda = Agenda::default();
     let waiting = |id| Waiting { due_ms: NOW - 1, id, seq: id };
-    (0..2).for_each(|id| agenda.stand(waiting(id), Obstacle::Full(queue), 1, NOW));
+    (0..2).for_each(|id| agenda.stand(waiting(id), StallReason::Full(queue), 1, NOW));
     assert_eq!(agenda.step(NOW, 1), Step::Wait(NEVER_MS));
     (10..14).for_each(|id| agenda.again(waiting(id)));
     for id in [10, 12] {

@@ -15,7 +15,7 @@ use crate::mqtt::opening;
 use crate::mqtt::shared::Rules;
 
 /// In-flight window for a 3.1.1 broker, which has no Receive Maximum. Mosquitto disconnects a client that exceeds it.
-const UNTOLD_MAX: u16 = 20;
+const V3_WINDOW_MAX: u16 = 20;
 
 /// Returns the client identifier of a bridge's session.
 pub(super) fn client_id(bridge: &str) -> String {
@@ -55,8 +55,8 @@ impl Bridge {
     /// Opens the session for a link to a broker with these terms.
     pub(super) async fn open(&mut self, remote: &Terms) -> Result<UnixStream, String> {
         // The remote broker lost its session, so it reuses packet identifiers for new messages.
-        let rules = Rules { begins_anew: !remote.session_present, ..self.rules() };
-        let taken = if self.settings.version < Version::V5 { UNTOLD_MAX } else { remote.receive_max };
+        let rules = Rules { resets_packet_ids: !remote.session_present, ..self.rules() };
+        let taken = if self.settings.version < Version::V5 { V3_WINDOW_MAX } else { remote.receive_max };
         let opened = Connection::open(self, self.settings.window.min(taken), rules).await;
         let session = opened.map_err(|problem| format!("cannot open the session: {problem}"))?;
         if !session.terms.session_present {
@@ -72,7 +72,7 @@ impl Bridge {
             prefetch: self.settings.window,
             limits: self.settings.limits,
             delivers: true,
-            begins_anew: false,
+            resets_packet_ids: false,
         }
     }
 }

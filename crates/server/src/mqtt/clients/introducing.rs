@@ -13,7 +13,7 @@ use posthouse_node::session::positions::Positions;
 use posthouse_node::session::waker::{Pending, SessionWaker};
 
 use crate::mqtt::clients::ClientKey;
-use crate::mqtt::clients::newcomers::Newcomer;
+use crate::mqtt::clients::newcomers::PendingClient;
 use crate::mqtt::shared::Mqtt;
 
 impl Mqtt {
@@ -26,15 +26,15 @@ impl Mqtt {
         session: &Arc<SessionWaker>,
     ) -> Positions {
         let (pending, positions) = Pending::new(session);
-        if self.newcomers.add(Newcomer { key, stays, _pending: pending }) {
+        if self.newcomers.add(PendingClient { key, stays, _pending: pending }) {
             let mqtt = self.clone();
-            tokio::task::spawn_blocking(move || mqtt.ask_others());
+            tokio::task::spawn_blocking(move || mqtt.request_takeovers());
         }
         positions
     }
 
     /// Sends takeover requests to the other nodes until no client is pending.
-    fn ask_others(&self) {
+    fn request_takeovers(&self) {
         loop {
             let mut newcomers = self.newcomers.take();
             if newcomers.is_empty() {

@@ -8,7 +8,7 @@ impl Session {
     /// Asks the other nodes to forward messages here, if the session's queues are node-local.
     pub(in crate::mqtt) fn listen(&mut self) -> Result<(), BrokerError> {
         let broker = &self.client.broker;
-        if self.listens || self.is_of_cluster || !broker.is_in_cluster() {
+        if self.listens || self.is_replicated || !broker.is_in_cluster() {
             return Ok(());
         }
         // Held throughout, so that the last client to disconnect cannot stop forwarding for a new client.

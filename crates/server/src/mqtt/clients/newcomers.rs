@@ -6,18 +6,18 @@ use posthouse_node::session::waker::Pending;
 use crate::mqtt::clients::ClientKey;
 
 #[derive(Debug, Default)]
-pub(in crate::mqtt) struct Newcomers(Mutex<State>);
+pub(in crate::mqtt) struct PendingTakeovers(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    waiting: Vec<Newcomer>,
+    waiting: Vec<PendingClient>,
     /// Whether a task is sending takeover requests.
     is_busy: bool,
 }
 
 /// A client that has connected.
 #[derive(Debug)]
-pub(in crate::mqtt) struct Newcomer {
+pub(in crate::mqtt) struct PendingClient {
     /// Its client identifier; none if the broker assigned it, so that no other connection can have it.
     pub(in crate::mqtt) key: Option<ClientKey>,
     /// Whether it may have a persistent session.
@@ -26,16 +26,16 @@ pub(in crate::mqtt) struct Newcomer {
     pub(in crate::mqtt) _pending: Pending,
 }
 
-impl Newcomers {
+impl PendingTakeovers {
     /// Adds a client. Returns whether the caller must start the task that sends the requests.
-    pub(in crate::mqtt) fn add(&self, newcomer: Newcomer) -> bool {
+    pub(in crate::mqtt) fn add(&self, newcomer: PendingClient) -> bool {
         let mut state = self.0.lock();
         state.waiting.push(newcomer);
         !std::mem::replace(&mut state.is_busy, true)
     }
 
     /// Takes the pending clients. If there are none, the task ends and the next client starts a new one.
-    pub(in crate::mqtt) fn take(&self) -> Vec<Newcomer> {
+    pub(in crate::mqtt) fn take(&self) -> Vec<PendingClient> {
         let mut state = self.0.lock();
         state.is_busy = !state.waiting.is_empty();
         std::mem::take(&mut state.waiting)

@@ -17,7 +17,7 @@ const TEXT_MAX: usize = 65_535;
 
 /// A content header in MQTT terms.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(in crate::mqtt) struct Described {
+pub(in crate::mqtt) struct DecodedHeader {
     /// The QoS that it was published with.
     pub(in crate::mqtt) qos: Qos,
     pub(in crate::mqtt) retain: Retain,
@@ -33,16 +33,16 @@ pub(in crate::mqtt) struct Described {
 #[derive(Debug, Default)]
 pub(in crate::mqtt) struct Reader {
     last: Vec<u8>,
-    described: Described,
+    described: DecodedHeader,
 }
 
 impl Reader {
     /// Reads a content header for the client with this identifier.
     #[inline]
-    pub(in crate::mqtt) fn read(&mut self, header: &[u8], client_id: &str) -> &Described {
+    pub(in crate::mqtt) fn read(&mut self, header: &[u8], client_id: &str) -> &DecodedHeader {
         let Ok(header) = HeaderView::parse(header) else {
             self.last.clear();
-            self.described = Described::default();
+            self.described = DecodedHeader::default();
             return &self.described;
         };
         if self.last != header.property_bytes() {
@@ -54,9 +54,9 @@ impl Reader {
     }
 }
 
-fn describe(header: HeaderView<'_>, client_id: &str) -> Described {
+fn describe(header: HeaderView<'_>, client_id: &str) -> DecodedHeader {
     let qos = if header.is_persistent() { Qos::AtLeastOnce } else { Qos::AtMostOnce };
-    let mut described = Described { qos, ..Described::default() };
+    let mut described = DecodedHeader { qos, ..DecodedHeader::default() };
     let expiration = header.expiration().and_then(|text| str::from_utf8(text).ok());
     described.expiration_ms = expiration.and_then(|text| text.parse().ok());
     let mut properties = PropertyWriter::new(&mut described.properties);
@@ -169,7 +169,7 @@ mod tests {
     use crate::mqtt::headers::{About, Headers};
 
     /// Encodes a message with properties, and returns what a 5.0 client receives.
-    fn pass_on(write: impl FnOnce(&mut PropertyWriter<'_>), about: About) -> (Described, Vec<String>) {
+    fn pass_on(write: impl FnOnce(&mut PropertyWriter<'_>), about: About) -> (DecodedHeader, Vec<String>) {
         let (mut written, mut packet) = (Vec::new(), Vec::new());
         write(&mut PropertyWriter::new(&mut written));
         let head = PublishHead { topic: "t", qos: Qos::AtMostOnce, id: 0, retain: false, dup: false };
@@ -248,7 +248,7 @@ mod tests {
         let (mut header, mut expected) = (Vec::new(), Vec::new());
         sent.encode(0, &mut header);
         PropertyWriter::new(&mut expected).user("number", "5");
-        let described = Described { properties: expected, ..Described::default() };
+        let described = DecodedHeader { properties: expected, ..DecodedHeader::default() };
         assert_eq!(Reader::default().read(&header, ""), &described);
     }
 }

@@ -7,7 +7,7 @@ use posthouse_model::ids::Seq;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::waker::SessionWaker;
 
-use crate::mqtt::retained::{Feeding, Wanted};
+use crate::mqtt::retained::{RetainedBacklog, Wanted};
 use crate::mqtt::session::Session;
 
 /// The next batch is copied when the session's queue has fewer ready messages than this.
@@ -18,7 +18,7 @@ impl Session {
     pub(in crate::mqtt) fn feed_retained(&mut self, filter: &str, queue: Arc<QueueHandle>, until: Seq) {
         let wanted = Wanted { filter: filter.into(), queue, until, after: None, is_over: false };
         let delivered = self.delivered();
-        let mut all = self.feeding.get_or_insert_with(|| Feeding::after(delivered).into()).lock();
+        let mut all = self.feeding.get_or_insert_with(|| RetainedBacklog::after(delivered).into()).lock();
         // A repeated subscription starts over, so that a client cannot grow the pending list.
         all.retain(|earlier| *earlier.filter != *filter);
         all.push_back(wanted);
@@ -58,7 +58,7 @@ impl Session {
     }
 
     /// Copies a portion and wakes the session, or copies all if there is no session to wake.
-    fn copy_retained(&self, feeding: Arc<Feeding>, waker: Option<Arc<SessionWaker>>) {
+    fn copy_retained(&self, feeding: Arc<RetainedBacklog>, waker: Option<Arc<SessionWaker>>) {
         let (broker, vhost) = (self.client.broker.clone(), self.client.vhost.clone());
         let topics = self.mqtt.retained.of(vhost.name());
         tokio::task::spawn_blocking(move || {

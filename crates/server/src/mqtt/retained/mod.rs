@@ -269,7 +269,7 @@ pub(in crate::mqtt) struct Wanted {
 
 /// Pending retained messages of a session's new subscriptions.
 #[derive(Debug)]
-pub(in crate::mqtt) struct Feeding {
+pub(in crate::mqtt) struct RetainedBacklog {
     wanted: Mutex<VecDeque<Wanted>>,
     /// Messages copied, plus the session's deliveries before copying began.
     pub(in crate::mqtt) copied: AtomicU64,
@@ -277,7 +277,7 @@ pub(in crate::mqtt) struct Feeding {
     pub(in crate::mqtt) is_busy: AtomicBool,
 }
 
-impl Feeding {
+impl RetainedBacklog {
     /// Creates the state for a session with `delivered` deliveries so far.
     pub(in crate::mqtt) fn after(delivered: u64) -> Self {
         Self { wanted: Mutex::default(), copied: AtomicU64::new(delivered), is_busy: AtomicBool::new(false) }

@@ -54,15 +54,15 @@ pub(in crate::mqtt) struct Answers {
     /// Whether a message was refused without an answer.
     any_silent: bool,
     /// Whether a message dropped for its topic was logged.
-    is_drop_told: bool,
+    mark_drop_logged: bool,
     /// Positions that all later acknowledgements also wait for. Only PUBRELs of persistent sessions set it.
     needs: Rare<Positions>,
 }
 
 impl Answers {
     /// Returns whether a drop for an invalid topic was already logged on this connection, and sets the flag.
-    pub(in crate::mqtt) fn is_drop_told(&mut self) -> bool {
-        std::mem::replace(&mut self.is_drop_told, true)
+    pub(in crate::mqtt) fn mark_drop_logged(&mut self) -> bool {
+        std::mem::replace(&mut self.mark_drop_logged, true)
     }
 
     /// Adds an answer.

@@ -227,7 +227,7 @@ impl Session {
     fn take_mark(&mut self, mark: Option<Mark>, tag: u64) {
         let marks = self.exactly_once.marks();
         match mark {
-            Some(Mark::Received(_)) if self.rules.begins_anew && self.stage == Stage::Resuming => {
+            Some(Mark::Received(_)) if self.rules.resets_packet_ids && self.stage == Stage::Resuming => {
                 self.settle_mark(tag);
             }
             Some(Mark::Received(id)) => {

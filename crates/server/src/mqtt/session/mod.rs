@@ -39,7 +39,7 @@ use crate::mqtt::failure::Failure;
 use crate::mqtt::headers::Headers;
 use crate::mqtt::opening::connect_bytes::ConnectBytes;
 use crate::mqtt::opening::scram::LoggedIn;
-use crate::mqtt::retained::Feeding;
+use crate::mqtt::retained::RetainedBacklog;
 use crate::mqtt::session::answers::Answers;
 use crate::mqtt::session::consumers::Feed;
 use crate::mqtt::session::deliver::Delivering;
@@ -48,7 +48,7 @@ use crate::mqtt::shared::{Mqtt, Rules};
 use crate::mqtt::trace::{self, Shown};
 use crate::mqtt::wills::stored::StoredWill;
 use crate::net::outbox::{Outbox, STOP_READING_BYTES};
-use crate::net::protocol::{self, Farewell};
+use crate::net::protocol::{self, FinalOutput};
 
 /// Allowance for a packet's topic and properties, on top of its payload.
 const HEAD_BYTES_MAX: usize = 256 << 10;
@@ -99,7 +99,7 @@ pub(crate) struct Session {
     /// Whether its queues are durable.
     pub(in crate::mqtt) is_durable: bool,
     /// Whether its queues are replicated.
-    pub(in crate::mqtt) is_of_cluster: bool,
+    pub(in crate::mqtt) is_replicated: bool,
     /// Whether it has asked other nodes to forward messages.
     pub(in crate::mqtt) listens: bool,
     pub(in crate::mqtt) publishing: LazyPublishing,
@@ -115,7 +115,7 @@ pub(crate) struct Session {
     /// The queues of QoS 0, and of QoS 1 and 2.
     pub(in crate::mqtt) queues: [Option<Arc<QueueHandle>>; 2],
     /// Retained messages that new subscriptions are still to get.
-    pub(in crate::mqtt) feeding: Option<Arc<Feeding>>,
+    pub(in crate::mqtt) feeding: Option<Arc<RetainedBacklog>>,
     pub(in crate::mqtt) out: Outbox,
     /// Output is held until these positions have passed, so that acknowledged subscriptions are durable.
     pub(in crate::mqtt) gate: Positions,
@@ -270,7 +270,7 @@ impl protocol::Session for Session {
             signature,
             expiry_s: 0,
             is_durable: false,
-            is_of_cluster: false,
+            is_replicated: false,
             listens: false,
             publishing: LazyPublishing::default(),
             headers: None,
@@ -347,7 +347,7 @@ impl protocol::Session for Session {
             return Err((*why).into());
         }
         for &slot in &inbox.ready {
-            self.consuming.line_up(slot);
+            self.consuming.schedule_consumer(slot);
         }
         for slot in inbox.cancelled.take() {
             self.on_queue_gone(slot)?;
@@ -358,7 +358,7 @@ impl protocol::Session for Session {
         }
         if inbox.alarms_changed {
             // MQTT has no way to notify the client.
-            let _ = self.publishing.look_at_alarms(&self.client);
+            let _ = self.publishing.check_alarms(&self.client);
         }
         if inbox.overdue {
             let text = "a message was not acknowledged within the consumer timeout of its queue";
@@ -400,7 +400,7 @@ impl protocol::Session for Session {
         // In MQTT only clients send pings.
     }
 
-    fn farewell(&self, failure: &Failure) -> Farewell {
+    fn farewell(&self, failure: &Failure) -> FinalOutput {
         let (mut bytes, text) = (Vec::new(), failure.text_within(self.delivering.packet_bytes_max));
         match self.stage {
             Stage::Waiting => write_conn_ack(&mut bytes, self.version, failure.reason, false, |properties| {
@@ -410,7 +410,7 @@ impl protocol::Session for Session {
             // Before 5.0, a server cannot send DISCONNECT.
             _ => {}
         }
-        Farewell { bytes, is_last: true, find_answer: Box::new(|input| (input.len(), false)) }
+        FinalOutput { bytes, is_last: true, find_answer: Box::new(|input| (input.len(), false)) }
     }
 }
 

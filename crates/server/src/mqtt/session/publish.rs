@@ -142,7 +142,7 @@ impl Session {
             }
             // Otherwise the client would resend it after every reconnect, and make no progress.
             Reason::TOPIC_NAME_INVALID => {
-                if !self.answers.is_drop_told() {
+                if !self.answers.mark_drop_logged() {
                     warn!(client_id, %failure, "message dropped; further drops on this connection are not logged");
                 }
                 Ok(Reason::SUCCESS)
@@ -219,7 +219,7 @@ impl Publisher<'_> {
         let Publish { head, properties, payload } = publish;
         self.client.check_message_size(payload.len() as u64)?;
         let mut route = self.route(name, also)?;
-        if also.is_some() && !self.publishing.is_one_step(self.client, route) {
+        if also.is_some() && !self.publishing.is_atomic(self.client, route) {
             also = None;
             route = self.route(name, also)?;
         }

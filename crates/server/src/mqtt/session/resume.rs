@@ -69,7 +69,7 @@ impl Session {
         let [at_most_once, acknowledged, marks] = self.find_queues(connect.clean)?;
         let is_present = acknowledged.is_some();
         self.is_durable = is_present || self.expiry_s > 0;
-        self.is_of_cluster &= self.is_durable;
+        self.is_replicated &= self.is_durable;
         self.queues = [at_most_once, acknowledged];
         if self.is_durable && !is_present {
             self.queues[1] = Some(self.declare_queue(1)?);
@@ -83,7 +83,7 @@ impl Session {
         }
         self.adopt_terms(connect);
         self.restore_subscriptions();
-        let stored = StoredWill::store(connect, &self.key.1, &self.client, &self.mqtt.wills_of_all)?;
+        let stored = StoredWill::store(connect, &self.key.1, &self.client, &self.mqtt.cluster_wills)?;
         if let Some((will, needs)) = stored {
             self.stored_will = Some(will);
             self.gate = self.gate.max(needs);
@@ -96,7 +96,7 @@ impl Session {
         let what = if is_present { "session resumed" } else { "new session" };
         self.note_sent(format_args!("CONNACK: {what}"));
         self.stage = Stage::Resuming;
-        if self.is_of_cluster {
+        if self.is_replicated {
             // Consume first, so that the leader requeues the client's deliveries from another node.
             self.consume_own()?;
         }
@@ -130,8 +130,8 @@ impl Session {
         let is_in_cluster = self.client.broker.is_in_cluster();
         // A session created by an earlier release stays node-local.
         let scopes: &[bool] = if is_in_cluster { &[false, true] } else { &[false] };
-        for &is_of_cluster in scopes {
-            self.is_of_cluster = is_of_cluster;
+        for &is_replicated in scopes {
+            self.is_replicated = is_replicated;
             let mut found = [const { None }; 3];
             for (index, place) in found.iter_mut().enumerate() {
                 let name = self.queue_name(index);
@@ -144,7 +144,7 @@ impl Session {
                     *place = Some(self.client.queue_to_consume(&name)?);
                 }
             }
-            if found.iter().flatten().any(|queue| !self.may_go_on(queue)) {
+            if found.iter().flatten().any(|queue| !self.may_resume(queue)) {
                 info!(
                     client_id = &*self.key.1,
                     user = self.client.info.user,
@@ -159,13 +159,13 @@ impl Session {
                 return Ok(found);
             }
         }
-        self.is_of_cluster = is_in_cluster;
+        self.is_replicated = is_in_cluster;
         Ok([const { None }; 3])
     }
 
     /// Whether the client may still read what a queue of its session is subscribed to. Permissions may have changed,
     /// and another user may come with the client identifier.
-    fn may_go_on(&mut self, queue: &QueueHandle) -> bool {
+    fn may_resume(&mut self, queue: &QueueHandle) -> bool {
         let destination = DestinationName::Queue(queue.definition.name.clone());
         let bindings = self.client.vhost.with_topology(|topology| topology.bindings_to(&destination));
         let exchange = &*self.mqtt.settings.exchange;
@@ -177,7 +177,7 @@ impl Session {
     /// The name of one of the session's queues.
     fn queue_name(&self, index: usize) -> String {
         let name = mqtt_names::queue_name(&self.key.1, index);
-        if self.is_of_cluster { mqtt_names::of_cluster(name) } else { name }
+        if self.is_replicated { mqtt_names::of_cluster(name) } else { name }
     }
 
     fn adopt_terms(&mut self, connect: &Connect<'_>) {
@@ -225,8 +225,8 @@ impl Session {
             return Ok(());
         }
         self.resume_sys_topics();
-        if self.is_of_cluster {
-            self.consuming.line_up_all(&self.deliveries);
+        if self.is_replicated {
+            self.consuming.schedule_all_consumers(&self.deliveries);
         } else {
             if self.delivering.subscriptions.count() > 0 {
                 self.listen()?;
@@ -274,7 +274,7 @@ impl Session {
     /// packet identifier.
     pub(in crate::mqtt) fn queue_arguments(&self, is_limited: bool) -> FieldTable {
         let kind = match self.is_durable {
-            true if self.is_of_cluster => QueueKind::Quorum,
+            true if self.is_replicated => QueueKind::Quorum,
             true => self.mqtt.settings.durable_queue_type,
             false => QueueKind::Classic,
         };
@@ -283,7 +283,7 @@ impl Session {
         if let Some(lifetime_ms) = lifetime_ms(self.expiry_s).filter(|_| self.is_durable) {
             add("x-expires", FieldValue::I64(lifetime_ms as i64));
         }
-        if self.is_of_cluster {
+        if self.is_replicated {
             // Node failures must not exhaust a delivery limit.
             add("x-delivery-limit", FieldValue::I64(-1));
         }

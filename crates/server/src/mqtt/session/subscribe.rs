@@ -241,22 +241,22 @@ impl Session {
         if self.client.vhost.find_queue(&own).is_some() {
             return Ok(self.client.queue_to_read(&own)?);
         }
-        let is_of_cluster = self.client.broker.is_in_cluster();
-        let name = if is_of_cluster { mqtt_names::of_cluster(own) } else { own };
+        let is_replicated = self.client.broker.is_in_cluster();
+        let name = if is_replicated { mqtt_names::of_cluster(own) } else { own };
         if self.client.vhost.find_queue(&name).is_some() {
             return Ok(self.client.queue_to_consume(&name)?);
         }
         let mut arguments = self.queue_arguments(true);
-        if is_of_cluster && !self.is_durable {
+        if is_replicated && !self.is_durable {
             arguments.0.retain(|(name, _)| name != QUEUE_TYPE);
             arguments.0.push((QUEUE_TYPE.to_owned(), FieldValue::string(QueueKind::Quorum.name())));
             arguments.0.push(("x-expires".to_owned(), FieldValue::I64(GROUP_EXPIRY_MS)));
         }
         let declaration = QueueDeclaration {
             name,
-            durable: self.is_durable || is_of_cluster,
+            durable: self.is_durable || is_replicated,
             exclusive: false,
-            auto_delete: !self.is_durable && !is_of_cluster,
+            auto_delete: !self.is_durable && !is_replicated,
             arguments,
         };
         Ok(self.client.declare_queue(declaration)?.queue)

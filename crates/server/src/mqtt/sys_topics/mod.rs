@@ -96,7 +96,7 @@ impl Mqtt {
         let new = history.read(self, uptime_s, INTERVAL.as_secs_f64());
         let before = std::mem::replace(&mut *self.sys_topics.values(), new.clone());
         let changed: Vec<Value> = new.into_iter().filter(|value| !before.contains(value)).collect();
-        self.tell_subscribers(&changed);
+        self.notify_subscribers(&changed);
     }
 
     /// Records the link state that another broker's bridge publishes as `NAME/state`.
@@ -121,10 +121,10 @@ impl Mqtt {
             shown.retain(|(topic, _)| *topic != value.0);
             shown.push(value.clone());
         }
-        self.tell_subscribers(&[value]);
+        self.notify_subscribers(&[value]);
     }
 
-    fn tell_subscribers(&self, changed: &[Value]) {
+    fn notify_subscribers(&self, changed: &[Value]) {
         let subscribers: Vec<_> = {
             let all = self.sys_topics.subscribers();
             all.iter().map(|((_, filter), subscriber)| (filter.clone(), subscriber.clone())).collect()

@@ -18,7 +18,7 @@ impl Mqtt {
     /// Updates the index of all nodes' wills. Reads from disk.
     pub(in crate::mqtt) fn follow_wills(&self, vhost: &VirtualHost) {
         if let Some(queue) = vhost.find_queue(&of_cluster(WILLS.to_owned())) {
-            let mut all = self.wills_of_all.lock();
+            let mut all = self.cluster_wills.lock();
             all.entry(vhost.name().clone()).or_default().follow(&self.broker, vhost, &queue);
         }
     }
@@ -30,10 +30,10 @@ impl Mqtt {
         let (leads, own) = (vhost.home_elsewhere(queue.id).is_none(), &self.broker.settings().node_name);
         let is_own = |connection: &str| connection.splitn(3, '/').nth(2) == Some(own);
         let mut lost: Vec<ClientKey> = {
-            let all = self.wills_of_all.lock();
+            let all = self.cluster_wills.lock();
             let latest = all.get(vhost.name()).into_iter().flat_map(|known| &known.latest);
             let is_meant = |connection: &str| {
-                (leads || is_own(connection)) && self.wills_of_all.is_lost(&self.broker, connection)
+                (leads || is_own(connection)) && self.cluster_wills.is_lost(&self.broker, connection)
             };
             latest
                 .filter(|(_, will)| is_meant(&will.connection))
@@ -63,9 +63,9 @@ impl Mqtt {
 
     /// The number and the connection of the will of a client whose node is gone.
     fn place_of_lost(&self, key: &ClientKey) -> Option<(Seq, Box<str>)> {
-        let all = self.wills_of_all.lock();
+        let all = self.cluster_wills.lock();
         let Latest { number, connection } = all.get(&key.0)?.latest.get(&key.1)?;
-        let is_lost = self.wills_of_all.is_lost(&self.broker, connection);
+        let is_lost = self.cluster_wills.is_lost(&self.broker, connection);
         is_lost.then(|| (*number, connection.clone()))
     }
 

@@ -23,7 +23,7 @@ use crate::mqtt::own_queue;
 
 /// The wills of all nodes, by virtual host.
 #[derive(Debug)]
-pub(in crate::mqtt) struct WillsOfAll {
+pub(in crate::mqtt) struct ClusterWills {
     vhosts: Mutex<HashMap<Name, Known>>,
     /// Differs after each start.
     run: u64,
@@ -45,13 +45,13 @@ pub(in crate::mqtt) struct Latest {
     pub(in crate::mqtt) connection: Box<str>,
 }
 
-impl Default for WillsOfAll {
+impl Default for ClusterWills {
     fn default() -> Self {
         Self { vhosts: Mutex::default(), run: now_ms() }
     }
 }
 
-impl WillsOfAll {
+impl ClusterWills {
     pub(in crate::mqtt) fn lock(&self) -> MutexGuard<'_, HashMap<Name, Known>> {
         self.vhosts.lock()
     }

@@ -26,7 +26,7 @@ use crate::mqtt::clients::ClientKey;
 use crate::mqtt::failure::Failure;
 use crate::mqtt::opening::connect_bytes::ConnectBytes;
 use crate::mqtt::own_queue;
-use crate::mqtt::wills::of_all::{self, WillsOfAll};
+use crate::mqtt::wills::of_all::{self, ClusterWills};
 
 /// Held while a will is stored, so that the queue's last message is that will.
 static STORING: Mutex<()> = Mutex::new(());
@@ -61,7 +61,7 @@ impl StoredWill {
         connect: &Connect<'_>,
         client_id: &Arc<str>,
         client: &Client,
-        all: &WillsOfAll,
+        all: &ClusterWills,
     ) -> Result<Option<(Self, Positions)>, Failure> {
         if connect.will.is_none() || client.broker.wal().is_none() {
             return Ok(None);

@@ -207,7 +207,7 @@ fn open(disk: &SimDisk, options: WalOptions, start: Lsn) -> Result<Opened, Stora
             entries.push((lsn, Entry::of(record)));
             Ok(())
         })?;
-    wal.keep_ahead();
+    wal.start_preallocating();
     Ok((wal, report, entries, receiver))
 }
 

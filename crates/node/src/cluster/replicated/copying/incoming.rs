@@ -19,7 +19,7 @@ use crate::cluster::replicated::apply::Applier;
 use crate::cluster::replicated::lanes;
 
 /// A snapshot that is being received.
-pub(in crate::cluster::replicated) struct Arriving {
+pub(in crate::cluster::replicated) struct IncomingSnapshot {
     applier: Weak<Applier>,
     segments: Arc<SegmentStore>,
     group: u16,
@@ -36,7 +36,7 @@ struct Current {
     places: VecDeque<(Seq, Location)>,
 }
 
-impl Arriving {
+impl IncomingSnapshot {
     pub(in crate::cluster::replicated) fn new(
         applier: Weak<Applier>,
         segments: Arc<SegmentStore>,
@@ -130,7 +130,7 @@ fn fit(block: &mut BlockRef<()>, records: &[u8]) -> Option<Option<Chunk>> {
     Some(is_live.then_some(chunk))
 }
 
-impl Incoming for Arriving {
+impl Incoming for IncomingSnapshot {
     fn take(&mut self, part: Bytes) -> io::Result<()> {
         let pieces = parts::read(part).ok_or_else(|| io::Error::other("malformed snapshot part"))?;
         self.store(pieces)
@@ -152,7 +152,7 @@ impl Incoming for Arriving {
     }
 }
 
-impl Drop for Arriving {
+impl Drop for IncomingSnapshot {
     fn drop(&mut self) {
         self.end_state();
         let blocks = self.states.iter().flat_map(|state| &state.blocks);

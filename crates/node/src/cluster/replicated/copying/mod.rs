@@ -9,5 +9,5 @@ mod parts;
 #[cfg(test)]
 mod tests;
 
-pub(super) use incoming::Arriving;
-pub(super) use outgoing::Leaving;
+pub(super) use incoming::IncomingSnapshot;
+pub(super) use outgoing::OutgoingSnapshot;

@@ -25,7 +25,7 @@ const ATTEMPTS: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A snapshot that is being sent.
-pub(in crate::cluster::replicated) struct Leaving {
+pub(in crate::cluster::replicated) struct OutgoingSnapshot {
     broker: Weak<Broker>,
     /// The states still to be sent, with their queues; the notes of the group have none.
     states: std::vec::IntoIter<(Option<Arc<QueueHandle>>, CopiedState)>,
@@ -33,7 +33,7 @@ pub(in crate::cluster::replicated) struct Leaving {
     current: Option<(Arc<QueueHandle>, QueueId, std::vec::IntoIter<BlockRef<()>>)>,
 }
 
-impl Leaving {
+impl OutgoingSnapshot {
     /// Creates a snapshot of these states. Their messages are read as they are sent.
     pub(in crate::cluster::replicated) fn new(
         broker: Weak<Broker>,
@@ -43,7 +43,7 @@ impl Leaving {
     }
 }
 
-impl Outgoing for Leaving {
+impl Outgoing for OutgoingSnapshot {
     fn next(&mut self) -> io::Result<Option<Vec<Bytes>>> {
         let broker = self.broker.upgrade().ok_or_else(|| io::Error::other("the broker has ended"))?;
         let mut part = Part::new();

@@ -16,7 +16,7 @@ use posthouse_storage::disk::sim::SimDisk;
 use posthouse_storage::segment::{Class, SEGMENT_BYTES, SegmentStore};
 use proptest::prelude::*;
 
-use super::incoming::Arriving;
+use super::incoming::IncomingSnapshot;
 use super::parts::{CopiedState, Part, Piece, read};
 
 const GROUP: u16 = 3;
@@ -70,7 +70,7 @@ fn segments() -> Arc<SegmentStore> {
 #[test]
 fn snapshot_is_stored_as_it_arrives_and_discarded_if_unused() {
     let segments = segments();
-    let mut arriving = Arriving::new(Weak::new(), segments.clone(), GROUP);
+    let mut arriving = IncomingSnapshot::new(Weak::new(), segments.clone(), GROUP);
     // The messages of the second block were removed while the snapshot was sent.
     arriving.take(part(vec![Piece::State(state(7, &[3, 2, 9])), messages(7, 0, 3)])).unwrap();
     arriving.take(part(vec![messages(7, 5, 9), Piece::State(state(8, &[]))])).unwrap();
@@ -92,10 +92,10 @@ fn inconsistent_snapshot_is_refused() {
     ];
     for pieces in wrong {
         let shown = format!("{pieces:?}");
-        let mut arriving = Arriving::new(Weak::new(), segments(), GROUP);
+        let mut arriving = IncomingSnapshot::new(Weak::new(), segments(), GROUP);
         assert!(arriving.take(part(pieces)).is_err(), "{shown}");
     }
-    let mut arriving = Arriving::new(Weak::new(), segments(), GROUP);
+    let mut arriving = IncomingSnapshot::new(Weak::new(), segments(), GROUP);
     arriving.take(part(vec![Piece::State(state(7, &[])), Piece::State(state(7, &[]))])).unwrap();
     assert!(arriving.check().is_err(), "duplicate queue in a snapshot");
 }
@@ -121,7 +121,7 @@ proptest! {
     ) {
         let mut bytes = part(vec![Piece::State(state(7, &[3, 9])), messages(7, 0, 3), messages(7, 3, 9)]).to_vec();
         changes.into_iter().for_each(|(at, byte)| { let at = at.index(bytes.len()); bytes[at] = byte });
-        let mut arriving = Arriving::new(Weak::new(), segments(), GROUP);
+        let mut arriving = IncomingSnapshot::new(Weak::new(), segments(), GROUP);
         let _ = arriving.take(bytes.into()).and_then(|()| arriving.check());
     }
 }

@@ -38,7 +38,7 @@ fn a_queue_that_drops_keeps_as_many_dead_letters_as_its_limit_allows() {
     // Temporarily unreadable messages are exempt.
     let (mut queue, _) = overfull(with_dead_letters(Some(0)), KEPT_MIN as u32);
     push(&mut queue, 1);
-    assert_eq!(stall_all(&mut queue, Line::New, Obstacle::Unreadable), []);
+    assert_eq!(stall_all(&mut queue, Line::New, StallReason::Unreadable), []);
     // Without a length limit, stalled messages are unlimited too.
     let (mut queue, _) = overfull(with_dead_letters(None), 3_000);
     take_any(&mut queue, 3_000);

@@ -6,7 +6,7 @@ use posthouse_model::name::Name;
 use crate::chunks::Residence;
 use crate::queue::tests::*;
 use crate::removal::leaving::Run as Leaving;
-use crate::removal::leaving::stalled::{Line, Obstacle};
+use crate::removal::leaving::stalled::{Line, StallReason};
 use crate::removal::removed::Reason;
 
 mod capacity;
@@ -37,11 +37,11 @@ fn leave_line(queue: &mut TestQueue, line: Line, most: usize) -> Vec<Leaving> {
     queue.take_leaving(line, most, |_| 100).into_iter().map(|parcel| parcel.run).collect()
 }
 
-const FULL: Obstacle = Obstacle::Full(QueueId(1));
+const FULL: StallReason = StallReason::Full(QueueId(1));
 const BEHIND: Line = Line::Behind(QueueId(1));
 
 /// Takes all messages of a line and stalls them. Returns those that exceed the capacity.
-fn stall_all(queue: &mut TestQueue, from: Line, obstacle: Obstacle) -> Vec<(Seq, Seq)> {
+fn stall_all(queue: &mut TestQueue, from: Line, obstacle: StallReason) -> Vec<(Seq, Seq)> {
     let runs: Vec<_> = leave_line(queue, from, usize::MAX).into_iter().map(|run| (run, obstacle)).collect();
     let mut excess = Vec::new();
     queue.stall(from, &runs, &mut excess);
@@ -60,7 +60,7 @@ fn expand(runs: &[Leaving]) -> Vec<Seq> {
 fn recovered(queue: &mut TestQueue) -> Vec<Seq> {
     queue.first.close_tail();
     let chunks = queue.first.held().map(|held| {
-        let settled = queue.first.settled_for_good(held);
+        let settled = queue.first.permanently_settled(held);
         Held::recovered(held.first_seq, held.span, settled, held.residence.clone())
     });
     let chunks: Vec<_> = chunks.filter(|held| held.live > 0).collect();
@@ -129,15 +129,15 @@ fn stalled_messages_do_not_block_others() {
     queue.reject(4, 4, Reason::Nacked);
     queue.reject(5, 5, Reason::Rejected);
     assert!(queue.has_in_line(BEHIND) && !queue.has_in_line(Line::Apart));
-    assert_eq!(queue.stand_behind().collect::<Vec<_>>(), [QueueId(1)]);
+    assert_eq!(queue.blocking_queues().collect::<Vec<_>>(), [QueueId(1)]);
     assert_eq!(leave(&mut queue, usize::MAX), [run(4, 4, Reason::Nacked), run(5, 5, Reason::Rejected)]);
     let mut excess = Vec::new();
     // One more message joins the line, and another is unroutable.
-    let stalled = [(run(4, 4, Reason::Nacked), Obstacle::NoPlace), (run(5, 5, Reason::Rejected), FULL)];
+    let stalled = [(run(4, 4, Reason::Nacked), StallReason::NoPlace), (run(5, 5, Reason::Rejected), FULL)];
     queue.stall(Line::New, &stalled, &mut excess);
     let line = leave_line(&mut queue, BEHIND, usize::MAX);
     assert_eq!(line, [run(0, 3, Reason::Rejected), run(5, 5, Reason::Rejected)]);
-    assert!(!queue.has_in_line(BEHIND) && queue.stand_behind().next().is_none());
+    assert!(!queue.has_in_line(BEHIND) && queue.blocking_queues().next().is_none());
     // The first of them is gone; the others are where they were, in front of what comes later.
     queue.moved(0, 0, 1);
     queue.stall(BEHIND, &[(run(1, 3, Reason::Rejected), FULL), (line[1], FULL)], &mut excess);
@@ -159,11 +159,11 @@ fn one_pass_retries_each_unroutable_message_once() {
     for seq in [0, 2] {
         queue.reject(seq, seq, Reason::Rejected);
     }
-    stall_all(&mut queue, Line::New, Obstacle::NoPlace);
+    stall_all(&mut queue, Line::New, StallReason::NoPlace);
     for expected in [0, 2, 0] {
         let runs = leave_line(&mut queue, Line::Apart, 1);
         assert_eq!(expand(&runs), [expected]);
-        queue.stall(Line::Apart, &[(runs[0], Obstacle::NoPlace)], &mut Vec::new());
+        queue.stall(Line::Apart, &[(runs[0], StallReason::NoPlace)], &mut Vec::new());
     }
 }
 

@@ -172,7 +172,7 @@ fn act_as_mover(step: &Step, queue: &mut TestQueue, plain: &mut Plain, hand: &mu
         }
         Step::Stalled(line) if !hand.is_empty() => {
             let (from, run) = hand.remove(0);
-            let obstacle = if line == 0 { Obstacle::NoPlace } else { Obstacle::Full(QueueId(line)) };
+            let obstacle = if line == 0 { StallReason::NoPlace } else { StallReason::Full(QueueId(line)) };
             let mut excess = Vec::new();
             queue.stall(from, &[(run, obstacle)], &mut excess);
             assert_eq!(excess, [], "that few are kept");

@@ -23,7 +23,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use posthouse_model::ids::Lsn;
 
-use crate::entry::EntryId;
+use crate::log::entry::EntryId;
 
 const KEY: &[u8] = b"copied";
 const KEY_ANEW: &[u8] = b"anew";

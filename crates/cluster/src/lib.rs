@@ -6,34 +6,23 @@
 //! has the connections between nodes. `lanes` and `consuming` are the protocols for publishing to and consuming from
 //! queues led by another node.
 
-mod body;
 mod consensus;
 pub mod consuming;
 pub mod copying;
-pub mod directory;
-pub mod entry;
-pub mod forming;
 pub mod group;
-mod group_log;
-pub mod joining;
-pub mod kind;
 pub mod lanes;
 pub mod link;
-mod log_store;
-mod logs;
-pub mod node_file;
+pub mod log;
+pub mod membership;
 pub mod peers;
-mod record;
 mod replicas;
 pub mod shared;
 #[cfg(test)]
-mod simulation;
-#[cfg(test)]
 mod tests;
 
-pub use body::Malformed;
 pub use consensus::Wanted;
-pub use group_log::ReplicaLost;
-pub use log_store::LogStore;
-pub use logs::{LogOptions, Logs, Replay};
+pub use link::body::Malformed;
+pub use log::group_log::ReplicaLost;
+pub use log::log_store::LogStore;
+pub use log::logs::{LogOptions, Logs, Replay};
 pub use replicas::{Apply, Members, Replicas, ReplicasError, Role};

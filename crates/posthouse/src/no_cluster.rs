@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use posthouse_cluster::node_file::NodeFile;
+use posthouse_cluster::membership::node_file::NodeFile;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::nodes::{About, Nodes};
 use posthouse_node::lifecycle::start::StartOptions;

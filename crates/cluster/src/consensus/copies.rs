@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::copying::{Incoming, Outgoing};
-use crate::kind;
+use crate::link::kind;
 use crate::link::{Frame, Purpose};
 use crate::peers::{AskError, Peers};
 

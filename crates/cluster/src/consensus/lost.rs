@@ -16,7 +16,7 @@ use posthouse_model::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::group::{Timing, Types};
-use crate::kind::LOST;
+use crate::link::kind::LOST;
 use crate::link::{Frame, Purpose};
 use crate::peers::Peers;
 

@@ -26,10 +26,10 @@ use openraft::raft::{
 use openraft::type_config::alias::{CommittedLeaderIdOf, LeaderIdOf, LogIdOf, SnapshotMetaOf, VoteOf};
 use openraft::{Membership, StoredMembership};
 
-use crate::entry::{Entry, EntryId, EntryKind};
 use crate::group::Types;
-use crate::log_store::{from_raft, to_raft};
-use crate::record::Members;
+use crate::log::entry::{Entry, EntryId, EntryKind};
+use crate::log::log_store::{from_raft, to_raft};
+use crate::log::record::Members;
 
 type Vote = VoteOf<Types>;
 type LogId = LogIdOf<Types>;

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use super::copies::{self, StateCopy};
 use super::messages::{Copy, Message};
 use crate::group::Types;
-use crate::kind;
+use crate::link::kind;
 use crate::link::{Frame, Purpose};
 use crate::peers::Peers;
 

@@ -14,8 +14,8 @@ use super::copies::StateCopy;
 use super::lost::Lost;
 use super::messages::{Copy, Message};
 use crate::group::Types;
-use crate::kind;
 use crate::link::Frame;
+use crate::link::kind;
 use crate::peers::{Answer, Service};
 
 /// This node's replicas that accept requests, by group. Clones share the map.

@@ -10,9 +10,9 @@ use openraft::{Membership, StoredMembership};
 use proptest::prelude::*;
 
 use super::messages::{Copy, Message};
-use crate::entry::{Entry, EntryId, EntryKind};
 use crate::group::Types;
-use crate::log_store::{to_log_id, to_raft};
+use crate::log::entry::{Entry, EntryId, EntryKind};
+use crate::log::log_store::{to_log_id, to_raft};
 
 fn vote() -> impl Strategy<Value = VoteOf<Types>> {
     any::<(u64, u64, bool)>().prop_map(|(term, voted_for, committed)| VoteOf::<Types> {

@@ -12,7 +12,7 @@ use posthouse_model::ids::Seq;
 use posthouse_queue::stream::progress::Progress;
 
 use super::frames::{read_ranges, write_ranges};
-use crate::body::{self, Malformed};
+use crate::link::body::{self, Malformed};
 
 const NONE: Seq = Seq::MAX;
 

@@ -18,9 +18,9 @@ use posthouse_model::chunk::Records;
 use posthouse_model::ids::QueueId;
 
 use super::{Epoch, Messages, Refused};
-use crate::body::{self, Malformed};
-use crate::kind;
 use crate::link::Frame;
+use crate::link::body::{self, Malformed};
+use crate::link::kind;
 
 const NUMBERED: u8 = 1;
 const MUST_ENTER: u8 = 2;

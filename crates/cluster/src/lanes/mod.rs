@@ -37,7 +37,7 @@ use bytes::Bytes;
 use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::QueueId;
 
-use crate::body::Malformed;
+use crate::link::body::Malformed;
 pub(crate) use frames::check_records;
 pub use frames::{Answers, Batch, LaneFrame, Welcome};
 pub use receiver::{Receiver, Turn};

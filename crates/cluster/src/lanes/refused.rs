@@ -6,7 +6,7 @@
 
 use bytes::{Buf, BufMut};
 
-use crate::body::{self, Malformed};
+use crate::link::body::{self, Malformed};
 
 /// Positions of messages in a batch, counted from 0 over all its parts. Stored as runs, because a full queue refuses
 /// every message.

@@ -15,7 +15,7 @@ use bytes::{Buf, BufMut};
 
 use super::WINDOW_BATCHES;
 use super::refused::Refused;
-use crate::body::{self, Malformed};
+use crate::link::body::{self, Malformed};
 
 const VERSION: u8 = 1;
 

@@ -2,8 +2,10 @@
 //!
 //! Without TLS, frames are not encrypted and only the handshake is authenticated, so the network must be trusted.
 
+pub(super) mod body;
 mod frame;
 mod hello;
+pub mod kind;
 #[cfg(test)]
 mod tests;
 

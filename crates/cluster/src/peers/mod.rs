@@ -25,7 +25,7 @@ use tokio::sync::watch;
 
 use crate::consensus::{Groups, KINDS};
 use crate::link::{End, Frame, Host, Identity, Peer, Protocols, Purpose, Refusal, Secret};
-use crate::node_file::ClusterId;
+use crate::membership::node_file::ClusterId;
 pub use asking::AskError;
 use asking::Line;
 

@@ -16,10 +16,10 @@ use tokio::task::spawn_blocking;
 use super::members::Stored;
 use super::{Apply, Progress};
 use crate::consensus::QueuesCopy;
-use crate::entry::EntryId;
 use crate::group::{Change, Types};
-use crate::log_store::{to_log_id, to_term};
-use crate::logs::Log;
+use crate::log::entry::EntryId;
+use crate::log::log_store::{to_log_id, to_term};
+use crate::log::logs::Log;
 
 pub(super) struct Machine {
     group: u16,

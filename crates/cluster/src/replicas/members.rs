@@ -15,9 +15,9 @@ use openraft::{Membership, StoredMembership};
 use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable};
 
 use crate::consensus::{decode_members, encode_members};
-use crate::entry::{Entry, EntryId};
 use crate::group::Types;
-use crate::log_store::{to_log_id, to_term};
+use crate::log::entry::{Entry, EntryId};
+use crate::log::log_store::{to_log_id, to_term};
 use crate::shared::store_and_wait;
 
 const PREFIX: &[u8] = b"members of group ";
@@ -81,7 +81,7 @@ fn decode(mut bytes: Bytes) -> Option<Members> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entry::EntryKind;
+    use crate::log::entry::EntryKind;
 
     fn members(index: u64, voters: &[u64]) -> Members {
         let id = to_log_id(EntryId { term: 3, index });

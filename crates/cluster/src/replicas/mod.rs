@@ -4,10 +4,10 @@
 //! openraft runs on a thread of its own, so that busy sessions delay no election.
 
 mod alone;
+mod catch_up;
 mod machine;
 mod members;
 mod progress;
-mod reading;
 mod role;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,10 +38,10 @@ use crate::consensus::{
 };
 use crate::copying::{Incoming, Outgoing};
 use crate::group::{Change, Timing, Types, config};
-use crate::group_log::ReplicaLost;
-use crate::kind::FLOOR;
+use crate::link::kind::FLOOR;
 use crate::link::{Frame, Purpose};
-use crate::logs::{Log, Logs};
+use crate::log::group_log::ReplicaLost;
+use crate::log::logs::{Log, Logs};
 use crate::peers::Peers;
 use alone::Alone;
 use machine::Machine;

@@ -23,9 +23,9 @@ use posthouse_storage::meta::{MetaOp, MetaPos, MetaStore, MetaTable, MetaWaiter}
 use tokio::sync::oneshot;
 
 use super::{SharedError, damaged};
-use crate::entry::{Entry, EntryId, EntryKind};
 use crate::group::Types;
-use crate::log_store::{from_raft, to_log_id, to_raft, to_term};
+use crate::log::entry::{Entry, EntryId, EntryKind};
+use crate::log::log_store::{from_raft, to_log_id, to_raft, to_term};
 
 const TABLE: MetaTable = MetaTable::SharedLog;
 const VOTE: &[u8] = b"vote";

@@ -20,9 +20,9 @@ use super::changes::{self, Applied};
 use super::log::Marks;
 use super::{SharedError, State, damaged, other};
 use crate::consensus::{decode_members, encode_members};
-use crate::entry::EntryId;
 use crate::group::{Change, Types};
-use crate::log_store::{to_log_id, to_term};
+use crate::log::entry::EntryId;
+use crate::log::log_store::{to_log_id, to_term};
 
 const APPLIED: &[u8] = b"applied";
 

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::changes::{self, Origin};
 use super::machine::Machine;
 use crate::group::{Change, Types};
-use crate::kind::PROPOSE;
+use crate::link::kind::PROPOSE;
 use crate::link::{Frame, Purpose};
 use crate::peers::{Answer, Peers, Service};
 

@@ -7,8 +7,8 @@ use proptest::prelude::*;
 
 use super::cases;
 use super::model::{Model, Op, View, entry, op};
-use crate::entry::{Entry, EntryId, EntryKind, Vote};
-use crate::group_log::{Found, GroupLog, Sink};
+use crate::log::entry::{Entry, EntryId, EntryKind, Vote};
+use crate::log::group_log::{Found, GroupLog, Sink};
 
 /// Bytes of entries that stay in memory.
 const RECENT_BYTES: usize = 2000;

@@ -16,7 +16,7 @@ use super::machine::{Machine, Stored};
 use super::network::{Network, Replica};
 use super::simulated_disk::open;
 use crate::group::{Change, Timing, Types, config};
-use crate::logs::Logs;
+use crate::log::logs::Logs;
 
 const GROUPS: [u16; 3] = [1, 2, 3];
 const NODES: [u64; 3] = [1, 2, 3];

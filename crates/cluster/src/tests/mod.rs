@@ -9,6 +9,8 @@ mod network;
 mod recovery;
 mod replicas;
 mod simulated_disk;
+#[cfg(test)]
+mod simulation;
 mod suite;
 
 /// How many random runs a property test makes.

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use posthouse_model::ids::Lsn;
 use proptest::prelude::*;
 
-use crate::entry::{Entry, EntryId, EntryKind, Vote};
-use crate::record::ENTRY_BYTES;
+use crate::log::entry::{Entry, EntryId, EntryKind, Vote};
+use crate::log::record::ENTRY_BYTES;
 
 /// Bytes of a log record's header.
 const HEADER_BYTES: u64 = 24;

@@ -17,8 +17,8 @@ use posthouse_storage::wal::{EntryBuffer, Payload, Stage};
 
 use super::simulated_disk::NoEvents;
 use crate::copying;
-use crate::entry::{Entry, EntryId, EntryKind, Vote};
-use crate::logs::{LogOptions, Logs, Replay};
+use crate::log::entry::{Entry, EntryId, EntryKind, Vote};
+use crate::log::logs::{LogOptions, Logs, Replay};
 
 const GROUP: u16 = 3;
 pub(super) const QUEUE: QueueId = QueueId(7);

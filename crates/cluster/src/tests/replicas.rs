@@ -28,10 +28,10 @@ use super::recovery::{QUEUE, changes, new_disk};
 use super::simulated_disk::NoEvents;
 use crate::consensus::Wanted;
 use crate::copying::{self, Incoming, Outgoing};
-use crate::entry::EntryId;
 use crate::group::Timing;
 use crate::link::{Identity, Secret};
-use crate::logs::{LogOptions, Replay};
+use crate::log::entry::EntryId;
+use crate::log::logs::{LogOptions, Replay};
 use crate::peers::{Options, Peers};
 use crate::replicas::{Apply, Members, Replicas, Role};
 

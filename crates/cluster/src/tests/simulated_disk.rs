@@ -15,8 +15,8 @@ use proptest::prelude::*;
 
 use super::cases;
 use super::model::{Model, Op, View, entry, op};
-use crate::entry::{EntryId, Vote};
-use crate::logs::{Log, LogOptions, Logs, Replay};
+use crate::log::entry::{EntryId, Vote};
+use crate::log::logs::{Log, LogOptions, Logs, Replay};
 
 const DIR: &str = "/data/wal";
 const GROUPS: u16 = 3;

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::machine::Machine;
 use super::simulated_disk::open;
 use crate::group::Types;
-use crate::log_store::LogStore;
+use crate::log::log_store::LogStore;
 use crate::shared::log::SharedLog;
 
 /// Logs of groups of queues.

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use posthouse_cluster::directory::Directory;
-use posthouse_cluster::joining::{self, Newcomer, Reply, Request};
-use posthouse_cluster::kind;
+use posthouse_cluster::link::kind;
 use posthouse_cluster::link::{Frame, Purpose};
-use posthouse_cluster::node_file::{self, Cluster, NodeFile};
+use posthouse_cluster::membership::directory::Directory;
+use posthouse_cluster::membership::joining::{self, Newcomer, Reply, Request};
+use posthouse_cluster::membership::node_file::{self, Cluster, NodeFile};
 use posthouse_cluster::peers::{Answer, CHANGING_MEMBERS, Peers, STREAMS, Service};
 use posthouse_cluster::shared::Shared;
 use posthouse_model::sync::Mutex;

@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use posthouse_cluster::Members;
-use posthouse_cluster::directory::Directory;
-use posthouse_cluster::forming::{self, Expected};
 use posthouse_cluster::group::Timing;
-use posthouse_cluster::kind;
+use posthouse_cluster::link::kind;
 use posthouse_cluster::link::{Frame, Identity, Purpose, Secret};
-use posthouse_cluster::node_file::{Cluster, NodeFile};
+use posthouse_cluster::membership::directory::Directory;
+use posthouse_cluster::membership::forming::{self, Expected};
+use posthouse_cluster::membership::node_file::{Cluster, NodeFile};
 use posthouse_cluster::peers::{Answer, Options, Peers, Service};
 use posthouse_cluster::shared::{Shared, SharedOptions};
 use posthouse_model::name::Name;

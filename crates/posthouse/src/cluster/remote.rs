@@ -4,9 +4,9 @@ use std::io;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use posthouse_cluster::directory::Directory;
-use posthouse_cluster::kind;
+use posthouse_cluster::link::kind;
 use posthouse_cluster::link::{Frame, Purpose};
+use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::peers::{Answer, Peers, Service};
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;

@@ -29,10 +29,10 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::removal::removed::Reason;
 
 use super::{Ranges, Settlement};
-use crate::body::{self, Malformed};
-use crate::kind;
 use crate::lanes::{Epoch, check_records};
 use crate::link::Frame;
+use crate::link::body::{self, Malformed};
+use crate::link::kind;
 
 /// Settlements by their codes, from 1.
 const SETTLEMENTS: [Settlement; 9] = [

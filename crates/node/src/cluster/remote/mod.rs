@@ -23,9 +23,9 @@ use std::time::{Duration, Instant};
 
 use posthouse_cluster::Malformed;
 use posthouse_cluster::consuming::ConsumingFrame;
-use posthouse_cluster::kind;
 use posthouse_cluster::lanes::{LaneFrame, Receiver};
 use posthouse_cluster::link::Frame;
+use posthouse_cluster::link::kind;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, MutexGuard, RwLock};
 use tokio::sync::oneshot;

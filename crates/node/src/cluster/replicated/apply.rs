@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use posthouse_cluster::copying::{Incoming, Outgoing};
-use posthouse_cluster::directory::Directory;
-use posthouse_cluster::entry::EntryId;
+use posthouse_cluster::log::entry::EntryId;
+use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::{Apply, Role};
 use posthouse_model::chunk::{Chunk, buffers};
 use posthouse_model::ids::{Lsn, QueueId};

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use posthouse_cluster::copying;
-use posthouse_cluster::entry::EntryId;
 use posthouse_cluster::lanes::{Mark, Receiver};
+use posthouse_cluster::log::entry::EntryId;
 use posthouse_model::ids::{Lsn, QueueId};
 use posthouse_model::queue_record::QueueRecord;
 use posthouse_model::sync::{Mutex, MutexGuard};

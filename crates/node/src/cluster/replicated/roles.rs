@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use posthouse_cluster::directory::Directory;
+use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::{Apply, Members, Replicas, ReplicasError};
 
 use super::GroupId;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use posthouse_cluster::copying::Incoming;
-use posthouse_cluster::entry::EntryId;
+use posthouse_cluster::log::entry::EntryId;
 use posthouse_model::chunk::Chunk;
 use posthouse_model::chunk::bitmap::SeqBitmap;
 use posthouse_model::ids::Seq;

@@ -17,10 +17,10 @@ use bytes::Bytes;
 use posthouse_model::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::joining::{self, Reply, Request};
-use crate::kind::{JOIN, WHERE};
+use crate::link::kind::{JOIN, WHERE};
 use crate::link::{Frame, Identity, Purpose};
-use crate::node_file::{Cluster, Member, NodeFile, NodeFileError, random_id};
+use crate::membership::joining::{self, Reply, Request};
+use crate::membership::node_file::{Cluster, Member, NodeFile, NodeFileError, random_id};
 use crate::peers::{Answer, CHANGING_MEMBERS, Peers, Service};
 
 /// How long a node may take to answer, and how often all are asked.

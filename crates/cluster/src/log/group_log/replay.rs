@@ -7,8 +7,8 @@ use posthouse_model::ids::Lsn;
 use posthouse_storage::wal::RaftHead;
 
 use super::GroupLog;
-use crate::entry::{Entry, EntryId, EntryKind};
-use crate::record::{self, Record};
+use crate::log::entry::{Entry, EntryId, EntryKind};
+use crate::log::record::{self, Record};
 
 /// A replica whose log has lost records. It must neither vote nor lead again: others may rely on what it promised.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

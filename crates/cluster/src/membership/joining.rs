@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 
-use crate::node_file::Cluster;
+use crate::membership::node_file::Cluster;
 
 /// A membership request.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -91,7 +91,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::node_file::Member;
+    use crate::membership::node_file::Member;
 
     proptest! {
         #[test]

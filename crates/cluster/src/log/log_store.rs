@@ -17,9 +17,9 @@ use posthouse_storage::wal::{Bookmark, LogWaiter};
 use tokio::sync::oneshot;
 
 use crate::consensus::{decode_members, encode_members};
-use crate::entry::{Entry, EntryId, EntryKind, Vote};
 use crate::group::{Change, Types};
-use crate::logs::Log;
+use crate::log::entry::{Entry, EntryId, EntryKind, Vote};
+use crate::log::logs::Log;
 
 type RaftEntry = openraft::type_config::alias::EntryOf<Types>;
 type RaftLogId = openraft::type_config::alias::LogIdOf<Types>;

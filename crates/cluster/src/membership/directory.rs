@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use posthouse_model::sync::RwLock;
 
-use crate::node_file::Cluster;
+use crate::membership::node_file::Cluster;
 
 /// The current cluster membership. Clones share it.
 #[derive(Clone, Debug)]

@@ -17,8 +17,8 @@ use bytes::Bytes;
 use posthouse_model::ids::Lsn;
 use posthouse_storage::wal::{RaftHead, Stage};
 
-use crate::entry::{Entry, EntryId, Vote};
-use crate::record::{self, Common, ENTRY_BYTES, Record, State};
+use crate::log::entry::{Entry, EntryId, Vote};
+use crate::log::record::{self, Common, ENTRY_BYTES, Record, State};
 use checkpoint::Need;
 pub use replay::ReplicaLost;
 

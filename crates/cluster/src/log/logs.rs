@@ -15,10 +15,10 @@ use posthouse_storage::engine::{Committed, GroupRecovery};
 use posthouse_storage::wal::{Bookmark, Damage, LogWaiter, RaftHead, Wal};
 
 use crate::copying;
-use crate::entry::{Entry, EntryId, EntryKind, Vote};
-use crate::group_log::{Found, Gap, GroupLog, ReplicaLost};
-use crate::log_store::LogStore;
-use crate::record;
+use crate::log::entry::{Entry, EntryId, EntryKind, Vote};
+use crate::log::group_log::{Found, Gap, GroupLog, ReplicaLost};
+use crate::log::log_store::LogStore;
+use crate::log::record;
 
 /// How much of the groups' logs is in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -12,8 +12,8 @@ use super::random::Random;
 use super::replica::{Change, Replica};
 use super::{NODES, QUEUES, REPLICAS};
 use crate::consuming::ConsumingFrame;
-use crate::kind;
 use crate::lanes::{LaneFrame, Sender};
+use crate::link::kind;
 
 /// How long messages live, in steps, and how far clocks step.
 const TIME_TO_LIVE: i64 = 400;

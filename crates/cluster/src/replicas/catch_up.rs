@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::{Replica, Replicas};
 use crate::consensus::committed;
 use crate::group::Types;
-use crate::kind::READ;
+use crate::link::kind::READ;
 use crate::link::{Frame, Purpose};
 
 /// How long a leader may take to answer.

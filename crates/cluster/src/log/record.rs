@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use posthouse_storage::wal::{RaftHead, RaftKind};
 
-use crate::entry::{Entry, EntryId, EntryKind, Vote};
+use crate::log::entry::{Entry, EntryId, EntryKind, Vote};
 
 const PURGED: u8 = 1;
 const VOTED: u8 = 2;

@@ -1,0 +1,6 @@
+//! The nodes of a cluster: how they form it, join it, and remember it.
+
+pub mod directory;
+pub mod forming;
+pub mod joining;
+pub mod node_file;

@@ -12,7 +12,7 @@ use clap::{Args, Parser, Subcommand};
 #[cfg(feature = "bench")]
 use crate::bench;
 use crate::config::{self, Flag, Loaded};
-pub(crate) use crate::terminal::{STATE, USAGE, absolute, fail, print, warn};
+pub(crate) use crate::output::terminal::{STATE, USAGE, absolute, fail, print, warn};
 #[cfg(feature = "cluster")]
 use crate::try_cluster;
 use crate::{check, ctl, parts, pubsub, serve};

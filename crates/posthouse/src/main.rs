@@ -11,19 +11,11 @@ mod cluster;
 mod cluster;
 mod config;
 mod ctl;
-mod files;
-mod http;
-mod logging;
-mod memory;
-mod mqtt;
-mod one_line;
-mod optional;
+mod output;
 mod parts;
+mod process;
 mod pubsub;
 mod serve;
-mod signals;
-mod terminal;
-mod tls;
 #[cfg(feature = "cluster")]
 mod try_cluster;
 #[cfg_attr(not(feature = "bench"), allow(dead_code, reason = "the load generator uses more of it"))]

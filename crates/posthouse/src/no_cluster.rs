@@ -11,8 +11,8 @@ use posthouse_tls::server::Tls;
 use serde_json::Value;
 
 use crate::config::{Settings, Storage};
+use crate::output::terminal::absolute;
 use crate::parts;
-use crate::terminal::absolute;
 
 /// Stub for the prepared state of a cluster node.
 pub(crate) struct Prepared {

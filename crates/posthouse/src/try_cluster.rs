@@ -12,8 +12,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
-use crate::signals::StopSignals;
-use crate::terminal::{self, absolute};
+use crate::output::terminal::{self, absolute};
+use crate::process::signals::StopSignals;
 
 /// How many nodes there are.
 const NODES: usize = 3;

@@ -69,7 +69,7 @@ pub(crate) fn run(args: BenchArgs) -> ExitCode {
 }
 
 fn amqp(plan: &Plan) -> Result<ExitCode> {
-    crate::files::allow_many();
+    crate::process::files::allow_many();
     let (text, json, complaint) = match plan.workload {
         Workload::Messages => outcome(run::run(plan)?)?,
         Workload::Connections(n) => objects(&idle::connections(plan, n)?)?,
@@ -87,7 +87,7 @@ fn amqp(plan: &Plan) -> Result<ExitCode> {
 }
 
 fn mqtt(args: &mqtt::MqttArgs) -> Result<ExitCode> {
-    crate::files::allow_many();
+    crate::process::files::allow_many();
     let result = match args.idle_connections {
         Some(n) => objects(&mqtt::connections(args, n)?)?,
         None => outcome(mqtt::run(args)?)?,

@@ -37,7 +37,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::config::{self, Settings, Storage};
-use crate::terminal::{self, absolute};
+use crate::output::terminal::{self, absolute};
 use members::MembershipManager;
 
 /// The minimum length of a secret, in characters.

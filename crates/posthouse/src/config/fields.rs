@@ -13,7 +13,7 @@ use posthouse_tls::peer::AlternativeName;
 use super::cluster;
 use super::settings::{LogFormat, LoginName, Profile, Settings, Storage, TlsVersion, Verify};
 use super::units::{Given, Share, show_duration, show_size};
-use crate::logging;
+use crate::output::logging;
 
 /// One setting.
 pub(super) struct Field {

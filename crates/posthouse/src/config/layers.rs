@@ -15,7 +15,7 @@ use super::bridges;
 use super::error::{ConfigError, Origin};
 use super::fields::FIELDS;
 use super::units::Given;
-use crate::one_line::escaped;
+use crate::output::one_line::escaped;
 
 /// The largest configuration file in bytes; anything larger was given by mistake.
 const MAX_FILE: u64 = 1 << 20;

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::cli;
 use crate::ctl::client::{self, CtlError, Target};
 use crate::ctl::command_line::{Formatter, Request};
-use crate::one_line::escaped;
+use crate::output::one_line::escaped;
 
 /// Stands for standard input or output.
 const STANDARD: &str = "-";

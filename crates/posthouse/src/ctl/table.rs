@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::one_line::escaped;
+use crate::output::one_line::escaped;
 
 /// Returns the value in a column.
 fn in_column<'a>(row: &'a Value, column: &str) -> &'a Value {

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use posthouse_node::clock::now_ms;
 use serde_json::{Map, Value, json};
 
-use crate::one_line::escaped;
+use crate::output::one_line::escaped;
 
 /// A message that has arrived.
 #[derive(Debug)]

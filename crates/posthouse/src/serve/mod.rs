@@ -1,7 +1,11 @@
 //! Runs the broker from its settings until a signal or `posthouse ctl stop`.
 
-mod doors;
+mod entrypoints;
+pub(super) mod http;
+pub(super) mod mqtt;
+pub(super) mod optional;
 mod options;
+pub(super) mod tls;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -13,12 +17,13 @@ use posthouse_storage::engine::StorageOptions;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::cli;
+use crate::cluster;
 use crate::config::{Loaded, Profile, Settings};
-use crate::files::Places;
-use crate::signals::StopSignals;
-use crate::{cluster, logging, tls};
+use crate::output::logging;
+use crate::process::files::Places;
+use crate::process::signals::StopSignals;
 
-use doors::{Sockets, start_servers};
+use entrypoints::{Sockets, start_servers};
 use options::start_options;
 
 /// Runs the broker until SIGTERM or SIGINT. Exit code 0 after an orderly stop, 1 when the state of the machine or
@@ -26,14 +31,14 @@ use options::start_options;
 pub(crate) fn serve(loaded: &Loaded) -> ExitCode {
     let settings = &loaded.settings;
     if settings.server.profile == Profile::Edge {
-        crate::memory::disable_free_cache();
+        crate::process::memory::disable_free_cache();
     }
     logging::start(&settings.logging.filter, settings.logging.format);
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
-    let files = crate::files::allow_many();
-    crate::memory::use_small_pages();
+    let files = crate::process::files::allow_many();
+    crate::process::memory::use_small_pages();
     let mut threads = Builder::new_multi_thread();
     if settings.server.profile == Profile::Edge {
         threads.worker_threads(1);
@@ -71,7 +76,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     let sockets = Sockets::take(loaded)?;
     let first_user = options.default_user.clone();
     let broker = start::start(options.clone()).map_err(|e| e.to_string())?;
-    runtime.spawn(crate::memory::give_back());
+    runtime.spawn(crate::process::memory::give_back());
     let node = cluster.map(|cluster| cluster.join(&broker, &options, tls.clone()));
     let node = node.transpose().inspect_err(|_| start::abandon(&broker))?;
     runtime.block_on(async {
@@ -113,11 +118,11 @@ fn places(loaded: &Loaded, keep: &Keep, files: Option<u64>) -> Places {
     let is_off = [&http.listeners, &http.tls_listeners, &metrics.listeners, &settings.mqtt.web_listeners]
         .iter()
         .all(|all| all.is_empty());
-    let http = crate::files::for_http(files, settings.http.max_connections as usize);
+    let http = crate::process::files::for_http(files, settings.http.max_connections as usize);
     let own_files = storage_files + if is_off { 0 } else { http + SCRAPES_MAX };
     // Sockets whose connections are being opened count too, so twice as many are allowed.
     let wanted = (settings.amqp.max_connections as usize).saturating_mul(2);
-    let max_sockets = crate::files::for_sockets(files, own_files, wanted);
+    let max_sockets = crate::process::files::for_sockets(files, own_files, wanted);
     if max_sockets < settings.amqp.max_connections as usize {
         let text = "the limit of open files allows fewer connections than the settings";
         // The default is more than many machines allow, so it is no reason for a warning.

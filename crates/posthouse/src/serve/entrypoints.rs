@@ -18,10 +18,11 @@ use posthouse_tls::server::Tls;
 
 use crate::cli::{self, absolute};
 use crate::config::{Amqp, Loaded, Settings, Storage};
-use crate::files::Places;
-use crate::http::Taken;
-use crate::optional::cannot_listen;
-use crate::{http, logging, mqtt, tls};
+use crate::output::logging;
+use crate::process::files::Places;
+use crate::serve::http::Taken;
+use crate::serve::optional::cannot_listen;
+use crate::serve::{http, mqtt, tls};
 
 /// How long connections may take to close when the broker stops.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);

@@ -12,9 +12,9 @@ use posthouse_tls::server::Tls;
 
 use crate::cli::absolute;
 use crate::config::{Loaded, Settings, Storage};
-use crate::files::Places;
-use crate::logging;
-use crate::optional::Optional;
+use crate::output::logging;
+use crate::process::files::Places;
+use crate::serve::optional::Optional;
 
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 128;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use crate::one_line::escaped;
+use crate::output::one_line::escaped;
 
 /// Exit code of a wrong flag, setting or configuration file.
 pub(crate) const USAGE: u8 = 2;

@@ -9,7 +9,7 @@ use posthouse_sockets::Bound;
 use posthouse_tls::server::Tls;
 
 use crate::config::{Loaded, Settings};
-use crate::optional::Optional;
+use crate::serve::optional::Optional;
 
 const PLAIN: Optional = Optional { section: "mqtt", key: "listeners", flag: "--mqtt", purpose: "MQTT" };
 const SECURE: Optional =

@@ -18,7 +18,7 @@ use posthouse_management::recent_log::RecentLog;
 use posthouse_model::text::nearest;
 
 use crate::config::LogFormat;
-use crate::one_line::OneLine;
+use crate::output::one_line::OneLine;
 
 type Reload = Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>;
 

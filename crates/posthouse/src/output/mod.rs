@@ -1,0 +1,5 @@
+//! Output of the binary: the log and the terminal.
+
+pub(super) mod logging;
+pub(super) mod one_line;
+pub(super) mod terminal;

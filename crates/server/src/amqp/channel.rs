@@ -3,8 +3,8 @@
 use posthouse_amqp::assembler::Assembler;
 use posthouse_amqp::reply::ReplyError;
 
+use super::methods::tx::Transaction;
 use super::session::Failure;
-use super::tx::Transaction;
 use posthouse_node::publish::confirms::Confirms;
 use posthouse_node::publish::publishing::Source;
 use posthouse_node::session::channel_counts::PublishCounts;

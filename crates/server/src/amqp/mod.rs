@@ -5,23 +5,12 @@
 
 mod channel;
 mod confirms;
-mod consume_methods;
 mod deliver;
-mod delivery_headers;
 mod events;
-mod exchange_methods;
-mod get;
 mod handshake;
 mod methods;
 mod publish;
-mod queue_methods;
-mod report;
-mod secret;
 mod session;
-#[cfg(test)]
-mod session_tests;
-mod streams;
-mod tx;
 
 use posthouse_amqp::tune::Tune;
 use posthouse_tls::handed_over::Entrance;

@@ -5,8 +5,8 @@
 //! Acknowledgements are end to end, so no message is settled before it has arrived, and the bridge's task holds no
 //! messages.
 
-mod keeping;
 mod link;
+mod local_session;
 mod remote;
 
 use std::hash::{BuildHasher, RandomState};
@@ -88,7 +88,7 @@ impl Server {
     /// Forwards messages until the server stops.
     pub fn bridge(&mut self, mqtt: &Arc<Mqtt>, settings: BridgeSettings) {
         let address = format!("{}:{}", settings.host, settings.port);
-        let client_id = keeping::client_id(&settings.name);
+        let client_id = local_session::client_id(&settings.name);
         let info = Arc::new(BridgeInfo::new(&settings.name, &settings.vhost, &address, &client_id));
         mqtt.broker.connections().bridges().add(info.clone());
         let (is_prepared, is_new, knows_bridges) = (false, false, true);

@@ -3,10 +3,10 @@
 //! Two devices with the same identifier disconnect each other endlessly, because each reconnects. This is logged as a
 //! warning.
 
-mod introducing;
 pub(super) mod listeners;
 mod listening;
 pub(super) mod newcomers;
+mod takeover;
 
 use std::collections::HashMap;
 use std::sync::Arc;

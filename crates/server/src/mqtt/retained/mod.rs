@@ -4,8 +4,8 @@
 //! module indexes the number of each topic's message. A new subscriber gets copies in its session's queue, in batches:
 //! the next batch when that queue is nearly empty, so a slow client costs no more than one batch.
 
-mod by_all;
 mod feeding;
+mod replicated;
 mod tree;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};

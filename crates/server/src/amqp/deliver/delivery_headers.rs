@@ -33,7 +33,11 @@ const OF_EVENTS: [&str; 1] = ["arguments"];
 
 /// The content header of a message with these earlier attempts.
 #[cold]
-pub(super) fn with_attempts<'a>(record: &Record<'a>, attempts: Attempts, frame_max: u32) -> Cow<'a, [u8]> {
+pub(in crate::amqp) fn with_attempts<'a>(
+    record: &Record<'a>,
+    attempts: Attempts,
+    frame_max: u32,
+) -> Cow<'a, [u8]> {
     let Attempts { failed, acquired } = attempts;
     // Before a dead letter's first delivery here, only its failures in other queues are known.
     let acquired = if acquired == 0 { failed } else { acquired };
@@ -48,7 +52,7 @@ pub(super) fn with_attempts<'a>(record: &Record<'a>, attempts: Attempts, frame_m
 
 /// The content header of a message of a stream.
 #[cold]
-pub(super) fn with_offset<'a>(record: &Record<'a>, offset: u64, frame_max: u32) -> Cow<'a, [u8]> {
+pub(in crate::amqp) fn with_offset<'a>(record: &Record<'a>, offset: u64, frame_max: u32) -> Cow<'a, [u8]> {
     with(record, &[("x-stream-offset", offset)], frame_max)
 }
 

@@ -14,9 +14,9 @@ use posthouse_node::session::connections::ConnectionInfo;
 use posthouse_node::session::protocol::Protocol;
 use posthouse_node::session::waker::Inbox;
 
-use super::channel::Channel;
-use super::handshake::Handshake;
-use super::session::{DeferredGet, Failure, Peer, Session};
+use super::{DeferredGet, Failure, Peer, Session};
+use crate::amqp::channel::Channel;
+use crate::amqp::handshake::Handshake;
 use crate::net::listen::task_bytes;
 use crate::net::protocol::Session as _;
 use crate::test_broker::broker;

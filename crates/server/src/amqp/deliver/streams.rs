@@ -4,12 +4,18 @@ use posthouse_amqp::frame::OVERHEAD_BYTES;
 use posthouse_amqp::{content, stream_offset};
 use posthouse_queue::delivery::run::Run;
 
-use super::deliver::{Consumer, push_body};
 use super::delivery_headers::with_offset;
+use super::{Consumer, push_body};
 use crate::net::outbox::{BY_REFERENCE_BYTES, Outbox};
 
 /// Encodes a run's deliveries.
-pub(super) fn encode_run(out: &mut Outbox, consumer: &Consumer, run: &Run, first_tag: u64, frame_max: u32) {
+pub(in crate::amqp) fn encode_run(
+    out: &mut Outbox,
+    consumer: &Consumer,
+    run: &Run,
+    first_tag: u64,
+    frame_max: u32,
+) {
     let prefix = &consumer.writer;
     let frame_bytes_max = content::max_payload(frame_max) + OVERHEAD_BYTES;
     let mut offset = run.offset;

@@ -3,6 +3,10 @@
 //! Work is done per batch: all input of one read is processed, then messages are enqueued, acknowledgements settled,
 //! confirms recorded, and consumers served, each once.
 
+pub(super) mod report;
+#[cfg(test)]
+mod tests;
+
 use std::fmt;
 use std::sync::Arc;
 

@@ -9,7 +9,7 @@ use posthouse_model::field::FieldTable;
 use posthouse_model::name::{Name, strip_cr_lf};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, sorted_arguments};
 
-use super::session::Session;
+use crate::amqp::session::Session;
 
 impl Session {
     /// Handles an exchange method.

@@ -1,5 +1,9 @@
 //! Serving consumers: messages go from their queue's chunks into the connection's out-buffer.
 
+pub(super) mod delivery_headers;
+pub(super) mod get;
+pub(super) mod streams;
+
 use std::sync::Arc;
 
 use posthouse_amqp::content::{BodyFrames, max_payload};
@@ -12,9 +16,8 @@ use posthouse_node::session::consuming::consumers;
 use posthouse_queue::delivery::run::Run;
 
 use super::channel;
-use super::delivery_headers::with_attempts;
+use super::deliver::delivery_headers::with_attempts;
 use super::session::Session;
-use super::streams;
 use crate::net::outbox::{BY_REFERENCE_BYTES, Outbox};
 
 /// A consumer with the constant part of its deliveries.

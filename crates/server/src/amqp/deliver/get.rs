@@ -7,10 +7,10 @@ use posthouse_amqp::reply::ReplyError;
 use posthouse_node::session::consuming::Got;
 use posthouse_queue::delivery::run::Run;
 
-use super::channel;
-use super::deliver::push_body;
 use super::delivery_headers::with_attempts;
-use super::session::{DeferredGet, Failure, Session};
+use super::push_body;
+use crate::amqp::channel;
+use crate::amqp::session::{DeferredGet, Failure, Session};
 
 const GET_IDS: (u16, u16) = (60, 70);
 

@@ -13,8 +13,8 @@ use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_node::session::consuming::unacked::Outstanding;
 use posthouse_node::session::positions::Positions;
 
-use super::channel;
-use super::session::{Failure, Session};
+use crate::amqp::channel;
+use crate::amqp::session::{Failure, Session};
 
 /// Bytes that the transactions of one connection may hold: more is refused rather than let a client fill the memory.
 const MAX_BYTES: usize = 256 << 20;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use posthouse_node::session::channel_counts::ChannelCounts;
 use posthouse_node::session::survey::{ChannelReport, SessionReport, Wanted};
 
-use super::channel::Channel;
-use super::session::Session;
+use super::Session;
+use crate::amqp::channel::Channel;
 
 impl Session {
     /// Reports the session's channels and consumers, and which of the `wanted` messages they hold.

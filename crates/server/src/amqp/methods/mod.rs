@@ -1,5 +1,11 @@
 //! The methods of channels, besides `basic.publish`.
 
+pub(super) mod consume;
+pub(super) mod exchange;
+pub(super) mod queue;
+pub(super) mod secret;
+pub(super) mod tx;
+
 use posthouse_amqp::errors;
 use posthouse_amqp::method::Method;
 use posthouse_amqp::reply::ReplyError;

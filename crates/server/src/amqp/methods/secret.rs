@@ -5,7 +5,7 @@ use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
 use tracing::warn;
 
-use super::session::{Failure, Session};
+use crate::amqp::session::{Failure, Session};
 
 impl Session {
     /// Handles a new secret. As in RabbitMQ it is not verified: a password that was valid at login does not expire.

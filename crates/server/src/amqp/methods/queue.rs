@@ -12,7 +12,7 @@ use posthouse_node::vhost::declare::{Declared, DeleteIf, QueueDeclaration};
 use posthouse_node::vhost::{REPLY_QUEUE, REPLY_QUEUE_PREFIX};
 use posthouse_queue::topology::{BindingRecord, DestinationName, sorted_arguments};
 
-use super::session::Session;
+use crate::amqp::session::Session;
 
 impl Session {
     /// Handles a queue method.

@@ -18,9 +18,9 @@ use posthouse_node::vhost::REPLY_QUEUE;
 use posthouse_node::vhost::declare::unique_name;
 use posthouse_queue::removal::removed::Reason;
 
-use super::channel::{self, Channel};
-use super::deliver::Consumer;
-use super::session::{Failure, Session};
+use crate::amqp::channel::{self, Channel};
+use crate::amqp::deliver::Consumer;
+use crate::amqp::session::{Failure, Session};
 
 impl Session {
     /// `basic.qos`

@@ -12,7 +12,7 @@ use std::time::Instant;
 use posthouse_model::ids::Lsn;
 
 use super::Inner;
-use super::log_file::{LogFile, batch_limit, file_bytes_for};
+use super::files::log_file::{LogFile, batch_limit, file_bytes_for};
 use super::log_format::{
     BATCH_ALIGN, BATCH_HEADER_BYTES, BatchHeader, FIRST_BATCH_AT, FLAG_CLOSED, batch_file_bytes,
 };

@@ -8,16 +8,11 @@
 //! (`log_file`), `log_reader` reads everything at start, `read_back` single records later.
 
 mod counts;
-mod log_file;
+mod files;
 pub mod log_format;
-mod log_reader;
 mod log_writer;
 mod options;
-mod read_back;
-mod report;
-mod ring;
-mod scan;
-mod shortage;
+mod read;
 mod staging;
 #[cfg(test)]
 mod tests;
@@ -33,21 +28,21 @@ use posthouse_model::ids::Lsn;
 use posthouse_model::sync::{Condvar, Mutex};
 
 pub use counts::LogCounts;
+pub use files::shortage::Shortage;
 pub use log_format::{Enqueue, Group, LogRecord, RaftHead, RaftKind};
-pub use log_reader::verify;
 pub use options::WalOptions;
 pub use posthouse_model::queue_record::Payload;
-pub use read_back::Bookmark;
-pub use report::{Damage, DamageKind, ReplayReport, TornTail};
-pub(crate) use scan::{LogCensus, census};
-pub use shortage::Shortage;
+pub use read::log_reader::verify;
+pub use read::read_back::Bookmark;
+pub use read::report::{Damage, DamageKind, ReplayReport, TornTail};
+pub(crate) use read::scan::{LogCensus, census};
 pub use staging::{EntryBuffer, Stage, is_staging};
 pub use waiters::LogWaiter;
 
 use crate::disk::Disk;
 use crate::error::StorageError;
-use log_file::LogFileFactory;
-use ring::Ring;
+use files::log_file::LogFileFactory;
+use files::ring::Ring;
 use staging::Staging;
 use waiters::Watermark;
 
@@ -121,7 +116,7 @@ impl Wal {
         options.small_file_bytes = options.small_file_bytes.min(options.file_bytes);
         disk.create_dir_all(dir).map_err(|error| StorageError::io("make", dir, error))?;
         let maker = LogFileFactory { disk, dir: dir.to_owned(), salt_seed: options.salt_seed };
-        let found = log_reader::recover(&maker, &options, start, replay)?;
+        let found = read::log_reader::recover(&maker, &options, start, replay)?;
         let position = found.report.end;
         let mut ring = found.ring;
         let reusable = ring.free.iter().position(|file| file.bytes == ring.file_bytes);

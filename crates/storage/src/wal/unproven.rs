@@ -10,7 +10,7 @@
 use posthouse_model::ids::Lsn;
 
 use super::log_format::BatchHeader;
-use super::scan::{Place, Source};
+use super::read::scan::{Place, Source};
 use crate::error::StorageError;
 
 /// Bytes copied at once.

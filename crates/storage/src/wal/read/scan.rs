@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use posthouse_model::ids::Lsn;
 
-use super::log_file::LogFile;
-use super::log_format::{
+use crate::disk::{Access, Disk, DiskFile};
+use crate::error::StorageError;
+use crate::wal::files::log_file::LogFile;
+use crate::wal::log_format::{
     BATCH_ALIGN, BATCH_HEADER_BYTES, BatchHeader, FILE_HEADER_BYTES, FIRST_BATCH_AT, FileHeader,
     HEADER_COPY_AT, ReadHeader, VERSION, looks_like_batch,
 };
-use crate::disk::{Access, Disk, DiskFile};
-use crate::error::StorageError;
 
 /// Bytes read ahead at once.
 const WINDOW_BYTES: usize = 1024 * 1024;
@@ -20,33 +20,33 @@ const WINDOW_BYTES: usize = 1024 * 1024;
 const FIRST_FILE: u64 = 1;
 
 /// A log file found at start.
-pub(super) struct Source {
-    pub(super) log_file: LogFile,
+pub(in crate::wal) struct Source {
+    pub(in crate::wal) log_file: LogFile,
     /// Position of its first record, where its first batch header is readable.
-    pub(super) first: Option<Lsn>,
+    pub(in crate::wal) first: Option<Lsn>,
     /// No batch was ever synced into it.
-    pub(super) untouched: bool,
+    pub(in crate::wal) untouched: bool,
 }
 
 /// A file with a log file's name and no readable header.
-pub(super) struct HeaderlessFile {
-    pub(super) path: PathBuf,
-    pub(super) bytes: u64,
+pub(in crate::wal) struct HeaderlessFile {
+    pub(in crate::wal) path: PathBuf,
+    pub(in crate::wal) bytes: u64,
     /// It contains batches, so it was in use.
-    pub(super) used: bool,
-    pub(super) number: u64,
+    pub(in crate::wal) used: bool,
+    pub(in crate::wal) number: u64,
 }
 
 /// All files with a log file's name, in order of use.
-pub(super) struct Survey {
-    pub(super) sources: Vec<Source>,
-    pub(super) headless: Vec<HeaderlessFile>,
+pub(in crate::wal) struct Survey {
+    pub(in crate::wal) sources: Vec<Source>,
+    pub(in crate::wal) headless: Vec<HeaderlessFile>,
     /// Larger than every file's number.
-    pub(super) next_number: u64,
+    pub(in crate::wal) next_number: u64,
 }
 
 impl Survey {
-    pub(super) fn of(disk: &dyn Disk, dir: &Path, access: Access) -> Result<Self, StorageError> {
+    pub(in crate::wal) fn of(disk: &dyn Disk, dir: &Path, access: Access) -> Result<Self, StorageError> {
         let mut survey = Self { sources: Vec::new(), headless: Vec::new(), next_number: FIRST_FILE };
         for name in disk.list(dir).map_err(|error| StorageError::io("list", dir, error))? {
             let Some(number) = number_of(&name) else { continue };
@@ -124,7 +124,7 @@ fn read_header(window: &mut Window) -> Result<Option<FileHeader>, StorageError> 
 }
 
 /// Reads a file through a buffer, for small steps forward.
-pub(super) struct Window {
+pub(in crate::wal) struct Window {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     /// The file's length.
@@ -137,21 +137,21 @@ pub(super) struct Window {
 }
 
 impl Window {
-    pub(super) fn new(file: Arc<dyn DiskFile>, path: PathBuf, bytes: u64) -> Self {
+    pub(in crate::wal) fn new(file: Arc<dyn DiskFile>, path: PathBuf, bytes: u64) -> Self {
         Self { file, path, bytes, buffer: Vec::new(), start: 0, ahead: WINDOW_BYTES }
     }
 
-    pub(super) fn of(file: &LogFile) -> Self {
+    pub(in crate::wal) fn of(file: &LogFile) -> Self {
         Self::new(Arc::clone(&file.file), file.path.clone(), file.bytes)
     }
 
     /// Reads this many bytes at once.
-    pub(super) fn with_ahead(self, bytes: usize) -> Self {
+    pub(in crate::wal) fn with_ahead(self, bytes: usize) -> Self {
         Self { ahead: bytes, ..self }
     }
 
     /// Returns the bytes from `offset` to `offset + length`, or to the file's end.
-    pub(super) fn get(&mut self, offset: u64, length: u64) -> Result<&[u8], StorageError> {
+    pub(in crate::wal) fn get(&mut self, offset: u64, length: u64) -> Result<&[u8], StorageError> {
         let length = length.min(self.bytes.saturating_sub(offset));
         let inside = offset >= self.start && offset + length <= self.start + self.buffer.len() as u64;
         if !inside {
@@ -173,14 +173,18 @@ impl Window {
     }
 
     /// Returns the batch header at `offset`, if one of this file is there and its records fit into the file.
-    pub(super) fn batch_at(&mut self, offset: u64, salt: u64) -> Result<Option<BatchHeader>, StorageError> {
+    pub(in crate::wal) fn batch_at(
+        &mut self,
+        offset: u64,
+        salt: u64,
+    ) -> Result<Option<BatchHeader>, StorageError> {
         let file_bytes = self.bytes;
         let header = BatchHeader::decode(self.get(offset, BATCH_HEADER_BYTES as u64)?, salt);
         Ok(header.filter(|header| header.file_bytes() <= file_bytes.saturating_sub(offset)))
     }
 
     /// Returns the first batch header at or after `offset`.
-    pub(super) fn next_batch(
+    pub(in crate::wal) fn next_batch(
         &mut self,
         offset: u64,
         salt: u64,
@@ -198,15 +202,15 @@ impl Window {
 
 /// The place of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Place {
+pub(in crate::wal) struct Place {
     /// Index into the sources.
-    pub(super) source: usize,
-    pub(super) offset: u64,
+    pub(in crate::wal) source: usize,
+    pub(in crate::wal) offset: u64,
 }
 
 /// The bytes after a place where the log cannot be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Beyond {
+pub(in crate::wal) enum Beyond {
     /// The log continues here without a gap: an earlier recovery truncated the batches between.
     Resumes(Place),
     /// Durable records are missing; the next readable batch and its first position.
@@ -220,7 +224,7 @@ pub(super) enum Beyond {
 
 /// Searches from `place` on for the continuation of the log after position `at`. With `exact` it must start at exactly
 /// that position, otherwise there or before.
-pub(super) fn find_continuation(
+pub(in crate::wal) fn find_continuation(
     sources: &[Source],
     place: Place,
     at: Lsn,

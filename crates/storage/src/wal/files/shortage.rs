@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 
 use posthouse_model::ids::Lsn;
 
-use super::Wal;
 use crate::error::StorageError;
+use crate::wal::Wal;
 
 /// Failed attempts while the log is being closed, after which it drops records that are not durable.
 const CLOSING_TRIES: u32 = 3;
@@ -22,7 +22,7 @@ pub enum Shortage {
 
 impl Shortage {
     /// Returns the resource whose lack caused an error; none when it has another cause.
-    pub(super) fn of(error: &StorageError) -> Option<Self> {
+    pub(in crate::wal) fn of(error: &StorageError) -> Option<Self> {
         match error {
             error if error.is_disk_full() => Some(Self::Disk),
             error if error.is_out_of_files() => Some(Self::Files),
@@ -56,7 +56,7 @@ impl Wal {
 
 /// Resources that the log's two threads lack at the moment.
 #[derive(Default)]
-pub(super) struct Shortages {
+pub(in crate::wal) struct Shortages {
     /// The keeper, for another file.
     for_file: Option<Shortage>,
     /// The writer, for a batch in a file that has its space: copy-on-write file systems need more.
@@ -67,39 +67,39 @@ pub(super) struct Shortages {
 
 impl Shortages {
     /// Returns the missing resource.
-    pub(super) fn now(&self) -> Option<Shortage> {
+    pub(in crate::wal) fn now(&self) -> Option<Shortage> {
         if self.for_write { Some(Shortage::Disk) } else { self.for_file }
     }
 
     /// Returns whether they stop the writer thread, which may need another file.
-    pub(super) fn stop_writing(&self, needs_file: bool) -> bool {
+    pub(in crate::wal) fn stop_writing(&self, needs_file: bool) -> bool {
         self.for_write || needs_file && self.for_file.is_some()
     }
 
     /// Records that a file could not be made.
-    pub(super) fn no_file(&mut self, shortage: Shortage, closing: bool) {
+    pub(in crate::wal) fn no_file(&mut self, shortage: Shortage, closing: bool) {
         self.for_file = Some(shortage);
         self.tries += u32::from(closing);
     }
 
     /// Records that enough files are made ahead.
-    pub(super) fn enough_files(&mut self) {
+    pub(in crate::wal) fn enough_files(&mut self) {
         self.for_file = None;
     }
 
     /// Records that a batch could not be written.
-    pub(super) fn no_write(&mut self, closing: bool) {
+    pub(in crate::wal) fn no_write(&mut self, closing: bool) {
         self.for_write = true;
         self.tries += u32::from(closing);
     }
 
     /// Records that a batch was written.
-    pub(super) fn wrote(&mut self) {
+    pub(in crate::wal) fn wrote(&mut self) {
         self.for_write = false;
     }
 
     /// While the log is being closed: an error when it has waited long enough.
-    pub(super) fn give_up(&self) -> Result<(), StorageError> {
+    pub(in crate::wal) fn give_up(&self) -> Result<(), StorageError> {
         match self.now() {
             Some(shortage) if self.tries >= CLOSING_TRIES => {
                 Err(StorageError::Stopped { reason: format!("{shortage} while closing") })

@@ -9,16 +9,16 @@ use std::path::Path;
 
 use posthouse_model::ids::Lsn;
 
-use super::Wal;
-use super::log_file::LogFile;
-use super::log_format::{
-    BATCH_HEADER_BYTES, BatchHeader, FIRST_BATCH_AT, LogRecord, RECORD_HEADER_BYTES, RaftHead,
-    record_is_intact, record_length,
-};
-use super::ring::Ring;
 use super::scan::Window;
 use crate::corrupt::corrupt;
 use crate::error::StorageError;
+use crate::wal::Wal;
+use crate::wal::files::log_file::LogFile;
+use crate::wal::files::ring::Ring;
+use crate::wal::log_format::{
+    BATCH_HEADER_BYTES, BatchHeader, FIRST_BATCH_AT, LogRecord, RECORD_HEADER_BYTES, RaftHead,
+    record_is_intact, record_length,
+};
 
 /// Bytes read at once: other records are passed over without being read when they are larger.
 const READ_BYTES: usize = 64 * 1024;

@@ -13,46 +13,46 @@ use std::time::Instant;
 
 use posthouse_model::ids::Lsn;
 
-use super::Inner;
 use super::log_file::{LogFile, LogFileFactory};
 use super::shortage::{Shortage, Shortages};
 use crate::error::StorageError;
+use crate::wal::Inner;
 
 /// A full file: its records' positions are `first..end`.
-pub(super) struct Sealed {
-    pub(super) file: LogFile,
-    pub(super) first: Lsn,
-    pub(super) end: Lsn,
+pub(in crate::wal) struct Sealed {
+    pub(in crate::wal) file: LogFile,
+    pub(in crate::wal) first: Lsn,
+    pub(in crate::wal) end: Lsn,
 }
 
 /// All files.
 #[derive(Default)]
-pub(super) struct Ring {
+pub(in crate::wal) struct Ring {
     /// The one being written.
-    pub(super) current: Option<LogFile>,
+    pub(in crate::wal) current: Option<LogFile>,
     /// Made and synced, to be used in order.
-    pub(super) ready: VecDeque<LogFile>,
-    pub(super) sealed: VecDeque<Sealed>,
+    pub(in crate::wal) ready: VecDeque<LogFile>,
+    pub(in crate::wal) sealed: VecDeque<Sealed>,
     /// Released, or found empty at start; to be reused, the oldest first, or removed.
-    pub(super) free: VecDeque<LogFile>,
-    pub(super) next_number: u64,
+    pub(in crate::wal) free: VecDeque<LogFile>,
+    pub(in crate::wal) next_number: u64,
     /// Length of an ordinary file.
-    pub(super) file_bytes: u64,
+    pub(in crate::wal) file_bytes: u64,
     /// The log has filled a file quickly: files of the full size are wanted.
     busy: bool,
     /// When the file being written was taken.
     taken: Option<Instant>,
     /// Length of all files, the one being written included.
-    pub(super) total_bytes: u64,
+    pub(in crate::wal) total_bytes: u64,
     /// The length of the file that the writer thread waits for.
     need: Option<u64>,
     shortages: Shortages,
     /// Files are made ahead of need.
     ahead: bool,
     /// The log is being closed: no files are made ahead of need, and the wait for a needed one is short.
-    pub(super) closing: bool,
+    pub(in crate::wal) closing: bool,
     /// The writer thread has ended.
-    pub(super) done: bool,
+    pub(in crate::wal) done: bool,
 }
 
 enum Job {
@@ -63,17 +63,17 @@ enum Job {
 
 impl Ring {
     /// Returns the missing resource that stops the log, or soon will.
-    pub(super) fn shortage(&self) -> Option<Shortage> {
+    pub(in crate::wal) fn shortage(&self) -> Option<Shortage> {
         self.shortages.now()
     }
 
     /// Returns whether the writer thread waits for disk space that a checkpoint may free.
-    pub(super) fn is_stuck(&self) -> bool {
+    pub(in crate::wal) fn is_stuck(&self) -> bool {
         self.shortages.stop_writing(self.need.is_some())
     }
 
     /// Returns where the newest quarter of the sealed files starts, if they are more than half of the ring.
-    pub(super) fn checkpoint_wanted(&self, ring_files: usize) -> Option<Lsn> {
+    pub(in crate::wal) fn checkpoint_wanted(&self, ring_files: usize) -> Option<Lsn> {
         if self.sealed.len() <= ring_files / 2 {
             return None;
         }
@@ -82,7 +82,7 @@ impl Ring {
     }
 
     /// Returns where the newest `count` of the sealed files start, or all if there are no more.
-    pub(super) fn last_files(&self, count: usize) -> Lsn {
+    pub(in crate::wal) fn last_files(&self, count: usize) -> Lsn {
         let first = self.sealed.len().saturating_sub(count);
         self.sealed.get(first).map_or(0, |sealed| sealed.first)
     }
@@ -112,11 +112,11 @@ impl Ring {
         if surplus { self.free.pop_back().map(Job::Remove) } else { None }
     }
 
-    pub(super) fn start_preallocating(&mut self) {
+    pub(in crate::wal) fn start_preallocating(&mut self) {
         self.ahead = true;
     }
 
-    pub(super) fn take_number(&mut self) -> u64 {
+    pub(in crate::wal) fn take_number(&mut self) -> u64 {
         self.next_number += 1;
         self.next_number - 1
     }
@@ -124,7 +124,7 @@ impl Ring {
 
 impl Inner {
     /// Takes a file of at least `bytes` bytes that is ready for writing. Waits for the keeper, and on a full disk.
-    pub(super) fn take_file(&self, bytes: u64) -> Result<LogFile, StorageError> {
+    pub(in crate::wal) fn take_file(&self, bytes: u64) -> Result<LogFile, StorageError> {
         let mut ring = self.ring.lock();
         loop {
             self.check_running()?;
@@ -149,7 +149,7 @@ impl Inner {
     }
 
     /// Adds a full file, or one that holds nothing.
-    pub(super) fn seal_file(&self, file: LogFile, first: Lsn, end: Lsn) {
+    pub(in crate::wal) fn seal_file(&self, file: LogFile, first: Lsn, end: Lsn) {
         let wanted = {
             let mut ring = self.ring.lock();
             ring.busy |= ring.taken.is_some_and(|taken| taken.elapsed() < self.options.busy_fill);
@@ -161,7 +161,7 @@ impl Inner {
         }
     }
 
-    pub(super) fn release_files(&self, below: Lsn) {
+    pub(in crate::wal) fn release_files(&self, below: Lsn) {
         let mut ring = self.ring.lock();
         while ring.sealed.front().is_some_and(|sealed| sealed.end <= below)
             && let Some(sealed) = ring.sealed.pop_front()
@@ -175,7 +175,7 @@ impl Inner {
     }
 
     /// Records that a write failed on a full disk, and waits briefly before the next attempt.
-    pub(super) fn wait_for_space(&self) -> Result<(), StorageError> {
+    pub(in crate::wal) fn wait_for_space(&self) -> Result<(), StorageError> {
         self.change_shortages(|ring| ring.shortages.no_write(ring.closing));
         let ring = self.ring.lock();
         ring.shortages.give_up()?;
@@ -183,12 +183,12 @@ impl Inner {
         self.check_running()
     }
 
-    pub(super) fn note_space(&self) {
+    pub(in crate::wal) fn note_space(&self) {
         self.change_shortages(|ring| ring.shortages.wrote());
     }
 
     /// Runs the keeper thread.
-    pub(super) fn keep_files(&self, maker: &LogFileFactory) {
+    pub(in crate::wal) fn keep_files(&self, maker: &LogFileFactory) {
         while let Some(job) = self.next_job() {
             if let Err(error) = self.do_job(maker, job) {
                 self.stop(error);

@@ -15,29 +15,29 @@ use posthouse_model::ids::Lsn;
 use crate::disk::{Access, Disk};
 use crate::error::StorageError;
 use crate::wal::WalOptions;
-use crate::wal::log_file::{LogFile, LogFileFactory};
+use crate::wal::files::log_file::{LogFile, LogFileFactory};
+use crate::wal::files::ring::{Ring, Sealed};
 use crate::wal::log_format::{
     BATCH_HEADER_BYTES, BatchHeader, FIRST_BATCH_AT, FLAG_CLOSED, LogRecord, RECORD_HEADER_BYTES,
     could_be_record, record_is_intact, record_length, was_batch,
 };
-use crate::wal::report::{Damage, DamageKind, ReplayReport, TornTail};
-use crate::wal::ring::{Ring, Sealed};
-use crate::wal::scan::{Beyond, HeaderlessFile, Place, Source, Survey, Window, find_continuation};
+use crate::wal::read::report::{Damage, DamageKind, ReplayReport, TornTail};
+use crate::wal::read::scan::{Beyond, HeaderlessFile, Place, Source, Survey, Window, find_continuation};
 use crate::wal::unproven::UnsyncedBatches;
 
 /// Where damaged bytes are copied, within the log's directory.
 const QUARANTINE: &str = "quarantine";
 
 /// Receives the records.
-pub(super) type Replay<'a> = &'a mut dyn FnMut(Lsn, LogRecord<'_>) -> Result<(), StorageError>;
+pub(in crate::wal) type Replay<'a> = &'a mut dyn FnMut(Lsn, LogRecord<'_>) -> Result<(), StorageError>;
 
 /// The state from which an opened log continues.
-pub(super) struct Recovered {
+pub(in crate::wal) struct Recovered {
     /// The file to continue in, if no existing one is certain to be usable.
-    pub(super) starter: Option<LogFile>,
-    pub(super) report: ReplayReport,
-    pub(super) ring: Ring,
-    pub(super) next_batch: u64,
+    pub(in crate::wal) starter: Option<LogFile>,
+    pub(in crate::wal) report: ReplayReport,
+    pub(in crate::wal) ring: Ring,
+    pub(in crate::wal) next_batch: u64,
 }
 
 /// Reads the log in `dir` without changing anything, from position `start` on; `replay` gets every record. For a
@@ -60,7 +60,7 @@ pub fn verify(
 
 /// Reads the log, makes everything that was read durable, and sorts its files: those with records from `start` on stay,
 /// others are free. The file to continue in is made before the replay, which may use the last space on the disk.
-pub(super) fn recover(
+pub(in crate::wal) fn recover(
     maker: &LogFileFactory,
     options: &WalOptions,
     start: Lsn,

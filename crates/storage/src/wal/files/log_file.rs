@@ -8,9 +8,9 @@ use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::log_format::{BATCH_ALIGN, FIRST_BATCH_AT, FileHeader, HEADER_COPY_AT, batch_file_bytes};
 use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
+use crate::wal::log_format::{BATCH_ALIGN, FIRST_BATCH_AT, FileHeader, HEADER_COPY_AT, batch_file_bytes};
 
 /// Zeroes written at once into a new file.
 const ZERO_RUN: usize = 256 * 1024;
@@ -24,41 +24,41 @@ const STARTER_FILE_BYTES: [u64; 2] = [256 << 10, 16 << 10];
 
 /// A file of the log, open.
 #[derive(Clone)]
-pub(super) struct LogFile {
-    pub(super) path: PathBuf,
-    pub(super) header: FileHeader,
+pub(in crate::wal) struct LogFile {
+    pub(in crate::wal) path: PathBuf,
+    pub(in crate::wal) header: FileHeader,
     /// Its length.
-    pub(super) bytes: u64,
-    pub(super) file: Arc<dyn DiskFile>,
+    pub(in crate::wal) bytes: u64,
+    pub(in crate::wal) file: Arc<dyn DiskFile>,
 }
 
 /// Makes files.
 #[derive(Clone)]
-pub(super) struct LogFileFactory {
-    pub(super) disk: Arc<dyn Disk>,
-    pub(super) dir: PathBuf,
-    pub(super) salt_seed: u64,
+pub(in crate::wal) struct LogFileFactory {
+    pub(in crate::wal) disk: Arc<dyn Disk>,
+    pub(in crate::wal) dir: PathBuf,
+    pub(in crate::wal) salt_seed: u64,
 }
 
 /// Returns the name of log file `number`.
-pub(super) fn file_name(number: u64) -> String {
+pub(in crate::wal) fn file_name(number: u64) -> String {
     format!("{number:016}.log")
 }
 
 /// Returns the length of a file that holds one batch with `length` bytes of records.
-pub(super) fn file_bytes_for(length: u64) -> u64 {
+pub(in crate::wal) fn file_bytes_for(length: u64) -> u64 {
     FIRST_BATCH_AT + batch_file_bytes(length)
 }
 
 /// Returns the bytes of records that one batch in a file of `file_bytes` bytes may have.
-pub(super) fn batch_limit(file_bytes: u64) -> u64 {
+pub(in crate::wal) fn batch_limit(file_bytes: u64) -> u64 {
     file_bytes - FIRST_BATCH_AT - batch_file_bytes(0)
 }
 
 impl LogFileFactory {
     /// Creates a durable file of `bytes` bytes. While `may_take_time` is true it is filled with zeroes, so that later
     /// writes change no file system metadata and sync faster.
-    pub(super) fn create(
+    pub(in crate::wal) fn create(
         &self,
         number: u64,
         bytes: u64,
@@ -74,7 +74,7 @@ impl LogFileFactory {
     }
 
     /// Makes a file to write to at once, of `bytes` bytes, or fewer on a full disk.
-    pub(super) fn starter(&self, number: u64, bytes: u64) -> Result<LogFile, StorageError> {
+    pub(in crate::wal) fn starter(&self, number: u64, bytes: u64) -> Result<LogFile, StorageError> {
         for bytes in [bytes].into_iter().chain(STARTER_FILE_BYTES.map(|less| less.min(bytes))) {
             match self.create(number, bytes, &|| true) {
                 Err(error) if error.is_disk_full() => {}
@@ -114,7 +114,7 @@ impl LogFileFactory {
 
     /// Gives a file whose content is no longer needed a new number and salt. After an error it may be tried again,
     /// with a later number.
-    pub(super) fn reuse(&self, file: &mut LogFile, number: u64) -> Result<(), StorageError> {
+    pub(in crate::wal) fn reuse(&self, file: &mut LogFile, number: u64) -> Result<(), StorageError> {
         file.header = self.header(number);
         file.write_header()?;
         let path = self.dir.join(file_name(number));
@@ -156,7 +156,7 @@ impl LogFile {
         self.sync()
     }
 
-    pub(super) fn sync(&self) -> Result<(), StorageError> {
+    pub(in crate::wal) fn sync(&self) -> Result<(), StorageError> {
         self.file.sync_data().map_err(|error| StorageError::io("sync", &self.path, error))
     }
 }

@@ -1,0 +1,5 @@
+//! The files of the log: their creation, recycling, and a full disk.
+
+pub(super) mod log_file;
+pub(super) mod ring;
+pub(super) mod shortage;

@@ -7,7 +7,7 @@ use posthouse_storage::segment::SegmentStore;
 
 use crate::broker::Broker;
 use crate::queue::expiry;
-use crate::queue::pager::Work;
+use crate::queue::paging::pager::Work;
 use crate::queue::paging::{page_in, page_out};
 
 /// Starts the two threads.

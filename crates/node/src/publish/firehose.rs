@@ -12,7 +12,7 @@ use posthouse_model::props::{HeaderView, Properties};
 use posthouse_queue::delivery::run::Run;
 
 use crate::publish::publishing::{Message, Publishing};
-use crate::publish::routes::{Route, route_bytes};
+use crate::publish::routing::routes::{Route, route_bytes};
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 

@@ -4,23 +4,18 @@
 //! headers, and traces. Behind it a [`Publisher`] gathers messages for their queues and enqueues them, which is also
 //! how the broker publishes messages of its own.
 
-pub mod account;
-mod by_exchange;
 pub mod confirms;
 mod duplicate_answers;
 pub mod firehose;
 mod gathering;
-mod later;
 pub mod lazy;
 mod own_messages;
 pub mod publishing;
 pub mod quotas;
-mod routes;
-mod slow_path;
-mod special;
+mod routing;
 pub mod throttling;
 
 pub(crate) use gathering::SHARE_BYTES_MIN;
 pub(crate) use gathering::by_priority::priority;
 pub use gathering::{Later, Origin, Publisher, SlotId};
-pub(crate) use routes::route_bytes;
+pub(crate) use routing::routes::route_bytes;

@@ -9,8 +9,8 @@ use posthouse_queue::topology::DestinationName;
 
 use crate::publish::SlotId;
 use crate::publish::publishing::{Destination, Message, Publishing};
-use crate::publish::routes::route_bytes;
-use crate::publish::special::check_properties;
+use crate::publish::routing::routes::route_bytes;
+use crate::publish::routing::special::check_properties;
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 use crate::vhost::recent_history::Kept;

@@ -20,17 +20,17 @@ use posthouse_model::props::HeaderView;
 use smallvec::SmallVec;
 
 use crate::draws::Draws;
-use crate::publish::by_exchange::ByExchange;
 use crate::publish::duplicate_answers::{Duplicates, Wait};
-use crate::publish::routes::{Route, Routes, route_bytes};
-use crate::publish::special::{HeaderCheck, check_numbered};
+use crate::publish::routing::by_exchange::ByExchange;
+use crate::publish::routing::routes::{Route, Routes, route_bytes};
+use crate::publish::routing::special::{HeaderCheck, check_numbered};
 use crate::publish::throttling::Throttle;
 use crate::publish::{Origin, Publisher, SlotId};
 use crate::session::client::Client;
 use crate::session::positions::Positions;
 use crate::vhost::activity::Sizes;
 
-pub use crate::publish::routes::{Outcome, RouteId};
+pub use crate::publish::routing::routes::{Outcome, RouteId};
 
 /// The publishing side of a session.
 #[derive(Debug)]

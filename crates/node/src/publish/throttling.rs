@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::clock::{monotonic_us, now_ms};
-use crate::publish::account::{Published, UsedUp};
 use crate::publish::publishing::{Publishing, Unroutable};
 use crate::publish::quotas::Quota;
+use crate::publish::quotas::account::{Published, UsedUp};
 use crate::session::client::Client;
 use crate::session::connections::ConnectionState;
 use crate::vhost::activity::{Counted, Sizes};

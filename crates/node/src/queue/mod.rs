@@ -7,7 +7,6 @@ pub mod expiry;
 pub mod handle;
 pub mod mqtt_names;
 pub mod operations;
-pub mod pager;
 pub mod paging;
 pub mod services;
 pub mod setup;

@@ -14,7 +14,7 @@ use crate::cluster::replicated::groups::Groups;
 use crate::cluster::replicated::recorder::Recorder;
 use crate::queue::dead_letter_requests::DeadLetterRequests;
 use crate::queue::handle::MemoryUse;
-use crate::queue::pager::Pager;
+use crate::queue::paging::pager::Pager;
 use crate::queue::timers::Timers;
 
 /// The services that all queues share. Changing a queue takes this and the queue, not the broker.

@@ -26,7 +26,7 @@ use serde_json::Value;
 
 use crate::cluster::nodes::NodeNumber;
 use crate::monitoring::events::{self, Events};
-use crate::publish::account::Account;
+use crate::publish::quotas::account::Account;
 use crate::queue::handle::QueueHandle;
 use crate::session::waker::SessionWaker;
 use crate::transfer::schedule::Schedule;

@@ -31,8 +31,8 @@ use crate::cluster::replicated::{GroupId, lanes};
 use crate::lifecycle::start::SegmentsOfQueue;
 use crate::publish::SHARE_BYTES_MIN;
 use crate::queue::handle::QueueHandle;
-use crate::queue::pager::Pager;
 use crate::queue::paging;
+use crate::queue::paging::pager::Pager;
 use crate::queue::update::Effects;
 
 pub(crate) struct Applier {

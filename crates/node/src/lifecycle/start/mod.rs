@@ -36,7 +36,7 @@ use crate::lifecycle::{due_queues, paging_threads};
 use crate::monitoring::events::publisher;
 use crate::monitoring::statistics;
 use crate::queue::dead_letter_requests::{DeadLetterRequests, Request};
-use crate::queue::pager::{self, Pager};
+use crate::queue::paging::pager::{self, Pager};
 use crate::transfer::dead_letters;
 use crate::transfer::schedule;
 

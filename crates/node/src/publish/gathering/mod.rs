@@ -18,8 +18,8 @@ use smallvec::SmallVec;
 
 use crate::broker::Broker;
 use crate::cluster::remote::Shard;
-use crate::publish::account::Published;
 use crate::publish::gathering::by_priority::ByPriority;
+use crate::publish::quotas::account::Published;
 use crate::queue::handle::QueueHandle;
 use crate::queue::paging;
 use crate::session::positions::Positions;

@@ -13,9 +13,10 @@ use posthouse_model::limits::PublishLimits;
 use smallvec::SmallVec;
 
 use crate::broker::Broker;
-use crate::publish::account::{Account, Holder, Limited, Published, UsedUp};
+use crate::publish::quotas::account::{Account, Holder, Limited, Published, UsedUp};
 use crate::vhost::VirtualHost;
 
+pub mod account;
 mod stored;
 
 pub(crate) use stored::{StoredBytes, stored_bytes};
@@ -76,7 +77,7 @@ impl Quota {
 mod tests {
     use serde_json::json;
 
-    use crate::publish::account::Meter;
+    use crate::publish::quotas::account::Meter;
     use crate::publish::quotas::*;
 
     fn limits(messages: i64, bytes: i64) -> PublishLimits {

@@ -10,7 +10,7 @@ use posthouse_model::chunk::shares::UserNumber;
 use posthouse_storage::segment::Location;
 
 use crate::broker::Broker;
-use crate::publish::account::Account;
+use crate::publish::quotas::account::Account;
 use crate::queue::handle::Machine;
 use crate::session::connections::{ConnectionInfo, Connections};
 

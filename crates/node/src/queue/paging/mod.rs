@@ -179,5 +179,6 @@ pub fn release(state: &mut QueueState, segments: &SegmentStore) {
 
 pub(crate) mod page_in;
 pub(crate) mod page_out;
+pub mod pager;
 #[cfg(test)]
 mod tests;

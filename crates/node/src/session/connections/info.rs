@@ -7,7 +7,7 @@ use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::field::{FieldTable, FieldValue, StoredTable};
 
 use crate::clock::now_ms;
-use crate::publish::account::UsedUp;
+use crate::publish::quotas::account::UsedUp;
 use crate::session::protocol::Protocol;
 use crate::session::waker::SessionWaker;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::vhost::activity::{ExchangeActivity, ExchangeCounts};
 
 #[derive(Debug, Default)]
-pub(super) struct ByExchange {
+pub(in crate::publish) struct ByExchange {
     exchanges: Vec<(Arc<ExchangeActivity>, ExchangeCounts)>,
     /// Indices of the exchanges with pending counts.
     changed: Vec<u32>,
@@ -16,7 +16,7 @@ pub(super) struct ByExchange {
 
 impl ByExchange {
     /// Returns the index of an exchange, valid until [`Self::clear`].
-    pub(super) fn place(&mut self, exchange: Arc<ExchangeActivity>) -> u32 {
+    pub(in crate::publish) fn place(&mut self, exchange: Arc<ExchangeActivity>) -> u32 {
         let known = self.exchanges.iter().position(|(known, _)| Arc::ptr_eq(known, &exchange));
         let place = known.unwrap_or_else(|| {
             self.exchanges.push((exchange, ExchangeCounts::default()));
@@ -27,7 +27,7 @@ impl ByExchange {
 
     /// Counts a publish that goes to this many queues.
     #[inline]
-    pub(super) fn published(&mut self, place: u32, queues: u32) {
+    pub(in crate::publish) fn published(&mut self, place: u32, queues: u32) {
         let Some((_, counts)) = self.exchanges.get_mut(place as usize) else { return };
         if counts.published == 0 {
             self.changed.push(place);
@@ -38,21 +38,21 @@ impl ByExchange {
 
     /// Counts the queues of the last publish, where they were not known before.
     #[inline]
-    pub(super) fn routed(&mut self, place: u32, queues: u32) {
+    pub(in crate::publish) fn routed(&mut self, place: u32, queues: u32) {
         if let Some((_, counts)) = self.exchanges.get_mut(place as usize) {
             counts.routed += u64::from(queues);
         }
     }
 
     /// Counts the last publish as unroutable.
-    pub(super) fn unroutable(&mut self, place: u32) {
+    pub(in crate::publish) fn unroutable(&mut self, place: u32) {
         if let Some((_, counts)) = self.exchanges.get_mut(place as usize) {
             counts.unroutable += 1;
         }
     }
 
     /// Adds the pending counts to the exchanges. Returns how many messages entered queues.
-    pub(super) fn flush(&mut self) -> u64 {
+    pub(in crate::publish) fn flush(&mut self) -> u64 {
         let mut routed = std::mem::take(&mut self.routed);
         for place in self.changed.drain(..) {
             let (exchange, counts) = &mut self.exchanges[place as usize];
@@ -63,7 +63,7 @@ impl ByExchange {
     }
 
     /// Forgets the exchanges, of which some may have been deleted.
-    pub(super) fn clear(&mut self) {
+    pub(in crate::publish) fn clear(&mut self) {
         self.routed = self.flush();
         self.exchanges.clear();
     }

@@ -23,7 +23,7 @@ pub enum Outcome {
 
 /// The route of messages with one exchange and key.
 #[derive(Clone, Debug)]
-pub(super) struct Route {
+pub(in crate::publish) struct Route {
     /// The target queues; none when there are none.
     pub slot: Option<SlotId>,
     /// Whether unroutable messages are returned to the client.
@@ -46,12 +46,12 @@ pub(super) struct Route {
 
 impl Route {
     /// The exchange.
-    pub(super) fn exchange(&self) -> &str {
+    pub(in crate::publish) fn exchange(&self) -> &str {
         self.texts().0
     }
 
     /// The routing key.
-    pub(super) fn key(&self) -> &str {
+    pub(in crate::publish) fn key(&self) -> &str {
         self.texts().1
     }
 
@@ -62,17 +62,17 @@ impl Route {
     }
 
     /// Returns the result for an unroutable message.
-    pub(super) fn no_queue(&self, is_mandatory: bool) -> Outcome {
+    pub(in crate::publish) fn no_queue(&self, is_mandatory: bool) -> Outcome {
         if is_mandatory { Outcome::Unroutable(self.bytes.clone()) } else { Outcome::Accepted }
     }
 }
 
 /// Changes of the topology and of permissions.
-pub(super) type Epoch = (u64, u64);
+pub(in crate::publish) type Epoch = (u64, u64);
 
 /// The route cache; cleared as a whole when the topology or a permission changes.
 #[derive(Debug, Default)]
-pub(super) struct Routes {
+pub(in crate::publish) struct Routes {
     epoch: Epoch,
     by_sent: HashMap<Box<[u8]>, u32, foldhash::fast::RandomState>,
     routes: Vec<Route>,
@@ -85,23 +85,23 @@ const ROUTES_MAX: usize = 4096;
 
 impl Routes {
     /// Whether the cache was filled in another epoch.
-    pub(super) fn is_stale(&self, epoch: Epoch) -> bool {
+    pub(in crate::publish) fn is_stale(&self, epoch: Epoch) -> bool {
         self.epoch != epoch
     }
 
     /// Whether to [`Self::forget`] before another route is cached.
-    pub(super) fn is_full(&self) -> bool {
+    pub(in crate::publish) fn is_full(&self) -> bool {
         self.routes.len() >= ROUTES_MAX
     }
 
     /// Clears the cache and starts an epoch.
-    pub(super) fn start(&mut self, epoch: Epoch) {
+    pub(in crate::publish) fn start(&mut self, epoch: Epoch) {
         self.forget();
         self.epoch = epoch;
     }
 
     /// Clears the cache.
-    pub(super) fn forget(&mut self) {
+    pub(in crate::publish) fn forget(&mut self) {
         self.by_sent.clear();
         self.routes.clear();
         self.last_sent.clear();
@@ -109,7 +109,7 @@ impl Routes {
 
     /// The route cached for these bytes.
     #[inline]
-    pub(super) fn find(&mut self, sent: &[u8]) -> Option<RouteId> {
+    pub(in crate::publish) fn find(&mut self, sent: &[u8]) -> Option<RouteId> {
         if sent == &self.last_sent[..] && !self.routes.is_empty() {
             return Some(self.last);
         }
@@ -121,14 +121,14 @@ impl Routes {
     }
 
     /// The index of an exchange, if the last route that was used begins there.
-    pub(super) fn last_place(&self, exchange: &str) -> Option<u32> {
+    pub(in crate::publish) fn last_place(&self, exchange: &str) -> Option<u32> {
         let route = self.routes.get(self.last)?;
         let (length, rest) = route.bytes.split_first()?;
         (rest.get(..usize::from(*length)) == Some(exchange.as_bytes())).then_some(route.place)
     }
 
     /// Caches a route.
-    pub(super) fn insert(&mut self, sent: &[u8], route: Route) -> RouteId {
+    pub(in crate::publish) fn insert(&mut self, sent: &[u8], route: Route) -> RouteId {
         let index = self.routes.len();
         self.routes.push(route);
         self.by_sent.insert(sent.into(), index as u32);
@@ -140,7 +140,7 @@ impl Routes {
 
     /// Returns a cached route.
     #[inline]
-    pub(super) fn get(&self, index: RouteId) -> &Route {
+    pub(in crate::publish) fn get(&self, index: RouteId) -> &Route {
         &self.routes[index]
     }
 }

@@ -22,7 +22,7 @@ pub struct Published {
 
 /// The unused part of a user's or virtual host's publishing quotas.
 #[derive(Debug, Default)]
-pub(super) struct Meter(Mutex<Levels>);
+pub(in crate::publish) struct Meter(Mutex<Levels>);
 
 #[derive(Debug, Default)]
 struct Levels {
@@ -58,7 +58,12 @@ impl Level {
 
 impl Meter {
     /// Charges published messages. Returns how long publishing must pause for their number and for their bytes.
-    pub(super) fn charge(&self, now_us: u64, limits: PublishLimits, published: Published) -> [Duration; 2] {
+    pub(in crate::publish) fn charge(
+        &self,
+        now_us: u64,
+        limits: PublishLimits,
+        published: Published,
+    ) -> [Duration; 2] {
         let mut levels = self.0.lock();
         let messages = limits.messages_per_second();
         let bytes = limits.bytes_per_second();
@@ -71,8 +76,8 @@ impl Meter {
 /// The used part of a user's or virtual host's quotas.
 #[derive(Debug, Default)]
 pub struct Account {
-    pub(super) meter: Meter,
-    pub(super) stored: Stored,
+    pub(in crate::publish) meter: Meter,
+    pub(in crate::publish) stored: Stored,
 }
 
 impl Account {
@@ -84,14 +89,14 @@ impl Account {
 
 /// The kind of a quota's owner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Holder {
+pub(in crate::publish) enum Holder {
     Vhost,
     User,
 }
 
 /// The quantity that a quota limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Limited {
+pub(in crate::publish) enum Limited {
     Messages,
     Bytes,
     StoredBytes,
@@ -138,7 +143,7 @@ impl UsedUp {
         used_up.map(|(_, (.., name))| *name).collect::<Vec<_>>().join(", ")
     }
 
-    pub(super) fn add(&mut self, holder: Holder, limited: Limited) {
+    pub(in crate::publish) fn add(&mut self, holder: Holder, limited: Limited) {
         let index = Self::ALL.iter().position(|(of, what, _)| (*of, *what) == (holder, limited));
         self.0 |= index.map_or(0, |index| 1 << index);
     }
@@ -146,7 +151,7 @@ impl UsedUp {
 
 /// Bytes stored in queues when they were last added up.
 #[derive(Debug, Default)]
-pub(super) struct Stored {
+pub(in crate::publish) struct Stored {
     bytes: AtomicU64,
     /// Whether they exceed the quota.
     is_full: AtomicBool,
@@ -155,16 +160,16 @@ pub(super) struct Stored {
 impl Stored {
     /// Whether publishers are throttled for it.
     #[inline]
-    pub(super) fn is_full(&self) -> bool {
+    pub(in crate::publish) fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub(in crate::publish) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
     /// Sets the byte count and the flag. Returns whether the quota was exceeded before.
-    pub(super) fn set(&self, bytes: u64, is_full: bool) -> bool {
+    pub(in crate::publish) fn set(&self, bytes: u64, is_full: bool) -> bool {
         self.bytes.store(bytes, Ordering::Relaxed);
         self.is_full.swap(is_full, Ordering::Relaxed)
     }

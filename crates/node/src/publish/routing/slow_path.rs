@@ -12,8 +12,8 @@ use crate::monitoring::spans::{Span, SpanSink};
 use crate::monitoring::tail::{Passing, Tails};
 use crate::publish::SlotId;
 use crate::publish::publishing::{Message, Publishing, Source, with_queue};
-use crate::publish::routes::{Outcome, Route};
-use crate::publish::special::{Special, check_numbered};
+use crate::publish::routing::routes::{Outcome, Route};
+use crate::publish::routing::special::{Special, check_numbered};
 use crate::session::client::Client;
 use crate::vhost::deduplication::EntriesOfMessage;
 use crate::vhost::recent_history::Publication;
@@ -32,7 +32,7 @@ struct Target {
 
 impl Publishing {
     /// Publishes a message whose properties matter to the broker, or whose targets are its own.
-    pub(super) fn publish_slow(
+    pub(in crate::publish) fn publish_slow(
         &mut self,
         client: &Client,
         route: &Route,
@@ -87,7 +87,7 @@ impl Publishing {
     }
 
     /// Like [`Self::publish_slow`], with a span if the message is traced.
-    pub(super) fn publish_traced(
+    pub(in crate::publish) fn publish_traced(
         &mut self,
         client: &Client,
         route: &Route,
@@ -152,7 +152,13 @@ impl Publishing {
     }
 
     /// Shows a message to the live tails that it passes.
-    pub(super) fn show(&self, tails: &Tails, route: &Route, special: &Special, message: Message<'_>) {
+    pub(in crate::publish) fn show(
+        &self,
+        tails: &Tails,
+        route: &Route,
+        special: &Special,
+        message: Message<'_>,
+    ) {
         if tails.is_empty() {
             return;
         }
@@ -162,7 +168,7 @@ impl Publishing {
     }
 
     /// Reads and checks the properties that the broker acts on.
-    pub(super) fn read_special(
+    pub(in crate::publish) fn read_special(
         &self,
         client: &Client,
         route: &Route,

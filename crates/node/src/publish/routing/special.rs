@@ -30,7 +30,7 @@ const HEADERS: u16 = 1 << Property::Headers as u16;
 /// Finds out whether the broker acts on a message's properties. Most messages with headers have only the application's,
 /// and many publishers send the same ones with every message.
 #[derive(Debug, Default)]
-pub(super) struct HeaderCheck {
+pub(in crate::publish) struct HeaderCheck {
     /// Flags and properties, as bytes, of the last message that has headers and nothing special.
     plain: Vec<u8>,
     /// Whether traces of messages matter.
@@ -44,20 +44,20 @@ const PLAIN_BYTES_MAX: usize = 1 << 10;
 
 impl HeaderCheck {
     /// Creates the check for one client's messages. `is_tracing` is whether span export is enabled.
-    pub(super) fn new(is_tracing: bool) -> Self {
+    pub(in crate::publish) fn new(is_tracing: bool) -> Self {
         Self { is_tracing, ..Self::default() }
     }
 
     /// Whether the headers, if there are any, can be stored as they are: every client can read them to their end.
     /// Others would end the connection of the consumer.
     #[inline]
-    pub(super) fn can_store(&self, header: HeaderView<'_>) -> bool {
+    pub(in crate::publish) fn can_store(&self, header: HeaderView<'_>) -> bool {
         header.flags() & HEADERS == 0 || self.is_known(header) || header.check_headers() == Ok(false)
     }
 
     /// Whether a message, whose headers can be read, has a property that the broker may act on.
     #[inline]
-    pub(super) fn is_special(&mut self, header: HeaderView<'_>) -> bool {
+    pub(in crate::publish) fn is_special(&mut self, header: HeaderView<'_>) -> bool {
         match header.flags() & SPECIAL {
             0 => false,
             HEADERS => !self.is_known(header) && self.looks_special(header),
@@ -72,7 +72,7 @@ impl HeaderCheck {
 
     /// Logs the connection's first message whose delivery time is in seconds. It is not refused, because RabbitMQ
     /// accepts it.
-    pub(super) fn warn_of_seconds(&mut self, header: HeaderView<'_>, connection: &str) {
+    pub(in crate::publish) fn warn_of_seconds(&mut self, header: HeaderView<'_>, connection: &str) {
         let at_ms = delivery_time::in_header(header).filter(|&at_ms| delivery_time::is_in_seconds(at_ms));
         if let Some(at_ms) = at_ms
             && !std::mem::replace(&mut self.has_warned, true)
@@ -113,7 +113,7 @@ fn has_special_header(header: HeaderView<'_>, is_tracing: bool) -> bool {
 
 /// Instructions to the broker in a message's properties.
 #[derive(Debug, Default)]
-pub(super) struct Special {
+pub(in crate::publish) struct Special {
     /// Routing keys from `CC` and `BCC`.
     pub extra_keys: Vec<String>,
     /// The keys of `BCC` as consecutive short strings. They are stored and never shown.
@@ -129,7 +129,7 @@ pub(super) struct Special {
 impl Special {
     /// Checks and reads the properties. `reply_queue` is the queue behind `amq.rabbitmq.reply-to` on the channel, and
     /// the message was received at `now_ms`, milliseconds since the Unix epoch.
-    pub(super) fn read(
+    pub(in crate::publish) fn read(
         header: HeaderView<'_>,
         identity: &Identity,
         reply_queue: Option<&str>,
@@ -157,7 +157,7 @@ impl Special {
     }
 
     /// The content header that is stored.
-    pub(super) fn header_to_store<'a>(&'a self, header: HeaderView<'a>) -> &'a [u8] {
+    pub(in crate::publish) fn header_to_store<'a>(&'a self, header: HeaderView<'a>) -> &'a [u8] {
         self.header.as_deref().unwrap_or(header.payload())
     }
 
@@ -204,7 +204,7 @@ fn view_of<'a>(changed: &'a Option<Vec<u8>>, header: HeaderView<'a>) -> HeaderVi
 }
 
 /// Validates the headers with which a publisher numbers a message for streams. Returns whether it is numbered.
-pub(super) fn check_numbered(header: HeaderView<'_>) -> Result<bool, BrokerError> {
+pub(in crate::publish) fn check_numbered(header: HeaderView<'_>) -> Result<bool, BrokerError> {
     let Some(headers) = header.headers().filter(|headers| headers.get(REFERENCE).is_some()) else {
         return Ok(false);
     };
@@ -221,7 +221,10 @@ pub(super) fn check_numbered(header: HeaderView<'_>) -> Result<bool, BrokerError
 }
 
 /// Refuses properties that are invalid, or that the user may not set.
-pub(super) fn check_properties(header: HeaderView<'_>, identity: &Identity) -> Result<(), BrokerError> {
+pub(in crate::publish) fn check_properties(
+    header: HeaderView<'_>,
+    identity: &Identity,
+) -> Result<(), BrokerError> {
     if let Some(expiration) = header.expiration() {
         parse_expiration(expiration)?;
     }

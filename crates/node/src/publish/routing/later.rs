@@ -6,8 +6,8 @@ use posthouse_queue::topology::Routed;
 
 use crate::publish::Later;
 use crate::publish::publishing::{Message, Outcome, Publishing, Source};
-use crate::publish::routes::Route;
-use crate::publish::special::Special;
+use crate::publish::routing::routes::Route;
+use crate::publish::routing::special::Special;
 use crate::session::client::Client;
 use crate::vhost::VirtualHost;
 
@@ -19,7 +19,7 @@ fn is_delayed_exchange(vhost: &VirtualHost, name: &str) -> bool {
 impl Publishing {
     /// Publishes a message that is due at `due_ms`, milliseconds since the Unix epoch. It is routed then. The flag
     /// `mandatory` applies to the current bindings.
-    pub(super) fn publish_later(
+    pub(in crate::publish) fn publish_later(
         &mut self,
         client: &Client,
         route: &Route,

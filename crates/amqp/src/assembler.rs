@@ -6,7 +6,7 @@
 use std::fmt;
 
 use posthouse_model::field::FieldError;
-use posthouse_model::props::{CLASS_BASIC, HeaderError, HeaderView};
+use posthouse_model::message::props::{CLASS_BASIC, HeaderError, HeaderView};
 
 use crate::frame::{Frame, FrameKind};
 use crate::reply::{ReplyCode, ReplyError};

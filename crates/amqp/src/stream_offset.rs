@@ -5,7 +5,7 @@
 //! headers table = length u32 | "x-stream-offset" as a short string, 'l', number i64 | the publisher's entries
 //! ```
 
-use posthouse_model::props::{FIXED_BYTES, HeaderView, Property};
+use posthouse_model::message::props::{FIXED_BYTES, HeaderView, Property};
 
 use crate::content;
 use crate::frame::{self, END, FrameKind};

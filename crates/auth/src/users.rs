@@ -11,8 +11,8 @@
 //! no `number`, which stands for the user in records of messages. Only a user whose hash has a key for SCRAM is of
 //! version 4.
 
-use posthouse_model::chunk::shares::UserNumber;
 use posthouse_model::limits::{InvalidLimits, UserLimits};
+use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

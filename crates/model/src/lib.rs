@@ -2,24 +2,20 @@
 //! and the errors that every protocol has.
 //!
 //! Plain data, without clock, files, sockets and randomness. Threads share only a small pool of
-//! [buffers](chunk::buffers). The [locks](sync) of all crates are here, because every crate that locks uses this one.
+//! [buffers](message::chunk::buffers). The [locks](sync) of all crates are here, because every crate that locks uses this one.
 
 pub mod args;
-pub mod chunk;
 pub mod errors;
 pub mod exchange;
 pub mod field;
-pub mod headers;
 pub mod ids;
 pub mod limits;
+pub mod message;
 pub mod name;
 pub mod policy;
-pub mod props;
 pub mod queue_kind;
 pub mod queue_record;
 pub mod queue_settings;
-pub mod rare;
-pub mod recent;
-pub mod record;
+pub mod support;
 pub mod sync;
 pub mod text;

@@ -1,7 +1,7 @@
 //! One running broker, without sockets: virtual hosts, publishing, delivering, settling, definitions, watermarks.
 //!
 //! It serves clients of any protocol. Messages have their properties as an AMQP 0-9-1 content header, whatever protocol
-//! they came by ([`posthouse_model::props`]).
+//! they came by ([`posthouse_model::message::props`]).
 
 pub mod admin;
 pub mod broker;

@@ -5,8 +5,8 @@ use std::hash::BuildHasher;
 use foldhash::quality::FixedState;
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::field::{FieldTable, FieldValue};
-use posthouse_model::props::HeaderView;
-use posthouse_model::record::Record;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::Record;
 
 /// Returns the value of a message's header of that name; none when it has none.
 pub(crate) fn find<'a>(record: &Record<'a>, name: &[u8]) -> Option<RawValue<'a>> {

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::{Lsn, Seq};
+use posthouse_model::message::chunk::Chunk;
 use posthouse_model::queue_record::attempts::AttemptRange;
 use posthouse_model::queue_record::delays::DelayRange;
 use posthouse_model::queue_settings::QueueSettings;

@@ -5,7 +5,7 @@ use std::time::Instant;
 use posthouse_amqp::content::write_content;
 use posthouse_amqp::method::{Method, write_method};
 use posthouse_model::field::FieldTable;
-use posthouse_model::props::Properties;
+use posthouse_model::message::props::Properties;
 
 use crate::content::Received;
 use crate::peer::Peer;

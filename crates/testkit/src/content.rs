@@ -2,7 +2,7 @@
 
 use posthouse_amqp::frame::FrameKind;
 use posthouse_amqp::method::Method;
-use posthouse_model::props::{HeaderView, Properties};
+use posthouse_model::message::props::{HeaderView, Properties};
 
 use crate::TIMEOUT;
 use crate::peer::{OwnedMethod, Peer};

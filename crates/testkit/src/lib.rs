@@ -31,7 +31,7 @@ pub use peer::Peer;
 pub use ports::free_address;
 pub use posthouse_amqp::method::Method;
 pub use posthouse_model::field::{FieldTable, FieldValue};
-pub use posthouse_model::props::Properties;
+pub use posthouse_model::message::props::Properties;
 pub use process::Process;
 
 /// The limit of every wait: far more than an event takes, also for a cluster beside two builds.

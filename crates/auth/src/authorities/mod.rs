@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use posthouse_model::chunk::shares::UserNumber;
 use posthouse_model::errors::{BrokerError, Permission};
 use posthouse_model::limits::UserLimits;
+use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, RwLock};
 

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use posthouse_model::chunk::shares::UserNumber;
 use posthouse_model::limits::UserLimits;
+use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 
 use super::{AuthError, Authorities, Entry};

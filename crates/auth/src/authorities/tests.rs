@@ -1,7 +1,7 @@
 //! Logins, changes and what sessions see of them.
 
-use posthouse_model::chunk::shares::UserNumber;
 use posthouse_model::errors::{ErrorKind, Permission, ResourceKind};
+use posthouse_model::message::chunk::shares::UserNumber;
 
 use super::*;
 

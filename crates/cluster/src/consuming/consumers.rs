@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use posthouse_model::chunk::ChunkBuilder;
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run};

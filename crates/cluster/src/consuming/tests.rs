@@ -1,8 +1,8 @@
 //! A node with consumers and a leader side by side.
 
 use bytes::Bytes;
-use posthouse_model::chunk::ChunkBuilder;
 use posthouse_model::ids::QueueId;
+use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::queue_record::attempts::Attempts;
 use posthouse_queue::chunks::ranges::SeqRanges;
 use posthouse_queue::delivery::consumers::ConsumerId;

@@ -14,8 +14,8 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes};
-use posthouse_model::chunk::Records;
 use posthouse_model::ids::QueueId;
+use posthouse_model::message::chunk::Records;
 
 use super::{Epoch, Messages, Refused};
 use crate::link::Frame;
@@ -252,7 +252,7 @@ pub(super) fn read_refusals(from: &mut impl Buf) -> Result<Vec<(u64, Refused)>, 
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::chunk::ChunkBuilder;
+    use posthouse_model::message::chunk::ChunkBuilder;
     use proptest::prelude::*;
 
     use super::*;

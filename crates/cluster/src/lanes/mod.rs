@@ -34,8 +34,8 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::QueueId;
+use posthouse_model::message::chunk::Chunk;
 
 use crate::link::body::Malformed;
 pub(crate) use frames::check_records;

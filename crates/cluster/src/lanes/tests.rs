@@ -1,6 +1,6 @@
 //! A sender and a receiver side by side.
 
-use posthouse_model::chunk::ChunkBuilder;
+use posthouse_model::message::chunk::ChunkBuilder;
 
 use super::*;
 use crate::link::Frame;

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use posthouse_model::chunk::ChunkBuilder;
 use posthouse_model::ids::{Lsn, QueueId, Seq};
+use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_queue::notes::Note;
 use posthouse_storage::StorageError;
 use posthouse_storage::checkpoint::{BlockRef, QueueState};

@@ -5,11 +5,11 @@
 //! when a message arrives, or when one is read from disk whose record does not have the flag that this was done
 //! ([`FLAG_NO_LONG_TAGS`]).
 //!
-//! [`FLAG_NO_LONG_TAGS`]: crate::record::FLAG_NO_LONG_TAGS
+//! [`FLAG_NO_LONG_TAGS`]: crate::message::record::FLAG_NO_LONG_TAGS
 
 use crate::field::MAX_DEPTH;
 use crate::field::raw_table::take_value;
-use crate::props::HeaderView;
+use crate::message::props::HeaderView;
 
 /// Changes `L` to `l` in the headers of a content header. Bytes that cannot be read stay as they are.
 pub fn replace(header: &mut [u8]) {
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
     use crate::field::tests::any_table;
     use crate::field::{FieldTable, FieldValue};
-    use crate::props::Properties;
+    use crate::message::props::Properties;
 
     fn header(headers: Option<FieldTable>) -> Vec<u8> {
         let mut header = Vec::new();

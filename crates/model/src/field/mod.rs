@@ -18,8 +18,8 @@ pub mod raw_table;
 use std::sync::Arc;
 
 use crate::field::raw_table::{RawArray, RawTable, RawValue};
-use crate::rare::Unchanged;
-use crate::recent::Recent;
+use crate::support::rare::Unchanged;
+use crate::support::recent::Recent;
 
 /// How many tables and arrays may be nested, the outermost table counted. A deeper one is refused, so that no
 /// input can exhaust the stack.

@@ -9,8 +9,8 @@ pub mod delays;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use crate::chunk::Chunk;
 use crate::ids::Seq;
+use crate::message::chunk::Chunk;
 use crate::queue_record::attempts::AttemptRange;
 use crate::queue_record::delays::DelayRange;
 

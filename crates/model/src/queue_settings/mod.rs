@@ -22,7 +22,7 @@ use crate::queue_settings::delayed_retry::DelayedRetry;
 use crate::queue_settings::durability::Durability;
 use crate::queue_settings::former_priorities::FormerPriorities;
 use crate::queue_settings::priorities::{OverflowPriority, Priorities, PriorityOrder};
-use crate::recent::Recent;
+use crate::support::recent::Recent;
 
 pub use origins::SettingOrigin;
 pub(crate) use table::{Key, SETTINGS, Setting};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use posthouse_model::errors::BrokerError;
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 use posthouse_model::sync::{Mutex, RwLock};
 use tracing::warn;
 

@@ -1,8 +1,8 @@
 //! Dry runs: the queues that a message would be routed to, and the objects that a policy would match.
 
 use posthouse_model::errors::BrokerError;
+use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::policy::{InvalidPolicy, Object, Policy, PolicyKind};
-use posthouse_model::props::{HeaderView, Properties};
 use serde::Serialize;
 
 use crate::vhost::VirtualHost;

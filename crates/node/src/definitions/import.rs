@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 
 use posthouse_auth::password::PasswordHash;
 use posthouse_auth::users::{AuthChange, PermissionRecord, TopicPermissionRecord, User};
-use posthouse_model::chunk::shares::UserNumber;
 use posthouse_model::limits::VhostLimits;
+use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 use serde_json::Value;

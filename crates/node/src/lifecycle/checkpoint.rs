@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::{Lsn, QueueId, Seq};
+use posthouse_model::message::chunk::Chunk;
 use posthouse_queue::chunks::Residence;
 use posthouse_queue::queue::persisting::ToPersist;
 use posthouse_storage::StorageError;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::ids::{QueueId, Seq};
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 use posthouse_queue::delivery::run::Run;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use posthouse_model::chunk::{Chunk, ChunkBuilder, Records};
-use posthouse_model::record::{Record, stamp};
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Records};
+use posthouse_model::message::record::{Record, stamp};
 use posthouse_model::sync::Mutex;
 use smallvec::SmallVec;
 

@@ -7,8 +7,8 @@
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::QueueId;
-use posthouse_model::props::named::PropertyValue;
-use posthouse_model::props::{HeaderView, Properties};
+use posthouse_model::message::props::named::PropertyValue;
+use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_queue::delivery::run::Run;
 
 use crate::publish::publishing::{Message, Publishing};

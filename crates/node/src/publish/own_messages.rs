@@ -2,9 +2,9 @@
 //! answer, and those that an operator puts into a queue.
 
 use posthouse_model::errors::BrokerError;
-use posthouse_model::headers::delivery_time;
 use posthouse_model::ids::QueueId;
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::headers::delivery_time;
+use posthouse_model::message::props::HeaderView;
 use posthouse_queue::topology::DestinationName;
 
 use crate::publish::SlotId;

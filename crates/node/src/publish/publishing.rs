@@ -15,8 +15,8 @@
 
 use posthouse_model::errors::{BrokerError, Permission};
 use posthouse_model::ids::QueueId;
+use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::strip_cr_lf;
-use posthouse_model::props::HeaderView;
 use smallvec::SmallVec;
 
 use crate::draws::Draws;

@@ -9,7 +9,7 @@ use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::durability::Durability;
-use posthouse_model::rare::{Rare, Unchanged};
+use posthouse_model::support::rare::{Rare, Unchanged};
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_queue::chunks::times::NEVER_MS;
 use posthouse_storage::segment::Location;

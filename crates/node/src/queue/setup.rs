@@ -8,7 +8,7 @@ use posthouse_model::policy::PolicySettings;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::queue_settings::former_priorities::FormerPriorities;
-use posthouse_model::recent::Recent;
+use posthouse_model::support::recent::Recent;
 
 /// Arguments that queues have in common.
 static RECENT: Recent<FieldTable> = Recent::new();

@@ -158,7 +158,7 @@ pub(crate) fn page_in(
 enum Found {
     Time(u64),
     Summary(Vec<u8>),
-    Block(posthouse_model::chunk::Chunk),
+    Block(posthouse_model::message::chunk::Chunk),
 }
 
 fn carry_out(

@@ -1,6 +1,6 @@
 //! Messages that a channel published and that were delivered to it.
 
-use posthouse_model::rare::Unchanged;
+use posthouse_model::support::rare::Unchanged;
 
 /// Messages of a channel, counted since it was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

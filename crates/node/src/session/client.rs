@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use posthouse_auth::authorities::Identity;
 use posthouse_auth::permissions::Access;
-use posthouse_model::chunk::shares::UserNumber;
 use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
 use posthouse_model::exchange::ExchangeKind;
+use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 
 use crate::broker::Broker;

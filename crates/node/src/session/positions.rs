@@ -1,7 +1,7 @@
 //! Positions that a confirm or a reply may have to wait for.
 
 use posthouse_model::ids::Lsn;
-use posthouse_model::rare::Unchanged;
+use posthouse_model::support::rare::Unchanged;
 
 /// Positions in the log and one in the metadata store. The default is passed from the start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

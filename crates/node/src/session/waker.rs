@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::Lsn;
-use posthouse_model::rare::Rare;
+use posthouse_model::support::rare::Rare;
 use posthouse_model::sync::Mutex;
 use tokio::sync::Notify;
 

@@ -2,8 +2,8 @@
 
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::ids::{QueueId, Seq, join};
-use posthouse_model::props::HeaderView;
-use posthouse_model::record::{FLAG_PERSISTENT, Record};
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::{FLAG_PERSISTENT, Record};
 use posthouse_queue::removal::leaving::stalled::StallReason;
 use posthouse_queue::topology::Routed;
 use smallvec::SmallVec;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::ids::{Lsn, QueueId, Seq};
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
 use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::chunks::Persistence;

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::chunk::Chunk;
 use posthouse_queue::notes::Note;
 
 use super::Transfer;

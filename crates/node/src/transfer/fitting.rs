@@ -1,6 +1,6 @@
 //! Reserves capacity in all queues that messages go to, before they leave their own.
 
-use posthouse_model::record::Record;
+use posthouse_model::message::record::Record;
 use posthouse_queue::removal::leaving::stalled::StallReason;
 use smallvec::SmallVec;
 

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::shares::UserNumber;
-use posthouse_model::chunk::{ChunkBuilder, Records};
 use posthouse_model::ids::{QueueId, Seq, join};
+use posthouse_model::message::chunk::shares::UserNumber;
+use posthouse_model::message::chunk::{ChunkBuilder, Records};
+use posthouse_model::message::record::Record;
 use posthouse_model::queue_settings::priorities::Priorities;
-use posthouse_model::record::Record;
 use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::removal::removed::Reason;
 use smallvec::SmallVec;

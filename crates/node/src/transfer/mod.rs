@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use posthouse_model::headers::delivery_time;
 use posthouse_model::ids::{Lsn, QueueId, Seq, backlog_of, join};
-use posthouse_model::props::{HeaderView, has_expiration};
-use posthouse_model::record::{
+use posthouse_model::message::headers::delivery_time;
+use posthouse_model::message::props::{HeaderView, has_expiration};
+use posthouse_model::message::record::{
     FLAG_DELIVERY_TIME, FLAG_EXPIRES, FLAG_MAYBE_DELIVERED, FLAG_MOVED, FLAG_PERSISTENT, stamp,
 };
 use posthouse_queue::removal::leaving::Run;

@@ -1,11 +1,11 @@
 //! Transfers between queues of a broker without connections.
 
-use posthouse_model::chunk::shares::UserNumber;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::shares::UserNumber;
+use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::name::Name;
-use posthouse_model::props::{HeaderView, Properties};
 use posthouse_model::queue_settings::{Overflow, QueueSettings};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, Routed};
 

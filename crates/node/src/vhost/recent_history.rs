@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use posthouse_model::chunk::{Chunk, ChunkBuilder};
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
+use posthouse_model::message::record::FLAG_PERSISTENT;
 use posthouse_model::name::Name;
-use posthouse_model::record::FLAG_PERSISTENT;
 
 /// Limit of the bytes in one exchange's history: the oldest messages are removed before their number is reached.
 pub const MAX_BYTES: usize = 16 << 20;

@@ -4,7 +4,7 @@
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::raw_table::{RawTable, RawValue};
 use posthouse_model::ids::QueueId;
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 use posthouse_queue::topology::duplicate_marks::{Duplicates, NotCompared};
 use posthouse_queue::topology::{RouteResult, Routed};
 use smallvec::SmallVec;

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use posthouse_amqp::frame::{Frame, FrameKind, next_frame, write_frame, write_frame_with};
 use posthouse_amqp::method::{Method, write_method};
 use posthouse_model::field::{FieldTable, FieldValue};
-use posthouse_model::props::{HeaderView, Properties};
+use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_node::admin::messages::browse::properties;
 
 use super::access::Access;

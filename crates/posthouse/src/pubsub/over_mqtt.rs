@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use posthouse_model::field::FieldValue;
-use posthouse_model::props::Properties;
+use posthouse_model::message::props::Properties;
 use posthouse_mqtt::client::{Event, Message, Terms};
 use posthouse_mqtt::packet::{Publish, Qos, SubscribeOptions, Version};
 use posthouse_mqtt::property::{Property, PropertyWriter, Value};

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use posthouse_model::props::Properties;
+use posthouse_model::message::props::Properties;
 use posthouse_model::text::files::UTF_8_MARK;
 use posthouse_node::admin::messages::properties::read_properties;
 use serde_json::{Map, Value};

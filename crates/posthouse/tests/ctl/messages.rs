@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::{Output, Stdio};
 
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 use posthouse_testkit::{FieldTable, FieldValue, Handshake, Queue};
 use serde_json::{Value, json};
 

@@ -5,8 +5,8 @@
 //!
 //! If values are remembered for longer than that, [`admission`](crate::admission) checks published messages first.
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::{Seq, backlog_of};
+use posthouse_model::message::chunk::Chunk;
 
 use crate::backlog::Backlog;
 use crate::backlog::common::Common;

@@ -5,8 +5,8 @@
 //! either. Then only delayed messages count, since no consumer can take them. A queue that refuses instead does so per
 //! message and exactly at the limit.
 
-use posthouse_model::chunk::Records;
 use posthouse_model::ids::{Seq, backlog_of};
+use posthouse_model::message::chunk::Records;
 use posthouse_model::queue_settings::Overflow;
 
 use crate::backlog::Backlog;

@@ -11,10 +11,10 @@ pub mod limits;
 pub mod publisher_numbers;
 pub(crate) mod values;
 
-use posthouse_model::chunk::Records;
 use posthouse_model::ids::Lsn;
-use posthouse_model::props::HeaderView;
-use posthouse_model::record::Record;
+use posthouse_model::message::chunk::Records;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::Record;
 
 use crate::admission::deduplication_window::{DeduplicationWindow, Stamp};
 use crate::admission::publisher_numbers::{Changed, RestoredNote};

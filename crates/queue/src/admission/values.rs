@@ -8,7 +8,7 @@ use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use posthouse_model::ids::{Seq, backlog_of};
-use posthouse_model::record::Record;
+use posthouse_model::message::record::Record;
 
 use crate::header_value;
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::Records;
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::Records;
 use posthouse_model::queue_settings::QueueSettings;
-use posthouse_model::rare::Rare;
+use posthouse_model::support::rare::Rare;
 
 use crate::admission::values::Values;
 use crate::delivery::groups::Groups;

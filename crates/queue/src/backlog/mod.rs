@@ -17,12 +17,12 @@ pub(crate) mod tail;
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::{Chunk, Place};
 use posthouse_model::ids::{Lsn, Seq, backlog_of};
+use posthouse_model::message::chunk::{Chunk, Place};
+use posthouse_model::message::record::FLAG_DELIVERY_TIME;
 use posthouse_model::queue_record::attempts::{AttemptMap, AttemptRange};
 use posthouse_model::queue_record::delays::{DelayMap, DelayRange};
 use posthouse_model::queue_settings::QueueSettings;
-use posthouse_model::record::FLAG_DELIVERY_TIME;
 
 use crate::backlog::common::Common;
 use crate::backlog::counts::{Amount, Counts};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::shares::UserNumber;
-use posthouse_model::chunk::{ChunkBuilder, Records};
 use posthouse_model::ids::{Lsn, Seq};
-use posthouse_model::record::FLAG_EXPIRES;
+use posthouse_model::message::chunk::shares::UserNumber;
+use posthouse_model::message::chunk::{ChunkBuilder, Records};
+use posthouse_model::message::record::FLAG_EXPIRES;
 
 use crate::chunks::details::{Details, Wanted};
 use crate::chunks::held::{Held, Persistence, due_by_ttl_ms};

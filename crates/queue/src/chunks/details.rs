@@ -4,9 +4,9 @@
 //! per-message TTL; and the time of arrival, in the chunk that is partly expired by the queue's TTL.
 
 use posthouse_model::args::parse_expiration;
-use posthouse_model::chunk::{Chunk, Records};
-use posthouse_model::props::HeaderView;
-use posthouse_model::record::{FLAG_EXPIRES, Record};
+use posthouse_model::message::chunk::{Chunk, Records};
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::{FLAG_EXPIRES, Record};
 
 use crate::chunks::looks::Looks;
 use crate::chunks::times::{GRACE_MS, Time, Times};
@@ -203,7 +203,7 @@ fn time_to_live_ms(record: &Record<'_>) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::chunk::ChunkBuilder;
+    use posthouse_model::message::chunk::ChunkBuilder;
 
     use crate::chunks::details::*;
 
@@ -235,7 +235,7 @@ mod tests {
     fn expiring(text: &str) -> Vec<u8> {
         let plain = [&60u16.to_be_bytes()[..], &[0; 12]].concat();
         let header = HeaderView::parse(&plain).unwrap();
-        header.with_short(posthouse_model::props::Property::Expiration, Some(text.as_bytes()))
+        header.with_short(posthouse_model::message::props::Property::Expiration, Some(text.as_bytes()))
     }
 
     #[test]

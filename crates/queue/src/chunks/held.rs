@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::bitmap::SeqBitmap;
-use posthouse_model::chunk::shares::Shares;
-use posthouse_model::chunk::{Chunk, Received};
 use posthouse_model::ids::{Lsn, Seq};
-use posthouse_model::record::FLAG_EXPIRES;
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
+use posthouse_model::message::chunk::shares::Shares;
+use posthouse_model::message::chunk::{Chunk, Received};
+use posthouse_model::message::record::FLAG_EXPIRES;
 
 use crate::chunks::details::{Details, Wanted};
 use crate::chunks::times::NEVER_MS;

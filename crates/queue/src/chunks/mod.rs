@@ -11,8 +11,8 @@ pub mod times;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use posthouse_model::chunk::Received;
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::Received;
 
 use crate::chunks::details::{Details, Wanted};
 pub use crate::chunks::held::{Held, Persistence, Residence};

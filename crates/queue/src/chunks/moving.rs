@@ -1,7 +1,7 @@
 //! Tracks the messages that are being moved to another queue, and their size.
 
-use posthouse_model::chunk::bitmap::SeqBitmap;
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
 
 use crate::chunks::ranges::SeqRanges;
 use crate::chunks::{Chunks, Held, Persistence, Settled};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::ChunkBuilder;
+use posthouse_model::message::chunk::ChunkBuilder;
 
 use crate::chunks::*;
 

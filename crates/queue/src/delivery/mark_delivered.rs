@@ -42,7 +42,7 @@ impl<L: Copy> Backlog<L> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use posthouse_model::chunk::ChunkBuilder;
+    use posthouse_model::message::chunk::ChunkBuilder;
     use proptest::prelude::*;
 
     use crate::chunks::Persistence;

@@ -1,7 +1,7 @@
 //! Takes messages for delivery: of the priority whose turn it is, returned ones first, then on from the cursor.
 
-use posthouse_model::chunk::{Chunk, Place};
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::{Chunk, Place};
 use posthouse_model::queue_record::attempts::Attempts;
 
 use crate::backlog::Backlog;

@@ -1,9 +1,9 @@
 //! The state of a queue in a checkpoint: all that is durable, less the messages that only the log has.
 
-use posthouse_model::chunk::Received;
-use posthouse_model::chunk::bitmap::SeqBitmap;
-use posthouse_model::chunk::shares::Shares;
 use posthouse_model::ids::{Lsn, QueueId, Seq};
+use posthouse_model::message::chunk::Received;
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
+use posthouse_model::message::chunk::shares::Shares;
 use posthouse_model::queue_record::attempts::AttemptRange;
 use posthouse_model::queue_record::delays::DelayRange;
 

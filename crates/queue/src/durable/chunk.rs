@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::bitmap::SeqBitmap;
-use posthouse_model::chunk::shares::Shares;
-use posthouse_model::chunk::{Chunk, ChunkBuilder, Received};
 use posthouse_model::ids::{self, Seq};
-use posthouse_model::record::FLAG_EXPIRES;
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
+use posthouse_model::message::chunk::shares::Shares;
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Received};
+use posthouse_model::message::record::FLAG_EXPIRES;
 
 /// Merged chunks are closed at this many bytes.
 const CHUNK_BYTES: usize = 256 << 10;

@@ -24,13 +24,13 @@ pub(crate) mod restore;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use posthouse_model::chunk::{Chunk, Records};
-use posthouse_model::headers::delivery_time;
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::{Chunk, Records};
+use posthouse_model::message::headers::delivery_time;
+use posthouse_model::message::record::{FLAG_DELIVERY_TIME, Record};
 use posthouse_model::queue_record::attempts::{AttemptMap, AttemptRange};
 use posthouse_model::queue_record::delays::{DelayMap, DelayRange};
 use posthouse_model::queue_record::{Payload, QueueRecord};
-use posthouse_model::record::{FLAG_DELIVERY_TIME, Record};
 
 pub use checkpoint::{BlockRef, QueueState};
 use chunk::Growing;

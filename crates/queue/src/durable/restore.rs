@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::{Seq, backlog_of};
+use posthouse_model::message::chunk::Chunk;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::AttemptRange;
 use posthouse_model::queue_record::delays::DelayRange;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use posthouse_model::chunk::ChunkBuilder;
+use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::queue_record::attempts::Attempts;
 use proptest::prelude::*;
 

@@ -1,7 +1,7 @@
 //! Browses messages without taking them: no position, flag or count changes.
 
-use posthouse_model::chunk::Received;
 use posthouse_model::ids::{Seq, backlog_of};
+use posthouse_model::message::chunk::Received;
 use posthouse_model::queue_record::delays::DelayRange;
 
 use crate::backlog::Backlog;
@@ -253,7 +253,7 @@ impl<L: Copy> Backlog<L> {
 mod tests {
     use std::sync::Arc;
 
-    use posthouse_model::chunk::ChunkBuilder;
+    use posthouse_model::message::chunk::ChunkBuilder;
 
     use crate::chunks::Persistence;
     use crate::delivery::run::Limits;

@@ -75,8 +75,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::chunk::ChunkBuilder;
     use posthouse_model::ids::first_of_backlog;
+    use posthouse_model::message::chunk::ChunkBuilder;
 
     use crate::chunks::Persistence;
     use crate::queue::Queue;

@@ -17,8 +17,8 @@ mod survey;
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::{Lsn, Seq};
+use posthouse_model::message::chunk::Chunk;
 use posthouse_model::queue_settings::QueueSettings;
 
 use crate::admission::deduplication_window::DeduplicationWindow;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::Chunk;
-use posthouse_model::chunk::bitmap::SeqBitmap;
-use posthouse_model::chunk::shares::UserNumber;
 use posthouse_model::ids::{Lsn, Seq, backlog_of};
+use posthouse_model::message::chunk::Chunk;
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
+use posthouse_model::message::chunk::shares::UserNumber;
 
 use crate::backlog::Backlog;
 use crate::backlog::common::Common;

@@ -3,8 +3,8 @@
 //! The queue's owner writes the transient chunks to durable segments and reports each ([`Queue::mark_persisted`]).
 //! Until then a chunk stays transient, so that a checkpoint never refers to unwritten data.
 
-use posthouse_model::chunk::bitmap::SeqBitmap;
 use posthouse_model::ids::{Seq, backlog_of};
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
 
 use crate::backlog::Backlog;
 use crate::chunks::{Persistence, Residence};

@@ -4,9 +4,9 @@
 //! are measured exactly. For more, some chunks are sampled: their records are assumed to have equal sizes, and the same
 //! overhead as the first record in memory.
 
-use posthouse_model::chunk::Records;
 use posthouse_model::ids::Seq;
-use posthouse_model::record::Record;
+use posthouse_model::message::chunk::Records;
+use posthouse_model::message::record::Record;
 
 use crate::backlog::Backlog;
 use crate::backlog::counts::{Amount, Sizes};
@@ -162,7 +162,7 @@ impl<'a> Bodies<'a> {
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::chunk::ChunkBuilder;
+    use posthouse_model::message::chunk::ChunkBuilder;
 
     use super::*;
     use crate::chunks::Residence;

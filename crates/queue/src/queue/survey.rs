@@ -3,8 +3,8 @@
 //! Bytes of bodies count only once they are known: until a chunk that a restart found in a segment has been surveyed,
 //! a limit in bytes is not enforced by dropping.
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::{Seq, backlog_of};
+use posthouse_model::message::chunk::Chunk;
 use posthouse_model::queue_settings::QueueSettings;
 
 use crate::backlog::Backlog;

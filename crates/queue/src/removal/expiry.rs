@@ -12,8 +12,8 @@
 //! the consumer's session takes it a moment later, so a message that was never delivered is spared for [`GRACE_MS`]
 //! while a consumer is about to take it.
 
-use posthouse_model::chunk::Received;
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::Received;
 
 use crate::backlog::Backlog;
 use crate::backlog::common::Common;

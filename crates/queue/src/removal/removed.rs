@@ -1,7 +1,7 @@
 //! Reasons for removing messages without an acknowledgement, and the removals that must be logged.
 
 use posthouse_model::ids::{self, Seq};
-use posthouse_model::rare::Unchanged;
+use posthouse_model::support::rare::Unchanged;
 
 /// Why a message is removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

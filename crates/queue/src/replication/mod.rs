@@ -19,8 +19,8 @@ pub(crate) mod following;
 mod machine;
 pub(crate) mod proposals;
 
-use posthouse_model::chunk::Records;
 use posthouse_model::ids::{Lsn, Seq, backlog_of};
+use posthouse_model::message::chunk::Records;
 use posthouse_model::queue_record::{Payload, QueueRecord};
 use posthouse_model::queue_settings::Overflow;
 

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::Chunk;
 
 /// Bytes of blocks that may be kept. One block is kept even if it is larger.
 const CACHE_BYTES: usize = 4 << 20;

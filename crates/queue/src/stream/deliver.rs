@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::Chunk;
 
 use crate::delivery::consumers::{ConsumerId, Standing};
 use crate::delivery::run::{Limits, Run, TakeEnd};

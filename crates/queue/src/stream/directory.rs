@@ -4,10 +4,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use posthouse_model::chunk::bitmap::SeqBitmap;
-use posthouse_model::chunk::shares::{self, Shares};
-use posthouse_model::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::ids::{Lsn, Seq};
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
+use posthouse_model::message::chunk::shares::{self, Shares};
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 
 use super::window::{Recent, Window};
 

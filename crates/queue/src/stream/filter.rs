@@ -11,10 +11,10 @@
 //! MurmurHash3 does), bit number (h1 + i * h2) modulo the number of bits, lowest bit of a byte first. Version 1; the
 //! version is carried by the block.
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::field::raw_table::RawValue;
-use posthouse_model::props::HeaderView;
-use posthouse_model::record::Record;
+use posthouse_model::message::chunk::Chunk;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::Record;
 
 /// The header that a message's filter value is in.
 const FILTER_VALUE: &[u8] = b"x-stream-filter-value";
@@ -100,8 +100,8 @@ fn hash(value: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::chunk::ChunkBuilder;
     use posthouse_model::field::{FieldTable, FieldValue};
+    use posthouse_model::message::chunk::ChunkBuilder;
 
     use super::*;
 

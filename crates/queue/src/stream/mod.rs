@@ -25,11 +25,11 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use posthouse_model::args::streams::StreamOffset;
-use posthouse_model::chunk::shares::UserNumber;
-use posthouse_model::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::ids::{Lsn, Seq};
+use posthouse_model::message::chunk::shares::UserNumber;
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
+use posthouse_model::message::record::Record;
 use posthouse_model::queue_settings::QueueSettings;
-use posthouse_model::record::Record;
 
 use crate::delivery::consumers::{ConsumerId, Consumers, Standing};
 use crate::notes::{self, Note, Remembered};

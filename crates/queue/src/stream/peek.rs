@@ -1,7 +1,7 @@
 //! Browses a stream without changing any reader's position.
 
-use posthouse_model::chunk::Received;
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::Received;
 
 use crate::chunks::Residence;
 use crate::queue::browse::{ChunkView, MessageRun};

@@ -12,11 +12,11 @@
 use std::collections::VecDeque;
 
 use hashbrown::HashMap;
-use posthouse_model::chunk::Records;
 use posthouse_model::field::raw_table::{RawTable, RawValue};
 use posthouse_model::ids::Seq;
-use posthouse_model::props::HeaderView;
-use posthouse_model::record::{FLAG_MOVED, Record};
+use posthouse_model::message::chunk::Records;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::{FLAG_MOVED, Record};
 
 use super::Stream;
 use crate::notes::Note;

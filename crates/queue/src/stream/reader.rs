@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::{Chunk, Place};
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::{Chunk, Place};
+use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::attempts::Attempts;
-use posthouse_model::record::Record;
 
 use super::filter::Filter;
 use super::offsets::Tracking;

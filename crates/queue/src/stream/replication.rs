@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use posthouse_model::chunk::{Chunk, ChunkBuilder, Received, Records};
 use posthouse_model::ids::{Lsn, QueueId, Seq};
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Received, Records};
 use posthouse_model::queue_record::{Payload, QueueRecord};
 
 use super::Stream;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::{Lsn, Seq};
+use posthouse_model::message::chunk::Chunk;
 
 use crate::delivery::consumers::ConsumerId;
 use crate::stream::Stream;

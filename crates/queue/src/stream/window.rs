@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use posthouse_model::chunk::shares::UserNumber;
-use posthouse_model::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::ids::{Lsn, Seq};
+use posthouse_model::message::chunk::shares::UserNumber;
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 
 /// The open tail is closed at this size, so that a chunk stays a good unit for reading and writing.
 const TAIL_BYTES_MAX: usize = 256 << 10;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use posthouse_model::field::FieldTable;
-use posthouse_model::recent::Recent;
+use posthouse_model::support::recent::Recent;
 
 /// Arguments that bindings have in common.
 static RECENT: Recent<[u8]> = Recent::new();

@@ -2,8 +2,8 @@
 
 use posthouse_model::exchange::arguments::WindowLimits;
 use posthouse_model::field::raw_table::RawValue;
+use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::Name;
-use posthouse_model::props::HeaderView;
 
 use crate::header_value;
 

@@ -1,6 +1,6 @@
 //! The parts of a message by which exchanges route.
 
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 
 /// A message as exchanges see it.
 #[derive(Clone, Copy, Debug, Default)]

@@ -7,7 +7,7 @@ use posthouse_amqp::frame::{self, Frame, FrameKind};
 use posthouse_amqp::publish::PublishView;
 use posthouse_amqp::reply::ReplyError;
 use posthouse_model::field::long_tags;
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 use posthouse_node::publish::publishing::{Destination, Message, Outcome, RouteId};
 
 use super::channel::{self, Incoming};
@@ -203,7 +203,7 @@ fn whole_content(number: u16, rest: &[u8], max_payload: usize) -> Option<(Header
         return None;
     }
     let header = HeaderView::parse(header_frame.payload).ok()?;
-    if header.class() != posthouse_model::props::CLASS_BASIC {
+    if header.class() != posthouse_model::message::props::CLASS_BASIC {
         return None;
     }
     let size = header.body_size();

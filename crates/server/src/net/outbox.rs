@@ -5,8 +5,8 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use posthouse_model::chunk::Chunk;
-use posthouse_model::rare::Rare;
+use posthouse_model::message::chunk::Chunk;
+use posthouse_model::support::rare::Rare;
 
 use super::transport::Transport;
 
@@ -204,7 +204,7 @@ impl Drop for Outbox {
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::chunk::ChunkBuilder;
+    use posthouse_model::message::chunk::ChunkBuilder;
 
     use super::*;
 

@@ -2,9 +2,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use posthouse_model::chunk::shares::Shares;
-use posthouse_model::chunk::{Chunk, ChunkBuilder, Received};
 use posthouse_model::ids::{Lsn, QueueId, Seq};
+use posthouse_model::message::chunk::shares::Shares;
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Received};
 use posthouse_model::sync::Mutex;
 
 use super::*;

@@ -1,9 +1,9 @@
 //! Encodes and decodes one queue of a checkpoint, in every version. The format is drawn in the parent module.
 
-use posthouse_model::chunk::Received;
-use posthouse_model::chunk::bitmap::SeqBitmap;
-use posthouse_model::chunk::shares::{Share, Shares, UserNumber};
 use posthouse_model::ids::QueueId;
+use posthouse_model::message::chunk::Received;
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
+use posthouse_model::message::chunk::shares::{Share, Shares, UserNumber};
 use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
 use posthouse_model::queue_record::delays::DelayRange;
 use posthouse_queue::notes::Note;

@@ -1,10 +1,10 @@
 use super::*;
 use crate::disk::sim::{Fault, Op, SimDisk};
 use crate::segment::{Class, SegmentId};
-use posthouse_model::chunk::Received;
-use posthouse_model::chunk::bitmap::SeqBitmap;
-use posthouse_model::chunk::shares::{Share, Shares, UserNumber};
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::chunk::Received;
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
+use posthouse_model::message::chunk::shares::{Share, Shares, UserNumber};
 use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
 use posthouse_model::queue_record::delays::DelayRange;
 use posthouse_queue::notes::Note;

@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use posthouse_model::chunk::Chunk;
-use posthouse_model::chunk::bitmap::SeqBitmap;
 use posthouse_model::ids::{Lsn, QueueId, Seq};
+use posthouse_model::message::chunk::Chunk;
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
 
 use super::MessageStore;
 use super::rewrite::{LiveBytes, Mover};

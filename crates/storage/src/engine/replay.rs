@@ -11,8 +11,8 @@
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::QueueId;
+use posthouse_model::message::chunk::Chunk;
 use posthouse_model::queue_record::{Payload, QueueRecord};
 use posthouse_queue::durable::{DurableQueue, Source};
 

@@ -8,8 +8,8 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use posthouse_model::chunk::bitmap::SeqBitmap;
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
 
 use super::MessageStore;
 use super::cycle::{LiveChunk, QueueOwner};

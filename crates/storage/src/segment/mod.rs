@@ -27,8 +27,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::chunk::Chunk;
 use posthouse_model::sync::Mutex;
 
 use crate::corrupt::{corrupt, io};

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use posthouse_model::chunk::{Chunk, buffers};
 use posthouse_model::ids::{QueueId, Seq};
-use posthouse_model::record;
+use posthouse_model::message::chunk::{Chunk, buffers};
+use posthouse_model::message::record;
 
 use super::block_format::{self, BLOCK_HEADER, BlockHeader, FILE_HEADER, Owner};
 use super::{Location, MAX_BLOCK_BYTES, SegmentStore};

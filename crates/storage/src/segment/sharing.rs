@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use posthouse_model::chunk::Chunk;
+use posthouse_model::message::chunk::Chunk;
 
 use super::appender::Appender;
 use super::{BlockIn, Location, SegmentStore};

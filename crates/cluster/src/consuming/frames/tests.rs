@@ -1,6 +1,6 @@
 //! The frame encoding is stable, and damaged frames are handled safely.
 
-use posthouse_model::chunk::ChunkBuilder;
+use posthouse_model::message::chunk::ChunkBuilder;
 use proptest::prelude::*;
 
 use super::*;

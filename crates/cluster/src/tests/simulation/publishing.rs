@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use posthouse_model::chunk::ChunkBuilder;
 use posthouse_model::ids::QueueId;
-use posthouse_model::record::Record;
+use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_model::message::record::Record;
 
 use super::random::Random;
 use crate::lanes::{Answer, Messages, Refused};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use posthouse_model::chunk::ChunkBuilder;
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::queue_record::attempts::Attempts;
 use posthouse_queue::delivery::run::{Limits, Run};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use posthouse_model::chunk::Records;
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::chunk::Records;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
 

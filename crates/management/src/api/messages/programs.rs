@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::CONTENT_TYPE;
-use posthouse_model::props::Properties;
+use posthouse_model::message::props::Properties;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_node::admin::messages::browse::COUNT_MAX;
 use posthouse_node::admin::messages::send::{self, Outgoing};

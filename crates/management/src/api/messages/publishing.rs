@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use posthouse_model::errors::{Permission, ResourceKind};
-use posthouse_model::props::Properties;
+use posthouse_model::message::props::Properties;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_node::admin::messages::browse::COUNT_MAX;
 use posthouse_node::admin::messages::properties::read_properties;

@@ -16,7 +16,7 @@ mod steps;
 mod term;
 mod value;
 
-use crate::props::{HeaderView, Property};
+use crate::message::props::{HeaderView, Property};
 
 use like::Pattern;
 pub use steps::Steps;

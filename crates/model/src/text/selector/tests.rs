@@ -1,6 +1,6 @@
 use super::*;
 use crate::field::{FieldTable, FieldValue};
-use crate::props::Properties;
+use crate::message::props::Properties;
 
 /// Returns the content header of a message with headers of every kind.
 fn header() -> Vec<u8> {

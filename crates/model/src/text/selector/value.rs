@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 
 use super::{Operator, Steps};
 use crate::field::raw_table::RawValue;
-use crate::props::named::PropertyValue;
-use crate::props::{HeaderView, Property};
+use crate::message::props::named::PropertyValue;
+use crate::message::props::{HeaderView, Property};
 
 /// A value, borrowed from a message or a selector.
 #[derive(Clone, Copy, PartialEq, Debug)]

@@ -1,6 +1,6 @@
 //! How large the messages of a queue are, with RabbitMQ's names.
 
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 use posthouse_queue::machine::Machine;
 use serde::Serialize;
 

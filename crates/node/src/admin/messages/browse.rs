@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use posthouse_model::chunk::Chunk;
 use posthouse_model::field::FieldTable;
 use posthouse_model::ids::Seq;
-use posthouse_model::props::HeaderView;
-use posthouse_model::props::named::PropertyValue;
-use posthouse_model::record::Record;
+use posthouse_model::message::chunk::Chunk;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::props::named::PropertyValue;
+use posthouse_model::message::record::Record;
 use posthouse_queue::queue::browse::{ChunkView, MessageRun, Which};
 use posthouse_storage::StorageError;
 use posthouse_storage::segment::{Location, is_gone};
@@ -320,7 +320,7 @@ pub fn properties(header: &[u8]) -> Value {
 #[cfg(test)]
 mod tests {
     use posthouse_model::field::FieldValue;
-    use posthouse_model::props::Properties;
+    use posthouse_model::message::props::Properties;
 
     use crate::admin::messages::browse::*;
     use crate::lifecycle::start::Keep;

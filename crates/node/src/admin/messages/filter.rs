@@ -13,9 +13,9 @@
 
 use memchr::memmem;
 use posthouse_model::field::FieldValue;
-use posthouse_model::props::named::PropertyValue;
-use posthouse_model::props::{HeaderView, Property};
-use posthouse_model::record::Record;
+use posthouse_model::message::props::named::PropertyValue;
+use posthouse_model::message::props::{HeaderView, Property};
+use posthouse_model::message::record::Record;
 use posthouse_model::text::selector::Selector;
 
 /// Prefix of a selector.
@@ -132,9 +132,9 @@ fn header(header: HeaderView<'_>, key: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::chunk::ChunkBuilder;
     use posthouse_model::field::FieldTable;
-    use posthouse_model::props::Properties;
+    use posthouse_model::message::chunk::ChunkBuilder;
+    use posthouse_model::message::props::Properties;
 
     use crate::admin::messages::filter::*;
 

@@ -2,7 +2,7 @@
 //! routing key that they had.
 
 use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 use posthouse_model::text::files::UTF_8_MARK;
 use serde::{Deserialize, Serialize};
 

@@ -9,8 +9,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use posthouse_model::props::{CLASS_BASIC, HeaderView, Properties};
-use posthouse_model::record::Record;
+use posthouse_model::message::props::{CLASS_BASIC, HeaderView, Properties};
+use posthouse_model::message::record::Record;
 use posthouse_model::text::nearest;
 use serde_json::{Map, Value, json};
 
@@ -135,8 +135,8 @@ fn whole_header(mut header: Vec<u8>, body_bytes: usize) -> Result<Vec<u8>, Strin
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::chunk::ChunkBuilder;
     use posthouse_model::field::{FieldTable, FieldValue};
+    use posthouse_model::message::chunk::ChunkBuilder;
     use proptest::prelude::*;
 
     use super::*;
@@ -224,7 +224,7 @@ mod tests {
         ) {
             let plain = encode(&Properties::default(), body.len());
             let header = HeaderView::parse(&plain).unwrap();
-            check(&header.with_short(posthouse_model::props::Property::MessageId, Some(&id)), &body);
+            check(&header.with_short(posthouse_model::message::props::Property::MessageId, Some(&id)), &body);
         }
 
         #[test]

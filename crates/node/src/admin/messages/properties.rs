@@ -1,6 +1,6 @@
 //! Properties of messages as operators write them.
 
-use posthouse_model::props::{Properties, Property};
+use posthouse_model::message::props::{Properties, Property};
 use serde_json::{Map, Value};
 
 use crate::definitions::arguments;

@@ -9,10 +9,12 @@ use std::num::ParseIntError;
 use std::sync::Arc;
 
 use posthouse_model::errors::BrokerError;
-use posthouse_model::headers::deaths;
 use posthouse_model::ids::{self, Seq, backlog_of};
-use posthouse_model::props::HeaderView;
-use posthouse_model::record::{FLAG_DEATHS, FLAG_MAYBE_DELIVERED, FLAG_ONE_KEY, FLAG_PERSISTENT, Record};
+use posthouse_model::message::headers::deaths;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::{
+    FLAG_DEATHS, FLAG_MAYBE_DELIVERED, FLAG_ONE_KEY, FLAG_PERSISTENT, Record,
+};
 use posthouse_queue::queue::browse::Which;
 use posthouse_storage::segment::is_gone;
 use serde::{Deserialize, Serialize};

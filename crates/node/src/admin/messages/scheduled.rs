@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use posthouse_model::headers::delay;
 use posthouse_model::ids::{QueueId, Seq};
-use posthouse_model::props::HeaderView;
-use posthouse_model::record::Record;
+use posthouse_model::message::headers::delay;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::Record;
 use posthouse_queue::queue::browse::ChunkView;
 use posthouse_queue::schedule::Waiting;
 use posthouse_queue::topology::Routed;

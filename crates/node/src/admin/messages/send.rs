@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use posthouse_model::errors::BrokerError;
-use posthouse_model::props::{HeaderView, Properties};
+use posthouse_model::message::props::{HeaderView, Properties};
 use serde::Serialize;
 
 use crate::admin::AdminError;

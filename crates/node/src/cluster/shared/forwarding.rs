@@ -229,7 +229,7 @@ fn all(batch: &[Taken]) -> Bytes {
     counts.flat_map(u32::to_le_bytes).collect()
 }
 
-fn records(runs: &[Run]) -> impl Iterator<Item = (Seq, posthouse_model::record::Record<'_>)> {
+fn records(runs: &[Run]) -> impl Iterator<Item = (Seq, posthouse_model::message::record::Record<'_>)> {
     runs.iter().flat_map(Run::records)
 }
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use posthouse_auth::users::{AuthChange, PermissionRecord, TopicPermissionRecord, User};
-use posthouse_model::chunk::Chunk;
-use posthouse_model::chunk::shares::UserNumber;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::{QueueId, Seq, first_of_backlog};
 use posthouse_model::limits::VhostLimits;
+use posthouse_model::message::chunk::Chunk;
+use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 use posthouse_model::policy::{Policy, PolicyKind};
 use posthouse_model::queue_kind::QueueKind;

@@ -5,8 +5,8 @@ use std::sync::mpsc::sync_channel;
 
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
+use posthouse_model::message::props::Properties;
 use posthouse_model::name::Name;
-use posthouse_model::props::Properties;
 use posthouse_queue::topology::{ExchangeRecord, TopologyChange};
 
 use crate::broker::Broker;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use posthouse_model::chunk::{Chunk, ChunkBuilder, Records};
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Records};
+use posthouse_model::message::props::HeaderView;
 use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::queue_settings::durability::Durability;
 use posthouse_model::queue_settings::priorities::Priorities;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::{Chunk, ChunkBuilder, Records};
 use posthouse_model::ids::{Lsn, QueueId, Seq};
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Records};
 use posthouse_model::queue_settings::durability::Durability;
 use posthouse_queue::admission::{Admission, Batch};
 use posthouse_queue::chunks::Persistence;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use posthouse_cluster::lanes::Messages;
-use posthouse_model::chunk::{Chunk, Records};
 use posthouse_model::ids::QueueId;
+use posthouse_model::message::chunk::{Chunk, Records};
 use posthouse_model::queue_settings::durability::Durability;
 
 use super::enqueue::Enqueuer;

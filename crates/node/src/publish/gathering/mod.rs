@@ -7,13 +7,13 @@
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use posthouse_model::chunk::ChunkBuilder;
-use posthouse_model::chunk::buffers::BUFFER_BYTES;
-use posthouse_model::chunk::shares::UserNumber;
 use posthouse_model::ids::{Lsn, QueueId};
-use posthouse_model::props::has_expiration;
+use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_model::message::chunk::buffers::BUFFER_BYTES;
+use posthouse_model::message::chunk::shares::UserNumber;
+use posthouse_model::message::props::has_expiration;
+use posthouse_model::message::record::{self, FLAG_DELIVERY_TIME, FLAG_EXPIRES, FLAG_PERSISTENT, stamp};
 use posthouse_model::queue_settings::durability::Durability;
-use posthouse_model::record::{self, FLAG_DELIVERY_TIME, FLAG_EXPIRES, FLAG_PERSISTENT, stamp};
 use smallvec::SmallVec;
 
 use crate::broker::Broker;
@@ -205,7 +205,7 @@ impl Publisher {
         self.gather(id, if persistent { FLAG_PERSISTENT } else { 0 }, route, header, body);
     }
 
-    /// Like [`Self::append`], for a message with a delivery time ([`posthouse_model::headers::delivery_time`]).
+    /// Like [`Self::append`], for a message with a delivery time ([`posthouse_model::message::headers::delivery_time`]).
     pub fn append_timed(&mut self, id: SlotId, persistent: bool, route: &[u8], header: &[u8], body: &[u8]) {
         let flags = FLAG_DELIVERY_TIME | if persistent { FLAG_PERSISTENT } else { 0 };
         self.gather(id, flags, route, header, body);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::{QueueId, first_of_backlog};
-use posthouse_model::record::{self, FLAG_PERSISTENT};
+use posthouse_model::message::record::{self, FLAG_PERSISTENT};
 use posthouse_queue::chunks::times::NEVER_MS;
 use posthouse_queue::schedule::wheel::{self, Place};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_auth::authorities::Identity;
-use posthouse_model::chunk::shares::UserNumber;
+use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_storage::segment::Location;
 
 use crate::broker::Broker;
@@ -184,7 +184,7 @@ fn set(
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::chunk::ChunkBuilder;
+    use posthouse_model::message::chunk::ChunkBuilder;
     use posthouse_model::queue_settings::QueueSettings;
     use posthouse_queue::chunks::Persistence;
     use posthouse_storage::segment::{Class, SegmentId};

@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 
 use posthouse_model::errors::{BrokerError, Permission};
-use posthouse_model::props::HeaderView;
-use posthouse_model::record::stamp;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::stamp;
 use posthouse_queue::topology::Routed;
 
 use crate::monitoring::spans::{Span, SpanSink};

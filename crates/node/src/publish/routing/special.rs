@@ -6,8 +6,8 @@ use posthouse_model::args::parse_expiration;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldValue;
 use posthouse_model::field::raw_table::{RawTable, RawValue};
-use posthouse_model::headers::{delay, delivery_time};
-use posthouse_model::props::{HeaderView, Property};
+use posthouse_model::message::headers::{delay, delivery_time};
+use posthouse_model::message::props::{HeaderView, Property};
 use posthouse_queue::stream::publishers::{REFERENCE, REFERENCE_BYTES_MAX, publishing_of};
 use tracing::warn;
 
@@ -244,7 +244,7 @@ fn check_user_id(header: HeaderView<'_>, identity: &Identity) -> Result<(), Brok
 #[cfg(test)]
 mod tests {
     use posthouse_model::field::FieldTable;
-    use posthouse_model::props::Properties;
+    use posthouse_model::message::props::Properties;
 
     use super::*;
 

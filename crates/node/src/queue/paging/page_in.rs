@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::Chunk;
 use posthouse_queue::queue::Queue;
 use posthouse_storage::StorageError;
 use posthouse_storage::segment::{Location, SegmentStore, is_gone};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use posthouse_model::field::FieldTable;
-use posthouse_model::rare::Rare;
+use posthouse_model::support::rare::Rare;
 use posthouse_queue::delivery::consumers::ConsumerId;
 
 use crate::broker::Broker;

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::Chunk;
 use posthouse_queue::removal::leaving::MoveBatch;
 use posthouse_storage::segment::Location;
 
@@ -42,7 +42,7 @@ impl Reading {
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::chunk::ChunkBuilder;
+    use posthouse_model::message::chunk::ChunkBuilder;
     use posthouse_queue::chunks::Residence;
     use posthouse_queue::removal::leaving::Run;
     use posthouse_queue::removal::removed::Reason;

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::Chunk;
-use posthouse_model::headers::deaths::{self, Death};
 use posthouse_model::ids::QueueId;
-use posthouse_model::name::Name;
-use posthouse_model::props::HeaderView;
-use posthouse_model::record::{
+use posthouse_model::message::chunk::Chunk;
+use posthouse_model::message::headers::deaths::{self, Death};
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::{
     FLAG_DEATHS, FLAG_MAYBE_DELIVERED, FLAG_ONE_KEY, FLAG_PERSISTENT, FLAG_REDELIVERED, Record,
 };
+use posthouse_model::name::Name;
 use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::removal::leaving::stalled::{Line, StallReason};
 use posthouse_queue::removal::leaving::{DeadLetterTarget, MoveBatch, Run};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::{Lsn, Seq};
-use posthouse_model::record::{
+use posthouse_model::message::chunk::Chunk;
+use posthouse_model::message::record::{
     FLAG_DEATHS, FLAG_MAYBE_DELIVERED, FLAG_ONE_KEY, FLAG_PERSISTENT, FLAG_REDELIVERED, Record,
 };
 use posthouse_queue::chunks::Residence;
@@ -232,7 +232,7 @@ pub(super) fn commit(schedule: &Schedule, transfer: Transfer<'_>) -> Lsn {
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::chunk::ChunkBuilder;
+    use posthouse_model::message::chunk::ChunkBuilder;
 
     use crate::transfer::schedule::due::*;
 

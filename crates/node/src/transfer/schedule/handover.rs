@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::{Lsn, QueueId, Seq};
+use posthouse_model::message::chunk::Chunk;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::Record;
 use posthouse_model::name::Name;
-use posthouse_model::props::HeaderView;
-use posthouse_model::record::Record;
 use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::removal::leaving::stalled::{Line, StallReason};
 use posthouse_queue::schedule::Waiting;
@@ -314,10 +314,10 @@ fn postpone(
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::chunk::ChunkBuilder;
     use posthouse_model::ids::first_of_backlog;
-    use posthouse_model::props::Properties;
-    use posthouse_model::record::FLAG_MAYBE_DELIVERED;
+    use posthouse_model::message::chunk::ChunkBuilder;
+    use posthouse_model::message::props::Properties;
+    use posthouse_model::message::record::FLAG_MAYBE_DELIVERED;
     use posthouse_queue::chunks::Persistence;
 
     use crate::lifecycle::start::Keep;

@@ -19,7 +19,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use posthouse_model::ids::QueueId;
-use posthouse_model::record::Record;
+use posthouse_model::message::record::Record;
 use posthouse_model::sync::{Condvar, Mutex};
 use posthouse_queue::schedule::Agenda;
 use posthouse_queue::schedule::wheel::{Place, lead_ms};

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use posthouse_model::ids::{Seq, first_of_backlog};
-use posthouse_model::record::Record;
+use posthouse_model::message::record::Record;
 use posthouse_queue::queue::browse::ChunkView;
 use posthouse_queue::schedule::Waiting;
 use posthouse_storage::segment::Location;
@@ -90,7 +90,7 @@ fn walk_slot(
 pub(crate) mod testing {
     use std::sync::Arc;
 
-    use posthouse_model::chunk::{Chunk, ChunkBuilder};
+    use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
     use posthouse_queue::chunks::Persistence;
 
     use crate::transfer::schedule::route_with_id;

@@ -11,7 +11,7 @@
 use anyhow::{Result, bail};
 use posthouse_amqp::frame::{Frame, FrameKind, HEAD_BYTES, next_frame, write_frame};
 use posthouse_amqp::method::Method;
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 
 use crate::bench::consuming::Delivery;
 use crate::bench::payload;

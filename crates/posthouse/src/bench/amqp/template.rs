@@ -216,7 +216,7 @@ fn write_table(out: &mut Vec<u8>, headers: Headers) -> Places {
 mod tests {
     use posthouse_amqp::frame::next_frame;
     use posthouse_model::field::raw_table::RawValue;
-    use posthouse_model::props::HeaderView;
+    use posthouse_model::message::props::HeaderView;
 
     use super::*;
 

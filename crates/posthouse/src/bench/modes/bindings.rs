@@ -6,7 +6,7 @@ use anyhow::Result;
 use posthouse_amqp::frame::{FrameKind, next_frame};
 use posthouse_amqp::method::{Method, write_method};
 use posthouse_model::field::FieldTable;
-use posthouse_model::props::Properties;
+use posthouse_model::message::props::Properties;
 use serde::Serialize;
 
 use crate::bench::amqp::declarations;

@@ -1,4 +1,4 @@
-//! Messages with a [delivery time](posthouse_model::headers::delivery_time): they are delayed from their arrival on.
+//! Messages with a [delivery time](posthouse_model::message::headers::delivery_time): they are delayed from their arrival on.
 //!
 //! Such a message keeps its position and is treated like a delayed retry ([delays](crate::delivery::delays)). The
 //! cursor skips it. When due, it becomes ready: in place if the cursor has not reached it, otherwise among the requeued
@@ -6,9 +6,9 @@
 //!
 //! The time is in the header, so the log needs no record of it. Checkpoints have the times of messages in segments.
 
-use posthouse_model::chunk::Records;
-use posthouse_model::headers::delivery_time;
 use posthouse_model::ids::{Seq, backlog_of};
+use posthouse_model::message::chunk::Records;
+use posthouse_model::message::headers::delivery_time;
 use posthouse_model::queue_record::delays::DelayRange;
 
 use crate::backlog::Backlog;

@@ -24,7 +24,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::ids::Seq;
-use posthouse_model::record::Record;
+use posthouse_model::message::record::Record;
 
 use crate::chunks::ranges::SeqRanges;
 use crate::delivery::consumers::ConsumerId;

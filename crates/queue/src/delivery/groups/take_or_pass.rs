@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::{Chunk, Place};
 use posthouse_model::ids::{Seq, first_of_backlog};
+use posthouse_model::message::chunk::{Chunk, Place};
 use posthouse_model::queue_record::attempts::Attempts;
 
 use crate::backlog::Backlog;

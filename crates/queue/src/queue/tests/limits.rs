@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use posthouse_model::chunk::bitmap::SeqBitmap;
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
 use posthouse_model::queue_settings::Overflow;
 
 use crate::chunks::Residence;

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use posthouse_model::chunk::ChunkBuilder;
-use posthouse_model::chunk::Records;
+use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_model::message::chunk::Records;
 use posthouse_model::queue_record::attempts::Return;
 use proptest::prelude::*;
 

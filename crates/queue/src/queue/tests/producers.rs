@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::{Lsn, QueueId};
-use posthouse_model::props::Properties;
+use posthouse_model::message::props::Properties;
 use posthouse_model::queue_record::QueueRecord;
 
 use posthouse_model::queue_settings::Overflow;

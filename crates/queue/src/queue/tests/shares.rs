@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use posthouse_model::chunk::shares::UserNumber;
-use posthouse_model::record::stamp;
+use posthouse_model::message::chunk::shares::UserNumber;
+use posthouse_model::message::record::stamp;
 
 use crate::queue::tests::*;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use posthouse_model::props::{HeaderView, Property};
-use posthouse_model::record::FLAG_EXPIRES;
+use posthouse_model::message::props::{HeaderView, Property};
+use posthouse_model::message::record::FLAG_EXPIRES;
 
 use crate::chunks::times::GRACE_MS;
 use crate::chunks::times::NEVER_MS;

@@ -2,8 +2,8 @@
 
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::{backlog_of, first_of_backlog};
+use posthouse_model::message::props::Properties;
 use posthouse_model::name::Name;
-use posthouse_model::props::Properties;
 
 use crate::queue::tests::*;
 use crate::removal::leaving::stalled::Line;

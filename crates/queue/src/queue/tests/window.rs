@@ -1,7 +1,7 @@
 //! Queues that remember values for longer than their messages are there, against a list of what came.
 
 use posthouse_model::field::{FieldTable, FieldValue};
-use posthouse_model::props::Properties;
+use posthouse_model::message::props::Properties;
 use posthouse_model::queue_settings::Overflow;
 
 use crate::admission::{Admission, Batch};

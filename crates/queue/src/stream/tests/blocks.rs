@@ -93,7 +93,7 @@ fn blocks_track_bytes_per_publisher() {
     let mut expected = BTreeMap::new();
     for (user, body) in [(1, 100), (2, 50), (1, 30_000), (3, 200_000), (2, 10), (2, 90_000), (1, 7)] {
         let mut builder = ChunkBuilder::default();
-        let stamp = posthouse_model::record::stamp(5, UserNumber(user));
+        let stamp = posthouse_model::message::record::stamp(5, UserNumber(user));
         builder.push(1, stamp, b"\0\x01q", &header(None), &vec![0; body]);
         *expected.entry(user).or_default() += builder.bytes().len() as u64;
         if body > 1_000 {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use posthouse_model::field::{FieldTable, FieldValue};
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 use proptest::prelude::*;
 
 use super::directory::join;

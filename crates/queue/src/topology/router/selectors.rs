@@ -5,8 +5,8 @@ use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::Name;
-use posthouse_model::props::HeaderView;
 use posthouse_model::text::selector::{InvalidSelector, Selector, Steps};
 
 use crate::dense_map::DenseMap;
@@ -102,7 +102,7 @@ impl SelectorTable {
 #[cfg(test)]
 mod tests {
     use posthouse_model::ids::QueueId;
-    use posthouse_model::props::Properties;
+    use posthouse_model::message::props::Properties;
 
     use crate::topology::router::selectors::*;
 

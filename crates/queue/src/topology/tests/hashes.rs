@@ -2,7 +2,7 @@
 
 use posthouse_model::errors::{BrokerError, ErrorKind};
 use posthouse_model::field::FieldValue;
-use posthouse_model::props::{HeaderView, Properties};
+use posthouse_model::message::props::{HeaderView, Properties};
 use proptest::prelude::*;
 
 use super::*;

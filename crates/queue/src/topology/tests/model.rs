@@ -1,7 +1,7 @@
 //! The whole topology against lists that are searched from end to end.
 
 use posthouse_model::field::FieldValue;
-use posthouse_model::props::{HeaderView, Properties};
+use posthouse_model::message::props::{HeaderView, Properties};
 use proptest::prelude::*;
 
 use super::*;

@@ -8,9 +8,9 @@ use std::borrow::Cow;
 
 use posthouse_amqp::content;
 use posthouse_amqp::frame::SLACK_BYTES;
-use posthouse_model::headers::entries;
+use posthouse_model::message::headers::entries;
+use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::attempts::Attempts;
-use posthouse_model::record::Record;
 use posthouse_node::monitoring::events;
 
 use posthouse_node::publish::firehose;
@@ -81,11 +81,11 @@ fn with<'a>(record: &Record<'a>, entries: &[(&str, u64)], frame_max: u32) -> Cow
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::chunk::{Chunk, ChunkBuilder};
     use posthouse_model::field::{FieldTable, FieldValue};
-    use posthouse_model::headers::deaths::{Death, after_death};
-    use posthouse_model::props::{HeaderView, Properties};
-    use posthouse_model::record::FLAG_DEATHS;
+    use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
+    use posthouse_model::message::headers::deaths::{Death, after_death};
+    use posthouse_model::message::props::{HeaderView, Properties};
+    use posthouse_model::message::record::FLAG_DEATHS;
 
     use super::*;
 

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use posthouse_amqp::content::{BodyFrames, max_payload};
 use posthouse_amqp::deliver::DeliverPrefix;
 use posthouse_amqp::frame::END;
-use posthouse_model::chunk::Chunk;
+use posthouse_model::message::chunk::Chunk;
+use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::attempts::Attempts;
-use posthouse_model::record::Record;
 use posthouse_node::session::consuming::consumers;
 use posthouse_queue::delivery::run::Run;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use posthouse_amqp::errors;
 use posthouse_amqp::method::Method;
 use posthouse_amqp::reply::ReplyError;
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::consuming::deadlines::NEVER_MS;
 use posthouse_node::session::consuming::settling::Verdict;

@@ -7,7 +7,7 @@ use posthouse_amqp::errors;
 use posthouse_amqp::frame::{self, FrameKind};
 use posthouse_amqp::method::{Method, write_method};
 use posthouse_model::field::{FieldTable, FieldValue};
-use posthouse_model::props::Properties;
+use posthouse_model::message::props::Properties;
 use posthouse_node::broker::Broker;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::ConnectionInfo;

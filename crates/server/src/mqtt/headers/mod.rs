@@ -21,8 +21,8 @@ pub(super) mod received;
 use std::sync::Arc;
 
 use posthouse_model::field::{FieldTable, FieldValue};
-use posthouse_model::headers::delivery_time;
-use posthouse_model::props::Properties;
+use posthouse_model::message::headers::delivery_time;
+use posthouse_model::message::props::Properties;
 use posthouse_model::text::topic_keys;
 use posthouse_mqtt::packet::Qos;
 use posthouse_mqtt::property::{self, Property, Value};
@@ -44,7 +44,7 @@ pub(in crate::mqtt) const PACKET_ID: &str = "x-mqtt-packet-id";
 /// The prefix of topics that address an AMQP queue.
 pub(in crate::mqtt) const TO_QUEUE: &str = "$queue/";
 
-/// The header of a [scheduled](posthouse_model::headers::delay) message.
+/// The header of a [scheduled](posthouse_model::message::headers::delay) message.
 const DELAY: &str = "x-delay";
 
 /// Maximum length of a short string.

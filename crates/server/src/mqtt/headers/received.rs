@@ -1,7 +1,7 @@
 //! Maps a content header to MQTT properties, whichever protocol the publisher used.
 
 use posthouse_model::field::raw_table::RawValue;
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 use posthouse_model::text::topic_keys;
 use posthouse_mqtt::packet::Qos;
 use posthouse_mqtt::property::{Property, PropertyWriter, USER_PROPERTIES_MAX};
@@ -161,7 +161,7 @@ fn is_text(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use posthouse_model::field::{FieldTable, FieldValue};
-    use posthouse_model::props::Properties;
+    use posthouse_model::message::props::Properties;
     use posthouse_mqtt::packet::{Packet, PublishHead, Version, next_frame, write_publish};
     use posthouse_mqtt::property::{self, Value};
 

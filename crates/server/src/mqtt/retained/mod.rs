@@ -13,12 +13,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use posthouse_model::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::{self, FLAG_EXPIRES};
 use posthouse_model::name::Name;
-use posthouse_model::props::HeaderView;
-use posthouse_model::record::{self, FLAG_EXPIRES};
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_model::text::topic_keys;
 use posthouse_mqtt::reason::Reason;

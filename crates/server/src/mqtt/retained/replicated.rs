@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use posthouse_model::ids::Seq;
-use posthouse_model::props::{HeaderView, Properties};
+use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::sync::Mutex;
 use posthouse_model::text::topic_keys;
 use posthouse_node::broker::Broker;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use posthouse_model::rare::Rare;
+use posthouse_model::support::rare::Rare;
 use posthouse_mqtt::packet::{Kind, Version, write_ack};
 use posthouse_mqtt::reason::Reason;
 use posthouse_node::clock::now_ms;

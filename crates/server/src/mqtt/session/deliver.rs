@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::Chunk;
+use posthouse_model::message::record::Record;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_model::record::Record;
 use posthouse_model::text::topic_keys;
 use posthouse_mqtt::packet::{PublishHead, Qos, Version, write_publish};
 use posthouse_mqtt::property::{Property, PropertyWriter};

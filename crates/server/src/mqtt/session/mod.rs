@@ -13,7 +13,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use posthouse_model::rare::Rare;
+use posthouse_model::support::rare::Rare;
 use posthouse_mqtt::errors::PacketError;
 use posthouse_mqtt::packet::{
     Ack, Disconnect, Kind, Packet, Version, next_frame, write_conn_ack, write_disconnect, write_pong,

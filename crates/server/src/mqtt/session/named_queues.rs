@@ -4,8 +4,8 @@
 //! in user properties.
 
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::message::record::Record;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_model::record::Record;
 use posthouse_mqtt::packet::{Qos, SubscribeOptions};
 use posthouse_mqtt::property::PropertyWriter;
 use posthouse_mqtt::reason::Reason;

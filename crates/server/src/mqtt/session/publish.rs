@@ -2,8 +2,8 @@
 
 use posthouse_model::errors::Permission;
 use posthouse_model::ids::QueueId;
+use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::Name;
-use posthouse_model::props::HeaderView;
 use posthouse_model::text::topic_keys;
 use posthouse_mqtt::errors::PacketError;
 use posthouse_mqtt::packet::{Kind, Publish, Qos, Version};

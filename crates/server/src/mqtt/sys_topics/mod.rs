@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_model::text::topic_keys;
 use posthouse_mqtt::packet::Qos;

@@ -1,7 +1,7 @@
 //! In a cluster, a surviving node publishes the wills of a failed node.
 
 use posthouse_model::ids::Seq;
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 use posthouse_node::admin::messages::browse::walk;
 use posthouse_node::queue::mqtt_names::{WILLS, of_cluster};
 use posthouse_node::vhost::VirtualHost;

@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::name::Name;
-use posthouse_model::props::{HeaderView, Properties};
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_node::broker::Broker;
 use posthouse_node::clock::now_ms;

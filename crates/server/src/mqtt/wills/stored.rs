@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use posthouse_auth::authorities::Identity;
 use posthouse_model::ids::Seq;
-use posthouse_model::props::{HeaderView, Properties};
+use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::sync::Mutex;
 use posthouse_mqtt::packet::{Connect, Login, write_connect};
 use posthouse_mqtt::reason::Reason;

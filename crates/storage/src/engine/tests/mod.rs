@@ -14,8 +14,8 @@ use crate::disk::sim::{Fault, Op, SimDisk};
 use crate::segment::Class;
 use crate::wal::{Payload, Shortage};
 use owner::Owner;
-use posthouse_model::chunk::ChunkBuilder;
 use posthouse_model::ids::first_of_backlog;
+use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_queue::durable::Source;
 
 const DIR: &str = "/data";

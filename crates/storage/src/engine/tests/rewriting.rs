@@ -1,9 +1,9 @@
 //! Mostly dead spill files: live messages move, dead space is reclaimed, nothing is lost.
 
-use posthouse_model::chunk::bitmap::SeqBitmap;
-use posthouse_model::chunk::shares::Shares;
-use posthouse_model::chunk::{ChunkBuilder, Received};
 use posthouse_model::ids::{Lsn, Seq};
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
+use posthouse_model::message::chunk::shares::Shares;
+use posthouse_model::message::chunk::{ChunkBuilder, Received};
 
 use super::*;
 use crate::checkpoint::{BlockRef, QueueState};

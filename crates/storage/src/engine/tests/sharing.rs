@@ -4,9 +4,9 @@ use super::*;
 use crate::checkpoint::BlockRef;
 use crate::engine::rewrite::LiveBytes;
 use crate::segment::{Location, SegmentId};
-use posthouse_model::chunk::Received;
-use posthouse_model::chunk::bitmap::SeqBitmap;
-use posthouse_model::chunk::shares::Shares;
+use posthouse_model::message::chunk::Received;
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
+use posthouse_model::message::chunk::shares::Shares;
 
 const QUEUES: [u64; 10] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9];
 /// Messages of a chunk.

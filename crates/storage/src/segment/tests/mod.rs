@@ -3,7 +3,7 @@ mod sharing;
 use super::block_format::FILE_HEADER;
 use super::*;
 use crate::disk::sim::{Fault, Op, SimDisk};
-use posthouse_model::chunk::ChunkBuilder;
+use posthouse_model::message::chunk::ChunkBuilder;
 
 fn chunk(messages: u32, body: usize) -> Arc<Chunk> {
     let mut builder = ChunkBuilder::default();

@@ -41,7 +41,7 @@
 //!   seqs.
 //! * Replication group, index and term are zero except in records of Raft, which only `posthouse-cluster` writes. Group
 //!   numbers are below 65536. Kinds 10 and 11 exist from data directory format 10 on.
-//! * The message records are those of `posthouse_model::record`, their deltas counting from 0 without holes.
+//! * The message records are those of `posthouse_model::message::record`, their deltas counting from 0 without holes.
 //! * A move enqueues messages in their targets and settles them in their source, in one record, so that no crash loses
 //!   them. After a crash a message can be in both queues, if a checkpoint stored the target's copy before the move was
 //!   durable. Kind 5 exists from data directory format 3 on.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::Lsn;
+use posthouse_model::message::chunk::Chunk;
 
 use crate::wal::log_format::{record_length, seal_record};
 

@@ -36,8 +36,8 @@ impl EntryBuffer {
 mod tests {
     use std::sync::Arc;
 
-    use posthouse_model::chunk::ChunkBuilder;
     use posthouse_model::ids::{QueueId, first_of_backlog};
+    use posthouse_model::message::chunk::ChunkBuilder;
     use posthouse_model::queue_record::QueueRecord;
     use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
     use posthouse_model::queue_record::delays::DelayRange;

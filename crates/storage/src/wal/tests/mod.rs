@@ -8,12 +8,12 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
 use bytes::Bytes;
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::{Lsn, QueueId, Seq};
+use posthouse_model::message::chunk::Chunk;
+use posthouse_model::message::record;
 use posthouse_model::queue_record::QueueRecord;
 use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
 use posthouse_model::queue_record::delays::DelayRange;
-use posthouse_model::record;
 use posthouse_model::sync::Mutex;
 use proptest::prelude::*;
 

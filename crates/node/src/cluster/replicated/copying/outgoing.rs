@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use posthouse_cluster::copying::Outgoing;
-use posthouse_model::chunk::Chunk;
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::chunk::Chunk;
 use posthouse_queue::chunks::Residence;
 use posthouse_queue::durable::BlockRef;
 use posthouse_queue::stream::replication::Gathered;

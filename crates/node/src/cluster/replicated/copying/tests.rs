@@ -5,10 +5,10 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use posthouse_cluster::copying::Incoming;
-use posthouse_model::chunk::bitmap::SeqBitmap;
-use posthouse_model::chunk::shares::Shares;
-use posthouse_model::chunk::{ChunkBuilder, Received};
 use posthouse_model::ids::QueueId;
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
+use posthouse_model::message::chunk::shares::Shares;
+use posthouse_model::message::chunk::{ChunkBuilder, Received};
 use posthouse_queue::durable::BlockRef;
 use posthouse_queue::notes::Note;
 use posthouse_storage::disk::Disk;

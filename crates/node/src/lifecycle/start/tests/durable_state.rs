@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use posthouse_model::args::streams::{StreamConsumerArguments, StreamOffset};
 use posthouse_model::ids::{Lsn, QueueId, Seq};
+use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::QueueRecord;
 use posthouse_model::queue_record::attempts::{Attempts, Return};
 use posthouse_model::queue_settings::QueueSettings;
-use posthouse_model::record::Record;
 use posthouse_queue::chunks::{Persistence, Residence};
 use posthouse_queue::delivery::run::{Limits, TakeEnd};
 use posthouse_queue::durable::{self, DurableQueue};

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use posthouse_model::field::{FieldTable, FieldValue};
-use posthouse_model::props::Properties;
+use posthouse_model::message::props::Properties;
 use posthouse_storage::datadir::DataDir;
 use posthouse_storage::disk::Disk;
 use posthouse_storage::disk::sim::{Fault, Op, SimDisk};

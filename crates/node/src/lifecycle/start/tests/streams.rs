@@ -2,7 +2,7 @@
 //! before, down to the limit of retention.
 
 use posthouse_model::args::streams::{StreamConsumerArguments, StreamOffset};
-use posthouse_model::props::HeaderView;
+use posthouse_model::message::props::HeaderView;
 use posthouse_queue::delivery::run::{Limits, TakeEnd};
 
 use crate::lifecycle::start::tests::*;

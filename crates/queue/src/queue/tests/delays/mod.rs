@@ -349,7 +349,7 @@ fn a_message_on_disk_is_read_when_its_time_has_come() {
 
 /// As a restart finds a queue of ten messages in two chunks, of which number 4 is settled.
 fn recovered(settings: QueueSettings) -> TestQueue {
-    let mut settled = posthouse_model::chunk::bitmap::SeqBitmap::new(6);
+    let mut settled = posthouse_model::message::chunk::bitmap::SeqBitmap::new(6);
     settled.set(4);
     let held = |first, span, settled| {
         Held::recovered(first, span, settled, Residence::Memory(Arc::new(chunk(first, span))))

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use posthouse_model::field::{FieldTable, FieldValue};
-use posthouse_model::props::Properties;
-use posthouse_model::record::FLAG_DELIVERY_TIME;
+use posthouse_model::message::props::Properties;
+use posthouse_model::message::record::FLAG_DELIVERY_TIME;
 
 use crate::delivery::retries::due_ms;
 use crate::queue::tests::delays::*;

@@ -2,7 +2,7 @@
 
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::first_of_backlog;
-use posthouse_model::props::Properties;
+use posthouse_model::message::props::Properties;
 use posthouse_model::queue_settings::delayed_retry::{DelayedRetry, RetryType};
 
 use crate::delivery::consumers::ConsumerId;

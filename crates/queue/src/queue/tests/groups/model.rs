@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use posthouse_model::record::FLAG_DELIVERY_TIME;
+use posthouse_model::message::record::FLAG_DELIVERY_TIME;
 
 use crate::delivery::retries::due_ms;
 use crate::machine::Machine;

@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use posthouse_model::chunk::{Chunk, ChunkBuilder, Received};
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Received};
 
 use super::*;
 use crate::checkpoint::{BlockRef, QueueState};
 use crate::segment::{BlockIn, Location};
 use crate::wal::Payload;
-use posthouse_model::chunk::bitmap::SeqBitmap;
-use posthouse_model::chunk::shares::Shares;
 use posthouse_model::ids::{Lsn, QueueId, Seq};
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
+use posthouse_model::message::chunk::shares::Shares;
 use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
 use posthouse_model::queue_record::delays::DelayRange;
 use posthouse_queue::notes::Note;

@@ -1,7 +1,7 @@
 //! A message's properties by name: for filters, listings and traced copies.
 
 use crate::field::raw_table::RawTable;
-use crate::props::{HeaderView, Property};
+use crate::message::props::{HeaderView, Property};
 
 /// The value of a property.
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +77,7 @@ impl<'a> HeaderView<'a> {
 mod tests {
     use super::*;
     use crate::field::{FieldTable, FieldValue};
-    use crate::props::Properties;
+    use crate::message::props::Properties;
 
     fn shown(properties: &Properties) -> Vec<String> {
         let mut header = Vec::new();

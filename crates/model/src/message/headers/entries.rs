@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::field::raw_table::{RawTable, RawValue};
 use crate::field::{FieldTable, FieldValue};
-use crate::props::HeaderView;
+use crate::message::props::HeaderView;
 
 /// A copy of a content header whose headers table begins with these entries, 64-bit integers, which replace any of the
 /// same names. All other bytes are unchanged. `None` for an invalid content header or table.
@@ -81,7 +81,7 @@ fn without_last(name: &str, value: RawValue<'_>, excess: usize) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::props::Properties;
+    use crate::message::props::Properties;
 
     fn header(properties: &Properties) -> Vec<u8> {
         let mut bytes = Vec::new();

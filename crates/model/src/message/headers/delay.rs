@@ -8,7 +8,7 @@
 use crate::errors::BrokerError;
 use crate::field::raw_table::{RawTable, RawValue};
 use crate::field::{FieldTable, FieldValue};
-use crate::props::HeaderView;
+use crate::message::props::HeaderView;
 
 /// The longest delay in milliseconds: ten years.
 pub const DELAY_MS_MAX: u64 = 10 * 365_250 * 86_400;
@@ -146,7 +146,7 @@ fn number(value: RawValue<'_>) -> Option<i128> {
 mod tests {
     use super::*;
     use crate::errors::ErrorKind::{self, Invalid};
-    use crate::props::Properties;
+    use crate::message::props::Properties;
 
     const NOW: u64 = 1_800_000_000_000;
 

@@ -2,9 +2,9 @@
 //! milliseconds since the Unix epoch. A value of another type has no effect, as in RabbitMQ 4.4.
 
 use crate::field::raw_table::RawValue;
-use crate::headers::delay::SECONDS;
-use crate::props::HeaderView;
-use crate::record::{FLAG_DELIVERY_TIME, Record};
+use crate::message::headers::delay::SECONDS;
+use crate::message::props::HeaderView;
+use crate::message::record::{FLAG_DELIVERY_TIME, Record};
 
 /// The header's name.
 pub const HEADER: &[u8] = b"x-opt-delivery-time";
@@ -44,8 +44,8 @@ pub fn of_record(record: &Record<'_>) -> Option<u64> {
 mod tests {
     use super::*;
     use crate::field::{FieldTable, FieldValue};
-    use crate::props::Properties;
-    use crate::record::append_head;
+    use crate::message::props::Properties;
+    use crate::message::record::append_head;
 
     fn time_of(flags: u16, value: FieldValue) -> Option<u64> {
         let headers = Some(FieldTable(vec![("x-opt-delivery-time".to_owned(), value)]));

@@ -26,8 +26,8 @@
 //! Version 2 of the record format. The version is carried by what holds records: the data directory. In version 1 the
 //! time had 64 bits, of which those of the user were 0.
 
-use crate::chunk::shares::UserNumber;
 use crate::field::long_tags;
+use crate::message::chunk::shares::UserNumber;
 
 /// Bytes before the variable part.
 pub const FIXED_BYTES: usize = 24;
@@ -56,7 +56,7 @@ pub const FLAG_NO_LONG_TAGS: u16 = 1 << 5;
 /// including those in its `CC` header.
 pub const FLAG_ONE_KEY: u16 = 1 << 6;
 
-/// It has the header `x-opt-delivery-time`: it may be delayed in its queue ([`crate::headers::delivery_time`]).
+/// It has the header `x-opt-delivery-time`: it may be delayed in its queue ([`crate::message::headers::delivery_time`]).
 pub const FLAG_DELIVERY_TIME: u16 = 1 << 7;
 
 /// It was moved here from another queue. Its number of a publisher counts for the queue that it was published to.

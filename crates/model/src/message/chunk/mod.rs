@@ -4,9 +4,9 @@ pub mod bitmap;
 pub mod buffers;
 pub mod shares;
 
-use crate::chunk::bitmap::SeqBitmap;
-use crate::chunk::shares::{Share, Shares, UserNumber};
-use crate::record::{self, FLAG_NO_LONG_TAGS, Noted, Record};
+use crate::message::chunk::bitmap::SeqBitmap;
+use crate::message::chunk::shares::{Share, Shares, UserNumber};
+use crate::message::record::{self, FLAG_NO_LONG_TAGS, Noted, Record};
 
 /// Records between two entries of a chunk's sparse index. Looking up a message walks at most this many records.
 const INDEX_EVERY: u32 = 64;
@@ -362,7 +362,7 @@ impl ChunkBuilder {
 mod tests {
     use super::*;
     use crate::field::{FieldTable, FieldValue};
-    use crate::props::Properties;
+    use crate::message::props::Properties;
 
     fn build(count: u32) -> Chunk {
         let mut builder = ChunkBuilder::default();

@@ -10,7 +10,7 @@
 //! The headers are spliced as bytes, so a publisher's own headers are unchanged.
 
 use crate::field::raw_table::{RawArray, RawTable, RawValue};
-use crate::props::{HeaderView, Property};
+use crate::message::props::{HeaderView, Property};
 
 const DEATHS: &[u8] = b"x-death";
 const EXTRA_KEYS: &[u8] = b"CC";
@@ -266,7 +266,7 @@ fn set_length(out: &mut [u8], at: usize) {
 mod tests {
     use super::*;
     use crate::field::{FieldTable, FieldValue};
-    use crate::props::Properties;
+    use crate::message::props::Properties;
 
     fn encoded(properties: &Properties) -> Vec<u8> {
         let mut header = Vec::new();

@@ -1,0 +1,6 @@
+//! A message as it is stored: its record, its properties and headers, and chunks of records.
+
+pub mod chunk;
+pub mod headers;
+pub mod props;
+pub mod record;

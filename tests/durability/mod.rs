@@ -3,31 +3,12 @@
 use posthouse_testkit::{Method, Peer};
 
 mod backlog;
-mod check;
-mod converting;
-mod dead_letters;
-mod deduplication;
-mod deduplication_exchanges;
-mod delayed_retries;
 mod deletions;
-mod delivery_limit;
-mod delivery_times;
 mod fan_out;
-mod file_limit;
-mod idempotent_publishers;
-mod kill;
+mod features;
 mod ledger;
-mod length_limits;
-mod message_groups;
-mod missing;
-mod priorities;
+mod lifecycle;
 mod quotas;
-mod restart;
-mod scheduled;
-mod starting;
-mod stopping;
-mod streams;
-mod ttl;
 mod users;
 
 /// Waits until all changes before it are on disk.

@@ -1,0 +1,10 @@
+//! Operators' commands, policies and limits.
+
+mod events;
+mod firehose;
+mod limits;
+mod listings;
+mod moving_messages;
+mod policies;
+mod policy_matching;
+mod quotas;

@@ -1,0 +1,10 @@
+//! Delivering and settling.
+
+mod consumer_timeout;
+mod consuming;
+mod fairness;
+mod long_tags;
+mod message_groups;
+mod prefetch;
+mod settling;
+mod single_active;

@@ -1,0 +1,13 @@
+//! Publishing: confirms, transactions, duplicates and schedules.
+
+mod confirms;
+mod deduplication;
+mod deduplication_exchanges;
+mod delivery_times;
+mod idempotent_publishers;
+mod promises;
+mod publishing;
+mod scheduled;
+mod scheduled_for_full_queues;
+mod scheduled_limit;
+mod transactions;

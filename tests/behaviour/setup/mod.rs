@@ -1,0 +1,7 @@
+//! Profiles, identity and the command line.
+
+mod hardened;
+mod identity;
+mod refusals;
+mod small_devices;
+mod terminal;

@@ -1,0 +1,9 @@
+//! Starts, stops and crashes, and unusable data.
+
+mod check;
+mod file_limit;
+mod kill;
+mod missing;
+mod restart;
+mod starting;
+mod stopping;

@@ -58,6 +58,9 @@ pub enum AdminError {
     /// Messages would be removed from a stream.
     #[error("messages of stream '{0}' are removed only by retention; they can be copied")]
     LeavesStream(String),
+    /// An alarm is on, for this reason, and the action would add messages.
+    #[error("publishers are blocked: the broker is {0}")]
+    Blocked(&'static str),
     /// The connection does not exist.
     #[error("connection '{0}' does not exist")]
     NoSuchConnection(String),

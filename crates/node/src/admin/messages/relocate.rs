@@ -127,7 +127,7 @@ impl TryFrom<Written> for Progress {
 pub struct Report {
     /// Messages moved, copied or removed.
     pub messages: u64,
-    /// Messages that match and stayed: their original queue is unknown or deleted, or a queue has no
+    /// Messages that match and stayed: their original queue is unknown, deleted or this one, or a queue has no
     /// capacity or leader, or the user may not write to it.
     pub stayed: u64,
     /// Where to continue; none when all were examined.
@@ -137,7 +137,7 @@ pub struct Report {
 /// Carries out one step.
 ///
 /// # Errors There is no such virtual host or queue, both queues are the same, messages would be removed from a stream,
-/// or a segment cannot be read.
+/// messages would be copied during an alarm, or a segment cannot be read.
 pub fn step(broker: &Arc<Broker>, request: &Request) -> Result<Report, AdminError> {
     step_as(broker, request, &mut |_| true)
 }
@@ -167,6 +167,11 @@ pub fn step_as(
         return Ok(Report::default());
     };
     let mode = if matches!(request.action, Action::Copy(_)) { Mode::Copied } else { Mode::Ready };
+    // Only copies add to the stored messages. Moving and purging can be the way out of an alarm.
+    if let (Action::Copy(_), false, Some(reason)) = (&request.action, request.dry_run, broker.alarm_reason())
+    {
+        return Err(AdminError::Blocked(reason));
+    }
     let transfer = Transfer::new(broker, &source, mode, now_ms());
     let mut chosen = Chosen {
         vhost: &vhost,
@@ -259,6 +264,8 @@ impl Chosen<'_> {
         let header = HeaderView::parse(record.header()).ok();
         let origin = header.filter(|_| record.has_deaths()).and_then(deaths::origin);
         let queue = origin.and_then(|origin| self.vhost.find_queue(str::from_utf8(origin.queue).ok()?));
+        // A message that has returned to the queue where it died needs no redrive.
+        let queue = queue.filter(|queue| *queue.definition.name != *self.request.queue);
         let queue = queue.filter(|queue| (self.may_write)(&queue.definition.name));
         let (Some(origin), Some(queue)) = (origin, queue) else {
             self.stayed += 1;

@@ -77,6 +77,7 @@ def scenarios(binary, files, amqps, https):
             with urllib.request.urlopen(request, context=context()) as answer:
                 [row] = json.load(answer)
         checks.equal((row["ssl"], row["ssl_protocol"]), (True, "TLSv1.3"), "the connection's encryption")
+        checks.equal(row["ssl_hash"] in ("sha256", "sha384"), True, "the hash of the cipher suite")
         checks.equal(row["peer_cert_subject"], "CN=guest", "the client's certificate")
 
     def changed_certificates_are_shown():

@@ -107,6 +107,8 @@ fn value(
     if let Some(tls) = &info.tls {
         value["ssl_protocol"] = tls.protocol.into();
         value["ssl_cipher"] = tls.cipher.as_str().into();
+        // A cipher suite's name ends with its hash.
+        value["ssl_hash"] = tls.cipher.rsplit('_').next().map(str::to_lowercase).into();
         value["ssl_key_exchange"] = tls.key_exchange.as_str().into();
         let certificate = tls.certificate.iter().flatten();
         for (field, text) in

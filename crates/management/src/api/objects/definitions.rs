@@ -19,6 +19,12 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Post, "definitions", Administrator, import)
         .about("Imports definitions, as JSON or as the field file of a form; nothing is deleted")
         .free_body(DOCUMENT),
+    Route::new(Get, "all-configuration", Administrator, export)
+        .about("The same as GET definitions")
+        .gives(Object),
+    Route::new(Post, "all-configuration", Administrator, import)
+        .about("The same as POST definitions")
+        .free_body(DOCUMENT),
     Route::new(Get, "definitions/:vhost", Administrator, export_vhost)
         .about("Exports the definitions of a virtual host")
         .gives(Object),

@@ -5,7 +5,7 @@ use posthouse_node::admin::queues::super_streams::{self, SuperStream};
 use posthouse_node::admin::queues::tracking::{self, Tracked};
 use serde_json::{Value, json};
 
-use crate::api::table;
+use crate::api::{table, text};
 use crate::http::access::Needs::Management;
 use crate::http::call::Call;
 use crate::http::reply::{Answer, Refusal, Reply};
@@ -17,6 +17,11 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "queues/:vhost/:queue/tracking", Management, show).about(
         "Shows which messages a stream has, stored offsets of consumers, and last numbers of publishers",
     ),
+    Route::new(Get, "stream/:vhost/:queue/tracking", Management, show_by_name)
+        .about(
+            "Shows stored offsets and last numbers of publishers by name, as RabbitMQ's stream plugin does",
+        )
+        .query(&[Field::one_of("type", &["offset", "writer"], "Only offsets, or only publishers")]),
     Route::new(Delete, "queues/:vhost/:queue/tracking/:reference", Management, forget)
         .about("Forgets the offset that is stored for a consumer's name"),
     Route::new(Put, "stream/super-streams/:vhost/:name", Management, add_super_stream)
@@ -42,6 +47,22 @@ fn show(call: &Call<'_>) -> Answer {
     Ok(Reply::Json(json!({"first_offset": offsets.start, "next_offset": offsets.end, "tracking": rows})))
 }
 
+fn show_by_name(call: &Call<'_>) -> Answer {
+    check_readable(call)?;
+    let rows = tracking::stream_tracking(call.broker(), call.part(0), call.part(1), Tracked::All)?;
+    let of = |kind: &str| -> Value {
+        rows.iter()
+            .filter(|row| row.kind == kind)
+            .map(|row| (row.name.as_str(), row.tracking_value))
+            .collect()
+    };
+    Ok(Reply::Json(match call.request.query("type") {
+        Some("offset") => json!({"offsets": of("offset")}),
+        Some("writer") => json!({"writers": of("writer")}),
+        _ => json!({"offsets": of("offset"), "writers": of("writer")}),
+    }))
+}
+
 /// Deletes the offset stored for a consumer name.
 fn forget(call: &Call<'_>) -> Answer {
     check_readable(call)?;
@@ -54,7 +75,8 @@ fn add_super_stream(call: &Call<'_>) -> Answer {
     let [count, named] =
         ["partitions", "binding-keys"].map(|field| body.get(field).filter(|value| !value.is_null()));
     let keys = match (count, named) {
-        (None, named) => SuperStream::keys_of(None, named.and_then(Value::as_str))?,
+        (None, None) => SuperStream::keys_of(None, None)?,
+        (None, Some(_)) => SuperStream::keys_of(None, Some(text(&body, "binding-keys")?))?,
         (Some(count), None) if count.is_i64() => SuperStream::keys_of(count.as_i64(), None)?,
         _ => return Err(Refusal::bad_request("expected partitions to be a number, or binding-keys instead")),
     };

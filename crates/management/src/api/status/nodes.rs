@@ -32,6 +32,8 @@ pub(crate) const ROUTES: &[Route] = &[
         .with_series()
         .gives(Object),
     Route::new(Get, "nodes/:node/memory", Monitoring, show_memory).about("Shows what takes memory on a node"),
+    Route::new(Get, "nodes/:node/memory/relative", Monitoring, show_relative_memory)
+        .about("The same in percent"),
     Route::new(Get, "logs", Monitoring, show_log)
         .about("Shows the last lines of the log")
         .query(&[Field::number("count", "How many: 200 unless given")]),
@@ -133,6 +135,16 @@ fn show(call: &Call<'_>) -> Answer {
 fn show_memory(call: &Call<'_>) -> Answer {
     check_name(call)?;
     Ok(Reply::Json(json!({"memory": memory(&call.broker().statistics().latest(call.broker()))})))
+}
+
+fn show_relative_memory(call: &Call<'_>) -> Answer {
+    check_name(call)?;
+    let sample = call.broker().statistics().latest(call.broker());
+    let (bytes, total) = (memory(&sample), sample.process.counts.memory_bytes.max(1));
+    // Rounded up: only a category without any memory shows 0.
+    let percent = |kind: &str| (bytes[kind].as_u64().unwrap_or(0) * 100).div_ceil(total);
+    let kinds = MEMORY_KINDS.iter().map(|kind| (*kind, percent(kind)));
+    Ok(Reply::Json(json!({"memory": kinds.chain([("total", 100)]).collect::<Value>()})))
 }
 
 fn show_log(call: &Call<'_>) -> Answer {

@@ -190,6 +190,7 @@ fn known_as(protocol: &str) -> &str {
         "amqp091" | "amqp0.9.1" | "amqp0-9-1" | "amqp" => "amqp",
         "amqps" | "amqp/ssl" => "amqp/ssl",
         "management" | "http" => "http",
+        "prometheus" => "http/prometheus",
         other => other,
     }
 }

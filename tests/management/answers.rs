@@ -289,3 +289,48 @@ fn lists_come_in_pages() {
     let (status, answer) = http.ask("GET", "queues?page=9");
     assert_eq!((status, &answer["error"]), (400, &json!("page_out_of_range")));
 }
+
+#[test]
+fn replicas_exist_on_every_node_and_cannot_be_removed() {
+    let broker = broker();
+    let http = broker.http();
+    http.send("PUT", "queues/%2F/q", &json!({"durable": true, "arguments": {"x-queue-type": "quorum"}}));
+    let own = http.get("nodes")[0]["name"].as_str().unwrap().to_owned();
+    for (node, added, removed) in [(own.as_str(), 204, 400), ("rabbit@nosuch", 400, 204)] {
+        let status = |method, path: &str| {
+            http.send(method, &format!("queues/quorum/{path}"), &json!({"node": node})).0
+        };
+        assert_eq!(status("POST", "%2F/q/replicas/add"), added);
+        assert_eq!(status("POST", &format!("replicas/on/{node}/grow")), added);
+        assert_eq!(status("DELETE", "%2F/q/replicas/delete"), removed);
+        assert_eq!(status("DELETE", &format!("replicas/on/{node}/shrink")), removed);
+        assert_eq!(status("POST", "%2F/nosuch/replicas/add"), 404);
+    }
+}
+
+#[test]
+fn rabbitmqs_other_names_and_views_are_served() {
+    let broker = broker();
+    let http = broker.http();
+    let node = http.get("nodes")[0]["name"].as_str().unwrap().to_owned();
+    let stream = json!({"vhost": "/", "name": "s", "durable": true, "arguments": {"x-queue-type": "stream"}});
+    assert_eq!(http.send("POST", "all-configuration", &json!({"queues": [stream]})).0, 204);
+    assert_eq!(http.get("all-configuration")["queues"][0]["name"], "s");
+    assert_eq!(http.get("stream/%2F/s/tracking"), json!({"offsets": {}, "writers": {}}));
+    assert_eq!(http.get("queues/%2F/s")["readers"], json!({(&node): 0}));
+    let memory = &http.get(&format!("nodes/{node}/memory/relative"))["memory"];
+    assert!(memory["total"] == 100 && memory["atom"] == 0 && memory["other_proc"].is_u64(), "{memory}");
+    assert_eq!(http.get("health/checks/protocol-listener/prometheus")["status"], "ok");
+}
+
+#[test]
+fn queue_names_its_exclusive_consumer() {
+    let broker = broker();
+    let mut peer = broker.peer();
+    for (queue, exclusive) in [("shared", false), ("single", true)] {
+        peer.declare(1, &Queue::durable(queue));
+        let tag = peer.consume(1, &Consume { queue, exclusive, ..Consume::default() });
+        let shown = broker.http().get(&format!("queues/%2F/{queue}"));
+        assert_eq!(shown.get("exclusive_consumer_tag"), Some(&json!(exclusive.then_some(tag))));
+    }
+}

@@ -1,5 +1,6 @@
 //! The HTTP API as RabbitMQ's tools use it.
 
+mod alarms;
 mod answers;
 mod changes;
 mod console;
@@ -11,6 +12,7 @@ mod metrics;
 mod mqtt;
 mod programs;
 mod refusals;
+mod slow_calls;
 mod spans;
 mod tails;
 mod unacknowledged;

@@ -42,7 +42,32 @@ fn leased_messages_return_unless_they_are_acknowledged() {
     });
     assert_eq!(payloads(&messages), ["{\"b\":1}", "c"]);
     assert_eq!((&messages[0]["redelivered"], &messages[1]["redelivered"]), (&json!(true), &json!(false)));
-    assert_eq!(http.send("POST", &format!("leases/{lease}/acknowledge"), &json!({})).0, 404);
+    let (status, refusal) = http.send("POST", &format!("leases/{lease}/acknowledge"), &json!({}));
+    assert!(status == 404 && refusal["reason"].as_str().unwrap().contains("expired"), "{status} {refusal}");
+}
+
+#[test]
+fn json_payload_is_stored_as_written() {
+    let broker = broker();
+    let http = declare(&broker, &["work"]);
+    let payload = r#"{"z": 1,"id":123456789012345678901234,"price":1.10}"#;
+    let body = format!(r#"{{"messages": [{{"routing_key": "work", "payload": {payload} }}]}}"#);
+    assert_eq!(
+        http.call("POST", "exchanges/%2F/amq.default/messages", Some(("application/json", &body))).status,
+        200
+    );
+    assert_eq!(payloads(&http.get("queues/%2F/work/messages")), [payload]);
+}
+
+#[test]
+fn routing_key_of_the_query_applies_to_messages_without_one() {
+    let broker = broker();
+    let http = declare(&broker, &["work", "other"]);
+    let second = json!({"payload": "Yg==", "payload_encoding": "base64", "routing_key": "other"});
+    let messages = json!({"messages": [{"payload": "a\n"}, second]});
+    assert_eq!(http.send("POST", "exchanges/%2F/amq.default/messages?routing_key=work", &messages).0, 200);
+    assert_eq!(payloads(&http.get("queues/%2F/work/messages")), ["a\n"]);
+    assert_eq!(payloads(&http.get("queues/%2F/other/messages")), ["b"]);
 }
 
 #[test]
@@ -127,9 +152,12 @@ fn dead_letters_are_found_with_their_reasons() {
     let arguments =
         json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead", "x-message-ttl": 1});
     http.send("PUT", "queues/%2F/work", &json!({"durable": true, "arguments": arguments}));
+    let ordinary = http.send("POST", "exchanges/%2F/amq.default/messages?routing_key=dead", &json!({}));
+    assert_eq!(ordinary.0, 200);
     publish(&http, &[json!("a")]);
     let rows = eventually(|| Some(http.get("dead-letters")).filter(|rows| *rows != json!([])));
-    assert_eq!((&rows[0]["name"], &rows[0]["messages"]), (&json!("dead"), &json!(1)));
+    assert_eq!((&rows[0]["name"], &rows[0]["examined"]), (&json!("dead"), &json!(2)));
+    assert_eq!(http.get("dead-letters")[0]["messages"], 2);
     assert_eq!(
         rows[0]["reasons"],
         json!([{"reason": "expired", "queue": "work", "messages": 1, "again": 0}])
@@ -150,6 +178,8 @@ fn redriven_messages_are_no_dead_letters_any_more() {
     assert_eq!((status, &report["messages"]), (200, &json!(1)));
     eventually(|| (http.get("queues/%2F/work")["messages"] == 1).then_some(()));
     assert_eq!(http.get("dead-letters"), json!([]));
+    let (_, again) = http.send("POST", "queues/%2F/work/messages/redrive", &json!({"dry_run": true}));
+    assert_eq!(again, json!({"messages": 0, "stayed": 1, "progress": null}));
     let problems =
         eventually(|| Some(http.get("problems")).filter(|found| found[0]["queues"][0]["name"] == "work"));
     assert_eq!(problems[0]["problem"], "no_consumer");

@@ -95,6 +95,56 @@ fn misspelt_fields_of_calls_that_change_messages_are_refused() {
     assert_eq!(http.get("queues/%2F/work/messages").as_array().unwrap().len(), 1);
 }
 
+/// An ignored value could be the one that limits a deletion.
+#[test]
+fn mistyped_values_are_refused_with_a_reason_and_remove_nothing() {
+    let broker = broker();
+    let http = broker.http();
+    let (purge, publish) =
+        ("queues/%2F/work/messages/purge", "exchanges/%2F/amq.default/messages?routing_key=work");
+    assert_eq!(http.send("PUT", "queues/%2F/work", &json!({})).0, 201);
+    assert_eq!(http.send("POST", publish, &json!({"order": 1})).0, 200);
+    let encoded =
+        |payload, encoding| json!({"messages": [{"payload": payload, "payload_encoding": encoding}]});
+    for (method, path, body, reason) in [
+        ("POST", purge, json!({"filter": [{"headers.tenant": "acme"}]}), "expected filter to be a text"),
+        ("POST", purge, json!({"filter": ["exchange", null]}), "expected filter to be a text"),
+        ("POST", purge, json!({"id": ""}), "expected id as digits"),
+        ("POST", purge, json!([]), "expected the body to be a JSON object, got a list"),
+        ("POST", "queues/%2F/work/messages/move", json!({}), "expected the field \"to\""),
+        ("POST", publish, json!([1]), "expected the body to be a JSON object, got a list"),
+        ("POST", publish, json!({"messages": [{}]}), "expected a payload in each message"),
+        (
+            "POST",
+            publish,
+            encoded(json!("aGk="), "base-64"),
+            "expected payload_encoding to be string or base64",
+        ),
+        ("POST", publish, encoded(json!(1), "base64"), "expected payload as a text"),
+        (
+            "DELETE",
+            "queues/%2F/work/contents?dry_run=true",
+            json!({}),
+            "this call removes all ready messages",
+        ),
+        ("DELETE", "queues/%2F/work?if-empty=1", json!({}), "expected if-empty to be true or false"),
+        ("DELETE", "scheduled/%2F?filter=exchange&queue=", json!({}), "expected queue to be a name"),
+        (
+            "PUT",
+            "stream/super-streams/%2F/s",
+            json!({"binding-keys": ["a"]}),
+            "expected binding-keys to be a text",
+        ),
+        ("PUT", "queues/%2F/a%FF", json!({}), "expected percent-encoded UTF-8"),
+    ] {
+        let (status, refusal) = http.send(method, path, &body);
+        let got = refusal["reason"].as_str().unwrap_or_default();
+        assert!(status == 400 && got.starts_with(reason), "{method} {path} {body}: {status} {refusal}");
+    }
+    assert!(broker.ctl_refused(&["purge_messages", "--filter", "", "work"]).contains("filter"));
+    assert_eq!(http.get("queues/%2F/work/messages").as_array().unwrap().len(), 1);
+}
+
 #[test]
 fn message_for_no_queue_is_refused_and_counted() {
     let broker = broker();

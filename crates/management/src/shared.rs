@@ -12,7 +12,9 @@ use posthouse_sockets::{Address, Source};
 use posthouse_tls::server::Tls;
 use tokio::sync::Semaphore;
 
+use crate::http::capacity::Capacity;
 use crate::http::sessions::Sessions;
+use crate::http::slots::Slots;
 use crate::http::web_socket::WebSockets;
 use crate::leases::Leases;
 use crate::recent_log::RecentLog;
@@ -75,11 +77,11 @@ pub(crate) struct Shared {
     /// Sessions of the web console.
     pub(crate) sessions: Sessions,
     /// Permits for running a handler.
-    pub(crate) answering: Arc<Semaphore>,
+    pub(crate) slots: Slots,
     /// Permits for event streams; closed when the server stops.
     pub(crate) streams: Arc<Semaphore>,
-    /// Capacity for request bodies, in KiB.
-    pub(crate) bodies: Semaphore,
+    /// Capacity for request bodies.
+    pub(crate) bodies: Capacity,
     /// Permits for connections to the API.
     pub(crate) connections: Arc<Semaphore>,
     /// Permits for metrics connections without a login, separate so that API clients cannot starve them.

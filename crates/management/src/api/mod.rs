@@ -17,7 +17,8 @@ use accounts::{logins, permissions, sessions, users};
 use clients::{channels, connections, mqtt, retained};
 use messages::{contents, files, programs, publishing, tails};
 use objects::{
-    bindings, definitions, exchanges, parameters, policies, previews, queues, replicas, streams, vhosts,
+    bindings, definitions, exchanges, members, parameters, policies, previews, queues, replicas, streams,
+    vhosts,
 };
 use status::{events, features, health, nodes, overview, problems};
 
@@ -39,6 +40,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("Health", health::ROUTES),
     ("Queues", queues::ROUTES),
     ("Replicas", replicas::ROUTES),
+    ("Adding and removing replicas", members::ROUTES),
     ("Messages of a queue", contents::ROUTES),
     ("Saving messages", files::ROUTES),
     ("Publishing and getting", publishing::ROUTES),
@@ -69,7 +71,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
 fn live(call: &Call<'_>, source: impl Source + 'static) -> Answer {
     match Live::new(&call.shared.streams, Box::new(source)) {
         Some(live) => Ok(Reply::Live(Box::new(live))),
-        None => Err(Refusal::too_many_streams(STREAMS_MAX)),
+        None => Err(Refusal::too_many("streams", STREAMS_MAX)),
     }
 }
 

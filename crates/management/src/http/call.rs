@@ -18,6 +18,7 @@ use serde_json::{Map, Value};
 
 use crate::http::reply::Refusal;
 use crate::http::route::Route;
+use crate::http::route::field::Field;
 use crate::shared::Shared;
 
 /// The name that stands for the default exchange in paths.
@@ -31,6 +32,8 @@ pub(crate) struct Request {
     /// The parts of the path between its slashes, decoded.
     pub(crate) path: Vec<String>,
     query: Vec<(String, String)>,
+    /// Whether path and query decode to UTF-8. Otherwise different names would be read as the same one.
+    pub(crate) is_utf8: bool,
     /// The matching route, once it is resolved.
     pub(crate) route: Option<&'static Route>,
 }
@@ -46,7 +49,16 @@ impl Request {
             let decode = |text: &str| decode(&text.replace('+', " "));
             (decode(name), decode(value))
         });
-        Self { method, headers, path: path.map(decode).collect(), query: query.collect(), route: None }
+        let target = uri.path_and_query().map_or("", |target| target.as_str());
+        let is_utf8 = str::from_utf8(&decode_bytes(target)).is_ok();
+        Self {
+            method,
+            headers,
+            path: path.map(decode).collect(),
+            query: query.collect(),
+            is_utf8,
+            route: None,
+        }
     }
 
     /// Returns a parameter of the query.
@@ -65,10 +77,26 @@ impl Request {
     pub(crate) fn is_set(&self, name: &str) -> bool {
         self.query(name) == Some("true")
     }
+
+    /// Returns a flag of the query that prevents a deletion. A mistyped value must not count as `false`.
+    pub(crate) fn guard(&self, name: &str) -> Result<bool, Refusal> {
+        let Some(given) = self.query(name) else { return Ok(false) };
+        let invalid = |_| Refusal::bad_request(format!("expected {name} to be true or false, got {given:?}"));
+        given.to_ascii_lowercase().parse().map_err(invalid)
+    }
+
+    /// Returns the first of these parameters that the query has, whether or not the route takes it.
+    pub(crate) fn any_of(&self, names: &[&str]) -> Option<&str> {
+        self.query.iter().map(|(name, _)| name.as_str()).find(|name| names.contains(name))
+    }
 }
 
 /// Decodes `%XX` sequences; invalid ones stay as they are.
 pub(crate) fn decode(text: &str) -> String {
+    String::from_utf8_lossy(&decode_bytes(text)).into_owned()
+}
+
+fn decode_bytes(text: &str) -> Vec<u8> {
     let (bytes, mut decoded, mut at) = (text.as_bytes(), Vec::with_capacity(text.len()), 0);
     while let Some(&byte) = bytes.get(at) {
         let digits = text.get(at + 1..at + 3).filter(|_| byte == b'%');
@@ -76,7 +104,7 @@ pub(crate) fn decode(text: &str) -> String {
         decoded.push(escaped.unwrap_or(byte));
         at += if escaped.is_some() { 3 } else { 1 };
     }
-    String::from_utf8_lossy(&decoded).into_owned()
+    decoded
 }
 
 pub(crate) struct Call<'a> {
@@ -175,10 +203,14 @@ impl<'a> Call<'a> {
         if let Some((name, _)) = self.request.query.first().filter(|_| expected.is_exact) {
             return Err(Refusal::bad_request(format!("expected {name:?} in the body, not in the query")));
         }
-        let body = self.any_body()?;
-        let required = expected.fields.iter().filter(|field| field.is_required).map(|field| field.name);
-        let missing = required.filter(|name| body.get(*name).is_none_or(Value::is_null));
-        let missing: Vec<_> = missing.map(|name| format!("{{key_missing,{name}}}")).collect();
+        let body = self.any_body(expected.is_own)?;
+        let is_missing =
+            |field: &&Field| field.is_required && body.get(field.name).is_none_or(Value::is_null);
+        let missing = expected.fields.iter().filter(is_missing);
+        if let Some(Field { name, about, .. }) = missing.clone().next().filter(|_| expected.is_own) {
+            return Err(Refusal::bad_request(format!("expected the field {name:?} ({about}), got none")));
+        }
+        let missing: Vec<_> = missing.map(|field| format!("{{key_missing,{}}}", field.name)).collect();
         if !missing.is_empty() {
             return Err(Refusal::bad_request(format!("[{}]", missing.join(","))));
         }
@@ -189,15 +221,19 @@ impl<'a> Call<'a> {
         Ok(body)
     }
 
-    fn any_body(&self) -> Result<Map<String, Value>, Refusal> {
+    fn any_body(&self, explains: bool) -> Result<Map<String, Value>, Refusal> {
         if matches!(self.payload.trim_ascii(), b"" | b"null") {
             return Ok(Map::new());
         }
         self.expect_json()?;
-        match serde_json::from_slice(self.payload) {
-            Ok(Value::Object(body)) => Ok(body),
-            _ => Err(Refusal::bad_request("not_json")),
-        }
+        let got = match serde_json::from_slice(self.payload) {
+            Ok(Value::Object(body)) => return Ok(body),
+            _ if !explains => return Err(Refusal::bad_request("not_json")),
+            Ok(Value::Array(_)) => "a list".to_owned(),
+            Ok(_) => "a single value".to_owned(),
+            Err(problem) => format!("invalid JSON: {problem}"),
+        };
+        Err(Refusal::bad_request(format!("expected the body to be a JSON object, got {got}")))
     }
 
     /// Refuses a cross-site browser request.

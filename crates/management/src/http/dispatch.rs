@@ -76,6 +76,11 @@ pub(crate) async fn admit(
     if let Some(caller) = &caller {
         needs.check(caller)?;
     }
+    if !request.is_utf8 {
+        return Err(Refusal::bad_request(
+            "expected percent-encoded UTF-8 in the path and the query, got other bytes",
+        ));
+    }
     match route {
         Some(route) => {
             request.route = Some(route);
@@ -87,6 +92,11 @@ pub(crate) async fn admit(
 }
 
 impl Admitted {
+    /// Returns the request's route.
+    pub(crate) fn route(&self) -> &'static Route {
+        self.route
+    }
+
     /// Returns whether the sender has logged in.
     pub(crate) fn has_login(&self) -> bool {
         self.caller.is_some()

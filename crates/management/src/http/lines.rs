@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::http::dispatch::Admitted;
 use crate::http::reply::{Answer, Refusal, Reply};
-use crate::shared::{PATIENCE, Shared, blocking};
+use crate::shared::{PATIENCE, Shared};
 
 /// Bytes of lines in a piece, unless one line has more.
 const PIECE_BYTES: usize = 1 << 20;
@@ -49,7 +49,7 @@ impl Pending {
 /// Handles a call whose body is lines.
 pub(crate) async fn answer(mut body: Incoming, admitted: Arc<Admitted>, shared: &Arc<Shared>) -> Answer {
     let (mut pending, mut done, since) = (Pending::default(), Imported::default(), Instant::now());
-    let mut room = None;
+    let mut share = shared.bodies.share();
     loop {
         let frame = timeout(PATIENCE, body.frame()).await.map_err(|_| Refusal::too_slow())?;
         let is_end = frame.is_none();
@@ -63,25 +63,17 @@ pub(crate) async fn answer(mut body: Incoming, admitted: Arc<Admitted>, shared: 
                 done.lines + 1
             )));
         }
-        if pending.bytes.len() > 2 * PIECE_BYTES && room.is_none() {
-            // Do not wait for capacity: requests that each hold part of a long line could deadlock.
-            let long = shared.bodies.try_acquire_many((MAX_BYTES >> 10) as u32);
-            room =
-                Some(long.map_err(|_| Refusal::bad_request("other long lines are being read: try again"))?);
-        }
+        // Only long lines count: the limit of connections bounds the rest.
+        let long = pending.bytes.len().saturating_sub(2 * PIECE_BYTES);
+        share.grow_to(long, tokio::time::Instant::now() + PATIENCE).await?;
         if let Some(piece) = pending.take(is_end) {
-            // Never closed, so never an error.
-            let turn = shared.answering.clone().acquire_owned().await;
-            let (admitted, shared) = (admitted.clone(), shared.clone());
-            let answer = blocking(move || {
-                let _turn = turn;
-                admitted.answer(&shared, &piece, since, &done)
-            });
+            let (route, admitted, for_call) = (admitted.route(), admitted.clone(), shared.clone());
+            let answer = shared.slots.run(route, move || admitted.answer(&for_call, &piece, since, &done));
             match answer.await? {
                 Reply::Imported(now) => done = now,
                 other => return Ok(other),
             }
-            room = None;
+            share = shared.bodies.share();
         }
         if is_end {
             return Ok(Reply::Imported(done));

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod body;
 pub(crate) mod call;
+pub(crate) mod capacity;
 pub(crate) mod dispatch;
 pub(crate) mod lines;
 pub(crate) mod live;
@@ -10,5 +11,6 @@ pub(crate) mod reply;
 pub(crate) mod route;
 pub mod server;
 pub(crate) mod sessions;
+pub(crate) mod slots;
 pub(crate) mod steps;
 pub mod web_socket;

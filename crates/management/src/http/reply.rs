@@ -1,5 +1,7 @@
 //! Responses and errors, worded as in RabbitMQ's management API.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use hyper::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, LOCATION, SET_COOKIE, WWW_AUTHENTICATE,
@@ -44,6 +46,8 @@ pub(crate) enum Reply {
     Created(Option<String>),
     /// No result yet: the server retries the call shortly.
     RetryLater,
+    /// The call is partly done: the server runs the `rest` of it `after` a pause, unless the client disconnects.
+    Continue { after: Duration, rest: Box<dyn FnOnce() -> Answer + Send> },
     /// Success without a body.
     Done,
 }
@@ -147,14 +151,19 @@ impl Refusal {
         Self { status: StatusCode::SERVICE_UNAVAILABLE, body: Some(body), asks_for_login: false }
     }
 
-    /// Reports that the limit of concurrent streams is reached.
-    pub(crate) fn too_many_streams(most: usize) -> Self {
-        let reason = format!("expected at most {most} streams at a time");
+    /// Reports that the limit of concurrent streams or leases is reached.
+    pub(crate) fn too_many(what: &str, most: usize) -> Self {
+        let reason = format!("expected at most {most} {what} at a time");
         Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_requests", reason)
     }
 
+    /// Reports a valid request that the broker cannot carry out at present.
+    pub(crate) fn unavailable(reason: impl Into<Value>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "service_unavailable", reason)
+    }
+
     /// Reports an internal error.
-    fn fault(reason: String) -> Self {
+    pub(crate) fn fault(reason: String) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal_server_error", reason)
     }
 }
@@ -182,6 +191,7 @@ impl From<AdminError> for Refusal {
             | AdminError::Unreadable(_)
             | AdminError::Meta(_)
             | AdminError::Storage(_) => Self::fault(error.to_string()),
+            AdminError::Blocked(_) => Self::unavailable(error.to_string()),
             other => Self::bad_request(other.to_string()),
         }
     }
@@ -220,8 +230,8 @@ pub(crate) fn response(answer: Answer) -> Response<ResponseBody> {
             kind = "text/event-stream";
             (StatusCode::OK, Some(ResponseBody::Live(live)))
         }
-        // The server retries on `RetryLater` and never sends it.
-        Ok(Reply::Done | Reply::RetryLater) => (StatusCode::NO_CONTENT, None),
+        // The server handles `RetryLater` and `Continue`, and never sends them.
+        Ok(Reply::Done | Reply::RetryLater | Reply::Continue { .. }) => (StatusCode::NO_CONTENT, None),
         Ok(Reply::Created(path)) => {
             if let Some(path) = path.and_then(|path| HeaderValue::from_str(&path).ok()) {
                 set(LOCATION, path);

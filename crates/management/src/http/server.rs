@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, LengthLimitError, Limited};
-use hyper::body::{Body, Incoming};
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request as HttpRequest, Response};
@@ -18,7 +17,6 @@ use posthouse_model::sync::Mutex;
 use posthouse_node::admin::messages::import_lines::Imported;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::nodes::About;
-use posthouse_node::definitions::MAX_BYTES;
 use posthouse_node::monitoring::tally::LogRateLimiter;
 use posthouse_node::session::logins::pending::PendingLogin;
 use posthouse_node::session::survey::LeaseHolder;
@@ -28,7 +26,7 @@ use posthouse_tls::server::Tls;
 use serde_json::Value;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::{debug, error, info, warn};
@@ -37,20 +35,18 @@ use crate::api;
 use crate::console;
 use crate::http::body::ResponseBody;
 use crate::http::call::Request;
-use crate::http::dispatch::{self, Service};
+use crate::http::capacity::Capacity;
+use crate::http::dispatch::{self, Admitted, Service};
 use crate::http::lines;
 use crate::http::live::STREAMS_MAX;
-use crate::http::reply::{self, Refusal, Reply};
+use crate::http::reply::{self, Answer, Refusal, Reply};
 use crate::http::sessions::Sessions;
+use crate::http::slots::Slots;
 use crate::leases::Leases;
 use crate::shared::{Facts, PATIENCE, SCRAPES_MAX, Shared, blocking};
 
-/// Maximum number of requests handled concurrently; further requests wait.
-const HANDLERS_MAX: usize = 16;
 /// Pause before a waiting call is retried.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
-/// Maximum KiB of request bodies being read or handled; further requests wait.
-const BODIES_KIB_MAX: usize = 2 * (MAX_BYTES >> 10);
 /// Maximum size of a request's head.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
@@ -63,6 +59,8 @@ pub struct Listeners {
     pub secure: Vec<Listener>,
     /// For metrics, which need no login there.
     pub metrics: Vec<Listener>,
+    /// For metrics with the TLS of [`Facts::tls`].
+    pub secure_metrics: Vec<Listener>,
     /// For WebSocket alone.
     pub web_sockets: Vec<Listener>,
 }
@@ -93,18 +91,19 @@ impl HttpServer {
             leases,
             sessions,
             started: Instant::now(),
-            answering: Arc::new(Semaphore::new(HANDLERS_MAX)),
+            slots: Slots::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
-            bodies: Semaphore::new(BODIES_KIB_MAX),
+            bodies: Capacity::default(),
             pending_logins: Arc::default(),
             turned_away: LogRateLimiter::default(),
         });
         let stop = watch::Sender::new(false);
-        let Listeners { api, secure, metrics, web_sockets } = listeners;
+        let Listeners { api, secure, metrics, secure_metrics, web_sockets } = listeners;
         let tls = shared.facts.tls.clone();
         let all = [
             (api, Service::Api, None),
-            (secure, Service::Api, tls),
+            (secure, Service::Api, tls.clone()),
+            (secure_metrics, Service::Metrics, tls),
             (metrics, Service::Metrics, None),
             (web_sockets, Service::WebSocket, None),
         ];
@@ -132,7 +131,7 @@ impl HttpServer {
         let all = async {
             let _ = self.shared.connections.acquire_many(self.shared.facts.max_connections as u32).await;
             // A call keeps running after its client has disconnected.
-            let _ = self.shared.answering.acquire_many(HANDLERS_MAX as u32).await;
+            self.shared.slots.wait_until_idle().await;
         };
         if timeout(patience, all).await.is_err() {
             warn!("timed out waiting for pending HTTP requests at shutdown");
@@ -285,27 +284,33 @@ async fn answer(
         return reply::response(lines::answer(body, Arc::new(admitted), &shared).await);
     }
     let body = match admitted.reads_body() {
-        true => read(body, &shared.bodies).await,
-        false => Ok((Bytes::new(), None)),
+        true => shared.bodies.read(body).await,
+        false => Ok((Bytes::new(), shared.bodies.share())),
     };
-    // The body's capacity stays reserved until the response is ready.
-    let (body, _room) = match body {
-        Ok(read) => read,
-        Err(refusal) => return reply::response(Err(refusal)),
-    };
-    let (admitted, since) = (Arc::new(admitted), Instant::now());
+    reply::response(match body {
+        // The body's capacity stays reserved until the response is ready.
+        Ok((body, _share)) => handle(Arc::new(admitted), body, &shared).await,
+        Err(refusal) => Err(refusal),
+    })
+}
+
+/// Runs a call's handler until it has a result. Waits without a slot or a thread: many calls may be waiting.
+async fn handle(admitted: Arc<Admitted>, body: Bytes, shared: &Arc<Shared>) -> Answer {
+    let (route, since) = (admitted.route(), Instant::now());
     loop {
-        let turn = shared.answering.clone().acquire_owned().await;
-        let (admitted, shared, body) = (admitted.clone(), shared.clone(), body.clone());
-        let answer = blocking(move || {
-            let _turn = turn;
-            admitted.answer(&shared, &body, since, &Imported::default())
-        });
-        match answer.await {
-            // Wait without holding a permit or a thread: many calls may be waiting.
-            Ok(Reply::RetryLater) => tokio::time::sleep(ASK_AGAIN).await,
-            answer => return reply::response(answer),
+        let (admitted, for_call, body) = (admitted.clone(), shared.clone(), body.clone());
+        let begin = move || admitted.answer(&for_call, &body, since, &Imported::default());
+        let mut reply = shared.slots.run(route, begin).await?;
+        while let Reply::Continue { after, rest } = reply {
+            if !after.is_zero() {
+                tokio::time::sleep(after).await;
+            }
+            reply = shared.slots.run(route, rest).await?;
         }
+        if !matches!(reply, Reply::RetryLater) {
+            return Ok(reply);
+        }
+        tokio::time::sleep(ASK_AGAIN).await;
     }
 }
 
@@ -315,26 +320,5 @@ async fn end_leases(shared: Arc<Shared>) {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let shared = shared.clone();
         blocking(move || shared.leases.requeue_expired()).await;
-    }
-}
-
-/// Reads a body. Also returns the permit for its share of the total body capacity.
-async fn read(body: Incoming, bodies: &Semaphore) -> Result<(Bytes, Option<SemaphorePermit<'_>>), Refusal> {
-    let bytes = body.size_hint().upper().unwrap_or(MAX_BYTES as u64);
-    if bytes > MAX_BYTES as u64 {
-        return Err(Refusal::too_large(MAX_BYTES));
-    }
-    // The semaphore is never closed.
-    let mut room = bodies.acquire_many((bytes >> 10) as u32).await.ok();
-    match timeout(PATIENCE, Limited::new(body, MAX_BYTES).collect()).await {
-        Ok(Ok(body)) => {
-            let body = body.to_bytes();
-            // The maximum was reserved for a body of unknown size.
-            let room = room.as_mut().and_then(|room| room.split(body.len() >> 10));
-            Ok((body, room))
-        }
-        Ok(Err(problem)) if problem.is::<LengthLimitError>() => Err(Refusal::too_large(MAX_BYTES)),
-        Ok(Err(problem)) => Err(Refusal::bad_request(problem.to_string())),
-        Err(_) => Err(Refusal::too_slow()),
     }
 }

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::admin::AdminError;
 use posthouse_node::admin::messages::browse::{self, BODY_BYTES, COUNT_MAX, MessageRow, Only};
 use posthouse_node::admin::messages::filter::MessageFilter;
 use posthouse_node::admin::messages::relocate::{self, Action, Progress, Report, Request};
 use posthouse_node::admin::messages::{scheduled, unacknowledged};
+use posthouse_node::session::client::Client;
 use posthouse_node::vhost::VirtualHost;
 use serde_json::{Map, Value, json};
 
@@ -41,7 +43,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Removes messages")
         .exact_body(&[ID, COUNT, RATE, FILTERS, DRY_RUN, PROGRESS]),
     Route::new(Get, "dead-letters", Management, list_dead_letters)
-        .about("Lists queues that begin with dead letters, and their reasons")
+        .about("Lists queues with dead letters among their first 100 messages, and their reasons")
         .gives(List),
     Route::new(Get, "dead-letters/:vhost", Management, list_dead_letters)
         .about("Lists such queues of a virtual host")
@@ -97,7 +99,7 @@ const QUEUE: Field = Field::text("queue", "Only those that would enter this queu
 /// Approximate time limit of one call. The response says where the next call continues.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Number of dead letters per queue that are examined for their reasons.
+/// Number of messages per queue that are examined for dead letters.
 const EXAMINED: usize = 100;
 
 /// Parses a numeric query parameter.
@@ -180,7 +182,7 @@ fn step(call: &Call<'_>, verb: Verb) -> Answer {
             .map(Some)
             .ok_or_else(|| Refusal::bad_request(format!("expected {name} to be a number from 1 on"))),
     };
-    let (mut left, rate, dry_run) =
+    let (left, rate, dry_run) =
         (limit("count")?.unwrap_or(u64::MAX), limit("rate")?, flag(&body, "dry_run")?);
     let (filters, progress) = (body_filters(&body)?, begin(&mut body)?);
     let action = match verb {
@@ -190,61 +192,94 @@ fn step(call: &Call<'_>, verb: Verb) -> Answer {
         Verb::Purge => Action::Purge,
     };
     let (vhost, queue) = (vhost.name().to_string(), queue.to_owned());
-    let mut request = Request { vhost, queue, action, filters, count: 0, progress, dry_run };
-    let (began, mut all) = (Instant::now(), Report::default());
-    loop {
+    let request = Request { vhost, queue, action, filters, count: 0, progress, dry_run };
+    Relocation { client, request, left, rate, began: Instant::now(), done: None }.advance()
+}
+
+/// A move, copy, redrive or purge in progress.
+struct Relocation {
+    client: Client,
+    /// The next step.
+    request: Request,
+    /// Messages until the requested count is reached.
+    left: u64,
+    /// Messages per second.
+    rate: Option<u64>,
+    began: Instant,
+    /// The sum of all steps; `None` before the first.
+    done: Option<Report>,
+}
+
+impl Relocation {
+    /// Carries out one step. The handler's slot is free between steps, so long calls do not block other calls.
+    fn advance(mut self) -> Answer {
         // Batches of a tenth of a second keep the rate even.
-        request.count = rate.map_or(left, |rate| (rate / 10).max(1).min(left));
+        self.request.count = self.rate.map_or(self.left, |rate| (rate / 10).max(1).min(self.left));
+        let (broker, client) = (self.client.broker.clone(), &mut self.client);
         let mut may_write =
             |name: &str| client.check_access(Permission::Write, ResourceKind::Queue, name).is_ok();
-        let step = relocate::step_as(call.broker(), &request, &mut may_write)?;
-        all.messages += step.messages;
-        all.stayed += step.stayed;
-        left -= step.messages.min(left);
-        all.progress = step.progress.filter(|_| left > 0);
-        if all.progress.is_none() || began.elapsed() >= PATIENCE {
-            if verb == Verb::Purge && !dry_run {
-                client.emit_purge(&request.queue, all.messages);
-            }
-            return Ok(Reply::Json(serde_json::to_value(all).unwrap_or_default()));
+        let step = match (relocate::step_as(&broker, &self.request, &mut may_write), &self.done) {
+            // The caller needs the progress to continue after the alarm without copying messages twice.
+            (Err(AdminError::Blocked(_)), Some(done)) => return Ok(Reply::Json(json!(done))),
+            (step, _) => step?,
+        };
+        let done = self.done.get_or_insert_default();
+        done.messages += step.messages;
+        done.stayed += step.stayed;
+        self.left -= step.messages.min(self.left);
+        done.progress = step.progress.filter(|_| self.left > 0);
+        if done.progress.is_none() || self.began.elapsed() >= PATIENCE {
+            return Ok(Reply::Json(json!(done)));
         }
-        request.progress = all.progress.take();
-        if let Some(rate) = rate {
-            let due = Duration::from_secs_f64(all.messages as f64 / rate as f64);
-            std::thread::sleep(due.saturating_sub(began.elapsed()).min(PATIENCE));
+        self.request.progress.clone_from(&done.progress);
+        let due = Duration::from_secs_f64(self.rate.map_or(0.0, |rate| done.messages as f64 / rate as f64));
+        let after = due.saturating_sub(self.began.elapsed()).min(PATIENCE);
+        Ok(Reply::Continue { after, rest: Box::new(move || self.advance()) })
+    }
+}
+
+impl Drop for Relocation {
+    /// Emits the event of a purge, also one that ends with an error or a disconnect.
+    fn drop(&mut self) {
+        if let (Action::Purge, false, Some(done)) = (&self.request.action, self.request.dry_run, &self.done) {
+            self.client.emit_purge(&self.request.queue, done.messages);
         }
     }
 }
 
+/// Parses one filter or a list of them. An ignored filter would select every message.
 fn body_filters(body: &Map<String, Value>) -> Result<Vec<MessageFilter>, Refusal> {
     let given = match body.get("filter") {
-        None | Some(Value::Null) => Vec::new(),
-        Some(Value::String(one)) => vec![one.as_str()],
-        Some(Value::Array(many)) => many.iter().filter_map(Value::as_str).collect(),
-        Some(other) => {
-            return Err(Refusal::bad_request(format!("expected filter to be a text, got {other}")));
-        }
+        None | Some(Value::Null) => &[],
+        Some(Value::Array(many)) => many.as_slice(),
+        Some(one) => std::slice::from_ref(one),
     };
-    filters(given.into_iter())
+    let parse = |filter: &Value| match filter {
+        Value::String(filter) => MessageFilter::parse(filter),
+        other => Err(format!("expected filter to be a text such as headers.KEY=VALUE, got {other}")),
+    };
+    given.iter().map(parse).collect::<Result<_, _>>().map_err(Refusal::bad_request)
 }
 
 /// Returns the starting position: the progress of an earlier response, or the single requested message.
 fn begin(body: &mut Map<String, Value>) -> Result<Option<Progress>, Refusal> {
-    if let Some(progress) = body.remove("progress").filter(|progress| !progress.is_null()) {
-        return serde_json::from_value(progress)
+    let only = match body.get("id") {
+        None | Some(Value::Null) => None,
+        Some(_) => {
+            let id = text(body, "id")?;
+            let invalid = |_| Refusal::bad_request(format!("expected id as digits, got {id:?}"));
+            Some(Progress::only(id.parse().map_err(invalid)?))
+        }
+    };
+    match body.remove("progress") {
+        None | Some(Value::Null) => Ok(only),
+        Some(progress) => serde_json::from_value(progress)
             .map(Some)
-            .map_err(|_| Refusal::bad_request("expected progress as returned by an earlier response"));
-    }
-    match text(body, "id")? {
-        "" => Ok(None),
-        id => match id.parse() {
-            Ok(id) => Ok(Some(Progress::only(id))),
-            Err(_) => Err(Refusal::bad_request(format!("expected id as digits, got {id:?}"))),
-        },
+            .map_err(|_| Refusal::bad_request("expected progress as returned by an earlier response")),
     }
 }
 
-/// Lists queues whose first messages were dead-lettered, with the reasons.
+/// Lists queues with dead letters among their first messages, with the reasons.
 fn list_dead_letters(call: &Call<'_>) -> Answer {
     let mut rows = Vec::new();
     // The sample has the queues sorted already.
@@ -276,7 +311,7 @@ pub(crate) fn is_dead_letter(message: &MessageRow, queue: &str) -> bool {
     deaths.is_some_and(|deaths| deaths.iter().all(|death| death["queue"] != queue))
 }
 
-/// Describes a queue by its first messages; none when the first one is not a dead letter.
+/// Describes a queue by its first messages; none when they include no dead letter.
 fn dead_letters(vhost: &VirtualHost, queue: &str, ready: u64, messages: &[MessageRow]) -> Option<Value> {
     let death = |message: &MessageRow| {
         if !is_dead_letter(message, queue) {
@@ -288,7 +323,8 @@ fn dead_letters(vhost: &VirtualHost, queue: &str, ready: u64, messages: &[Messag
         let times = headers.get("x-death")?.pointer("/0/count").and_then(Value::as_u64);
         Some(((text("x-last-death-reason"), text("x-last-death-queue")), times > Some(1)))
     };
-    death(messages.first()?)?;
+    let dead = messages.iter().filter(|message| is_dead_letter(message, queue));
+    let oldest = dead.map(|message| message.content.received_at).min()?;
     let mut reasons: Vec<((String, String), u64, u64)> = Vec::new();
     for (death, is_again) in messages.iter().filter_map(death) {
         let at = reasons.iter().position(|(known, ..)| *known == death).unwrap_or_else(|| {
@@ -307,7 +343,7 @@ fn dead_letters(vhost: &VirtualHost, queue: &str, ready: u64, messages: &[Messag
         "messages": ready,
         "examined": messages.len(),
         "reasons": reasons.collect::<Vec<_>>(),
-        "oldest_received_at": messages.iter().map(|message| message.content.received_at).min(),
+        "oldest_received_at": oldest,
     }))
 }
 
@@ -341,6 +377,9 @@ fn cancel(call: &Call<'_>) -> Answer {
     let which = which(call, call.parts.get(1).copied())?;
     if which.id.is_none() && which.filters.is_empty() {
         return Err(Refusal::bad_request("expected an id or a filter"));
+    }
+    if call.request.query("queue") == Some("") {
+        return Err(Refusal::bad_request("expected queue to be a name, got an empty text"));
     }
     Ok(Reply::Json(json!({"messages": scheduled::cancel(call.broker(), vhost.name(), &which)?})))
 }

@@ -31,7 +31,7 @@ fn export(call: &Call<'_>) -> Answer {
     let mut export = Export::new(call.broker(), (vhost.name(), queue), filters, count, None)?;
     let work = move || export.next_part().map(|(lines, _)| lines).map_err(io::Error::other);
     let steps = Steps::new(&call.shared.streams, Box::new(work));
-    steps.map(|steps| Reply::Lines(Box::new(steps))).ok_or_else(|| Refusal::too_many_streams(STREAMS_MAX))
+    steps.map(|steps| Reply::Lines(Box::new(steps))).ok_or_else(|| Refusal::too_many("streams", STREAMS_MAX))
 }
 
 fn import(call: &Call<'_>) -> Answer {

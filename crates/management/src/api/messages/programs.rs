@@ -1,6 +1,7 @@
 //! Publishing and consuming without a client library: confirmed batch publishes, and timed leases of messages that a
 //! later call acknowledges.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use base64::Engine;
@@ -13,6 +14,7 @@ use posthouse_node::admin::messages::send::{self, Outgoing};
 use posthouse_node::admin::messages::take::Lease;
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_queue::removal::removed::Reason;
+use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use crate::api::messages::publishing as single;
@@ -30,12 +32,13 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Use, "exchanges/:vhost/:exchange/messages", Management, publish)
         .about("Publishes up to 10,000 messages, or a body of another type as one message, and answers once they are \
             safe")
-        .query(&[Field::text("routing_key", "The routing key of a body that is one message")])
+        .query(&[Field::text("routing_key", "The routing key of messages that name none")])
         .free_body(&[Field::list(
             "messages",
             "Each with payload (text or any JSON), routing_key, properties and payload_encoding",
         )
-        .example("[{\"routing_key\": \"QUEUE\", \"payload\": {\"order\": 1}}]")]),
+        .example("[{\"routing_key\": \"QUEUE\", \"payload\": {\"order\": 1}}]")])
+        .own(),
     Route::new(Use, "queues/:vhost/:queue/leases", Management, lease)
         .about("Takes messages for a time, in which they are to be acknowledged")
         .exact_body(&[
@@ -86,28 +89,14 @@ fn publish(call: &Call<'_>) -> Answer {
     let given = given.unwrap_or_default();
     let is_json =
         given.split(';').next().is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json"));
-    let list = match is_json.then(|| call.body()).transpose()? {
-        Some(mut body) if body.contains_key("messages") => {
-            refuse_unknown(&body, &["messages"])?;
-            body.remove("messages")
-        }
-        _ => None,
-    };
-    let messages = match list {
-        Some(Value::Array(messages)) if messages.len() <= PUBLISHED_MAX => {
-            messages.into_iter().map(message).collect::<Result<Vec<_>, _>>()?
-        }
-        Some(_) => {
-            return Err(Refusal::bad_request(format!(
-                "expected messages to be a list of at most {PUBLISHED_MAX} messages"
-            )));
-        }
+    let routing_key = call.request.query("routing_key").unwrap_or_default();
+    let messages = match is_json.then(|| batch(call)).transpose()?.flatten() {
+        Some(list) => list.into_iter().map(|given| message(given, routing_key)).collect::<Result<_, _>>()?,
         None => {
             call.refuse_other_site()?;
             let content_type = Some(given).filter(|given| !given.is_empty()).map(str::to_owned);
             let properties = Properties { content_type, delivery_mode: Some(2), ..Properties::default() };
-            let routing_key = call.request.query("routing_key").unwrap_or_default().to_owned();
-            vec![Message { routing_key, properties, body: call.payload.to_vec() }]
+            vec![Message { routing_key: routing_key.to_owned(), properties, body: call.payload.to_vec() }]
         }
     };
     let outgoing = messages.iter().map(|Message { routing_key, properties, body }| Outgoing {
@@ -122,27 +111,66 @@ fn publish(call: &Call<'_>) -> Answer {
     }
 }
 
-/// Parses one message of a batch. The payload is a string or any other JSON, which becomes the body unchanged.
-fn message(given: Value) -> Result<Message, Refusal> {
-    let Value::Object(mut given) = given else {
-        return Err(Refusal::bad_request(format!("expected a message to be an object, got {given}")));
+/// A JSON object with its values as they were written. Parsing a payload would round its numbers and sort its keys.
+type RawObject<'a> = BTreeMap<String, &'a RawValue>;
+
+/// Returns the `messages` of a JSON body; `None` for an object without that field.
+fn batch<'a>(call: &Call<'a>) -> Result<Option<Vec<&'a RawValue>>, Refusal> {
+    let Ok(mut body) = serde_json::from_slice::<RawObject<'_>>(call.payload) else {
+        // Only an empty body passes.
+        return call.body().map(|_| None);
     };
+    let Some(list) = body.remove("messages") else { return Ok(None) };
+    refuse_unknown(&parsed(body)?, &["messages"])?;
+    match serde_json::from_str::<Vec<&RawValue>>(list.get()) {
+        Ok(list) if list.len() <= PUBLISHED_MAX => Ok(Some(list)),
+        _ => Err(Refusal::bad_request(format!(
+            "expected messages to be a list of at most {PUBLISHED_MAX} messages"
+        ))),
+    }
+}
+
+fn parsed(object: RawObject<'_>) -> Result<Map<String, Value>, Refusal> {
+    let parse = |(name, value): (String, &RawValue)| match serde_json::from_str(value.get()) {
+        Ok(value) => Ok((name, value)),
+        Err(problem) => Err(Refusal::bad_request(format!("{name}: {problem}"))),
+    };
+    object.into_iter().map(parse).collect()
+}
+
+/// Parses one message of a batch. The payload is a string or any other JSON, which becomes the body unchanged.
+fn message(given: &RawValue, default_key: &str) -> Result<Message, Refusal> {
+    let mut given: RawObject<'_> = serde_json::from_str(given.get())
+        .map_err(|_| Refusal::bad_request(format!("expected a message to be an object, got {given}")))?;
+    let payload = given.remove("payload");
+    let mut given = parsed(given)?;
     refuse_unknown(&given, &["payload", "payload_encoding", "properties", "routing_key"])?;
+    let payload =
+        payload.ok_or_else(|| Refusal::bad_request("expected a payload in each message, got none"))?;
     let mut properties = single::properties(&mut given)?;
     properties.delivery_mode = properties.delivery_mode.or(Some(2));
-    let is_base64 = text(&given, "payload_encoding")? == "base64";
-    let body = match given.remove("payload") {
-        None => return Err(Refusal::bad_request("[{key_missing,payload}]")),
-        Some(Value::String(text)) if is_base64 => STANDARD
-            .decode(text)
-            .map_err(|problem| Refusal::bad_request(format!("expected payload as base64: {problem}")))?,
-        Some(Value::String(text)) => text.into_bytes(),
-        Some(other) => {
-            properties.content_type.get_or_insert_with(|| "application/json".to_owned());
-            other.to_string().into_bytes()
+    let is_base64 = match text(&given, "payload_encoding")? {
+        "" | "string" => false,
+        "base64" => true,
+        other => {
+            let reason = format!("expected payload_encoding to be string or base64, got {other:?}");
+            return Err(Refusal::bad_request(reason));
         }
     };
-    Ok(Message { routing_key: text(&given, "routing_key")?.to_owned(), properties, body })
+    let body = if is_base64 || payload.get().starts_with('"') {
+        let invalid = |problem| Refusal::bad_request(format!("expected payload as a text: {problem}"));
+        let text: String = serde_json::from_str(payload.get()).map_err(invalid)?;
+        let invalid = |problem| Refusal::bad_request(format!("expected payload as base64: {problem}"));
+        if is_base64 { STANDARD.decode(text).map_err(invalid)? } else { text.into_bytes() }
+    } else {
+        properties.content_type.get_or_insert_with(|| "application/json".to_owned());
+        payload.get().as_bytes().to_vec()
+    };
+    let routing_key = match given.get("routing_key") {
+        None | Some(Value::Null) => default_key,
+        Some(_) => text(&given, "routing_key")?,
+    };
+    Ok(Message { routing_key: routing_key.to_owned(), properties, body })
 }
 
 fn seconds(body: &Map<String, Value>, name: &str, default: u64, most: u64) -> Result<Duration, Refusal> {
@@ -171,6 +199,14 @@ fn lease(call: &Call<'_>) -> Answer {
     if is_waiting && vhost.home_elsewhere(found.id).is_none() && found.lock().machine.ready() == 0 {
         return Ok(Reply::RetryLater);
     }
+    // Fail before taking messages, which would be marked as redelivered. Concurrent calls can exceed the limit by
+    // at most the number of handlers.
+    if call.shared.leases.lock().len() >= LEASES_MAX {
+        return Err(Refusal::too_many("leases", LEASES_MAX));
+    }
+    let random = getrandom::u64();
+    let id =
+        random.map_err(|problem| Refusal::fault(format!("cannot generate a lease number: {problem}")))? >> 11;
     let mut lease = Lease::new(call.client(&vhost)?);
     let rows = lease.take(queue, count)?;
     if rows.is_empty() {
@@ -186,13 +222,9 @@ fn lease(call: &Call<'_>) -> Answer {
         message
     });
     let messages: Vec<Value> = messages.collect();
-    let id = getrandom::u64().map_err(|_| Refusal::bad_request("cannot generate random numbers"))? >> 11;
-    let mut leases = call.shared.leases.lock();
-    if leases.len() >= LEASES_MAX {
-        return Err(Refusal::bad_request(format!("expected at most {LEASES_MAX} leases at a time")));
-    }
     let user = call.user().to_owned();
-    leases.insert(id, Held { user, lease: Some(lease), until: Instant::now() + visibility });
+    let held = Held { user, lease: Some(lease), until: Instant::now() + visibility };
+    call.shared.leases.lock().insert(id, held);
     Ok(Reply::Json(json!({"lease": id.to_string(), "messages": messages})))
 }
 
@@ -220,12 +252,18 @@ fn settle(call: &Call<'_>, how: Settled) -> Answer {
         Settled::Rejected => Verdict::Reject(Reason::Rejected),
         Settled::Returned => Verdict::Return(Return::Released),
     };
-    let id = call.part(0).parse::<u64>().map_err(|_| Refusal::not_found())?;
+    let unknown = || {
+        Refusal::missing(format!(
+            "no lease '{}' of this user: it is settled, or it has expired and its messages are requeued",
+            call.part(0)
+        ))
+    };
+    let id = call.part(0).parse::<u64>().map_err(|_| unknown())?;
     let mut lease = {
         let mut leases = call.shared.leases.lock();
         let held = leases.get_mut(&id).filter(|held| held.user == call.user());
         // Take the lease out of the map: settling waits for the disk and must not block other calls.
-        match held.ok_or_else(Refusal::not_found)?.lease.take() {
+        match held.ok_or_else(unknown)?.lease.take() {
             Some(lease) => lease,
             // Another call is settling messages of this lease.
             None => return Ok(Reply::RetryLater),

@@ -33,7 +33,7 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Use, "queues/:vhost/:queue/get", Management, get).about("Gets messages").body(&[
         Field::one_of("ackmode", ACK_MODES, "Whether messages are looked at, removed, returned or rejected")
             .required(),
-        Field::number("count", "How many at most").required().example("10"),
+        Field::number("count", "How many at most; one call gives up to 1,000").required().example("10"),
         Field::one_of("encoding", &["auto", "base64"], "Text where payloads are that, or always base64")
             .required(),
         Field::number("truncate", "Bytes of each payload that are shown"),

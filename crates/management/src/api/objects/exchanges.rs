@@ -118,7 +118,7 @@ fn delete(call: &Call<'_>) -> Answer {
     if !exists(call)? {
         return Err(Refusal::not_found());
     }
-    call.client(&vhost)?.delete_exchange(exchange, call.request.is_set("if-unused"))?;
+    call.client(&vhost)?.delete_exchange(exchange, call.request.guard("if-unused")?)?;
     wait_until_persisted(call)?;
     Ok(Reply::Done)
 }

@@ -3,6 +3,7 @@
 pub(super) mod bindings;
 pub(super) mod definitions;
 pub(super) mod exchanges;
+pub(super) mod members;
 pub(super) mod parameters;
 pub(super) mod policies;
 pub(super) mod previews;

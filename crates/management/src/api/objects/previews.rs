@@ -30,7 +30,8 @@ pub(crate) const ROUTES: &[Route] = &[
             policies::APPLY_TO,
             Field::text("name", "Its name: it would replace the policy of that name"),
             Field::flag("operator", "Whether it would be an operator policy"),
-        ]),
+        ])
+        .own(),
 ];
 
 fn route(call: &Call<'_>) -> Answer {

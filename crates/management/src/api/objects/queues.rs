@@ -256,6 +256,7 @@ fn value(
             // RabbitMQ's current name, and the former one, which programs still read.
             ("consumer_capacity", stats.capacity().into()),
             ("consumer_utilisation", stats.capacity().into()),
+            ("exclusive_consumer_tag", exclusive_consumer_tag(&stats.queue).into()),
             ("idle_since", idle_since(&messages).into()),
             ("delay", delay(stats)),
             ("memory", row.memory.into()),
@@ -266,9 +267,9 @@ fn value(
             ("single_active_consumer_tag", none_if_empty(&row.single_active_consumer_tag).into()),
         ];
         fields.extend(more.map(|(field, value)| (field.to_owned(), value)));
-        if row.kind != QueueKind::Stream.name()
-            && let Ok(Value::Object(sizes)) = serde_json::to_value(row.sizes)
-        {
+        if row.kind == QueueKind::Stream.name() {
+            fields.insert("readers".to_owned(), json!({(node): row.consumers}));
+        } else if let Ok(Value::Object(sizes)) = serde_json::to_value(row.sizes) {
             fields.extend(sizes);
         }
     }
@@ -282,6 +283,13 @@ fn value(
         fields.extend(lengths.map(|(field, messages)| (field.to_owned(), messages.into())));
     }
     fields.into()
+}
+
+fn exclusive_consumer_tag(queue: &QueueHandle) -> Option<String> {
+    let state = queue.lock();
+    // An exclusive consumer is the only one.
+    let (_, first) = state.machine.consumers().iter().next()?;
+    first.exclusive.then(|| first.waker.tag().to_owned())
 }
 
 /// Returns the time since which a queue has been idle, with the time zone; `None` while it is active.
@@ -418,13 +426,17 @@ fn client(call: &Call<'_>) -> Result<Client, Refusal> {
 }
 
 fn delete(call: &Call<'_>) -> Answer {
-    let when = DeleteIf { unused: call.request.is_set("if-unused"), empty: call.request.is_set("if-empty") };
+    let when = DeleteIf { unused: call.request.guard("if-unused")?, empty: call.request.guard("if-empty")? };
     client(call)?.delete_queue(call.part(1), when)?;
     wait_until_persisted(call)?;
     Ok(Reply::Done)
 }
 
 fn purge(call: &Call<'_>) -> Answer {
+    if let Some(name) = call.request.any_of(&["count", "dry_run", "filter", "id"]) {
+        let reason = format!("this call removes all ready messages; use POST messages/purge for {name:?}");
+        return Err(Refusal::bad_request(reason));
+    }
     client(call)?.purge_queue(call.part(1))?;
     call.broker().services().sync().map_err(AdminError::from)?;
     Ok(Reply::Done)

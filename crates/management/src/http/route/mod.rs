@@ -55,6 +55,8 @@ pub(crate) struct Body {
     pub(crate) is_exact: bool,
     /// Whether content types other than JSON are accepted.
     pub(crate) is_free: bool,
+    /// Whether RabbitMQ lacks the route, so that no program expects RabbitMQ's terse reasons.
+    pub(crate) is_own: bool,
 }
 
 /// The content of a response.
@@ -106,7 +108,7 @@ impl Route {
             Verb::Get | Verb::Use | Verb::Import => Content::Document,
             Verb::Put | Verb::Post | Verb::Delete => Content::Nothing,
         };
-        let body = Body { fields: &[], is_exact: false, is_free: false };
+        let body = Body { fields: &[], is_exact: false, is_free: false, is_own: false };
         Self { verb, path, needs, answer, about: "", query: &[], has_series: false, body, gives }
     }
 
@@ -138,7 +140,13 @@ impl Route {
     /// a queue.
     pub(crate) const fn exact_body(mut self, fields: &'static [Field]) -> Self {
         self.body.is_exact = true;
-        self.body(fields)
+        self.body(fields).own()
+    }
+
+    /// Marks a route that RabbitMQ lacks: an invalid body is explained in words.
+    pub(crate) const fn own(mut self) -> Self {
+        self.body.is_own = true;
+        self
     }
 
     /// Takes a JSON object with these fields, or a body of another type.
@@ -177,7 +185,7 @@ impl Route {
             Ok(Reply::Lines(_)) => self.gives == LINES,
             Ok(Reply::Imported(_)) => self.gives == Content::Document,
             Ok(Reply::Created(_) | Reply::Done) => self.gives == Content::Nothing,
-            Ok(Reply::RetryLater) | Err(_) => true,
+            Ok(Reply::RetryLater | Reply::Continue { .. }) | Err(_) => true,
         }
     }
 

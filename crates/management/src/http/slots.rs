@@ -1,0 +1,76 @@
+//! Bounds the number of handlers that run at a time. Metrics and probes have slots of their own, so that slow calls
+//! do not make a healthy broker look dead.
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+use crate::http::access::Needs;
+use crate::http::route::Route;
+use crate::metrics;
+use crate::shared::blocking;
+
+/// Maximum number of calls handled concurrently; further calls wait.
+const CALLS_MAX: usize = 16;
+/// The same for metrics, and for health checks without a login.
+const MONITORS_MAX: usize = 4;
+
+/// Permits for running a handler.
+#[derive(Debug)]
+pub(crate) struct Slots {
+    calls: Arc<Semaphore>,
+    metrics: Arc<Semaphore>,
+    probes: Arc<Semaphore>,
+}
+
+impl Default for Slots {
+    fn default() -> Self {
+        let slots = |count| Arc::new(Semaphore::new(count));
+        Self { calls: slots(CALLS_MAX), metrics: slots(MONITORS_MAX), probes: slots(MONITORS_MAX) }
+    }
+}
+
+impl Slots {
+    /// Waits for a slot of the route's kind, and runs `work` in it on a blocking thread.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        route: &Route,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let slots = match route.path.split('/').next() {
+            Some(metrics::PATH) => &self.metrics,
+            Some("health") if route.needs == Needs::Nothing => &self.probes,
+            _ => &self.calls,
+        };
+        // The semaphores are never closed.
+        let slot = slots.clone().acquire_owned().await;
+        blocking(move || {
+            let _slot = slot;
+            work()
+        })
+        .await
+    }
+
+    /// Waits until no call that can change anything is running.
+    pub(crate) async fn wait_until_idle(&self) {
+        let _ = self.calls.acquire_many(CALLS_MAX as u32).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::reply::Reply;
+    use crate::http::route::Verb;
+    use crate::shared::PATIENCE;
+
+    #[tokio::test]
+    async fn metrics_and_probes_run_while_calls_hold_all_slots() {
+        let slots = Slots::default();
+        let _all = slots.calls.acquire_many(CALLS_MAX as u32).await.unwrap();
+        for (path, needs) in [("metrics/detailed", Needs::Monitoring), ("health/checks/x", Needs::Nothing)] {
+            let route = Route::new(Verb::Get, path, needs, |_| Ok(Reply::Done));
+            tokio::time::timeout(PATIENCE, slots.run(&route, || ())).await.unwrap();
+        }
+    }
+}

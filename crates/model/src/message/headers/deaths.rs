@@ -16,6 +16,8 @@ const DEATHS: &[u8] = b"x-death";
 const EXTRA_KEYS: &[u8] = b"CC";
 /// The reason that makes a cycle harmless, because a consumer has rejected the message.
 const REJECTED: &[u8] = b"rejected";
+/// Bytes that a first death adds to the headers, with names of usual length.
+const DEATH_BYTES: usize = 512;
 
 /// The dead-lettering of a message by a queue.
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +49,8 @@ pub fn after_death(header: HeaderView<'_>, has_deaths: bool, death: &Death<'_>) 
         Some(RawValue::Array(keys)) if !death.one_key => Some(keys),
         _ => None,
     };
-    let mut out = vec![0; 4];
+    let mut out = Vec::with_capacity(header.headers_bytes().map_or(0, <[u8]>::len) + DEATH_BYTES);
+    out.extend_from_slice(&[0; 4]);
     copy_others(table, earlier.is_some(), &mut out);
     name(&mut out, DEATHS);
     array(&mut out, |out| append_deaths(out, earlier, extra_keys, header.expiration(), death));
@@ -57,10 +60,12 @@ pub fn after_death(header: HeaderView<'_>, has_deaths: bool, death: &Death<'_>) 
     summary(&mut out, "x-last-death-", death);
     set_length(&mut out, 0);
     let spliced = header.with_headers(Some(&out));
-    match HeaderView::parse(&spliced) {
-        Ok(view) if view.has(Property::Expiration) => view.with_short(Property::Expiration, None),
-        _ => spliced,
+    if header.has(Property::Expiration)
+        && let Ok(view) = HeaderView::parse(&spliced)
+    {
+        return view.with_short(Property::Expiration, None);
     }
+    spliced
 }
 
 /// Returns whether a message with this content header, which includes its last death, would be in an automatic cycle if

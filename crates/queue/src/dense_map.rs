@@ -56,19 +56,11 @@ impl<K: Eq + Hash, V> DenseMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let at = self.position(key)?;
-        let last = self.entries.len() - 1;
-        if let Some(positions) = &mut self.positions {
-            positions.remove(&self.entries, at);
-            if at != last {
-                // The last one takes its place.
-                positions.remove(&self.entries, last);
-            }
-        }
+        let at = match &mut self.positions {
+            Some(positions) => positions.swap_remove(&self.entries, key)?,
+            None => self.position(key)?,
+        };
         let (_, removed) = self.entries.swap_remove(at);
-        if let Some(positions) = self.positions.as_mut().filter(|_| at != last) {
-            positions.insert(&self.entries, at);
-        }
         if self.entries.len() <= SCAN_MAX / 2 && self.positions.take().is_some() {
             self.entries.shrink_to_fit();
         }
@@ -146,11 +138,20 @@ impl Positions {
         self.table.insert_unique(hash(at), at as u32, |&other| hash(other as usize));
     }
 
-    fn remove<K: Hash, V>(&mut self, entries: &[(K, V)], at: usize) {
-        let hash = self.hasher.hash_one(&entries[at].0);
-        if let Ok(entry) = self.table.find_entry(hash, |&other| other as usize == at) {
-            entry.remove();
+    /// Removes a key, and returns its position, which now belongs to the last entry.
+    fn swap_remove<K: Borrow<Q> + Hash, Q: Eq + Hash + ?Sized, V>(
+        &mut self,
+        entries: &[(K, V)],
+        key: &Q,
+    ) -> Option<usize> {
+        let same = |&at: &u32| is_same(&entries[at as usize].0, key);
+        let (at, _) = self.table.find_entry(self.hasher.hash_one(key), same).ok()?.remove();
+        let last = entries.len() - 1;
+        let hash = self.hasher.hash_one(&entries[last].0);
+        if let Some(moved) = self.table.find_mut(hash, |&other| other as usize == last) {
+            *moved = at;
         }
+        Some(at as usize)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Binds, unbinds, and removes bindings when their source or destination is deleted.
 
+use hashbrown::hash_map::Entry;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
@@ -9,6 +10,7 @@ use posthouse_model::text::topic_keys;
 use super::arguments::{EncodedArguments, sorted_arguments};
 use super::change::{BindingRecord, DestinationName, TopologyChange};
 use super::{ArgumentSets, DenseMap, Destination, Exchange, ExchangeId, Topology, Watched};
+use crate::topology::router::Router;
 use crate::topology::router::consistent_hash::parse_weight;
 use crate::topology::router::headers::HeadersPattern;
 use crate::topology::router::selectors;
@@ -42,8 +44,9 @@ impl Topology {
             routing_key: key,
             arguments,
         };
-        self.note(|| Watched::Bound(record.clone()));
-        Ok(Vec::from_iter(is_stored.then_some(TopologyChange::PutBinding(record))))
+        let stored = is_stored.then(|| TopologyChange::PutBinding(record.clone()));
+        self.note(|| Watched::Bound(record));
+        Ok(Vec::from_iter(stored))
     }
 
     /// Removes a binding, and the source if it is auto-delete and that was its last. Anything missing is fine,
@@ -53,29 +56,34 @@ impl Topology {
         let Some(source) = self.exchange_id(&binding.source) else { return Ok(Vec::new()) };
         let Ok(destination) = self.find_destination(&binding.destination) else { return Ok(Vec::new()) };
         let arguments = sorted_arguments(binding.arguments);
-        let key = (destination, binding.routing_key);
         let is_stored = self.is_stored(source, destination);
         let Some(exchange) = self.at_mut(source) else { return Ok(Vec::new()) };
-        let Some(sets) = exchange.bindings.get_mut(&key) else { return Ok(Vec::new()) };
-        if sets.remove(&EncodedArguments::new(&arguments)).is_none() {
+        let Entry::Occupied(mut sets) = exchange.bindings.entry((destination, binding.routing_key)) else {
+            return Ok(Vec::new());
+        };
+        if sets.get_mut().remove(&EncodedArguments::new(&arguments)).is_none() {
             return Ok(Vec::new());
         }
-        let last = sets.is_empty();
-        exchange.router.remove(destination, &key.1, &arguments, last);
+        let last = sets.get().is_empty();
+        let key = if last { sets.remove_entry().0.1 } else { sets.key().1.clone() };
+        exchange.router.remove(destination, &key, &arguments, last);
+        let is_unused = exchange.bindings.is_empty();
+        let end = (source, key);
         if last {
-            exchange.bindings.remove(&key);
-            self.forget_incoming(source, destination, &key.1);
+            self.forget_incoming(destination, &end);
         }
         self.epoch += 1;
         let record = BindingRecord {
             source: binding.source,
             destination: binding.destination,
-            routing_key: key.1,
+            routing_key: end.1,
             arguments,
         };
-        self.note(|| Watched::Unbound(record.clone()));
-        let mut changes = Vec::from_iter(is_stored.then_some(TopologyChange::DeleteBinding(record)));
-        self.delete_unused(vec![source], &mut changes);
+        let mut changes = Vec::from_iter(is_stored.then(|| TopologyChange::DeleteBinding(record.clone())));
+        self.note(|| Watched::Unbound(record));
+        if is_unused {
+            self.delete_unused(vec![source], &mut changes);
+        }
         Ok(changes)
     }
 
@@ -131,14 +139,26 @@ impl Topology {
         records
     }
 
+    /// Returns the names of the queues that are bound to a topic exchange with exactly this key.
+    pub fn queues_bound_by<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Name> {
+        let bound = self.exchanges.iter().flatten().flat_map(move |exchange| match &exchange.router {
+            Router::Topic(keys) => keys.get(key),
+            _ => &[],
+        });
+        bound.filter_map(|destination| match destination {
+            Destination::Queue(id) => self.queues.get(id).map(|queue| &queue.name),
+            Destination::Exchange(_) => None,
+        })
+    }
+
     /// Removes every binding from `source`. This never affects its destinations.
     pub(super) fn remove_outgoing(&mut self, source: ExchangeId, changes: &mut Vec<TopologyChange>) {
         let Some(exchange) = self.at_mut(source) else { return };
         let mut bindings: Vec<_> = std::mem::take(&mut exchange.bindings).into_iter().collect();
         bindings.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         for ((destination, key), sets) in bindings {
-            self.forget_incoming(source, destination, &key);
             self.push_deletions(source, destination, &key, sets, changes);
+            self.forget_incoming(destination, &(source, key));
         }
     }
 
@@ -181,14 +201,14 @@ impl Topology {
         let record = |set| self.record(&exchange.record.name, destination, key, set);
         let records: Vec<_> = sets.keys().filter_map(record).collect();
         for record in records {
-            self.note(|| Watched::Unbound(record.clone()));
-            changes.extend(is_stored.then_some(TopologyChange::DeleteBinding(record)));
+            changes.extend(is_stored.then(|| TopologyChange::DeleteBinding(record.clone())));
+            self.note(|| Watched::Unbound(record));
         }
     }
 
-    fn forget_incoming(&mut self, source: ExchangeId, destination: Destination, key: &Name) {
+    fn forget_incoming(&mut self, destination: Destination, end: &(ExchangeId, Name)) {
         if let Some(ends) = self.incoming.get_mut(&destination) {
-            ends.remove(&(source, key.clone()));
+            ends.remove(end);
             if ends.is_empty() {
                 self.incoming.remove(&destination);
             }

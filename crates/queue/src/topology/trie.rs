@@ -10,7 +10,9 @@
 use std::hash::Hash;
 
 use foldhash::{fast, quality};
+use hashbrown::hash_map::EntryRef;
 use hashbrown::{HashMap, HashSet};
+use smallvec::SmallVec;
 
 use crate::topology::destinations::DenseSet;
 
@@ -24,8 +26,8 @@ const UNKNOWN_WORD: u32 = u32::MAX;
 /// How filters are written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Wildcards {
-    /// Between words.
-    pub separator: char,
+    /// An ASCII character between words.
+    pub separator: u8,
     /// Stands for exactly one word.
     pub one: &'static str,
     /// Stands for any number of words, none included.
@@ -34,15 +36,18 @@ pub struct Wildcards {
 
 impl Wildcards {
     /// AMQP topic exchanges.
-    pub const AMQP: Self = Self { separator: '.', one: "*", many: "#" };
+    pub const AMQP: Self = Self { separator: b'.', one: "*", many: "#" };
 
     /// Returns the words of a key or filter; the empty one has none.
     pub fn words<'a>(&self, key: &'a str) -> impl Iterator<Item = &'a str> + use<'a> {
-        let mut words = key.split(self.separator);
-        if key.is_empty() {
-            words.next();
-        }
-        words
+        // Words are short: a search that is fast for long texts takes longer to start than this loop takes.
+        let (separator, mut rest) = (self.separator, (!key.is_empty()).then_some(key));
+        std::iter::from_fn(move || {
+            let text = rest?;
+            let end = text.bytes().position(|byte| byte == separator);
+            rest = end.map(|end| &text[end + 1..]);
+            Some(&text[..end.unwrap_or(text.len())])
+        })
     }
 }
 
@@ -114,7 +119,7 @@ impl<V: Copy + Eq + Hash> Trie<V> {
 
     /// Removes a pair; false when it was not there. Nodes that nothing needs any more are returned.
     pub fn remove(&mut self, filter: &str, value: V) -> bool {
-        let mut path: Vec<(u32, &str)> = Vec::new();
+        let mut path: SmallVec<[(u32, &str); 8]> = SmallVec::new();
         let mut node = ROOT;
         for word in self.wildcards.words(filter) {
             path.push((node, word));
@@ -148,6 +153,13 @@ impl<V: Copy + Eq + Hash> Trie<V> {
             Walk { trie: self, words: &scratch.words, expanded: &mut scratch.expanded, found: &mut found };
         walk.visit(ROOT, 0, false);
         scratch.expanded.clear();
+    }
+
+    /// Returns the values of exactly this filter.
+    pub fn get(&self, filter: &str) -> &[V] {
+        let child = |node, word| Some(self.child(node, word)).filter(|&child| child != NONE);
+        let node = self.wildcards.words(filter).try_fold(ROOT, child);
+        node.map_or(&[], |node| self.nodes[node as usize].values.as_slice())
     }
 
     /// Returns whether no filter is in it.
@@ -218,11 +230,11 @@ impl<V: Copy + Eq + Hash> Trie<V> {
     }
 
     fn release_word(&mut self, word: &str) -> Option<u32> {
-        let known = self.words.get_mut(word)?;
-        known.uses -= 1;
-        let id = known.id;
-        if known.uses == 0 {
-            self.words.remove(word);
+        let EntryRef::Occupied(mut known) = self.words.entry_ref(word) else { return None };
+        known.get_mut().uses -= 1;
+        let Word { id, uses } = *known.get();
+        if uses == 0 {
+            known.remove();
             self.free_words.push(id);
         }
         Some(id)
@@ -246,6 +258,8 @@ struct Walk<'a, V: Copy + Eq + Hash, F: FnMut(&[V])> {
 impl<V: Copy + Eq + Hash, F: FnMut(&[V])> Walk<'_, V, F> {
     /// Goes on from `index` with `node` already matched; `below_many` when a `many` wildcard is above it.
     fn visit(&mut self, index: u32, at: usize, below_many: bool) {
+        #[cfg(test)]
+        tests::VISITS.set(tests::VISITS.get() + 1);
         let node = &self.trie.nodes[index as usize];
         if node.many != NONE {
             self.expand(node.many, at, below_many);
@@ -287,6 +301,11 @@ mod tests {
     use proptest::prelude::*;
 
     use crate::topology::trie::*;
+
+    thread_local! {
+        /// Nodes that matching has visited.
+        pub(super) static VISITS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+    }
 
     fn matched(trie: &Trie<u32>, key: &str) -> Vec<u32> {
         let mut scratch = MatchScratch::default();
@@ -337,6 +356,28 @@ mod tests {
         let key = vec!["a"; 120].join(".");
         assert_eq!(matched(&trie, &key), [1]);
         assert_eq!(matched(&trie, &format!("{key}.b")), [0; 0]);
+    }
+
+    /// 20,000 filters; a million with `POSTHOUSE_LONG=1`.
+    #[test]
+    fn match_among_a_million_filters_costs_as_among_a_few() {
+        let devices = if std::env::var_os("POSTHOUSE_LONG").is_some() { 250_000 } else { 5_000 };
+        let costs = [10, devices].map(|devices: u32| {
+            let mut trie = Trie::default();
+            for device in 0..devices {
+                for (filter, kind) in ["site.D.temp", "site.D.*", "*.D.#", "site.*.D.#"].into_iter().zip(0..)
+                {
+                    trie.insert(&filter.replace('D', &device.to_string()), device * 4 + kind);
+                }
+            }
+            VISITS.set(0);
+            assert_eq!(matched(&trie, "site.7.temp"), [28, 29, 30]);
+            assert_eq!(matched(&trie, "site.7.3.x"), [15, 30]);
+            assert_eq!(matched(&trie, "site.none.temp"), [0; 0]);
+            VISITS.get()
+        });
+        assert_eq!(costs[0], costs[1]);
+        assert!((1..40).contains(&costs[1]), "{costs:?}");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 mod consuming;
 mod copying;
 mod health;
+mod maintenance;
 mod members;
 mod mqtt;
 mod replicated;

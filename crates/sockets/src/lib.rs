@@ -6,5 +6,5 @@ mod stream;
 pub mod unix;
 
 pub use address::{Address, Source};
-pub use listener::{Bound, Listener, bind};
+pub use listener::{Bound, Listener, Suspended, bind};
 pub use stream::Stream;

@@ -16,6 +16,7 @@ pub struct Bound {
     socket: Socket,
     address: Address,
     file: Option<SocketFile>,
+    mode: u32,
 }
 
 /// The file of a Unix socket, until it is dropped.
@@ -43,7 +44,7 @@ pub fn bind(address: &Address, mode: u32) -> io::Result<Bound> {
         }
         Address::Unix(path) => (unix::bind(path, mode)?, Some(SocketFile(path.clone()))),
     };
-    Ok(Bound { socket, address: address.clone(), file })
+    Ok(Bound { socket, address: address.clone(), file, mode })
 }
 
 impl Bound {
@@ -57,7 +58,7 @@ impl Bound {
     /// # Errors
     /// Another process took the address at the same time, and listens there.
     pub fn listen(self, backlog: i32) -> io::Result<Listener> {
-        let Self { socket, address, file } = self;
+        let Self { socket, address, file, mode } = self;
         socket.listen(backlog)?;
         socket.set_nonblocking(true)?;
         let (socket, address) = match address {
@@ -70,7 +71,7 @@ impl Bound {
                 (Accepting::Unix(UnixListener::from_std(socket.into())?, AtomicU16::new(0)), address)
             }
         };
-        Ok(Listener { socket, address, _file: file })
+        Ok(Listener { socket, address, _file: file, mode })
     }
 }
 
@@ -80,6 +81,7 @@ pub struct Listener {
     socket: Accepting,
     address: Address,
     _file: Option<SocketFile>,
+    mode: u32,
 }
 
 #[derive(Debug)]
@@ -93,6 +95,13 @@ impl Listener {
     /// Returns its address, with the port that it got.
     pub fn address(&self) -> &Address {
         &self.address
+    }
+
+    /// Stops listening, so that clients are refused, and keeps the address if it can.
+    pub fn suspend(self) -> Suspended {
+        let (address, mode) = (self.address.clone(), self.mode);
+        drop(self);
+        Suspended { bound: bind(&address, mode).ok(), address, mode }
     }
 
     /// Waits for a client. Cancel-safe.
@@ -114,6 +123,24 @@ impl Listener {
                 Ok((Stream::Unix(socket), Source::Unix { process, number }))
             }
         }
+    }
+}
+
+/// A listener that refuses clients for now.
+#[derive(Debug)]
+pub struct Suspended {
+    bound: Option<Bound>,
+    address: Address,
+    mode: u32,
+}
+
+impl Suspended {
+    /// Listens again, as [`Bound::listen`] does.
+    ///
+    /// # Errors
+    /// Another process has taken the address meanwhile; the call may be repeated.
+    pub fn resume(&mut self, backlog: i32) -> io::Result<Listener> {
+        self.bound.take().map_or_else(|| bind(&self.address, self.mode), Ok)?.listen(backlog)
     }
 }
 

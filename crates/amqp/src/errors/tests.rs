@@ -101,6 +101,7 @@ fn broker_errors_that_end_the_connection() {
         (BrokerError::ClosedByOperator(own("Closed via management plugin")), Closed, 320,
             "Closed via management plugin"),
         (BrokerError::Shutdown, Closed, 320, "broker forced connection closure with reason 'shutdown'"),
+        (BrokerError::Drained, Closed, 320, "Node was put into maintenance mode"),
         (BrokerError::VhostDeleted(own("x")), Closed, 320, "vhost 'x' is deleted"),
         (BrokerError::UserDeleted(own("x")), Closed, 320, "user 'x' is deleted"),
         (BrokerError::UnsupportedExchangeType { kind: own("x-random"), exchange: e }, Invalid, 540,

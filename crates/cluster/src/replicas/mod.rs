@@ -5,10 +5,12 @@
 
 mod alone;
 mod catch_up;
+mod leadership;
 mod machine;
 mod members;
 mod progress;
 mod role;
+mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -38,17 +40,19 @@ use crate::consensus::{
 };
 use crate::copying::{Incoming, Outgoing};
 use crate::group::{Change, Timing, Types, config};
-use crate::link::kind::FLOOR;
+use crate::link::kind::{DRAINED, FLOOR};
 use crate::link::{Frame, Purpose};
 use crate::log::group_log::ReplicaLost;
 use crate::log::logs::{Log, Logs};
 use crate::peers::Peers;
 use alone::Alone;
+use leadership::{Balancer, Drained};
 use machine::Machine;
 use members::Stored;
 use progress::Progress;
 pub use role::Role;
 use role::Watch;
+pub use status::ReplicaStatus;
 
 /// The replica id of a standalone node.
 const ALONE: u64 = 1;
@@ -140,6 +144,7 @@ pub struct Members {
 pub struct Replicas {
     logs: Logs,
     replicas: BTreeMap<u16, Replica>,
+    drained: Arc<Drained>,
     /// Present until this is dropped.
     runtime: Option<Runtime>,
 }
@@ -149,6 +154,8 @@ struct Replica {
     raft: Raft<Types, Machine>,
     /// Absent on a standalone node.
     peers: Option<Peers>,
+    /// Absent on a standalone node.
+    balancer: Option<Arc<Balancer>>,
     log: Log,
     /// See [`Members::log_keep`].
     log_keep: u64,
@@ -201,8 +208,18 @@ impl Replicas {
         // Concurrently, so that they share syncs.
         let starting =
             groups.into_iter().map(|group| Replica::start(&logs, group, Arc::clone(apply), members));
-        let replicas = runtime.block_on(try_join_all(starting))?.into_iter().collect();
-        Ok(Self { logs, replicas, runtime: Some(runtime) })
+        let mut replicas: BTreeMap<_, _> = runtime.block_on(try_join_all(starting))?.into_iter().collect();
+        let drained = Arc::<Drained>::default();
+        if let Some(Members { peers, timing, .. }) = members {
+            peers.serve(DRAINED, drained.clone());
+            for (&group, replica) in &mut replicas {
+                let (raft, peers, timing) = (replica.raft.clone(), peers.clone(), timing.clone());
+                let balancer = Arc::new(Balancer { group, raft, peers, drained: drained.clone(), timing });
+                runtime.spawn(balancer.clone().run());
+                replica.balancer = Some(balancer);
+            }
+        }
+        Ok(Self { logs, replicas, drained, runtime: Some(runtime) })
     }
 
     /// The node that leads a group, as far as this one knows.
@@ -367,7 +384,7 @@ impl Replica {
         let peers = members.map(|members| members.peers.clone());
         let log_keep = members.map_or(0, |members| members.log_keep);
         let covered = Mutex::default();
-        Ok((group, Self { group, raft, peers, log, log_keep, proposals, progress, covered }))
+        Ok((group, Self { group, raft, peers, balancer: None, log, log_keep, proposals, progress, covered }))
     }
 
     async fn end(&self) {

@@ -2,20 +2,16 @@
 //!
 //! A replica acts as leader once it has applied all earlier commits and a majority has responded recently. Otherwise
 //! another leader may already exist.
-//!
-//! In a healthy cluster, each group is led by its preferred leader, which spreads the load evenly.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftMetrics;
-use openraft::type_config::alias::LogIdOf;
 use openraft::{Instant, Raft};
 use tokio::sync::Notify;
-use tokio::time::{Instant as TokioInstant, timeout};
+use tokio::time::timeout;
 
 use super::Apply;
 use super::machine::Machine;
@@ -24,8 +20,6 @@ use crate::group::{Timing, Types};
 
 /// How often a replica checks its role.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// How many entries a follower may lag and still be made leader.
-const LAG: u64 = 1000;
 
 /// A replica's role in its group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,31 +52,19 @@ impl Watch {
     pub(super) async fn run(self) {
         let metrics = self.raft.metrics();
         let mut role = Role::Follows { leader: None };
-        let (mut calm_since, mut patience) = (TokioInstant::now(), self.timing.calm);
         loop {
             let was_refused = timeout(INTERVAL, self.refused.notified()).await.is_ok();
-            let (next, is_calm) = {
+            let next = {
                 let metrics = metrics.borrow_watched();
                 if metrics.running_state.is_err() {
                     return;
                 }
-                let next =
-                    if was_refused { Role::Follows { leader: None } } else { self.role(&metrics, role) };
-                (next, self.is_calm(&metrics))
+                if was_refused { Role::Follows { leader: None } } else { self.role(&metrics, role) }
             };
             if next != role {
                 let _turn = self.progress.turn.lock().await;
                 self.apply.change_role(self.group, next);
                 role = next;
-            }
-            if !(is_calm && matches!(role, Role::Leads { .. })) {
-                calm_since = TokioInstant::now();
-            } else if calm_since.elapsed() > patience {
-                // If the transfer fails, the nodes elect a leader, and the next attempt backs off.
-                patience *= 2;
-                if let Some(home) = home(self.raft.voter_ids(), self.group) {
-                    let _ = self.raft.trigger().transfer_leader(home).await;
-                }
             }
         }
     }
@@ -90,20 +72,6 @@ impl Watch {
     /// How long a leader can rely on the last answers.
     fn lease(&self) -> Duration {
         self.timing.election.end
-    }
-
-    /// Whether another node is the preferred leader, and all replicas are responsive and nearly caught up.
-    fn is_calm(&self, metrics: &RaftMetrics<Types>) -> bool {
-        let (Some(answered), Some(replicated)) = (&metrics.heartbeat, &metrics.replication) else {
-            return false;
-        };
-        let last = metrics.last_log_index.unwrap_or_default();
-        let is_caught_up =
-            |id: &Option<_>| id.as_ref().is_some_and(|id: &LogIdOf<Types>| id.index + LAG > last);
-        let voters = metrics.membership_config.membership().voter_ids();
-        home(voters, self.group) != Some(metrics.id)
-            && answered.values().all(|at| at.as_ref().is_some_and(|at| at.elapsed() < self.lease()))
-            && replicated.values().all(is_caught_up)
     }
 
     fn role(&self, metrics: &RaftMetrics<Types>, before: Role) -> Role {
@@ -123,11 +91,4 @@ impl Watch {
         });
         if before == leads || has_applied_all { leads } else { follows }
     }
-}
-
-/// Returns a group's preferred leader.
-fn home(voters: impl Iterator<Item = u64>, group: u16) -> Option<u64> {
-    let voters: BTreeSet<_> = voters.collect();
-    let turn = usize::from(group).checked_rem(voters.len())?;
-    voters.into_iter().nth(turn)
 }

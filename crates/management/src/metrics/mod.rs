@@ -20,6 +20,7 @@ use crate::http::route::{Content, Route};
 use crate::shared::Shared;
 
 mod bridges;
+mod cluster;
 mod global;
 mod node;
 mod objects;
@@ -79,6 +80,7 @@ fn aggregated(call: &Call<'_>) -> Answer {
     objects::write_totals(&mut text, &view);
     global::write(&mut text, &view);
     bridges::write(&mut text, &view);
+    cluster::write(&mut text, &view);
     Ok(Reply::Metrics(Box::new(once(text.into()))))
 }
 
@@ -89,6 +91,7 @@ fn per_object(call: &Call<'_>) -> Answer {
     node::write(&mut text, &view, "per-object");
     global::write(&mut text, &view);
     bridges::write(&mut text, &view);
+    cluster::write(&mut text, &view);
     objects::write_connections(&mut text, &view);
     objects::write_channels(&mut text, &listings::channels(call.broker(), |_| true)?);
     objects::write_exchanges(&mut text, &view);

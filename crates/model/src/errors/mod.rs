@@ -235,6 +235,9 @@ pub enum BrokerError {
     /// The broker stops.
     #[error("broker forced connection closure with reason 'shutdown'")]
     Shutdown,
+    /// An operator has drained the node.
+    #[error("Node was put into maintenance mode")]
+    Drained,
 }
 
 // Publishing returns a result for every message, so the error must stay small.
@@ -331,9 +334,11 @@ impl BrokerError {
             | Self::QueueLimit { .. }
             | Self::MessageTooLarge { .. }
             | Self::TooManyStoredOffsets { .. } => ErrorKind::Limit,
-            Self::VhostDeleted(_) | Self::UserDeleted(_) | Self::ClosedByOperator(_) | Self::Shutdown => {
-                ErrorKind::Closed
-            }
+            Self::VhostDeleted(_)
+            | Self::UserDeleted(_)
+            | Self::ClosedByOperator(_)
+            | Self::Shutdown
+            | Self::Drained => ErrorKind::Closed,
             _ => ErrorKind::Invalid,
         }
     }

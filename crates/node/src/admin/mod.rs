@@ -403,6 +403,7 @@ fn change_auth(
     Ok(broker.store().meta().flush()?)
 }
 
+pub mod cluster;
 pub mod forwarded;
 pub mod listings;
 pub mod messages;

@@ -75,6 +75,10 @@ pub type ClientName = (String, String);
 pub enum About {
     /// The node, as its HTTP API shows it.
     Node,
+    /// The state of the node's replicas.
+    Replicas,
+    /// Hands over the groups that another node should lead; returns their number.
+    Rebalance,
     /// The node's own queues of a virtual host, as `posthouse ctl` lists them.
     Queues {
         /// The virtual host.

@@ -316,10 +316,13 @@ impl Node {
     /// serves clients.
     pub(crate) fn serve(&self, broker: &Arc<Broker>, describe: Option<Describe>) {
         let (obeying, broker, name) = (broker.clone(), broker.clone(), self.peers.identity().name);
-        let plain =
-            json!({"name": name, "type": "disc", "running": true, "being_drained": false, "partitions": []});
         let without_http = move |about: &About| match about {
-            About::Node => Some(plain.clone()),
+            About::Node => {
+                let drained = broker.connections().is_drained();
+                Some(
+                    json!({"name": name, "type": "disc", "running": true, "being_drained": drained, "partitions": []}),
+                )
+            }
             About::Queues { vhost } => listings::own_queues(&broker, vhost).ok().map(Value::Array),
             _ => None,
         };

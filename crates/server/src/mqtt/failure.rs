@@ -66,6 +66,7 @@ impl From<BrokerError> for Failure {
 fn reason_of(error: &BrokerError) -> Reason {
     match (error, error.kind()) {
         (BrokerError::Shutdown, _) => Reason::SERVER_SHUTTING_DOWN,
+        (BrokerError::Drained, _) => Reason::USE_ANOTHER_SERVER,
         (BrokerError::MessageTooLarge { .. }, _) => Reason::PACKET_TOO_LARGE,
         // Do not reveal which virtual hosts exist.
         (BrokerError::VhostNotFound(_), _) | (_, ErrorKind::Refused) => Reason::NOT_AUTHORIZED,

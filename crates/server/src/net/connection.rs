@@ -68,6 +68,10 @@ fn begin_session<S: Session>(open: Open<S>, shared: &Shared) -> (Box<Io>, S, Hea
     if shared.is_stopping() {
         info.waker.close(BrokerError::Shutdown);
     }
+    // The broker's own connections, which have no permissions to check, stay.
+    if access.is_some() && broker.connections().is_drained() {
+        info.waker.close(BrokerError::Drained);
+    }
     let client = Client::new(broker.clone(), identity, vhost, access, info);
     events::connection_created(&client);
     let mut session = S::begin(client, place, agreed);

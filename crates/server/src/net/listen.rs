@@ -15,7 +15,7 @@ use posthouse_tls::handed_over::{Entrance, HandedOver};
 use posthouse_tls::proxy;
 use posthouse_tls::server::Tls;
 use tokio::net::UnixStream;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tracing::{debug, error, info, warn};
 
@@ -27,6 +27,9 @@ use super::transport::Transport;
 
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
+
+/// The delay between attempts to take an address back from another process.
+const RESUME_PAUSE: Duration = Duration::from_secs(5);
 
 /// The handshake timeout of internal connections.
 const HANDSHAKE_INSIDE: Duration = Duration::from_secs(60);
@@ -222,12 +225,22 @@ impl Inside {
 }
 
 async fn accept<O: Opening + 'static>(
-    listener: Listener,
+    mut listener: Listener,
     begin: impl Fn(Arc<Broker>) -> O,
     shared: Arc<Shared>,
 ) {
+    let mut drained = shared.broker.connections().watch_drained();
     loop {
-        match listener.socket.accept().await {
+        let accepted = tokio::select! {
+            biased;
+            () = wait_until(&mut drained, true) => None,
+            accepted = listener.socket.accept() => Some(accepted),
+        };
+        let Some(accepted) = accepted else {
+            listener.socket = suspend(listener.socket, &mut drained).await;
+            continue;
+        };
+        match accepted {
             Ok((socket, peer)) => start((socket, peer), &listener, &begin, &shared),
             Err(problem) => {
                 // Out of file descriptors or memory: open connections may end and free some.
@@ -237,6 +250,29 @@ async fn accept<O: Opening + 'static>(
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
+    }
+}
+
+/// Waits until the node is drained, or until it is not.
+async fn wait_until(drained: &mut watch::Receiver<bool>, wanted: bool) {
+    // The broker has the sender, and outlives its listeners.
+    let _ = drained.wait_for(|is_drained| *is_drained == wanted).await;
+}
+
+/// Stops listening until the node is revived: load balancers that only connect must see it as down.
+async fn suspend(
+    socket: posthouse_sockets::Listener,
+    drained: &mut watch::Receiver<bool>,
+) -> posthouse_sockets::Listener {
+    let address = socket.address().clone();
+    let mut suspended = socket.suspend();
+    loop {
+        wait_until(drained, false).await;
+        match suspended.resume(BACKLOG) {
+            Ok(socket) => return socket,
+            Err(problem) => error!(%address, %problem, "cannot listen again, will retry"),
+        }
+        tokio::time::sleep(RESUME_PAUSE).await;
     }
 }
 

@@ -1,9 +1,10 @@
 //! Replicas of quorum queues.
 
 use posthouse_model::queue_kind::QueueKind;
+use posthouse_node::admin::cluster::{self, ReplicaRow};
 use serde_json::{Value, json};
 
-use crate::http::access::Needs::Management;
+use crate::http::access::Needs::{Management, Monitoring};
 use crate::http::call::Call;
 use crate::http::reply::{Answer, Refusal};
 use crate::http::route::Content::List;
@@ -11,10 +12,14 @@ use crate::http::route::Route;
 use crate::http::route::Verb::Get;
 use crate::listing::listed;
 
-pub(crate) const ROUTES: &[Route] =
-    &[Route::new(Get, "queues/quorum/:vhost/:queue/status", Management, status)
+pub(crate) const ROUTES: &[Route] = &[
+    Route::new(Get, "replicas", Monitoring, list)
+        .about("Lists the replicas of all replication groups on all nodes, with their progress")
+        .gives(List),
+    Route::new(Get, "queues/quorum/:vhost/:queue/status", Management, status)
         .about("Shows the replicas of a quorum queue: which one leads, and which ones cannot be reached")
-        .gives(List)];
+        .gives(List),
+];
 
 fn status(call: &Call<'_>) -> Answer {
     let (broker, vhost) = (call.broker(), call.vhost()?);
@@ -24,14 +29,32 @@ fn status(call: &Call<'_>) -> Answer {
     }
     let home = vhost.home_elsewhere(queue.id);
     let leader = home.as_deref().unwrap_or(&broker.settings().node_name);
-    let (members, online) = broker.replicas_of(&queue, leader);
-    let row = |member: &String| -> Value {
-        let state = match (member == leader, online.contains(member)) {
-            (true, _) => "leader",
-            (false, true) => "follower",
-            (false, false) => "noproc",
-        };
-        json!({"Node Name": member, "Raft State": state, "Membership": "voter", "Term": broker.term_of(&queue)})
-    };
-    listed(call.request, members.iter().map(row).collect())
+    listed(
+        call.request,
+        cluster::replicas_of(broker, &queue, leader).into_iter().map(as_in_rabbitmq).collect(),
+    )
+}
+
+fn as_in_rabbitmq(replica: ReplicaRow) -> Value {
+    let is_learner = replica.state == "learner";
+    let mut row = json!({
+        "Node Name": replica.node,
+        "Raft State": if is_learner { "follower" } else { &replica.state },
+        "Membership": if is_learner { "promotable" } else { "voter" },
+        "Term": replica.term.unwrap_or_default(),
+    });
+    let indexes = [
+        ("Last Log Index", replica.last_index),
+        ("Commit Index", replica.commit_index),
+        ("Last Applied", replica.applied_index),
+        ("Snapshot Index", replica.snapshot_index),
+    ];
+    for (name, index) in indexes {
+        index.into_iter().for_each(|index| row[name] = index.into());
+    }
+    row
+}
+
+fn list(call: &Call<'_>) -> Answer {
+    listed(call.request, cluster::replicas(call.broker()).iter().map(|replica| json!(replica)).collect())
 }

@@ -38,7 +38,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Shows the last lines of the log")
         .query(&[Field::number("count", "How many: 200 unless given")]),
     Route::new(Post, "rebalance/queues", Administrator, rebalance)
-        .about("Does nothing: the nodes of a cluster spread the leaders of queues by themselves"),
+        .about("Spreads the leaders of quorum queues and streams over the nodes now"),
 ];
 
 /// RabbitMQ's plugins whose features are built in.
@@ -111,7 +111,9 @@ pub(crate) fn describe(shared: &Shared, about: &About) -> Option<Value> {
         }
         About::Queues { vhost } => listings::own_queues(&shared.broker, vhost).ok().map(Value::Array),
         // The broker handles requests that change state.
-        About::Purge { .. }
+        About::Replicas
+        | About::Rebalance
+        | About::Purge { .. }
         | About::Delete { .. }
         | About::ForgetOffset { .. }
         | About::TakeMqttClients { .. } => None,
@@ -174,7 +176,7 @@ fn node(shared: &Shared, sample: &Sample, series: Option<Series>) -> Value {
         "name": settings.node_name,
         "type": "disc",
         "running": true,
-        "being_drained": false,
+        "being_drained": broker.connections().is_drained(),
         "os_pid": std::process::id().to_string(),
         "io_sync_avg_time": sync_seconds(sample) * 1_000.0,
         "uptime": shared.started.elapsed().as_millis() as u64,
@@ -242,7 +244,7 @@ fn memory(sample: &Sample) -> Value {
     kinds.into()
 }
 
-/// Responds as RabbitMQ does when no queue has to move.
-fn rebalance(_call: &Call<'_>) -> Answer {
+fn rebalance(call: &Call<'_>) -> Answer {
+    posthouse_node::admin::cluster::rebalance(call.broker());
     Ok(Reply::Done)
 }

@@ -9,8 +9,8 @@ use posthouse_model::name::Name;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::admin::AdminError;
 use crate::admin::queues::tracking;
+use crate::admin::{AdminError, cluster};
 use crate::broker::Broker;
 use crate::cluster::nodes::About;
 use crate::queue::handle::QueueHandle;
@@ -64,6 +64,8 @@ impl Broker {
                 self.give_up_mqtt_clients(clients, to);
                 return Some(Value::Bool(true));
             }
+            About::Replicas => return serde_json::to_value(cluster::own_replicas(self)).ok(),
+            About::Rebalance => return Some(cluster::rebalance_here(self).into()),
             _ => return None,
         };
         let outcome = match outcome {

@@ -177,6 +177,11 @@ impl Groups {
         self.propose(&mut self.gates.lock());
     }
 
+    /// Returns this node's replicas, once they have started, if other nodes have replicas too.
+    pub(crate) fn shared_replicas(&self) -> Option<&Replicas> {
+        self.replicas.get().filter(|_| self.are_shared())
+    }
+
     /// Whether the replicas have started.
     pub(crate) fn have_started(&self) -> bool {
         self.replicas.get().is_some()

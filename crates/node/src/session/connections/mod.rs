@@ -12,6 +12,7 @@ use std::sync::{Arc, Weak};
 use hashbrown::HashMap;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::sync::Mutex;
+use tokio::sync::watch;
 
 use crate::clock::now_ms;
 use crate::session::connections::bridges::Bridges;
@@ -31,6 +32,8 @@ pub struct Connections {
     /// Connections opened since the start.
     opened: AtomicU64,
     turned_away: AtomicU64,
+    /// Whether an operator has drained the node.
+    drained: watch::Sender<bool>,
     open: Mutex<BTreeMap<u64, Arc<ConnectionInfo>>>,
     counts: Arc<Mutex<Counts>>,
     /// Traffic of closed connections, by virtual host.
@@ -57,6 +60,21 @@ pub struct Churn {
 }
 
 impl Connections {
+    /// Whether an operator has drained the node: it serves no clients.
+    pub fn is_drained(&self) -> bool {
+        *self.drained.borrow()
+    }
+
+    /// Returns a receiver that is notified when the node is drained or revived.
+    pub fn watch_drained(&self) -> watch::Receiver<bool> {
+        self.drained.subscribe()
+    }
+
+    /// Sets whether the node is drained. Returns whether that is a change.
+    pub(crate) fn set_drained(&self, is_drained: bool) -> bool {
+        self.drained.send_replace(is_drained) != is_drained
+    }
+
     /// Returns an id for a new connection.
     pub fn next_id(&self) -> u64 {
         self.next.fetch_add(1, Ordering::Relaxed) + 1

@@ -28,6 +28,9 @@ pub struct Admitted {
 
 /// Admits a user to a virtual host. Limits are checked first and permissions then, as RabbitMQ does.
 pub fn admit(broker: &Broker, vhost: &str, identity: Arc<Identity>) -> Result<Admitted, BrokerError> {
+    if broker.connections().is_drained() {
+        return Err(BrokerError::Drained);
+    }
     let limit = broker.settings().max_connections;
     if broker.connections().count() >= limit as usize {
         return Err(BrokerError::ConnectionLimit(limit));

@@ -2,6 +2,7 @@
 //! below.
 
 mod broker;
+mod cluster;
 mod connections;
 mod definitions;
 mod mqtt;
@@ -27,6 +28,7 @@ pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
     ("MQTT clients", mqtt::COMMANDS),
     ("Policies and parameters", policies::COMMANDS),
     ("Definitions", definitions::COMMANDS),
+    ("Clusters", cluster::COMMANDS),
     ("The broker", broker::COMMANDS),
 ];
 

@@ -2,6 +2,7 @@
 //! are in submodules, by subject.
 
 mod broker;
+mod cluster;
 mod connections;
 mod definitions;
 mod messages;
@@ -33,6 +34,7 @@ pub struct Command(Subject);
 /// The commands of each subject.
 enum Subject {
     Broker(broker::Command),
+    Cluster(cluster::Command),
     Reading(reading::Command),
     Users(users::Command),
     Vhosts(vhosts::Command),
@@ -48,6 +50,7 @@ enum Subject {
 /// How each subject reads its commands.
 const READERS: &[fn(&Value) -> serde_json::Result<Subject>] = &[
     |request| broker::Command::deserialize(request).map(Subject::Broker),
+    |request| cluster::Command::deserialize(request).map(Subject::Cluster),
     |request| reading::Command::deserialize(request).map(Subject::Reading),
     |request| users::Command::deserialize(request).map(Subject::Users),
     |request| vhosts::Command::deserialize(request).map(Subject::Vhosts),
@@ -183,6 +186,7 @@ pub(crate) fn parse(line: &[u8]) -> Result<Command, Failure> {
 pub(crate) fn run(shared: &Shared, command: Command, payload: &[u8]) -> Result<Outcome, Failure> {
     match command.0 {
         Subject::Broker(command) => broker::run(shared, &command),
+        Subject::Cluster(command) => cluster::run(shared, &command).map(Outcome::Done),
         Subject::Definitions(definitions::Command::ExportDefinitions {}) => {
             Ok(Outcome::Done(definitions::export(shared)))
         }
@@ -208,7 +212,9 @@ fn change(broker: &Broker, subject: Subject, payload: &[u8]) -> Result<Value, Ad
         Subject::Parameters(command) => parameters::run(broker, command),
         Subject::Definitions(command) => definitions::import(broker, &command, payload),
         // These commands change no definitions and were handled above.
-        Subject::Broker(_) | Subject::Reading(_) | Subject::Messages(_) => Ok(Value::Null),
+        Subject::Broker(_) | Subject::Cluster(_) | Subject::Reading(_) | Subject::Messages(_) => {
+            Ok(Value::Null)
+        }
     }
 }
 

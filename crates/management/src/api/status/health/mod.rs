@@ -21,13 +21,13 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Fails when nothing listens on a port"),
     Route::new(Get, "health/checks/protocol-listener/:protocols", Management, protocol_listener)
         .about("Fails when nothing listens for one of some protocols"),
-    Route::new(Get, "health/checks/ready-to-serve-clients", Nothing, room_for_clients)
+    Route::new(Get, "health/checks/ready-to-serve-clients", Nothing, ready)
         .about("Fails when no more connections are accepted"),
     Route::new(Get, "health/checks/below-node-connection-limit", Nothing, room_for_clients)
         .about("Fails when there are as many connections as there may be"),
     // These checks hold whenever the API responds, because the broker has started by then.
-    Route::new(Get, "health/checks/is-in-service", Nothing, healthy)
-        .about("Passes once the broker has started"),
+    Route::new(Get, "health/checks/is-in-service", Nothing, in_service)
+        .about("Passes once the broker has started, unless the node is drained"),
     Route::new(Get, "health/checks/reached-target-cluster-size", Nothing, all_nodes_run)
         .about("Fails while a node of the cluster does not serve clients"),
     Route::new(Get, "health/checks/virtual-hosts", Management, healthy)
@@ -80,6 +80,18 @@ fn failed(reason: &str, mut more: Value) -> Answer {
     more["status"] = "failed".into();
     more["reason"] = reason.into();
     Err(Refusal::unhealthy(more))
+}
+
+fn in_service(call: &Call<'_>) -> Answer {
+    match call.broker().connections().is_drained() {
+        true => failed("this node is drained for maintenance", json!({})),
+        false => healthy(call),
+    }
+}
+
+fn ready(call: &Call<'_>) -> Answer {
+    in_service(call)?;
+    room_for_clients(call)
 }
 
 fn local_alarms(call: &Call<'_>) -> Answer {

@@ -1,0 +1,160 @@
+//! Moves the leadership of groups between nodes: away from a drained node at once, and in a healthy cluster to each
+//! group's preferred leader, which spreads the load evenly.
+//!
+//! Only a node itself knows that it is drained, so a leader asks before it hands over. A drained node still votes and
+//! stands for election, because its log may be the only one that can win; it then hands over again.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use openraft::{Instant, Raft};
+use tokio::time::{Instant as TokioInstant, sleep, timeout};
+
+use super::machine::Machine;
+use super::{Replicas, TRANSFER_TIME};
+use crate::group::{Timing, Types};
+use crate::link::kind::DRAINED;
+use crate::link::{Frame, Purpose};
+use crate::peers::{Answer, AskError, Peers, Service};
+
+/// How often a leader checks whether another node should lead.
+const INTERVAL: Duration = Duration::from_millis(200);
+/// How many entries a follower may lag and still be made leader.
+const LAG: u64 = 1000;
+
+/// Whether this node is drained. Answers the leaders that ask.
+#[derive(Default)]
+pub(super) struct Drained(AtomicBool);
+
+impl Service for Drained {
+    fn answer(&self, _: u64, _: Frame) -> Answer {
+        let body = Bytes::from(vec![u8::from(self.0.load(Ordering::Acquire))]);
+        Box::pin(std::future::ready(Some(body)))
+    }
+}
+
+impl Replicas {
+    /// Sets whether this node is drained: it then leads a group only while no other node can.
+    pub fn set_drained(&self, is_drained: bool) {
+        self.drained.0.store(is_drained, Ordering::Release);
+    }
+
+    /// Hands over the groups that this node leads and another one should, without waiting for the cluster to be calm.
+    /// Blocks for a moment, and returns how many have another leader.
+    pub fn rebalance(&self) -> usize {
+        let Some(runtime) = &self.runtime else { return 0 };
+        let balancers = self.replicas.values().filter_map(|replica| replica.balancer.as_deref());
+        runtime.block_on(join_all(balancers.map(Balancer::hand_over))).into_iter().filter(|has| *has).count()
+    }
+}
+
+/// Hands the leadership of one group to the node that should have it.
+pub(super) struct Balancer {
+    pub(super) group: u16,
+    pub(super) raft: Raft<Types, Machine>,
+    pub(super) peers: Peers,
+    pub(super) drained: Arc<Drained>,
+    pub(super) timing: Timing,
+}
+
+impl Balancer {
+    /// Runs as long as the replica does.
+    pub(super) async fn run(self: Arc<Self>) {
+        let (mut calm_since, mut patience) = (TokioInstant::now(), self.timing.calm);
+        while self.raft.metrics().borrow_watched().running_state.is_ok() {
+            sleep(INTERVAL).await;
+            let ready = self.ready_replicas();
+            if self.leader() == self.preferred() {
+                patience = self.timing.calm;
+            }
+            if self.is_drained() {
+                self.hand_over().await;
+            } else if !ready.is_some_and(|ready| self.raft.voter_ids().all(|voter| ready.contains(&voter))) {
+                calm_since = TokioInstant::now();
+            } else if calm_since.elapsed() > patience {
+                if let Some(successor) = self.successor().await {
+                    // If the transfer fails, the nodes elect a leader, and the next attempt backs off.
+                    patience *= 2;
+                    self.transfer(successor).await;
+                }
+                calm_since = TokioInstant::now();
+            }
+        }
+    }
+
+    /// Transfers the leadership if another node should have it. Returns whether that has happened.
+    async fn hand_over(&self) -> bool {
+        match self.successor().await {
+            Some(successor) => self.transfer(successor).await,
+            None => false,
+        }
+    }
+
+    async fn transfer(&self, to: u64) -> bool {
+        // An error means that the replica has ended.
+        let _ = self.raft.trigger().transfer_leader(to).await;
+        let wait = self.raft.wait(Some(TRANSFER_TIME));
+        wait.current_leader(to, "a transfer of leadership").await.is_ok()
+    }
+
+    /// Returns the node that should lead instead of this one, if this one leads.
+    async fn successor(&self) -> Option<u64> {
+        let (own, preferred, ready) = (*self.raft.node_id(), self.preferred()?, self.ready_replicas()?);
+        let is_wanted = |node: &u64| *node != own && (*node == preferred || self.is_drained());
+        let wanted: Vec<u64> = self.raft.voter_ids().filter(is_wanted).collect();
+        let mut candidates = BTreeSet::new();
+        for node in wanted {
+            if ready.contains(&node) && self.may_lead(node).await {
+                candidates.insert(node);
+            }
+        }
+        if candidates.contains(&preferred) { Some(preferred) } else { in_turn(candidates, self.group) }
+    }
+
+    /// Whether another node is not drained.
+    async fn may_lead(&self, node: u64) -> bool {
+        let asked = self.peers.ask(node, Purpose::Control, Frame { kind: DRAINED, ..Frame::default() });
+        match timeout(self.timing.election.start, asked).await {
+            Ok(Ok(answer)) => answer[..] == [0],
+            Ok(Err(AskError::Unanswered)) => true,
+            Ok(Err(_)) | Err(_) => false,
+        }
+    }
+
+    /// Returns the replicas that are responsive and nearly caught up, this one included; `None` unless it leads.
+    fn ready_replicas(&self) -> Option<BTreeSet<u64>> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let (answered, replicated) = (metrics.heartbeat.as_ref()?, metrics.replication.as_ref()?);
+        let last = metrics.last_log_index.unwrap_or_default();
+        let is_responsive = |node: &u64| {
+            let at = answered.get(node).and_then(Option::as_ref);
+            at.is_some_and(|at| at.elapsed() < self.timing.election.end)
+        };
+        let caught_up = replicated.iter().filter(|(_, id)| id.is_some_and(|id| id.index + LAG > last));
+        Some(caught_up.map(|(node, _)| *node).filter(is_responsive).chain([metrics.id]).collect())
+    }
+
+    fn is_drained(&self) -> bool {
+        self.drained.0.load(Ordering::Acquire)
+    }
+
+    fn leader(&self) -> Option<u64> {
+        self.raft.metrics().borrow_watched().current_leader
+    }
+
+    fn preferred(&self) -> Option<u64> {
+        in_turn(self.raft.voter_ids().collect(), self.group)
+    }
+}
+
+/// Chooses one of the nodes for a group, so that each gets an equal share of the groups.
+fn in_turn(nodes: BTreeSet<u64>, group: u16) -> Option<u64> {
+    let turn = usize::from(group).checked_rem(nodes.len())?;
+    nodes.into_iter().nth(turn)
+}

@@ -1,0 +1,54 @@
+//! The state of this node's replicas, for operators.
+
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
+
+use super::{Replica, Replicas};
+
+/// The state of one replica. Indexes count the entries of its group's log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ReplicaStatus {
+    /// Its group.
+    pub group: u16,
+    /// `leader`, `follower`, `candidate`, `learner` while it has no vote, or `noproc` when it has ended.
+    pub state: &'static str,
+    /// Rises with each election.
+    pub term: u64,
+    /// The last entry in its log.
+    pub last_index: u64,
+    /// The last entry that it knows to be committed.
+    pub commit_index: u64,
+    /// The last entry that its queues have.
+    pub applied_index: u64,
+    /// The last entry that a checkpoint has.
+    pub snapshot_index: u64,
+}
+
+impl Replicas {
+    /// Returns the state of each replica, by group.
+    pub fn status(&self) -> Vec<ReplicaStatus> {
+        self.replicas.values().map(Replica::status).collect()
+    }
+}
+
+impl Replica {
+    fn status(&self) -> ReplicaStatus {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        ReplicaStatus {
+            group: self.group,
+            state: match metrics.state {
+                ServerState::Leader => "leader",
+                ServerState::Follower => "follower",
+                ServerState::Candidate => "candidate",
+                ServerState::Learner => "learner",
+                ServerState::Shutdown => "noproc",
+            },
+            term: metrics.current_term,
+            last_index: metrics.last_log_index.unwrap_or_default(),
+            commit_index: metrics.local_committed.map_or(0, |id| id.index),
+            applied_index: metrics.last_applied.map_or(0, |id| id.index),
+            snapshot_index: metrics.snapshot.map_or(0, |id| id.index),
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Metrics of this node's part in its cluster.
+
+use posthouse_node::admin::cluster::{self, ReplicaRow};
+
+use super::View;
+use super::text::{Family, Kind, Text};
+
+/// The name and help of a gauge, and its value.
+type Row = (&'static str, &'static str, fn(&ReplicaRow) -> Option<u64>);
+
+const OF_REPLICAS: [Row; 5] = [
+    ("replica_leader", "Whether this node leads the replication group", |row| Some(row.leads().into())),
+    ("replica_term", "Raft term, which rises with each election", |row| row.term),
+    ("replica_last_index", "Last entry in the replica's log", |row| row.last_index),
+    ("replica_commit_index", "Last entry that the replica knows to be committed", |row| row.commit_index),
+    ("replica_applied_index", "Last entry that the replica's queues have", |row| row.applied_index),
+];
+
+/// Writes whether the node is drained, and the state of its replicas, if it has any.
+pub(super) fn write(text: &mut Text, view: &View) {
+    let (broker, before) = (&view.shared.broker, text.set_prefix("posthouse_"));
+    let drained = Family { name: "drained", kind: Kind::Gauge, help: "Whether the node is drained" };
+    text.single(drained, &[], u8::from(broker.connections().is_drained()));
+    let replicas = cluster::own_replicas(broker);
+    for (name, help, read) in OF_REPLICAS.into_iter().filter(|_| !replicas.is_empty()) {
+        text.family(Family { name, kind: Kind::Gauge, help });
+        for replica in &replicas {
+            text.value(name, &[("group", &replica.group.to_string())], read(replica).unwrap_or_default());
+        }
+    }
+    text.set_prefix(before);
+}

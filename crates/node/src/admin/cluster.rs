@@ -1,0 +1,154 @@
+//! Operators' actions on the nodes of a cluster: listing replicas, spreading leaders, and draining a node for
+//! maintenance.
+
+use std::time::{Duration, Instant};
+
+use posthouse_cluster::{ReplicaStatus, Replicas};
+use posthouse_model::errors::BrokerError;
+use serde::{Deserialize, Serialize};
+use tracing::info;
+
+use crate::broker::Broker;
+use crate::cluster::nodes::About;
+use crate::queue::handle::QueueHandle;
+
+/// How long clients may take to close, and other nodes to take over the groups of a drained node.
+const DRAIN_TIME: Duration = Duration::from_secs(30);
+/// The delay between two checks meanwhile.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// A replica of a replication group. Only group, node and state are known of one that cannot be reached.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ReplicaRow {
+    /// Its group.
+    pub group: u16,
+    /// Its node.
+    pub node: String,
+    /// As in [`ReplicaStatus::state`]; `noproc` if its node does not run, `unknown` if that has an older version.
+    pub state: String,
+    /// Rises with each election.
+    pub term: Option<u64>,
+    /// The last entry in its log.
+    pub last_index: Option<u64>,
+    /// The last entry that it knows to be committed.
+    pub commit_index: Option<u64>,
+    /// The last entry that its queues have.
+    pub applied_index: Option<u64>,
+    /// The last entry that a checkpoint has.
+    pub snapshot_index: Option<u64>,
+}
+
+impl ReplicaRow {
+    /// Whether it leads its group.
+    pub fn leads(&self) -> bool {
+        self.state == "leader"
+    }
+}
+
+fn shared_replicas(broker: &Broker) -> Option<&Replicas> {
+    broker.services().groups()?.shared_replicas()
+}
+
+/// Lists this node's replicas by group; a broker without a cluster has none.
+pub fn own_replicas(broker: &Broker) -> Vec<ReplicaRow> {
+    let row = |status: ReplicaStatus| ReplicaRow {
+        group: status.group,
+        node: broker.settings().node_name.clone(),
+        state: status.state.to_owned(),
+        term: Some(status.term),
+        last_index: Some(status.last_index),
+        commit_index: Some(status.commit_index),
+        applied_index: Some(status.applied_index),
+        snapshot_index: Some(status.snapshot_index),
+    };
+    shared_replicas(broker).into_iter().flat_map(Replicas::status).map(row).collect()
+}
+
+/// Lists the replicas of all nodes, by group and node. Blocks while the other nodes are asked.
+pub fn replicas(broker: &Broker) -> Vec<ReplicaRow> {
+    let mut rows = own_replicas(broker);
+    let groups: Vec<u16> = rows.iter().map(|row| row.group).collect();
+    for (_, node) in broker.nodes().others() {
+        let answer = broker.ask_node(node, &About::Replicas);
+        rows.extend(answer.and_then(|rows| serde_json::from_value::<Vec<_>>(rows).ok()).unwrap_or_else(
+            || {
+                let state = if broker.is_online(node) { "unknown" } else { "noproc" };
+                let (node, state) = (node.to_string(), state.to_owned());
+                let silent = ReplicaRow { node, state, ..ReplicaRow::default() };
+                groups.iter().map(|&group| ReplicaRow { group, ..silent.clone() }).collect()
+            },
+        ));
+    }
+    rows.sort_by(|a, b| (a.group, &a.node).cmp(&(b.group, &b.node)));
+    rows
+}
+
+/// Lists the replicas of a queue's group. A queue that is not replicated has one, on its node `home`.
+pub fn replicas_of(broker: &Broker, queue: &QueueHandle, home: &str) -> Vec<ReplicaRow> {
+    let Some(group) = queue.definition.group.filter(|_| shared_replicas(broker).is_some()) else {
+        let (node, state) = (home.to_owned(), "leader".to_owned());
+        return vec![ReplicaRow { node, state, term: Some(1), ..ReplicaRow::default() }];
+    };
+    replicas(broker).into_iter().filter(|row| row.group == group.get()).collect()
+}
+
+/// Moves each group to its preferred leader now, which the nodes otherwise do after a calm half minute. Returns how
+/// many groups have another leader.
+pub fn rebalance(broker: &Broker) -> u64 {
+    let nodes = broker.nodes();
+    let of_others = nodes.others().filter_map(|(_, node)| broker.ask_node(node, &About::Rebalance)?.as_u64());
+    of_others.sum::<u64>() + rebalance_here(broker)
+}
+
+/// Does the part of [`rebalance`] that concerns the groups which this node leads.
+pub(crate) fn rebalance_here(broker: &Broker) -> u64 {
+    shared_replicas(broker).map_or(0, |replicas| replicas.rebalance() as u64)
+}
+
+/// A drained node still leads groups.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this node serves no clients, but still leads {0} replication groups: no other node is up to date and not drained"
+)]
+pub struct StillLeads(usize);
+
+/// Puts the node into maintenance until [`revive`] or its next start: its listeners refuse clients, its connections are
+/// closed, and other nodes lead its groups. Its replicas keep voting. Returns the number of closed connections.
+///
+/// # Errors
+/// No other node could take over a group in time. The node stays drained, and hands over when one can.
+pub fn drain(broker: &Broker) -> Result<usize, StillLeads> {
+    set_drained(broker, true);
+    let (connections, began) = (broker.connections(), Instant::now());
+    let mut open: Vec<u64> = connections.list().iter().map(|info| info.id).collect();
+    let closed = connections.close(|_| true, &BrokerError::Drained);
+    loop {
+        open.retain(|id| connections.contains(*id));
+        let led = own_replicas(broker).iter().filter(|row| row.leads()).count();
+        if (led == 0 && open.is_empty()) || began.elapsed() > DRAIN_TIME {
+            return if led == 0 { Ok(closed) } else { Err(StillLeads(led)) };
+        }
+        std::thread::sleep(PAUSE);
+    }
+}
+
+/// Ends the maintenance: the node accepts clients again, and takes back its share of the groups.
+pub fn revive(broker: &Broker) {
+    if set_drained(broker, false) {
+        rebalance(broker);
+    }
+}
+
+/// Returns whether the state has changed.
+fn set_drained(broker: &Broker, is_drained: bool) -> bool {
+    // A drain and a revive at the same moment must not leave listeners and replicas in different states.
+    let _turn = broker.lock_changes();
+    shared_replicas(broker).inspect(|replicas| replicas.set_drained(is_drained));
+    let has_changed = broker.connections().set_drained(is_drained);
+    match (has_changed, is_drained) {
+        (true, true) => info!("node drained: clients are refused until it is revived"),
+        (true, false) => info!("node revived: clients are accepted"),
+        (false, _) => {}
+    }
+    has_changed
+}

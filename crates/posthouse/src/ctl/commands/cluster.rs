@@ -1,0 +1,116 @@
+//! The nodes of a cluster, and their replicas.
+
+use super::{Answer, Command, DONE, Rest};
+
+const REPLICA_COLUMNS: &[&str] =
+    &["group", "node", "state", "term", "last_index", "commit_index", "applied_index", "snapshot_index"];
+
+/// In the order of `help`.
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
+        name: "cluster_status",
+        rest: Rest::Columns,
+        answer: Answer::Rows {
+            title: "Nodes of the cluster:",
+            shown: &["name", "running", "state"],
+            columns: &["name", "running", "state"],
+        },
+        about: "the nodes of the cluster, and whether they serve clients",
+        details: "STATE is joining until a new node has all replicas, drained during maintenance, and else member.",
+        ..DONE
+    },
+    Command {
+        name: "set_cluster_name",
+        positional: &["name"],
+        answer: Answer::Done("Setting cluster name to {name} ..."),
+        about: "set the name of the cluster or standalone broker",
+        details: "The default is the name of the node that is queried.",
+        ..DONE
+    },
+    Command {
+        name: "await_online_nodes",
+        positional: &["count"],
+        answer: Answer::Done("{count} nodes are online"),
+        about: "wait until this many nodes of the cluster serve clients",
+        details: "The local broker may still be starting. Gives up after two minutes, or --timeout.",
+        ..DONE
+    },
+    Command {
+        name: "join_cluster",
+        positional: &["node"],
+        answer: Answer::Done("This node is in the cluster of {node}"),
+        about: "wait until this node has joined the cluster of another node",
+        details: "A node joins by being started with an empty data directory and the address of a node of the cluster \
+                  in --cluster-peers. This command returns when the node has caught up. Gives up after two \
+                  minutes, or --timeout.",
+        ..DONE
+    },
+    Command {
+        name: "forget_cluster_node",
+        positional: &["node"],
+        answer: Answer::Done(
+            "{node} is no longer a node of the cluster. Classic queues and streams deleted with it: {queues}",
+        ),
+        about: "remove a permanently stopped node from the cluster",
+        details: "Its classic queues and streams are deleted, with what other nodes hold for them. To keep these \
+                  queues, without the messages that only the lost node had, start a node of the same name with an \
+                  empty data directory instead.",
+        ..DONE
+    },
+    Command {
+        name: "check_if_node_is_quorum_critical",
+        answer: Answer::Done("All quorum queues can do without this node"),
+        about: "whether quorum queues need this node now; fails if so",
+        details: "Run this before stopping the node: quorum queues are unavailable without a majority.",
+        ..DONE
+    },
+    Command {
+        name: "list_replicas",
+        rest: Rest::Columns,
+        answer: Answer::Rows {
+            title: "Replicas of all groups:",
+            shown: REPLICA_COLUMNS,
+            columns: REPLICA_COLUMNS,
+        },
+        about: "the replicas of all replication groups, with their leaders and progress",
+        details: "Each quorum queue and stream belongs to one group. A replica whose APPLIED_INDEX is well below the \
+                  leader's is catching up.",
+        ..DONE
+    },
+    Command {
+        name: "quorum_status",
+        positional: &["queue"],
+        rest: Rest::Columns,
+        vhost: true,
+        answer: Answer::Rows {
+            title: "Replicas of the queue:",
+            shown: REPLICA_COLUMNS,
+            columns: REPLICA_COLUMNS,
+        },
+        about: "the replicas of a quorum queue or stream",
+        details: "The indexes are those of the queue's replication group, which it shares with other queues.",
+        ..DONE
+    },
+    Command {
+        name: "rebalance",
+        answer: Answer::Done("Replication groups with another leader: {groups}"),
+        about: "spread the leaders of quorum queues and streams over the nodes now",
+        details: "The nodes do the same by themselves once all have been up to date for half a minute.",
+        ..DONE
+    },
+    Command {
+        name: "drain",
+        answer: Answer::Done("This node is drained. Connections closed: {connections}"),
+        about: "put this node into maintenance: no clients, no leaders",
+        details: "Closes the node's AMQP and MQTT listeners and connections, and returns when other nodes lead its \
+                  quorum queues and streams. Its replicas keep voting, and its classic queues stay available through \
+                  other nodes. Lasts until revive or the next start.",
+        ..DONE
+    },
+    Command {
+        name: "revive",
+        answer: Answer::Done("This node serves clients"),
+        about: "end the maintenance that drain began",
+        ..DONE
+    },
+];

@@ -35,7 +35,7 @@ const PAGES = [
   ['queues/%2F/log/readers', 'Next message'], ['dead-letters', 'rejected'],
   ['scheduled', 'Nothing is scheduled'], ['streams', 'log'], ['exchanges', EVIL], [`exchanges/%2F/${EVIL_IN_PATH}`, 'Where would this go?'],
   ['connections', 'There are no connections'], ['channels', 'no open channels'], ['vhosts', EVIL], ['users', EVIL], [`users/${EVIL_IN_PATH}`, 'may do nothing'],
-  ['policies', EVIL], ['parameters', EVIL], ['nodes', 'Where clients connect'], ['definitions', 'Export'], ['events?filter=img', EVIL], ['events/log', 'HTTP login refused'],
+  ['policies', EVIL], ['parameters', EVIL], ['nodes', 'Where clients connect'], ['cluster', 'is in no cluster'], ['definitions', 'Export'], ['events?filter=img', EVIL], ['events/log', 'HTTP login refused'],
   ['settings', 'Version'], ['mqtt', EVIL], [`mqtt/clients/%2F/${EVIL_IN_PATH}`, 'It disconnected by itself'], ['mqtt/topics?matching=rooms/%2B', EVIL],
   [`mqtt/topics?topic=rooms%2F${EVIL_IN_PATH}`, 'Publish again'], ['mqtt/subscriptions?topic=rooms/x', 'rooms/#'], ['mqtt/disconnects', EVIL], ['mqtt/disconnects?unexpected=true', 'No client is like this'],
   ['mqtt/bridges', 'There are no bridges'],

@@ -34,6 +34,7 @@ export const PAGES = [
   { at: 'parameters', title: () => t('Parameters'), group: true, needs: 'policymaker', load: async () => (await import('./pages/parameters.js')).Parameters },
   { at: 'definitions', title: () => t('Definitions'), group: true, needs: 'administrator', load: async () => (await import('./pages/definitions.js')).Definitions },
   { at: 'nodes', title: () => t('Node'), group: true, needs: 'monitoring', load: async () => (await import('./pages/node.js')).Node },
+  { at: 'cluster', title: () => t('Cluster'), group: true, needs: 'monitoring', load: async () => (await import('./pages/cluster.js')).Cluster },
   { at: 'events', title: () => t('Events'), group: true, needs: 'monitoring', load: async () => (await import('./pages/events.js')).Events },
   { at: 'settings', title: () => t('Settings'), group: true, load: async () => (await import('./pages/settings.js')).Settings },
 ];

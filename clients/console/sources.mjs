@@ -68,7 +68,7 @@ try {
   prepare();
   await checkTexts();
   console.log('ok texts');
-  checkBodies(await import(join(SOURCES, 'js/ui/payload.js')), await import(join(SOURCES, 'js/ui/protobuf.js')));
+  checkBodies(await import(join(SOURCES, 'js/ui/messages/payload.js')), await import(join(SOURCES, 'js/ui/messages/protobuf.js')));
   console.log('ok bodies');
   checkTypes();
   console.log('ok types and rules');

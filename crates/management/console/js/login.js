@@ -4,8 +4,8 @@ import { logIn } from './api.js';
 import { html, useEffect, useState } from './html.js';
 import { ended, useStore } from './store.js';
 import { t } from './text.js';
-import { Field } from './ui/dialog.js';
-import { Failure } from './ui/parts.js';
+import { Field } from './ui/widgets/dialog.js';
+import { Failure } from './ui/widgets/parts.js';
 
 /** What a refusal means for someone who logs in. @param {unknown} problem */
 function explained(problem) {

@@ -9,7 +9,7 @@ import { refreshNow } from './live.js';
 import { PAGES, pageOf } from './pages.js';
 import { choices, choose, dismiss, has, isReadOnly, notices, notify, session, store, useStore } from './store.js';
 import { language, t } from './text.js';
-import { Choice, Silence, Tag } from './ui/parts.js';
+import { Choice, Silence, Tag } from './ui/widgets/parts.js';
 
 const PACES = [0, 2, 5, 15, 60];
 

@@ -6,11 +6,11 @@ import { count, rate } from '../format.js';
 import { html, onValue, useMemo } from '../html.js';
 import { useLive } from '../live.js';
 import { t } from '../text.js';
-import { Chart } from '../ui/chart.js';
-import { ConnectionLink, QueueLink } from '../ui/links.js';
-import { Empty, Facts, Figures, Head, Pending } from '../ui/parts.js';
-import { SAMPLES, series } from '../ui/series.js';
-import { Pages, SortAgain, Table, argumentsColumn, columns, useSteady } from '../ui/table.js';
+import { Chart } from '../ui/charts/chart.js';
+import { ConnectionLink, QueueLink } from '../ui/widgets/links.js';
+import { Empty, Facts, Figures, Head, Pending } from '../ui/widgets/parts.js';
+import { SAMPLES, series } from '../ui/charts/series.js';
+import { Pages, SortAgain, Table, argumentsColumn, columns, useSteady } from '../ui/widgets/table.js';
 import { useVhosts, vhostColumn } from '../ui/vhosts.js';
 
 /** @param {any} channel */

@@ -7,12 +7,12 @@ import { html, onValue, useMemo, useState } from '../html.js';
 import { refreshNow, useLive } from '../live.js';
 import { notify } from '../store.js';
 import { t, word } from '../text.js';
-import { Act, Dialog, Field } from '../ui/dialog.js';
-import { ConnectionLink, SessionLink } from '../ui/links.js';
-import { Empty, Facts, Figures, Head, Pending, Tag, valueText } from '../ui/parts.js';
-import { Chart } from '../ui/chart.js';
-import { series } from '../ui/series.js';
-import { ColumnChoice, Pages, SortAgain, Table, columns, useSteady } from '../ui/table.js';
+import { Act, Dialog, Field } from '../ui/widgets/dialog.js';
+import { ConnectionLink, SessionLink } from '../ui/widgets/links.js';
+import { Empty, Facts, Figures, Head, Pending, Tag, valueText } from '../ui/widgets/parts.js';
+import { Chart } from '../ui/charts/chart.js';
+import { series } from '../ui/charts/series.js';
+import { ColumnChoice, Pages, SortAgain, Table, columns, useSteady } from '../ui/widgets/table.js';
 import { useVhosts, vhostColumn } from '../ui/vhosts.js';
 import { ChannelTable } from './channels.js';
 

@@ -6,14 +6,14 @@ import { html, useMemo, useState } from '../html.js';
 import { useLive } from '../live.js';
 import { t } from '../text.js';
 import { Bindings } from '../ui/bindings.js';
-import { Chart } from '../ui/chart.js';
-import { Act, Confirm, Field, parseObject } from '../ui/dialog.js';
-import { PolicyLink, QueueLink, exchangeName, queueAddress } from '../ui/links.js';
-import { Facts, Failure, Head, Pending, tableText } from '../ui/parts.js';
-import { Publish } from '../ui/publish.js';
-import { SAMPLES, series } from '../ui/series.js';
-import { Pages } from '../ui/table.js';
-import { Tail } from '../ui/tail.js';
+import { Chart } from '../ui/charts/chart.js';
+import { Act, Confirm, Field, parseObject } from '../ui/widgets/dialog.js';
+import { PolicyLink, QueueLink, exchangeName, queueAddress } from '../ui/widgets/links.js';
+import { Facts, Failure, Head, Pending, tableText } from '../ui/widgets/parts.js';
+import { Publish } from '../ui/messages/publish.js';
+import { SAMPLES, series } from '../ui/charts/series.js';
+import { Pages } from '../ui/widgets/table.js';
+import { Tail } from '../ui/messages/tail.js';
 import { WayBack } from '../ui/vhosts.js';
 
 /** Bindings in a drawing; the table has the others. */

@@ -6,10 +6,10 @@ import { rate } from '../format.js';
 import { html, onValue, useState } from '../html.js';
 import { refreshNow, useLive } from '../live.js';
 import { t } from '../text.js';
-import { Act, Check, Dialog, Field, parseObject } from '../ui/dialog.js';
-import { ExchangeLink, PolicyLink } from '../ui/links.js';
-import { Empty, Head, Pending, Tag } from '../ui/parts.js';
-import { ColumnChoice, Pages, SortAgain, Table, argumentsColumn, columns, useSteady } from '../ui/table.js';
+import { Act, Check, Dialog, Field, parseObject } from '../ui/widgets/dialog.js';
+import { ExchangeLink, PolicyLink } from '../ui/widgets/links.js';
+import { Empty, Head, Pending, Tag } from '../ui/widgets/parts.js';
+import { ColumnChoice, Pages, SortAgain, Table, argumentsColumn, columns, useSteady } from '../ui/widgets/table.js';
 import { VhostChoice, useVhosts, vhostColumn } from '../ui/vhosts.js';
 import { Exchange } from './exchange.js';
 

@@ -8,12 +8,12 @@ import { useLive } from '../live.js';
 import { has, session } from '../store.js';
 import { rich, t, word } from '../text.js';
 import { shortageOf } from '../ui/alarms.js';
-import { Chart } from '../ui/chart.js';
+import { Chart } from '../ui/charts/chart.js';
 import { FirstSteps } from '../ui/first_steps.js';
-import { ExchangeLink, QueueLink, exchangeAddress } from '../ui/links.js';
-import { Figures, Head, Pending } from '../ui/parts.js';
-import { DAY, Range, secondsOf } from '../ui/range.js';
-import { samplesOf, series } from '../ui/series.js';
+import { ExchangeLink, QueueLink, exchangeAddress } from '../ui/widgets/links.js';
+import { Figures, Head, Pending } from '../ui/widgets/parts.js';
+import { DAY, Range, secondsOf } from '../ui/charts/range.js';
+import { samplesOf, series } from '../ui/charts/series.js';
 
 /** @typedef {import('../html.js').Children} Children */
 /** @typedef {{vhost: string, name: string, messages: number, growth: number | null, delay_seconds: number | null, state: string}} ProblemQueue */
@@ -148,7 +148,7 @@ function Problems({ of, node }) {
 
 /**
  * The quotient or difference of two series with the same times.
- * @param {import('../ui/series.js').Series} of
+ * @param {import('../ui/charts/series.js').Series} of
  * @param {(a: number, b: number) => number | null} join
  */
 function joined({ times, values: [first = [], second = []] }, join) {

@@ -3,10 +3,10 @@
 import { call, exchangeInPath, path } from '../api.js';
 import { html, useState } from '../html.js';
 import { t } from '../text.js';
-import { Act, Dialog, Field, Remove, parseObject } from './dialog.js';
-import { ExchangeLink, QueueLink, exchangeName } from './links.js';
+import { Act, Dialog, Field, Remove, parseObject } from './widgets/dialog.js';
+import { ExchangeLink, QueueLink, exchangeName } from './widgets/links.js';
 import { NameField } from './names.js';
-import { Table, argumentsColumn, columns } from './table.js';
+import { Table, argumentsColumn, columns } from './widgets/table.js';
 
 /** The path of all bindings between the ends of one. @param {any} binding */
 function between({ vhost, source, destination, destination_type: type }) {

@@ -3,7 +3,7 @@
 import { html } from '../html.js';
 import { has, session } from '../store.js';
 import { rich, t } from '../text.js';
-import { Facts } from './parts.js';
+import { Facts } from './widgets/parts.js';
 
 /** Listeners for programs: what they are called, and how their addresses begin. @type {Record<string, [string, string]>} */
 const PROTOCOLS = {

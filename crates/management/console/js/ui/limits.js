@@ -3,7 +3,7 @@
 import { call, path } from '../api.js';
 import { html, useState } from '../html.js';
 import { numberText, t } from '../text.js';
-import { Dialog, Field } from './dialog.js';
+import { Dialog, Field } from './widgets/dialog.js';
 
 /** Limits of what is published, which virtual hosts and users can have. */
 export const PUBLISHING_LIMITS = ['max-publish-messages-per-second', 'max-publish-bytes-per-second', 'max-stored-bytes'];

@@ -2,7 +2,7 @@
 
 import { getIfAllowed, path } from '../api.js';
 import { html, useEffect, useState } from '../html.js';
-import { Field } from './dialog.js';
+import { Field } from './widgets/dialog.js';
 
 /** Names to choose from. */
 const SHOWN = 20;

@@ -4,7 +4,7 @@ import { call, path } from '../api.js';
 import { html, useState } from '../html.js';
 import { refreshNow } from '../live.js';
 import { t } from '../text.js';
-import { Act, Confirm, act } from './dialog.js';
+import { Act, Confirm, act } from './widgets/dialog.js';
 
 /** Queues whose names are in the question before they are deleted. */
 const NAMED_MAX = 20;

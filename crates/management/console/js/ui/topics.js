@@ -4,11 +4,11 @@ import { call, exchangeInPath, get, path } from '../api.js';
 import { html, useState } from '../html.js';
 import { useLive } from '../live.js';
 import { t } from '../text.js';
-import { Act, Dialog, Field, Remove } from './dialog.js';
-import { ExchangeLink } from './links.js';
+import { Act, Dialog, Field, Remove } from './widgets/dialog.js';
+import { ExchangeLink } from './widgets/links.js';
 import { NameField } from './names.js';
-import { Pending } from './parts.js';
-import { Table, columns } from './table.js';
+import { Pending } from './widgets/parts.js';
+import { Table, columns } from './widgets/table.js';
 import { useVhosts } from './vhosts.js';
 
 /** @param {{user: string, row: any, onClose: () => void}} props */

@@ -28,7 +28,7 @@ export function useVhosts() {
  * The column that says of which virtual host a row is.
  * @param {string[]} vhosts
  * @param {{isSorted?: boolean}} [options] Whether the list can be sorted by it.
- * @returns {false | import('./table.js').Column<any>}
+ * @returns {false | import('./widgets/table.js').Column<any>}
  */
 export function vhostColumn(vhosts, { isSorted = false } = {}) {
   return vhosts.length > 1 && {

@@ -1,0 +1,160 @@
+/** One message, readable: where it came from, why it died, its properties and its body. */
+
+import { age, bytes as size, count, time } from '../../format.js';
+import { html, onValue, useEffect, useMemo, useState } from '../../html.js';
+import { notify, store, useStore } from '../../store.js';
+import { rich, t, word } from '../../text.js';
+import { Act } from '../widgets/dialog.js';
+import { copy, download } from '../widgets/download.js';
+import { ClientLink, ExchangeLink, QueueLink } from '../widgets/links.js';
+import { Facts, valueText } from '../widgets/parts.js';
+import { bytesOf, forms, unpacked } from './payload.js';
+import { readSchema } from './protobuf.js';
+import { Publish } from './publish.js';
+
+/** @typedef {import('../../html.js').Children} Children */
+
+/** The Protobuf schema that the user gave, and the type that is chosen in it; for as long as the page is open. */
+const protobuf = store(/** @type {{schema: import('./protobuf.js').Schema | null, type: string}} */ ({ schema: null, type: '' }));
+
+/** @param {File | undefined} file */
+async function takeSchema(file) {
+  if (!file) return;
+  const schema = readSchema(new Uint8Array(await file.arrayBuffer()));
+  if (!schema) {
+    notify(t('{name} is no descriptor set. protoc --descriptor_set_out={example} --include_imports writes one.', { name: file.name, example: 'FILE' }), true);
+    return;
+  }
+  protobuf.set({ schema, type: [...schema.messages.keys()].findLast((name) => !name.endsWith('Entry')) ?? '' });
+}
+
+function Schema() {
+  const { schema, type } = useStore(protobuf);
+  return html`
+    <div class="row small">
+      ${schema && html`
+        <select aria-label=${t('Protobuf type')} onChange=${onValue((value) => protobuf.set({ schema, type: value }))}>
+          ${[...schema.messages.keys()].map((name) => html`<option value=${name} selected=${name === type}>${name.slice(1)}</option>`)}
+        </select>`}
+      <label class="row"><span class="soft">${t('Protobuf descriptor; it can be dropped here, too')}</span>
+        <input type="file" onChange=${(/** @type {any} */ event) => takeSchema(event.target.files[0])} /></label>
+    </div>`;
+}
+
+/** Takes a descriptor that is dropped on a message. @type {Record<string, (event: DragEvent) => void>} */
+const DROP = {
+  onDragOver: (event) => event.preventDefault(),
+  onDrop: (event) => {
+    event.preventDefault();
+    takeSchema(event.dataTransfer?.files[0]);
+  },
+};
+
+/** @param {{message: any}} props */
+function Body({ message }) {
+  const { schema, type } = useStore(protobuf);
+  const [chosen, setChosen] = useState('');
+  const raw = useMemo(() => bytesOf(message), [message.payload]);
+  const [bytes, setBytes] = useState(/** @type {Uint8Array} */ (raw));
+  useEffect(() => {
+    let isOver = false;
+    setBytes(raw);
+    unpacked(raw, message.properties?.content_encoding).then((plain) => isOver || setBytes(plain));
+    return () => { isOver = true; };
+  }, [raw]);
+  const all = useMemo(() => forms(bytes, schema, type), [bytes, schema, type]);
+  const [name, body] = all.find(([known]) => known === chosen) ?? all[0] ?? ['', ''];
+  const take = async () => (await copy(body) ? notify(t('The body was copied.')) : notify(t('The browser did not allow copying.'), true));
+  const save = () => download(`message-${message.number ?? ''}`, new Blob([/** @type {any} */ (raw)]));
+  if (!message.payload_bytes) return html`<p class="soft">${t('It has no body.')}</p>`;
+  return html`
+    <div class="row apart">
+      <div class="row" role="group" aria-label=${t('Form of the body')}>
+        ${all.map(([known]) => html`
+          <button type="button" class="plain" aria-pressed=${known === name} disabled=${known === name} onClick=${() => setChosen(known)}>${word(known)}</button>`)}
+      </div>
+      <div class="row">
+        <button type="button" class="plain" onClick=${take}>${t('Copy')}</button>
+        <button type="button" class="plain" onClick=${save}>${t('Download')}</button>
+      </div>
+    </div>
+    <pre class="payload ${name === 'Hex' ? 'as-is' : ''}" tabindex="0">${body}</pre>
+    ${message.truncated && html`<p class="soft small">${t('Only the first {size} of {all} were read.', { size: size(raw.length), all: size(message.payload_bytes) })}</p>`}
+    ${(name === 'Hex' || name === 'Protobuf' || schema) && html`<${Schema} />`}`;
+}
+
+/** Where a message died before, newest first. @param {{vhost: string, deaths: any[]}} props */
+function Deaths({ vhost, deaths }) {
+  return html`
+    <ol class="stack">
+      ${deaths.map((death) => html`
+        <li>
+          ${rich('{reason} {times} in {queue}', {
+            reason: word(death.reason), times: death.count > 1 ? t('{n} time|{n} times', { n: death.count }) : '', queue: html`<${QueueLink} vhost=${vhost} name=${death.queue} />` })}
+          <span class="soft small">${' '}${time(death.time * 1000)} · ${rich('came from {exchange} with the key {key}', {
+            exchange: html`<${ExchangeLink} vhost=${vhost} name=${death.exchange} />`, key: html`<code>${(death['routing-keys'] ?? []).join(', ')}</code>` })}</span>
+        </li>`)}
+    </ol>`;
+}
+
+/** Who has a message that is not acknowledged. @param {any} message */
+function holder({ connection, client, consumer_tag: tag, user, delivered_at: since, leased_until: until }) {
+  if (!since) return null;
+  const who = connection ? html`<${ClientLink} client=${client} user=${user} connection=${connection}>${tag && ` · ${tag}`}<//>`
+    : html`${user} · ${t('a program, over HTTP')}`;
+  return html`${who}
+    <div>${t('for {time}', { time: age(since) })}${until && ` · ${t('until {time}', { time: time(until) })}`}</div>`;
+}
+
+/** Headers that say why a message died; they are shown in words. */
+const IN_WORDS = /^x-(death|first-death-.*|last-death-.*)$/;
+
+/**
+ * @param {object} props
+ * @param {string} props.vhost
+ * @param {any} props.message As the API shows one.
+ * @param {() => void} [props.onClose]
+ * @param {Children} [props.children] Buttons.
+ */
+export function Message({ vhost, message, onClose, children }) {
+  const [isPublishing, setPublishing] = useState(false);
+  const { headers = {}, timestamp, ...properties } = message.properties ?? {};
+  const deaths = Array.isArray(headers['x-death']) ? headers['x-death'] : [];
+  const own = Object.entries(headers).filter(([name]) => !IN_WORDS.test(name));
+  const mode = properties.delivery_mode;
+  delete properties.delivery_mode;
+  return html`
+    <article class="stack" aria-label=${t('Message')} ...${DROP}>
+      <div class="row apart">
+        <h2>${t('Message')}</h2>
+        <div class="row">
+          <${Act} onClick=${() => setPublishing(true)}>${t('Publish again')}<//>
+          ${children}
+          ${onClose && html`<button type="button" class="icon" aria-label=${t('Close')} onClick=${onClose}>✕</button>`}
+        </div>
+      </div>
+      ${deaths.length > 0 && html`<section class="state warn"><div class="stack"><h3>${t('Why it was dead-lettered')}</h3><${Deaths} vhost=${vhost} deaths=${deaths} /></div></section>`}
+      <${Body} message=${message} />
+      <${Facts} of=${[
+        [t('Exchange'), html`<${ExchangeLink} vhost=${vhost} name=${message.exchange} />`],
+        [t('Routing key'), html`<code>${message.routing_key}</code>`],
+        [t('Number'), count(message.number)],
+        [t('Received'), message.received_at && `${time(message.received_at)} (${t('{time} ago', { time: age(message.received_at) })})`],
+        [t('Size'), size(message.payload_bytes)],
+        [t('Held by'), holder(message)],
+        [t('Next try'), message.delayed_until && time(message.delayed_until)],
+        [t('Redelivered'), message.redelivered ? t('yes') : ''],
+        [t('Failed tries'), message.attempts || ''],
+        [t('Persistent'), mode === undefined ? '' : mode === 2 ? t('yes') : t('no')],
+        [t('Timestamp'), timestamp && time(timestamp * 1000)],
+        ...Object.entries(properties).map(([name, value]) => [name, valueText(value)]),
+      ]} />
+      ${own.length > 0 && html`<h3>${t('Headers')}</h3><${Facts} of=${own.map(([name, value]) => [name, valueText(value)])} />`}
+      ${isPublishing && html`<${Publish} vhost=${vhost} message=${message} onClose=${() => setPublishing(false)} />`}
+    </article>`;
+}
+
+/** The first line of a body, for lists. @param {any} message */
+export function excerpt({ payload, payload_encoding: encoding }) {
+  return encoding === 'base64' ? t('(binary)') : payload.slice(0, 300).replace(/[\ud800-\udbff]$/, '');
+}

@@ -62,7 +62,7 @@ struct ServeArgs {
     /// Where messages and definitions are stored
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// Listen here for AMQP 0-9-1; may be repeated
+    /// Listen for AMQP 0-9-1 here, or "off"; may be repeated
     #[arg(long, value_name = "ADDR")]
     amqp: Vec<String>,
     /// Listen for AMQP with TLS here, or "off"; may be repeated
@@ -86,6 +86,9 @@ struct ServeArgs {
     /// Serve metrics here without a login, or "off"; may be repeated
     #[arg(long, value_name = "ADDR")]
     metrics: Vec<String>,
+    /// Serve metrics with TLS here without a login, or "off"; may be repeated
+    #[arg(long, value_name = "ADDR")]
+    metrics_tls: Vec<String>,
     /// Listen here for other cluster nodes
     #[arg(long, value_name = "ADDR")]
     cluster: Option<String>,
@@ -132,6 +135,7 @@ impl ServeArgs {
             ("--http", "http", "listeners", self.http),
             ("--https", "http", "tls_listeners", self.https),
             ("--metrics", "metrics", "listeners", self.metrics),
+            ("--metrics-tls", "metrics", "tls_listeners", self.metrics_tls),
             ("--cluster-peers", "cluster", "peers", self.cluster_peers),
         ] {
             if !values.is_empty() {

@@ -134,9 +134,9 @@ pub(super) const FIELDS: &[Field] = &[
         |v| v.to_string()
     ),
     field!(cluster.log_keep, "log retained for offline nodes", |g| g.size(1 << 20..=1 << 40), |v| size(*v)),
-    field!(amqp.listeners, "addresses to listen on", |g| listeners(g), |v| list(
-        v.iter().map(Address::to_string)
-    )),
+    field!(amqp.listeners, "addresses for AMQP, \"off\" for none", |g| optional_listeners(g, 5672), |v| {
+        listeners_or_off(v)
+    }),
     field!(
         amqp.tls_listeners,
         "addresses with TLS, \"off\" for none",
@@ -216,6 +216,9 @@ pub(super) const FIELDS: &[Field] = &[
     field!(mqtt.prefetch, "deliveries that a client has not acknowledged", |g| small(g, 1, 65_535), |v| {
         v.to_string()
     }),
+    field!(mqtt.receive_maximum, "unacknowledged publishes of a client", |g| small(g, 1, 65_535), |v| {
+        v.to_string()
+    }),
     field!(mqtt.topic_alias_maximum, "topic aliases each way", |g| small(g, 0, 65_535), |v| v.to_string()),
     field!(
         mqtt.durable_queue_type,
@@ -259,6 +262,12 @@ pub(super) const FIELDS: &[Field] = &[
         metrics.listeners,
         "addresses for metrics without a login, \"off\" for none",
         |g| optional_listeners(g, 15_692),
+        |v| listeners_or_off(v)
+    ),
+    field!(
+        metrics.tls_listeners,
+        "addresses with TLS, \"off\" for none",
+        |g| optional_listeners(g, 15_691),
         |v| listeners_or_off(v)
     ),
     field!(
@@ -468,11 +477,6 @@ fn storage_name(storage: Storage) -> &'static str {
         Storage::Log => "log",
         Storage::Memory => "memory",
     }
-}
-
-fn listeners(given: &Given) -> Result<Vec<Address>, String> {
-    addresses(given)?
-        .ok_or_else(|| "IP:PORT like \"127.0.0.1:5672\" or \"[::]:5672\", or unix:/PATH".to_owned())
 }
 
 fn optional_listeners(given: &Given, port: u16) -> Result<Vec<Address>, String> {

@@ -105,7 +105,7 @@ pub(crate) enum Profile {
 /// `[amqp]`
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Amqp {
-    /// At least one.
+    /// Without TLS; none when they are off.
     pub(crate) listeners: Vec<Address>,
     /// With TLS; none when it is off.
     pub(crate) tls_listeners: Vec<Address>,
@@ -158,6 +158,8 @@ pub(crate) struct Mqtt {
     pub(crate) disconnect_on_unauthorized: bool,
     /// Deliveries that a client has not acknowledged.
     pub(crate) prefetch: u16,
+    /// Unacknowledged publishes that a 5.0 client is asked not to exceed.
+    pub(crate) receive_maximum: u16,
     /// Topic aliases each way.
     pub(crate) topic_alias_maximum: u16,
     /// The queue type of persistent sessions.
@@ -190,6 +192,8 @@ pub(crate) struct Http {
 pub(crate) struct Metrics {
     /// Addresses where metrics need no login; none when they are off.
     pub(crate) listeners: Vec<Address>,
+    /// The same with TLS.
+    pub(crate) tls_listeners: Vec<Address>,
     /// Whether connections begin with a PROXY protocol header.
     pub(crate) proxy_protocol: bool,
 }
@@ -356,7 +360,11 @@ impl Settings {
                 proxy_protocol: false,
                 allowed_origins: Vec::new(),
             },
-            metrics: Metrics { listeners: vec![loopback(15_692)], proxy_protocol: false },
+            metrics: Metrics {
+                listeners: vec![loopback(15_692)],
+                tls_listeners: Vec::new(),
+                proxy_protocol: false,
+            },
             tls: Tls::default(),
             memory: Memory {
                 total: machine.memory,
@@ -396,6 +404,7 @@ impl Default for Mqtt {
             allow_anonymous: true,
             disconnect_on_unauthorized: true,
             prefetch: 100,
+            receive_maximum: 10_000,
             topic_alias_maximum: 16,
             durable_queue_type: QueueKind::Classic,
             max_retained_messages: 1_000_000,

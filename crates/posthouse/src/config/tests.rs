@@ -74,12 +74,12 @@ fn errors_in_files_name_file_line_setting_and_expected_value() {
         ),
         (
             "[amqp]\nlisteners = [\"localhost\"]",
-            "p.toml:2: amqp.listeners: expected IP:PORT like \"127.0.0.1:5672\" or \"[::]:5672\", or unix:/PATH, got \
+            "p.toml:2: amqp.listeners: expected \"off\", IP:PORT like \"127.0.0.1:5672\", or unix:/PATH, got \
              [\"localhost\"]",
         ),
         (
             "[amqp]\nlisteners = []",
-            "p.toml:2: amqp.listeners: expected IP:PORT like \"127.0.0.1:5672\" or \"[::]:5672\", or unix:/PATH, got \
+            "p.toml:2: amqp.listeners: expected \"off\", IP:PORT like \"127.0.0.1:5672\", or unix:/PATH, got \
              []",
         ),
         (
@@ -164,8 +164,19 @@ fn errors_in_variables_and_flags_name_them_as_given() {
     let flag = Flag { flag: "--amqp", section: "amqp", key: "listeners", values: vec!["5672".into()] };
     assert_eq!(
         load_all(None, &[], vec![flag]).expect_err("must be refused").to_string(),
-        "--amqp: amqp.listeners: expected IP:PORT like \"127.0.0.1:5672\" or \"[::]:5672\", or unix:/PATH, got \"5672\""
+        "--amqp: amqp.listeners: expected \"off\", IP:PORT like \"127.0.0.1:5672\", or unix:/PATH, got \"5672\""
     );
+}
+
+#[test]
+fn off_disables_every_listener() {
+    for field in FIELDS.iter().filter(|field| field.key.ends_with("listeners")) {
+        let mut settings = Settings::new(MACHINE);
+        let flag = Flag { flag: "--any", section: field.section, key: field.key, values: vec!["off".into()] };
+        let given = layers::from_flags(vec![flag]).unwrap();
+        assert_eq!((field.set)(&mut settings, &given[0].value), Ok(()), "{}", field.name());
+        assert_eq!((field.show)(&settings), "\"off\"", "{}", field.name());
+    }
 }
 
 #[test]

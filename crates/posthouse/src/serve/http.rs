@@ -24,7 +24,12 @@ const API_WITH_TLS: Optional =
     Optional { section: "http", key: "tls_listeners", flag: "--https", purpose: "the HTTP API with TLS" };
 const METRICS: Optional =
     Optional { section: "metrics", key: "listeners", flag: "--metrics", purpose: "the listener for metrics" };
-
+const METRICS_WITH_TLS: Optional = Optional {
+    section: "metrics",
+    key: "tls_listeners",
+    flag: "--metrics-tls",
+    purpose: "the listener for metrics with TLS",
+};
 const WEB_MQTT: Optional = Optional {
     section: "mqtt",
     key: "web_listeners",
@@ -40,6 +45,8 @@ pub(crate) struct Taken<T> {
     pub(crate) secure: Vec<T>,
     /// For metrics.
     pub(crate) metrics: Vec<T>,
+    /// For metrics with TLS.
+    pub(crate) secure_metrics: Vec<T>,
     /// For MQTT by WebSocket.
     pub(crate) web_mqtt: Vec<T>,
 }
@@ -50,6 +57,7 @@ impl Taken<Listener> {
         let api = self.api.iter().map(|listener| ("HTTP", listener));
         let api = api.chain(self.secure.iter().map(|listener| ("HTTPS", listener)));
         let api = api.chain(self.metrics.iter().map(|listener| ("metrics", listener)));
+        let api = api.chain(self.secure_metrics.iter().map(|listener| ("metrics with TLS", listener)));
         let all = api.chain(self.web_mqtt.iter().map(|listener| ("MQTT by WebSocket", listener)));
         all.map(|(name, listener)| (name, listener.address().clone())).collect()
     }
@@ -70,6 +78,7 @@ pub(crate) fn bind(loaded: &Loaded) -> Result<Taken<Bound>, String> {
         api: take(&API, &http.listeners)?,
         secure: take(&API_WITH_TLS, &http.tls_listeners)?,
         metrics: take(&METRICS, &metrics.listeners)?,
+        secure_metrics: take(&METRICS_WITH_TLS, &metrics.tls_listeners)?,
         web_mqtt: take(&WEB_MQTT, &mqtt.web_listeners)?,
     })
 }
@@ -88,6 +97,7 @@ pub(crate) fn listen(loaded: &Loaded, taken: Taken<Bound>) -> Result<Taken<Liste
         api: listen(&API, taken.api)?,
         secure: listen(&API_WITH_TLS, taken.secure)?,
         metrics: listen(&METRICS, taken.metrics)?,
+        secure_metrics: listen(&METRICS_WITH_TLS, taken.secure_metrics)?,
         web_mqtt: listen(&WEB_MQTT, taken.web_mqtt)?,
     })
 }
@@ -101,15 +111,17 @@ pub(crate) fn serve(
     (others, web_sockets): (&[(&'static str, Address)], WebSockets),
     places: Places,
 ) -> Result<Option<HttpServer>, String> {
-    let Taken { api, secure, metrics, web_mqtt } = taken;
-    if [&api, &secure, &metrics, &web_mqtt].iter().all(|listeners| listeners.is_empty()) {
+    let Taken { api, secure, metrics, secure_metrics, web_mqtt } = taken;
+    if [&api, &secure, &metrics, &secure_metrics, &web_mqtt].iter().all(|listeners| listeners.is_empty()) {
         return Ok(None);
     }
     let named = |protocol: &'static str, listeners: &[Listener]| {
         listeners.iter().map(|listener| (protocol, listener.address().clone())).collect::<Vec<_>>()
     };
     let known = others.iter().cloned().chain(named("http", &api)).chain(named("https", &secure));
-    let known = known.chain(named("http/prometheus", &metrics)).chain(named("http/web-mqtt", &web_mqtt));
+    let known = known.chain(named("http/prometheus", &metrics));
+    let known = known.chain(named("https/prometheus", &secure_metrics));
+    let known = known.chain(named("http/web-mqtt", &web_mqtt));
     let server = &loaded.settings.server;
     let facts = Facts {
         version: env!("CARGO_PKG_VERSION"),
@@ -126,7 +138,7 @@ pub(crate) fn serve(
         tls,
         web_sockets,
     };
-    let started =
-        HttpServer::start(broker.clone(), facts, Listeners { api, secure, metrics, web_sockets: web_mqtt });
+    let listeners = Listeners { api, secure, metrics, secure_metrics, web_sockets: web_mqtt };
+    let started = HttpServer::start(broker.clone(), facts, listeners);
     started.map(Some).map_err(|problem| format!("cannot start the HTTP API: {problem}"))
 }

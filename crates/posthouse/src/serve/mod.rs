@@ -115,7 +115,8 @@ fn places(loaded: &Loaded, keep: &Keep, files: Option<u64>) -> Places {
         }
     };
     let (http, metrics) = (&settings.http, &settings.metrics);
-    let is_off = [&http.listeners, &http.tls_listeners, &metrics.listeners, &settings.mqtt.web_listeners]
+    let web_mqtt = &settings.mqtt.web_listeners;
+    let is_off = [&http.listeners, &http.tls_listeners, &metrics.listeners, &metrics.tls_listeners, web_mqtt]
         .iter()
         .all(|all| all.is_empty());
     let http = crate::process::files::for_http(files, settings.http.max_connections as usize);

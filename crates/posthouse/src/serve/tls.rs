@@ -1,7 +1,7 @@
 //! The certificates of the listeners with TLS: read at the start, and again when their files change.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use posthouse_tls::peer::LoginFrom;
 use posthouse_tls::server::{ClientCertificates, Tls, TlsSettings};
@@ -12,13 +12,16 @@ use crate::config::{LoginName, Settings, TlsVersion, Verify};
 /// How often the files are checked for changes.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// A certificate that expires within this time causes a warning at each start and reload.
+/// A certificate that expires within this time causes a warning at each start and reload, and daily.
 const SOON_S: i64 = 30 * 86_400;
+
+/// How often that warning is repeated.
+const REPEAT: Duration = Duration::from_secs(86_400);
 
 /// Reads the certificates; none when nothing listens with TLS.
 pub(crate) fn load(settings: &Settings) -> Result<Option<Arc<Tls>>, String> {
-    let Settings { amqp, mqtt, http, cluster, .. } = settings;
-    let listens = [&amqp.tls_listeners, &mqtt.tls_listeners, &http.tls_listeners];
+    let Settings { amqp, mqtt, http, metrics, cluster, .. } = settings;
+    let listens = [&amqp.tls_listeners, &mqtt.tls_listeners, &http.tls_listeners, &metrics.tls_listeners];
     // Links between nodes are encrypted if they can be.
     let has_links = cluster.listen.is_some() && !settings.tls.certfile.is_empty();
     if listens.iter().all(|all| all.is_empty()) && !has_links {
@@ -74,12 +77,21 @@ fn tell_expiry(tls: &Tls) {
     }
 }
 
-/// Reloads the certificates when their files change, until the task is aborted.
+/// Returns whether the warning of an expiring certificate, last logged at `logged`, is to be repeated.
+fn is_warning_due(expires_in_s: i64, logged: SystemTime, now: SystemTime) -> bool {
+    expires_in_s < SOON_S && now.duration_since(logged).is_ok_and(|since| since >= REPEAT)
+}
+
+/// Reloads the certificates when their files change, and warns of their expiry, until the task is aborted.
 pub(crate) fn follow(tls: Arc<Tls>) -> JoinHandle<()> {
     tokio::spawn(async move {
-        let mut last_problem = String::new();
+        let (mut last_problem, mut logged) = (String::new(), SystemTime::now());
         loop {
             tokio::time::sleep(LOOK).await;
+            if is_warning_due(tls.expires_in_s(), logged, SystemTime::now()) {
+                tell_expiry(&tls);
+                logged = SystemTime::now();
+            }
             let read = tls.clone();
             let read = tokio::task::spawn_blocking(move || read.reload_if_changed()).await;
             match read {
@@ -88,6 +100,7 @@ pub(crate) fn follow(tls: Arc<Tls>) -> JoinHandle<()> {
                     last_problem.clear();
                     tracing::info!("read changed certificates");
                     tell_expiry(&tls);
+                    logged = SystemTime::now();
                 }
                 Ok(Err(problem)) => {
                     let problem = problem.to_string();
@@ -101,4 +114,18 @@ pub(crate) fn follow(tls: Arc<Tls>) -> JoinHandle<()> {
             }
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expiry_warning_is_repeated_daily_only_while_expiry_is_near() {
+        let logged = SystemTime::UNIX_EPOCH;
+        assert!(is_warning_due(SOON_S - 1, logged, logged + REPEAT));
+        assert!(is_warning_due(-1, logged, logged + REPEAT));
+        assert!(!is_warning_due(SOON_S - 1, logged, logged + REPEAT - LOOK));
+        assert!(!is_warning_due(SOON_S, logged, logged + REPEAT));
+    }
 }

@@ -1,8 +1,8 @@
-"""pika over TLS, with passwords and with a client's certificate, and the HTTP API over TLS.
+"""pika over TLS, with passwords and with certificates, and the HTTP API over TLS; then a broker with TLS alone.
 
     tls/client.py            with posthouse's binary in POSTHOUSE
 
-Makes certificates, and starts the broker itself.
+Makes certificates, and starts the brokers itself.
 """
 
 import json
@@ -11,6 +11,8 @@ import shutil
 import ssl
 import subprocess
 import tempfile
+import time
+import urllib.error
 import urllib.request
 
 import brokers
@@ -21,6 +23,14 @@ SETTINGS = {
     "POSTHOUSE__TLS__VERIFY": "verify_peer",
     "POSTHOUSE__TLS__CERT_LOGIN_FROM": "common_name",
 }
+
+# Subjects of clients' certificates, and their users: as RabbitMQ spells them, and with the number of UID.
+SUBJECTS = {
+    "/O=Acme/UID=u7/CN=app": "CN=app,UID=u7,O=Acme",
+    "/UID=u8/CN=app": "CN=app,0.9.2342.19200300.100.1.1=u8",
+}
+# How long these certificates are valid. They sign themselves, so they are authorities, too.
+DAYS = 5
 
 
 def main():
@@ -40,6 +50,91 @@ def main():
             checks.run(*scenarios(binary, files, *ports))
         finally:
             brokers.stop_posthouse(process)
+        with_tls_alone(binary, directory, files, log)
+
+
+def with_tls_alone(binary, directory, files, log):
+    """Runs a broker without a plain listener, which requires TLS 1.3 and a certificate of every client."""
+    clients = [f"{directory}/client{number}" for number in range(len(SUBJECTS))]
+    with open(f"{directory}/clients.pem", "w") as authorities:
+        for client, subject in zip(clients, SUBJECTS):
+            request = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+            request += ["-subj", subject, "-days", str(DAYS), "-addext", "basicConstraints=critical,CA:FALSE"]
+            subprocess.run([*request, "-keyout", f"{client}.key", "-out", client], check=True, capture_output=True)
+            with open(client) as certificate:
+                authorities.write(certificate.read())
+    settings = os.environ | {
+        "POSTHOUSE__TLS__CACERTFILE": authorities.name,
+        "POSTHOUSE__TLS__CERT_LOGIN_FROM": "distinguished_name",
+        "POSTHOUSE__TLS__FAIL_IF_NO_PEER_CERT": "true",
+        "POSTHOUSE__TLS__VERSIONS": "tlsv1.3",
+    }
+    options = [word for flag in ("amqp", "mqtt", "web-mqtt", "http", "metrics") for word in (f"--{flag}", "off")]
+    options += [word for flag in ("amqps", "https", "metrics-tls") for word in (f"--{flag}", "127.0.0.1:0")]
+    arguments = [binary, "serve", "--storage", "memory", *options]
+    process = subprocess.Popen(arguments, env=settings, stdout=subprocess.PIPE, stderr=log, text=True)
+    try:
+        listening = [process.stdout.readline().strip().rpartition(" on 127.0.0.1:") for _ in range(3)]
+        expected = [f"listening for {name}" for name in ("AMQP 0-9-1 with TLS", "HTTPS", "metrics with TLS")]
+        checks.equal([line[0] for line in listening], expected, "listeners")
+        checks.run(*strict_scenarios(files, clients, *(int(line[2]) for line in listening)))
+    finally:
+        brokers.stop_posthouse(process)
+
+
+def strict_scenarios(files, clients, amqps, https, metrics):
+    def context(client=clients[0], version=ssl.TLSVersion.TLSv1_3):
+        trusting = ssl.create_default_context(cafile=f"{files}/ca_certificate.pem")
+        trusting.maximum_version = version
+        if client:
+            trusting.load_cert_chain(client, f"{client}.key")
+        return trusting
+
+    def api(method, path, body=None):
+        headers = {"Authorization": "Basic Z3Vlc3Q6Z3Vlc3Q=", "Content-Type": "application/json"}
+        data = body and json.dumps(body).encode()
+        request = urllib.request.Request(f"https://localhost:{https}/api/{path}", data, headers, method=method)
+        try:
+            with urllib.request.urlopen(request, context=context()) as answer:
+                return answer.status
+        except urllib.error.HTTPError as refusal:
+            return refusal.code
+
+    def scrape(trusting):
+        with urllib.request.urlopen(f"https://localhost:{metrics}/metrics", context=trusting) as answer:
+            return answer.read().decode()
+
+    def subject_logs_in():
+        for client, user in zip(clients, SUBJECTS.values()):
+            checks.equal(api("PUT", f"users/{user}", {"password_hash": "", "tags": ""}), 201, user)
+            api("PUT", f"permissions/%2F/{user}", {"configure": ".*", "write": ".*", "read": ".*"})
+            how = {"ssl_options": pika.SSLOptions(context(client), "localhost")}
+            how["credentials"] = pika.credentials.ExternalCredentials()
+            pika.BlockingConnection(pika.ConnectionParameters("localhost", amqps, **how)).close()
+
+    def metrics_have_the_first_expiry():
+        name = "posthouse_certificate_expires_at_seconds "
+        [line] = (line for line in scrape(context()).splitlines() if line.startswith(name))
+        checks.equal(round((int(line.removeprefix(name)) - time.time()) / 86_400), DAYS, "days until expiry")
+
+    def health_check_fails_before_expiry():
+        statuses = [api("GET", f"health/checks/certificate-expiration/{days}/days") for days in (DAYS - 1, DAYS + 1)]
+        checks.equal(statuses, [200, 503], "health checks")
+
+    def old_version_and_missing_certificate_are_refused():
+        for what, trusting in ("TLS 1.2", context(version=ssl.TLSVersion.TLSv1_2)), ("no certificate", context(None)):
+            try:
+                scrape(trusting)
+            except OSError:
+                continue
+            raise checks.Failed(f"a client with {what} was served")
+
+    return (
+        subject_logs_in,
+        metrics_have_the_first_expiry,
+        health_check_fails_before_expiry,
+        old_version_and_missing_certificate_are_refused,
+    )
 
 
 def scenarios(binary, files, amqps, https):

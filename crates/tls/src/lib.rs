@@ -4,6 +4,7 @@
 //! The PROXY header that precedes TLS is read here, too.
 
 pub mod client;
+mod expiry;
 pub mod generate;
 pub mod handed_over;
 pub mod nodes;
@@ -12,6 +13,9 @@ pub mod peer;
 pub mod pieces;
 pub mod proxy;
 pub mod server;
+mod subject;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 

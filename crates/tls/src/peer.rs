@@ -1,13 +1,11 @@
 //! Names in certificates.
 
-use std::fmt::Write;
-
 use rustls::pki_types::CertificateDer;
-use x509_parser::asn1_rs::{Any, Oid, oid};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
-use x509_parser::x509::X509Name;
+
+use crate::subject::{Spelling, distinguished};
 
 /// The name in a client's certificate that is its user, or its identifier.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -54,6 +52,20 @@ pub struct PeerNames {
     pub user: Option<String>,
     /// The client's identifier in MQTT, if it is to have that.
     pub client_id: Option<String>,
+    /// The same in [`Spelling::Literal`], if that names another user.
+    literal: Option<Box<Self>>,
+}
+
+impl PeerNames {
+    /// Returns the names in RabbitMQ's spelling, unless only a user with the literal spelling of the subject exists.
+    #[must_use]
+    pub fn of_existing_user(mut self, exists: impl Fn(&str) -> bool) -> Self {
+        let is_known = |names: &Self| names.user.as_deref().is_some_and(&exists);
+        match self.literal.take() {
+            Some(literal) if !is_known(&self) && is_known(&literal) => *literal,
+            _ => self,
+        }
+    }
 }
 
 impl PeerCertificate {
@@ -65,21 +77,24 @@ impl PeerCertificate {
     ) -> Option<Self> {
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         let validity = parsed.validity();
+        let [mut names, literal] = [Spelling::RabbitMq, Spelling::Literal].map(|spelling| PeerNames {
+            user: name(&parsed, user_from, spelling),
+            client_id: client_id_from.and_then(|from| name(&parsed, from, spelling)),
+            literal: None,
+        });
+        names.literal = (literal.user != names.user).then(|| Box::new(literal));
         Some(Self {
-            subject: distinguished(parsed.subject()),
-            issuer: distinguished(parsed.issuer()),
+            subject: distinguished(parsed.subject(), Spelling::RabbitMq),
+            issuer: distinguished(parsed.issuer(), Spelling::RabbitMq),
             validity: format!("{} - {}", validity.not_before, validity.not_after),
-            names: PeerNames {
-                user: name(&parsed, user_from),
-                client_id: client_id_from.and_then(|from| name(&parsed, from)),
-            },
+            names,
         })
     }
 }
 
-fn name(certificate: &X509Certificate<'_>, from: LoginFrom) -> Option<String> {
+fn name(certificate: &X509Certificate<'_>, from: LoginFrom, spelling: Spelling) -> Option<String> {
     match from {
-        LoginFrom::DistinguishedName => Some(distinguished(certificate.subject())),
+        LoginFrom::DistinguishedName => Some(distinguished(certificate.subject(), spelling)),
         LoginFrom::CommonName => {
             let names: Vec<_> =
                 certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok()).collect();
@@ -110,70 +125,10 @@ fn of_kind(name: &GeneralName<'_>, kind: AlternativeName) -> Option<String> {
     }
 }
 
-/// Short names of a subject's attributes, as RabbitMQ writes them.
-const ATTRIBUTES: [(Oid<'static>, &str); 16] = [
-    (oid!(2.5.4.3), "CN"),
-    (oid!(2.5.4.4), "SN"),
-    (oid!(2.5.4.5), "SERIALNUMBER"),
-    (oid!(2.5.4.6), "C"),
-    (oid!(2.5.4.7), "L"),
-    (oid!(2.5.4.8), "ST"),
-    (oid!(2.5.4.9), "STREET"),
-    (oid!(2.5.4.10), "O"),
-    (oid!(2.5.4.11), "OU"),
-    (oid!(2.5.4.12), "TITLE"),
-    (oid!(2.5.4.42), "GIVENNAME"),
-    (oid!(2.5.4.43), "INITIALS"),
-    (oid!(2.5.4.44), "GENERATIONQUALIFIER"),
-    (oid!(2.5.4.65), "PSEUDONYM"),
-    (oid!(0.9.2342.19200300.100.1.25), "DC"),
-    (oid!(1.2.840.113549.1.9.1), "EMAILADDRESS"),
-];
-
-/// Formats a name by RFC 4514, the most specific part first.
-fn distinguished(name: &X509Name<'_>) -> String {
-    let parts: Vec<String> = name
-        .iter_rdn()
-        .map(|part| {
-            let attributes = part.iter().map(|attribute| {
-                let kind = attribute.attr_type();
-                let known = ATTRIBUTES.iter().find(|(known, _)| known == kind).map(|(_, name)| *name);
-                let name = known.map_or_else(|| kind.to_id_string(), str::to_owned);
-                format!("{name}={}", escaped(attribute.attr_value()))
-            });
-            attributes.collect::<Vec<_>>().join("+")
-        })
-        .collect();
-    parts.into_iter().rev().collect::<Vec<_>>().join(",")
-}
-
-fn escaped(value: &Any<'_>) -> String {
-    let Ok(text) = value.as_any_str() else {
-        return value.data.iter().fold("#".to_owned(), |mut hex, byte| {
-            // Writing to a string cannot fail.
-            let _ = write!(hex, "{byte:02x}");
-            hex
-        });
-    };
-    let last = text.chars().count().saturating_sub(1);
-    let mut escaped = String::with_capacity(text.len());
-    for (place, character) in text.chars().enumerate() {
-        let is_special = matches!(character, ',' | '+' | '"' | '\\' | '<' | '>' | ';')
-            || place == 0 && matches!(character, ' ' | '#')
-            || place == last && character == ' ';
-        if is_special {
-            escaped.push('\\');
-        }
-        escaped.push(character);
-    }
-    escaped
-}
-
-/// The servers that a certificate is for, and until when.
+/// The servers that a certificate is for.
 #[derive(Debug)]
 pub(crate) struct Names {
     hosts: Vec<String>,
-    pub(crate) expires_at_s: i64,
 }
 
 impl Names {
@@ -181,7 +136,7 @@ impl Names {
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         let hosts = alternatives(&parsed).filter_map(|name| of_kind(name, AlternativeName::Dns));
         let hosts = hosts.map(|host| host.to_ascii_lowercase()).collect();
-        Some(Self { hosts, expires_at_s: parsed.validity().not_after.timestamp() })
+        Some(Self { hosts })
     }
 
     /// Whether the certificate is for this host. A wildcard stands for one part.
@@ -201,7 +156,7 @@ mod tests {
 
     #[test]
     fn wildcard_stands_for_one_part() {
-        let names = Names { hosts: vec!["a.example".into(), "*.b.example".into()], expires_at_s: 0 };
+        let names = Names { hosts: vec!["a.example".into(), "*.b.example".into()] };
         let hosts = ["A.example", "x.b.example", "b.example", "x.y.b.example"];
         assert_eq!(hosts.map(|host| names.include(host)), [true, true, false, false]);
     }

@@ -15,6 +15,7 @@ use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ProtocolVersion, RootCertStore, ServerConfig, ServerConnection};
 
+use crate::expiry;
 use crate::peer::{LoginFrom, Names, PeerCertificate};
 
 /// Settings of all TLS listeners.
@@ -125,7 +126,7 @@ impl Tls {
         Ok(true)
     }
 
-    /// When the first of the certificates expires, in seconds since the Unix epoch.
+    /// When the first certificate of a chain or authority expires, in seconds since the Unix epoch.
     pub fn expires_at_s(&self) -> i64 {
         self.current.load().expires_at_s
     }
@@ -204,14 +205,9 @@ impl Current {
         if certificates.len() != keys.len() || certificates.is_empty() {
             return Err(TlsError::Unpaired(certificates.len(), keys.len()));
         }
-        let (mut by_name, mut expires_at_s, mut expires_first) = (Vec::new(), i64::MAX, PathBuf::new());
-        for (certificate, key) in certificates.iter().zip(keys) {
-            let shown = Shown::load(certificate, key, &provider)?;
-            if shown.names.expires_at_s < expires_at_s {
-                (expires_at_s, expires_first) = (shown.names.expires_at_s, certificate.clone());
-            }
-            by_name.push(shown);
-        }
+        let by_name = certificates.iter().zip(keys).map(|(chain, key)| Shown::load(chain, key, &provider));
+        let by_name = by_name.collect::<Result<Vec<_>, _>>()?;
+        let (expires_at_s, expires_first) = first_expiry(settings, &by_name);
         let versions: &[_] = if settings.speaks_tls12 { &[&TLS13, &TLS12] } else { &[&TLS13] };
         let builder =
             ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(versions)?;
@@ -245,6 +241,23 @@ impl Current {
             stamps,
         })
     }
+}
+
+/// Returns the earliest expiry among the served chains and the authorities, and the file that has it.
+fn first_expiry(settings: &TlsSettings, shown: &[Shown]) -> (i64, PathBuf) {
+    let (mut served, mut dates) = (Vec::new(), Vec::new());
+    for (shown, file) in shown.iter().zip(&settings.cert_files) {
+        let chain = expiry::read_links(&shown.key.cert);
+        dates.extend(chain.iter().map(|link| (link.expires_at_s, file)));
+        served.extend(chain);
+    }
+    if let Some(file) = &settings.ca_file {
+        // The file must be readable only if clients are verified, which is checked there.
+        let authorities = expiry::read_links(&certificates(file).unwrap_or_default());
+        dates.extend(expiry::first_of_authorities(&authorities, &served).map(|at_s| (at_s, file)));
+    }
+    let first = dates.into_iter().min_by_key(|(at_s, _)| *at_s);
+    first.map_or((i64::MAX, PathBuf::new()), |(at_s, file)| (at_s, file.clone()))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {

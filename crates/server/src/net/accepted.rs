@@ -73,7 +73,8 @@ async fn run_handshakes<O: Opening>(
         Some(tls) => {
             let (terms, names) = io.transport.secure(tls, &mut io.input).await?;
             if let Some(names) = names {
-                opening.certified(names);
+                let exists = |user: &str| shared.broker.authorities().identity(user).is_some();
+                opening.certified(names.of_existing_user(exists));
             }
             Some(terms)
         }

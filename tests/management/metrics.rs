@@ -1,6 +1,8 @@
 //! Metrics as Prometheus, RabbitMQ's dashboards and its alert rules read them.
 
-use posthouse_testkit::{Broker, Consume, HttpClient, Options, Queue, table, text};
+use std::collections::HashSet;
+
+use posthouse_testkit::{Broker, Consume, HttpClient, Options, Properties, Publish, Queue, table, text};
 use serde_json::json;
 
 use super::{broker, eventually};
@@ -171,6 +173,98 @@ fn quorum_queue_has_the_log_of_its_only_replica() {
     let (_, detailed) = metrics.text("metrics/detailed?family=ra_metrics");
     assert_eq!(value(&detailed, "rabbitmq_detailed_raft_commit_index{vhost=\"/\",queue=\"safe\"}"), 4.0);
     assert!(!detailed.contains("classic"), "{detailed}");
+    for name in ["term", "commit_index", "snapshot_index", "last_written_index"] {
+        assert!(scraped.contains(&format!("# TYPE rabbitmq_raft_{name} counter\n")), "{name}");
+    }
+}
+
+#[test]
+fn growing_queue_has_arrivals_and_no_time_until_empty() {
+    let broker = broker();
+    let mut peer = broker.peer();
+    peer.declare(1, &Queue::durable("empty"));
+    peer.declare(1, &Queue::durable("q"));
+    let metrics = HttpClient::stranger(broker.metrics_address());
+    let of = |name: &str, queue: &str| format!("posthouse_queue_{name}{{vhost=\"/\",queue=\"{queue}\"}}");
+    let scraped = eventually(|| {
+        peer.publish(1, "", "q", "x");
+        let (_, text) = metrics.text("metrics/per-object");
+        (value(&text, &of("growing", "q")) == 1.0).then_some(text)
+    });
+    assert_eq!(value(&scraped, &of("empty_in_seconds", "q")), f64::INFINITY);
+    assert_eq!(value(&scraped, &of("empty_in_seconds", "empty")), 0.0);
+    assert_eq!(value(&scraped, &of("growing", "empty")), 0.0);
+    let (_, rates) = metrics.text("metrics/detailed?family=queue_rates");
+    let rate = |name: &str, window: &str| {
+        value(
+            &rates,
+            &format!("posthouse_queue_{name}_per_second{{vhost=\"/\",queue=\"q\",window=\"{window}\"}}"),
+        )
+    };
+    assert!(rate("arrivals", "60s") > 0.0, "{rates}");
+    assert_eq!(["1s", "5s", "60s"].map(|window| rate("departures", window)), [0.0; 3]);
+}
+
+#[test]
+fn stored_messages_are_counted_in_total_and_by_queue() {
+    let broker = Broker::start(Options::log().http());
+    let mut peer = broker.peer();
+    peer.declare(1, &Queue::durable("q"));
+    let properties = Properties { delivery_mode: Some(2), timestamp: Some(77), ..Properties::default() };
+    peer.publish_with(1, &Publish { properties, body: b"12345", ..Publish::to("", "q") });
+    let metrics = HttpClient::stranger(broker.metrics_address());
+    let totals = eventually(|| {
+        let (_, text) = metrics.text("metrics");
+        (value(&text, "rabbitmq_queue_messages") == 1.0).then_some(text)
+    });
+    let (_, detailed) = metrics.text("metrics/detailed?family=queue_metrics&family=queue_exchange_metrics");
+    let of_queue =
+        |name: &str| value(&detailed, &format!("rabbitmq_detailed_{name}{{vhost=\"/\",queue=\"q\"}}"));
+    for (name, expected) in [
+        ("queue_messages_persistent", 1.0),
+        ("queue_messages_persistent_bytes", 5.0),
+        ("queue_messages_ram", 1.0),
+        ("queue_messages_ram_bytes", 5.0),
+        ("queue_exchange_messages_published_total", 1.0),
+    ] {
+        assert_eq!([value(&totals, &format!("rabbitmq_{name}")), of_queue(name)], [expected; 2], "{name}");
+    }
+    assert_eq!(of_queue("queue_head_message_timestamp"), 77.0);
+    let info = "rabbitmq_queue_info{vhost=\"/\",queue=\"q\",queue_type=\"rabbit_classic_queue\",membership=\"leader\"}";
+    assert_eq!(value(&metrics.text("metrics/per-object").1, info), 1.0);
+}
+
+#[test]
+fn groups_of_channels_have_their_metrics_once() {
+    let broker = broker();
+    let mut peer = broker.peer();
+    peer.declare(1, &Queue::durable("q"));
+    peer.publish(1, "", "nowhere", "x");
+    peer.prefetch(1, 7, true);
+    let metrics = HttpClient::stranger(broker.metrics_address());
+    let groups = [
+        ("channel_metrics", "channel_prefetch{", " 7"),
+        ("channel_exchange_metrics", "channel_messages_unroutable_dropped_total{", " 1"),
+        ("channel_queue_metrics", "channel_get_empty_total{", " 0"),
+        ("channel_queue_exchange_metrics", "queue_messages_published_total{", " 0"),
+    ];
+    for (group, metric, end) in groups {
+        eventually(|| {
+            let (_, text) = metrics.text(&format!("metrics/detailed?family={group}"));
+            text.lines().any(|line| line.contains(metric) && line.ends_with(end)).then_some(())
+        });
+    }
+    let all = groups.map(|(group, ..)| group).join("&family=");
+    let (_, text) = metrics.text(&format!("metrics/detailed?family=queue_delivery_metrics&family={all}"));
+    let mut families = HashSet::new();
+    assert!(
+        text.lines().filter(|line| line.starts_with("# TYPE")).all(|line| families.insert(line)),
+        "{text}"
+    );
+    eventually(|| {
+        let (_, text) = metrics.text("metrics");
+        (value(&text, "rabbitmq_exchange_messages_unroutable_dropped_total") == 1.0).then_some(())
+    });
 }
 
 #[test]

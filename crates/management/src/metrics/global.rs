@@ -112,7 +112,8 @@ fn label_of(protocol: Protocol) -> (&'static str, &'static str) {
     ("protocol", protocol.label())
 }
 
-fn label(kind: QueueKind) -> &'static str {
+/// Returns RabbitMQ's value of the label `queue_type`.
+pub(super) fn label(kind: QueueKind) -> &'static str {
     match kind {
         QueueKind::Classic => "rabbit_classic_queue",
         QueueKind::Quorum => "rabbit_quorum_queue",

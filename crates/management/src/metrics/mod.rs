@@ -1,8 +1,8 @@
 //! Metrics for Prometheus: RabbitMQ's names, labels and types, so that its dashboards and alert rules work, and the
 //! broker's own beside them.
 //!
-//! A scrape reads the latest sample of the [statistics](posthouse_node::monitoring::statistics) and locks no queue.
-//! Metrics of each queue are written as the client reads them.
+//! A scrape reads the latest sample of the [statistics](posthouse_node::monitoring::statistics) and locks no queue,
+//! except for the sizes of the group `queue_metrics`. Metrics of each queue are written as the client reads them.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -24,10 +24,12 @@ mod cluster;
 mod global;
 mod node;
 mod objects;
+mod queue_details;
+mod queue_lines;
 mod queues;
 mod text;
 
-use queues::Chosen;
+use queue_lines::{Chosen, Lines};
 use text::Text;
 
 /// The first segment of all metrics paths.
@@ -77,6 +79,7 @@ fn aggregated(call: &Call<'_>) -> Answer {
     let mut text = Text::new("rabbitmq_");
     node::write(&mut text, &view, "aggregated");
     queues::write_totals(&mut text, &view);
+    queue_details::write_totals(&mut text, &view);
     objects::write_totals(&mut text, &view);
     global::write(&mut text, &view);
     bridges::write(&mut text, &view);
@@ -93,9 +96,10 @@ fn per_object(call: &Call<'_>) -> Answer {
     bridges::write(&mut text, &view);
     cluster::write(&mut text, &view);
     objects::write_connections(&mut text, &view);
-    objects::write_channels(&mut text, &listings::channels(call.broker(), |_| true)?);
+    let channels = listings::channels(call.broker(), |_| true)?;
+    objects::write_channels(&mut text, &channels, &|group| group == "channel_metrics");
     objects::write_exchanges(&mut text, &view);
-    let queues = queues::Lines::new(view, "rabbitmq_", |_| true, Chosen::default());
+    let queues = Lines::new(view, "rabbitmq_", None, Chosen::default());
     Ok(Reply::Metrics(Box::new(once(text.into()).chain(queues))))
 }
 
@@ -111,8 +115,8 @@ fn detailed(call: &Call<'_>) -> Answer {
     if wants("connection_coarse_metrics") || wants("connection_metrics") {
         objects::write_connections(&mut text, &view);
     }
-    if wants("channel_metrics") {
-        objects::write_channels(&mut text, &listings::channels(call.broker(), |_| true)?);
+    if objects::CHANNEL_GROUPS.into_iter().any(wants) {
+        objects::write_channels(&mut text, &listings::channels(call.broker(), |_| true)?, &wants);
     }
     if wants("exchange_metrics") {
         objects::write_exchanges(&mut text, &view);
@@ -120,12 +124,7 @@ fn detailed(call: &Call<'_>) -> Answer {
     let of_node = node::GROUPS.iter().filter(|(group, _)| wants(group));
     of_node.for_each(|(_, write)| write(&mut text, &view));
     objects::write_definitions(&mut text, &view, &wants);
-    let queues = queues::Lines::new(
-        view,
-        "rabbitmq_detailed_",
-        move |group| groups.iter().any(|g| g == group),
-        Chosen { vhosts, queues },
-    );
+    let queues = Lines::new(view, "rabbitmq_detailed_", Some(&groups), Chosen { vhosts, queues });
     Ok(Reply::Metrics(Box::new(once(text.into()).chain(queues))))
 }
 

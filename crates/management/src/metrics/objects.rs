@@ -42,6 +42,9 @@ const CHANNEL: &[(&str, &str, Read<ChannelRow>)] = &[
     ("consumer_prefetch", "Limit of unacknowledged messages for each consumer", |channel| {
         channel.prefetch_count.into()
     }),
+    ("channel_prefetch", "Limit of unacknowledged messages for all consumers of a channel", |channel| {
+        channel.global_prefetch_count.into()
+    }),
 ];
 
 /// Messages of a channel, or of all channels since the start.
@@ -49,6 +52,18 @@ const CHANNEL_PUBLISHED: &[(&str, &str, Read<PublishCounts>)] = &[
     ("channel_messages_published_total", "Messages published", |published| published.publish),
     ("channel_messages_confirmed_total", "Messages confirmed to publishers", |published| published.confirm),
 ];
+
+/// Unroutable messages of a channel. Outside `/metrics/detailed` these names have the totals by protocol.
+const CHANNEL_UNROUTABLE: &[(&str, &str, Read<PublishCounts>)] = &[
+    ("channel_messages_unroutable_returned_total", "Mandatory messages that no queue took, returned", |p| {
+        p.returned
+    }),
+    ("channel_messages_unroutable_dropped_total", "Messages that no queue took, dropped", |p| p.dropped),
+];
+
+/// The groups of `/metrics/detailed` that [`write_channels`] writes.
+pub(super) const CHANNEL_GROUPS: [&str; 3] =
+    ["channel_metrics", "channel_exchange_metrics", "channel_queue_metrics"];
 
 /// Deliveries to a channel, or to all channels since the start.
 const CHANNEL_DELIVERED: &[(&str, &str, Read<DeliveryCounts>)] = &[
@@ -92,6 +107,13 @@ pub(super) fn write_totals(text: &mut Text, view: &View) {
         text.single(Family { name, kind: Kind::Counter, help }, &[], read(&delivered));
     }
     text.single(EXCHANGE, &[], publish);
+    for (name, help, counted) in [
+        ("exchange_messages_confirmed_total", "Messages confirmed to publishers", Counted::Confirmed),
+        ("exchange_messages_unroutable_returned_total", "Unroutable messages, returned", Counted::Returned),
+        ("exchange_messages_unroutable_dropped_total", "Unroutable messages, dropped", Counted::Dropped),
+    ] {
+        text.single(Family { name, kind: Kind::Counter, help }, &[], activity.of(counted));
+    }
     let open = connections.list();
     let channels: u64 = open.iter().map(|info| u64::from(info.channels.load(Ordering::Relaxed))).sum();
     text.single(CHANNELS, &[], channels);
@@ -128,21 +150,23 @@ pub(super) fn write_connections(text: &mut Text, view: &View) {
     }
 }
 
-/// Writes the state and the messages of each channel.
-pub(super) fn write_channels(text: &mut Text, channels: &[ChannelRow]) {
+/// Writes the state and the messages of each channel, as far as their groups are requested.
+pub(super) fn write_channels(text: &mut Text, channels: &[ChannelRow], wants: &impl Fn(&str) -> bool) {
+    let [all, published, delivered] = CHANNEL_GROUPS.map(wants);
     let mut write = |name, kind, help, read: &dyn Fn(&ChannelRow) -> u64| {
         text.family(Family { name, kind, help });
         for channel in channels {
             text.value(name, &[("channel", &channel.name)], read(channel));
         }
     };
-    for (name, help, read) in CHANNEL {
+    for (name, help, read) in CHANNEL.iter().filter(|_| all) {
         write(name, Kind::Gauge, help, read);
     }
-    for (name, help, read) in CHANNEL_PUBLISHED {
+    let unroutable = CHANNEL_UNROUTABLE.iter().filter(|_| published);
+    for (name, help, read) in CHANNEL_PUBLISHED.iter().filter(|_| all || published).chain(unroutable) {
         write(name, Kind::Counter, help, &|channel| read(&channel.counts.published));
     }
-    for (name, help, read) in CHANNEL_DELIVERED {
+    for (name, help, read) in CHANNEL_DELIVERED.iter().filter(|_| all || delivered) {
         write(name, Kind::Counter, help, &|channel| read(&channel.counts.delivered));
     }
 }

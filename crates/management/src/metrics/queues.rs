@@ -1,7 +1,6 @@
-//! Metrics of queues: totals, or a line for each.
+//! Metrics of queues: which have a total, and a value for each queue.
 
 use std::fmt::{self, Display, Formatter};
-use std::sync::Arc;
 
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::monitoring::statistics::QueueStats;
@@ -10,12 +9,9 @@ use posthouse_node::monitoring::statistics::counts::Counts;
 use super::View;
 use super::text::{Family, Kind, Text};
 
-/// Bytes of lines written at a time. Small enough not to stall a thread that serves connections.
-const PART_BYTES: usize = 32 << 10;
-
 /// How a metric is read.
 #[derive(Clone, Copy)]
-enum Source {
+pub(super) enum Source {
     /// From counts, whose totals include deleted queues.
     Counts(fn(&Counts) -> u64),
     /// From a queue.
@@ -37,7 +33,7 @@ enum Source {
 }
 
 /// A value of a metric.
-enum Reading {
+pub(super) enum Reading {
     Count(u64),
     Seconds(f64),
     Share(f32),
@@ -54,8 +50,14 @@ impl Display for Reading {
     }
 }
 
+impl Reading {
+    pub(super) fn is_zero(&self) -> bool {
+        matches!(self, Self::Count(0) | Self::Seconds(0.0) | Self::Share(0.0))
+    }
+}
+
 impl Source {
-    fn of_queue(self, queue: &QueueStats, view: &View) -> Option<Reading> {
+    pub(super) fn of_queue(self, queue: &QueueStats, view: &View) -> Option<Reading> {
         let is_quorum = queue.kind == QueueKind::Quorum;
         match self {
             Self::Counts(read) => Some(Reading::Count(read(&queue.counts()))),
@@ -107,11 +109,11 @@ fn lag(queue: &QueueStats) -> Option<u64> {
     is_stream.then(|| queue.queue.lock().machine.longest_lag().unwrap_or_default())
 }
 
-struct Metric {
+pub(super) struct Metric {
     /// The group that selects this metric in `/metrics/detailed`.
-    group: &'static str,
-    family: Family,
-    source: Source,
+    pub(super) group: &'static str,
+    pub(super) family: Family,
+    pub(super) source: Source,
 }
 
 const fn gauge(group: &'static str, name: &'static str, help: &'static str, source: Source) -> Metric {
@@ -128,6 +130,11 @@ const fn raft(name: &'static str, help: &'static str, read: fn(&Counts) -> u64) 
     gauge("ra_metrics", name, help, Source::Quorum(read))
 }
 
+/// Defines a metric of the Raft log that RabbitMQ declares as a counter.
+const fn raft_counter(name: &'static str, help: &'static str, source: Source) -> Metric {
+    Metric { group: "ra_metrics", family: Family { name, kind: Kind::Counter, help }, source }
+}
+
 const COMMITTED: &str =
     "Changes of quorum queues that are committed: messages that arrived and that were removed";
 const SNAPSHOT: &str = "Committed changes without those that messages still in quorum queues need";
@@ -142,7 +149,7 @@ fn snapshot(counts: &Counts) -> u64 {
     committed(counts).saturating_sub(counts.messages())
 }
 
-const METRICS: &[Metric] = &[
+pub(super) const METRICS: &[Metric] = &[
     gauge(
         "queue_coarse_metrics",
         "queue_messages_ready",
@@ -211,15 +218,15 @@ const METRICS: &[Metric] = &[
     counter("queue_get_empty_total", "Fetches that found no message", |counts| counts.get_empty),
     // Dashboards ask for the names of RabbitMQ 3 and 4.0, and for those of 4.2.
     raft("raft_log_commit_index", COMMITTED, committed),
-    raft("raft_commit_index", COMMITTED, committed),
+    raft_counter("raft_commit_index", COMMITTED, Source::Quorum(committed)),
     raft("raft_log_last_applied_index", COMMITTED, committed),
     raft("raft_last_applied", COMMITTED, committed),
     raft("raft_log_last_written_index", COMMITTED, committed),
-    raft("raft_last_written_index", COMMITTED, committed),
+    raft_counter("raft_last_written_index", COMMITTED, Source::Quorum(committed)),
     raft("raft_log_snapshot_index", SNAPSHOT, snapshot),
-    raft("raft_snapshot_index", SNAPSHOT, snapshot),
-    gauge("ra_metrics", "raft_term_total", TERM, Source::Term),
-    gauge("ra_metrics", "raft_term", TERM, Source::Term),
+    raft_counter("raft_snapshot_index", SNAPSHOT, Source::Quorum(snapshot)),
+    raft_counter("raft_term_total", TERM, Source::Term),
+    raft_counter("raft_term", TERM, Source::Term),
     gauge("ra_metrics", "raft_entry_commit_latency_seconds", COMMIT, Source::Commit),
     gauge("ra_metrics", "raft_commit_latency_seconds", COMMIT, Source::Commit),
     gauge(
@@ -276,121 +283,4 @@ pub(super) fn write_totals(text: &mut Text, view: &View) {
     let name = "raft_max_commit_latency_seconds";
     let family = Family { name, kind: Kind::Gauge, help: COMMIT };
     text.single(family, &[("ra_system", "quorum_queues")], Source::Commit.total(view));
-}
-
-/// Selects the queues to write; an empty selection means all.
-#[derive(Debug, Default)]
-pub(super) struct Chosen {
-    pub(super) vhosts: Vec<String>,
-    pub(super) queues: Vec<String>,
-}
-
-fn is_among(wanted: &[String], name: &str) -> bool {
-    wanted.is_empty() || wanted.iter().any(|one| one == name)
-}
-
-/// The lines of chosen queues, metric by metric.
-pub(super) struct Lines {
-    view: Arc<View>,
-    prefix: &'static str,
-    metrics: std::vec::IntoIter<&'static Metric>,
-    /// The metric, virtual host and queue that come next.
-    next: Option<(&'static Metric, usize, usize)>,
-    labels: Labels,
-    chosen: Chosen,
-}
-
-impl Lines {
-    /// Creates the lines of those groups.
-    pub(super) fn new(
-        view: Arc<View>,
-        prefix: &'static str,
-        group: impl Fn(&str) -> bool,
-        chosen: Chosen,
-    ) -> Self {
-        // Most brokers have no quorum queues, and many no streams.
-        let has = |kind| view.sample.vhosts.iter().any(|vhost| vhost.kinds[kind as usize].queues > 0);
-        let is_wanted = |metric: &&Metric| {
-            group(metric.group)
-                && match metric.group {
-                    "ra_metrics" => has(QueueKind::Quorum),
-                    "stream_consumer_metrics" => has(QueueKind::Stream),
-                    _ => true,
-                }
-        };
-        let metrics: Vec<_> = METRICS.iter().filter(is_wanted).collect();
-        let (metrics, labels) = (metrics.into_iter(), Labels::default());
-        Self { view, prefix, metrics, next: None, labels, chosen }
-    }
-
-    fn prefix_of(&self, metric: &Metric) -> &'static str {
-        if matches!(metric.source, Source::Delay | Source::Processing) { "posthouse_" } else { self.prefix }
-    }
-}
-
-/// The labels of all queues, written with the first metric and copied with the others: names lie far apart in memory,
-/// and fetching them again would dominate the scrape.
-struct Labels {
-    text: Text,
-    /// The start of each queue's labels, and the end of the last.
-    bounds: Vec<usize>,
-    /// The queue that comes next.
-    place: usize,
-}
-
-impl Default for Labels {
-    fn default() -> Self {
-        Self { text: Text::new(""), bounds: vec![0], place: 0 }
-    }
-}
-
-impl Labels {
-    fn next<'a>(&mut self, read: impl FnOnce() -> [(&'static str, &'a str); 2]) -> &str {
-        self.place += 1;
-        if self.place == self.bounds.len() {
-            self.text.add_labels(&read());
-            self.bounds.push(self.text.len());
-        }
-        &self.text.as_str()[self.bounds[self.place - 1]..self.bounds[self.place]]
-    }
-}
-
-impl Iterator for Lines {
-    type Item = String;
-
-    fn next(&mut self) -> Option<String> {
-        let mut text = Text::new(self.prefix);
-        text.reserve(PART_BYTES + PART_BYTES / 8);
-        while text.len() < PART_BYTES {
-            let Some((metric, vhost, queue)) = self.next else {
-                let Some(metric) = self.metrics.next() else { break };
-                text.set_prefix(self.prefix_of(metric));
-                text.family(metric.family);
-                self.labels.place = 0;
-                self.next = Some((metric, 0, 0));
-                continue;
-            };
-            let Some(stats) = self.view.sample.vhosts.get(vhost) else {
-                self.next = None;
-                continue;
-            };
-            let is_chosen = is_among(&self.chosen.vhosts, stats.vhost.name());
-            let Some(one) = stats.queues.get(queue).filter(|_| is_chosen) else {
-                self.next = Some((metric, vhost + 1, 0));
-                continue;
-            };
-            self.next = Some((metric, vhost, queue + 1));
-            if !is_among(&self.chosen.queues, &one.queue.definition.name) {
-                continue;
-            }
-            text.set_prefix(self.prefix_of(metric));
-            let labels = self.labels.next(|| {
-                [("vhost", stats.vhost.name().as_str()), ("queue", one.queue.definition.name.as_str())]
-            });
-            if let Some(value) = metric.source.of_queue(one, &self.view) {
-                text.value_of(metric.family.name, labels, value);
-            }
-        }
-        Some(String::from(text)).filter(|text| !text.is_empty())
-    }
 }

@@ -77,6 +77,26 @@ impl Text {
         self.add(format_args!(" {value}\n"));
     }
 
+    /// Writes 0 as [`Self::value_of`] does, but without formatting: most values of most queues are 0.
+    pub(super) fn zero_of(&mut self, name: &str, labels: &str) {
+        self.text.extend([self.prefix, name, labels, " 0\n"]);
+    }
+
+    /// Writes a value as [`Self::value_of`] does, with `more` labels whose values need no escaping.
+    pub(super) fn value_with(
+        &mut self,
+        name: &str,
+        labels: &str,
+        more: &[(&str, &str)],
+        value: impl Display,
+    ) {
+        self.text.extend([self.prefix, name, labels.trim_end_matches('}')]);
+        for &(label, text) in more {
+            self.text.extend([",", label, "=\"", text, "\""]);
+        }
+        self.add(format_args!("}} {value}\n"));
+    }
+
     /// Writes labels as they stand between the name of a metric and its value.
     pub(super) fn add_labels(&mut self, labels: &[(&str, &str)]) {
         for (place, (label, text)) in labels.iter().enumerate() {

@@ -24,6 +24,7 @@ use crate::vhost::policies::AppliedPolicy;
 
 pub use cluster_queues::{all_queues, own_queues};
 pub use parameter_rows::{GlobalParameterRow, ParameterRow, global_parameters, parameters};
+pub use queue_sizes::SizeColumns;
 pub use queues::{QueueRow, paced_queues, queue_row, queue_state, queues};
 pub use sessions::{ChannelRow, ConsumerRow, channels, consumers, consumers_of};
 pub use totals::{Totals, totals};

@@ -29,7 +29,7 @@ pub struct SizeColumns {
 
 impl SizeColumns {
     /// Reads the current sizes of a queue.
-    pub(crate) fn of(state: &QueueState) -> Self {
+    pub fn of(state: &QueueState) -> Self {
         let sizes = state.machine.sizes(|location| location.len as usize);
         let Some(sizes) = sizes else { return Self::default() };
         Self {

@@ -65,10 +65,28 @@ impl Removed {
     }
 }
 
+/// Where the messages of several queues are stored, without those of streams.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Stored {
+    /// Messages that survive a restart.
+    pub persistent: u64,
+    /// Bytes of their bodies.
+    pub persistent_bytes: u64,
+    /// Messages whose bodies are in memory.
+    pub in_memory: u64,
+    /// Bytes of those bodies.
+    pub in_memory_bytes: u64,
+}
+
 impl Counts {
-    pub(super) fn of(state: &QueueState) -> Self {
+    /// Reads the counts of a queue, and adds its messages to `stored`.
+    pub(super) fn of(state: &QueueState, stored: &mut Stored) -> Self {
         let (counters, removed) = (&state.counters, state.machine.removed_counts());
         let sizes = state.machine.sizes(|location| location.len as usize).unwrap_or_default();
+        stored.persistent += sizes.persistent.messages;
+        stored.persistent_bytes += sizes.persistent.bytes;
+        stored.in_memory += sizes.in_memory.messages;
+        stored.in_memory_bytes += sizes.in_memory.bytes;
         Self {
             ready_bytes: sizes.ready_bytes(),
             unacknowledged_bytes: sizes.unacknowledged.bytes,

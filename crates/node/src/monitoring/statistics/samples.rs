@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use posthouse_model::queue_kind::QueueKind;
 
-use super::counts::{Counts, Removed};
+use super::counts::{Counts, Removed, Stored};
 use super::delay::Delay;
 use super::history::{HOUR_MS, History, MINUTE_MS};
 use super::next;
@@ -48,6 +48,8 @@ pub struct VhostStats {
     pub messages: History<Counts>,
     /// The same by type of queue, as in [`QueueKind::ALL`].
     pub kinds: [KindStats; QueueKind::ALL.len()],
+    /// Where the messages of all queues are stored. Not kept for each queue, which would take memory.
+    pub stored: Stored,
     /// Events of deleted queues.
     deleted: [KindStats; QueueKind::ALL.len()],
     /// Deliveries by protocol, as in [`Protocol::ALL`].
@@ -127,7 +129,7 @@ impl VhostStats {
             None => vhost.queues(),
         };
         let mut deleted = before.map(|before| before.deleted).unwrap_or_default();
-        let (mut consumers, mut busy) = (0, 0);
+        let (mut consumers, mut busy, mut stored) = (0, 0, Stored::default());
         // Both lists are by name.
         let mut known = before.map_or(&[][..], |before| &before.queues[..]).iter().peekable();
         // The list is as long as the other one, so that it is made in place.
@@ -138,7 +140,8 @@ impl VhostStats {
             while let Some(gone) = known.next_if(is_gone) {
                 deleted[gone.kind as usize].add_events(gone);
             }
-            let stats = QueueStats::next(known.next_if(|known| known.queue.id == queue.id), queue, turn);
+            let before = known.next_if(|known| known.queue.id == queue.id);
+            let stats = QueueStats::next(before, queue, turn, &mut stored);
             consumers += stats.consumers as usize;
             busy += usize::from(stats.has_past());
             stats
@@ -178,6 +181,7 @@ impl VhostStats {
             queues,
             messages: next(before.map(|before| &before.messages), now_ms, all),
             kinds,
+            stored,
             deleted,
             delay: next(before.map(|before| &before.delay), now_ms, delay),
             deliveries,
@@ -221,13 +225,18 @@ impl QueueStats {
 
     /// Takes the first statistics of a queue.
     pub fn new(queue: Arc<QueueHandle>) -> Self {
-        Self::next(None, queue, Turn { now_ms: clock::uptime_ms(), kept_ms: MINUTE_MS })
+        Self::next(
+            None,
+            queue,
+            Turn { now_ms: clock::uptime_ms(), kept_ms: MINUTE_MS },
+            &mut Stored::default(),
+        )
     }
 
-    fn next(before: Option<&Self>, queue: Arc<QueueHandle>, turn: Turn) -> Self {
+    fn next(before: Option<&Self>, queue: Arc<QueueHandle>, turn: Turn, stored: &mut Stored) -> Self {
         let Turn { now_ms, kept_ms } = turn;
         let state = queue.lock();
-        let counts = Counts::of(&state);
+        let counts = Counts::of(&state, stored);
         let consumers = state.machine.consumers().len() as u32;
         let is_able = if state.machine.consumers().any_active() { u16::MAX } else { 0 };
         let memory = state.machine.memory_bytes() + state.machine.descriptor_bytes();

@@ -62,6 +62,13 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     pub fn removed_counts(&self) -> RemovedCounts {
         *self.common.removed_counts
     }
+
+    /// Counts messages that did not enter because the queue is full. Dead-lettered ones are counted as removed.
+    pub fn count_refused(&mut self, count: u64) {
+        if !self.settings().dead_letters_refused() {
+            self.common.removed_counts.refused += count;
+        }
+    }
 }
 
 impl<L: Copy> Backlog<L> {

@@ -61,6 +61,8 @@ pub struct RemovedCounts {
     pub delivery_limit: u64,
     /// Messages that were in the queue already, by their `x-deduplication-header`.
     pub duplicate: u64,
+    /// Messages that the full queue refused, and did not dead-letter.
+    pub refused: u64,
 }
 
 impl Removed {
@@ -72,7 +74,7 @@ impl Removed {
 
 impl Unchanged for RemovedCounts {
     const UNCHANGED: &'static Self =
-        &Self { max_length: 0, expired: 0, rejected: 0, delivery_limit: 0, duplicate: 0 };
+        &Self { max_length: 0, expired: 0, rejected: 0, delivery_limit: 0, duplicate: 0, refused: 0 };
 }
 
 impl RemovedCounts {

@@ -196,7 +196,13 @@ impl Enqueuer {
     ) {
         let count = shared.map_or(slot.builder.count(), |chunk| chunk.count());
         self.shown = (!state.tails.is_empty()).then(Vec::new);
+        let refused_before = self.refused.len();
         let pushed = self.push(queue, &mut state.machine, slot, shared, arrival);
+        if self.refused.len() > refused_before
+            && let Some(machine) = state.machine.queue()
+        {
+            machine.count_refused((self.refused.len() - refused_before) as u64);
+        }
         if let Some(part) = self.shown.take() {
             let all = shared.map_or(slot.builder.bytes(), |chunk| chunk.bytes());
             state.tails.show_records(if pushed == count { all } else { &part }, pushed);

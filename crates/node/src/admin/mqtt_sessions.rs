@@ -9,7 +9,6 @@ use crate::admin::mqtt_subscriptions::{self, SubscriptionRow};
 use crate::admin::queues::effective::{self, SettingRow};
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
-use crate::clock::uptime_ms;
 use crate::monitoring::statistics::Sample;
 use crate::publish::quotas::stored_bytes;
 use crate::queue::handle::QueueHandle;
@@ -40,10 +39,10 @@ pub struct SessionRow {
     pub messages_unacknowledged: u64,
     /// Bytes of these messages in memory or on disk.
     pub bytes: u64,
-    /// Messages that the session's limits dropped since the broker started.
+    /// Messages that the session's limits dropped or refused since the broker started.
     pub messages_dropped: u64,
-    /// Seconds since the client disconnected, or the broker started; none while it is connected, and for sessions that
-    /// never expire.
+    /// Seconds since the client disconnected, or the broker started after a crash; none while it is connected, and for
+    /// sessions that never expire.
     pub absent_seconds: Option<u64>,
     /// Seconds until the session expires unless the client reconnects.
     pub expires_in_seconds: Option<u64>,
@@ -360,11 +359,12 @@ fn add_queue(row: &mut SessionRow, queue: &QueueHandle) {
         let unacked = state.machine.unacked();
         row.messages += state.machine.ready() + state.machine.delayed() + unacked;
         row.messages_unacknowledged += unacked;
-        row.messages_dropped += state.machine.removed_counts().max_length;
+        let removed = state.machine.removed_counts();
+        row.messages_dropped += removed.max_length + removed.refused;
     }
     row.bytes += stored_bytes(&state.machine);
     if let Some(left_ms) = state.lease_left_ms().filter(|_| !row.connected) {
-        let absent_s = uptime_ms().saturating_sub(state.used_at_ms) / 1_000;
+        let absent_s = state.unused_ms() / 1_000;
         row.absent_seconds = Some(row.absent_seconds.map_or(absent_s, |known| known.min(absent_s)));
         row.expires_in_seconds = Some(left_ms / 1_000);
     }

@@ -12,6 +12,7 @@ use crate::queue::expiry;
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names::is_session;
 use crate::queue::update::{Effects, release};
+use crate::vhost::declare::mqtt_groups;
 
 /// Queues that are due within this time are handled together.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -74,7 +75,13 @@ fn handle_due(broker: &Broker, queue: &Arc<QueueHandle>, due_ms: u64, stopping: 
     };
     if is_over && let Ok(vhost) = broker.vhost(&queue.definition.vhost) {
         // A queue that was used meanwhile stays. Nothing is refused.
-        let _ = broker.remove_queue_if(&vhost, queue, |state| Ok(state.lease_left_ms() == Some(0)));
+        let _ = broker.remove_queue_if(&vhost, queue, |state, topology| {
+            Ok(state.lease_left_ms() == Some(0) && !mqtt_groups::has_members(topology, &queue.definition))
+        });
+        if mqtt_groups::filter_of(&queue.definition).is_some() {
+            // An absent member counts as use.
+            expiry::begin_lease(broker.services(), queue, &mut queue.lock());
+        }
         if is_session(&queue.definition.name) && queue.lock().deleted {
             broker.note_expired_session();
         }

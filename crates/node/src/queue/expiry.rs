@@ -2,7 +2,7 @@
 //!
 //! A queue with `x-expires` is deleted (`lifecycle/due_queues.rs`) after that time without a consumer, a `basic.get`
 //! and, unless it is a quorum queue, a declaration. The time is measured by a monotonic clock, and starts anew with the
-//! broker.
+//! broker, except for MQTT sessions (`vhost/declare/mqtt_absence.rs`).
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ impl QueueState {
     /// Restarts the queue's time to expiry, because it is used.
     pub(crate) fn renew_lease(&mut self) {
         if self.expires_ms().is_some() {
-            self.used_at_ms = uptime_ms();
+            self.used_at_ms = uptime_ms() as i64;
         }
     }
 
@@ -33,7 +33,12 @@ impl QueueState {
     /// Milliseconds until the queue expires if it stays unused; `None` if it does not expire.
     pub(crate) fn lease_left_ms(&self) -> Option<u64> {
         let expires_ms = self.expires_ms().filter(|_| self.machine.consumers().is_empty())?;
-        Some(expires_ms.saturating_sub(uptime_ms().saturating_sub(self.used_at_ms)))
+        Some(expires_ms.saturating_sub(self.unused_ms()))
+    }
+
+    /// Milliseconds since the last use of a queue that expires.
+    pub(crate) fn unused_ms(&self) -> u64 {
+        uptime_ms().saturating_add_signed(-self.used_at_ms)
     }
 
     /// Streams do not expire, whatever a policy says.

@@ -100,8 +100,9 @@ pub struct QueueState {
     pub(crate) tails: Tails,
     /// When the queue's timer is due, in milliseconds since the Unix epoch.
     pub(crate) timer_ms: u64,
-    /// When the queue was last used, by [`crate::clock::uptime_ms`]; set only if the queue expires.
-    pub(crate) used_at_ms: u64,
+    /// When the queue was last used, by [`crate::clock::uptime_ms`]; set only if the queue expires. Negative for
+    /// an MQTT session that has been absent since before the start.
+    pub(crate) used_at_ms: i64,
     memory_counted: usize,
 }
 

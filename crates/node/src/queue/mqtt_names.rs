@@ -8,7 +8,7 @@ pub const SHARED: &str = "$share/";
 
 /// The name suffix of cluster-wide queues. Without it, sessions and groups are on the node of their client, as in a
 /// broker without a cluster, and in clusters of earlier releases.
-const OF_CLUSTER: &str = ".cluster";
+pub(crate) const OF_CLUSTER: &str = ".cluster";
 
 /// The queue of retained messages in a virtual host, and that of wills.
 pub const RETAINED: &str = "mqtt-retained";

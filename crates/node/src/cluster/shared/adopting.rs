@@ -276,7 +276,8 @@ fn delete(broker: &Broker, table: MetaTable, key: &[u8]) -> Result<(), Problem> 
             let Ok(vhost) = broker.vhost(&vhost) else { return Ok(()) };
             if let Some(queue) = vhost.find_queue(&name).filter(|queue| broker.stores(&queue.definition)) {
                 // The queue may have been declared here again since.
-                broker.remove_queue_if(&vhost, &queue, |_| Ok(broker.is_deleted(&(table, key.to_vec()))))?;
+                let is_deleted = || broker.is_deleted(&(table, key.to_vec()));
+                broker.remove_queue_if(&vhost, &queue, |_, _| Ok(is_deleted()))?;
             }
         }
         MetaTable::Bindings => {

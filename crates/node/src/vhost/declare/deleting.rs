@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use posthouse_model::errors::{BrokerError, Resource};
+use posthouse_queue::topology::Topology;
 
 use crate::broker::Broker;
 use crate::definitions::records;
@@ -12,7 +13,7 @@ use crate::queue::update::Effects;
 use crate::session::protocol::Protocol;
 use crate::vhost::VirtualHost;
 use crate::vhost::activity::Counted;
-use crate::vhost::declare::DeleteIf;
+use crate::vhost::declare::{DeleteIf, mqtt_groups};
 
 impl Broker {
     /// Deletes a queue by name. Returns the number of its ready and delayed messages. A missing queue is no error.
@@ -41,7 +42,7 @@ impl Broker {
         when: DeleteIf,
     ) -> Result<u64, BrokerError> {
         let resource = Resource::queue(vhost.name(), &queue.definition.name);
-        self.remove_queue_if(vhost, queue, |state| {
+        self.remove_queue_if(vhost, queue, |state, _| {
             if when.unused && !state.machine.consumers().is_empty() {
                 return Err(BrokerError::InUse(resource.into()));
             }
@@ -57,12 +58,12 @@ impl Broker {
         &self,
         vhost: &VirtualHost,
         queue: &Arc<QueueHandle>,
-        may: impl FnOnce(&QueueState) -> Result<bool, BrokerError>,
+        may: impl FnOnce(&QueueState, &Topology) -> Result<bool, BrokerError>,
     ) -> Result<u64, BrokerError> {
-        let mut effects = Effects::default();
+        let (mut effects, mut groups) = (Effects::default(), Vec::new());
         let messages = vhost.change(|inner| {
             let mut state = queue.lock();
-            if !may(&state)? || std::mem::replace(&mut state.deleted, true) {
+            if !may(&state, &inner.topology)? || std::mem::replace(&mut state.deleted, true) {
                 return Ok(0);
             }
             let messages = state.machine.ready() + state.machine.delayed();
@@ -94,12 +95,14 @@ impl Broker {
             if self.stores(&queue.definition) {
                 ops.push(records::delete_queue(vhost.name(), &queue.definition.name));
             }
+            groups = mqtt_groups::memberships(&inner.topology, queue);
             let changes = inner.topology.remove_queue(queue.id);
             ops.extend(self.topology_ops(vhost, &changes));
             self.persist(ops);
             Ok(messages)
         })?;
         effects.carry_out(self.services());
+        groups.iter().for_each(|filter| self.remove_unused_mqtt_group(vhost, filter));
         Ok(messages)
     }
 }

@@ -37,7 +37,7 @@ impl Broker {
     }
 
     /// Replaces the arguments of these names. Returns whether anything changed.
-    fn replace_arguments(
+    pub(super) fn replace_arguments(
         &self,
         vhost: &VirtualHost,
         queue: &Arc<QueueHandle>,

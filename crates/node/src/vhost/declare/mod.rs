@@ -31,6 +31,8 @@ use crate::vhost::{Inner, VirtualHost};
 mod deleting;
 mod exchanges;
 mod lifetime;
+mod mqtt_absence;
+pub(crate) mod mqtt_groups;
 mod subscribing;
 
 /// `queue.declare`

@@ -1,0 +1,60 @@
+//! The lifetime of the queue of a shared MQTT subscription: it exists while a session has that subscription.
+//!
+//! A session records the subscription as a binding of its own queue, with the whole filter as the key. In a cluster
+//! the non-persistent sessions of other nodes are known only as consumers, so a replicated queue is not deleted at
+//! once. It expires instead, and its expiry is postponed while the group has members.
+
+use posthouse_model::text::topic_keys;
+use posthouse_queue::topology::{DestinationName, Topology};
+
+use crate::broker::Broker;
+use crate::queue::handle::{QueueDefinition, QueueHandle};
+use crate::queue::mqtt_names::{OF_CLUSTER, QUEUE_PREFIX, SHARED, session_in};
+use crate::vhost::VirtualHost;
+
+impl Broker {
+    /// Deletes the node-local queue of the shared subscription `filter`, unless it has a member or a consumer.
+    pub fn remove_unused_mqtt_group(&self, vhost: &VirtualHost, filter: &str) {
+        let queue = vhost.find_queue(&format!("{QUEUE_PREFIX}{filter}"));
+        let Some(queue) = queue.filter(|queue| queue.definition.group.is_none()) else { return };
+        // The condition returns no error.
+        let _ = self.remove_queue_if(vhost, &queue, |state, topology| {
+            Ok(state.machine.consumers().is_empty() && !has_members(topology, &queue.definition))
+        });
+    }
+
+    /// Deletes the queues of groups whose members ended with a crash. Visits every queue.
+    pub fn remove_unused_mqtt_groups(&self) {
+        for vhost in self.vhosts() {
+            for queue in vhost.all_queues() {
+                if let Some(filter) = filter_of(&queue.definition) {
+                    self.remove_unused_mqtt_group(&vhost, filter);
+                }
+            }
+        }
+    }
+}
+
+/// Returns the shared subscription that a queue serves; none for other queues.
+pub(crate) fn filter_of(queue: &QueueDefinition) -> Option<&str> {
+    let filter = queue.name.strip_prefix(QUEUE_PREFIX).filter(|rest| rest.starts_with(SHARED))?;
+    if queue.group.is_some() { filter.strip_suffix(OF_CLUSTER) } else { Some(filter) }
+}
+
+/// Whether a queue serves a shared subscription that a session has.
+pub(crate) fn has_members(topology: &Topology, queue: &QueueDefinition) -> bool {
+    let Some(filter) = filter_of(queue) else { return false };
+    let key = topic_keys::translate(filter);
+    topology.queues_bound_by(&key).any(|member| session_in(member).is_some())
+}
+
+/// Returns the shared subscriptions that a session's queue records; none for other queues.
+pub(super) fn memberships(topology: &Topology, queue: &QueueHandle) -> Vec<String> {
+    let name = &queue.definition.name;
+    if session_in(name).is_none() {
+        return Vec::new();
+    }
+    let bindings = topology.bindings_to(&DestinationName::Queue(name.clone()));
+    let filters = bindings.iter().map(|binding| topic_keys::translate(&binding.routing_key));
+    filters.filter(|filter| filter.starts_with(SHARED)).collect()
+}

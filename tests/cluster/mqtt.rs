@@ -288,3 +288,23 @@ fn group_shares_messages_among_clients_of_all_nodes() {
         done.extend(take(&mut last, 1));
     }
 }
+
+#[test]
+fn group_stores_messages_for_an_absent_member_of_another_node() {
+    let cluster = start();
+    // Expiry of unused queues spares a group with members, and deletes one without.
+    cluster.nodes[0].ctl(&["set_operator_policy", "brief", "share/", r#"{"expires": 1000}"#]);
+    let mut first = client(&cluster.nodes[0], Version::V5);
+    first.subscribe("$share/kept/jobs", Qos::AtLeastOnce);
+    let (mut second, _) = durable(&cluster.nodes[1], "second");
+    second.subscribe("$share/kept/jobs", Qos::AtLeastOnce);
+    second.disconnect();
+    first.disconnect();
+    let mut last = client(&cluster.nodes[0], Version::V5);
+    last.subscribe("$share/left/jobs", Qos::AtLeastOnce);
+    last.disconnect();
+    cluster.none_prints(&[0], &["list_queues", "name"], "$share/left/jobs");
+    let mut publisher = client(&cluster.nodes[0], Version::V5);
+    publish_once(&mut publisher, "jobs", 1);
+    assert_eq!(take(&mut durable(&cluster.nodes[2], "second").0, 1), [1]);
+}

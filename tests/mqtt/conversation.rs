@@ -166,8 +166,8 @@ fn named(name: &str, version: Version) -> &'static [u8] {
         ("version", Version::V5) => b"\0\x04MQTT\x05",
         ("version", _) => b"\0\x04MQTT\x04",
         (_, Version::V31 | Version::V311) => b"",
-        // 16 topic aliases, and packets of 16 MiB.
-        ("server", _) => &[8, 0x22, 0, 16, 0x27, 1, 0, 0, 0],
+        // 16 topic aliases, packets of 16 MiB, and 10,000 unacknowledged publishes.
+        ("server", _) => &[11, 0x22, 0, 16, 0x27, 1, 0, 0, 0, 0x21, 0x27, 0x10],
         ("session", _) => &[5, 0x11, 0, 0, 0, 100],
         _ => &[0],
     }

@@ -3,8 +3,9 @@
 use posthouse_mqtt::packet::{Connect, Kind, Packet, Qos, Version, write_disconnect};
 use posthouse_mqtt::reason::Reason;
 use posthouse_testkit::mqtt::connect;
-use posthouse_testkit::{Broker, MqttPeer};
+use posthouse_testkit::{Broker, MqttPeer, Options};
 
+use crate::management::eventually;
 use crate::mqtt::conversation::Talk;
 use crate::mqtt::{broker, client, unique};
 
@@ -151,4 +152,19 @@ fn client_without_identifier_gets_one() {
         Packet::ConnAck(ack) => assert_eq!(ack.code, 2, "MQTT-3.1.3-8"),
         other => panic!("{other:?}"),
     });
+}
+
+#[test]
+fn absent_session_keeps_its_age_over_a_restart() {
+    let mut broker = Broker::start(Options::log());
+    return_as(&broker, Version::V5, "sleeper", false, false).go("> e0[] ~");
+    let absent_s = |broker: &Broker| -> u64 {
+        broker.ctl(&["list_mqtt_sessions", "-s", "absent_seconds"]).trim().parse().unwrap()
+    };
+    let before_s = eventually(|| Some(absent_s(&broker)).filter(|&seconds| seconds >= 2));
+    broker.restart();
+    assert!(absent_s(&broker) >= before_s);
+    let arguments = broker.ctl(&["list_queues", "arguments"]);
+    assert!(!arguments.contains("absent"), "after a crash the time would be stale: {arguments}");
+    return_as(&broker, Version::V5, "sleeper", false, true);
 }

@@ -64,6 +64,7 @@ impl Entrypoints {
         }
         if let Some(mqtt) = mqtt {
             mqtt.publish_wills();
+            mqtt.broker().store_mqtt_absence();
         }
     }
 }

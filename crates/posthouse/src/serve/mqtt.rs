@@ -77,6 +77,7 @@ pub(crate) fn open(broker: &Arc<Broker>, settings: &Settings) -> Arc<Mqtt> {
         allow_anonymous: mqtt.allow_anonymous,
         disconnect_on_unauthorized: mqtt.disconnect_on_unauthorized,
         prefetch: mqtt.prefetch,
+        receive_maximum: mqtt.receive_maximum,
         topic_alias_maximum: mqtt.topic_alias_maximum,
         durable_queue_type: mqtt.durable_queue_type,
         max_retained_messages: mqtt.max_retained_messages,

@@ -34,6 +34,8 @@ pub struct MqttSettings {
     pub disconnect_on_unauthorized: bool,
     /// Maximum unacknowledged deliveries per client, unless it asks for fewer.
     pub prefetch: u16,
+    /// Unacknowledged publishes that a 5.0 client is asked not to exceed.
+    pub receive_maximum: u16,
     /// Topic aliases that a client may use, and that it gets.
     pub topic_alias_maximum: u16,
     /// The queue type of persistent sessions.
@@ -133,6 +135,8 @@ impl Mqtt {
         if mqtt.broker.is_in_cluster() {
             mqtt.follow_nodes();
         }
+        mqtt.broker.restore_mqtt_absence();
+        mqtt.broker.remove_unused_mqtt_groups();
         mqtt.restore_wills();
         mqtt.publish_sys_topics();
         mqtt

@@ -379,7 +379,8 @@ fn on_beat<S: Session>(
 ) -> Result<(), End<S::Failure>> {
     io.shrink();
     session.out().shrink();
-    if session.publishing().0.is_blocked() && io.hung_up() {
+    let is_blocked = session.publishing().0.is_blocked();
+    if is_blocked && io.hung_up() {
         return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
     }
     if heartbeat.period().is_none() {
@@ -393,8 +394,9 @@ fn on_beat<S: Session>(
         false => ReadState::Shut,
     };
     match heartbeat.tick(ear) {
-        Beat::Rest => {}
-        Beat::Send => session.write_heartbeat(),
+        // A blocked client may wait for the answer to a ping, whatever else it gets.
+        Beat::Rest if !is_blocked => {}
+        Beat::Rest | Beat::Send => session.write_heartbeat(),
         Beat::PeerGone => {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "missed heartbeats from the peer").into());
         }

@@ -26,6 +26,29 @@ struct Answer {
     reason: Reason,
     /// Whether the QoS 2 mark must be stored, after the message is persisted and before this is sent.
     needs_mark: bool,
+    /// Refusals by full queues after which the message counts as refused; 0 if this answers no new message.
+    refusals_left: u16,
+}
+
+/// An event that is logged once per connection.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::mqtt) enum Logged {
+    /// A message was dropped for its topic.
+    InvalidTopic,
+    /// A message was refused without an answer.
+    SilentRefusal,
+    /// A full queue refused a QoS 2 message that is acknowledged.
+    PartialRefusal,
+    /// A topic filter was refused.
+    RefusedFilter,
+    /// The client exceeded the broker's Receive Maximum.
+    ReceiveMaximum,
+}
+
+impl Logged {
+    fn bit(self) -> u8 {
+        1 << self as u8
+    }
 }
 
 impl Answer {
@@ -51,24 +74,31 @@ pub(in crate::mqtt) struct Answers {
     count: usize,
     /// Whether an undecided acknowledgement waits for the whole log.
     needs_log: bool,
-    /// Whether a message was refused without an answer.
-    any_silent: bool,
-    /// Whether a message dropped for its topic was logged.
-    mark_drop_logged: bool,
+    /// The bits of the [`Logged`] events so far.
+    logged: u8,
     /// Positions that all later acknowledgements also wait for. Only PUBRELs of persistent sessions set it.
     needs: Rare<Positions>,
 }
 
 impl Answers {
-    /// Returns whether a drop for an invalid topic was already logged on this connection, and sets the flag.
-    pub(in crate::mqtt) fn mark_drop_logged(&mut self) -> bool {
-        std::mem::replace(&mut self.mark_drop_logged, true)
+    /// Returns whether this is the connection's first such event, and records it.
+    pub(in crate::mqtt) fn is_first(&mut self, event: Logged) -> bool {
+        let is_first = self.logged & event.bit() == 0;
+        self.logged |= event.bit();
+        is_first
     }
 
-    /// Adds an answer.
+    /// Adds an answer that no queue can refuse.
     #[inline]
     pub(in crate::mqtt) fn add(&mut self, kind: Kind, id: u16, reason: Reason) {
-        self.undecided.push(Answer { kind, id, reason, needs_mark: false });
+        self.undecided.push(Answer { kind, id, reason, needs_mark: false, refusals_left: 0 });
+    }
+
+    /// Adds the answer to a new message, which is refused if so many queues refuse it, or one if `queues` is 0.
+    #[inline]
+    pub(in crate::mqtt) fn add_refusable(&mut self, kind: Kind, id: u16, reason: Reason, queues: u32) {
+        let refusals_left = u16::try_from(queues.max(1)).unwrap_or(u16::MAX);
+        self.undecided.push(Answer { kind, id, reason, needs_mark: false, refusals_left });
     }
 
     /// Delays the last acknowledgement until the message, and then its mark, are persisted.
@@ -93,13 +123,29 @@ impl Answers {
         self.count + self.undecided.len() >= ANSWERS_MAX
     }
 
-    /// Marks the message as refused by a full queue.
-    fn refuse(&mut self, id: u16) {
-        let of_message = |answer: &&mut Answer| answer.id == id && answer.is_of_publish();
+    /// Returns the pending answers, the newest first.
+    fn newest_first(&mut self) -> impl Iterator<Item = &mut Answer> {
         let decided = self.decided.iter_mut().rev().flat_map(|(_, answers)| answers.iter_mut().rev());
-        if let Some(answer) = self.undecided.iter_mut().rev().chain(decided).find(of_message) {
+        self.undecided.iter_mut().rev().chain(decided)
+    }
+
+    /// Counts a full queue's refusal of a message. Returns whether the message is refused to the client.
+    fn refuse(&mut self, id: u16) -> bool {
+        let of_message = |answer: &&mut Answer| answer.id == id && answer.is_of_publish();
+        let mut answers = self.newest_first().filter(of_message).enumerate();
+        let Some((repeats, first)) = answers.find(|(_, answer)| answer.refusals_left > 0) else {
+            return false;
+        };
+        if first.refusals_left > 1 {
+            first.refusals_left -= 1;
+            return false;
+        }
+        drop(answers);
+        // The client may have sent the message again meanwhile.
+        for answer in self.newest_first().filter(of_message).take(repeats + 1) {
             answer.reason = Reason::QUOTA_EXCEEDED;
         }
+        true
     }
 }
 
@@ -124,6 +170,7 @@ impl Session {
     pub(in crate::mqtt) fn note_answers(&mut self) {
         let publishing::Answers { refused, needs } = self.publishing.take_answers(&self.client);
         self.note_refused(refused);
+        self.check_receive_maximum();
         let Some(needs) = needs.filter(|_| !self.answers.undecided.is_empty()) else { return };
         let mut needs = needs.max(*self.answers.needs);
         if std::mem::take(&mut self.answers.needs_log) {
@@ -144,20 +191,40 @@ impl Session {
         self.send_answers();
     }
 
-    /// Records that full queues refused these messages.
+    /// Logs a 5.0 client with more unacknowledged publishes than CONNACK allows. It is served up to [`ANSWERS_MAX`].
+    fn check_receive_maximum(&mut self) {
+        let (answers, max) = (&mut self.answers, usize::from(self.mqtt.settings.receive_maximum));
+        let unreleased = self.exactly_once.unreleased();
+        let may_exceed = answers.count + answers.undecided.len() + unreleased > max;
+        if !may_exceed || self.version != Version::V5 || answers.logged & Logged::ReceiveMaximum.bit() != 0 {
+            return;
+        }
+        let in_flight =
+            answers.newest_first().filter(|answer| answer.kind == Kind::PubAck).count() + unreleased;
+        if in_flight > max && answers.is_first(Logged::ReceiveMaximum) {
+            let client_id = &*self.key.1;
+            warn!(client_id, in_flight, max, "client exceeds mqtt.receive_maximum: served anyway");
+        }
+    }
+
+    /// Records that full queues refused these messages, each once for every such queue.
     fn note_refused(&mut self, mut refused: Vec<Origin>) {
         // With QoS 0 there is no answer.
         refused.retain(|(_, id)| *id != 0);
-        if !refused.is_empty()
-            && self.version != Version::V5
-            && !std::mem::replace(&mut self.answers.any_silent, true)
-        {
-            let client_id = &*self.key.1;
-            warn!(client_id, "messages refused by full queues: not acknowledged to the MQTT 3.x client");
-        }
-        for (_, id) in refused {
-            self.answers.refuse(id as u16);
+        for &(_, id) in &refused {
+            if !self.answers.refuse(id as u16) {
+                continue;
+            }
             self.forget_received(id as u16);
+            if self.version != Version::V5 && self.answers.is_first(Logged::SilentRefusal) {
+                let client_id = &*self.key.1;
+                warn!(client_id, "messages refused by full queues: not acknowledged to the MQTT 3.x client");
+            }
+        }
+        let is_accepted = |&(_, id): &Origin| self.exactly_once.has_received(id as u16);
+        if refused.iter().any(is_accepted) && self.answers.is_first(Logged::PartialRefusal) {
+            let client_id = &*self.key.1;
+            warn!(client_id, "QoS 2 messages dropped by full queues: acknowledged for their other queues");
         }
     }
 

@@ -30,11 +30,19 @@ pub(in crate::mqtt) enum Source {
     /// The session's queue of QoS 1 and 2.
     Acknowledged,
     /// The queue of a shared subscription, with its terms.
-    Shared(Box<Terms>),
+    Shared(Box<Member>),
     /// A queue that the client has named.
     Named(Box<Delivered>),
     /// Not a subscription: the marks of [`crate::mqtt::session::exactly_once`].
     Marks,
+}
+
+/// A client's part in a shared subscription.
+#[derive(Clone, Debug)]
+pub(in crate::mqtt) struct Member {
+    pub(in crate::mqtt) terms: Terms,
+    /// Whether the filter begins with a wildcard, which matches no topic that begins with `$` (MQTT-4.7.2-1).
+    pub(in crate::mqtt) begins_with_wildcard: bool,
 }
 
 /// The topic and options of deliveries from a named queue.

@@ -226,7 +226,8 @@ impl Delivering {
         // An AMQP client may have used a wildcard in a routing key: no MQTT client could read the topic.
         topic::check_name(topic).ok()?;
         let terms = match source {
-            Source::Shared(terms) => Some(&**terms),
+            Source::Shared(member) if member.begins_with_wildcard && topic.starts_with('$') => return None,
+            Source::Shared(member) => Some(&member.terms),
             Source::Named(delivered) => Some(&delivered.terms),
             _ => self.subscriptions.terms(topic, described.is_own),
         };

@@ -106,6 +106,11 @@ impl ExactlyOnce {
         marks.and_then(|marks| marks.received.get(&id)).is_some_and(|tag| *tag != UNWANTED)
     }
 
+    /// Returns the number of received messages that the client has not released.
+    pub(in crate::mqtt) fn unreleased(&self) -> usize {
+        self.0.as_ref().map_or(0, |marks| marks.received.len())
+    }
+
     /// Remembers a message that was published, with a mark if the session is durable.
     pub(in crate::mqtt) fn note_received(&mut self, id: u16, has_mark: bool) {
         let marks = self.marks();

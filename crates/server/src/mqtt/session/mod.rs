@@ -4,6 +4,7 @@ mod answers;
 mod consumers;
 mod deliver;
 pub(super) mod exactly_once;
+mod groups;
 pub(super) mod named_queues;
 pub(super) mod publish;
 mod resume;
@@ -389,6 +390,10 @@ impl protocol::Session for Session {
     fn serve_waiting(&mut self) -> bool {
         let any = self.consuming.any_ready();
         self.deliver();
+        if any {
+            // The queue may have run empty, and a QoS 0 subscriber sends nothing that would begin another batch.
+            self.feed();
+        }
         any
     }
 
@@ -397,7 +402,11 @@ impl protocol::Session for Session {
     }
 
     fn write_heartbeat(&mut self) {
-        // In MQTT only clients send pings.
+        // Only clients send pings. Those of a blocked client are not read, and without an answer it would disconnect.
+        if self.publishing.is_blocked() {
+            write_pong(&mut self.out.bytes);
+            self.note_sent("PINGRESP");
+        }
     }
 
     fn farewell(&self, failure: &Failure) -> FinalOutput {

@@ -2,14 +2,16 @@
 
 use posthouse_model::errors::Permission;
 use posthouse_model::ids::QueueId;
+use posthouse_model::message::headers::delivery_time;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::Name;
 use posthouse_model::text::topic_keys;
 use posthouse_mqtt::errors::PacketError;
 use posthouse_mqtt::packet::{Kind, Publish, Qos, Version};
-use posthouse_mqtt::property::Property;
+use posthouse_mqtt::property::{Property, Value};
 use posthouse_mqtt::reason::Reason;
 use posthouse_mqtt::session::aliases::ReceivedAliases;
+use posthouse_node::clock::now_ms;
 use posthouse_node::publish::publishing::{Destination, Message, Publishing, RouteId, Source};
 use posthouse_node::queue::mqtt_names;
 use posthouse_node::session::client::Client;
@@ -20,6 +22,7 @@ use crate::mqtt::failure::Failure;
 use crate::mqtt::headers::{About, Headers, Retain};
 use crate::mqtt::retained::Retained;
 use crate::mqtt::session::Session;
+use crate::mqtt::session::answers::Logged;
 use crate::mqtt::session::named_queues;
 use crate::mqtt::shared::Mqtt;
 
@@ -38,6 +41,15 @@ pub(in crate::mqtt) struct Publisher<'a> {
     pub(in crate::mqtt) publishing: &'a mut Publishing,
     pub(in crate::mqtt) headers: &'a mut Headers,
     pub(in crate::mqtt) mqtt: &'a Mqtt,
+}
+
+/// Where a message went.
+#[derive(Clone, Copy, Default, Debug)]
+pub(in crate::mqtt) struct Published {
+    /// Whether the additional queue got it: not if a crash could leave it in that queue alone.
+    has_also: bool,
+    /// The number of its other queues. Counted only with QoS 2.
+    queues: u32,
 }
 
 impl Session {
@@ -97,7 +109,7 @@ impl Session {
             mqtt: &self.mqtt,
         };
         let published = publisher.publish((name, delay_ms), publish, also);
-        let is_marked = matches!(published, Ok(true));
+        let Published { has_also: is_marked, queues } = published.as_ref().copied().unwrap_or_default();
         let reason = match published {
             Ok(_) => Reason::SUCCESS,
             Err(failure) => self.refuse_publish(failure, qos)?,
@@ -117,7 +129,8 @@ impl Session {
         if publish.head.retain {
             self.answers.wait_for_log();
         }
-        self.answers.add(answer_to(qos), id, reason);
+        // A refused message is resent. With QoS 2 that is only right if no queue has it.
+        self.answers.add_refusable(answer_to(qos), id, reason, queues);
         if is_unmarked && is_marked_later {
             self.answers.mark_first();
         }
@@ -142,7 +155,7 @@ impl Session {
             }
             // Otherwise the client would resend it after every reconnect, and make no progress.
             Reason::TOPIC_NAME_INVALID => {
-                if !self.answers.mark_drop_logged() {
+                if self.answers.is_first(Logged::InvalidTopic) {
                     warn!(client_id, %failure, "message dropped; further drops on this connection are not logged");
                 }
                 Ok(Reason::SUCCESS)
@@ -153,21 +166,20 @@ impl Session {
 }
 
 impl Publisher<'_> {
-    /// Publishes a message, and retains it if requested. It is in its queues after the next flush. Returns whether the
-    /// queue `also` gets it too: not if a crash could leave it in that queue alone.
+    /// Publishes a message, and retains it if requested. It is in its queues after the next flush.
     pub(in crate::mqtt) fn publish(
         &mut self,
         (name, delay_ms): (&str, Option<i64>),
         publish: &Publish<'_>,
         also: Option<QueueId>,
-    ) -> Result<bool, Failure> {
+    ) -> Result<Published, Failure> {
         if let Some(bridge) = name.strip_prefix(BRIDGES) {
             let key = topic_keys::translate(name);
             // Accepted from any user: a refusal would disconnect the bridge each time.
             if self.client.check_route(Permission::Write, &self.mqtt.settings.exchange, &key).is_ok() {
                 self.mqtt.note_bridge(bridge, publish.payload);
             }
-            return Ok(false);
+            return Ok(Published::default());
         }
         let retain = if publish.head.retain { Retain::Wanted } else { Retain::No };
         let about =
@@ -175,7 +187,7 @@ impl Publisher<'_> {
         if retain == Retain::No {
             return self.send(name, publish, about, also);
         }
-        if delay_ms.is_some() || named_queues::target(name).is_some() {
+        if delay_ms.is_some() || is_due_later(publish) || named_queues::target(name).is_some() {
             let text = "expected no retained message: it is delayed, or for a queue";
             return Err(Failure::new(Reason::IMPLEMENTATION_SPECIFIC_ERROR, text));
         }
@@ -184,17 +196,17 @@ impl Publisher<'_> {
         let mut topics = Retained::lock(&retained);
         let is_of_all = self.client.broker.is_in_cluster();
         if publish.payload.is_empty() && !is_of_all {
-            let has_also = self.send(name, publish, about, also)?;
+            let published = self.send(name, publish, about, also)?;
             self.publishing.flush();
             topics.remove(self.client, name);
-            return Ok(has_also);
+            return Ok(published);
         }
         // Fallible steps first: a message is either refused, or both published and retained.
         if !publish.payload.is_empty() {
             topics.check_capacity(name, publish.payload.len(), self.mqtt.retained.limits)?;
         }
         let queue = topics.queue(self.client)?;
-        let has_also = self.send(name, publish, about, also)?;
+        let published = self.send(name, publish, about, also)?;
         let about = About { qos: publish.head.qos, retain: Retain::Retained, ..About::default() };
         let header = self.headers.encode(about, publish.properties, publish.payload.len());
         let routing_key = topic_keys::translate(name);
@@ -206,7 +218,7 @@ impl Publisher<'_> {
         if !is_of_all {
             topics.insert(self.client, name, &queue, publish.payload.len());
         }
-        Ok(has_also)
+        Ok(published)
     }
 
     fn send(
@@ -215,7 +227,7 @@ impl Publisher<'_> {
         publish: &Publish<'_>,
         about: About,
         mut also: Option<QueueId>,
-    ) -> Result<bool, Failure> {
+    ) -> Result<Published, Failure> {
         let Publish { head, properties, payload } = publish;
         self.client.check_message_size(payload.len() as u64)?;
         let mut route = self.route(name, also)?;
@@ -231,8 +243,11 @@ impl Publisher<'_> {
         };
         let message = Message { header, body: payload };
         // Nothing is mandatory, so nothing is returned.
-        self.publishing.publish(self.client, route, message, source).map(drop)?;
-        Ok(also.is_some())
+        let queues = match head.qos {
+            Qos::ExactlyOnce => self.publishing.publish_counted(self.client, route, message, source)?,
+            _ => self.publishing.publish(self.client, route, message, source).map(|_| 0)?,
+        };
+        Ok(Published { has_also: also.is_some(), queues })
     }
 
     /// Finds the route of a topic, with the additional queue `also`.
@@ -274,6 +289,16 @@ impl Publisher<'_> {
 /// The packet that answers a message.
 fn answer_to(qos: Qos) -> Kind {
     if qos == Qos::ExactlyOnce { Kind::PubRec } else { Kind::PubAck }
+}
+
+/// Whether a message has a delivery time that has not come yet.
+fn is_due_later(publish: &Publish<'_>) -> bool {
+    publish.properties.iter().any(|(_, value)| match value {
+        Value::Pair(name, at_ms) if name.as_bytes() == delivery_time::HEADER => {
+            at_ms.parse::<u64>().is_ok_and(|at_ms| at_ms > now_ms())
+        }
+        _ => false,
+    })
 }
 
 /// Reads `$delayed/SECONDS/TOPIC`. Returns the topic, and the delay in milliseconds if there is one.

@@ -22,7 +22,7 @@ use tracing::info;
 use crate::mqtt::failure::Failure;
 use crate::mqtt::session::consumers::{MARKS, Source, consume};
 use crate::mqtt::session::deliver::Delivering;
-use crate::mqtt::session::{Session, Stage};
+use crate::mqtt::session::{Session, Stage, groups};
 use crate::mqtt::shared::SessionLimits;
 use crate::mqtt::trace::{self, ShownConnect};
 use crate::mqtt::wills::stored::StoredWill;
@@ -74,12 +74,8 @@ impl Session {
         if self.is_durable && !is_present {
             self.queues[1] = Some(self.declare_queue(1)?);
         }
-        if !self.rules.delivers {
-            // The configured limits may have changed.
-            for queue in self.queues.iter().flatten() {
-                let (vhost, new) = (&self.client.vhost, limits(self.rules.limits));
-                self.client.broker.set_queue_arguments(vhost, queue, &LIMITS, new);
-            }
+        for queue in self.queues.iter().flatten().filter(|_| is_present) {
+            self.update_limits(queue, self.rules.limits);
         }
         self.adopt_terms(connect);
         self.restore_subscriptions();
@@ -170,7 +166,8 @@ impl Session {
         let bindings = self.client.vhost.with_topology(|topology| topology.bindings_to(&destination));
         let exchange = &*self.mqtt.settings.exchange;
         bindings.iter().filter(|binding| *binding.source == *exchange).all(|binding| {
-            self.client.check_route(Permission::Read, &binding.source, &binding.routing_key).is_ok()
+            let key = groups::inner_key(&binding.routing_key).unwrap_or(&binding.routing_key);
+            self.client.check_route(Permission::Read, &binding.source, key).is_ok()
         })
     }
 
@@ -206,6 +203,7 @@ impl Session {
             properties.number(Property::TopicAliasMaximum, self.mqtt.settings.topic_alias_maximum.into());
             let max = self.client.broker.settings().max_message_bytes;
             properties.number(Property::MaximumPacketSize, u32::try_from(max).unwrap_or(u32::MAX));
+            properties.number(Property::ReceiveMaximum, self.mqtt.settings.receive_maximum.into());
             if let Some(signature) = &self.signature {
                 properties.bytes(Property::AuthMethod, SCRAM.as_bytes());
                 properties.bytes(Property::AuthData, signature.as_bytes());
@@ -221,6 +219,7 @@ impl Session {
             return Ok(());
         }
         self.stage = Stage::Open;
+        self.resume_feeding();
         if !self.rules.delivers {
             return Ok(());
         }
@@ -272,7 +271,7 @@ impl Session {
 
     /// Arguments of a queue that lives as long as the session. Marks have no limit: there is at most one for each
     /// packet identifier.
-    pub(in crate::mqtt) fn queue_arguments(&self, is_limited: bool) -> FieldTable {
+    fn queue_arguments(&self, is_limited: bool) -> FieldTable {
         let kind = match self.is_durable {
             true if self.is_replicated => QueueKind::Quorum,
             true => self.mqtt.settings.durable_queue_type,
@@ -291,6 +290,11 @@ impl Session {
             arguments.extend(limits(self.rules.limits));
         }
         FieldTable(arguments)
+    }
+
+    /// Applies limits to an existing queue: the settings may have changed since it was declared.
+    pub(in crate::mqtt) fn update_limits(&self, queue: &Arc<QueueHandle>, new: SessionLimits) {
+        self.client.broker.set_queue_arguments(&self.client.vhost, queue, &LIMITS, limits(new));
     }
 
     /// Holds further output until definitions are persisted.
@@ -344,7 +348,9 @@ impl Session {
 const LIMITS: [&str; 3] = ["x-max-length", "x-max-length-bytes", "x-overflow"];
 
 /// Limits as arguments of a queue.
-fn limits(SessionLimits { messages, bytes, overflow }: SessionLimits) -> Vec<(String, FieldValue)> {
+pub(super) fn limits(
+    SessionLimits { messages, bytes, overflow }: SessionLimits,
+) -> Vec<(String, FieldValue)> {
     let values = [
         Some(FieldValue::I64(messages as i64)),
         bytes.map(|bytes| FieldValue::I64(bytes as i64)),

@@ -3,10 +3,9 @@
 
 use std::sync::Arc;
 
-use posthouse_model::args::QUEUE_TYPE;
+use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
-use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::text::topic_keys;
 use posthouse_mqtt::errors::PacketError;
 use posthouse_mqtt::packet::{
@@ -14,27 +13,23 @@ use posthouse_mqtt::packet::{
     write_unsub_ack,
 };
 use posthouse_mqtt::reason::Reason;
-use posthouse_mqtt::session::subscriptions::{Subscription, Terms};
+use posthouse_mqtt::session::subscriptions::Subscription;
 use posthouse_mqtt::topic::{self, Shared};
 use posthouse_node::admin::mqtt_subscriptions::OPTIONS;
 use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::mqtt_names::{self, QUEUE_PREFIX};
-use posthouse_node::vhost::declare::QueueDeclaration;
+use posthouse_node::queue::mqtt_names::{QUEUE_PREFIX, SHARED};
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 use tracing::info;
 
 use crate::mqtt::failure::Failure;
 use crate::mqtt::retained::Retained;
-use crate::mqtt::session::Session;
-use crate::mqtt::session::consumers::{Source, consume};
+use crate::mqtt::session::answers::Logged;
 use crate::mqtt::session::named_queues::NamedQueue;
+use crate::mqtt::session::{Session, groups};
 use crate::mqtt::trace::ShownResults;
 
 /// The argument with the subscription identifier.
 const IDENTIFIER: &str = "x-mqtt-subscription-id";
-
-/// How long a group's replicated queue outlives its last client, if the first client had a clean session.
-const GROUP_EXPIRY_MS: i64 = 60_000;
 
 /// Maximum subscriptions per client.
 const SUBSCRIPTIONS_MAX: usize = 65_536;
@@ -53,6 +48,7 @@ impl Session {
                 Err(failure) => self.note_refusal(filter, &failure, Kind::SubAck),
             });
         }
+        self.store_feeding();
         self.wait_for_definitions();
         let start = self.out.bytes.len();
         write_sub_ack(&mut self.out.bytes, subscribe.id, self.version, &reasons);
@@ -85,10 +81,15 @@ impl Session {
         Ok(())
     }
 
-    /// Logs why a filter is refused, and returns the reason code for the client.
-    fn note_refusal(&self, filter: &str, failure: &Failure, answer: Kind) -> Reason {
-        let name = &self.client.info.name;
-        info!(name, client_id = &*self.key.1, filter, %failure, "topic filter refused in {answer}");
+    /// Logs why the connection's first filter is refused, and returns the reason code for the client.
+    fn note_refusal(&mut self, filter: &str, failure: &Failure, answer: Kind) -> Reason {
+        if self.answers.is_first(Logged::RefusedFilter) {
+            let (name, client_id) = (&self.client.info.name, &*self.key.1);
+            info!(
+                name, client_id, filter, %failure,
+                "topic filter refused in {answer}; further refusals on this connection are not logged"
+            );
+        }
         Reason::read(failure.reason.code(), answer).unwrap_or(Reason::UNSPECIFIED_ERROR)
     }
 
@@ -139,7 +140,7 @@ impl Session {
         }
         self.delivering.subscriptions.insert(filter, subscription);
         let outcome = match (shared, named) {
-            (Some(shared), _) => self.share(filter, shared, subscription),
+            (Some(shared), _) => self.join_group(filter, shared, subscription),
             (None, Some(named)) => self.consume_named(filter, named, subscription),
             (None, None) => {
                 let handling = subscription.options.retain_handling;
@@ -169,6 +170,9 @@ impl Session {
         if let Some(slot) = self.deliveries.consumer(filter).filter(|_| filter.starts_with('$')) {
             self.consuming.unsubscribe(&self.client, &mut self.deliveries, slot);
         }
+        if filter.starts_with(SHARED) {
+            self.client.broker.remove_unused_mqtt_group(&self.client.vhost, filter);
+        }
         Ok(true)
     }
 
@@ -193,7 +197,12 @@ impl Session {
             routing_key: Name::truncated(key),
             arguments: FieldTable(arguments),
         };
-        Ok(self.client.bind(&mut self.publishing, binding)?)
+        let Some(inner) = groups::inner_key(key) else {
+            return Ok(self.client.bind(&mut self.publishing, binding)?);
+        };
+        self.client.check_access(Permission::Write, ResourceKind::Queue, &queue.definition.name)?;
+        self.client.check_route(Permission::Read, &binding.source, inner)?;
+        Ok(self.client.broker.bind(&self.client.vhost, binding).map(drop)?)
     }
 
     /// Removes the bindings with this key, except the one that was just made.
@@ -209,57 +218,15 @@ impl Session {
             };
             for binding in bindings {
                 if &*binding.source == exchange && &*binding.routing_key == key && !is_new(&binding) {
-                    self.client.unbind(binding)?;
+                    match groups::inner_key(key) {
+                        // Topic permissions do not apply to this key.
+                        Some(_) => self.client.broker.unbind(&self.client.vhost, binding)?,
+                        None => self.client.unbind(binding)?,
+                    }
                 }
             }
         }
         Ok(())
-    }
-
-    /// Consumes from the queue of a shared subscription. It is made by the first client of its group.
-    fn share(&mut self, filter: &str, shared: Shared<'_>, subscription: Subscription) -> Result<(), Failure> {
-        if let Some(slot) = self.deliveries.consumer(filter) {
-            self.consuming.unsubscribe(&self.client, &mut self.deliveries, slot);
-        }
-        let queue = self.shared_queue(format!("{QUEUE_PREFIX}{filter}"))?;
-        let binding = BindingRecord {
-            source: Name::truncated(&self.mqtt.settings.exchange),
-            destination: DestinationName::Queue(queue.definition.name.clone()),
-            routing_key: Name::truncated(&topic_keys::translate(shared.filter)),
-            arguments: FieldTable::default(),
-        };
-        self.client.bind(&mut self.publishing, binding)?;
-        let SubscribeOptions { qos, retain_as_published, .. } = subscription.options;
-        let terms = Terms { qos, retain_as_published, ids: Vec::from_iter(subscription.id) };
-        let (client, deliveries) = (&self.client, &mut self.deliveries);
-        consume(&mut self.consuming, client, deliveries, (queue, filter), Source::Shared(Box::new(terms)))?;
-        Ok(())
-    }
-
-    /// Returns the queue of a shared subscription, declaring it if needed. In a cluster, groups span nodes.
-    fn shared_queue(&mut self, own: String) -> Result<Arc<QueueHandle>, Failure> {
-        if self.client.vhost.find_queue(&own).is_some() {
-            return Ok(self.client.queue_to_read(&own)?);
-        }
-        let is_replicated = self.client.broker.is_in_cluster();
-        let name = if is_replicated { mqtt_names::of_cluster(own) } else { own };
-        if self.client.vhost.find_queue(&name).is_some() {
-            return Ok(self.client.queue_to_consume(&name)?);
-        }
-        let mut arguments = self.queue_arguments(true);
-        if is_replicated && !self.is_durable {
-            arguments.0.retain(|(name, _)| name != QUEUE_TYPE);
-            arguments.0.push((QUEUE_TYPE.to_owned(), FieldValue::string(QueueKind::Quorum.name())));
-            arguments.0.push(("x-expires".to_owned(), FieldValue::I64(GROUP_EXPIRY_MS)));
-        }
-        let declaration = QueueDeclaration {
-            name,
-            durable: self.is_durable || is_replicated,
-            exclusive: false,
-            auto_delete: !self.is_durable && !is_replicated,
-            arguments,
-        };
-        Ok(self.client.declare_queue(declaration)?.queue)
     }
 
     /// Restores the subscriptions of a resumed session from its bindings.
@@ -285,7 +252,7 @@ impl Session {
             .collect();
         for (filter, subscription) in all {
             let outcome = match (Shared::read(&filter)?, NamedQueue::read(&filter)?) {
-                (Some(shared), _) => self.share(&filter, shared, subscription),
+                (Some(shared), _) => self.join_group(&filter, shared, subscription),
                 (None, Some(named)) => self.consume_named(&filter, named, subscription),
                 (None, None) => continue,
             };

@@ -1,13 +1,15 @@
 //! Sends retained messages to new subscriptions, one batch whenever the session's queue is nearly empty.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use posthouse_model::ids::Seq;
+use posthouse_mqtt::packet::Qos;
 use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::session::waker::SessionWaker;
+use posthouse_node::session::client::Client;
+use posthouse_queue::admission::limits::Capacity;
 
-use crate::mqtt::retained::{RetainedBacklog, Wanted};
+use crate::mqtt::retained::RetainedBacklog;
+use crate::mqtt::retained::portion::Wanted;
 use crate::mqtt::session::Session;
 
 /// The next batch is copied when the session's queue has fewer ready messages than this.
@@ -16,33 +18,70 @@ const NEARLY_EMPTY: u64 = 100;
 impl Session {
     /// Schedules the matching retained messages with numbers below `until` for a new subscription.
     pub(in crate::mqtt) fn feed_retained(&mut self, filter: &str, queue: Arc<QueueHandle>, until: Seq) {
-        let wanted = Wanted { filter: filter.into(), queue, until, after: None, is_over: false };
-        let delivered = self.delivered();
-        let mut all = self.feeding.get_or_insert_with(|| RetainedBacklog::after(delivered).into()).lock();
+        let mut state = self.retained_backlog().lock();
         // A repeated subscription starts over, so that a client cannot grow the pending list.
-        all.retain(|earlier| *earlier.filter != *filter);
-        all.push_back(wanted);
+        state.wanted.retain(|earlier| *earlier.filter != *filter);
+        state.wanted.push_back(Wanted::new(filter, queue, until));
     }
 
-    /// Starts copying the next batch if the session's queue is nearly empty.
-    pub(in crate::mqtt) fn feed(&mut self) {
-        let Some(feeding) = &self.feeding else { return };
-        if feeding.is_busy.load(Ordering::Acquire) {
+    fn retained_backlog(&mut self) -> &RetainedBacklog {
+        let (delivered, stored_in) = (self.delivered(), self.local_durable_queue().cloned());
+        let waker = self.client.waker();
+        self.feeding.get_or_insert_with(|| RetainedBacklog::new(waker.clone(), delivered, stored_in).into())
+    }
+
+    /// Returns the `qos1` queue of a persistent session that is not replicated.
+    fn local_durable_queue(&self) -> Option<&Arc<QueueHandle>> {
+        self.queues[1].as_ref().filter(|queue| self.is_durable && queue.definition.group.is_none())
+    }
+
+    /// Persists which subscriptions are still to get retained messages.
+    pub(in crate::mqtt) fn store_feeding(&self) {
+        if let Some(feeding) = &self.feeding {
+            feeding.store(&self.client, &self.mqtt.retained.of(self.client.vhost.name()));
+        }
+    }
+
+    /// Continues the backlog of a resumed session, or starts it over after a restart.
+    pub(in crate::mqtt) fn resume_feeding(&mut self) {
+        let Some(queue) = self.local_durable_queue() else { return };
+        let offline = self.mqtt.retained.offline.lock().remove(&queue.id);
+        if let Some(feeding) = offline {
+            feeding.lock().waker = Some(self.client.waker().clone());
+            self.feeding = Some(feeding);
             return;
         }
-        let queue = feeding.lock().front().map(|wanted| wanted.queue.clone());
-        let ready = queue.map(|queue| match queue.definition.group {
-            None => queue.lock().machine.ready(),
-            // Only the leader knows the count. All deliveries are subtracted, so this estimate errs low.
-            Some(_) => feeding.copied.load(Ordering::Acquire).saturating_sub(self.delivered()),
-        });
-        match ready {
-            None => self.feeding = None,
-            Some(ready) if ready >= NEARLY_EMPTY => {}
-            Some(_) => {
-                feeding.is_busy.store(true, Ordering::Release);
-                self.copy_retained(feeding.clone(), Some(self.client.waker().clone()));
+        for (filter, until) in RetainedBacklog::stored(queue) {
+            let Some(subscription) = self.delivering.subscriptions.get(&filter) else { continue };
+            let index = usize::from(subscription.options.qos != Qos::AtMostOnce);
+            if let Some(queue) = self.queues[index].clone() {
+                self.feed_retained(&filter, queue, until);
             }
+        }
+    }
+
+    /// Starts copying the next batch if the session's queue is nearly empty and has capacity.
+    pub(in crate::mqtt) fn feed(&mut self) {
+        let Some(feeding) = &self.feeding else { return };
+        let mut state = feeding.lock();
+        if state.is_busy {
+            return;
+        }
+        let Some(wanted) = state.wanted.front() else {
+            drop(state);
+            self.feeding = None;
+            return;
+        };
+        let ready = match wanted.queue.definition.group {
+            None => wanted.queue.lock().machine.ready(),
+            // Only the leader knows the count. All deliveries are subtracted, so this estimate errs low.
+            Some(_) => state.copied.saturating_sub(self.delivered()),
+        };
+        if ready < NEARLY_EMPTY
+            && let Some(capacity) = wanted.capacity(ready)
+        {
+            state.is_busy = true;
+            self.copy_retained(feeding.clone(), Some(capacity));
         }
     }
 
@@ -50,23 +89,34 @@ impl Session {
         self.deliveries.counts.deliver + self.deliveries.counts.deliver_no_ack
     }
 
-    /// Copies all remaining messages when the connection of a persistent session ends.
+    /// Copies the messages that fit when the connection of a persistent session ends. The rest waits for the client.
     pub(in crate::mqtt) fn finish_feeding(&mut self) {
-        if let Some(feeding) = self.feeding.take().filter(|_| self.expiry_s > 0) {
+        let Some(feeding) = self.feeding.take().filter(|_| self.expiry_s > 0) else { return };
+        let was_busy = {
+            let mut state = feeding.lock();
+            state.waker = None;
+            std::mem::replace(&mut state.is_busy, true)
+        };
+        if let Some(queue) = &feeding.stored_in {
+            let mut offline = self.mqtt.retained.offline.lock();
+            // Before the map grows, so that the cost is constant on average.
+            if offline.len() == offline.capacity() {
+                offline.retain(|_, feeding| !feeding.is_finished());
+                let remaining = offline.len();
+                offline.reserve(remaining);
+            }
+            offline.insert(queue.id, feeding.clone());
+        }
+        if !was_busy {
             self.copy_retained(feeding, None);
         }
     }
 
-    /// Copies a portion and wakes the session, or copies all if there is no session to wake.
-    fn copy_retained(&self, feeding: Arc<RetainedBacklog>, waker: Option<Arc<SessionWaker>>) {
+    fn copy_retained(&self, feeding: Arc<RetainedBacklog>, capacity: Option<Capacity>) {
         let (broker, vhost) = (self.client.broker.clone(), self.client.vhost.clone());
         let topics = self.mqtt.retained.of(vhost.name());
         tokio::task::spawn_blocking(move || {
-            feeding.copy(&broker, &vhost, &topics, waker.is_none());
-            feeding.is_busy.store(false, Ordering::Release);
-            if let Some(waker) = waker {
-                waker.resume();
-            }
+            feeding.copy(&Client::operator(broker, vhost), &topics, capacity)
         });
     }
 }

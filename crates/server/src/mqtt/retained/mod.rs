@@ -4,56 +4,38 @@
 //! module indexes the number of each topic's message. A new subscriber gets copies in its session's queue, in batches:
 //! the next batch when that queue is nearly empty, so a slow client costs no more than one batch.
 
+mod backlog;
 mod feeding;
+mod portion;
 mod replicated;
 mod tree;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::ops::Bound;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use posthouse_model::errors::BrokerError;
-use posthouse_model::ids::Seq;
-use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
-use posthouse_model::message::props::HeaderView;
-use posthouse_model::message::record::{self, FLAG_EXPIRES};
+use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_model::text::topic_keys;
 use posthouse_mqtt::reason::Reason;
-use posthouse_mqtt::topic;
-use posthouse_node::admin::messages::browse::walk;
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::now_ms;
-use posthouse_node::publish::publishing::{Destination, Message, Publishing};
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::mqtt_names::RETAINED as QUEUE;
 use posthouse_node::queue::operations;
 use posthouse_node::session::client::Client;
-use posthouse_node::vhost::VirtualHost;
-use posthouse_queue::queue::browse::Which;
 use tracing::warn;
 
 use crate::mqtt::failure::Failure;
-use crate::mqtt::own_queue::{self, TRIES_MAX};
-
-/// Topics per batch: few enough for sessions whose queues are limited to some hundred messages.
-const PORTION_TOPICS: usize = 500;
-
-/// Record bytes per batch, unless a single message is larger.
-const PORTION_BYTES: usize = 1 << 20;
-
-/// Maximum topics compared with a filter per batch.
-const COMPARED_MAX: usize = 100_000;
-
-/// The largest gap between two wanted messages that are still read in one pass.
-const GAP_MAX: Seq = 1_000;
+use crate::mqtt::own_queue;
+pub(in crate::mqtt) use backlog::RetainedBacklog;
 
 /// Retained messages by virtual host.
 #[derive(Debug)]
 pub(in crate::mqtt) struct Retained {
     vhosts: Mutex<HashMap<Name, Arc<Mutex<Topics>>>>,
+    /// Unfinished backlogs of offline sessions, by their `qos1` queues.
+    offline: Mutex<HashMap<QueueId, Arc<RetainedBacklog>>>,
     pub(in crate::mqtt) limits: Limits,
 }
 
@@ -87,7 +69,7 @@ pub(in crate::mqtt) struct Kept {
 impl Retained {
     /// Finds the messages that were retained before the start.
     pub(in crate::mqtt) fn load(broker: &Arc<Broker>, limits: Limits) -> Self {
-        let retained = Self { vhosts: Mutex::default(), limits };
+        let retained = Self { vhosts: Mutex::default(), offline: Mutex::default(), limits };
         // In a cluster, the replicated queue is used instead.
         for vhost in broker.vhosts().into_iter().filter(|_| !broker.is_in_cluster()) {
             if let Some(queue) = vhost.find_queue(QUEUE) {
@@ -215,182 +197,4 @@ impl Topics {
             operations::remove(client.broker.services(), queue, &[(number, number)]);
         }
     }
-
-    /// Returns the sorted message numbers of the next batch of topics that match a subscription.
-    fn next_portion(&self, wanted: &mut Wanted) -> Vec<Seq> {
-        if !wanted.filter.contains(['+', '#']) {
-            wanted.is_over = true;
-            let number = self.kept.get(&wanted.filter).map(|kept| kept.number);
-            return number.filter(|number| *number < wanted.until).into_iter().collect();
-        }
-        let literal = wanted.filter.split(['+', '#']).next().unwrap_or_default();
-        // `a/#` matches `a`, too.
-        let begin = literal.strip_suffix('/').unwrap_or(literal);
-        let from = match &wanted.after {
-            Some(after) => Bound::Excluded(&**after),
-            None => Bound::Included(begin),
-        };
-        let (mut numbers, mut compared) = (Vec::new(), 0);
-        let mut last = None;
-        for (name, kept) in self.kept.range::<str, _>((from, Bound::Unbounded)) {
-            if !name.starts_with(begin) {
-                last = None;
-                break;
-            }
-            last = Some(name);
-            compared += 1;
-            if kept.number < wanted.until && topic::matches(&wanted.filter, name) {
-                numbers.push(kept.number);
-            }
-            if numbers.len() >= PORTION_TOPICS || compared >= COMPARED_MAX {
-                break;
-            }
-        }
-        let is_over = last.is_none() || numbers.len() < PORTION_TOPICS && compared < COMPARED_MAX;
-        wanted.after = last.cloned();
-        wanted.is_over = is_over;
-        numbers.sort_unstable();
-        numbers
-    }
-}
-
-/// Retained messages that a new subscription is still to get.
-#[derive(Debug)]
-pub(in crate::mqtt) struct Wanted {
-    pub(in crate::mqtt) filter: Box<str>,
-    /// The session's queue that gets them.
-    pub(in crate::mqtt) queue: Arc<QueueHandle>,
-    /// Messages from this number on arrive through the subscription itself.
-    pub(in crate::mqtt) until: Seq,
-    /// The last topic that was looked at.
-    pub(in crate::mqtt) after: Option<Box<str>>,
-    pub(in crate::mqtt) is_over: bool,
-}
-
-/// Pending retained messages of a session's new subscriptions.
-#[derive(Debug)]
-pub(in crate::mqtt) struct RetainedBacklog {
-    wanted: Mutex<VecDeque<Wanted>>,
-    /// Messages copied, plus the session's deliveries before copying began.
-    pub(in crate::mqtt) copied: AtomicU64,
-    /// Whether a portion is being copied.
-    pub(in crate::mqtt) is_busy: AtomicBool,
-}
-
-impl RetainedBacklog {
-    /// Creates the state for a session with `delivered` deliveries so far.
-    pub(in crate::mqtt) fn after(delivered: u64) -> Self {
-        Self { wanted: Mutex::default(), copied: AtomicU64::new(delivered), is_busy: AtomicBool::new(false) }
-    }
-
-    pub(in crate::mqtt) fn lock(&self) -> MutexGuard<'_, VecDeque<Wanted>> {
-        self.wanted.lock()
-    }
-
-    /// Copies one portion, or all that is left. Reads from disk.
-    pub(in crate::mqtt) fn copy(
-        &self,
-        broker: &Arc<Broker>,
-        vhost: &Arc<VirtualHost>,
-        topics: &Mutex<Topics>,
-        is_last: bool,
-    ) {
-        let client = Client::operator(broker.clone(), vhost.clone());
-        if broker.is_in_cluster() {
-            Retained::catch_up(broker, vhost, topics);
-        }
-        loop {
-            let Some(mut wanted) = self.lock().pop_front() else { return };
-            self.copied.fetch_add(wanted.copy_portion(&client, topics), Ordering::AcqRel);
-            if !wanted.is_over && !wanted.queue.lock().deleted {
-                self.lock().push_front(wanted);
-            }
-            if !is_last {
-                return;
-            }
-        }
-    }
-}
-
-impl Wanted {
-    /// Returns how many messages it has copied.
-    fn copy_portion(&mut self, client: &Client, topics: &Mutex<Topics>) -> u64 {
-        let (numbers, source) = {
-            let topics = Retained::lock(topics);
-            (topics.next_portion(self), topics.queue.clone())
-        };
-        let Some(source) = source.filter(|_| !numbers.is_empty()) else { return 0 };
-        let mut copied = 0;
-        let mut publishing = Publishing::new(client);
-        let mut rest = &numbers[..];
-        while !rest.is_empty() {
-            let (chunk, read) = match read_some(&client.broker, &source, rest) {
-                Ok(read) => read,
-                Err(problem) => {
-                    warn!(vhost = %client.vhost.name(), %problem, "cannot read a retained message");
-                    (None, 1)
-                }
-            };
-            rest = &rest[read..];
-            // Skip messages replaced meanwhile: the subscription has delivered the new one.
-            let topics = Retained::lock(topics);
-            for record in chunk.iter().flat_map(|chunk| chunk.records()) {
-                let (exchange, key) = record.exchange_and_key();
-                let [exchange, key] = [exchange, key].map(|name| str::from_utf8(name).unwrap_or_default());
-                let kept = topics.kept.get(&*topic_keys::translate(key));
-                let is_current = kept.is_some_and(|kept| numbers.binary_search(&kept.number).is_ok());
-                if let Ok(header) = HeaderView::parse(record.header())
-                    && is_current
-                {
-                    // A message with an expiry keeps its original arrival time.
-                    let expires = record.flags() & FLAG_EXPIRES != 0;
-                    publishing.begin_batch(client, if expires { record.received_ms() } else { now_ms() });
-                    let message = Message { header, body: record.body() };
-                    let named = Destination { exchange, routing_key: key, mandatory: false };
-                    // Refused only when the queue is deleted.
-                    let _ = publishing.publish_into(client, &self.queue, named, message);
-                    copied += 1;
-                }
-            }
-            publishing.flush();
-        }
-        copied
-    }
-}
-
-/// Copies a prefix of these messages. Also returns how many of the numbers it covers.
-fn read_some(
-    broker: &Broker,
-    queue: &QueueHandle,
-    numbers: &[Seq],
-) -> Result<(Option<Arc<Chunk>>, usize), posthouse_storage::StorageError> {
-    let (mut builder, mut done) = (ChunkBuilder::default(), 0);
-    let mut tries = 0;
-    while let Some(&first) = numbers.get(done) {
-        if builder.bytes().len() >= PORTION_BYTES {
-            break;
-        }
-        let walked = walk(broker, queue, Which::Ready, first, &mut |number, _, record| {
-            while numbers.get(done).is_some_and(|&wanted| wanted < number) {
-                // It has expired.
-                done += 1;
-            }
-            if numbers.get(done) == Some(&number) {
-                let stamp = record::stamp(record.received_ms(), record.publisher());
-                builder.push(record.flags(), stamp, record.route(), record.header(), record.body());
-                done += 1;
-            }
-            let is_near = numbers.get(done).is_some_and(|&wanted| wanted - number <= GAP_MAX);
-            is_near && builder.bytes().len() < PORTION_BYTES
-        });
-        match walked {
-            // Nothing is left from there on.
-            Ok(None) if numbers.get(done) == Some(&first) => done += 1,
-            Ok(_) => tries = 0,
-            Err(problem) if posthouse_storage::segment::is_gone(&problem) && tries < TRIES_MAX => tries += 1,
-            Err(problem) => return Err(problem),
-        }
-    }
-    let chunk = (!builder.is_empty()).then(|| Arc::new(builder.finish()));
-    Ok((chunk, done.max(1)))
 }

@@ -1,0 +1,132 @@
+//! The retained messages that a session's new subscriptions are still to get, and the task that copies them.
+//!
+//! The position is in memory. A persistent session also has the unfinished filters in an argument of its `qos1` queue,
+//! so that they start over after a restart.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::ids::Seq;
+use posthouse_model::sync::{Mutex, MutexGuard};
+use posthouse_node::queue::handle::QueueHandle;
+use posthouse_node::session::client::Client;
+use posthouse_node::session::waker::SessionWaker;
+use posthouse_queue::admission::limits::Capacity;
+
+use crate::mqtt::retained::portion::Wanted;
+use crate::mqtt::retained::{Retained, Topics};
+
+/// The queue argument with the unfinished filters: a table of [`Wanted::until`] by filter.
+const PENDING: &str = "x-mqtt-retained-pending";
+
+/// Maximum filters in that argument, which is rewritten for each SUBSCRIBE.
+const STORED_MAX: usize = 1_000;
+
+/// Pending retained messages of a session's new subscriptions.
+#[derive(Debug)]
+pub(in crate::mqtt) struct RetainedBacklog {
+    state: Mutex<State>,
+    /// The queue that stores the filters; none unless the session is persistent and on this node alone.
+    pub(super) stored_in: Option<Arc<QueueHandle>>,
+}
+
+/// Its lock comes before that of the retained topics.
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) wanted: VecDeque<Wanted>,
+    /// Messages copied, plus the session's deliveries before copying began.
+    pub(super) copied: u64,
+    /// Whether a task is copying.
+    pub(super) is_busy: bool,
+    /// The session's connection; none while the client is offline.
+    pub(super) waker: Option<Arc<SessionWaker>>,
+}
+
+impl RetainedBacklog {
+    /// Creates the state for a connection with `delivered` deliveries so far.
+    pub(super) fn new(waker: Arc<SessionWaker>, delivered: u64, stored_in: Option<Arc<QueueHandle>>) -> Self {
+        let state = State { wanted: VecDeque::new(), copied: delivered, is_busy: false, waker: Some(waker) };
+        Self { state: Mutex::new(state), stored_in }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+
+    /// Whether nothing is left to copy.
+    pub(super) fn is_finished(&self) -> bool {
+        self.lock().wanted.iter().all(|wanted| wanted.queue.lock().deleted)
+    }
+
+    /// Persists the unfinished filters. Filters that no retained topic begins like cost no write.
+    pub(super) fn store(&self, client: &Client, topics: &Mutex<Topics>) {
+        let Some(queue) = &self.stored_in else { return };
+        // Held until the argument is set, so that an older list cannot replace a newer one.
+        let state = self.lock();
+        let filters: Vec<_> = {
+            let topics = Retained::lock(topics);
+            let pending = state.wanted.iter().filter(|wanted| wanted.candidates(&topics).next().is_some());
+            let entry = |wanted: &Wanted| (wanted.filter.to_string(), FieldValue::I64(wanted.until as i64));
+            pending.take(STORED_MAX).map(entry).collect()
+        };
+        let argument =
+            (!filters.is_empty()).then(|| (PENDING.to_owned(), FieldValue::Table(FieldTable(filters))));
+        client.broker.set_queue_arguments(&client.vhost, queue, &[PENDING], Vec::from_iter(argument));
+    }
+
+    /// Returns the filters that [`Self::store`] has persisted in a queue.
+    pub(super) fn stored(queue: &QueueHandle) -> Vec<(String, Seq)> {
+        let state = queue.lock();
+        let Some(FieldValue::Table(filters)) = state.setup.arguments.get(PENDING) else { return Vec::new() };
+        filters
+            .0
+            .iter()
+            .filter_map(|(filter, until)| Some((filter.clone(), until.as_int()? as Seq)))
+            .collect()
+    }
+
+    /// Copies one batch and wakes the session. For an offline client, copies all that fits. Reads from disk.
+    pub(super) fn copy(&self, client: &Client, topics: &Mutex<Topics>, mut capacity: Option<Capacity>) {
+        if client.broker.is_in_cluster() {
+            Retained::catch_up(&client.broker, &client.vhost, topics);
+        }
+        loop {
+            if let Some(capacity) = capacity {
+                self.copy_portion(client, topics, capacity);
+            }
+            let mut state = self.lock();
+            let next = state.wanted.front().filter(|_| state.waker.is_none());
+            capacity = next.and_then(|wanted| match self.stored_in {
+                Some(_) => wanted.capacity(0),
+                // The client may resume at another node, which knows nothing of this backlog.
+                None => Some(Capacity::UNLIMITED),
+            });
+            if capacity.is_none() {
+                state.is_busy = false;
+                let waker = state.waker.clone();
+                drop(state);
+                return waker.iter().for_each(|waker| waker.resume());
+            }
+        }
+    }
+
+    fn copy_portion(&self, client: &Client, topics: &Mutex<Topics>, capacity: Capacity) {
+        let Some(mut wanted) = self.lock().wanted.front().cloned() else { return };
+        let copied = wanted.copy_portion(client, topics, capacity);
+        let is_over = wanted.is_over || wanted.queue.lock().deleted;
+        let mut state = self.lock();
+        state.copied += copied;
+        // A repeated subscription may have replaced it meanwhile.
+        let is_current =
+            state.wanted.pop_front_if(|front| Arc::ptr_eq(&front.filter, &wanted.filter)).is_some();
+        if is_current && !is_over {
+            state.wanted.push_front(wanted);
+        }
+        let is_finished = state.wanted.is_empty();
+        drop(state);
+        if is_finished {
+            self.store(client, topics);
+        }
+    }
+}

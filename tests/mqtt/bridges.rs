@@ -129,6 +129,52 @@ fn messages_of_the_other_broker_come_once() {
 }
 
 #[test]
+fn retained_messages_of_a_3_1_1_broker_are_not_repeated_by_a_new_link() {
+    let (relay, far) = (Relay::start(), Broker::start(Options::memory()));
+    let mut publisher = client(&far, Version::V5);
+    let head = PublishHead { topic: "cmd/old", qos: Qos::AtLeastOnce, id: 1, retain: true, dup: false };
+    publisher.publish_with(head, b"old", |_| {});
+    publisher.acknowledged(Kind::PubAck, 1);
+    let settings = "version = \"3.1.1\"\ntopics = [\"cmd/# in 0\", \"up out 0\"]";
+    let (mut edge, _config) = edge(&format!("mqtt://{}", relay.address), settings);
+    let mut reader = client(&edge, Version::V5);
+    reader.subscribe("cmd/#", Qos::AtMostOnce);
+    relay.lead_to(Some(far.mqtt_address()));
+    assert_eq!(reader.message().payload, b"old");
+    relay.lead_to(Some(far.mqtt_address()));
+    eventually(|| (edge.process().stderr().matches("bridge link up").count() == 2).then_some(()));
+    // The remote broker has answered any SUBSCRIBE once it has read a later message of the bridge.
+    publisher.subscribe("up", Qos::AtMostOnce);
+    reader.publish("up", b"x", Qos::AtMostOnce, 0);
+    publisher.message();
+    for payload in ["first", "second"] {
+        publisher.publish("cmd/new", payload.as_bytes(), Qos::AtMostOnce, 0);
+        assert_eq!(reader.message().payload, payload.as_bytes());
+    }
+    // A broker without the session gets the subscription again.
+    let other = Broker::start(Options::memory());
+    let mut publisher = client(&other, Version::V5);
+    publisher.publish_with(head, b"other", |_| {});
+    publisher.acknowledged(Kind::PubAck, 1);
+    relay.lead_to(Some(other.mqtt_address()));
+    assert_eq!(reader.message().payload, b"other");
+}
+
+#[test]
+fn state_topic_of_a_bridge_exists_from_the_start_and_follows_the_link() {
+    let (relay, far) = (Relay::start(), Broker::start(Options::memory()));
+    let (edge, _config) = edge(&format!("mqtt://{}", relay.address), "topics = \"a out 1\"");
+    let mut watcher = client(&edge, Version::V5);
+    watcher.subscribe("$SYS/broker/connection/far/state", Qos::AtMostOnce);
+    let first = watcher.message();
+    assert_eq!((&first.payload[..], first.retain), (&b"0"[..], true));
+    relay.lead_to(Some(far.mqtt_address()));
+    assert_eq!(watcher.message().payload, b"1");
+    relay.lead_to(None);
+    assert_eq!(watcher.message().payload, b"0");
+}
+
+#[test]
 fn full_bridge_drops_the_oldest_or_refuses_the_newest() {
     let far = Broker::start(Options::memory());
     let mut seen = client(&far, Version::V311);

@@ -72,6 +72,7 @@ pub struct Forwarding<'t> {
     counts: Counts,
     /// Why something was refused, since the last [`Self::take_refusal`].
     refusal: Option<String>,
+    is_subscribed: bool,
     /// Reused buffers.
     name: String,
     properties: Vec<u8>,
@@ -88,6 +89,7 @@ impl<'t> Forwarding<'t> {
             lowered: HashSet::default(),
             counts: Counts::default(),
             refusal: None,
+            is_subscribed: false,
             name: String::new(),
             properties: Vec::new(),
         }
@@ -96,6 +98,11 @@ impl<'t> Forwarding<'t> {
     /// Counts since the link began.
     pub fn counts(&self) -> Counts {
         self.counts
+    }
+
+    /// Whether the other broker has granted all subscriptions during this link.
+    pub fn is_subscribed(&self) -> bool {
+        self.is_subscribed
     }
 
     /// Takes the latest reason for which something was refused.
@@ -133,11 +140,12 @@ impl<'t> Forwarding<'t> {
             match frame.read(self.version).map_err(ClientError::Packet)? {
                 Packet::Publish(publish) => self.receive(&publish, out),
                 Packet::Ack(ack) => self.answer_local(ack, out)?,
-                Packet::SubAck(ack) => {
-                    if let Some(reason) = ack.reasons.iter().find(|reason| reason.is_error()) {
-                        self.refusal = Some(format!("the other broker refuses a subscription: {reason}"));
+                Packet::SubAck(ack) => match ack.reasons.iter().find(|reason| reason.is_error()) {
+                    Some(reason) => {
+                        self.refusal = Some(format!("the other broker refuses a subscription: {reason}"))
                     }
-                }
+                    None => self.is_subscribed = true,
+                },
                 Packet::PingResp => {}
                 Packet::Disconnect(ended) if ended.kind == Kind::Disconnect => {
                     let text = ended.properties.text(Property::ReasonString).unwrap_or_default().to_owned();

@@ -28,7 +28,7 @@ const SILENCE_MAX: u32 = 3;
 impl Bridge {
     /// Forwards packets in both directions. Returns why the link ended.
     pub(super) async fn pass(
-        &self,
+        &mut self,
         local: UnixStream,
         remote: Remote,
         is_new: bool,
@@ -51,6 +51,7 @@ impl Bridge {
         loop {
             let taken = forwarding.on_remote(&from_remote, &mut out).map_err(|end| end.to_string())?;
             consume(&mut from_remote, taken);
+            self.is_subscribed |= forwarding.is_subscribed();
             let taken = forwarding.on_local(&from_local, &mut out).map_err(|end| end.to_string())?;
             consume(&mut from_local, taken);
             self.note(&mut forwarding, &mut counted);

@@ -1,7 +1,7 @@
 //! Bridges: forward messages between this broker and a remote MQTT broker, in both directions.
 //!
-//! Outgoing messages are buffered in the queues of an ordinary local session, [`keeping`], whether the link is up or
-//! not. A link connects that session to a session at the remote broker and forwards packets between them, [`link`].
+//! Outgoing messages are buffered in the queues of an ordinary local session, [`local_session`], whether the link is up
+//! or not. A link connects that session to a session at the remote broker and forwards packets between them, [`link`].
 //! Acknowledgements are end to end, so no message is settled before it has arrived, and the bridge's task holds no
 //! messages.
 
@@ -82,6 +82,8 @@ struct Bridge {
     is_new: bool,
     /// Whether the remote broker accepts the bridge flag in a 3.x CONNECT.
     knows_bridges: bool,
+    /// Whether the remote session is known to have the subscriptions of the settings.
+    is_subscribed: bool,
 }
 
 impl Server {
@@ -91,28 +93,32 @@ impl Server {
         let client_id = local_session::client_id(&settings.name);
         let info = Arc::new(BridgeInfo::new(&settings.name, &settings.vhost, &address, &client_id));
         mqtt.broker.connections().bridges().add(info.clone());
-        let (is_prepared, is_new, knows_bridges) = (false, false, true);
+        mqtt.show_bridge(&settings.name, false);
+        let (is_prepared, is_new, knows_bridges, is_subscribed) = (false, false, true, false);
         let (mqtt, inside) = (mqtt.clone(), self.inside());
-        let bridge = Bridge { mqtt, inside, settings, info, is_prepared, is_new, knows_bridges };
+        let bridge =
+            Bridge { mqtt, inside, settings, info, is_prepared, is_new, knows_bridges, is_subscribed };
         self.run(bridge.run());
     }
 }
 
 impl Bridge {
     async fn run(mut self) {
-        let (first, longest) = self.settings.retry.clone().into_inner();
-        let mut wait = first;
+        let mut wait = None;
         loop {
             let began = Instant::now();
             // Boxed, so that a disconnected bridge uses little memory.
             let Err(problem) = Box::pin(self.link()).await;
-            let was_up = self.info.link().is_up;
-            let (bridge, retry_in) = (&*self.settings.name, spread(wait));
+            let lasted = if self.info.link().is_up { began.elapsed() } else { Duration::ZERO };
+            let next = back_off(&self.settings.retry, wait, lasted);
+            wait = Some(next);
+            let retry_in = spread(next);
+            let bridge = &*self.settings.name;
             match self.info.set_down(&problem) {
                 true => warn!(bridge, address = self.info.address, problem, ?retry_in, "bridge link down"),
                 false => debug!(bridge, problem, ?retry_in, "bridge link still down"),
             }
-            wait = if was_up && began.elapsed() > longest { first } else { (wait * 2).min(longest) };
+            self.mqtt.show_bridge(bridge, false);
             sleep(retry_in).await;
         }
     }
@@ -128,7 +134,16 @@ impl Bridge {
         info!(bridge = self.settings.name, address = self.info.address, "bridge link up");
         let is_new = std::mem::take(&mut self.is_new) && remote.terms.session_present;
         self.info.set_up();
+        self.mqtt.show_bridge(&self.settings.name, true);
         self.pass(local, remote, is_new).await
+    }
+}
+
+/// Returns the delay after a link that `lasted` so long. It doubles, unless the link outlasted the longest delay.
+fn back_off(retry: &RangeInclusive<Duration>, before: Option<Duration>, lasted: Duration) -> Duration {
+    match before {
+        Some(before) if lasted <= *retry.end() => (before * 2).min(*retry.end()),
+        _ => *retry.start(),
     }
 }
 
@@ -141,6 +156,16 @@ fn spread(wait: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn delay_doubles_and_starts_over_after_a_lasting_link() {
+        let seconds = Duration::from_secs;
+        let retry = seconds(1)..=seconds(60);
+        let after =
+            |before: Option<u64>, lasted| back_off(&retry, before.map(seconds), seconds(lasted)).as_secs();
+        assert_eq!([after(None, 0), after(Some(1), 0), after(Some(40), 5)], [1, 2, 60]);
+        assert_eq!(after(Some(60), 61), 1);
+    }
 
     #[test]
     fn waits_are_spread_over_their_second_half() {

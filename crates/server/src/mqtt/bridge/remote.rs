@@ -82,6 +82,8 @@ impl Bridge {
             }
         };
         let connect = self.connect_packet().await?;
+        // An unanswered CONNECT may create an empty session, which the next CONNACK would report as present.
+        let was_subscribed = std::mem::take(&mut self.is_subscribed);
         socket.write_all(&connect).await.map_err(cannot)?;
         socket.flush().await.map_err(cannot)?;
         let (mut input, mut out) = (Vec::new(), Vec::new());
@@ -104,6 +106,7 @@ impl Bridge {
                 (_, None) => continue,
             };
             input.drain(..taken);
+            self.is_subscribed = was_subscribed && terms.session_present;
             return Ok(Remote { socket, terms, input, out });
         }
     }
@@ -162,7 +165,8 @@ impl Bridge {
 
     fn subscribe(&self, out: &mut Vec<u8>) {
         let filters = self.settings.topics.remote_filters();
-        if filters.is_empty() {
+        // 3.x has no Retain Handling: each SUBSCRIBE brings all retained messages again.
+        if filters.is_empty() || self.is_subscribed && self.settings.version < Version::V5 {
             return;
         }
         let options = |qos| match self.settings.version {

@@ -116,8 +116,21 @@ impl Mqtt {
                 return;
             }
         }
+        self.show(value);
+    }
+
+    /// Shows the link state of one of this broker's bridges without waiting for the next update.
+    pub(in crate::mqtt) fn show_bridge(&self, name: &str, is_up: bool) {
+        self.show((values::of_bridge(name), u8::from(is_up).to_string()));
+    }
+
+    /// Sets a value, and sends it to subscribers if it has changed.
+    fn show(&self, value: Value) {
         {
             let mut shown = self.sys_topics.values();
+            if shown.contains(&value) {
+                return;
+            }
             shown.retain(|(topic, _)| *topic != value.0);
             shown.push(value.clone());
         }

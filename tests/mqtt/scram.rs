@@ -27,6 +27,7 @@ fn prove(peer: &mut MqttPeer, client: &ScramClient, password: &[u8]) -> String {
             properties,
         }) => {
             assert_eq!(properties.text(Property::AuthMethod), Some(SCRAM));
+            assert_eq!(properties.iter().count(), 2, "the method and its data only");
             properties.binary(Property::AuthData).unwrap().to_vec()
         }
         other => panic!("{other:?}"),
@@ -40,6 +41,7 @@ fn prove(peer: &mut MqttPeer, client: &ScramClient, password: &[u8]) -> String {
 fn answered(peer: &mut MqttPeer) -> (u8, Option<String>) {
     peer.packet(|packet| match packet {
         Packet::ConnAck(ack) => {
+            assert_eq!(ack.properties.text(Property::AuthMethod), (ack.code == 0).then_some(SCRAM));
             let signature = ack.properties.binary(Property::AuthData);
             (ack.code, signature.map(|signature| String::from_utf8(signature.to_vec()).unwrap()))
         }
@@ -54,6 +56,8 @@ fn client_logs_in_by_scram_and_does_so_again() {
     broker.restart();
     let client = ScramClient::new("guest").unwrap();
     let mut peer = begin(&broker, SCRAM, &client.first());
+    // AUTH has no Reason String or User Property that could exceed a packet size: v5:3.15.2-2,3.15.2-3
+    // AUTH continues, and it and CONNACK name the method: v5:3.15.2-1,4.12.0-2,4.12.0-5
     let expected = prove(&mut peer, &client, b"guest");
     assert_eq!(answered(&mut peer), (0, Some(expected)));
     for password in [&b"guest"[..], b"wrong"] {
@@ -71,9 +75,11 @@ fn client_logs_in_by_scram_and_does_so_again() {
             // The connection stays open.
             assert_eq!(peer.subscribe("t", Qos::AtMostOnce), Reason::SUCCESS);
         } else {
-            assert_eq!((kind, reason), (Kind::Disconnect, Reason::NOT_AUTHORIZED), "MQTT-4.12.1-2");
+            assert_eq!((kind, reason), (Kind::Disconnect, Reason::NOT_AUTHORIZED));
         }
     }
+    // v5:4.12.1-2
+    assert_eq!(peer.rest(), b"");
 }
 
 #[test]
@@ -84,6 +90,8 @@ fn wrong_proofs_and_methods_are_refused() {
         let mut peer = begin(&broker, SCRAM, &client.first());
         prove(&mut peer, &client, password);
         assert_eq!(answered(&mut peer), (Reason::BAD_USER_NAME_OR_PASSWORD.code(), None));
+        // v5:4.12.0-4
+        assert_eq!(peer.rest(), b"");
     }
     for (method, message, reason) in [
         ("SCRAM-SHA-1", "n,,n=guest,r=x", Reason::BAD_AUTHENTICATION_METHOD),
@@ -95,4 +103,27 @@ fn wrong_proofs_and_methods_are_refused() {
     let broker = Broker::start(Options::memory());
     let mut peer = begin(&broker, SCRAM, "n,,n=guest,r=x");
     assert_eq!(answered(&mut peer).0, Reason::BAD_AUTHENTICATION_METHOD.code());
+}
+
+#[test]
+fn re_authentication_that_breaks_the_rules_ends_the_connection() {
+    let broker = Broker::start(Options::memory().set("POSTHOUSE__AUTH__SCRAM", "true"));
+    for (reason, method, user, expected) in [
+        (Reason::RE_AUTHENTICATE, "SCRAM-SHA-1", "guest", Reason::BAD_AUTHENTICATION_METHOD),
+        (Reason::RE_AUTHENTICATE, SCRAM, "other", Reason::NOT_AUTHORIZED),
+        (Reason::CONTINUE_AUTHENTICATION, SCRAM, "guest", Reason::PROTOCOL_ERROR),
+    ] {
+        let client = ScramClient::new("guest").unwrap();
+        let mut peer = begin(&broker, SCRAM, &client.first());
+        prove(&mut peer, &client, b"guest");
+        assert_eq!(answered(&mut peer).0, 0);
+        let first = ScramClient::new(user).unwrap().first();
+        peer.send(|out| write_auth(out, reason, method, first.as_bytes()));
+        // v5:4.12.1-2
+        peer.packet(|packet| match packet {
+            Packet::Disconnect(end) => assert_eq!((end.kind, end.reason), (Kind::Disconnect, expected)),
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(peer.rest(), b"");
+    }
 }

@@ -2,7 +2,7 @@
 
 use posthouse_mqtt::packet::{Kind, Qos, Version};
 use posthouse_mqtt::reason::Reason;
-use posthouse_testkit::{Queue, table, text};
+use posthouse_testkit::{Broker, Exchange, Options, Queue, table, text};
 
 use crate::mqtt::{broker, client, unique};
 
@@ -88,4 +88,21 @@ fn delayed_messages_wait_in_the_schedule() {
     assert!(listed.lines().any(|key| key == topic), "{listed}");
     device.publish(&format!("$delayed/0/{topic}"), b"now", Qos::AtMostOnce, 0);
     assert_eq!(watcher.message().payload, b"now");
+}
+
+#[test]
+fn amqp_programs_bind_with_mqtt_filters_to_an_x_mqtt_topic_exchange() {
+    let broker = Broker::start(Options::memory());
+    let mut worker = broker.peer();
+    worker.declare_exchange(1, &Exchange::named("devices", "x-mqtt-topic"));
+    worker.bind_exchange(1, "devices", "amq.topic", "#");
+    let queue = worker.server_named(1);
+    worker.bind(1, &queue, "devices", "spBv1.0/+/data/#");
+    let mut device = client(&broker, Version::V5);
+    for topic in ["spBv1/0/a/data", "spBv1.0/a/data/1", "spBv1.0/a/b/data", "spBv1.0/a.b/data"] {
+        device.publish(topic, topic.as_bytes(), Qos::AtLeastOnce, 1);
+        device.acknowledged(Kind::PubAck, 1);
+    }
+    let arrived: Vec<_> = std::iter::from_fn(|| Some(worker.get(1, &queue, true)?.text())).collect();
+    assert_eq!(arrived, ["spBv1.0/a/data/1", "spBv1.0/a.b/data"]);
 }

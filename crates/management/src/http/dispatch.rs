@@ -13,6 +13,7 @@ use crate::http::access::{self, Needs};
 use crate::http::call::{Call, Request};
 use crate::http::reply::{Answer, Refusal};
 use crate::http::route::{Route, Verb};
+use crate::http::slots::Pool;
 use crate::metrics;
 use crate::shared::Shared;
 
@@ -92,9 +93,13 @@ pub(crate) async fn admit(
 }
 
 impl Admitted {
-    /// Returns the request's route.
-    pub(crate) fn route(&self) -> &'static Route {
-        self.route
+    /// Returns the slots that the handler runs in.
+    pub(crate) fn pool(&self) -> Pool {
+        match self.route.path.split('/').next() {
+            Some(metrics::PATH) => Pool::Metrics,
+            Some("health") if self.route.needs == Needs::Nothing => Pool::Probes,
+            _ => Pool::Calls,
+        }
     }
 
     /// Returns whether the sender has logged in.

@@ -67,8 +67,8 @@ pub(crate) async fn answer(mut body: Incoming, admitted: Arc<Admitted>, shared: 
         let long = pending.bytes.len().saturating_sub(2 * PIECE_BYTES);
         share.grow_to(long, tokio::time::Instant::now() + PATIENCE).await?;
         if let Some(piece) = pending.take(is_end) {
-            let (route, admitted, for_call) = (admitted.route(), admitted.clone(), shared.clone());
-            let answer = shared.slots.run(route, move || admitted.answer(&for_call, &piece, since, &done));
+            let (pool, admitted, for_call) = (admitted.pool(), admitted.clone(), shared.clone());
+            let answer = shared.slots.run(pool, move || admitted.answer(&for_call, &piece, since, &done));
             match answer.await? {
                 Reply::Imported(now) => done = now,
                 other => return Ok(other),

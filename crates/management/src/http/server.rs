@@ -296,16 +296,16 @@ async fn answer(
 
 /// Runs a call's handler until it has a result. Waits without a slot or a thread: many calls may be waiting.
 async fn handle(admitted: Arc<Admitted>, body: Bytes, shared: &Arc<Shared>) -> Answer {
-    let (route, since) = (admitted.route(), Instant::now());
+    let (pool, since) = (admitted.pool(), Instant::now());
     loop {
         let (admitted, for_call, body) = (admitted.clone(), shared.clone(), body.clone());
         let begin = move || admitted.answer(&for_call, &body, since, &Imported::default());
-        let mut reply = shared.slots.run(route, begin).await?;
+        let mut reply = shared.slots.run(pool, begin).await?;
         while let Reply::Continue { after, rest } = reply {
             if !after.is_zero() {
                 tokio::time::sleep(after).await;
             }
-            reply = shared.slots.run(route, rest).await?;
+            reply = shared.slots.run(pool, rest).await?;
         }
         if !matches!(reply, Reply::RetryLater) {
             return Ok(reply);

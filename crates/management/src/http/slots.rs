@@ -5,15 +5,21 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-use crate::http::access::Needs;
-use crate::http::route::Route;
-use crate::metrics;
 use crate::shared::blocking;
 
 /// Maximum number of calls handled concurrently; further calls wait.
 const CALLS_MAX: usize = 16;
 /// The same for metrics, and for health checks without a login.
 const MONITORS_MAX: usize = 4;
+
+/// The slots that a handler runs in.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Pool {
+    Calls,
+    Metrics,
+    /// Health checks without a login.
+    Probes,
+}
 
 /// Permits for running a handler.
 #[derive(Debug)]
@@ -31,16 +37,16 @@ impl Default for Slots {
 }
 
 impl Slots {
-    /// Waits for a slot of the route's kind, and runs `work` in it on a blocking thread.
+    /// Waits for a slot of the pool, and runs `work` in it on a blocking thread.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
-        route: &Route,
+        pool: Pool,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        let slots = match route.path.split('/').next() {
-            Some(metrics::PATH) => &self.metrics,
-            Some("health") if route.needs == Needs::Nothing => &self.probes,
-            _ => &self.calls,
+        let slots = match pool {
+            Pool::Calls => &self.calls,
+            Pool::Metrics => &self.metrics,
+            Pool::Probes => &self.probes,
         };
         // The semaphores are never closed.
         let slot = slots.clone().acquire_owned().await;
@@ -60,17 +66,14 @@ impl Slots {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::reply::Reply;
-    use crate::http::route::Verb;
     use crate::shared::PATIENCE;
 
     #[tokio::test]
     async fn metrics_and_probes_run_while_calls_hold_all_slots() {
         let slots = Slots::default();
         let _all = slots.calls.acquire_many(CALLS_MAX as u32).await.unwrap();
-        for (path, needs) in [("metrics/detailed", Needs::Monitoring), ("health/checks/x", Needs::Nothing)] {
-            let route = Route::new(Verb::Get, path, needs, |_| Ok(Reply::Done));
-            tokio::time::timeout(PATIENCE, slots.run(&route, || ())).await.unwrap();
+        for pool in [Pool::Metrics, Pool::Probes] {
+            tokio::time::timeout(PATIENCE, slots.run(pool, || ())).await.unwrap();
         }
     }
 }

@@ -2,7 +2,8 @@
 //! and the errors that every protocol has.
 //!
 //! Plain data, without clock, files, sockets and randomness. Threads share only a small pool of
-//! [buffers](message::chunk::buffers). The [locks](sync) of all crates are here, because every crate that locks uses this one.
+//! [buffers](message::chunk::buffers). The [locks](sync) of all crates are here, because every crate that locks uses
+//! this one.
 
 pub mod args;
 pub mod errors;

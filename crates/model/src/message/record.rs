@@ -56,7 +56,8 @@ pub const FLAG_NO_LONG_TAGS: u16 = 1 << 5;
 /// including those in its `CC` header.
 pub const FLAG_ONE_KEY: u16 = 1 << 6;
 
-/// It has the header `x-opt-delivery-time`: it may be delayed in its queue ([`crate::message::headers::delivery_time`]).
+/// It has the header `x-opt-delivery-time`: it may be delayed in its queue
+/// ([`crate::message::headers::delivery_time`]).
 pub const FLAG_DELIVERY_TIME: u16 = 1 << 7;
 
 /// It was moved here from another queue. Its number of a publisher counts for the queue that it was published to.

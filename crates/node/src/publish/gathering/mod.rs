@@ -205,7 +205,7 @@ impl Publisher {
         self.gather(id, if persistent { FLAG_PERSISTENT } else { 0 }, route, header, body);
     }
 
-    /// Like [`Self::append`], for a message with a delivery time ([`posthouse_model::message::headers::delivery_time`]).
+    /// Like [`Self::append`], for a message with a [delivery time](posthouse_model::message::headers::delivery_time).
     pub fn append_timed(&mut self, id: SlotId, persistent: bool, route: &[u8], header: &[u8], body: &[u8]) {
         let flags = FLAG_DELIVERY_TIME | if persistent { FLAG_PERSISTENT } else { 0 };
         self.gather(id, flags, route, header, body);

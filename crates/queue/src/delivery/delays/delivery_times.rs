@@ -1,4 +1,4 @@
-//! Messages with a [delivery time](posthouse_model::message::headers::delivery_time): they are delayed from their arrival on.
+//! Messages with a [delivery time](posthouse_model::message::headers::delivery_time): delayed from their arrival on.
 //!
 //! Such a message keeps its position and is treated like a delayed retry ([delays](crate::delivery::delays)). The
 //! cursor skips it. When due, it becomes ready: in place if the cursor has not reached it, otherwise among the requeued

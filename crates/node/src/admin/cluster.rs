@@ -11,6 +11,7 @@ use tracing::info;
 use crate::broker::Broker;
 use crate::cluster::nodes::About;
 use crate::queue::handle::QueueHandle;
+use crate::queue::services::Services;
 
 /// How long clients may take to close, and other nodes to take over the groups of a drained node.
 const DRAIN_TIME: Duration = Duration::from_secs(30);
@@ -45,8 +46,8 @@ impl ReplicaRow {
     }
 }
 
-fn shared_replicas(broker: &Broker) -> Option<&Replicas> {
-    broker.services().groups()?.shared_replicas()
+fn shared_replicas(services: &Services) -> Option<&Replicas> {
+    services.groups()?.shared_replicas()
 }
 
 /// Lists this node's replicas by group; a broker without a cluster has none.
@@ -61,7 +62,7 @@ pub fn own_replicas(broker: &Broker) -> Vec<ReplicaRow> {
         applied_index: Some(status.applied_index),
         snapshot_index: Some(status.snapshot_index),
     };
-    shared_replicas(broker).into_iter().flat_map(Replicas::status).map(row).collect()
+    shared_replicas(broker.services()).into_iter().flat_map(Replicas::status).map(row).collect()
 }
 
 /// Lists the replicas of all nodes, by group and node. Blocks while the other nodes are asked.
@@ -85,7 +86,7 @@ pub fn replicas(broker: &Broker) -> Vec<ReplicaRow> {
 
 /// Lists the replicas of a queue's group. A queue that is not replicated has one, on its node `home`.
 pub fn replicas_of(broker: &Broker, queue: &QueueHandle, home: &str) -> Vec<ReplicaRow> {
-    let Some(group) = queue.definition.group.filter(|_| shared_replicas(broker).is_some()) else {
+    let Some(group) = queue.definition.group.filter(|_| shared_replicas(broker.services()).is_some()) else {
         let (node, state) = (home.to_owned(), "leader".to_owned());
         return vec![ReplicaRow { node, state, term: Some(1), ..ReplicaRow::default() }];
     };
@@ -102,7 +103,7 @@ pub fn rebalance(broker: &Broker) -> u64 {
 
 /// Does the part of [`rebalance`] that concerns the groups which this node leads.
 pub(crate) fn rebalance_here(broker: &Broker) -> u64 {
-    shared_replicas(broker).map_or(0, |replicas| replicas.rebalance() as u64)
+    shared_replicas(broker.services()).map_or(0, |replicas| replicas.rebalance() as u64)
 }
 
 /// A drained node still leads groups.
@@ -143,7 +144,7 @@ pub fn revive(broker: &Broker) {
 fn set_drained(broker: &Broker, is_drained: bool) -> bool {
     // A drain and a revive at the same moment must not leave listeners and replicas in different states.
     let _turn = broker.lock_changes();
-    shared_replicas(broker).inspect(|replicas| replicas.set_drained(is_drained));
+    shared_replicas(broker.services()).inspect(|replicas| replicas.set_drained(is_drained));
     let has_changed = broker.connections().set_drained(is_drained);
     match (has_changed, is_drained) {
         (true, true) => info!("node drained: clients are refused until it is revived"),

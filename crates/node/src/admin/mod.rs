@@ -248,7 +248,7 @@ pub fn clear_permissions(broker: &Broker, user: &str, vhost: &str) -> Result<()>
 
 /// Sets limits of a user; those not named stay as they are.
 pub fn set_user_limits(broker: &Broker, user: &str, limits: &UserLimits) -> Result<()> {
-    let mut all = user_limits(broker, user)?;
+    let mut all = user_limits(broker.authorities(), user)?;
     all.update(limits);
     change_auth(broker, |authorities| authorities.set_user_limits(user, all))?;
     let fields = |fields: Fields| fields.text("name", "limits").text("username", user);
@@ -258,7 +258,7 @@ pub fn set_user_limits(broker: &Broker, user: &str, limits: &UserLimits) -> Resu
 
 /// Removes a user's limit of that name, or with `all` every one.
 pub fn clear_user_limits(broker: &Broker, user: &str, name: &str) -> Result<()> {
-    let mut limits = user_limits(broker, user)?;
+    let mut limits = user_limits(broker.authorities(), user)?;
     limits.clear(name);
     change_auth(broker, |authorities| authorities.set_user_limits(user, limits))?;
     broker
@@ -267,8 +267,8 @@ pub fn clear_user_limits(broker: &Broker, user: &str, name: &str) -> Result<()> 
     Ok(())
 }
 
-fn user_limits(broker: &Broker, user: &str) -> Result<UserLimits> {
-    let limits = broker.authorities().user_limits(user);
+fn user_limits(authorities: &Authorities, user: &str) -> Result<UserLimits> {
+    let limits = authorities.user_limits(user);
     limits.ok_or_else(|| AuthError::NoSuchUser(user.to_owned()).into())
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use posthouse_auth::authorities::Authorities;
 use posthouse_auth::password::PasswordHash;
 use posthouse_auth::users::{AuthChange, PermissionRecord, TopicPermissionRecord, User};
 use posthouse_model::limits::VhostLimits;
@@ -18,6 +19,7 @@ use super::{
 use crate::admin::listings::table_value;
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
+use crate::broker::Store;
 use crate::definitions::records::VHOST_LIMITS;
 use crate::vhost::VirtualHost;
 use crate::vhost::apply_policies;
@@ -62,13 +64,13 @@ pub(super) fn apply(broker: &Broker, definitions: Definitions) -> Result<Notes> 
     }
     put_policies(broker, definitions.policies)?;
     for (vhost, exchange) in exchanges {
-        limit_pending(broker)?;
+        limit_pending(broker.store())?;
         let label = format!("exchange '{}' in vhost '{vhost}'", exchange.name);
         let vhost = find_vhost(broker, &vhost)?;
         broker.declare_exchange(&vhost, exchange).map_err(|problem| stopped(&label, problem))?;
     }
     for (vhost, queue) in queues {
-        limit_pending(broker)?;
+        limit_pending(broker.store())?;
         let label = format!("queue '{}' in vhost '{vhost}'", queue.name);
         let vhost = find_vhost(broker, &vhost)?;
         broker.import_queue(&vhost, &queue).map_err(|problem| stopped(&label, problem))?;
@@ -82,8 +84,8 @@ fn stopped(label: &str, problem: impl std::fmt::Display) -> DefinitionsError {
 }
 
 /// Waits while many changes are pending: the metadata store accepts them without waiting, and they must not pile up.
-fn limit_pending(broker: &Broker) -> Result<()> {
-    let meta = broker.store().meta();
+fn limit_pending(store: &Store) -> Result<()> {
+    let meta = store.meta();
     if meta.congested() { Ok(meta.flush()?) } else { Ok(()) }
 }
 
@@ -111,7 +113,7 @@ fn put_user(broker: &Broker, user: UserDefinition) -> std::result::Result<(), Ad
     let password = match password {
         Password::None => None,
         Password::Hash(hash) => Some(hash),
-        Password::Plain(text) => Some(hashed(broker, text.as_bytes())?),
+        Password::Plain(text) => Some(hashed(broker.authorities(), text.as_bytes())?),
     };
     let changes =
         broker.authorities().put_user(User { name, password, tags, limits, number: UserNumber::NOBODY })?;
@@ -119,8 +121,8 @@ fn put_user(broker: &Broker, user: UserDefinition) -> std::result::Result<(), Ad
     Ok(())
 }
 
-fn hashed(broker: &Broker, password: &[u8]) -> std::result::Result<PasswordHash, AdminError> {
-    let hashed = broker.authorities().settings().hash(password);
+fn hashed(authorities: &Authorities, password: &[u8]) -> std::result::Result<PasswordHash, AdminError> {
+    let hashed = authorities.settings().hash(password);
     hashed.map_err(|problem| posthouse_auth::authorities::AuthError::from(problem).into())
 }
 
@@ -173,7 +175,7 @@ fn bind(broker: &Broker, bindings: Vec<(Name, BindingRecord)>, left_out: &mut No
         }));
     }
     for (vhost_name, binding) in bindings {
-        limit_pending(broker)?;
+        limit_pending(broker.store())?;
         let key = (
             vhost_name.clone(),
             binding.source.clone(),

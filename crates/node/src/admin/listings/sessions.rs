@@ -14,6 +14,7 @@ use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
 use crate::session::channel_counts::ChannelCounts;
 use crate::session::connections::ConnectionInfo;
+use crate::session::connections::Connections;
 use crate::session::survey::{self, ChannelReport, ConsumerReport, SessionReport};
 
 /// A channel.
@@ -98,7 +99,7 @@ pub struct ConsumerRow {
 /// The channels of these connections, those of the oldest one first. Blocks until their sessions have answered.
 pub fn channels(broker: &Broker, of: impl Fn(&ConnectionInfo) -> bool) -> Result<Vec<ChannelRow>> {
     let mut rows = Vec::new();
-    for SessionReport { info, channels, .. } in ask(broker, of)? {
+    for SessionReport { info, channels, .. } in ask(broker.connections(), of)? {
         rows.extend(channels.into_iter().map(|channel| channel_row(&info, channel)));
     }
     Ok(rows)
@@ -143,7 +144,7 @@ pub fn consumers_of(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Result<Vec<
     }
     let mut reports = HashMap::new();
     let is_asked = |info: &ConnectionInfo| sessions.contains(&Arc::as_ptr(&info.waker));
-    for SessionReport { info, consumers, .. } in ask(broker, is_asked)? {
+    for SessionReport { info, consumers, .. } in ask(broker.connections(), is_asked)? {
         reports.extend(consumers.into_iter().map(|consumer| (consumer.id, (info.clone(), consumer))));
     }
     let mut rows = Vec::new();
@@ -179,8 +180,8 @@ pub fn consumers_of(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Result<Vec<
     Ok(rows)
 }
 
-fn ask(broker: &Broker, which: impl Fn(&ConnectionInfo) -> bool) -> Result<Vec<SessionReport>> {
-    survey::ask(broker.connections(), which, None).map_err(AdminError::NoAnswer)
+fn ask(connections: &Connections, which: impl Fn(&ConnectionInfo) -> bool) -> Result<Vec<SessionReport>> {
+    survey::ask(connections, which, None).map_err(AdminError::NoAnswer)
 }
 
 pub(super) fn channel_pid(info: &ConnectionInfo, number: u16) -> String {

@@ -1,6 +1,7 @@
 //! Rows of users and of their permissions.
 
 use posthouse_auth::authorities::AuthError;
+use posthouse_auth::authorities::Authorities;
 use posthouse_model::limits::UserLimits;
 use serde::Serialize;
 
@@ -67,7 +68,7 @@ pub fn users(broker: &Broker) -> Vec<UserRow> {
 /// Permissions of all users in a virtual host.
 pub fn permissions(broker: &Broker, vhost: &str) -> Result<Vec<PermissionRow>> {
     admin::check_vhost(broker, vhost)?;
-    Ok(permission_rows(broker, |row| row.vhost == vhost))
+    Ok(permission_rows(broker.authorities(), |row| row.vhost == vhost))
 }
 
 /// Permissions of a user in all virtual hosts.
@@ -75,11 +76,11 @@ pub fn user_permissions(broker: &Broker, user: &str) -> Result<Vec<PermissionRow
     if broker.authorities().identity(user).is_none() {
         return Err(AuthError::NoSuchUser(user.to_owned()).into());
     }
-    Ok(permission_rows(broker, |row| row.user == user))
+    Ok(permission_rows(broker.authorities(), |row| row.user == user))
 }
 
-fn permission_rows(broker: &Broker, which: impl Fn(&PermissionRow) -> bool) -> Vec<PermissionRow> {
-    let records = broker.authorities().permissions().into_iter();
+fn permission_rows(authorities: &Authorities, which: impl Fn(&PermissionRow) -> bool) -> Vec<PermissionRow> {
+    let records = authorities.permissions().into_iter();
     let rows = records.map(|record| PermissionRow {
         user: record.user.to_string(),
         vhost: record.vhost.to_string(),
@@ -104,7 +105,7 @@ pub fn user_limits(broker: &Broker) -> Vec<UserLimitsRow> {
 /// Topic permissions of all users in a virtual host.
 pub fn topic_permissions(broker: &Broker, vhost: &str) -> Result<Vec<TopicPermissionRow>> {
     admin::check_vhost(broker, vhost)?;
-    Ok(topic_rows(broker, |row| row.vhost == vhost))
+    Ok(topic_rows(broker.authorities(), |row| row.vhost == vhost))
 }
 
 /// Topic permissions of a user in all virtual hosts.
@@ -112,11 +113,14 @@ pub fn user_topic_permissions(broker: &Broker, user: &str) -> Result<Vec<TopicPe
     if broker.authorities().identity(user).is_none() {
         return Err(AuthError::NoSuchUser(user.to_owned()).into());
     }
-    Ok(topic_rows(broker, |row| row.user == user))
+    Ok(topic_rows(broker.authorities(), |row| row.user == user))
 }
 
-fn topic_rows(broker: &Broker, which: impl Fn(&TopicPermissionRow) -> bool) -> Vec<TopicPermissionRow> {
-    let rows = broker.authorities().topic_permissions().into_iter().map(|record| TopicPermissionRow {
+fn topic_rows(
+    authorities: &Authorities,
+    which: impl Fn(&TopicPermissionRow) -> bool,
+) -> Vec<TopicPermissionRow> {
+    let rows = authorities.topic_permissions().into_iter().map(|record| TopicPermissionRow {
         user: record.user.to_string(),
         vhost: record.vhost.to_string(),
         exchange: record.exchange.to_string(),

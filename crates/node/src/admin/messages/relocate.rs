@@ -25,6 +25,7 @@ use crate::admin::{AdminError, find_queue};
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::queue::handle::QueueHandle;
+use crate::queue::services::Services;
 use crate::transfer::{self, Mode, Moving, Target, Targets, Transfer};
 use crate::vhost::VirtualHost;
 
@@ -194,7 +195,7 @@ pub fn step_as(
     if request.dry_run {
         return Ok(Report { messages: chosen.count, stayed: chosen.stayed, progress: left });
     }
-    chosen.carry_out(broker, &source, left)
+    chosen.carry_out(broker.services(), &source, left)
 }
 
 /// Where the first step begins; none if no message is ready.
@@ -287,17 +288,16 @@ impl Chosen<'_> {
     /// Carries out the step, and waits until it is on disk.
     fn carry_out(
         self,
-        broker: &Broker,
+        services: &Services,
         source: &Arc<QueueHandle>,
         progress: Option<Progress>,
     ) -> Result<Report, AdminError> {
         let purged = match self.purged.is_empty() {
             true => 0,
-            false => transfer::purge(broker.services(), source, &self.purged),
+            false => transfer::purge(services, source, &self.purged),
         };
         let done = self.transfer.commit();
         if purged + done.moved > 0 {
-            let services = broker.services();
             services.sync().map_err(AdminError::Unreadable)?;
             transfer::finish(services, source, services.completed());
         }

@@ -19,6 +19,7 @@ use crate::admin::messages::browse::properties;
 use crate::admin::messages::filter::MessageFilter;
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
+use crate::queue::services::Services;
 use crate::transfer::schedule::Schedule;
 use crate::transfer::schedule::walk::walk;
 use crate::transfer::{self, extra_keys};
@@ -133,7 +134,7 @@ pub fn cancel(broker: &Broker, vhost: &str, which: &Which) -> Result<u64, AdminE
     let vhost = admin::find_vhost(broker, vhost)?;
     let mut cancelled = 0;
     if let Some(schedule) = vhost.schedule() {
-        cancelled = cancel_in(broker, &vhost, &schedule, which);
+        cancelled = cancel_in(broker.services(), &vhost, &schedule, which);
     }
     if let Some(id) = which.id.filter(|_| cancelled == 0) {
         return Err(AdminError::NotScheduled { id, vhost: vhost.name().to_string() });
@@ -144,14 +145,14 @@ pub fn cancel(broker: &Broker, vhost: &str, which: &Which) -> Result<u64, AdminE
     Ok(cancelled)
 }
 
-fn cancel_in(broker: &Broker, vhost: &VirtualHost, schedule: &Schedule, which: &Which) -> u64 {
+fn cancel_in(services: &Services, vhost: &VirtualHost, schedule: &Schedule, which: &Which) -> u64 {
     let mut cancelled = 0;
-    walk(broker.services(), schedule, |chunk_view, records| {
+    walk(services, schedule, |chunk_view, records| {
         let Some(records) = records else { return ControlFlow::Continue(which.may_be_in(chunk_view)) };
         let selected = records.iter().filter(|(waiting, record)| which.matches(vhost, waiting, record));
         let ranges: Vec<(Seq, Seq)> = selected.map(|(waiting, _)| (waiting.seq, waiting.seq)).collect();
         if !ranges.is_empty() {
-            cancelled += transfer::purge(broker.services(), schedule.queue(), &ranges);
+            cancelled += transfer::purge(services, schedule.queue(), &ranges);
         }
         // An id identifies one message. If another thread had claimed it, it is visited again unless it is delivered.
         match which.id.is_some() && cancelled > 0 {

@@ -16,6 +16,7 @@ use crate::admin::{AdminError, find_queue};
 use crate::broker::Broker;
 use crate::clock::{now_ms, uptime_ms};
 use crate::queue::handle::QueueHandle;
+use crate::session::connections::Connections;
 use crate::session::survey::{self, HeldRun, Wanted};
 
 /// An unacknowledged message.
@@ -70,7 +71,7 @@ pub fn list(
     let mut numbers: Vec<Seq> = messages.iter().map(|message| message.number).collect();
     // Messages of high priority come first, and have higher numbers.
     numbers.sort_unstable();
-    let held = holders(broker, vhost, Wanted { queue: queue.id, numbers })?;
+    let held = holders(broker.connections(), vhost, Wanted { queue: queue.id, numbers })?;
     let attempts = attempts(&queue, &messages);
     // Both clocks are read once, so that messages delivered together show the same time.
     let (now_ms, uptime_ms) = (now_ms(), uptime_ms());
@@ -102,7 +103,7 @@ fn attempts(queue: &QueueHandle, messages: &[MessageRow]) -> Vec<Option<u32>> {
 
 /// Finds the holders of these messages, keyed by the first message number of each delivered run.
 fn holders(
-    broker: &Broker,
+    connections: &Connections,
     vhost: &str,
     wanted: Wanted,
 ) -> Result<BTreeMap<Seq, (HeldRun, Holder)>, AdminError> {
@@ -111,7 +112,7 @@ fn holders(
     let mut add = |runs: Vec<HeldRun>, holder: &Holder| {
         held.extend(runs.into_iter().map(|run| (run.first, (run, holder.clone()))));
     };
-    let connections = broker.connections();
+
     let reports = survey::ask(connections, |info| info.vhost == vhost, Some(wanted.clone()));
     for report in reports.map_err(AdminError::NoAnswer)? {
         for channel in report.channels {

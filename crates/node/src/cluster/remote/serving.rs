@@ -17,6 +17,7 @@ use crate::broker::Broker;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::GroupId;
 use crate::queue::operations;
+use crate::queue::services::Services;
 use crate::session::waker::Inbox;
 
 /// Messages held by a node's clients are requeued once the node has been unreachable for this long.
@@ -180,7 +181,7 @@ impl Serving {
         if self.leader.is_open() {
             for _ in 0..self.consumers.ready.len() {
                 let Some(slot) = self.consumers.ready.pop_front() else { break };
-                self.deliver(broker, shard, slot);
+                self.deliver(broker.services(), shard, slot);
             }
         }
         // Settlements are in the log already, or will be in these entries of the group.
@@ -214,7 +215,7 @@ impl Serving {
         }
     }
 
-    fn deliver(&mut self, broker: &Broker, shard: &Arc<Shard>, slot: u32) {
+    fn deliver(&mut self, services: &Services, shard: &Arc<Shard>, slot: u32) {
         let Some(RemoteConsumer { node, consumer, id, gets, queue, .. }) = self.consumers.get(slot) else {
             return;
         };
@@ -222,7 +223,7 @@ impl Serving {
         if shard.is_congested(NodeNumber(node as u16)) {
             return self.postponed.push(slot);
         }
-        let (limits, services) = (self.leader.limits(node, consumer), broker.services());
+        let (limits, services) = (self.leader.limits(node, consumer), services);
         let mut runs = Vec::new();
         match limits {
             None if *gets => {}

@@ -26,6 +26,7 @@ use crate::cluster::nodes::{Carrier, Forwarder, Forwarding};
 use crate::lifecycle::workers::Stopping;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations;
+use crate::queue::services::Services;
 use crate::session::waker::{ConsumerWaker, Inbox};
 use crate::vhost::REPLY_QUEUE_PREFIX;
 
@@ -93,7 +94,7 @@ impl Work {
         }
         self.ready.extend(inbox.ready);
         self.forwarder.take_new().into_iter().for_each(|queue| self.consume(broker, queue));
-        let batch = self.take(broker);
+        let batch = self.take(broker.services());
         if batch.is_empty() {
             return;
         }
@@ -109,24 +110,24 @@ impl Work {
                 None if !is_durable && begun.elapsed() > PATIENCE => break all(&batch),
                 None if stopping.pause(PAUSE) => {
                     if begun.elapsed() > PATIENCE {
-                        self.drop_transient(broker);
+                        self.drop_transient(broker.services());
                     }
                 }
                 // Settle nothing, so that all messages are still there after a restart.
                 None => break Bytes::new(),
             }
         };
-        if self.settle(broker, batch, answer) {
+        if self.settle(broker.services(), batch, answer) {
             stopping.pause(PAUSE);
         }
     }
 
     /// Drops the messages that have accumulated for transient queues of a lost node.
-    fn drop_transient(&self, broker: &Broker) {
+    fn drop_transient(&self, services: &Services) {
         let transient = self.queues.iter().flatten().filter(|(queue, _)| !queue.definition.durable);
         for (queue, consumer) in transient {
             let limits = Limits { messages: u32::MAX, bytes: usize::MAX };
-            operations::take(broker.services(), queue, *consumer, limits, true, &mut Vec::new());
+            operations::take(services, queue, *consumer, limits, true, &mut Vec::new());
         }
     }
 
@@ -148,7 +149,7 @@ impl Work {
     }
 
     /// Takes the next messages of queues that may have some.
-    fn take(&mut self, broker: &Broker) -> Vec<Taken> {
+    fn take(&mut self, services: &Services) -> Vec<Taken> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while bytes < BATCH_BYTES
             && let Some(place) = self.ready.pop_front()
@@ -162,7 +163,7 @@ impl Work {
             }
             let (queue, mut runs) = (queue.clone(), Vec::new());
             let limits = Limits { messages: u32::MAX, bytes: BATCH_BYTES - bytes };
-            operations::take(broker.services(), &queue, *consumer, limits, false, &mut runs);
+            operations::take(services, &queue, *consumer, limits, false, &mut runs);
             if !runs.is_empty() {
                 bytes += records(&runs).map(|(_, record)| record.len()).sum::<usize>();
                 batch.push(Taken { place, queue, runs });
@@ -172,7 +173,7 @@ impl Work {
     }
 
     /// Removes the messages that the other node has taken, and requeues the rest. Returns whether any were requeued.
-    fn settle(&mut self, broker: &Broker, batch: Vec<Taken>, mut answer: Bytes) -> bool {
+    fn settle(&mut self, services: &Services, batch: Vec<Taken>, mut answer: Bytes) -> bool {
         let mut is_busy = false;
         for one in batch {
             let mut taken = one.taken(&mut answer);
@@ -186,10 +187,10 @@ impl Work {
                 taken -= count;
             }
             if !settled.is_empty() {
-                operations::settle(broker.services(), &queue, &settled);
+                operations::settle(services, &queue, &settled);
             }
             if !returned.is_empty() {
-                operations::requeue(broker.services(), &queue, &returned, Return::Released);
+                operations::requeue(services, &queue, &returned, Return::Released);
                 is_busy = true;
             }
             // There may be more.

@@ -154,7 +154,7 @@ fn restore_queues(
         queues.push(restore_queue(broker, &vhost, id, (definition, setup), backlogs)?);
     }
     restore_schedules(broker, &mut found, &recovered.deleted)?;
-    let windows = find_windows(broker, &mut found)?;
+    let windows = find_windows(broker.store(), &mut found)?;
     if let Some(groups) = broker.services().groups().filter(|groups| groups.are_shared()) {
         restore_groups(groups, &mut found);
     }
@@ -408,9 +408,9 @@ struct FoundWindow {
 }
 
 /// Takes deduplication windows out of the recovered state.
-fn find_windows(broker: &Broker, found: &mut Found) -> Result<Vec<FoundWindow>, StartError> {
+fn find_windows(store: &Store, found: &mut Found) -> Result<Vec<FoundWindow>, StartError> {
     let mut windows = Vec::new();
-    for (key, value) in broker.store().meta().scan(MetaTable::System)? {
+    for (key, value) in store.meta().scan(MetaTable::System)? {
         if let Some((vhost, exchange, id)) = records::read_window(&key, &value)? {
             windows.push(FoundWindow {
                 vhost,

@@ -16,6 +16,7 @@ use super::parts::{CopiedState, Part, Piece};
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
 use crate::queue::paging::{Unread, read_chunk};
+use crate::queue::services::Services;
 
 /// Bytes after which a part is complete.
 const PART_BYTES: usize = 1 << 20;
@@ -51,7 +52,7 @@ impl Outgoing for OutgoingSnapshot {
             if let Some((queue, id, blocks)) = &mut self.current
                 && let Some(block) = blocks.next()
             {
-                if let Some(chunk) = read(&broker, queue, &block)? {
+                if let Some(chunk) = read(broker.services(), queue, &block)? {
                     let (queue, first_seq, records) =
                         (*id, block.first_seq, Bytes::from_owner(Records(chunk)));
                     part.push(Piece::Messages { queue, first_seq, records });
@@ -67,11 +68,15 @@ impl Outgoing for OutgoingSnapshot {
 }
 
 /// A block's messages; none when all of them are removed.
-fn read(broker: &Broker, queue: &Arc<QueueHandle>, block: &BlockRef<()>) -> io::Result<Option<Arc<Chunk>>> {
+fn read(
+    services: &Services,
+    queue: &Arc<QueueHandle>,
+    block: &BlockRef<()>,
+) -> io::Result<Option<Arc<Chunk>>> {
     if queue.has_stream_here {
-        return gather(broker, queue, block);
+        return gather(services, queue, block);
     }
-    let chunk = find(broker, queue, block.first_seq)?;
+    let chunk = find(services, queue, block.first_seq)?;
     Ok(chunk.map(|chunk| match &block.settled {
         Some(settled) if settled.count() > block.span / 2 => Arc::new(chunk.without(settled)),
         _ => chunk,
@@ -79,7 +84,11 @@ fn read(broker: &Broker, queue: &Arc<QueueHandle>, block: &BlockRef<()>) -> io::
 }
 
 /// Like `read`, for a stream, whose blocks may have grown since.
-fn gather(broker: &Broker, queue: &Arc<QueueHandle>, block: &BlockRef<()>) -> io::Result<Option<Arc<Chunk>>> {
+fn gather(
+    services: &Services,
+    queue: &Arc<QueueHandle>,
+    block: &BlockRef<()>,
+) -> io::Result<Option<Arc<Chunk>>> {
     let (mut gathered, mut attempts) = (Gathered::new(block.first_seq, block.span), 0);
     while let Some(next) = gathered.next() {
         let views = queue.lock().machine.stream().map(|stream| stream.peek(next, 0)).unwrap_or_default();
@@ -90,7 +99,7 @@ fn gather(broker: &Broker, queue: &Arc<QueueHandle>, block: &BlockRef<()>) -> io
         let chunk = match &view.residence {
             Residence::Memory(chunk) | Residence::Both(chunk, _) => Ok(chunk.clone()),
             Residence::Stored(location) | Residence::Loading(location) => {
-                read_chunk(broker.services(), queue, first_seq, *location)
+                read_chunk(services, queue, first_seq, *location)
             }
         };
         match chunk {
@@ -110,7 +119,7 @@ fn gather(broker: &Broker, queue: &Arc<QueueHandle>, block: &BlockRef<()>) -> io
     Ok(gathered.finish().map(Arc::new))
 }
 
-fn find(broker: &Broker, queue: &Arc<QueueHandle>, first_seq: Seq) -> io::Result<Option<Arc<Chunk>>> {
+fn find(services: &Services, queue: &Arc<QueueHandle>, first_seq: Seq) -> io::Result<Option<Arc<Chunk>>> {
     for _ in 0..ATTEMPTS {
         let residence = {
             let mut state = queue.lock();
@@ -121,7 +130,7 @@ fn find(broker: &Broker, queue: &Arc<QueueHandle>, first_seq: Seq) -> io::Result
             Some(Residence::Memory(chunk) | Residence::Both(chunk, _)) => return Ok(Some(chunk)),
             Some(Residence::Stored(location) | Residence::Loading(location)) => location,
         };
-        match read_chunk(broker.services(), queue, first_seq, location) {
+        match read_chunk(services, queue, first_seq, location) {
             Ok(chunk) => return Ok(Some(chunk)),
             Err(Unread::Moved) => {}
             Err(Unread::Later) => std::thread::sleep(PAUSE),

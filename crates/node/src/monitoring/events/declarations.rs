@@ -36,10 +36,10 @@ impl Events {
                     if definition.name.starts_with(REPLY_QUEUE_PREFIX) {
                         continue;
                     }
-                    let (definition, setup) = (definition.clone(), &queue.lock().setup);
-                    let (kind, arguments) = (setup.kind().name(), setup.arguments.clone());
-                    self.emit_later("queue.created", definition.name.len(), move |fields| {
-                        declared(fields, &definition, kind, &arguments)
+                    self.emit_later("queue.created", definition.name.len(), || {
+                        let (definition, setup) = (definition.clone(), &queue.lock().setup);
+                        let (kind, arguments) = (setup.kind().name(), setup.arguments.clone());
+                        move |fields| declared(fields, &definition, kind, &arguments)
                     });
                 }
                 Watched::QueueRemoved(name) if name.starts_with(REPLY_QUEUE_PREFIX) => {}
@@ -57,8 +57,10 @@ impl Events {
     }
 
     fn emit_binding(&self, key: &'static str, vhost: &Name, binding: BindingRecord) {
-        let (vhost, bytes) = (vhost.clone(), binding.routing_key.len());
-        self.emit_later(key, bytes, move |fields| binding_fields(fields, &vhost, &binding));
+        self.emit_later(key, binding.routing_key.len(), || {
+            let vhost = vhost.clone();
+            move |fields| binding_fields(fields, &vhost, &binding)
+        });
     }
 }
 

@@ -176,19 +176,17 @@ impl Events {
         self.add(key, at_ms, fields.0.into());
     }
 
-    /// Emits an event whose headers are encoded only when it is read, for events that occur by the thousand. `bytes` is
-    /// the memory that `fields` takes.
-    fn emit_later(
-        &self,
-        key: &'static str,
-        bytes: usize,
-        fields: impl Fn(Fields) -> Fields + Send + Sync + 'static,
-    ) {
+    /// Emits an event whose headers are encoded only when it is read, for events that occur by the thousand. `capture`
+    /// is called only if the event is wanted, and returns the encoder; `bytes` is the memory that its data takes.
+    fn emit_later<F>(&self, key: &'static str, bytes: usize, capture: impl FnOnce() -> F)
+    where
+        F: Fn(Fields) -> Fields + Send + Sync + 'static,
+    {
         let at_ms = now_ms();
         if !self.is_wanted(key, at_ms) {
             return;
         }
-        let actor = ACTOR.with_borrow(Clone::clone);
+        let (actor, fields) = (ACTOR.with_borrow(Clone::clone), capture());
         let write = move || fields(Fields::default()).end(actor.as_deref(), at_ms).0;
         let bytes = bytes + size_of_val(&write);
         self.add(key, at_ms, Headers::Later(Arc::new(write), bytes));

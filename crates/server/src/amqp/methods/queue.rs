@@ -110,7 +110,7 @@ impl Session {
         arguments: &FieldTable,
     ) -> Result<BindingRecord, ReplyError> {
         let (queue, exchange) = (strip_cr_lf(queue), strip_cr_lf(exchange));
-        let name = self.queue_name(number, &queue)?;
+        let name = if queue.is_empty() { self.queue_name(number, &queue)?.into() } else { queue.clone() };
         let routing_key = if queue.is_empty() && routing_key.is_empty() { &name } else { routing_key };
         if name.starts_with(REPLY_QUEUE) {
             return Err(errors::cannot_bind_reply_queue());

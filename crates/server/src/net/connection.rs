@@ -211,7 +211,13 @@ async fn drive<S: Session>(
         }
         let reads = paused_until.is_none() && !session.refuses_input();
         if reads && io.may_have_more {
-            tokio::task::yield_now().await;
+            if io.transport.keeps_turn() {
+                // tokio reserves the task that was woken last for this thread. Another task displaces it, so that an
+                // idle thread can run the consumer.
+                drop(tokio::spawn(async {}));
+            } else {
+                tokio::task::yield_now().await;
+            }
             if session.client().waker().has_mail() {
                 session.on_inbox(&mut inbox).map_err(End::Failed)?;
             }

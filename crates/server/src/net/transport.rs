@@ -23,6 +23,9 @@ const WRITE_BYTES_MAX: usize = 288 << 10;
 /// Bytes of one encrypted record and its frame at most.
 const RECORD_BYTES_MAX: usize = 18 << 10;
 
+/// Full reads that a TLS connection makes before it yields.
+const READS_PER_TURN: u8 = 4;
+
 #[derive(Debug)]
 pub(crate) struct Transport {
     /// The socket.
@@ -39,6 +42,8 @@ struct Secured {
     received: Vec<u8>,
     /// How the stream ended; reported after all earlier data.
     end: Option<io::Result<()>>,
+    /// Full reads since the connection's task last yielded.
+    reads: u8,
 }
 
 /// The result of a read.
@@ -152,6 +157,14 @@ impl Transport {
             || self.web_socket.as_ref().is_some_and(|web_socket| web_socket.has_pending())
     }
 
+    /// Whether a connection with more input reads again without yielding. Decrypting a full read takes long enough
+    /// for another thread to deliver the previous one meanwhile; without TLS that costs more than it gains.
+    pub(super) fn keeps_turn(&mut self) -> bool {
+        let Some(secured) = &mut self.secured else { return false };
+        secured.reads = (secured.reads + 1) % READS_PER_TURN;
+        secured.reads != 0
+    }
+
     /// Shrinks the buffers after a burst.
     pub(super) fn shrink(&mut self) {
         if let Some(secured) = &mut self.secured {
@@ -213,7 +226,7 @@ fn poll_read(socket: &mut Stream, into: &mut Vec<u8>) -> io::Result<Option<usize
 impl Secured {
     fn new(mut connection: ServerConnection) -> Self {
         connection.set_buffer_limit(Some(WRITE_BYTES_MAX));
-        Self { connection, received: Vec::new(), end: None }
+        Self { connection, received: Vec::new(), end: None, reads: 0 }
     }
 
     fn terms(&self, tls: &Tls) -> (TlsTerms, Option<PeerNames>) {

@@ -71,6 +71,7 @@ fn drained_node_still_counts_for_the_majority() {
     let mut cluster = Cluster::start();
     cluster.nodes[0].peer().declare(1, &quorum("orders"));
     cluster.all_print(&[0, 1, 2], &["list_queues"], "orders");
+    rebalance(&cluster.nodes[0]);
     cluster.nodes[1].ctl(&["drain"]);
     cluster.nodes[2].kill();
     let mut publisher = cluster.nodes[0].peer();

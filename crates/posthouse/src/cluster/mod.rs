@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use posthouse_cluster::Members;
@@ -22,6 +22,7 @@ use posthouse_cluster::peers::{Answer, Options, Peers, Service};
 use posthouse_cluster::shared::{Shared, SharedOptions};
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
+use posthouse_node::admin::cluster::own_replicas;
 use posthouse_node::admin::forwarded::Arrivals;
 use posthouse_node::admin::listings;
 use posthouse_node::broker::Broker;
@@ -184,7 +185,8 @@ impl Prepared {
             Builder::new_multi_thread().worker_threads(2).thread_name("cluster").enable_all().build();
         let runtime = runtime.map_err(|error| format!("cannot start the cluster's threads: {error}"))?;
         let mut file = NodeFile::open(&self.data_dir).map_err(text)?;
-        if file.cluster().is_none() && !broker.vhosts().is_empty() {
+        let is_new = file.cluster().is_none();
+        if is_new && !broker.vhosts().is_empty() {
             return Err(not_of_cluster(&self.data_dir));
         }
         let own_name = broker.settings().node_name.clone();
@@ -231,16 +233,14 @@ impl Prepared {
         if is_first || options.definitions.is_some() {
             start::define_first(broker, options).map_err(text)?;
         }
-        if node.definitions.is_empty() {
-            while node.definitions.is_empty() {
-                std::thread::sleep(PAUSE);
-            }
-            node.catch_up();
-        }
+        node.wait_for_first_definitions();
         node.definitions.share_formerly_own();
         let (peers, timing) = (node.peers.clone(), Timing::default());
         let members = Members { peers, founders, wanted, store, timing, log_keep };
         broker.join_groups(&members, directory.clone()).map_err(text)?;
+        if is_new && cluster.is_as_made {
+            wait_for_groups(broker);
+        }
         // Until then this node might not know the queues that messages are for.
         let arriving = Arriving { broker: broker.clone(), arrivals: node.arrivals.clone() };
         node.peers.serve(kind::FORWARD, Arc::new(arriving));
@@ -293,11 +293,34 @@ async fn end_when_forgotten(peers: Peers) {
     std::process::exit(terminal::STATE.into());
 }
 
+/// Waits until the groups of a new cluster have committed their first entries. Before that they can depend on the node
+/// that began them: the others may have voted for it without knowing each other.
+fn wait_for_groups(broker: &Broker) {
+    let mut logged_at = Instant::now();
+    while own_replicas(broker).iter().any(|replica| replica.applied_index == Some(0)) {
+        if logged_at.elapsed() > SAY_AGAIN {
+            tracing::warn!("waiting for the replication groups to begin: start all nodes of the new cluster");
+            logged_at = Instant::now();
+        }
+        std::thread::sleep(PAUSE);
+    }
+}
+
 fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
 impl Node {
+    /// Waits until a new cluster has its first virtual host and user.
+    fn wait_for_first_definitions(&self) {
+        if self.definitions.is_empty() {
+            while self.definitions.is_empty() {
+                std::thread::sleep(PAUSE);
+            }
+            self.catch_up();
+        }
+    }
+
     /// Waits for a majority of the nodes.
     fn catch_up(&self) {
         let leader = async {

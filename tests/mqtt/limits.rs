@@ -34,39 +34,23 @@ fn publish(peer: &mut MqttPeer, payload: &str) -> Reason {
 }
 
 #[test]
-fn qos_2_message_that_one_of_its_queues_refuses_is_published_once() {
+fn qos_2_message_that_one_of_its_queues_refuses_enters_none_until_it_is_sent_again() {
     let broker = Broker::start(refusing(Options::memory()));
     leave_subscribed(&broker, "full");
-    let mut other = client(&broker, Version::V5);
-    publish(&mut other, "fills");
-    let mut live = client(&broker, Version::V5);
-    live.subscribe("t", Qos::AtMostOnce);
-    for _ in 0..2 {
-        let mut writer = persistent(&broker, "writer");
-        writer.publish("t", b"once", Qos::ExactlyOnce, 7);
-        writer.acknowledged(Kind::PubRec, 7);
-    }
-    assert_eq!(live.message().payload, b"once");
-    let dropped = broker.ctl(&["list_mqtt_sessions", "-s", "--client", "full", "messages_dropped"]);
-    assert_eq!(dropped, "1\n");
-    // QoS 1 allows duplicates, so the publisher is asked to try again.
-    assert_eq!(publish(&mut other, "last"), Reason::QUOTA_EXCEEDED);
-    assert_eq!(live.message().payload, b"last");
-}
-
-#[test]
-fn qos_2_message_that_all_of_its_queues_refuse_may_be_sent_again() {
-    let broker = Broker::start(refusing(Options::memory()));
-    ["one", "two"].iter().for_each(|id| leave_subscribed(&broker, id));
     let mut writer = client(&broker, Version::V5);
     publish(&mut writer, "fills");
-    writer.publish("t", b"again", Qos::ExactlyOnce, 7);
+    let mut live = client(&broker, Version::V5);
+    live.subscribe("t", Qos::AtMostOnce);
+    writer.publish("t", b"refused", Qos::ExactlyOnce, 7);
     assert_eq!(writer.acknowledged(Kind::PubRec, 7), Reason::QUOTA_EXCEEDED);
-    let mut reader = persistent(&broker, "one");
+    let dropped = broker.ctl(&["list_mqtt_sessions", "-s", "--client", "full", "messages_dropped"]);
+    assert_eq!(dropped, "1\n");
+    let mut reader = persistent(&broker, "full");
     assert_eq!(reader.message().payload, b"fills");
     writer.publish("t", b"again", Qos::ExactlyOnce, 7);
     assert_eq!(writer.acknowledged(Kind::PubRec, 7), Reason::SUCCESS);
     assert_eq!(reader.message().payload, b"again");
+    assert_eq!(live.message().payload, b"again");
 }
 
 #[test]

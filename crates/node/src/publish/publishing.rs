@@ -50,8 +50,6 @@ pub struct Publishing {
     pub(super) by_exchange: ByExchange,
     /// Gathered messages that do not count as published.
     pub(super) uncounted: u64,
-    /// The result of [`Self::publish_counted`], which the slow path corrects.
-    pub(super) last_queues: u32,
 }
 
 /// Messages that went to no queue, and are not counted in the virtual host yet.
@@ -125,7 +123,6 @@ impl Publishing {
             sizes: Sizes::default(),
             by_exchange: ByExchange::default(),
             uncounted: 0,
-            last_queues: 0,
         }
     }
 
@@ -263,21 +260,10 @@ impl Publishing {
         Ok(Outcome::Accepted)
     }
 
-    /// Like [`Self::publish`], and returns the number of the message's queues, without the client's own. A scheduled
-    /// message has none yet. The route must not be mandatory.
-    ///
-    /// # Errors
-    /// As [`Self::publish`].
-    pub fn publish_counted(
-        &mut self,
-        client: &Client,
-        route: RouteId,
-        message: Message<'_>,
-        source: Source<'_>,
-    ) -> Result<u32, BrokerError> {
-        self.last_queues = self.routes.get(route).queues;
-        self.publish(client, route, message, source).map(drop)?;
-        Ok(self.last_queues)
+    /// Whether a queue of the route is full, so that a message which must not be duplicated by a retry can be refused
+    /// before any other queue has it. A queue may still refuse the message after `false`.
+    pub fn refuses_now(&self, route: RouteId, body_bytes: usize) -> bool {
+        self.routes.get(route).slot.is_some_and(|slot| self.publisher.refuses_now(slot, body_bytes as u64))
     }
 
     /// Runs the checks of a later publish of this message in advance. `reply_queue` is as in [`Source`].

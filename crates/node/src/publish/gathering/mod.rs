@@ -233,6 +233,24 @@ impl Publisher {
         self.slots.get(id as usize).is_some_and(|slot| slot.tracked)
     }
 
+    /// Whether a queue of this slot is too full for a body of this size, and counts that as its refusal. Replicated
+    /// queues, and those that dead-letter what they refuse, are not asked.
+    pub(super) fn refuses_now(&self, id: SlotId, body_bytes: u64) -> bool {
+        let slot = self.slots.get(id as usize).filter(|slot| slot.tracked);
+        let mut targets = slot.into_iter().flat_map(|slot| &slot.targets).filter(|target| !target.is_led);
+        targets.any(|target| {
+            let mut state = target.queue.lock();
+            let Some(queue) = state.machine.queue() else { return false };
+            let capacity = queue.capacity();
+            let is_full = capacity.messages == 0 || capacity.bytes < body_bytes;
+            let refuses = is_full && !queue.settings().dead_letters_refused();
+            if refuses {
+                queue.count_refused(1);
+            }
+            refuses
+        })
+    }
+
     /// Whether enqueuing is atomic: after a crash, this slot's messages are in all of its durable queues or in none.
     pub(super) fn is_atomic(&self, id: SlotId) -> bool {
         self.slots.get(id as usize).is_none_or(|slot| slot.is_atomic)

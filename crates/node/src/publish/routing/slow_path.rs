@@ -45,13 +45,11 @@ impl Publishing {
             self.show(&route.tails, route, &special, message);
         }
         if let Some(due_ms) = special.due_ms {
-            self.last_queues = 0;
             return self.publish_later(client, route, message, &special, due_ms, source);
         }
         let Target { slot, is_mandatory, is_swallowed, queues, entries } =
             self.find_target(client, route, message, &special, source)?;
         self.by_exchange.routed(route.place, queues);
-        self.last_queues = queues;
         let Some(slot) = slot else {
             // The message has no queue, or its queues were deleted.
             client.vhost.forget_entries(&entries);

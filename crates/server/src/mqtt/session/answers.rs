@@ -26,8 +26,8 @@ struct Answer {
     reason: Reason,
     /// Whether the QoS 2 mark must be stored, after the message is persisted and before this is sent.
     needs_mark: bool,
-    /// Refusals by full queues after which the message counts as refused; 0 if this answers no new message.
-    refusals_left: u16,
+    /// Whether it answers a new message, which a full queue may refuse, and not a repeated one.
+    is_refusable: bool,
 }
 
 /// An event that is logged once per connection.
@@ -37,8 +37,6 @@ pub(in crate::mqtt) enum Logged {
     InvalidTopic,
     /// A message was refused without an answer.
     SilentRefusal,
-    /// A full queue refused a QoS 2 message that is acknowledged.
-    PartialRefusal,
     /// A topic filter was refused.
     RefusedFilter,
     /// The client exceeded the broker's Receive Maximum.
@@ -91,14 +89,13 @@ impl Answers {
     /// Adds an answer that no queue can refuse.
     #[inline]
     pub(in crate::mqtt) fn add(&mut self, kind: Kind, id: u16, reason: Reason) {
-        self.undecided.push(Answer { kind, id, reason, needs_mark: false, refusals_left: 0 });
+        self.undecided.push(Answer { kind, id, reason, needs_mark: false, is_refusable: false });
     }
 
-    /// Adds the answer to a new message, which is refused if so many queues refuse it, or one if `queues` is 0.
+    /// Adds the answer to a new message.
     #[inline]
-    pub(in crate::mqtt) fn add_refusable(&mut self, kind: Kind, id: u16, reason: Reason, queues: u32) {
-        let refusals_left = u16::try_from(queues.max(1)).unwrap_or(u16::MAX);
-        self.undecided.push(Answer { kind, id, reason, needs_mark: false, refusals_left });
+    pub(in crate::mqtt) fn add_refusable(&mut self, kind: Kind, id: u16, reason: Reason) {
+        self.undecided.push(Answer { kind, id, reason, needs_mark: false, is_refusable: true });
     }
 
     /// Delays the last acknowledgement until the message, and then its mark, are persisted.
@@ -129,23 +126,14 @@ impl Answers {
         self.undecided.iter_mut().rev().chain(decided)
     }
 
-    /// Counts a full queue's refusal of a message. Returns whether the message is refused to the client.
-    fn refuse(&mut self, id: u16) -> bool {
-        let of_message = |answer: &&mut Answer| answer.id == id && answer.is_of_publish();
-        let mut answers = self.newest_first().filter(of_message).enumerate();
-        let Some((repeats, first)) = answers.find(|(_, answer)| answer.refusals_left > 0) else {
-            return false;
-        };
-        if first.refusals_left > 1 {
-            first.refusals_left -= 1;
-            return false;
-        }
-        drop(answers);
-        // The client may have sent the message again meanwhile.
-        for answer in self.newest_first().filter(of_message).take(repeats + 1) {
+    /// Marks a message as refused by a full queue, with the repeats that the client has sent meanwhile.
+    fn refuse(&mut self, id: u16) {
+        for answer in self.newest_first().filter(|answer| answer.id == id && answer.is_of_publish()) {
             answer.reason = Reason::QUOTA_EXCEEDED;
+            if answer.is_refusable {
+                return;
+            }
         }
-        true
     }
 }
 
@@ -207,24 +195,21 @@ impl Session {
         }
     }
 
-    /// Records that full queues refused these messages, each once for every such queue.
-    fn note_refused(&mut self, mut refused: Vec<Origin>) {
+    /// Records that full queues refused these messages.
+    fn note_refused(&mut self, refused: Vec<Origin>) {
         // With QoS 0 there is no answer.
-        refused.retain(|(_, id)| *id != 0);
-        for &(_, id) in &refused {
-            if !self.answers.refuse(id as u16) {
-                continue;
-            }
+        for (_, id) in refused.into_iter().filter(|(_, id)| *id != 0) {
+            self.answers.refuse(id as u16);
             self.forget_received(id as u16);
-            if self.version != Version::V5 && self.answers.is_first(Logged::SilentRefusal) {
-                let client_id = &*self.key.1;
-                warn!(client_id, "messages refused by full queues: not acknowledged to the MQTT 3.x client");
-            }
+            self.log_refusal();
         }
-        let is_accepted = |&(_, id): &Origin| self.exactly_once.has_received(id as u16);
-        if refused.iter().any(is_accepted) && self.answers.is_first(Logged::PartialRefusal) {
+    }
+
+    /// Logs the first refusal that the client cannot be notified of.
+    pub(in crate::mqtt) fn log_refusal(&mut self) {
+        if self.version != Version::V5 && self.answers.is_first(Logged::SilentRefusal) {
             let client_id = &*self.key.1;
-            warn!(client_id, "QoS 2 messages dropped by full queues: acknowledged for their other queues");
+            warn!(client_id, "messages refused by full queues: not acknowledged to the MQTT 3.x client");
         }
     }
 

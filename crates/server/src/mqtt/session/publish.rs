@@ -44,12 +44,14 @@ pub(in crate::mqtt) struct Publisher<'a> {
 }
 
 /// Where a message went.
-#[derive(Clone, Copy, Default, Debug)]
-pub(in crate::mqtt) struct Published {
-    /// Whether the additional queue got it: not if a crash could leave it in that queue alone.
-    has_also: bool,
-    /// The number of its other queues. Counted only with QoS 2.
-    queues: u32,
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::mqtt) enum Published {
+    /// To its queues, if it has any.
+    Routed,
+    /// Also to the additional queue, which is left out if a crash could leave the message in that queue alone.
+    WithAlso,
+    /// Nowhere: it has QoS 2, and one of its queues is full.
+    Refused,
 }
 
 impl Session {
@@ -109,8 +111,12 @@ impl Session {
             mqtt: &self.mqtt,
         };
         let published = publisher.publish((name, delay_ms), publish, also);
-        let Published { has_also: is_marked, queues } = published.as_ref().copied().unwrap_or_default();
+        let is_marked = matches!(published, Ok(Published::WithAlso));
         let reason = match published {
+            Ok(Published::Refused) => {
+                self.log_refusal();
+                Reason::QUOTA_EXCEEDED
+            }
             Ok(_) => Reason::SUCCESS,
             Err(failure) => self.refuse_publish(failure, qos)?,
         };
@@ -129,8 +135,7 @@ impl Session {
         if publish.head.retain {
             self.answers.wait_for_log();
         }
-        // A refused message is resent. With QoS 2 that is only right if no queue has it.
-        self.answers.add_refusable(answer_to(qos), id, reason, queues);
+        self.answers.add_refusable(answer_to(qos), id, reason);
         if is_unmarked && is_marked_later {
             self.answers.mark_first();
         }
@@ -179,7 +184,7 @@ impl Publisher<'_> {
             if self.client.check_route(Permission::Write, &self.mqtt.settings.exchange, &key).is_ok() {
                 self.mqtt.note_bridge(bridge, publish.payload);
             }
-            return Ok(Published::default());
+            return Ok(Published::Routed);
         }
         let retain = if publish.head.retain { Retain::Wanted } else { Retain::No };
         let about =
@@ -197,8 +202,10 @@ impl Publisher<'_> {
         let is_of_all = self.client.broker.is_in_cluster();
         if publish.payload.is_empty() && !is_of_all {
             let published = self.send(name, publish, about, also)?;
-            self.publishing.flush();
-            topics.remove(self.client, name);
+            if published != Published::Refused {
+                self.publishing.flush();
+                topics.remove(self.client, name);
+            }
             return Ok(published);
         }
         // Fallible steps first: a message is either refused, or both published and retained.
@@ -207,6 +214,9 @@ impl Publisher<'_> {
         }
         let queue = topics.queue(self.client)?;
         let published = self.send(name, publish, about, also)?;
+        if published == Published::Refused {
+            return Ok(published);
+        }
         let about = About { qos: publish.head.qos, retain: Retain::Retained, ..About::default() };
         let header = self.headers.encode(about, publish.properties, publish.payload.len());
         let routing_key = topic_keys::translate(name);
@@ -235,6 +245,11 @@ impl Publisher<'_> {
             also = None;
             route = self.route(name, also)?;
         }
+        // The client sends a refused message again, and the other queues would get it twice.
+        let is_checked = head.qos == Qos::ExactlyOnce && about.delay_ms.is_none();
+        if is_checked && self.publishing.refuses_now(route, payload.len()) {
+            return Ok(Published::Refused);
+        }
         let header = checked(self.headers.encode(about, *properties, payload.len()))?;
         let source = Source {
             origin: (0, head.id.into()),
@@ -243,11 +258,8 @@ impl Publisher<'_> {
         };
         let message = Message { header, body: payload };
         // Nothing is mandatory, so nothing is returned.
-        let queues = match head.qos {
-            Qos::ExactlyOnce => self.publishing.publish_counted(self.client, route, message, source)?,
-            _ => self.publishing.publish(self.client, route, message, source).map(|_| 0)?,
-        };
-        Ok(Published { has_also: also.is_some(), queues })
+        self.publishing.publish(self.client, route, message, source).map(drop)?;
+        Ok(if also.is_some() { Published::WithAlso } else { Published::Routed })
     }
 
     /// Finds the route of a topic, with the additional queue `also`.

@@ -22,6 +22,19 @@ impl Broker {
         self.replace_arguments(vhost, queue, &[EXPIRES], new.into_iter().collect());
     }
 
+    /// Like [`Self::set_queue_lifetime`], if the queue then lives longer.
+    pub fn extend_queue_lifetime(
+        &self,
+        vhost: &VirtualHost,
+        queue: &Arc<QueueHandle>,
+        expires_ms: Option<u64>,
+    ) {
+        let current_ms = queue.lock().setup.arguments.get(EXPIRES).and_then(FieldValue::as_int);
+        if current_ms.is_some_and(|current_ms| expires_ms.is_none_or(|new_ms| new_ms as i64 > current_ms)) {
+            self.set_queue_lifetime(vhost, queue, expires_ms);
+        }
+    }
+
     /// Replaces the arguments of these names by new ones, which are valid.
     pub fn set_queue_arguments(
         &self,

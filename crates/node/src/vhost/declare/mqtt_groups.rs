@@ -23,11 +23,13 @@ impl Broker {
         });
     }
 
-    /// Deletes the queues of groups whose members ended with a crash. Visits every queue.
+    /// Deletes the queues of groups whose members ended with a crash. One with messages, which an earlier version may
+    /// have kept for later members, is left to its expiry. Visits every queue.
     pub fn remove_unused_mqtt_groups(&self) {
         for vhost in self.vhosts() {
             for queue in vhost.all_queues() {
-                if let Some(filter) = filter_of(&queue.definition) {
+                let is_empty = |_: &&str| queue.lock().machine.ready() == 0;
+                if let Some(filter) = filter_of(&queue.definition).filter(is_empty) {
                     self.remove_unused_mqtt_group(&vhost, filter);
                 }
             }

@@ -22,9 +22,9 @@ use posthouse_queue::topology::{BindingRecord, DestinationName};
 use crate::mqtt::failure::Failure;
 use crate::mqtt::session::Session;
 use crate::mqtt::session::consumers::{Member, Source, consume};
-use crate::mqtt::session::resume::limits;
+use crate::mqtt::session::resume::{lifetime_ms, limits};
 
-/// How long a group's replicated queue outlives its last subscription, at most.
+/// How long a replicated queue outlives its group, unless a persistent member had a longer expiry.
 const EXPIRY_MS: u64 = 60_000;
 
 /// The argument that keeps the messages of a durable queue in memory.
@@ -57,7 +57,10 @@ impl Session {
         if self.is_durable {
             broker.set_queue_arguments(vhost, &queue, &[DURABILITY], Vec::new());
         }
-        broker.set_queue_lifetime(vhost, &queue, Some(EXPIRY_MS));
+        if self.is_durable && broker.is_in_cluster() {
+            // The queue's leader may not know this member: its node, or the session, may be of an earlier version.
+            broker.extend_queue_lifetime(vhost, &queue, lifetime_ms(self.expiry_s));
+        }
         self.update_limits(&queue, self.mqtt.settings.session_limits);
         let SubscribeOptions { qos, retain_as_published, .. } = subscription.options;
         let terms = Terms { qos, retain_as_published, ids: Vec::from_iter(subscription.id) };

@@ -361,6 +361,6 @@ pub(super) fn limits(
 }
 
 /// How long the queues of an absent client exist; none for ever.
-fn lifetime_ms(expiry_s: u32) -> Option<u64> {
+pub(super) fn lifetime_ms(expiry_s: u32) -> Option<u64> {
     (expiry_s != NEVER_S).then(|| u64::from(expiry_s) * 1_000)
 }

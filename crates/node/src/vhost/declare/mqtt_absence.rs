@@ -1,24 +1,24 @@
 //! Carries the age of absent MQTT sessions over an orderly restart, as an argument of their queues.
 //!
 //! The argument exists only while the broker is stopped. So connects and disconnects write nothing, and a crash cannot
-//! leave a time that is older than the client's last connection. Replicated queues are left to their leader.
+//! leave an age from before the client's last connection. Replicated queues are left to their leader.
 
 use std::sync::Arc;
 
 use posthouse_model::field::FieldValue;
 
 use crate::broker::Broker;
-use crate::clock::{now_ms, uptime_ms};
+use crate::clock::uptime_ms;
 use crate::queue::expiry;
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names::session_in;
 use crate::vhost::VirtualHost;
 
-/// The argument with the time of the client's disconnect, in milliseconds since the Unix epoch.
-const ABSENT_SINCE: &str = "x-mqtt-absent-since";
+/// The argument with the milliseconds of absence before the stop. Downtime does not count: no client can return then.
+const ABSENT_FOR: &str = "x-mqtt-absent-for";
 
 impl Broker {
-    /// Stores since when the sessions that expire are absent. No MQTT client may connect afterwards.
+    /// Stores how long the sessions that expire have been absent. No MQTT client may connect afterwards.
     pub fn store_mqtt_absence(&self) {
         self.visit_session_queues(|vhost, queue| {
             let absent_ms = {
@@ -26,8 +26,8 @@ impl Broker {
                 state.lease_left_ms().map(|_| state.unused_ms())
             };
             if let Some(absent_ms) = absent_ms {
-                let since = FieldValue::I64(now_ms().saturating_sub(absent_ms) as i64);
-                self.replace_arguments(vhost, queue, &[ABSENT_SINCE], vec![(ABSENT_SINCE.to_owned(), since)]);
+                let absent = FieldValue::I64(absent_ms as i64);
+                self.replace_arguments(vhost, queue, &[ABSENT_FOR], vec![(ABSENT_FOR.to_owned(), absent)]);
             }
         });
     }
@@ -35,12 +35,11 @@ impl Broker {
     /// Continues the expiry of sessions from the stored times, and removes those. No MQTT client may connect before.
     pub fn restore_mqtt_absence(&self) {
         self.visit_session_queues(|vhost, queue| {
-            let since_ms = queue.lock().setup.arguments.get(ABSENT_SINCE).and_then(FieldValue::as_int);
-            let Some(since_ms) = since_ms.and_then(|since_ms| u64::try_from(since_ms).ok()) else { return };
-            self.replace_arguments(vhost, queue, &[ABSENT_SINCE], Vec::new());
+            let absent_ms = queue.lock().setup.arguments.get(ABSENT_FOR).and_then(FieldValue::as_int);
+            let Some(absent_ms) = absent_ms.filter(|absent_ms| *absent_ms >= 0) else { return };
+            self.replace_arguments(vhost, queue, &[ABSENT_FOR], Vec::new());
             let mut state = queue.lock();
-            // The clock may have been set back.
-            state.used_at_ms = uptime_ms() as i64 - now_ms().saturating_sub(since_ms) as i64;
+            state.used_at_ms = uptime_ms() as i64 - absent_ms;
             expiry::await_lease(self.services(), queue, &mut state);
         });
     }

@@ -49,8 +49,8 @@ impl Broker {
         }
     }
 
-    /// Replaces the arguments of these names. Returns whether anything changed.
-    pub(super) fn replace_arguments(
+    /// Replaces the arguments of these names, which do not affect publishers. Returns whether anything changed.
+    pub fn replace_arguments(
         &self,
         vhost: &VirtualHost,
         queue: &Arc<QueueHandle>,

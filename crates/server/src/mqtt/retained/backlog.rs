@@ -72,7 +72,7 @@ impl RetainedBacklog {
         };
         let argument =
             (!filters.is_empty()).then(|| (PENDING.to_owned(), FieldValue::Table(FieldTable(filters))));
-        client.broker.set_queue_arguments(&client.vhost, queue, &[PENDING], Vec::from_iter(argument));
+        client.broker.replace_arguments(&client.vhost, queue, &[PENDING], Vec::from_iter(argument));
     }
 
     /// Returns the filters that [`Self::store`] has persisted in a queue.
@@ -125,7 +125,9 @@ impl RetainedBacklog {
         }
         let is_finished = state.wanted.is_empty();
         drop(state);
-        if is_finished {
+        // The marker may go only when the copies are on disk. After an error it stays, and the filters start over.
+        let is_persisted = || client.broker.wal().is_none_or(|wal| wal.sync().is_ok());
+        if is_finished && self.stored_in.is_some() && is_persisted() {
             self.store(client, topics);
         }
     }

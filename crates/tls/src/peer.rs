@@ -50,21 +50,24 @@ pub struct PeerCertificate {
 pub struct PeerNames {
     /// The user that it logs in.
     pub user: Option<String>,
-    /// The client's identifier in MQTT, if it is to have that.
-    pub client_id: Option<String>,
-    /// The same in [`Spelling::Literal`], if that names another user.
-    literal: Option<Box<Self>>,
+    /// The identifiers that the client may have in MQTT, in each spelling. The first is for a client that sends none.
+    pub client_ids: Vec<String>,
+    /// The user in [`Spelling::Literal`].
+    literal_user: Option<String>,
 }
 
 impl PeerNames {
     /// Returns the names in RabbitMQ's spelling, unless only a user with the literal spelling of the subject exists.
     #[must_use]
     pub fn of_existing_user(mut self, exists: impl Fn(&str) -> bool) -> Self {
-        let is_known = |names: &Self| names.user.as_deref().is_some_and(&exists);
-        match self.literal.take() {
-            Some(literal) if !is_known(&self) && is_known(&literal) => *literal,
-            _ => self,
+        let is_other = self.literal_user != self.user;
+        if is_other
+            && !self.user.as_deref().is_some_and(&exists)
+            && self.literal_user.as_deref().is_some_and(&exists)
+        {
+            self.user.clone_from(&self.literal_user);
         }
+        self
     }
 }
 
@@ -77,12 +80,12 @@ impl PeerCertificate {
     ) -> Option<Self> {
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         let validity = parsed.validity();
-        let [mut names, literal] = [Spelling::RabbitMq, Spelling::Literal].map(|spelling| PeerNames {
-            user: name(&parsed, user_from, spelling),
-            client_id: client_id_from.and_then(|from| name(&parsed, from, spelling)),
-            literal: None,
-        });
-        names.literal = (literal.user != names.user).then(|| Box::new(literal));
+        let client_id = |spelling| client_id_from.and_then(|from| name(&parsed, from, spelling));
+        let names = PeerNames {
+            user: name(&parsed, user_from, Spelling::RabbitMq),
+            client_ids: [Spelling::Literal, Spelling::RabbitMq].into_iter().filter_map(client_id).collect(),
+            literal_user: name(&parsed, user_from, Spelling::Literal),
+        };
         Some(Self {
             subject: distinguished(parsed.subject(), Spelling::RabbitMq),
             issuer: distinguished(parsed.issuer(), Spelling::RabbitMq),

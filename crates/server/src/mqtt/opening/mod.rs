@@ -39,7 +39,7 @@ pub(crate) struct Login {
     mqtt: Arc<Mqtt>,
     origin: Origin,
     /// The client identifier in the certificate, if the client presented one and the identifier must match it.
-    certified_id: Option<Option<String>>,
+    certified_id: Option<Vec<String>>,
     connect: Option<ConnectBytes>,
     version: Version,
     /// The largest packet that the client accepts.
@@ -159,7 +159,7 @@ impl Login {
     fn open(&mut self, mut admitted: Admitted, connect: ConnectBytes) -> Result<Step, Failure> {
         let (client_id, keep_alive_s) = {
             let connect = connect.read()?;
-            (client_id(&connect, self.certified_id.as_ref())?, connect.keep_alive_s)
+            (client_id(&connect, self.certified_id.as_deref())?, connect.keep_alive_s)
         };
         let terms = Terms {
             mechanism: std::mem::take(&mut self.mechanism),
@@ -196,7 +196,7 @@ impl Opening for Login {
 
     fn certified(&mut self, names: PeerNames) {
         self.origin.certified = names.user;
-        self.certified_id = Some(names.client_id).filter(|_| self.mqtt.settings.certified_client_id);
+        self.certified_id = Some(names.client_ids).filter(|_| self.mqtt.settings.certified_client_id);
     }
 
     fn input(&mut self, input: &[u8], out: &mut Vec<u8>) -> (usize, Step) {
@@ -238,13 +238,13 @@ impl Opening for Login {
     }
 }
 
-/// Returns the client's identifier, or generates one if it is empty. `certified` is the identifier in the certificate,
-/// if the two must match.
-fn client_id(connect: &Connect<'_>, certified: Option<&Option<String>>) -> Result<Arc<str>, Failure> {
+/// Returns the client's identifier, or generates one if it is empty. `certified` has the identifiers in the certificate,
+/// if one must match.
+fn client_id(connect: &Connect<'_>, certified: Option<&[String]>) -> Result<Arc<str>, Failure> {
     let id: &str = match (connect.client_id, certified) {
         (id, None) => id,
-        ("", Some(Some(certified))) => certified,
-        (id, Some(Some(certified))) if id == certified => id,
+        ("", Some([first, ..])) => first,
+        (id, Some(certified)) if certified.iter().any(|known| known == id) => id,
         (id, Some(_)) => {
             let text = format!("expected the client identifier in the client's certificate, got '{id}'");
             return Err(Failure::new(Reason::CLIENT_ID_NOT_VALID, text));

@@ -3,7 +3,7 @@
 
 use posthouse_sockets::Address;
 
-use super::settings::Profile;
+use super::settings::{Profile, Verify};
 use super::units::Share;
 use super::{ConfigError, Loaded};
 
@@ -71,6 +71,14 @@ fn harden(loaded: &mut Loaded) -> Result<(), ConfigError> {
             let expected = format!("an address of this machine alone, or TLS ({flag}),");
             return Err(refusal(loaded, (section, key), &expected, &open.to_string()));
         }
+    }
+    // Metrics need no login, so only a certificate can identify their client.
+    let is_identified = matches!(settings.tls.verify, Verify::Peer) && settings.tls.fail_if_no_peer_cert;
+    if let Some(open) =
+        settings.metrics.tls_listeners.iter().find(|address| !is_identified && !address.is_local())
+    {
+        let expected = "an address of this machine alone, or tls.verify and tls.fail_if_no_peer_cert,";
+        return Err(refusal(loaded, ("metrics", "tls_listeners"), expected, &open.to_string()));
     }
     Ok(())
 }

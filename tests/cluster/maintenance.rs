@@ -99,7 +99,9 @@ fn drained_broker_stops_listening_and_keeps_its_messages() {
         peer.expect_connection_close(320, MAINTENANCE, (0, 0));
     });
     eventually(|| TcpStream::connect(broker.address()).err());
-    assert_eq!(broker.http().ask("GET", "health/checks/ready-to-serve-clients").0, 503);
+    for check in ["ready-to-serve-clients", "protocol-listener/amqp"] {
+        assert_eq!(broker.http().ask("GET", &format!("health/checks/{check}")).0, 503, "{check}");
+    }
     broker.ctl(&["revive"]);
     eventually(|| TcpStream::connect(broker.address()).ok());
     assert_eq!(broker.peer().drain(1, "orders"), ["kept"]);

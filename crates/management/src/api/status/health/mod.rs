@@ -10,6 +10,7 @@ use crate::http::call::Call;
 use crate::http::reply::{Answer, Refusal, Reply};
 use crate::http::route::Route;
 use crate::http::route::Verb::Get;
+use crate::shared::ListenerFacts;
 
 pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "health/checks/alarms", Management, alarms)
@@ -175,11 +176,17 @@ fn certificates(call: &Call<'_>) -> Answer {
     }
 }
 
+/// Returns the listeners that accept clients: on a drained node, those for HTTP.
+fn active_listeners<'a>(call: &Call<'a>) -> impl Iterator<Item = &'a ListenerFacts> + use<'a> {
+    let is_drained = call.broker().connections().is_drained();
+    let listeners = call.shared.facts.listeners.iter();
+    listeners.filter(move |listener| !is_drained || listener.protocol.starts_with("http"))
+}
+
 fn port_listener(call: &Call<'_>) -> Answer {
     let port = call.part(0).parse::<u16>();
     let port = port.map_err(|_| Refusal::bad_request(format!("expected a port, got '{}'", call.part(0))))?;
-    let ports: Vec<u16> =
-        call.shared.facts.listeners.iter().map(|listener| listener.address.port()).collect();
+    let ports: Vec<u16> = active_listeners(call).map(|listener| listener.address.port()).collect();
     match ports.contains(&port) {
         true => Ok(Reply::Json(json!({"status": "ok", "port": port}))),
         false => failed("No active listener", json!({"missing": port, "ports": ports})),
@@ -187,7 +194,7 @@ fn port_listener(call: &Call<'_>) -> Answer {
 }
 
 fn protocol_listener(call: &Call<'_>) -> Answer {
-    let active: Vec<&str> = call.shared.facts.listeners.iter().map(|listener| listener.protocol).collect();
+    let active: Vec<&str> = active_listeners(call).map(|listener| listener.protocol).collect();
     let wanted = call.part(0).split(',').map(str::trim).filter(|protocol| !protocol.is_empty());
     let missing: Vec<&str> = wanted.filter(|protocol| !active.contains(&known_as(protocol))).collect();
     match missing.is_empty() {

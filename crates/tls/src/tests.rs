@@ -203,6 +203,14 @@ fn literal_subject_logs_in_only_where_no_user_has_the_usual_one() {
 }
 
 #[test]
+fn client_identifier_may_have_either_spelling() {
+    let mut site = Site::new(FAR_YEAR);
+    site.settings.client_id_from = Some(LoginFrom::DistinguishedName);
+    let literal = "O=M\u{fc}ller\\, Inc,0.9.2342.19200300.100.1.1=u7,CN=app";
+    assert_eq!(site.names_of(&client_with_uid()).client_ids, [literal, r"O=M\C3\BCller\, Inc,UID=u7,CN=app"]);
+}
+
+#[test]
 fn alternative_name_is_chosen_by_kind_and_index() {
     let (mut site, mut client) = (Site::new(FAR_YEAR), host_params("first.example"));
     client.subject_alt_names.extend([

@@ -32,6 +32,11 @@ fn other_machines_are_listened_to_with_tls_only() {
             "--amqp: amqp.listeners: expected an address of this machine alone, or TLS (--amqps), with the profile \
              \"hardened\", got \"0.0.0.0:5672\"",
         ),
+        (
+            &["--metrics-tls", "0.0.0.0:15691"],
+            "--metrics-tls: metrics.tls_listeners: expected an address of this machine alone, or tls.verify and \
+             tls.fail_if_no_peer_cert, with the profile \"hardened\", got \"0.0.0.0:15691\"",
+        ),
         (&["--amqp", "[::ffff:127.0.0.1]:5672", "--http", "off"], ""),
     ] {
         let output = program().args(["config", "--profile", "hardened"]).args(words).output().unwrap();

@@ -216,16 +216,16 @@ fn retention_of_a_policy_applies_to_a_stream_in_use() {
                 8,
                 &Publish { properties: persistent(), body: &body, ..Publish::to("", &stream) },
             );
+            // One at a time: a segment ends only between two reads of the publisher's socket.
+            assert!(matches!(peer.method(8).get(), Method::BasicAck { .. }));
         }
-        peer.confirmed_up_to(8, messages);
         peer.close_channel(8);
         peer.counts(1, &stream).0
     };
     assert_eq!(fill(&mut peer, 100), 100);
     let limit = r#"{"max-length-bytes":500000,"stream-max-segment-size-bytes":100000}"#;
     broker.ctl(&["set_policy", "short", "^stream", limit, "--apply-to", "streams"]);
-    // The limit allows 25 messages, but whole segments are removed. A segment is at least as large as one read of the
-    // publisher's socket: up to 256 KiB, or 13 messages and the end of one before.
+    // The limit allows 25 messages, but whole segments of five are removed, when a new one begins.
     let kept = fill(&mut peer, 60);
     assert!((11..=30).contains(&kept), "{kept} are kept");
     broker.kill();

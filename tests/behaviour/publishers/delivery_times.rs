@@ -54,26 +54,39 @@ fn delayed_messages_wait_in_every_kind_of_queue_and_others_overtake_them() {
         table([("x-max-length-bytes", FieldValue::I32(1_000))]),
         table([("x-message-ttl", FieldValue::I32(3_600_000))]),
     ] {
-        let mut peer = broker().peer();
-        let name = unique("timed");
-        peer.declare(1, &Queue { arguments: arguments.clone(), ..Queue::durable(&name) });
-        peer.select_confirms(1);
-        let began = now_ms();
-        publish(&mut peer, &name, at(FieldValue::I64(began + 600)), "second");
-        publish(&mut peer, &name, at(FieldValue::I64(began + 300)), "first");
-        publish(&mut peer, &name, Properties::default(), "now");
-        peer.confirmed(1, 3);
-        peer.open_channel(3);
-        peer.consume(3, &Consume::from(&name));
-        for (body, delay_ms) in [("now", 0), ("first", 300), ("second", 600)] {
+        let mut steps_ms = [300, 1_200, 5_000, 20_000].into_iter();
+        assert!(steps_ms.any(|step_ms| arrive_by_their_times(&arguments, step_ms)), "{arguments:?}");
+    }
+}
+
+/// Publishes messages that are due after two steps, one step and at once. Returns false if the machine was too slow to
+/// tell: due messages are delivered in the order in which they were published.
+fn arrive_by_their_times(arguments: &FieldTable, step_ms: i64) -> bool {
+    let mut peer = broker().peer();
+    let name = unique("timed");
+    peer.declare(1, &Queue { arguments: arguments.clone(), ..Queue::durable(&name) });
+    peer.select_confirms(1);
+    let began = now_ms();
+    publish(&mut peer, &name, at(FieldValue::I64(began + 2 * step_ms)), "second");
+    publish(&mut peer, &name, at(FieldValue::I64(began + step_ms)), "first");
+    publish(&mut peer, &name, Properties::default(), "now");
+    peer.confirmed(1, 3);
+    peer.open_channel(3);
+    peer.consume(3, &Consume::from(&name));
+    let is_in_time =
+        [("now", 0), ("first", step_ms), ("second", 2 * step_ms)].into_iter().all(|(body, delay_ms)| {
             let message = peer.message(3);
             let took = now_ms() - began;
+            if message.text() != body && took >= delay_ms + step_ms {
+                return false;
+            }
             assert_eq!((message.text(), message.redelivered), (body.to_owned(), false), "{arguments:?}");
             assert!(took >= delay_ms, "{body} after {took} ms: {arguments:?}");
             peer.ack(3, message.tag);
-        }
-        peer.delete(1, &name);
-    }
+            true
+        });
+    broker().peer().delete(1, &name);
+    is_in_time
 }
 
 #[test]

@@ -238,8 +238,8 @@ impl Opening for Login {
     }
 }
 
-/// Returns the client's identifier, or generates one if it is empty. `certified` has the identifiers in the certificate,
-/// if one must match.
+/// Returns the client's identifier, or generates one if it is empty. `certified` has the identifiers in the
+/// certificate, if one must match.
 fn client_id(connect: &Connect<'_>, certified: Option<&[String]>) -> Result<Arc<str>, Failure> {
     let id: &str = match (connect.client_id, certified) {
         (id, None) => id,

@@ -158,7 +158,7 @@ impl Transport {
     }
 
     /// Whether a connection with more input reads again without yielding. Decrypting a full read takes long enough
-    /// for another thread to deliver the previous one meanwhile; without TLS that costs more than it gains.
+    /// for another thread to deliver the previous one meanwhile.
     pub(super) fn keeps_turn(&mut self) -> bool {
         let Some(secured) = &mut self.secured else { return false };
         secured.reads = (secured.reads + 1) % READS_PER_TURN;

@@ -16,3 +16,4 @@ pub mod queue;
 pub mod session;
 pub mod transfer;
 pub mod vhost;
+mod workers;

@@ -18,6 +18,7 @@ use posthouse_storage::StorageError;
 use posthouse_storage::meta::MetaError;
 
 use crate::broker::Broker;
+use crate::broker::declare::{DeleteIf, QueueDeclaration};
 use crate::definitions::DefinitionsError;
 use crate::monitoring::events::declarations::{PURGED, purge_fields};
 use crate::monitoring::events::{self, Fields};
@@ -25,7 +26,6 @@ use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 use crate::session::connections::ConnectionInfo;
 use crate::vhost::VirtualHost;
-use crate::vhost::declare::{DeleteIf, QueueDeclaration};
 use crate::vhost::metadata::InvalidMetadata;
 
 /// Why an action failed.

@@ -9,6 +9,7 @@ use crate::admin::mqtt_subscriptions::{self, SubscriptionRow};
 use crate::admin::queues::effective::{self, SettingRow};
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
+use crate::broker::declare::DeleteIf;
 use crate::monitoring::statistics::Sample;
 use crate::publish::quotas::stored_bytes;
 use crate::queue::handle::QueueHandle;
@@ -16,7 +17,6 @@ use crate::queue::mqtt_names::{QUEUE_PREFIX, client_id_in, of_cluster, queue_nam
 use crate::session::connections::departures::LastDisconnect;
 use crate::session::connections::{ConnectionInfo, addresses};
 use crate::vhost::VirtualHost;
-use crate::vhost::declare::DeleteIf;
 
 /// A session.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
@@ -375,9 +375,9 @@ mod tests {
     use posthouse_model::field::{FieldTable, FieldValue};
 
     use super::*;
+    use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::Keep;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
-    use crate::vhost::declare::QueueDeclaration;
 
     #[test]
     fn absent_sessions_are_found_and_deleted_by_filter() {

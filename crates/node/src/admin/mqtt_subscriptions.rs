@@ -94,10 +94,10 @@ mod tests {
     use posthouse_model::name::Name;
 
     use super::*;
+    use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::Keep;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
     use crate::queue::mqtt_names::{SHARED, queue_name};
-    use crate::vhost::declare::QueueDeclaration;
 
     const EXCHANGE: &str = "amq.topic";
 

@@ -87,9 +87,9 @@ mod tests {
 
     use super::*;
     use crate::admin;
+    use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::Keep;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
-    use crate::vhost::declare::QueueDeclaration;
 
     fn policy(name: &str, pattern: &str, priority: i64) -> Policy {
         let value = json!({"pattern": pattern, "definition": {"max-length": 5}, "priority": priority});

@@ -14,12 +14,12 @@ use serde_json::json;
 
 use super::*;
 use crate::admin::listings;
+use crate::broker::declare::QueueDeclaration;
 use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, keep_in};
 use crate::lifecycle::start::{self, Keep};
 use crate::session::connections::ConnectionInfo;
 use crate::session::protocol::Protocol;
 use crate::session::waker::Inbox;
-use crate::vhost::declare::QueueDeclaration;
 
 fn in_memory() -> Arc<Broker> {
     broker(Keep::InMemory, PLENTY_BYTES)

@@ -11,12 +11,12 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_storage::meta::MetaOp;
 
 use crate::broker::Broker;
+use crate::broker::declare::DeleteIf;
 use crate::broker::stored_users::auth_op;
 use crate::definitions::records::{self, LIMITS, VHOST_LIMITS};
 use crate::monitoring::events::publisher;
 use crate::queue::handle::QueueHandle;
 use crate::vhost::VirtualHost;
-use crate::vhost::declare::DeleteIf;
 use crate::vhost::metadata::VhostMetadata;
 use crate::vhost::policies::Policies;
 

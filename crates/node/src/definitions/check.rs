@@ -18,9 +18,9 @@ use super::{
     Definitions, DefinitionsError, Notes, PermissionDefinition, RESERVED_PREFIX, TopicPermissionDefinition,
 };
 use crate::broker::Broker;
+use crate::broker::declare::{self, QueueDeclaration};
 use crate::definitions::records::VHOST_LIMITS;
 use crate::vhost::VirtualHost;
-use crate::vhost::declare::{self, QueueDeclaration};
 
 /// Checks a document, and removes from it the objects to skip. With `leaves_out_conflicts`, those are also objects that
 /// conflict with the existing users and virtual hosts.

@@ -39,7 +39,7 @@ use serde_json::{Map, Value};
 
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
-use crate::vhost::declare::QueueDeclaration;
+use crate::broker::declare::QueueDeclaration;
 
 pub use export::{export, export_vhost, users_without_portable_password};
 use remarks::Notes;

@@ -19,8 +19,8 @@ use super::{
     Definitions, DefinitionsError, Notes, OWN, ParameterDefinition, Password, PermissionDefinition,
     PolicyDefinition, Result, TopicPermissionDefinition, UserDefinition, VhostDefinition, arguments, former,
 };
+use crate::broker::declare::QueueDeclaration;
 use crate::definitions::records::{LIMITS, VHOST_LIMITS};
-use crate::vhost::declare::QueueDeclaration;
 use crate::vhost::metadata::VhostMetadata;
 
 /// Keys that describe the origin of a document.

@@ -6,13 +6,13 @@ use std::time::Duration;
 use posthouse_queue::chunks::times::NEVER_MS;
 
 use crate::broker::Broker;
+use crate::broker::declare::mqtt_groups;
 use crate::clock::now_ms;
-use crate::lifecycle::workers::Stopping;
 use crate::queue::expiry;
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names::is_session;
 use crate::queue::update::{Effects, release};
-use crate::vhost::declare::mqtt_groups;
+use crate::workers::Stopping;
 
 /// Queues that are due within this time are handled together.
 const PAUSE: Duration = Duration::from_millis(5);

@@ -1,8 +1,6 @@
 //! Starts and stops a broker, and runs its background threads.
 
-pub mod alarms;
 pub mod checkpoint;
 pub(crate) mod due_queues;
 mod paging_threads;
 pub mod start;
-pub(crate) mod workers;

@@ -2,7 +2,7 @@
 //!
 //! A queue with `x-expires` is deleted (`lifecycle/due_queues.rs`) after that time without a consumer, a `basic.get`
 //! and, unless it is a quorum queue, a declaration. The time is measured by a monotonic clock, and starts anew with the
-//! broker, except for MQTT sessions (`vhost/declare/mqtt_absence.rs`).
+//! broker, except for MQTT sessions (`broker/declare/mqtt_absence.rs`).
 
 use std::sync::Arc;
 

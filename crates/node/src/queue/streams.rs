@@ -12,12 +12,12 @@ use posthouse_storage::engine::{ChunkSink, LiveChunk};
 use posthouse_storage::segment::{BlockIn, Class, Location, SegmentStore};
 use tracing::error;
 
-use crate::lifecycle::workers::Stopping;
 use crate::queue::handle::{Machine, QueueHandle};
 use crate::queue::paging::{self, FailedRead, WRITE_BYTES};
 use crate::queue::services::Services;
 use crate::queue::update::{Ranges, update, update_in_log_order};
 use crate::session::waker::ConsumerWaker;
+use crate::workers::Stopping;
 
 /// Memory of a stream's newest messages above which the older of them are paged out.
 const PAGE_OUT_BYTES: usize = 8 << 20;

@@ -7,11 +7,11 @@ use posthouse_model::field::FieldValue;
 use posthouse_model::name::strip_cr_lf;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
 
+use crate::broker::declare::{Declared, DeleteIf, QueueDeclaration, name_prefix, unique_name};
 use crate::monitoring::events::declarations::{PURGED, purge_fields};
 use crate::publish::lazy::LazyPublishing;
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
-use crate::vhost::declare::{Declared, DeleteIf, QueueDeclaration, name_prefix, unique_name};
 
 impl Client {
     /// The queue of that name, to read its messages.

@@ -10,10 +10,10 @@ use posthouse_model::queue_settings::{Overflow, QueueSettings};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, Routed};
 
 use super::*;
+use crate::broker::declare::QueueDeclaration;
 use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
 use crate::publish::{Publisher, SHARE_BYTES_MIN};
 use crate::session::waker::SessionWaker;
-use crate::vhost::declare::QueueDeclaration;
 
 fn declare(broker: &Arc<Broker>, name: &str) -> Arc<QueueHandle> {
     let declaration = QueueDeclaration { name: name.into(), durable: true, ..QueueDeclaration::default() };

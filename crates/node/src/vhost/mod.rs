@@ -2,8 +2,8 @@
 
 pub mod activity;
 pub(crate) mod apply_policies;
-pub mod declare;
 pub mod deduplication;
+mod exchanges;
 pub mod metadata;
 pub mod policies;
 pub mod recent_history;

@@ -10,10 +10,10 @@ use posthouse_model::message::record::Record;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::admin::messages::browse::walk;
 use posthouse_node::broker::Broker;
+use posthouse_node::broker::declare::QueueDeclaration;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::mqtt_names::of_cluster;
 use posthouse_node::session::client::Client;
-use posthouse_node::vhost::declare::QueueDeclaration;
 use posthouse_queue::queue::browse::Which;
 use posthouse_storage::StorageError;
 

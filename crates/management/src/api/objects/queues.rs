@@ -12,6 +12,7 @@ use posthouse_node::admin::listings::{self, QueueRow};
 use posthouse_node::admin::queues::effective;
 use posthouse_node::admin::queues::pause;
 use posthouse_node::broker::Broker;
+use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::clock;
 use posthouse_node::cluster::nodes::About;
 use posthouse_node::monitoring::statistics::counts::Counts;
@@ -20,7 +21,6 @@ use posthouse_node::monitoring::statistics::{QueueStats, Sample};
 use posthouse_node::queue::handle::{QueueDefinition, QueueHandle};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::ConnectionInfo;
-use posthouse_node::vhost::declare::{DeleteIf, QueueDeclaration};
 use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
 

@@ -323,11 +323,11 @@ mod tests {
     use posthouse_model::message::props::Properties;
 
     use crate::admin::messages::browse::*;
+    use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::Keep;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
     use crate::publish::Publisher;
     use crate::queue::operations;
-    use crate::vhost::declare::QueueDeclaration;
 
     /// Creates a queue `q` with so many messages: `message_id` is the number, `headers.even` whether it is even.
     fn fill(broker: &Arc<Broker>, count: u32, body: &[u8]) -> Arc<QueueHandle> {

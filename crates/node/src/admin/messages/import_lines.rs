@@ -116,9 +116,9 @@ mod tests {
     use crate::admin::messages::export_lines::Export;
     use crate::admin::operator;
     use crate::broker::Broker;
+    use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::Keep;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
-    use crate::vhost::declare::QueueDeclaration;
 
     fn declare(broker: &Arc<Broker>, queue: &str) {
         let vhost = broker.vhost("/").unwrap();

@@ -222,9 +222,9 @@ pub(super) mod tests {
     use super::*;
     use crate::admin::operator;
     use crate::broker::Broker;
+    use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::Keep;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
-    use crate::vhost::declare::QueueDeclaration;
 
     pub(crate) fn send(
         broker: &Arc<Broker>,

@@ -168,9 +168,9 @@ mod tests {
     use super::*;
     use crate::admin::messages::send::Published;
     use crate::admin::messages::send::tests::send;
+    use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::Keep;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
-    use crate::vhost::declare::QueueDeclaration;
 
     fn bodies(rows: &[GotRow]) -> Vec<(&str, bool, u64)> {
         rows.iter()

@@ -193,9 +193,9 @@ mod tests {
 
     use crate::admin;
     use crate::admin::queues::convert::*;
+    use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::Keep;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
-    use crate::vhost::declare::QueueDeclaration;
 
     #[test]
     fn policy_set_during_a_conversion_stays_in_force() {

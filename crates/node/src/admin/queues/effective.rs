@@ -79,9 +79,9 @@ mod tests {
 
     use super::*;
     use crate::admin;
+    use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::Keep;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
-    use crate::vhost::declare::QueueDeclaration;
 
     #[test]
     fn each_setting_names_the_policy_or_the_argument_that_wins() {

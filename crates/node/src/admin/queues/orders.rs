@@ -12,11 +12,11 @@ use serde_json::Value;
 use crate::admin::queues::tracking;
 use crate::admin::{AdminError, cluster};
 use crate::broker::Broker;
+use crate::broker::declare::DeleteIf;
 use crate::cluster::nodes::About;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations;
 use crate::vhost::VirtualHost;
-use crate::vhost::declare::DeleteIf;
 
 /// How long the nodes may take to agree on a new leader.
 const ELECTION_TIME: Duration = Duration::from_secs(10);

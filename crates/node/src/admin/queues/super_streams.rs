@@ -13,8 +13,8 @@ use posthouse_storage::meta::MetaOp;
 
 use crate::admin::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
+use crate::broker::declare::{DeleteIf, QueueDeclaration, new_stream};
 use crate::queue::handle::{QueueDefinition, QueueHandle};
-use crate::vhost::declare::{DeleteIf, QueueDeclaration, new_stream};
 use crate::vhost::{Inner, VirtualHost};
 
 /// Limit of the partitions of a super stream.

@@ -16,12 +16,12 @@ use super::ops::Key;
 use super::tables::names;
 use crate::admin::{close_for_deleted_user, put_limits};
 use crate::broker::Broker;
+use crate::broker::declare::DeleteIf;
 use crate::cluster::replicated::groups::Groups;
 use crate::definitions::records::{self, LIMITS, RecordError, VHOST_LIMITS};
 use crate::lifecycle::start::restore_empty;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::queue::setup::QueueSetup;
-use crate::vhost::declare::DeleteIf;
 use crate::vhost::{VirtualHost, apply_policies};
 
 /// Why a definition cannot be adopted.

@@ -23,12 +23,12 @@ use tracing::warn;
 
 use crate::broker::Broker;
 use crate::cluster::nodes::{Carrier, Forwarder, Forwarding};
-use crate::lifecycle::workers::Stopping;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations;
 use crate::queue::services::Services;
 use crate::session::waker::{ConsumerWaker, Inbox};
 use crate::vhost::REPLY_QUEUE_PREFIX;
+use crate::workers::Stopping;
 
 /// Bytes of messages in a batch, unless a single one has more.
 const BATCH_BYTES: usize = 1 << 20;

@@ -20,13 +20,13 @@ use smallvec::SmallVec;
 
 use super::forwarding::ArrivedMessage;
 use crate::broker::Broker;
+use crate::broker::declare::{DeleteIf, QueueDeclaration};
 use crate::clock::now_ms;
 use crate::definitions::records;
 use crate::publish::publishing::{Destination, Message, Publishing};
 use crate::queue::mqtt_names;
 use crate::session::client::Client;
 use crate::vhost::VirtualHost;
-use crate::vhost::declare::{DeleteIf, QueueDeclaration};
 
 /// The prefix of such a queue's name, followed by the name of its node.
 const PREFIX: &str = "mqtt.clients.";

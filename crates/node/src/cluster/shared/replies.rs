@@ -7,10 +7,10 @@ use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 
 use crate::broker::Broker;
+use crate::broker::declare::unique_name;
 use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::queue::handle::{Machine, QueueDefinition};
 use crate::queue::setup::QueueSetup;
-use crate::vhost::declare::unique_name;
 use crate::vhost::{Inner, REPLY_QUEUE_PREFIX, VirtualHost};
 
 /// Ends the node's number in a name. The rest of the name has none.

@@ -144,12 +144,12 @@ mod tests {
     use posthouse_model::queue_record::attempts::Return;
     use posthouse_storage::segment::SegmentUsage;
 
+    use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
     use crate::lifecycle::start::upkeep::*;
     use crate::publish::Publisher;
     use crate::queue::handle::QueueHandle;
     use crate::queue::operations;
-    use crate::vhost::declare::QueueDeclaration;
 
     const MESSAGES: usize = 6_000;
 

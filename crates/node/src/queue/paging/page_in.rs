@@ -11,13 +11,13 @@ use posthouse_storage::StorageError;
 use posthouse_storage::segment::{Location, SegmentStore, is_gone};
 use tracing::error;
 
-use crate::lifecycle::workers::Stopping;
 use crate::queue::handle::{Machine, QueueHandle};
 use crate::queue::paging::survey;
 use crate::queue::services::Services;
 use crate::queue::update::update;
 use crate::queue::{expiry, streams};
 use crate::session::waker::ConsumerWaker;
+use crate::workers::Stopping;
 
 /// Bytes read ahead of the cursor.
 const READ_AHEAD_BYTES: usize = 1 << 20;

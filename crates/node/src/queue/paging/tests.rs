@@ -7,13 +7,13 @@ use posthouse_queue::delivery::run::{Limits, TakeEnd};
 use posthouse_storage::StorageError;
 
 use crate::broker::Broker;
+use crate::broker::declare::QueueDeclaration;
 use crate::lifecycle::start::Keep;
 use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
 use crate::publish::Publisher;
 use crate::queue::drain::Drain;
 use crate::queue::paging::*;
 use crate::session::waker::{ConsumerWaker, Inbox};
-use crate::vhost::declare::QueueDeclaration;
 
 #[test]
 fn idle_queues_are_paged_out_when_memory_is_over_budget() {

@@ -320,12 +320,12 @@ mod tests {
     use posthouse_model::message::record::FLAG_MAYBE_DELIVERED;
     use posthouse_queue::chunks::Persistence;
 
+    use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::Keep;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
     use crate::queue::operations;
     use crate::transfer::schedule::handover::*;
     use crate::transfer::schedule::route_with_id;
-    use crate::vhost::declare::QueueDeclaration;
 
     #[test]
     fn redelivered_flag_survives_moves_within_the_schedule() {

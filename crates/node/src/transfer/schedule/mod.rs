@@ -30,7 +30,6 @@ use crate::queue::handle::QueueHandle;
 
 mod due;
 mod handover;
-mod of_vhost;
 pub(crate) mod walk;
 pub(crate) mod worker;
 
@@ -50,7 +49,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    fn new(queue: Arc<QueueHandle>, waker: Arc<ScheduleWaker>) -> Arc<Self> {
+    pub(crate) fn new(queue: Arc<QueueHandle>, waker: Arc<ScheduleWaker>) -> Arc<Self> {
         let schedule = Arc::new(Self {
             queue,
             agenda: Mutex::default(),
@@ -94,7 +93,7 @@ impl Schedule {
     }
 
     /// Notes the slots that a restart recovered.
-    fn note_recovered(&self) {
+    pub(crate) fn note_recovered(&self) {
         let earliest = self.queue.lock().machine.queue().map(|machine| machine.earliest());
         let mut agenda = self.agenda.lock();
         for (slot, first_ms) in earliest.into_iter().flatten() {

@@ -12,13 +12,13 @@ use posthouse_queue::schedule::{Step, Waiting};
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::draws::Draws;
-use crate::lifecycle::workers::Stopping;
 use crate::transfer::losses::Losses;
 use crate::transfer::schedule::due::{self, Cache};
 use crate::transfer::schedule::handover::{Handover, StepContext};
 use crate::transfer::schedule::{Schedule, ScheduleWaker};
 use crate::transfer::unfinished::Unfinished;
 use crate::vhost::VirtualHost;
+use crate::workers::Stopping;
 
 /// Messages moved in one step.
 const HANDED_OVER_MAX: usize = 4096;

@@ -10,12 +10,12 @@ use posthouse_model::args::ConsumerArguments;
 use posthouse_model::errors::Resource;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::Return;
+use posthouse_node::broker::declare::unique_name;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_node::session::consuming::unacked::Outstanding;
 use posthouse_node::session::consuming::{Others, Subscription};
 use posthouse_node::vhost::REPLY_QUEUE;
-use posthouse_node::vhost::declare::unique_name;
 use posthouse_queue::removal::removed::Reason;
 
 use crate::amqp::channel::{self, Channel};

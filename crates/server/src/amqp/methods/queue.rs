@@ -8,7 +8,7 @@ use posthouse_amqp::reply::ReplyError;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::{Name, strip_cr_lf};
-use posthouse_node::vhost::declare::{Declared, DeleteIf, QueueDeclaration};
+use posthouse_node::broker::declare::{Declared, DeleteIf, QueueDeclaration};
 use posthouse_node::vhost::{REPLY_QUEUE, REPLY_QUEUE_PREFIX};
 use posthouse_queue::topology::{BindingRecord, DestinationName, sorted_arguments};
 

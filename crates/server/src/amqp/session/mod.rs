@@ -17,6 +17,7 @@ use posthouse_amqp::method::{Method, write_method};
 use posthouse_amqp::octets::Octets;
 use posthouse_amqp::publish::is_publish;
 use posthouse_amqp::reply::{ReplyCode, ReplyError, Scope};
+use posthouse_node::broker::declare::DeleteIf;
 use posthouse_node::publish::lazy::LazyPublishing;
 use posthouse_node::publish::throttling::Alarm;
 use posthouse_node::queue::handle::QueueHandle;
@@ -26,7 +27,6 @@ use posthouse_node::session::consuming::Consuming;
 use posthouse_node::session::consuming::unacked::Outstanding;
 use posthouse_node::session::positions::Positions;
 use posthouse_node::session::waker::Inbox;
-use posthouse_node::vhost::declare::DeleteIf;
 
 use super::channel::{self, Channel};
 use super::handshake::{Agreed, write_close};

@@ -5,8 +5,8 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::admin::queues::{convert, pause};
 use posthouse_node::admin::{self, AdminError};
 use posthouse_node::broker::Broker;
+use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::definitions::arguments;
-use posthouse_node::vhost::declare::{DeleteIf, QueueDeclaration};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 

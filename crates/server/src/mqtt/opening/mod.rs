@@ -15,12 +15,12 @@ use posthouse_model::text::topic_keys;
 use posthouse_mqtt::packet::{Connect, Kind, Packet, Version, next_frame, write_auth, write_conn_ack};
 use posthouse_mqtt::property::Property;
 use posthouse_mqtt::reason::Reason;
+use posthouse_node::broker::declare::unique_name;
 use posthouse_node::queue::mqtt_names::{SHARED, of_cluster, queue_name};
 use posthouse_node::session::connections::Terms;
 use posthouse_node::session::logins::Proof;
 use posthouse_node::session::logins::admission::{self, Admitted};
 use posthouse_node::session::protocol::Protocol;
-use posthouse_node::vhost::declare::unique_name;
 use posthouse_tls::peer::PeerNames;
 
 use crate::mqtt::failure::Failure;

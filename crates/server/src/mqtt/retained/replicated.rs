@@ -9,13 +9,13 @@ use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::sync::Mutex;
 use posthouse_model::text::topic_keys;
 use posthouse_node::broker::Broker;
+use posthouse_node::broker::declare::DeleteIf;
 use posthouse_node::clock::now_ms;
 use posthouse_node::publish::publishing::{Destination, Message, Publishing};
 use posthouse_node::queue::mqtt_names::{RETAINED, of_cluster};
 use posthouse_node::queue::operations;
 use posthouse_node::session::client::Client;
 use posthouse_node::vhost::VirtualHost;
-use posthouse_node::vhost::declare::DeleteIf;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::warn;
 

@@ -1,7 +1,7 @@
 //! Shared subscriptions: the members of a group consume from one queue.
 //!
 //! The queue does not depend on the member that declares it. It exists while a session has the subscription
-//! (`node/src/vhost/declare/mqtt_groups.rs`), and stores its messages on disk once a persistent session has joined.
+//! (`node/src/broker/declare/mqtt_groups.rs`), and stores its messages on disk once a persistent session has joined.
 
 use std::sync::Arc;
 
@@ -14,9 +14,9 @@ use posthouse_model::text::topic_keys;
 use posthouse_mqtt::packet::SubscribeOptions;
 use posthouse_mqtt::session::subscriptions::{Subscription, Terms};
 use posthouse_mqtt::topic::Shared;
+use posthouse_node::broker::declare::QueueDeclaration;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::mqtt_names::{self, QUEUE_PREFIX};
-use posthouse_node::vhost::declare::QueueDeclaration;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 
 use crate::mqtt::failure::Failure;

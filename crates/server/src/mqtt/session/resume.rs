@@ -12,10 +12,10 @@ use posthouse_mqtt::packet::{Connect, Version, write_conn_ack};
 use posthouse_mqtt::property::Property;
 use posthouse_mqtt::reason::Reason;
 use posthouse_mqtt::session::aliases::SentAliases;
+use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::mqtt_names;
 use posthouse_node::session::positions::Positions;
-use posthouse_node::vhost::declare::{DeleteIf, QueueDeclaration};
 use posthouse_queue::topology::DestinationName;
 use tracing::info;
 

@@ -20,12 +20,12 @@ use posthouse_storage::engine::MessageStore;
 use posthouse_storage::meta::MetaOp;
 use posthouse_storage::wal::{Shortage, WalEvents};
 
+use crate::broker::declare::QueueDeclaration;
 use crate::lifecycle::start::*;
 use crate::publish::{Later, Publisher};
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations;
 use crate::session::waker::SessionWaker;
-use crate::vhost::declare::QueueDeclaration;
 
 const QUEUES: [&str; 2] = ["a", "b"];
 const ROUNDS: u64 = 40;

@@ -80,7 +80,7 @@ impl Alarms {
 
 #[cfg(test)]
 mod tests {
-    use crate::lifecycle::alarms::*;
+    use crate::broker::alarms::*;
 
     #[test]
     fn reasons_have_rabbitmqs_texts() {

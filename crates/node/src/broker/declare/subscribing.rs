@@ -13,12 +13,12 @@ use posthouse_queue::stream::progress::Progress;
 use tracing::warn;
 
 use crate::broker::Broker;
+use crate::broker::declare::DeleteIf;
 use crate::queue::expiry;
 use crate::queue::handle::{QueueHandle, QueueState};
 use crate::queue::update::{Effects, update, update_in_log_order};
 use crate::session::waker::ConsumerWaker;
 use crate::vhost::VirtualHost;
-use crate::vhost::declare::DeleteIf;
 
 impl Broker {
     /// Adds a consumer to a queue.

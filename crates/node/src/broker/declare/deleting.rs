@@ -6,6 +6,7 @@ use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_queue::topology::Topology;
 
 use crate::broker::Broker;
+use crate::broker::declare::{DeleteIf, mqtt_groups};
 use crate::definitions::records;
 use crate::queue::handle::{Machine, QueueHandle, QueueState};
 use crate::queue::paging;
@@ -13,7 +14,6 @@ use crate::queue::update::Effects;
 use crate::session::protocol::Protocol;
 use crate::vhost::VirtualHost;
 use crate::vhost::activity::Counted;
-use crate::vhost::declare::{DeleteIf, mqtt_groups};
 
 impl Broker {
     /// Deletes a queue by name. Returns the number of its ready and delayed messages. A missing queue is no error.

@@ -80,7 +80,7 @@ impl Stopping {
 mod tests {
     use std::sync::mpsc;
 
-    use crate::lifecycle::workers::*;
+    use crate::workers::*;
 
     #[test]
     fn stop_ends_sleeping_and_woken_threads() {

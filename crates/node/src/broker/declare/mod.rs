@@ -1,5 +1,4 @@
-//! Declares and deletes queues, exchanges and bindings: in the topology, as live queues and in stored definitions.
-//! Queues are declared here.
+//! Declares and deletes queues: in the topology, as live queues and in stored definitions.
 
 use std::sync::Arc;
 
@@ -29,7 +28,6 @@ use crate::vhost::policies::effective_settings;
 use crate::vhost::{Inner, VirtualHost};
 
 mod deleting;
-mod exchanges;
 mod lifetime;
 mod mqtt_absence;
 pub(crate) mod mqtt_groups;

@@ -3,15 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use posthouse_queue::chunks::times::NEVER_MS;
-
 use crate::broker::Broker;
 use crate::broker::declare::mqtt_groups;
 use crate::clock::now_ms;
 use crate::queue::expiry;
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names::is_session;
-use crate::queue::update::{Effects, release};
+use crate::queue::update::update;
 use crate::workers::Stopping;
 
 /// Queues that are due within this time are handled together.
@@ -26,13 +24,11 @@ pub(crate) fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
     broker.workers().spawn("expiry", move |stopping| {
         while let Some(due) = timers.wait() {
             let Some(broker) = weak.upgrade() else { return };
-            for (due_ms, queue) in due {
+            for queue in due {
                 if stopping.is_requested() {
                     return;
                 }
-                if let Some(queue) = queue.upgrade() {
-                    handle_due(&broker, &queue, due_ms, stopping);
-                }
+                handle_due(&broker, &queue, stopping);
             }
             drop(broker);
             if !stopping.pause(PAUSE) {
@@ -42,25 +38,10 @@ pub(crate) fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
     })
 }
 
-/// Runs a queue's due expirations and delays, unless a stop ends it early. `due_ms` is the time of the timer that has
-/// fired.
-fn handle_due(broker: &Broker, queue: &Arc<QueueHandle>, due_ms: u64, stopping: &Stopping) {
-    {
-        let mut state = queue.lock();
-        if state.timer_ms == due_ms {
-            state.timer_ms = NEVER_MS;
-        }
-    }
-    loop {
-        let mut state = queue.lock();
-        if state.deleted {
-            return;
-        }
-        let more = expiry::expire(broker.services(), queue, &mut state, now_ms());
-        release(broker.services(), queue, state, Effects::default());
-        if !more {
-            break;
-        }
+/// Runs a queue's due expirations and delays, unless a stop ends it early.
+fn handle_due(broker: &Broker, queue: &Arc<QueueHandle>, stopping: &Stopping) {
+    let services = broker.services();
+    while update(services, queue, |state, _| expiry::expire(services, queue, state, now_ms())) == Some(true) {
         while broker.is_congested() {
             // A full disk may stall the log indefinitely.
             if !stopping.pause(CONGESTED_PAUSE) {
@@ -68,19 +49,20 @@ fn handle_due(broker: &Broker, queue: &Arc<QueueHandle>, due_ms: u64, stopping: 
             }
         }
     }
-    let is_over = {
-        let mut state = queue.lock();
-        expiry::await_lease(broker.services(), queue, &mut state);
+    let is_over = update(services, queue, |state, effects| {
+        expiry::await_lease(effects, queue, state);
         state.lease_left_ms() == Some(0)
-    };
-    if is_over && let Ok(vhost) = broker.vhost(&queue.definition.vhost) {
+    });
+    if is_over == Some(true)
+        && let Ok(vhost) = broker.vhost(&queue.definition.vhost)
+    {
         // A queue that was used meanwhile stays. Nothing is refused.
         let _ = broker.remove_queue_if(&vhost, queue, |state, topology| {
             Ok(state.lease_left_ms() == Some(0) && !mqtt_groups::has_members(topology, &queue.definition))
         });
         if mqtt_groups::filter_of(&queue.definition).is_some() {
             // An absent member counts as use.
-            expiry::begin_lease(broker.services(), queue, &mut queue.lock());
+            update(services, queue, |state, effects| expiry::begin_lease(effects, queue, state));
         }
         if is_session(&queue.definition.name) && queue.lock().deleted {
             broker.note_expired_session();

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use posthouse_storage::segment::SegmentStore;
 
 use crate::broker::Broker;
-use crate::queue::expiry;
 use crate::queue::paging::pager::Work;
 use crate::queue::paging::{page_in, page_out};
+use crate::queue::update::update_current;
 
 /// Starts the two threads.
 pub(crate) fn start(work: Work, broker: &Arc<Broker>, segments: Arc<SegmentStore>) -> std::io::Result<()> {
@@ -39,7 +39,7 @@ pub(crate) fn start(work: Work, broker: &Arc<Broker>, segments: Arc<SegmentStore
             page_in::survey_queue(services, &queue, &segments, stopping);
             drop(turn);
             // Messages that were read may be due, now or later.
-            drop(expiry::lock_current(services, &queue));
+            update_current(services, &queue, |_, _| ());
             if again {
                 busy.push_back(queue);
             }

@@ -50,8 +50,8 @@ impl QueueState {
     }
 }
 
-/// Locks a queue after removing everything in it that has expired.
-pub(crate) fn lock_current<'a>(services: &Services, queue: &'a Arc<QueueHandle>) -> QueueGuard<'a> {
+/// Locks a queue after removing everything in it that has expired. The caller gathers the effects.
+pub(super) fn lock_current<'a>(services: &Services, queue: &'a Arc<QueueHandle>) -> QueueGuard<'a> {
     let mut state = queue.lock();
     // The clock is not read for queues in which nothing expires.
     if !state.machine.may_expire() {
@@ -68,8 +68,8 @@ pub(crate) fn lock_current<'a>(services: &Services, queue: &'a Arc<QueueHandle>)
     }
 }
 
-/// Removes expired messages of a locked queue and makes delayed ones ready that are due, up to a limit per call, and
-/// sets the timer for the next. Returns whether there may be more. The caller gathers the effects.
+/// Removes expired messages of a locked queue and makes delayed ones ready that are due, up to a limit per call.
+/// Returns whether there may be more. The caller gathers the effects, which include the timer for the next.
 #[inline]
 pub(crate) fn expire(
     services: &Services,
@@ -83,7 +83,6 @@ pub(crate) fn expire(
     let more = state.machine.expire(now_ms);
     services.dead_letters().request(queue, state);
     paging::survey(services, queue, state);
-    set_message_timer(services, queue, state);
     more
 }
 
@@ -94,29 +93,15 @@ pub(crate) fn expire_now(services: &Services, queue: &Arc<QueueHandle>, state: &
     }
 }
 
-/// Sets a locked queue's timer for its next message that expires or becomes ready.
-#[inline]
-fn set_message_timer(services: &Services, queue: &Arc<QueueHandle>, state: &mut QueueState) {
-    set_timer(services, queue, state, state.machine.next_due_ms());
-}
-
-/// Restarts the time to expiry of a locked queue, and sets its timer.
-pub(crate) fn begin_lease(services: &Services, queue: &Arc<QueueHandle>, state: &mut QueueState) {
+/// Restarts the time to expiry of a locked queue, and adds its timer to the effects.
+pub(crate) fn begin_lease(effects: &mut Effects<'_>, queue: &Arc<QueueHandle>, state: &mut QueueState) {
     state.renew_lease();
-    await_lease(services, queue, state);
+    await_lease(effects, queue, state);
 }
 
-/// Sets a locked queue's timer for the time when it expires unless it is used.
-pub(crate) fn await_lease(services: &Services, queue: &Arc<QueueHandle>, state: &mut QueueState) {
+/// Adds a timer to the effects for the time when a locked queue expires unless it is used.
+pub(crate) fn await_lease(effects: &mut Effects<'_>, queue: &Arc<QueueHandle>, state: &QueueState) {
     if let Some(left_ms) = state.lease_left_ms() {
-        set_timer(services, queue, state, now_ms() + left_ms);
-    }
-}
-
-fn set_timer(services: &Services, queue: &Arc<QueueHandle>, state: &mut QueueState, at_ms: u64) {
-    // A timer that fires too early costs one check.
-    if at_ms < state.timer_ms && !state.deleted {
-        services.timers().change(state.timer_ms, at_ms, queue);
-        state.timer_ms = at_ms;
+        effects.due_at(queue, now_ms() + left_ms);
     }
 }

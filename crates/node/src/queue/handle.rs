@@ -61,6 +61,8 @@ pub struct QueueHandle {
     persists_all: AtomicBool,
     /// See [`Self::defined_at`].
     defined_at: AtomicU64,
+    /// When its timer is due, in milliseconds since the Unix epoch. Written only by `queue/timers.rs`.
+    pub(super) timer_ms: AtomicU64,
     state: Mutex<QueueState>,
     memory: Arc<MemoryUse>,
 }
@@ -98,8 +100,6 @@ pub struct QueueState {
     pub policy: Option<Arc<AppliedPolicy>>,
     /// Live tails of the queue.
     pub(crate) tails: Tails,
-    /// When the queue's timer is due, in milliseconds since the Unix epoch.
-    pub(crate) timer_ms: u64,
     /// When the queue was last used, by [`crate::clock::uptime_ms`]; set only if the queue expires. Negative for
     /// an MQTT session that has been absent since before the start.
     pub(crate) used_at_ms: i64,
@@ -218,7 +218,6 @@ impl QueueState {
             counters: Rare::default(),
             policy: None,
             tails: Tails::default(),
-            timer_ms: NEVER_MS,
             used_at_ms: 0,
             memory_counted: 0,
         }
@@ -249,6 +248,7 @@ impl QueueHandle {
             is_numbered: has_stream_here || declared.publisher_deduplication,
             persists_all: persists_all.into(),
             defined_at: AtomicU64::new(0),
+            timer_ms: AtomicU64::new(NEVER_MS),
             state: Mutex::new(QueueState::new(machine, setup)),
             memory,
         };

@@ -2,8 +2,13 @@
 //!
 //! A queue has at most one entry, and none while nothing in it depends on time. The thread sleeps until the first entry
 //! is due, and is woken before only for one that is due earlier.
+//!
+//! Timers are set by the effects of a change, after the queue is unlocked, so those of two changes may arrive in either
+//! order. The order does not matter: a timer only moves to an earlier time, a cancellation is final, and the time that
+//! a queue notes changes only together with its entry, under the set's lock.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -40,9 +45,13 @@ struct Entries {
 }
 
 impl Timers {
-    /// Moves a queue's timer from `before_ms`, which may be [`NEVER_MS`], to `at_ms`.
-    pub(crate) fn change(&self, before_ms: u64, at_ms: u64, queue: &Arc<QueueHandle>) {
+    /// Moves a queue's timer to `at_ms`, unless it is due by then already, or was cancelled.
+    pub(super) fn advance(&self, queue: &Arc<QueueHandle>, at_ms: u64) {
         let mut entries = self.0.entries.lock();
+        let before_ms = queue.timer_ms.fetch_min(at_ms, Ordering::Relaxed);
+        if at_ms >= before_ms {
+            return;
+        }
         entries.due.remove(&(before_ms, queue.id));
         entries.due.insert((at_ms, queue.id), Arc::downgrade(queue));
         if at_ms < entries.sleeps_until_ms {
@@ -50,15 +59,13 @@ impl Timers {
         }
     }
 
-    /// Removes the timer of a deleted queue.
-    pub(crate) fn cancel(&self, at_ms: u64, queue: QueueId) {
-        if at_ms != NEVER_MS {
-            self.0.entries.lock().due.remove(&(at_ms, queue));
-        }
+    /// Removes the timer of a deleted queue, and refuses later ones.
+    pub(super) fn cancel(&self, queue: &QueueHandle) {
+        let mut entries = self.0.entries.lock();
+        // No time is earlier than 0.
+        entries.due.remove(&(queue.timer_ms.swap(0, Ordering::Relaxed), queue.id));
     }
-}
 
-impl Timers {
     /// Creates the end that waits for due queues.
     pub(crate) fn due(&self) -> DueQueues {
         DueQueues(self.0.clone())
@@ -76,8 +83,8 @@ impl Timers {
 pub(crate) struct DueQueues(Arc<Shared>);
 
 impl DueQueues {
-    /// Waits until timers are due, and returns their times and queues; `None` once the set is closed.
-    pub(crate) fn wait(&self) -> Option<Vec<(u64, Weak<QueueHandle>)>> {
+    /// Waits until timers are due, and returns their queues, which then have no timer; `None` once the set is closed.
+    pub(crate) fn wait(&self) -> Option<Vec<Arc<QueueHandle>>> {
         self.0.wait()
     }
 }
@@ -89,7 +96,7 @@ impl Drop for Timers {
 }
 
 impl Shared {
-    fn wait(&self) -> Option<Vec<(u64, Weak<QueueHandle>)>> {
+    fn wait(&self) -> Option<Vec<Arc<QueueHandle>>> {
         let mut entries = self.entries.lock();
         while !entries.closed {
             let now_ms = now_ms();
@@ -113,13 +120,15 @@ impl Shared {
 }
 
 impl Entries {
-    fn take_due(&mut self, now_ms: u64) -> Vec<(u64, Weak<QueueHandle>)> {
+    fn take_due(&mut self, now_ms: u64) -> Vec<Arc<QueueHandle>> {
         let mut taken = Vec::new();
         while taken.len() < QUEUES_AT_ONCE
             && let Some(first) = self.due.first_entry().filter(|first| first.key().0 <= now_ms)
         {
-            let ((due_ms, _), queue) = first.remove_entry();
-            taken.push((due_ms, queue));
+            if let Some(queue) = first.remove().upgrade() {
+                queue.timer_ms.store(NEVER_MS, Ordering::Relaxed);
+                taken.push(queue);
+            }
         }
         taken
     }
@@ -130,20 +139,36 @@ mod tests {
     use crate::queue::handle::testing::queue;
     use crate::queue::timers::*;
 
-    fn due(timers: &Timers, now_ms: u64) -> Vec<u64> {
-        timers.0.entries.lock().take_due(now_ms).into_iter().map(|(due_ms, _)| due_ms).collect()
+    /// Takes the due timers, and returns their number.
+    fn due(timers: &Timers, now_ms: u64) -> usize {
+        timers.0.entries.lock().take_due(now_ms).len()
     }
 
     #[test]
-    fn queue_has_at_most_one_timer() {
+    fn queue_has_its_earliest_timer_in_any_order() {
         let (timers, queue) = (Timers::default(), queue());
-        timers.change(NEVER_MS, 50, &queue);
-        timers.change(50, 20, &queue);
-        assert_eq!((due(&timers, 19), due(&timers, 99)), (vec![], vec![20]));
-        timers.change(NEVER_MS, 30, &queue);
-        timers.cancel(30, queue.id);
-        timers.cancel(NEVER_MS, queue.id);
-        assert_eq!(due(&timers, u64::MAX), [] as [u64; 0]);
+        for times in [[50, 20], [20, 50]] {
+            times.into_iter().for_each(|at_ms| timers.advance(&queue, at_ms));
+            assert_eq!([19, 20, 99].map(|now_ms| due(&timers, now_ms)), [0, 1, 0], "{times:?}");
+        }
+    }
+
+    #[test]
+    fn later_timer_is_set_once_the_earlier_one_has_fired() {
+        let (timers, queue) = (Timers::default(), queue());
+        timers.advance(&queue, 20);
+        assert_eq!(due(&timers, 20), 1);
+        timers.advance(&queue, 50);
+        assert_eq!([49, 50].map(|now_ms| due(&timers, now_ms)), [0, 1]);
+    }
+
+    #[test]
+    fn timer_that_arrives_after_the_deletion_is_not_set() {
+        let (timers, queue) = (Timers::default(), queue());
+        timers.advance(&queue, 30);
+        timers.cancel(&queue);
+        timers.advance(&queue, 10);
+        assert_eq!(due(&timers, u64::MAX), 0);
     }
 
     #[test]
@@ -153,13 +178,13 @@ mod tests {
         let (due_sender, due_receiver) = std::sync::mpsc::channel();
         let thread = std::thread::spawn(move || {
             while let Some(due) = shared.wait() {
-                due.into_iter().for_each(|(due_ms, _)| due_sender.send(due_ms).unwrap());
+                due.into_iter().for_each(|queue| due_sender.send(queue).unwrap());
             }
         });
         let (late, soon) = (queue(), queue());
-        timers.change(NEVER_MS, now_ms() + 3_600_000, &late);
-        timers.change(NEVER_MS, 5, &soon);
-        assert_eq!(due_receiver.recv_timeout(Duration::from_secs(20)), Ok(5));
+        timers.advance(&late, now_ms() + 3_600_000);
+        timers.advance(&soon, 5);
+        assert!(Arc::ptr_eq(&due_receiver.recv_timeout(Duration::from_secs(20)).unwrap(), &soon));
         drop(timers);
         thread.join().unwrap();
     }

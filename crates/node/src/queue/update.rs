@@ -1,16 +1,19 @@
 //! The one way to change a queue: lock it, change it, release the lock, and carry out the effects.
 //!
-//! [`Effects`] are data: records for the log, sessions to wake. An operation only describes its change to a queue and
-//! takes no locks, and the functions here determine their order. Code that moves messages into several queues under the
-//! log's staging lock gathers the effects of all of them and carries them out once.
+//! [`Effects`] are data: records for the log, timers to set, sessions to wake. An operation only describes its change
+//! to a queue and takes no locks, and the functions here determine their order. Code that moves messages into several
+//! queues under the log's staging lock gathers the effects of all of them and carries them out once. It stages the
+//! record of the publish or move itself, because one record covers all those queues.
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::queue_record::QueueRecord;
 use posthouse_model::queue_record::attempts::AttemptRange;
 use posthouse_model::queue_record::delays::DelayRange;
+use posthouse_queue::chunks::times::NEVER_MS;
 use posthouse_queue::notes::Note;
 use posthouse_queue::removal::removed::Removed;
 use smallvec::SmallVec;
@@ -32,6 +35,8 @@ pub(crate) struct Effects<'a> {
     records: SmallVec<[(Option<GroupId>, QueueId, QueueRecord<'a>); 1]>,
     /// Deleted durable queues, by the log's ids of their backlogs.
     deleted: Vec<(Option<GroupId>, QueueId)>,
+    /// Timers that move to an earlier time; [`NEVER_MS`] cancels that of a deleted queue.
+    timers: SmallVec<[(Arc<QueueHandle>, u64); 1]>,
     /// Consumers whose queue may have messages for them.
     pub(crate) consumers: Vec<ConsumerWaker>,
     /// Consumers to cancel: their queue was deleted.
@@ -81,10 +86,25 @@ impl<'a> Effects<'a> {
         self.deleted.extend(backlogs.into_iter().map(|backlog| (queue.definition.group, backlog)));
     }
 
+    /// Sets the timer of a locked queue, unless it is due by then already: one that fires too early costs one check.
+    #[inline]
+    pub(crate) fn due_at(&mut self, queue: &Arc<QueueHandle>, at_ms: u64) {
+        // If the timer that is read here has just fired, its thread locks the queue next, and sees this change.
+        if at_ms < queue.timer_ms.load(Ordering::Relaxed) {
+            self.timers.push((queue.clone(), at_ms));
+        }
+    }
+
+    /// Cancels the timer of a deleted queue.
+    pub(crate) fn cancel_timer(&mut self, queue: &Arc<QueueHandle>) {
+        self.timers.push((queue.clone(), NEVER_MS));
+    }
+
     /// Gathers the effects of any change of a queue, which is still locked: messages that it removed by itself, dead
-    /// letters to move, and sessions to wake.
+    /// letters to move, the timer for its next message that expires or becomes ready, and sessions to wake.
     pub(crate) fn gather(&mut self, services: &Services, queue: &Arc<QueueHandle>, state: &mut QueueState) {
         services.dead_letters().request(queue, state);
+        self.due_at(queue, state.machine.next_due_ms());
         state.machine.wake_after_settling(&mut self.consumers);
         if state.machine.has_removed() {
             let Removed { ranges, persistent } = state.machine.take_removed();
@@ -113,14 +133,14 @@ impl<'a> Effects<'a> {
         paging::after_push(services, queue, state, now_ms)
     }
 
-    /// Logs the records and wakes the sessions.
+    /// Logs the records, sets the timers and wakes the sessions.
     pub(crate) fn carry_out(&mut self, services: &Services) {
         if self.has_records()
             && let Some(mut recorder) = services.recorder()
         {
             self.record(&mut recorder);
         }
-        self.wake();
+        self.finish(services);
     }
 
     /// Whether there are records to log.
@@ -128,8 +148,8 @@ impl<'a> Effects<'a> {
         !self.records.is_empty() || !self.deleted.is_empty()
     }
 
-    /// Only logs the records, for callers that hold the log's staging lock; they must [`Self::wake`] after releasing
-    /// it.
+    /// Only logs the records, for callers that hold the log's staging lock; they must [`Self::finish`] after
+    /// releasing it.
     pub(crate) fn record(&mut self, recorder: &mut Recorder<'_>) {
         for (group, queue, record) in self.records.drain(..) {
             recorder.record(group, |stage| _ = stage.record(queue, record));
@@ -139,10 +159,17 @@ impl<'a> Effects<'a> {
         }
     }
 
-    /// Wakes the sessions; no lock may be held. Records that were not staged belong to a broker without a log.
-    pub(crate) fn wake(&mut self) {
+    /// Sets the timers and wakes the sessions; neither a queue nor the log may be locked. Records that were not staged
+    /// belong to a broker without a log.
+    pub(crate) fn finish(&mut self, services: &Services) {
         self.records.clear();
         self.deleted.clear();
+        while let Some((queue, at_ms)) = self.timers.pop() {
+            match at_ms {
+                NEVER_MS => services.timers().cancel(&queue),
+                at_ms => services.timers().advance(&queue, at_ms),
+            }
+        }
         self.consumers.drain(..).for_each(|consumer| consumer.wake());
         self.cancelled.drain(..).for_each(|consumer| consumer.cancelled());
         self.sessions.drain(..).for_each(|session| session.resume());
@@ -196,6 +223,13 @@ pub(crate) fn release(
     effects.carry_out(services);
 }
 
+/// Unlocks a queue and resumes the publishers that it throttles, for changes that have no other effect.
+pub(crate) fn resume_publishers(mut state: QueueGuard<'_>) {
+    let sessions = state.waiting.take();
+    drop(state);
+    sessions.iter().for_each(|session| session.resume());
+}
+
 /// Changes a queue whose notes must be logged in the order in which they were made: the offsets of a stream's
 /// consumers, and which of them is active. The staging lock is held from before the change until they are staged.
 pub(crate) fn update_in_log_order<R>(
@@ -220,6 +254,6 @@ pub(crate) fn update_in_log_order<R>(
         }
         result
     };
-    effects.wake();
+    effects.finish(services);
     Some(result)
 }

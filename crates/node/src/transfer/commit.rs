@@ -172,7 +172,7 @@ impl Transfer<'_> {
         }
     }
 
-    pub(super) fn settle_dropped(&self, recorder: Option<&mut Recorder<'_>>) {
+    pub(super) fn settle_dropped(&mut self, recorder: Option<&mut Recorder<'_>>) {
         if self.dropped.is_empty() {
             return;
         }
@@ -187,8 +187,8 @@ impl Transfer<'_> {
             self.release(&mut state);
         }
         if let Some(recorder) = recorder.filter(|_| persistent && self.source.definition.durable) {
-            let group = self.source.definition.group;
-            recorder.record(group, |stage| _ = stage.remove(self.source.id, &self.dropped));
+            self.effects.removed(self.source, std::mem::take(&mut self.dropped));
+            self.effects.record(recorder);
         }
     }
 

@@ -264,7 +264,7 @@ impl<'a> Transfer<'a> {
         }
         let decided = self.forget_unmoved();
         // No session is woken while the staging lock is held.
-        self.effects.wake();
+        self.effects.finish(broker.services());
         decided.iter().for_each(|session| session.decided());
         broker.watch_memory();
         let full = self.full.into_iter().filter_map(|(queue, body_bytes)| Some((queue, body_bytes?)));

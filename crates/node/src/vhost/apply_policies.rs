@@ -30,14 +30,14 @@ pub(crate) fn apply(services: &Services, vhost: &VirtualHost) {
 /// changes counts. When the queue begins or ceases to refuse messages, the virtual host must get a new epoch, which
 /// sessions check.
 pub(crate) fn apply_settings(services: &Services, queue: &Arc<QueueHandle>) {
-    update(services, queue, |state, _| {
+    update(services, queue, |state, effects| {
         let settings = effective_settings(&state.setup, state.policy.as_deref());
         let lease_changes = state.machine.settings().expires_ms != settings.expires_ms;
         state.machine.set_settings(settings);
         paging::survey(services, queue, state);
         expiry::expire_now(services, queue, state);
         if lease_changes {
-            expiry::begin_lease(services, queue, state);
+            expiry::begin_lease(effects, queue, state);
         }
     });
 }

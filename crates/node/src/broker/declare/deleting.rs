@@ -82,7 +82,7 @@ impl Broker {
                 }
             }
             state.machine = Machine::default();
-            self.services().timers().cancel(state.timer_ms, queue.id);
+            effects.cancel_timer(queue);
             effects.sessions.extend(state.waiting.take());
             effects.sessions.extend(state.getting.take());
             drop(state);

@@ -22,6 +22,7 @@ use crate::queue::expiry;
 use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
 use crate::queue::mqtt_names;
 use crate::queue::setup::QueueSetup;
+use crate::queue::update::Effects;
 use crate::session::protocol::Protocol;
 use crate::vhost::activity::Counted;
 use crate::vhost::policies::effective_settings;
@@ -270,11 +271,14 @@ impl Broker {
             machine.set_settings(effective_settings(&setup, applied.as_deref()));
         }
         let queue = Arc::new(QueueHandle::new(id, definition, setup, machine, self.memory().clone()));
+        let mut effects = Effects::default();
         {
             let mut state = queue.lock();
             state.policy = applied;
-            expiry::begin_lease(self.services(), &queue, &mut state);
+            expiry::begin_lease(&mut effects, &queue, &mut state);
         }
+        // There is no record, so the log's staging lock is not taken under that of the virtual host.
+        effects.carry_out(self.services());
         inner.queues.insert(id, queue.clone());
         (queue, ops)
     }

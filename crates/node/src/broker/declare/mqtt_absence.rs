@@ -12,6 +12,7 @@ use crate::clock::uptime_ms;
 use crate::queue::expiry;
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names::session_in;
+use crate::queue::update::update;
 use crate::vhost::VirtualHost;
 
 /// The argument with the milliseconds of absence before the stop. Downtime does not count: no client can return then.
@@ -38,9 +39,10 @@ impl Broker {
             let absent_ms = queue.lock().setup.arguments.get(ABSENT_FOR).and_then(FieldValue::as_int);
             let Some(absent_ms) = absent_ms.filter(|absent_ms| *absent_ms >= 0) else { return };
             self.replace_arguments(vhost, queue, &[ABSENT_FOR], Vec::new());
-            let mut state = queue.lock();
-            state.used_at_ms = uptime_ms() as i64 - absent_ms;
-            expiry::await_lease(self.services(), queue, &mut state);
+            update(self.services(), queue, |state, effects| {
+                state.used_at_ms = uptime_ms() as i64 - absent_ms;
+                expiry::await_lease(effects, queue, state);
+            });
         });
     }
 

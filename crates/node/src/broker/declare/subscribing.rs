@@ -127,7 +127,7 @@ impl Broker {
             let unused = state.machine.remove_consumer(consumer, &mut effects.consumers);
             expiry::expire_now(self.services(), queue, state);
             if unused {
-                expiry::begin_lease(self.services(), queue, state);
+                expiry::begin_lease(effects, queue, state);
             }
             unused
         };

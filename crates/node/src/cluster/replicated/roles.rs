@@ -117,11 +117,11 @@ impl Applier {
 
 /// Makes a queue the leader: enforces its settings and lets it decide on changes.
 pub(crate) fn lead(services: &Services, queue: &Arc<QueueHandle>) {
-    update(services, queue, |state, _| {
+    update(services, queue, |state, effects| {
         let segments = services.segments().map(|all| &**all);
         state.machine.lead(&mut SegmentsOfQueue::new(queue, segments), now_ms());
         paging::survey(services, queue, state);
-        expiry::begin_lease(services, queue, state);
+        expiry::begin_lease(effects, queue, state);
     });
 }
 

@@ -92,9 +92,9 @@ pub(super) fn restore(
 /// Logs the messages that restored queues have removed, removes expired ones, and sets the queues' timers.
 pub(super) fn begin(services: &Services, queues: &[Arc<QueueHandle>]) {
     for queue in queues {
-        update_current(services, queue, |state, _| {
+        update_current(services, queue, |state, effects| {
             paging::survey(services, queue, state);
-            expiry::begin_lease(services, queue, state);
+            expiry::begin_lease(effects, queue, state);
         });
     }
 }

@@ -466,7 +466,7 @@ impl Publisher {
             self.free_buffers();
         }
         broker.watch_memory();
-        enqueuer.effects.wake();
+        enqueuer.effects.finish(broker.services());
         enqueuer.decided.drain(..).for_each(|session| session.decided());
         self.enqueuer = Some(enqueuer);
         if let Some(queue) = self.pressed.take() {

@@ -159,17 +159,6 @@ pub fn survey(services: &Services, queue: &Arc<QueueHandle>, state: &mut QueueSt
     }
 }
 
-fn end_page_out(state: &mut QueueState) {
-    state.paging_out = false;
-    resume_publishers(state);
-}
-
-pub(crate) fn resume_publishers(state: &mut QueueState) {
-    for waiting in state.waiting.take() {
-        waiting.resume();
-    }
-}
-
 /// Releases space in segments that a queue no longer uses.
 pub fn release(state: &mut QueueState, segments: &SegmentStore) {
     for location in state.machine.take_released() {

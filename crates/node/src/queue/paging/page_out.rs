@@ -10,9 +10,10 @@ use posthouse_storage::StorageError;
 use posthouse_storage::segment::{BlockIn, Class, Location, SegmentStore};
 use tracing::error;
 
-use crate::queue::handle::{Machine, QueueHandle};
-use crate::queue::paging::{end_page_out, in_memory_bytes, release};
+use crate::queue::handle::{Machine, QueueGuard, QueueHandle};
+use crate::queue::paging::{in_memory_bytes, release};
 use crate::queue::streams;
+use crate::queue::update::resume_publishers;
 use crate::session::waker::ConsumerWaker;
 
 /// Bytes written per turn, so that many queues take turns.
@@ -44,15 +45,20 @@ pub(crate) fn in_turns<T>(
         let mut state = queue.lock();
         let writes = if state.deleted { Vec::new() } else { plan(&mut state.machine) };
         if writes.is_empty() {
-            return end_page_out(&mut state);
+            return end_page_out(state);
         }
         drop(state);
         if let Err(problem) = write(writes) {
             // The messages stay in memory; the memory watermark throttles publishers.
             error!(queue = %queue.definition.name, %problem, "cannot write messages to a segment");
-            return end_page_out(&mut queue.lock());
+            return end_page_out(queue.lock());
         }
     }
+}
+
+fn end_page_out(mut state: QueueGuard<'_>) {
+    state.paging_out = false;
+    resume_publishers(state);
 }
 
 /// Writes chunks of one queue to segments and records their locations.

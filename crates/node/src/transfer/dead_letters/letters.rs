@@ -24,6 +24,7 @@ use crate::draws::Draws;
 use crate::monitoring::tail::{Passing, Tails};
 use crate::queue::handle::{DroppedLetters, QueueHandle};
 use crate::queue::paging;
+use crate::queue::update::resume_publishers;
 use crate::transfer::dead_letters::chunks::Reading;
 use crate::transfer::{Done, Mode, Moving, Outcome, Target, Targets, Transfer, extra_keys};
 use crate::vhost::VirtualHost;
@@ -79,7 +80,7 @@ pub(super) fn move_some(
         let parcels = machine.take_leaving(from, most, |location: Location| location.len as usize);
         let keeps = machine.settings().keeps_dead_letters();
         if had_too_many && !machine.has_too_many_drops() {
-            paging::resume_publishers(&mut state);
+            resume_publishers(state);
         }
         (parcels, target, keeps)
     };

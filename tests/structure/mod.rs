@@ -147,6 +147,23 @@ fn few_modules_depend_on_each_other() {
 }
 
 #[test]
+fn lower_folders_of_node_do_not_use_the_upper_ones() {
+    const UPPER: [&str; 3] = ["broker", "admin", "lifecycle"];
+    let is_forbidden = |from: &str, to: &str| match from {
+        "queue" => UPPER.contains(&to) || ["store", "transfer"].contains(&to),
+        "vhost" | "transfer" | "store" => UPPER.contains(&to),
+        _ => false,
+    };
+    let all = modules(&PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../crates/node/src"));
+    let mut upward = Vec::new();
+    for (module, text) in all.iter().filter(|(module, _)| !module.is_empty()) {
+        let used = dependencies(module, text, &all).into_iter().filter(|to| is_forbidden(&module[0], &to[0]));
+        upward.extend(used.map(|to| format!("{} uses {}", module.join("::"), to.join("::"))));
+    }
+    assert!(upward.is_empty(), "{upward:#?}");
+}
+
+#[test]
 fn a_cycle_is_found_through_every_kind_of_path() {
     let crate_folder = tempfile::tempdir().unwrap();
     let write = |file: &str, text: &str| {

@@ -14,6 +14,7 @@ pub mod monitoring;
 pub mod publish;
 pub mod queue;
 pub mod session;
+pub mod store;
 pub mod transfer;
 pub mod vhost;
 mod workers;

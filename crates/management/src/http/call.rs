@@ -163,7 +163,13 @@ impl<'a> Call<'a> {
     pub(crate) fn vhosts_at(&self, place: usize) -> Result<Vec<Arc<VirtualHost>>, Refusal> {
         match self.parts.get(place) {
             Some(name) => Ok(vec![self.visible_vhost(name)?]),
-            None => Ok(self.broker().vhosts().into_iter().filter(|vhost| self.sees(vhost.name())).collect()),
+            None => Ok(self
+                .broker()
+                .vhosts()
+                .list()
+                .into_iter()
+                .filter(|vhost| self.sees(vhost.name()))
+                .collect()),
         }
     }
 

@@ -147,17 +147,17 @@ fn write_limits(text: &mut Text, view: &View) {
         (
             "alarms_free_disk_space_watermark",
             "1 while publishers are blocked because the disk is full",
-            broker.disk_alarm_on(),
+            broker.alarms().disk(),
         ),
         (
             "alarms_memory_used_watermark",
             "1 while publishers are blocked because memory is short",
-            broker.memory_alarm_on(),
+            broker.alarms().memory(),
         ),
         (
             "alarms_file_descriptor_limit",
             "1 while publishers are blocked because no more files can be opened",
-            broker.files_alarm_on(),
+            broker.alarms().files(),
         ),
     ] {
         put(name, help, is_on.into());

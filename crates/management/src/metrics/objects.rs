@@ -178,7 +178,7 @@ pub(super) fn write_definitions(text: &mut Text, view: &View, wants: &impl Fn(&s
     const EXCHANGE: Family = Family { name: "exchange_name", kind: Kind::Info, help: "Exchanges" };
     const BINDINGS: Family =
         Family { name: "exchange_bindings", kind: Kind::Gauge, help: "Bindings of an exchange" };
-    let vhosts = view.shared.broker.vhosts();
+    let vhosts = view.shared.broker.vhosts().list();
     text.set_prefix("rabbitmq_cluster_");
     if wants("vhost_status") {
         text.family(VHOST);

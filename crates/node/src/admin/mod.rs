@@ -196,7 +196,7 @@ pub fn delete_user(broker: &Broker, name: &str) -> Result<()> {
 /// Ends the connections of a deleted user.
 pub(crate) fn close_for_deleted_user(broker: &Broker, name: &str) {
     broker.connections().close(|info| info.user == name, &BrokerError::UserDeleted(name.to_owned()));
-    broker.forget_account(name);
+    broker.accounts().forget(name);
 }
 
 /// Changes a user's password. Connections stay open.
@@ -399,7 +399,7 @@ fn change_auth(
     change: impl FnOnce(&Authorities) -> std::result::Result<Vec<AuthChange>, AuthError>,
 ) -> Result<()> {
     let changes = change(broker.authorities())?;
-    broker.persist_auth(&changes);
+    broker.store().persist_auth(&changes);
     Ok(broker.store().meta().flush()?)
 }
 

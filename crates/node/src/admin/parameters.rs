@@ -50,7 +50,7 @@ pub fn clear_parameter(broker: &Broker, vhost: &str, component: &str, name: &str
     found.change(|inner| {
         let key = (component.to_owned(), name.to_owned());
         inner.parameters.remove(&key).ok_or(AdminError::NoSuchParameter)?;
-        broker.persist(vec![records::delete_parameter(vhost, component, name)]);
+        broker.store().persist(vec![records::delete_parameter(vhost, component, name)]);
         Ok::<(), AdminError>(())
     })?;
     Ok(broker.store().meta().flush()?)
@@ -58,13 +58,13 @@ pub fn clear_parameter(broker: &Broker, vhost: &str, component: &str, name: &str
 
 /// Sets a global parameter, of any name.
 pub fn set_global_parameter(broker: &Broker, name: &str, value: Value) -> Result<()> {
-    broker.put_global_parameter(name, value);
+    broker.parameters().put(broker.store(), broker.events(), name, value);
     Ok(broker.store().meta().flush()?)
 }
 
 /// Clears a global parameter.
 pub fn clear_global_parameter(broker: &Broker, name: &str) -> Result<()> {
-    if !broker.remove_global_parameter(name) {
+    if !broker.parameters().remove(broker.store(), broker.events(), name) {
         return Err(AdminError::NoSuchParameter);
     }
     Ok(broker.store().meta().flush()?)

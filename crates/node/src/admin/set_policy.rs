@@ -30,7 +30,7 @@ pub(crate) fn put_policy(
     vhost.change(|inner| {
         inner.policies.set(kind, policy)?;
         // Under the lock, so that changes are stored in the order in which they were made.
-        broker.persist(vec![put]);
+        broker.store().persist(vec![put]);
         Ok::<(), InvalidPolicy>(())
     })?;
     let key = match kind {
@@ -57,7 +57,7 @@ pub fn clear_policy(broker: &Broker, vhost: &str, kind: PolicyKind, name: &str) 
         if !inner.policies.clear(kind, name) {
             return Err(AdminError::NoSuchParameter);
         }
-        broker.persist(vec![records::delete_parameter(vhost.name(), kind.component(), name)]);
+        broker.store().persist(vec![records::delete_parameter(vhost.name(), kind.component(), name)]);
         Ok(())
     })?;
     let key = match kind {

@@ -257,14 +257,16 @@ fn deleted_vhost_refuses_new_objects_and_leaves_none() {
         let to_direct = || bind("amq.fanout", DestinationName::Exchange(Name::truncated("amq.direct")));
         broker.declare_queue(&vhost, queue("before"), 0).unwrap();
         broker.declare_exchange(&vhost, exchange("before")).unwrap();
-        broker.bind(&vhost, to_direct()).unwrap();
-        broker.bind(&vhost, bind("before", DestinationName::Queue(Name::truncated("before")))).unwrap();
+        vhost.bind(broker.store(), to_direct()).unwrap();
+        vhost
+            .bind(broker.store(), bind("before", DestinationName::Queue(Name::truncated("before"))))
+            .unwrap();
         delete_vhost(&broker, "v").unwrap();
         // A session that does not know of the deletion yet.
         for refused in [
             broker.declare_queue(&vhost, queue("after"), 0).unwrap_err(),
             broker.declare_exchange(&vhost, exchange("after")).unwrap_err(),
-            broker.bind(&vhost, to_direct()).unwrap_err(),
+            vhost.bind(broker.store(), to_direct()).unwrap_err(),
             vhost.check_not_deleted().unwrap_err(),
         ] {
             assert_eq!(refused, BrokerError::VhostDeleted("v".to_owned()));

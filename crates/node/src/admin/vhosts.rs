@@ -49,7 +49,7 @@ pub(crate) fn put_metadata(
     all.update(metadata)?;
     vhost.change(|inner| {
         inner.metadata = all;
-        broker.persist(vec![records::put_vhost(vhost.name(), &inner.metadata)]);
+        broker.store().persist(vec![records::put_vhost(vhost.name(), &inner.metadata)]);
     });
     Ok(())
 }
@@ -67,7 +67,7 @@ pub(crate) fn put_vhost_limits(broker: &Broker, vhost: &VirtualHost, limits: Vho
     });
     vhost.change(|inner| {
         set_limits(inner, limits);
-        broker.persist(vec![records::put_parameter(
+        broker.store().persist(vec![records::put_parameter(
             vhost.name(),
             VHOST_LIMITS,
             LIMITS,
@@ -92,7 +92,7 @@ pub fn clear_vhost_limits(broker: &Broker, name: &str) -> Result<()> {
     let vhost = find_vhost(broker, name)?;
     vhost.change(|inner| {
         set_limits(inner, VhostLimits::default());
-        broker.persist(vec![records::delete_parameter(vhost.name(), VHOST_LIMITS, LIMITS)]);
+        broker.store().persist(vec![records::delete_parameter(vhost.name(), VHOST_LIMITS, LIMITS)]);
     });
     broker
         .events()

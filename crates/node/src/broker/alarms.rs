@@ -38,12 +38,12 @@ impl Alarms {
     }
 
     /// Sets the memory alarm. Returns whether no alarm was on before.
-    pub fn raise_memory(&self) -> bool {
+    pub(super) fn raise_memory(&self) -> bool {
         self.on.fetch_or(MEMORY, Ordering::Relaxed) == 0
     }
 
     /// Sets all alarms. Returns whether this blocks or resumes publishers.
-    pub fn set(&self, memory: bool, disk: bool, files: bool) -> bool {
+    pub(super) fn set(&self, memory: bool, disk: bool, files: bool) -> bool {
         let on = [(memory, MEMORY), (disk, DISK), (files, FILES)];
         let now = on.into_iter().filter(|(on, _)| *on).map(|(_, bit)| bit).sum();
         let before = self.on.swap(now, Ordering::Relaxed);
@@ -51,7 +51,7 @@ impl Alarms {
     }
 
     /// Returns the alarms that were raised (true) or cleared since the last call.
-    pub fn take_changes(&self) -> impl Iterator<Item = (&'static str, bool)> {
+    pub(super) fn take_changes(&self) -> impl Iterator<Item = (&'static str, bool)> {
         let now = self.on.load(Ordering::Relaxed);
         let changed = self.told.swap(now, Ordering::Relaxed) ^ now;
         let all = [("memory", MEMORY), ("disk", DISK), ("file_descriptors", FILES)];

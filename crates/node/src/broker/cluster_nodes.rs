@@ -2,21 +2,15 @@
 
 use std::sync::Arc;
 
-use posthouse_model::ids::QueueId;
-
-use crate::broker::{Broker, QueueIds};
-use crate::cluster::nodes::{Membership, NodeNumber, Nodes};
+use crate::broker::Broker;
+use crate::cluster::nodes::{Membership, Nodes};
 
 impl Broker {
     /// Joins a cluster. The ids of new queues identify the node that created them.
     pub fn join(&self, nodes: Nodes) {
-        let mut ids = self.queue_ids.lock();
-        let first = nodes.own.first_id();
-        if NodeNumber::of(QueueId(ids.next)) != nodes.own {
-            *ids = QueueIds { next: first, reserved: first };
-        }
+        self.store.use_queue_ids_of(nodes.own);
         *self.nodes.write() = Some(nodes);
-        for vhost in self.vhosts() {
+        for vhost in self.vhosts().list() {
             vhost.change(|inner| inner.topology.store_all());
         }
     }
@@ -35,7 +29,7 @@ impl Broker {
     pub fn set_membership(&self, membership: Arc<dyn Membership>) {
         // Only the first call has an effect.
         let _ = self.membership.set(membership);
-        if self.all_queues().any(|queue| queue.has_stream_here && queue.definition.group.is_some()) {
+        if self.vhosts().all_queues().any(|queue| queue.has_stream_here && queue.definition.group.is_some()) {
             self.replicates_streams();
         }
     }
@@ -66,7 +60,7 @@ impl Broker {
         if let Some(shards) = self.shards.get() {
             shards.change_nodes(self, &nodes)?;
         }
-        self.vhosts().iter().for_each(|vhost| self.open_ways_of_replies(vhost));
+        self.vhosts().list().iter().for_each(|vhost| self.open_ways_of_replies(vhost));
         Ok(())
     }
 }

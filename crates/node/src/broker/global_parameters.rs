@@ -1,40 +1,36 @@
-//! Runtime parameters: global ones, and those of virtual hosts that the broker does not use.
+//! Global runtime parameters.
 
 use std::collections::BTreeMap;
 
 use posthouse_model::field::FieldValue;
+use posthouse_model::sync::Mutex;
 use serde_json::Value;
 
-use crate::broker::Broker;
 use crate::definitions::records;
-use crate::vhost::VirtualHost;
+use crate::monitoring::events::Events;
+use crate::store::Store;
 
-impl Broker {
-    /// The global parameter with the cluster's name.
-    pub const CLUSTER_NAME: &str = "cluster_name";
+/// The global parameters, by name.
+#[derive(Debug, Default)]
+pub struct GlobalParameters(Mutex<BTreeMap<String, Value>>);
 
+impl GlobalParameters {
     /// Global parameters, by name.
-    pub fn global_parameters(&self) -> BTreeMap<String, Value> {
-        self.parameters.lock().clone()
+    pub fn all(&self) -> BTreeMap<String, Value> {
+        self.0.lock().clone()
     }
 
     /// Reads a global parameter; none when there is none of that name.
-    pub fn with_global_parameter<T>(&self, name: &str, look: impl FnOnce(&Value) -> T) -> Option<T> {
-        self.parameters.lock().get(name).map(look)
-    }
-
-    /// The cluster's name: this node's, unless one was set.
-    pub fn cluster_name(&self) -> String {
-        let set = self.with_global_parameter(Self::CLUSTER_NAME, |name| name.as_str().map(str::to_owned));
-        set.flatten().unwrap_or_else(|| self.settings().node_name.clone())
+    pub fn look<T>(&self, name: &str, look: impl FnOnce(&Value) -> T) -> Option<T> {
+        self.0.lock().get(name).map(look)
     }
 
     /// Sets a global parameter.
-    pub(crate) fn put_global_parameter(&self, name: &str, value: Value) {
-        let mut parameters = self.parameters.lock();
+    pub(crate) fn put(&self, store: &Store, events: &Events, name: &str, value: Value) {
+        let mut parameters = self.0.lock();
         // Under the lock, so that changes are stored in the order in which they were made.
-        self.persist(vec![records::put_global_parameter(name, &value)]);
-        self.events.emit("parameter.set", |fields| {
+        store.persist(vec![records::put_global_parameter(name, &value)]);
+        events.emit("parameter.set", |fields| {
             fields
                 .text("component", "global")
                 .text("name", name)
@@ -44,27 +40,18 @@ impl Broker {
     }
 
     /// Removes a global parameter; false when there is none of that name.
-    pub(crate) fn remove_global_parameter(&self, name: &str) -> bool {
-        let mut parameters = self.parameters.lock();
+    pub(crate) fn remove(&self, store: &Store, events: &Events, name: &str) -> bool {
+        let mut parameters = self.0.lock();
         let removed = parameters.remove(name).is_some();
         if removed {
-            self.persist(vec![records::delete_global_parameter(name)]);
-            self.events
-                .emit("parameter.cleared", |fields| fields.text("component", "global").text("name", name));
+            store.persist(vec![records::delete_global_parameter(name)]);
+            events.emit("parameter.cleared", |fields| fields.text("component", "global").text("name", name));
         }
         removed
     }
 
     /// Restores a stored global parameter.
-    pub(crate) fn restore_global_parameter(&self, name: String, value: Value) {
-        self.parameters.lock().insert(name, value);
-    }
-
-    /// Sets a parameter of a virtual host that the broker does not use.
-    pub(crate) fn put_parameter(&self, vhost: &VirtualHost, component: String, name: String, value: Value) {
-        vhost.change(|inner| {
-            self.persist(vec![records::put_parameter(vhost.name(), &component, &name, &value)]);
-            inner.parameters.insert((component, name), value);
-        });
+    pub(crate) fn restore(&self, name: String, value: Value) {
+        self.0.lock().insert(name, value);
     }
 }

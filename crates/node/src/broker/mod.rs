@@ -1,34 +1,29 @@
 //! One running broker: the state that all its sessions share.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use hashbrown::HashMap;
 use posthouse_auth::authorities::Authorities;
-use posthouse_model::ids::{Lsn, QueueId};
+use posthouse_model::ids::Lsn;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, MutexGuard, RwLock};
-use posthouse_storage::disk::Disk;
-use posthouse_storage::disk::real::RealDisk;
-use posthouse_storage::engine::{MessageStore, Storage};
-use posthouse_storage::meta::{MetaOp, MetaPos, MetaStore, MetaWaiter};
+use posthouse_storage::meta::{MetaPos, MetaWaiter};
 use posthouse_storage::segment::SegmentStore;
 use posthouse_storage::wal::Wal;
-use serde_json::Value;
 
+use crate::broker::accounts::Accounts;
 use crate::broker::alarms::Alarms;
+use crate::broker::global_parameters::GlobalParameters;
 use crate::broker::retained_topics::RetainedTopics;
 use crate::cluster::nodes::{Forwarding, Membership, Nodes};
 use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::remote::Shards;
 use crate::cluster::replicated::groups::Groups;
 use crate::cluster::shared::Definitions;
-use crate::definitions::records;
 use crate::monitoring::events::Events;
 use crate::monitoring::spans::SpanSink;
 use crate::monitoring::statistics::Statistics;
-use crate::publish::quotas::account::Account;
 use crate::queue::dead_letter_requests::DeadLetterRequests;
 use crate::queue::handle::MemoryUse;
 use crate::queue::paging::pager::Pager;
@@ -38,23 +33,22 @@ use crate::session::consuming::deadlines::Deadlines;
 use crate::session::logins::Logins;
 use crate::session::positions::Positions;
 use crate::session::waker::SessionWaker;
+use crate::store::Store;
+use crate::transfer::Mover;
 use crate::transfer::schedule::ScheduleWaker;
-use crate::vhost::VirtualHost;
+use crate::vhost::all::VirtualHosts;
 use crate::vhost::unknown_arguments::UnknownArguments;
 use crate::workers::Workers;
 
+pub mod accounts;
 pub mod alarms;
 mod cluster_nodes;
 pub mod declare;
-mod global_parameters;
+pub mod global_parameters;
 pub mod retained_topics;
 mod schedules;
-mod stored_users;
 mod virtual_hosts;
 mod watching;
-
-/// Queue ids are reserved in the metadata store in steps of this size.
-const QUEUE_ID_STEP: u64 = 1024;
 
 /// Operators' settings.
 #[derive(Clone, Debug)]
@@ -75,49 +69,6 @@ pub struct Settings {
     pub node_name: String,
 }
 
-/// The store of messages and definitions.
-pub enum Store {
-    /// In memory only.
-    Memory(Arc<MetaStore>),
-    /// In a data directory.
-    Log(Box<Storage>),
-}
-
-impl Store {
-    /// Definitions.
-    pub fn meta(&self) -> &MetaStore {
-        match self {
-            Self::Memory(meta) => meta,
-            Self::Log(storage) => &storage.meta,
-        }
-    }
-
-    /// The metadata store as a shared handle.
-    pub fn shared_meta(&self) -> Arc<MetaStore> {
-        match self {
-            Self::Memory(meta) => meta.clone(),
-            Self::Log(storage) => storage.meta.clone(),
-        }
-    }
-
-    /// Messages; none when everything is in memory only.
-    #[inline]
-    fn messages(&self) -> Option<&MessageStore> {
-        match self {
-            Self::Memory(_) => None,
-            Self::Log(storage) => Some(&storage.messages),
-        }
-    }
-
-    /// Bytes that may still be written to the disk; none when nothing is stored there, or it is unknown.
-    pub fn free_space(&self) -> Option<u64> {
-        match self {
-            Self::Memory(_) => None,
-            Self::Log(storage) => RealDisk.free_space(storage.path()).ok(),
-        }
-    }
-}
-
 /// One running broker.
 pub struct Broker {
     settings: Settings,
@@ -126,22 +77,19 @@ pub struct Broker {
     workers: Workers,
     schedule_waker: Arc<ScheduleWaker>,
     authorities: Arc<Authorities>,
-    vhosts: RwLock<HashMap<Name, Arc<VirtualHost>, foldhash::quality::RandomState>>,
+    vhosts: VirtualHosts,
     connections: Connections,
     logins: Logins,
     statistics: Statistics,
     alarms: Alarms,
     deadlines: Deadlines,
-    meta_applied: AtomicU64,
     consumer_ids: AtomicU64,
-    queue_ids: Mutex<QueueIds>,
-    parameters: Mutex<BTreeMap<String, Value>>,
+    parameters: GlobalParameters,
     events: Arc<Events>,
     pub(crate) unknown_arguments: UnknownArguments,
     /// Held by an operator's change.
     changing: Mutex<()>,
-    /// Accounts of users who had a quota while they were connected.
-    accounts: Mutex<HashMap<Name, Arc<Account>, foldhash::quality::RandomState>>,
+    accounts: Accounts,
     /// Whether this start created the first user.
     has_new_user: AtomicBool,
     /// MQTT sessions that expired before their clients reconnected.
@@ -172,14 +120,10 @@ impl std::fmt::Debug for Broker {
     }
 }
 
-/// Ids are assigned only below `reserved`, which is stored.
-#[derive(Debug)]
-pub(crate) struct QueueIds {
-    pub(crate) next: u64,
-    pub(crate) reserved: u64,
-}
-
 impl Broker {
+    /// The global parameter with the cluster's name.
+    pub const CLUSTER_NAME: &str = "cluster_name";
+
     /// Creates a broker without virtual hosts; [`crate::lifecycle::start::start`] makes a complete one.
     pub(crate) fn new(
         settings: Settings,
@@ -187,31 +131,29 @@ impl Broker {
         pager: Option<Pager>,
         dead_letters: DeadLetterRequests,
         authorities: Arc<Authorities>,
-        first_queue_id: u64,
         event_vhost: Option<Name>,
     ) -> Self {
         let budget_bytes = settings.memory_budget_bytes;
+        let messages = store.storage().map(|storage| &storage.messages);
         Self {
-            services: Services::new(store.messages(), groups, pager, dead_letters, budget_bytes),
+            services: Services::new(messages, groups, pager, dead_letters, budget_bytes),
             settings,
             store,
             workers: Workers::default(),
             schedule_waker: Arc::default(),
             authorities,
-            vhosts: RwLock::default(),
+            vhosts: VirtualHosts::default(),
             connections: Connections::default(),
             logins: Logins::default(),
             statistics: Statistics::default(),
             alarms: Alarms::default(),
             deadlines: Deadlines::default(),
-            meta_applied: AtomicU64::new(0),
             consumer_ids: AtomicU64::new(0),
-            queue_ids: Mutex::new(QueueIds { next: first_queue_id, reserved: first_queue_id }),
-            parameters: Mutex::default(),
+            parameters: GlobalParameters::default(),
             events: Arc::new(Events::new(event_vhost)),
             unknown_arguments: UnknownArguments::default(),
             changing: Mutex::default(),
-            accounts: Mutex::default(),
+            accounts: Accounts::default(),
             has_new_user: AtomicBool::new(false),
             expired_sessions: AtomicU64::new(0),
             retained: OnceLock::new(),
@@ -298,6 +240,38 @@ impl Broker {
         &self.authorities
     }
 
+    /// Virtual hosts.
+    pub fn vhosts(&self) -> &VirtualHosts {
+        &self.vhosts
+    }
+
+    /// Global parameters.
+    pub fn parameters(&self) -> &GlobalParameters {
+        &self.parameters
+    }
+
+    /// The cluster's name: this node's, unless one was set.
+    pub fn cluster_name(&self) -> String {
+        let set = self.parameters.look(Self::CLUSTER_NAME, |name| name.as_str().map(str::to_owned));
+        set.flatten().unwrap_or_else(|| self.settings.node_name.clone())
+    }
+
+    /// Accounts that users' publishing is charged to.
+    pub fn accounts(&self) -> &Accounts {
+        &self.accounts
+    }
+
+    /// Alarms that block publishers.
+    #[inline]
+    pub fn alarms(&self) -> &Alarms {
+        &self.alarms
+    }
+
+    /// The parts that move messages between queues.
+    pub(crate) fn mover(&self) -> Mover<'_> {
+        Mover { services: &self.services, vhosts: &self.vhosts, shards: &self.shards, workers: &self.workers }
+    }
+
     /// Open connections.
     pub fn connections(&self) -> &Connections {
         &self.connections
@@ -360,30 +334,6 @@ impl Broker {
         self.changing.lock()
     }
 
-    /// The account that a user's publishing is charged to.
-    pub(crate) fn user_account(&self, user: &str) -> Arc<Account> {
-        let mut accounts = self.accounts.lock();
-        accounts.entry(Name::truncated(user)).or_default().clone()
-    }
-
-    /// Removes the account of a deleted user.
-    pub(crate) fn forget_account(&self, user: &str) {
-        self.accounts.lock().remove(user);
-    }
-
-    /// Queues changes of definitions to be stored.
-    pub(crate) fn persist(&self, ops: Vec<MetaOp>) {
-        if !ops.is_empty() {
-            let MetaPos(position) = self.store.meta().apply(ops);
-            self.meta_applied.fetch_max(position, Ordering::AcqRel);
-        }
-    }
-
-    /// The position after all changes of definitions made so far.
-    pub fn meta_applied(&self) -> u64 {
-        self.meta_applied.load(Ordering::Acquire)
-    }
-
     /// The position after everything in the log so far.
     pub fn appended(&self) -> Lsn {
         self.wal().map_or(0, |wal| wal.appended())
@@ -420,18 +370,6 @@ impl Broker {
     /// Removes a closed connection.
     pub fn connection_closed(&self, info: &ConnectionInfo) {
         self.connections.remove(info.id);
-    }
-
-    /// Returns the next queue id.
-    pub(crate) fn next_queue_id(&self) -> QueueId {
-        let mut ids = self.queue_ids.lock();
-        if ids.next == ids.reserved {
-            ids.reserved += QUEUE_ID_STEP;
-            // Under the lock, so that it is stored before any queue that has one of these ids.
-            self.persist(vec![records::put_next_queue_id(ids.reserved)]);
-        }
-        ids.next += 1;
-        QueueId(ids.next - 1)
     }
 }
 

@@ -27,8 +27,8 @@ impl Broker {
             if let Some(schedule) = &inner.schedule {
                 return Ok(schedule.clone());
             }
-            let id = self.next_queue_id();
-            self.persist(vec![records::put_schedule(vhost.name(), id)]);
+            let id = self.store().next_queue_id();
+            self.store().persist(vec![records::put_schedule(vhost.name(), id)]);
             Ok(self.add_schedule(inner, vhost.name(), id, Machine::default()))
         })
     }
@@ -58,7 +58,7 @@ impl Broker {
         };
         let queue =
             Arc::new(QueueHandle::new(id, definition, QueueSetup::default(), machine, self.memory().clone()));
-        queue.set_defined_at(self.meta_applied());
+        queue.set_defined_at(self.store().applied());
         inner.queues.insert(id, queue.clone());
         let schedule = Schedule::new(queue, self.schedule_waker().clone());
         inner.schedule = Some(schedule.clone());

@@ -1,10 +1,9 @@
-//! Finds, adds and deletes virtual hosts.
+//! Adds and deletes virtual hosts.
 
 use std::sync::Arc;
 
 use posthouse_auth::users::AuthChange;
 use posthouse_model::errors::BrokerError;
-use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::policy::PolicyKind;
 use posthouse_model::queue_kind::QueueKind;
@@ -12,10 +11,9 @@ use posthouse_storage::meta::MetaOp;
 
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
-use crate::broker::stored_users::auth_op;
 use crate::definitions::records::{self, LIMITS, VHOST_LIMITS};
 use crate::monitoring::events::publisher;
-use crate::queue::handle::QueueHandle;
+use crate::store::auth_op;
 use crate::vhost::VirtualHost;
 use crate::vhost::metadata::VhostMetadata;
 use crate::vhost::policies::Policies;
@@ -23,16 +21,7 @@ use crate::vhost::policies::Policies;
 impl Broker {
     /// The virtual host of that name, or the error of `connection.open`.
     pub fn vhost(&self, name: &str) -> Result<Arc<VirtualHost>, BrokerError> {
-        let vhosts = self.vhosts.read();
-        vhosts.get(name).cloned().ok_or_else(|| BrokerError::VhostNotFound(name.to_owned()))
-    }
-
-    /// All virtual hosts by name.
-    pub fn vhosts(&self) -> Vec<Arc<VirtualHost>> {
-        let vhosts = self.vhosts.read();
-        let mut all: Vec<_> = vhosts.values().cloned().collect();
-        all.sort_unstable_by(|a, b| a.name().cmp(b.name()));
-        all
+        self.vhosts.get(name)
     }
 
     /// Creates a virtual host without registering it.
@@ -56,13 +45,13 @@ impl Broker {
     /// Adds a virtual host, and stores changes of users in the same step. If the virtual host already exists, nothing
     /// is stored.
     pub(crate) fn add_vhost_with(&self, name: &Name, metadata: VhostMetadata, users: &[AuthChange]) -> bool {
-        let mut vhosts = self.vhosts.write();
+        let mut vhosts = self.vhosts.by_name.write();
         if vhosts.contains_key(name) {
             return false;
         }
         let vhost = self.new_vhost(name, metadata);
         let put = records::put_vhost(name, &vhost.metadata());
-        self.persist(std::iter::once(put).chain(users.iter().map(auth_op)).collect());
+        self.store().persist(std::iter::once(put).chain(users.iter().map(auth_op)).collect());
         let metadata = vhost.metadata();
         self.open_ways_of_replies(&vhost);
         vhosts.insert(name.clone(), Arc::new(vhost));
@@ -80,7 +69,7 @@ impl Broker {
 
     /// Deletes a virtual host with everything in it and closes its connections; false when there is none.
     pub fn delete_vhost(&self, name: &str) -> bool {
-        let removed = self.vhosts.write().remove(name);
+        let removed = self.vhosts.by_name.write().remove(name);
         let Some(vhost) = removed else { return false };
         // From here on nothing can be declared in it, also by sessions that still have it.
         vhost.change(|inner| inner.deleted = true);
@@ -95,14 +84,14 @@ impl Broker {
         });
         for binding in bindings {
             // Bindings between predeclared exchanges are stored, too.
-            let _ = self.unbind(&vhost, binding);
+            let _ = vhost.unbind(self.store(), binding);
         }
         for exchange in exchanges {
             // Predeclared ones refuse this, and are not stored anyway.
-            let _ = self.delete_exchange(&vhost, &exchange, false);
+            let _ = vhost.delete_exchange(self.store(), &exchange, false);
         }
         let changes = self.authorities.forget_vhost(name);
-        self.persist_auth(&changes);
+        self.store().persist_auth(&changes);
         let mut ops = vhost.look(|inner| policy_ops(name, &inner.policies));
         let others = vhost.look(|inner| inner.parameters.keys().cloned().collect::<Vec<_>>());
         let forget = |(component, key): &(String, String)| records::delete_parameter(name, component, key);
@@ -110,25 +99,9 @@ impl Broker {
         ops.push(records::delete_parameter(name, VHOST_LIMITS, LIMITS));
         ops.push(records::delete_schedule(name));
         ops.push(records::delete_vhost(name));
-        self.persist(ops);
+        self.store().persist(ops);
         self.events.emit("vhost.deleted", |fields| fields.text("name", name));
         true
-    }
-
-    /// Adds a virtual host that was restored, or is made for the first start.
-    pub(crate) fn insert_vhost(&self, vhost: Arc<VirtualHost>) {
-        let mut vhosts = self.vhosts.write();
-        vhosts.insert(vhost.name().clone(), vhost);
-    }
-
-    /// The queues of all virtual hosts, in no particular order.
-    pub(crate) fn all_queues(&self) -> impl Iterator<Item = Arc<QueueHandle>> {
-        self.vhosts().into_iter().flat_map(|vhost| vhost.all_queues())
-    }
-
-    /// The durable queue with that id.
-    pub(crate) fn queue_by_id(&self, id: QueueId) -> Option<Arc<QueueHandle>> {
-        self.vhosts().iter().find_map(|vhost| vhost.queue_by_id(id))
     }
 }
 

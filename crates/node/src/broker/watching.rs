@@ -6,32 +6,6 @@ use super::Broker;
 use crate::cluster::replicated::groups::Groups;
 
 impl Broker {
-    /// Whether publishers are blocked.
-    #[inline]
-    pub fn alarm_on(&self) -> bool {
-        self.alarms.any()
-    }
-
-    /// Whether publishers are blocked because messages take too much memory.
-    pub fn memory_alarm_on(&self) -> bool {
-        self.alarms.memory()
-    }
-
-    /// Whether publishers are blocked because the disk is low or full.
-    pub fn disk_alarm_on(&self) -> bool {
-        self.alarms.disk()
-    }
-
-    /// Whether publishers are blocked because no more files can be opened.
-    pub fn files_alarm_on(&self) -> bool {
-        self.alarms.files()
-    }
-
-    /// Why publishers are blocked.
-    pub fn alarm_reason(&self) -> Option<&'static str> {
-        self.alarms.reason()
-    }
-
     /// Sets the alarms by memory use and the state of the disk, and notifies every session when they change.
     pub fn watch(&self, disk_free_bytes: Option<u64>) {
         let memory = self.memory().bytes() > self.settings.memory_watermark_bytes;

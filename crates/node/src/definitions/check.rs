@@ -88,7 +88,7 @@ impl Vhosts {
     fn new(broker: &Broker, definitions: &Definitions) -> Self {
         let mut all: HashMap<_, _> =
             definitions.vhost_names.iter().map(|name| (name.clone(), None)).collect();
-        all.extend(broker.vhosts().into_iter().map(|vhost| (vhost.name().clone(), Some(vhost))));
+        all.extend(broker.vhosts().list().into_iter().map(|vhost| (vhost.name().clone(), Some(vhost))));
         Self(all)
     }
 

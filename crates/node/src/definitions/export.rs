@@ -21,8 +21,8 @@ const SHA256: &str = "rabbit_password_hashing_sha256";
 /// Exports all definitions as one document, without exclusive queues, which are deleted with their connection, and
 /// predeclared objects. `rabbitmq_version` is the version whose form this is, `version` the broker's.
 pub fn export(broker: &Broker, rabbitmq_version: &str, version: &str) -> Value {
-    let vhosts = broker.vhosts();
-    let global = broker.global_parameters().into_iter();
+    let vhosts = broker.vhosts().list();
+    let global = broker.parameters().all().into_iter();
     let global: Vec<Value> = global.map(|(name, value)| json!({"name": name, "value": value})).collect();
     let mut document = origin("cluster", rabbitmq_version, version);
     document.extend(objects(&vhosts));

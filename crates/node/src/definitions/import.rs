@@ -19,8 +19,8 @@ use super::{
 use crate::admin::listings::table_value;
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
-use crate::broker::Store;
-use crate::definitions::records::VHOST_LIMITS;
+use crate::definitions::records::{self, VHOST_LIMITS};
+use crate::store::Store;
 use crate::vhost::VirtualHost;
 use crate::vhost::apply_policies;
 use crate::vhost::metadata::VhostMetadata;
@@ -60,7 +60,7 @@ pub(super) fn apply(broker: &Broker, definitions: Definitions) -> Result<Notes> 
         put_parameter(broker, parameter).map_err(|problem| stopped(&label, problem))?;
     }
     for (name, value) in global_parameters {
-        broker.put_global_parameter(&name, value);
+        broker.parameters().put(broker.store(), broker.events(), &name, value);
     }
     put_policies(broker, definitions.policies)?;
     for (vhost, exchange) in exchanges {
@@ -117,7 +117,7 @@ fn put_user(broker: &Broker, user: UserDefinition) -> std::result::Result<(), Ad
     };
     let changes =
         broker.authorities().put_user(User { name, password, tags, limits, number: UserNumber::NOBODY })?;
-    broker.persist_auth(&changes);
+    broker.store().persist_auth(&changes);
     Ok(())
 }
 
@@ -128,7 +128,7 @@ fn hashed(authorities: &Authorities, password: &[u8]) -> std::result::Result<Pas
 
 fn put_auth(broker: &Broker, change: AuthChange) -> std::result::Result<(), AdminError> {
     broker.authorities().restore(change.clone())?;
-    broker.persist_auth(&[change]);
+    broker.store().persist_auth(&[change]);
     Ok(())
 }
 
@@ -138,7 +138,10 @@ fn put_parameter(broker: &Broker, parameter: ParameterDefinition) -> std::result
     if component == VHOST_LIMITS {
         admin::put_vhost_limits(broker, &vhost, VhostLimits::from_value(&value)?);
     } else {
-        broker.put_parameter(&vhost, component, name, value);
+        vhost.change(|inner| {
+            broker.store().persist(vec![records::put_parameter(vhost.name(), &component, &name, &value)]);
+            inner.parameters.insert((component, name), value);
+        });
     }
     Ok(())
 }
@@ -190,7 +193,7 @@ fn bind(broker: &Broker, bindings: Vec<(Name, BindingRecord)>, left_out: &mut No
         let label = binding_label(&vhost_name, &binding.source, destination, &binding.routing_key);
         let vhost = find_vhost(broker, &vhost_name)?;
         // The history of a recent-history exchange is only for bindings that a client makes.
-        if let Err(problem) = broker.bind(&vhost, binding) {
+        if let Err(problem) = vhost.bind(broker.store(), binding) {
             left_out.note(format!("{label}: {problem}"));
         }
     }

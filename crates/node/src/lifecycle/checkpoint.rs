@@ -30,7 +30,7 @@ impl QueueOwner for Broker {
 
     fn relocated(&self, queue: QueueId, first_seq: Seq, location: Location) {
         let Some(segments) = self.segments() else { return };
-        match self.queue_by_id(queue.without_backlog()) {
+        match self.vhosts().queue_by_id(queue.without_backlog()) {
             Some(queue) => {
                 let mut state = queue.lock();
                 match &mut state.machine {
@@ -65,7 +65,7 @@ impl QueueOwner for Broker {
         if let Some(groups) = self.services().groups() {
             groups.lanes().states().for_each(&mut *sink);
         }
-        for vhost in self.vhosts() {
+        for vhost in self.vhosts().list() {
             let states = vhost.windows().states(durable, now_ms);
             states.into_iter().for_each(&mut *sink);
         }
@@ -87,7 +87,7 @@ impl QueueOwner for Broker {
     }
 
     fn spilled(&self, sink: &mut dyn FnMut(QueueId, BlockRef)) {
-        for queue in self.all_queues() {
+        for queue in self.vhosts().all_queues() {
             let spilled = queue.lock().machine.blocks(|location| location.class == Class::Spill);
             spilled.into_iter().for_each(|block| sink(queue.id, block));
         }
@@ -157,7 +157,8 @@ impl Broker {
     }
 
     fn durable_queues(&self) -> Vec<Arc<QueueHandle>> {
-        let mut queues: Vec<_> = self.all_queues().filter(|queue| queue.definition.durable).collect();
+        let mut queues: Vec<_> =
+            self.vhosts().all_queues().filter(|queue| queue.definition.durable).collect();
         queues.sort_unstable_by_key(|queue| queue.id);
         queues
     }

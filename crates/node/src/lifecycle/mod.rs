@@ -4,3 +4,4 @@ pub mod checkpoint;
 pub(crate) mod due_queues;
 mod paging_threads;
 pub mod start;
+mod transfer_threads;

@@ -167,7 +167,7 @@ impl Publishing {
     /// Notes that the client publishes, which alarms may block.
     #[inline]
     pub fn note_publish(&mut self, client: &Client) -> Option<Alarm> {
-        if self.throttle.publishes && !client.broker.alarm_on() {
+        if self.throttle.publishes && !client.broker.alarms().any() {
             return None;
         }
         self.throttle.publishes = true;
@@ -178,7 +178,7 @@ impl Publishing {
     /// Returns the alarm that begins or ceases to block the client.
     pub fn check_alarms(&mut self, client: &Client) -> Option<Alarm> {
         let throttle = &mut self.throttle;
-        match client.broker.alarm_reason() {
+        match client.broker.alarms().reason() {
             Some(reason) if throttle.publishes && !throttle.is_blocked => {
                 throttle.is_blocked = true;
                 Some(Alarm::Raised(reason))

@@ -1,4 +1,4 @@
-//! Takes messages from queues, settles, returns and removes them.
+//! Adds consumers to queues, takes messages from them, settles, returns and removes them.
 
 use std::sync::Arc;
 
@@ -15,8 +15,7 @@ use crate::queue::handle::{QueueHandle, QueueState};
 use crate::queue::services::Services;
 use crate::queue::update::{update, update_current};
 use crate::queue::{expiry, paging};
-use crate::session::waker::SessionWaker;
-use crate::transfer;
+use crate::session::waker::{ConsumerWaker, SessionWaker};
 
 pub use crate::queue::update::Ranges;
 
@@ -27,6 +26,31 @@ pub struct Taken {
     pub end: TakeEnd,
     /// The queue's time limit for acknowledgements in milliseconds, if any.
     pub timeout_ms: Option<u64>,
+}
+
+/// Adds a consumer to a queue.
+pub fn add_consumer(
+    queue: &QueueHandle,
+    consumer: ConsumerId,
+    waker: ConsumerWaker,
+    priority: i64,
+    exclusive: bool,
+) -> Result<(), BrokerError> {
+    let mut state = queue.lock();
+    let definition = &queue.definition;
+    if state.deleted {
+        return Err(BrokerError::no_queue(&definition.vhost, &definition.name));
+    }
+    let Some(machine) = state.machine.queue() else {
+        return Err(BrokerError::no_queue(&definition.vhost, &definition.name));
+    };
+    let consumers = &mut machine.consumers;
+    let alone = consumers.is_empty() && !consumers.is_single_active();
+    if consumers.has_exclusive() || (exclusive && !alone) {
+        return Err(BrokerError::InExclusiveUse(Resource::queue(&definition.vhost, &definition.name).into()));
+    }
+    consumers.add(consumer, waker, priority, exclusive);
+    Ok(())
 }
 
 /// Takes messages for a consumer, appending to `runs`; `no_ack` settles them at once.
@@ -180,7 +204,22 @@ pub fn purge(services: &Services, queue: &Arc<QueueHandle>) -> Result<u64, Broke
 
 /// Removes the ready messages in these ranges. Returns their number.
 pub fn remove(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges) -> u64 {
-    transfer::purge(services, queue, ranges)
+    let purged = update(services, queue, |state, effects| {
+        let machine = state.machine.queue()?;
+        let mut claimed = Vec::new();
+        ranges.iter().for_each(|&(first, last)| machine.claim(first, last, &mut claimed));
+        let (mut count, mut persistent) = (0, false);
+        for &(first, last) in &claimed {
+            let settled = machine.settle_leaving(first, last);
+            count += settled.count;
+            persistent |= settled.persistent;
+        }
+        if persistent {
+            effects.removed(queue, claimed);
+        }
+        Some(count)
+    });
+    purged.flatten().unwrap_or(0)
 }
 
 /// Makes the queue skip a consumer until its next [`take`].

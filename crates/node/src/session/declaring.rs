@@ -116,7 +116,7 @@ impl Client {
     pub fn delete_exchange(&mut self, name: &str, if_unused: bool) -> Result<(), BrokerError> {
         refuse_default_exchange(name)?;
         self.check_access(Permission::Configure, ResourceKind::Exchange, name)?;
-        self.broker.delete_exchange(&self.vhost, name, if_unused)
+        self.vhost.delete_exchange(self.broker.store(), name, if_unused)
     }
 
     /// Binds a queue or an exchange, and replays the history of a recent history exchange to a new binding.
@@ -130,7 +130,7 @@ impl Client {
             self.vhost.queue_as_defined(name, self.info.id)?;
         }
         let to = binding.destination.clone();
-        let kept = self.broker.bind(&self.vhost, binding)?;
+        let kept = self.vhost.bind(self.broker.store(), binding)?;
         if !kept.is_empty() {
             publishing.get(self).publish_history(self, &kept, &to);
         }
@@ -140,7 +140,7 @@ impl Client {
     /// Removes a binding; a missing one is no error.
     pub fn unbind(&mut self, binding: BindingRecord) -> Result<(), BrokerError> {
         self.check_binding(&binding)?;
-        self.broker.unbind(&self.vhost, binding)
+        self.vhost.unbind(self.broker.store(), binding)
     }
 
     /// Refuses a binding that the user may neither make nor remove.

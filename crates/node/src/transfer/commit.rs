@@ -86,7 +86,7 @@ impl Transfer<'_> {
             }
             state.counters.published += u64::from(count);
             // There is no publisher to be throttled.
-            self.effects.finish_push(self.broker.services(), queue, &mut state, self.now_ms);
+            self.effects.finish_push(self.mover.services, queue, &mut state, self.now_ms);
         }
         entered
     }
@@ -193,7 +193,7 @@ impl Transfer<'_> {
     }
 
     fn release(&self, state: &mut QueueGuard<'_>) {
-        if let Some(segments) = self.broker.segments() {
+        if let Some(segments) = self.mover.services.segments() {
             paging::release(state, segments);
         }
     }

@@ -82,7 +82,7 @@ impl<'a> Transfer<'a> {
         let Some(recorder) = recorder else { return Logged::default() };
         let logged = self.log_move(group, chunk, entered, &notes, recorder);
         if let Some(compared) = self.compared.as_mut().filter(|_| !notes.is_empty()) {
-            compared.entries.logged(compared.vhost, recorder.position(), self.broker.services().completed());
+            compared.entries.logged(compared.vhost, recorder.position(), self.mover.services.completed());
         }
         logged
     }

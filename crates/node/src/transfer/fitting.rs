@@ -24,7 +24,7 @@ impl Transfer<'_> {
         let (mut any, mut reserved, mut refused) = (false, SmallVec::<[usize; 4]>::new(), Vec::new());
         for at in 0..group.targets.len() {
             let queue = group.targets[at].0.clone();
-            if let Some(shard) = self.broker.replicated_shard_of(&queue)
+            if let Some(shard) = self.mover.replicated_shard_of(&queue)
                 && !shard.wait_for_leader()
             {
                 // Waiting longer would hold up all other moves.
@@ -37,7 +37,7 @@ impl Transfer<'_> {
                 continue;
             }
             any = true;
-            if self.broker.replicated_shard_of(&queue).is_some() {
+            if self.mover.replicated_shard_of(&queue).is_some() {
                 // Its leader accepts them regardless of limits.
                 continue;
             }

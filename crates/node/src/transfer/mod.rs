@@ -20,12 +20,15 @@ use posthouse_queue::removal::leaving::stalled::{Line, StallReason};
 use posthouse_queue::removal::removed::Reason;
 use smallvec::SmallVec;
 
-use crate::broker::Broker;
+use crate::cluster::of_cluster::OfCluster;
+use crate::cluster::remote::{Shard, Shards};
 use crate::queue::capacity::{AwaitsCapacity, Reservations, await_capacity};
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
 use crate::queue::update::{Effects, update};
 use crate::vhost::VirtualHost;
+use crate::vhost::all::VirtualHosts;
+use crate::workers::Workers;
 
 pub(crate) use claim::extra_keys;
 use compared::Compared;
@@ -42,6 +45,30 @@ mod losses;
 pub mod schedule;
 mod to_leaders;
 mod unfinished;
+
+/// The parts of a broker that move messages between queues.
+#[derive(Clone, Copy)]
+pub(crate) struct Mover<'a> {
+    pub(crate) services: &'a Services,
+    pub(crate) vhosts: &'a VirtualHosts,
+    /// The leaders of replicated targets, in a cluster.
+    pub(crate) shards: &'a OfCluster<Shards>,
+    /// A stop ends the wait for a leader.
+    pub(crate) workers: &'a Workers,
+}
+
+impl<'a> Mover<'a> {
+    /// The shard of a replicated queue, if its messages must go to the leader.
+    fn replicated_shard_of(self, queue: &QueueHandle) -> Option<&'a Arc<Shard>> {
+        self.shards.get()?.group(queue.definition.group?.get())
+    }
+}
+
+impl std::fmt::Debug for Mover<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Mover").finish_non_exhaustive()
+    }
+}
 
 /// Where a transfer's messages are in their source queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,7 +113,7 @@ pub(crate) struct Outcome {
 /// Messages of one source that are to be moved together.
 #[derive(Debug)]
 pub(crate) struct Transfer<'a> {
-    broker: &'a Broker,
+    mover: Mover<'a>,
     source: &'a Arc<QueueHandle>,
     mode: Mode,
     groups: VecDeque<Group>,
@@ -112,7 +139,7 @@ pub(crate) struct Transfer<'a> {
 
 impl<'a> Transfer<'a> {
     /// Creates an empty transfer; `now_ms` is in milliseconds since the Unix epoch.
-    pub(crate) fn new(broker: &'a Broker, source: &'a Arc<QueueHandle>, mode: Mode, now_ms: u64) -> Self {
+    pub(crate) fn new(mover: Mover<'a>, source: &'a Arc<QueueHandle>, mode: Mode, now_ms: u64) -> Self {
         let (mut full, mut before_start) = (BTreeMap::new(), SmallVec::new());
         if let Some(machine) = source.lock().machine.queue()
             && mode != Mode::Copied
@@ -124,7 +151,7 @@ impl<'a> Transfer<'a> {
             }
         }
         Self {
-            broker,
+            mover,
             source,
             mode,
             groups: VecDeque::new(),
@@ -221,14 +248,14 @@ impl<'a> Transfer<'a> {
         join(&mut self.dropped, run.first, run.last);
     }
 
-    /// Carries out the transfer.
+    /// Carries out the transfer. The caller checks the memory watermark afterwards.
     pub(crate) fn commit(self) -> Done {
         self.commit_listing().done
     }
 
     /// Carries out the transfer, and returns details of the messages that stay.
     pub(crate) fn commit_listing(mut self) -> Outcome {
-        let broker = self.broker;
+        let services = self.mover.services;
         let mut entering = Vec::new();
         while let Some(mut group) = self.groups.pop_front() {
             self.make_fit(&mut group);
@@ -245,7 +272,7 @@ impl<'a> Transfer<'a> {
         self.stalled.append(&mut self.behind);
         let mut done = Done::default();
         {
-            let mut recorder = broker.services().recorder();
+            let mut recorder = services.recorder();
             for group in &mut entering {
                 done.moved += count(&group.ranges);
                 done.until = self.commit_group(group, recorder.as_mut()).max(done.until);
@@ -264,9 +291,8 @@ impl<'a> Transfer<'a> {
         }
         let decided = self.forget_unmoved();
         // No session is woken while the staging lock is held.
-        self.effects.finish(broker.services());
+        self.effects.finish(services);
         decided.iter().for_each(|session| session.decided());
-        broker.watch_memory();
         let full = self.full.into_iter().filter_map(|(queue, body_bytes)| Some((queue, body_bytes?)));
         Outcome { done, stayed: self.stayed, full: full.collect() }
     }
@@ -284,26 +310,6 @@ fn join_stalled(stalled: &mut Vec<(Run, StallReason)>, run: Run, obstacle: Stall
         Some((last, before)) if last.is_before(run) && *before == obstacle => last.last = run.last,
         _ => stalled.push((run, obstacle)),
     }
-}
-
-/// Removes those of these messages that are still ready, and returns their number.
-pub(crate) fn purge(services: &Services, source: &Arc<QueueHandle>, ranges: &[(Seq, Seq)]) -> u64 {
-    let purged = update(services, source, |state, effects| {
-        let machine = state.machine.queue()?;
-        let mut claimed = Vec::new();
-        ranges.iter().for_each(|&(first, last)| machine.claim(first, last, &mut claimed));
-        let (mut count, mut persistent) = (0, false);
-        for &(first, last) in &claimed {
-            let settled = machine.settle_leaving(first, last);
-            count += settled.count;
-            persistent |= settled.persistent;
-        }
-        if persistent {
-            effects.removed(source, claimed);
-        }
-        Some(count)
-    });
-    purged.flatten().unwrap_or(0)
 }
 
 /// Settles moved messages of a queue once their move is on disk.

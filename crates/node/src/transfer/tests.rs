@@ -10,9 +10,11 @@ use posthouse_model::queue_settings::{Overflow, QueueSettings};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, Routed};
 
 use super::*;
+use crate::broker::Broker;
 use crate::broker::declare::QueueDeclaration;
 use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
 use crate::publish::{Publisher, SHARE_BYTES_MIN};
+use crate::queue::operations;
 use crate::session::waker::SessionWaker;
 
 fn declare(broker: &Arc<Broker>, name: &str) -> Arc<QueueHandle> {
@@ -48,12 +50,12 @@ fn sessions_are_woken_after_the_staging_lock_is_released() {
     let (source, target) = (declare(&broker, "source"), declare(&broker, "target"));
     publish(&broker, &source, &["a", "b", "c"]);
     let publisher = throttled(&source);
-    assert_eq!(purge(broker.services(), &source, &[(0, 0)]), 1);
+    assert_eq!(operations::remove(broker.services(), &source, &[(0, 0)]), 1);
     assert!(publisher.has_mail());
     // An arriving message evicts the one in the queue.
     target.lock().machine.set_settings(QueueSettings { max_length: Some(1), ..QueueSettings::default() });
     let publisher = throttled(&target);
-    let mut transfer = Transfer::new(&broker, &source, Mode::Ready, 1);
+    let mut transfer = Transfer::new(broker.mover(), &source, Mode::Ready, 1);
     let targets: Targets = std::iter::once(Target::new(target.clone())).collect();
     (1..=2).for_each(|seq| transfer.add(&targets, moving(seq)));
     assert_eq!(transfer.commit().moved, 2);
@@ -72,7 +74,7 @@ fn reservation_ends_when_its_messages_have_arrived() {
     target.lock().machine.set_settings(settings);
     publish(&broker, &source, &["a", "b"]);
     for (seq, body_bytes) in [(0, 1), (1, SHARE_BYTES_MIN)] {
-        let mut transfer = Transfer::new(&broker, &source, Mode::Ready, 1);
+        let mut transfer = Transfer::new(broker.mover(), &source, Mode::Ready, 1);
         let targets: Targets = std::iter::once(Target::new(target.clone())).collect();
         transfer.add(&targets, Moving { body: &vec![0; body_bytes], ..moving(seq) });
         let mut group = transfer.groups.pop_front().unwrap();
@@ -106,7 +108,7 @@ fn declare_exchanges(broker: &Arc<Broker>, queue: &str) {
     for (source, destination) in bindings {
         let (source, routing_key, arguments) =
             (Name::truncated(source), Name::truncated(""), FieldTable::default());
-        broker.bind(&vhost, BindingRecord { source, destination, routing_key, arguments }).unwrap();
+        vhost.bind(broker.store(), BindingRecord { source, destination, routing_key, arguments }).unwrap();
     }
 }
 
@@ -134,7 +136,7 @@ fn enter_after(happens: impl FnOnce(&Arc<Broker>, &Arc<QueueHandle>, &Arc<QueueH
     let routed = || Routed { header: Some(view), ..Routed::default() };
     let way = vhost.find_own_route("once", routed(), true);
     let targets: Targets = std::iter::once(Target::new(target.clone())).collect();
-    let mut transfer = Transfer::new(&broker, &source, Mode::Ready, 1).entering(&vhost);
+    let mut transfer = Transfer::new(broker.mover(), &source, Mode::Ready, 1).entering(&vhost);
     let moving = Moving { traces: way.traces, route: b"\x04once\0", header: &header, ..moving(0) };
     transfer.add(&targets, moving);
     happens(&broker, &source, &target);
@@ -163,7 +165,7 @@ fn exchanges_record_a_moved_message() {
 #[test]
 fn exchanges_do_not_record_a_message_cancelled_meanwhile() {
     let cancel = |broker: &Arc<Broker>, source: &Arc<QueueHandle>, _: &Arc<QueueHandle>| {
-        assert_eq!(purge(broker.services(), source, &[(0, 0)]), 1);
+        assert_eq!(operations::remove(broker.services(), source, &[(0, 0)]), 1);
     };
     assert_eq!(enter_after(cancel), (0, false));
 }
@@ -184,7 +186,7 @@ fn exchanges_do_not_record_a_message_rerouted_meanwhile() {
         let (source, arguments) = (Name::truncated("history"), FieldTable::default());
         let destination = DestinationName::Queue(other.definition.name.clone());
         let binding = BindingRecord { source, destination, routing_key: Name::truncated(""), arguments };
-        broker.bind(&vhost, binding).unwrap();
+        vhost.bind(broker.store(), binding).unwrap();
     };
     assert_eq!(enter_after(rebind), (0, false));
 }

@@ -18,7 +18,7 @@ impl Transfer<'_> {
     /// targets remain in the group. Returns false if the broker is stopping: the next start moves the messages again.
     pub(super) fn hand_to_leaders(&self, group: &mut Group) -> bool {
         let mut led = Vec::new();
-        group.targets.retain(|(queue, _)| match self.broker.replicated_shard_of(queue) {
+        group.targets.retain(|(queue, _)| match self.mover.replicated_shard_of(queue) {
             Some(shard) => {
                 led.push((shard.clone(), queue.clone()));
                 false
@@ -43,7 +43,7 @@ impl Transfer<'_> {
             shard.waker().resume();
         }
         while session.answered() < last {
-            if !session.wait_at_most(INTERVAL) && self.broker.workers().are_stopping() {
+            if !session.wait_at_most(INTERVAL) && self.mover.workers.are_stopping() {
                 return false;
             }
         }

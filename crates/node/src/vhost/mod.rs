@@ -1,6 +1,7 @@
 //! A virtual host: its exchanges, bindings and queues by name.
 
 pub mod activity;
+pub mod all;
 pub(crate) mod apply_policies;
 pub mod deduplication;
 mod exchanges;

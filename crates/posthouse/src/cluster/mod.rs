@@ -186,7 +186,7 @@ impl Prepared {
         let runtime = runtime.map_err(|error| format!("cannot start the cluster's threads: {error}"))?;
         let mut file = NodeFile::open(&self.data_dir).map_err(text)?;
         let is_new = file.cluster().is_none();
-        if is_new && !broker.vhosts().is_empty() {
+        if is_new && !broker.vhosts().list().is_empty() {
             return Err(not_of_cluster(&self.data_dir));
         }
         let own_name = broker.settings().node_name.clone();

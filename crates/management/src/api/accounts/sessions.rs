@@ -22,7 +22,7 @@ const SETTINGS: &str = "console";
 /// Describes the logged-in user and the broker.
 fn about(call: &Call<'_>) -> Value {
     let broker = call.broker();
-    let settings = broker.global_parameters().remove(SETTINGS);
+    let settings = broker.parameters().all().remove(SETTINGS);
     json!({
         "user": call.user(),
         "tags": call.caller.map(|caller| caller.tags.as_slice()).unwrap_or_default(),

@@ -90,18 +90,18 @@ fn clear(call: &Call<'_>) -> Answer {
 }
 
 fn list_global(call: &Call<'_>) -> Answer {
-    let all = call.broker().global_parameters().into_iter();
+    let all = call.broker().parameters().all().into_iter();
     listed(call.request, all.map(|(name, value)| json!({"name": name, "value": value})).collect())
 }
 
 fn show_global(call: &Call<'_>) -> Answer {
-    let value = call.broker().global_parameters().remove(call.part(0)).ok_or_else(Refusal::not_found)?;
+    let value = call.broker().parameters().all().remove(call.part(0)).ok_or_else(Refusal::not_found)?;
     shown(call.request, json!({"name": call.part(0), "value": value}))
 }
 
 fn put_global(call: &Call<'_>) -> Answer {
     let mut body = call.body()?;
-    let existed = call.broker().global_parameters().contains_key(call.part(0));
+    let existed = call.broker().parameters().all().contains_key(call.part(0));
     let value = body.remove("value").unwrap_or_default();
     admin::set_global_parameter(call.broker(), call.part(0), value)?;
     Ok(if existed { Reply::Done } else { Reply::Created(None) })

@@ -63,7 +63,7 @@ fn overview(call: &Call<'_>) -> Answer {
         "product_name": "Posthouse",
         "product_version": facts.version,
         "cluster_name": broker.cluster_name(),
-        "cluster_tags": broker.global_parameters().remove(CLUSTER_TAGS).unwrap_or_else(|| json!({})),
+        "cluster_tags": broker.parameters().all().remove(CLUSTER_TAGS).unwrap_or_else(|| json!({})),
         "node_tags": {},
         "rates_mode": "basic",
         "sample_retention_policies": {"global": [60], "basic": [60], "detailed": [60]},

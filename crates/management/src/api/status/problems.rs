@@ -60,7 +60,7 @@ fn certificate(call: &Call<'_>) -> Option<Value> {
 
 fn alarms(call: &Call<'_>) -> Vec<Value> {
     let broker = call.broker();
-    let reason = broker.alarm_reason();
+    let reason = broker.alarms().reason();
     reason.map(|reason| json!({"problem": "alarm", "reason": reason})).into_iter().collect()
 }
 

@@ -193,7 +193,7 @@ pub struct ConnectionRow {
 
 /// All virtual hosts.
 pub fn vhosts(broker: &Broker) -> Vec<VhostRow> {
-    let vhosts = broker.vhosts();
+    let vhosts = broker.vhosts().list();
     let rows = vhosts.iter().map(|vhost| {
         let (metadata, schedule) = (vhost.metadata(), vhost.schedule());
         let schedule = schedule.as_deref();
@@ -213,7 +213,7 @@ pub fn vhosts(broker: &Broker) -> Vec<VhostRow> {
 
 /// Limits of all virtual hosts that have any.
 pub fn vhost_limits(broker: &Broker) -> Vec<VhostLimitsRow> {
-    let limited = broker.vhosts().into_iter().map(|vhost| (vhost.limits(), vhost));
+    let limited = broker.vhosts().list().into_iter().map(|vhost| (vhost.limits(), vhost));
     let rows = limited.filter(|(limits, _)| !limits.is_empty()).map(|(limits, vhost)| VhostLimitsRow {
         vhost: vhost.name().to_string(),
         limits: limits.to_value().to_string(),
@@ -294,7 +294,7 @@ pub fn connection_row(broker: &Broker, info: &ConnectionInfo) -> ConnectionRow {
         vhost: info.vhost.clone(),
         state: match info.state.get() {
             // It is blocked as soon as it publishes.
-            ConnectionState::Running if broker.alarm_on() => "blocking",
+            ConnectionState::Running if broker.alarms().any() => "blocking",
             state => state.name(),
         },
         throttled_by: info.throttled_by().names(),

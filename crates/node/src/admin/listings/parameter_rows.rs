@@ -56,6 +56,6 @@ pub fn parameters(broker: &Broker, vhost: &str) -> Result<Vec<ParameterRow>> {
 
 /// All global parameters, by name.
 pub fn global_parameters(broker: &Broker) -> Vec<GlobalParameterRow> {
-    let all = broker.global_parameters().into_iter();
+    let all = broker.parameters().all().into_iter();
     all.map(|(name, value)| GlobalParameterRow { name, value: value.to_string() }).collect()
 }

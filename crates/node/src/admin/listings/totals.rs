@@ -52,7 +52,7 @@ pub struct Totals {
 pub fn totals(broker: &Broker) -> Totals {
     let connections = broker.connections().list();
     let (mut queues, mut consumers, mut ready, mut unacked, mut delayed) = (0, 0, 0, 0, 0);
-    let vhosts = broker.vhosts();
+    let vhosts = broker.vhosts().list();
     for queue in vhosts.iter().flat_map(|vhost| vhost.queues()) {
         let state = queue.lock();
         queues += 1;
@@ -76,7 +76,7 @@ pub fn totals(broker: &Broker) -> Totals {
         message_memory_bytes: broker.memory().bytes(),
         memory_budget_bytes: broker.settings().memory_budget_bytes,
         memory_watermark_bytes: broker.settings().memory_watermark_bytes,
-        alarm: broker.alarm_reason(),
+        alarm: broker.alarms().reason(),
         disk_free_bytes: broker.store().free_space(),
         log_bytes: broker.wal().map(|wal| wal.total_bytes()),
         segment_bytes: durable.as_ref().map(|usage| usage.bytes),

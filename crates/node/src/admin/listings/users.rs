@@ -97,7 +97,7 @@ pub fn user_limits(broker: &Broker) -> Vec<UserLimitsRow> {
     let rows = rows.map(|user| UserLimitsRow {
         user: user.name.to_string(),
         limits: user.limits.to_value().to_string(),
-        stored_bytes: broker.user_account(&user.name).stored_bytes(),
+        stored_bytes: broker.accounts().of(&user.name).stored_bytes(),
     });
     rows.collect()
 }

@@ -25,6 +25,7 @@ use crate::admin::{AdminError, find_queue};
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::queue::handle::QueueHandle;
+use crate::queue::operations;
 use crate::queue::services::Services;
 use crate::transfer::{self, Mode, Moving, Target, Targets, Transfer};
 use crate::vhost::VirtualHost;
@@ -169,11 +170,12 @@ pub fn step_as(
     };
     let mode = if matches!(request.action, Action::Copy(_)) { Mode::Copied } else { Mode::Ready };
     // Only copies add to the stored messages. Moving and purging can be the way out of an alarm.
-    if let (Action::Copy(_), false, Some(reason)) = (&request.action, request.dry_run, broker.alarm_reason())
+    if let (Action::Copy(_), false, Some(reason)) =
+        (&request.action, request.dry_run, broker.alarms().reason())
     {
         return Err(AdminError::Blocked(reason));
     }
-    let transfer = Transfer::new(broker, &source, mode, now_ms());
+    let transfer = Transfer::new(broker.mover(), &source, mode, now_ms());
     let mut chosen = Chosen {
         vhost: &vhost,
         request,
@@ -195,7 +197,9 @@ pub fn step_as(
     if request.dry_run {
         return Ok(Report { messages: chosen.count, stayed: chosen.stayed, progress: left });
     }
-    chosen.carry_out(broker.services(), &source, left)
+    let report = chosen.carry_out(broker.services(), &source, left);
+    broker.watch_memory();
+    report
 }
 
 /// Where the first step begins; none if no message is ready.
@@ -294,7 +298,7 @@ impl Chosen<'_> {
     ) -> Result<Report, AdminError> {
         let purged = match self.purged.is_empty() {
             true => 0,
-            false => transfer::purge(services, source, &self.purged),
+            false => operations::remove(services, source, &self.purged),
         };
         let done = self.transfer.commit();
         if purged + done.moved > 0 {

@@ -19,10 +19,11 @@ use crate::admin::messages::browse::properties;
 use crate::admin::messages::filter::MessageFilter;
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
+use crate::queue::operations;
 use crate::queue::services::Services;
+use crate::transfer::extra_keys;
 use crate::transfer::schedule::Schedule;
 use crate::transfer::schedule::walk::walk;
-use crate::transfer::{self, extra_keys};
 use crate::vhost::VirtualHost;
 
 /// Limit of messages listed.
@@ -152,7 +153,7 @@ fn cancel_in(services: &Services, vhost: &VirtualHost, schedule: &Schedule, whic
         let selected = records.iter().filter(|(waiting, record)| which.matches(vhost, waiting, record));
         let ranges: Vec<(Seq, Seq)> = selected.map(|(waiting, _)| (waiting.seq, waiting.seq)).collect();
         if !ranges.is_empty() {
-            cancelled += transfer::purge(services, schedule.queue(), &ranges);
+            cancelled += operations::remove(services, schedule.queue(), &ranges);
         }
         // An id identifies one message. If another thread had claimed it, it is visited again unless it is delivered.
         match which.id.is_some() && cancelled > 0 {

@@ -19,7 +19,7 @@ use posthouse_model::queue_settings::durability::Durability;
 use posthouse_storage::StorageError;
 
 use crate::admin::{AdminError, find_queue};
-use crate::broker::{Broker, Store};
+use crate::broker::Broker;
 use crate::definitions::records;
 use crate::monitoring::events::declarations::queue_fields;
 use crate::queue::handle::{Machine, QueueHandle};
@@ -107,7 +107,7 @@ fn carry_out(
         // Under the virtual host's lock, so that a deleted queue is not stored again.
         vhost.change(|_| {
             check_exists(queue)?;
-            broker.persist(vec![records::put_queue(queue.id, &queue.definition, &setup)]);
+            broker.store().persist(vec![records::put_queue(queue.id, &queue.definition, &setup)]);
             Ok::<_, AdminError>(())
         })?;
         broker.store().meta().flush()?;
@@ -124,7 +124,7 @@ fn carry_out(
 
 /// Writes transient messages to segments and waits for a checkpoint that records them.
 fn persist_all(broker: &Broker, queue: &QueueHandle) -> Result<(), AdminError> {
-    let Store::Log(storage) = broker.store() else { return Ok(()) };
+    let Some(storage) = broker.store().storage() else { return Ok(()) };
     let wal = storage.messages.wal();
     let mut until = None;
     for _ in 0..CHECKPOINTS_MAX {

@@ -20,7 +20,7 @@ pub fn set_paused(broker: &Broker, vhost: &str, name: &str, paused: bool) -> Res
         let mut state = queue.lock();
         let changes = !state.deleted && std::mem::replace(&mut state.setup.paused, paused) != paused;
         if changes && queue.definition.durable {
-            broker.persist(vec![records::put_queue(queue.id, &queue.definition, &state.setup)]);
+            broker.store().persist(vec![records::put_queue(queue.id, &queue.definition, &state.setup)]);
         }
         changes
     });

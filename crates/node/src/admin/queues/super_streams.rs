@@ -69,8 +69,8 @@ pub fn add_super_stream(broker: &Broker, vhost: &str, wanted: &SuperStream) -> R
         let (partitions, made) = make(broker, inner, &vhost, wanted, declarations)?;
         // In one batch, so that a crash leaves all of it or nothing; under the lock, so that changes are stored in
         // order.
-        broker.persist(made);
-        partitions.iter().for_each(|queue| queue.set_defined_at(broker.meta_applied()));
+        broker.store().persist(made);
+        partitions.iter().for_each(|queue| queue.set_defined_at(broker.store().applied()));
         Ok::<(), AdminError>(())
     })?;
     Ok(broker.store().meta().flush()?)
@@ -89,7 +89,7 @@ pub fn delete_super_stream(broker: &Broker, vhost: &str, name: &str) -> Result<(
             broker.remove_queue(&vhost, &queue, DeleteIf::default())?;
         }
     }
-    broker.delete_exchange(&vhost, name, false)?;
+    vhost.delete_exchange(broker.store(), name, false)?;
     Ok(broker.store().meta().flush()?)
 }
 
@@ -191,6 +191,6 @@ fn make(
             arguments: FieldTable(vec![(PARTITION_ORDER.to_owned(), FieldValue::I64(order))]),
         })?);
     }
-    ops.extend(broker.topology_ops(vhost, &changes));
+    ops.extend(vhost.topology_ops(broker.store(), &changes));
     Ok((partitions, ops))
 }

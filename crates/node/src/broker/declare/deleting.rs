@@ -97,8 +97,8 @@ impl Broker {
             }
             groups = mqtt_groups::memberships(&inner.topology, queue);
             let changes = inner.topology.remove_queue(queue.id);
-            ops.extend(self.topology_ops(vhost, &changes));
-            self.persist(ops);
+            ops.extend(vhost.topology_ops(self.store(), &changes));
+            self.store().persist(ops);
             Ok(messages)
         })?;
         effects.carry_out(self.services());

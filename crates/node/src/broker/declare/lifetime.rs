@@ -69,7 +69,7 @@ impl Broker {
             let arguments = others.cloned().chain(new).collect();
             state.setup.set_arguments(FieldTable(arguments));
             if !state.deleted && queue.definition.durable {
-                self.persist(vec![records::put_queue(queue.id, &queue.definition, &state.setup)]);
+                self.store().persist(vec![records::put_queue(queue.id, &queue.definition, &state.setup)]);
             }
             true
         });

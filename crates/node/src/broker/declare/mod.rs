@@ -1,4 +1,4 @@
-//! Declares and deletes queues: in the topology, as live queues and in stored definitions.
+//! Declares queues and exchanges, and deletes queues: in the topology, as live queues and in stored definitions.
 
 use std::sync::Arc;
 
@@ -6,12 +6,15 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use posthouse_model::args::{QUEUE_TYPE, QueueArguments, is_understood, queue_arguments};
 use posthouse_model::errors::{BrokerError, Resource};
+use posthouse_model::exchange::arguments::EXCHANGE_ARGUMENTS;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::{Name, strip_cr_lf};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::queue_settings::durability::Durability;
 use posthouse_queue::stream::Stream;
+use posthouse_queue::topology::ExchangeRecord;
+use posthouse_queue::topology::super_streams::SUPER_STREAM;
 use posthouse_storage::meta::MetaOp;
 
 use crate::broker::Broker;
@@ -178,6 +181,21 @@ impl Broker {
         Ok(Declared::of(queue))
     }
 
+    /// Declares an exchange, or checks that the existing one is equivalent.
+    pub fn declare_exchange(&self, vhost: &VirtualHost, exchange: ExchangeRecord) -> Result<(), BrokerError> {
+        vhost.change_topology(self.store(), |inner| {
+            inner.check_not_deleted(vhost.name())?;
+            let ExchangeRecord { name, arguments, .. } = exchange.clone();
+            let changes = inner.topology.declare_exchange(exchange)?;
+            let resource = Resource::exchange(vhost.name(), &name);
+            let known = EXCHANGE_ARGUMENTS.into_iter().chain([SUPER_STREAM]);
+            let has_effect = |name: &str| known.clone().any(|known| known == name);
+            self.unknown_arguments.warn(resource, &arguments, has_effect, known.clone());
+            inner.apply_exchange_policy(&name);
+            Ok(changes)
+        })
+    }
+
     /// Creates a queue from imported definitions, unless it exists. Its name may be a reserved one, and the virtual
     /// host's limit was checked before.
     pub(crate) fn import_queue(
@@ -231,8 +249,8 @@ impl Broker {
         machine: Machine,
     ) -> Arc<QueueHandle> {
         let (queue, ops) = self.insert_queue(inner, definition, arguments, machine);
-        self.persist(ops);
-        queue.set_defined_at(self.meta_applied());
+        self.store().persist(ops);
+        queue.set_defined_at(self.store().applied());
         queue
     }
 
@@ -246,7 +264,7 @@ impl Broker {
         mut machine: Machine,
     ) -> (Arc<QueueHandle>, Vec<MetaOp>) {
         let mut ops = Vec::new();
-        let id = self.next_queue_id();
+        let id = self.store().next_queue_id();
         let setup = QueueSetup::declared(arguments);
         // Some MQTT queues are local to their node.
         let is_replicated = match setup.kind() {

@@ -47,7 +47,7 @@ impl Broker {
     }
 
     fn visit_session_queues(&self, visit: impl Fn(&VirtualHost, &Arc<QueueHandle>)) {
-        for vhost in self.vhosts() {
+        for vhost in self.vhosts().list() {
             for queue in vhost.all_queues() {
                 let definition = &queue.definition;
                 if definition.durable && definition.group.is_none() && session_in(&definition.name).is_some()

@@ -1,4 +1,4 @@
-//! Adds and removes consumers, and deletes auto-delete queues with their last one.
+//! Adds consumers of streams, removes consumers, and deletes auto-delete queues with their last one.
 
 use std::sync::Arc;
 
@@ -21,34 +21,6 @@ use crate::session::waker::ConsumerWaker;
 use crate::vhost::VirtualHost;
 
 impl Broker {
-    /// Adds a consumer to a queue.
-    pub fn add_consumer(
-        &self,
-        queue: &QueueHandle,
-        consumer: ConsumerId,
-        waker: ConsumerWaker,
-        priority: i64,
-        exclusive: bool,
-    ) -> Result<(), BrokerError> {
-        let mut state = queue.lock();
-        let definition = &queue.definition;
-        if state.deleted {
-            return Err(BrokerError::no_queue(&definition.vhost, &definition.name));
-        }
-        let Some(machine) = state.machine.queue() else {
-            return Err(BrokerError::no_queue(&definition.vhost, &definition.name));
-        };
-        let consumers = &mut machine.consumers;
-        let alone = consumers.is_empty() && !consumers.is_single_active();
-        if consumers.has_exclusive() || (exclusive && !alone) {
-            return Err(BrokerError::InExclusiveUse(
-                Resource::queue(&definition.vhost, &definition.name).into(),
-            ));
-        }
-        consumers.add(consumer, waker, priority, exclusive);
-        Ok(())
-    }
-
     /// Adds a consumer to a stream. Its offset is stored under `name`, if that is given.
     ///
     /// # Errors

@@ -38,7 +38,7 @@ pub(crate) fn attach(
     others: Others,
 ) -> Result<(), BrokerError> {
     let Some(shard) = remote(broker, queue) else {
-        return broker.add_consumer(queue, consumer, waker, priority, others != Others::Allowed);
+        return operations::add_consumer(queue, consumer, waker, priority, others != Others::Allowed);
     };
     let vhost = queue.definition.vhost.to_string();
     let arguments = Arguments { priority, others, gets: false, vhost };

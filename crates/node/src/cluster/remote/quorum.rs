@@ -62,6 +62,6 @@ impl Broker {
             let group = queue.definition.group.filter(|_| self.replicated_shard_of(queue).is_some());
             group.is_some_and(&is_wanted)
         };
-        self.all_queues().filter(is_wanted).collect()
+        self.vhosts().all_queues().filter(is_wanted).collect()
     }
 }

@@ -104,7 +104,7 @@ impl Changing<'_> {
         if let Some(known) = self.seats.queues.get(&id) {
             return known.upgrade();
         }
-        let queue = self.broker.queue_by_id(id)?;
+        let queue = self.broker.vhosts().queue_by_id(id)?;
         self.seats.queues.insert(id, Arc::downgrade(&queue));
         Some(queue)
     }
@@ -144,7 +144,7 @@ impl Changing<'_> {
         let added = match terms {
             Terms::Consumer(_) if gets => Ok(()),
             Terms::Consumer(Arguments { priority, others, .. }) => {
-                self.broker.add_consumer(&queue, id, waker, priority, others != Others::Allowed)
+                operations::add_consumer(&queue, id, waker, priority, others != Others::Allowed)
             }
             Terms::Reader(reader, progress) => reader
                 .attach(self.broker, &queue, id, waker, progress)

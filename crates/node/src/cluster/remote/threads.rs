@@ -98,9 +98,9 @@ impl Broker {
 
     /// Finds a queue that another node has named, catching up on definitions if it is unknown.
     pub(crate) fn defined_queue(&self, id: QueueId) -> Option<Arc<QueueHandle>> {
-        self.queue_by_id(id).or_else(|| {
+        self.vhosts().queue_by_id(id).or_else(|| {
             self.catch_up_definitions();
-            self.queue_by_id(id)
+            self.vhosts().queue_by_id(id)
         })
     }
 }

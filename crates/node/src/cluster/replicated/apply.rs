@@ -22,7 +22,7 @@ use posthouse_storage::segment::SegmentStore;
 use posthouse_storage::wal::{Enqueue, Group, LogRecord};
 use tracing::info;
 
-use crate::broker::{Broker, Store};
+use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::copying::{IncomingSnapshot, OutgoingSnapshot};
@@ -81,7 +81,7 @@ impl Applier {
         let queue = match are_shared {
             // Its definition may come later than its messages. That may take as long as an election.
             true => tokio::task::block_in_place(|| broker.defined_queue(id)),
-            false => broker.queue_by_id(id),
+            false => broker.vhosts().queue_by_id(id),
         };
         // An entry may also remove messages from queues that it does not belong to, for the next start: see `transfer`.
         let is_of_group =
@@ -229,7 +229,7 @@ impl Applier {
 
 /// Replaces the states of queues, and returns when that is durable.
 fn replace(broker: &Broker, change: impl FnOnce(&SegmentStore)) -> io::Result<()> {
-    let Store::Log(storage) = broker.store() else { return Err(ended()) };
+    let Some(storage) = broker.store().storage() else { return Err(ended()) };
     let messages = &storage.messages;
     let change = || {
         let _paused = broker.services().pager().map(Pager::pause);

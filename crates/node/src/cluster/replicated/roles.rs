@@ -8,7 +8,7 @@ use posthouse_cluster::{Apply, Members, Replicas, ReplicasError};
 use super::GroupId;
 use super::apply::Applier;
 use super::groups::Groups;
-use crate::broker::{Broker, Store};
+use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::cluster::nodes::Nodes;
 use crate::lifecycle::start::SegmentsOfQueue;
@@ -25,7 +25,7 @@ impl Broker {
     pub fn join_groups(self: &Arc<Self>, members: &Members, nodes: Directory) -> Result<(), ReplicasError> {
         let Some(groups) = self.services().groups() else { return Ok(()) };
         let Some(logs) = groups.joining.take_logs() else { return Ok(()) };
-        if let Store::Log(storage) = self.store() {
+        if let Some(storage) = self.store().storage() {
             // Everything is defined now, so these queues were deleted.
             groups.joining.take_all_undefined().iter().for_each(|queue| storage.messages.discard(queue));
         }
@@ -44,7 +44,7 @@ impl Broker {
     pub(super) fn queues_of(&self, group: u16) -> impl Iterator<Item = Arc<QueueHandle>> {
         let is_of_group =
             move |queue: &Arc<QueueHandle>| queue.definition.group.map(GroupId::get) == Some(group);
-        self.all_queues().filter(is_of_group)
+        self.vhosts().all_queues().filter(is_of_group)
     }
 
     /// Opens the queues of a group led by this node, once all nodes have reported their holds. The remaining messages
@@ -63,7 +63,7 @@ impl Broker {
     /// Records which node leads the queues of a group.
     pub(crate) fn note_leader(&self, groups: &Groups, group: GroupId) {
         let leader = Some(groups.leader(group)).filter(|_| !groups.leads(group));
-        for vhost in self.vhosts() {
+        for vhost in self.vhosts().list() {
             vhost.change(|inner| {
                 for queue in inner.queues.values().filter(|queue| queue.definition.group == Some(group)) {
                     match &leader {

@@ -79,7 +79,7 @@ fn put(broker: &Arc<Broker>, table: MetaTable, key: &[u8], value: &[u8]) -> Resu
                 && !broker.listens_by(binding.destination.name())
             {
                 // The node where it was bound publishes the history of a recent history exchange.
-                drop(broker.bind(&vhost, binding)?);
+                drop(vhost.bind(broker.store(), binding)?);
             }
         }
         MetaTable::Parameters => {
@@ -88,7 +88,7 @@ fn put(broker: &Arc<Broker>, table: MetaTable, key: &[u8], value: &[u8]) -> Resu
         }
         MetaTable::GlobalParameters => {
             let (name, value) = records::read_global_parameter(key, value)?;
-            broker.restore_global_parameter(name, value);
+            broker.parameters().restore(name, value);
         }
         // Only cluster membership is shared from this table.
         MetaTable::System => broker.members_changed(),
@@ -111,8 +111,8 @@ fn put_exchange(broker: &Broker, vhost: &str, change: &TopologyChange) -> Result
         }
         if inner.topology.exchange(&exchange.name).is_none() && inner.topology.restore(change) {
             inner.apply_exchange_policy(&exchange.name);
-            let ops = broker.topology_ops(&vhost, std::slice::from_ref(change));
-            broker.persist(ops);
+            let ops = vhost.topology_ops(broker.store(), std::slice::from_ref(change));
+            broker.store().persist(ops);
         }
         Ok(())
     })
@@ -268,7 +268,7 @@ fn delete(broker: &Broker, table: MetaTable, key: &[u8]) -> Result<(), Problem> 
         MetaTable::Exchanges => {
             let [vhost, name] = two()?;
             if let Ok(vhost) = broker.vhost(&vhost) {
-                broker.delete_exchange(&vhost, &name, false)?;
+                vhost.delete_exchange(broker.store(), &name, false)?;
             }
         }
         MetaTable::Queues => {
@@ -283,7 +283,7 @@ fn delete(broker: &Broker, table: MetaTable, key: &[u8]) -> Result<(), Problem> 
         MetaTable::Bindings => {
             let (vhost, change) = records::read_binding(key, br#"{"v":1}"#)?;
             if let (Ok(vhost), TopologyChange::PutBinding(binding)) = (broker.vhost(&vhost), change) {
-                broker.unbind(&vhost, binding)?;
+                vhost.unbind(broker.store(), binding)?;
             }
         }
         MetaTable::Parameters => {
@@ -292,7 +292,7 @@ fn delete(broker: &Broker, table: MetaTable, key: &[u8]) -> Result<(), Problem> 
         }
         MetaTable::GlobalParameters => {
             let [name] = names(key).ok_or_else(unreadable)?;
-            broker.remove_global_parameter(&name);
+            broker.parameters().remove(broker.store(), broker.events(), &name);
         }
         MetaTable::System | MetaTable::SharedLog => {}
     }

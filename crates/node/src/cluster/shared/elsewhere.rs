@@ -62,7 +62,7 @@ impl Broker {
     pub fn start_forwarding(self: &Arc<Self>, carrier: &Arc<dyn Carrier>, boot: u32) -> std::io::Result<()> {
         if self.forwarding.set(Forwarding::new(carrier.clone(), boot)).is_ok() {
             self.forward_to_nodes()?;
-            for vhost in self.vhosts() {
+            for vhost in self.vhosts().list() {
                 self.open_ways_of_replies(&vhost);
                 let elsewhere = vhost.look(|inner| inner.elsewhere.clone());
                 for (id, home) in elsewhere {
@@ -98,7 +98,7 @@ impl Broker {
                 queues.filter(|queue| self.replicated_shard_of(queue).is_none()).count()
             })
         };
-        self.vhosts().iter().map(|vhost| is_there(vhost)).sum()
+        self.vhosts().list().iter().map(|vhost| is_there(vhost)).sum()
     }
 
     /// Sends a request to another node; `None` if it is not serving clients. Blocks briefly.
@@ -148,6 +148,6 @@ impl Broker {
     pub fn finish_deletions(&self) {
         let mut deletions = self.interrupted_deletions.lock();
         let queues = std::mem::take(&mut *deletions).into_iter();
-        self.persist(queues.map(|key| MetaOp::Delete { table: MetaTable::Queues, key }).collect());
+        self.store().persist(queues.map(|key| MetaOp::Delete { table: MetaTable::Queues, key }).collect());
     }
 }

@@ -136,7 +136,7 @@ impl Work {
         let place = free.unwrap_or(self.queues.len());
         let id = broker.next_consumer_id();
         let waker = ConsumerWaker::new(self.forwarder.waker.clone(), place as u32, 0, "".into());
-        if let Err(problem) = broker.add_consumer(&queue, id, waker, 0, false) {
+        if let Err(problem) = operations::add_consumer(&queue, id, waker, 0, false) {
             // The queue was deleted.
             warn!(queue = %queue.definition.name, %problem, "cannot forward messages to another node");
             return;

@@ -64,7 +64,8 @@ impl Broker {
             arguments: FieldTable::default(),
         };
         // The binding is not created here: local publishes reach the local queues without it.
-        self.persist(vec![records::topology_change(vhost.name(), &TopologyChange::PutBinding(binding))]);
+        self.store()
+            .persist(vec![records::topology_change(vhost.name(), &TopologyChange::PutBinding(binding))]);
         Ok(())
     }
 

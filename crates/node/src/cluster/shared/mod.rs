@@ -89,7 +89,7 @@ impl Definitions {
             store,
             own: (node, boot),
             tables: Mutex::new(tables),
-            progress: Mutex::new(Progress::after(MetaPos(broker.meta_applied()))),
+            progress: Mutex::new(Progress::after(MetaPos(broker.store().applied()))),
             storing: Mutex::default(),
             decided: Condvar::new(),
             group: OnceLock::new(),

@@ -52,7 +52,7 @@ impl Broker {
                 group: None,
             };
             let setup = QueueSetup::declared(FieldTable::default());
-            let queue = self.stand_in(self.next_queue_id(), definition, setup, Machine::default());
+            let queue = self.stand_in(self.store().next_queue_id(), definition, setup, Machine::default());
             let is_new = vhost.change(|inner| {
                 let is_new = inner.replies.iter().all(|(known, _)| *known != node);
                 if is_new {

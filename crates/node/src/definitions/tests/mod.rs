@@ -265,7 +265,7 @@ fn binding_with_other_integer_types_is_not_duplicated() {
         routing_key: Name::truncated(""),
         arguments: FieldTable(vec![("n".to_owned(), FieldValue::I32(1))]),
     };
-    broker.bind(&vhost, binding).unwrap();
+    vhost.bind(broker.store(), binding).unwrap();
     imported(&broker, &export(&broker, "4.3.0", "1"));
     let bindings = export(&broker, "4.3.0", "1")["bindings"].clone();
     assert_eq!(bindings.as_array().unwrap().len(), 1, "{bindings}");

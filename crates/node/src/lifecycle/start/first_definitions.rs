@@ -66,7 +66,8 @@ fn hash_first(password: &str, settings: &AuthSettings) -> Result<PasswordHash, P
 /// Imports the definitions that the broker is started with. Conflicts with objects that have changed after an earlier
 /// start do not prevent this one.
 fn import(broker: &Broker, document: &[u8]) -> Result<(), StartError> {
-    let options = ImportOptions { leaves_out_conflicts: !broker.vhosts().is_empty(), ..Default::default() };
+    let options =
+        ImportOptions { leaves_out_conflicts: !broker.vhosts().list().is_empty(), ..Default::default() };
     let imported = definitions::import(broker, document, options).inspect_err(|error| {
         if let AdminError::Definitions(error) = error {
             for mistake in error.mistakes() {
@@ -95,13 +96,13 @@ fn first_start(
         user.extend(authorities.set_permissions(name, DEFAULT_VHOST, ".*", ".*", ".*")?);
         broker.note_new_user();
     }
-    if broker.vhosts().is_empty() {
+    if broker.vhosts().list().is_empty() {
         let description = "Default virtual host".to_owned();
         let metadata = VhostMetadata { description, ..VhostMetadata::default() };
         // In one step: other nodes of a new cluster serve clients as soon as they have any definition.
         broker.add_vhost_with(&Name::truncated(DEFAULT_VHOST), metadata, &user);
     } else {
-        broker.persist_auth(&user);
+        broker.store().persist_auth(&user);
     }
     Ok(())
 }

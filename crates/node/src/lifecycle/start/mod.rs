@@ -26,19 +26,18 @@ use posthouse_storage::wal::WalOptions;
 use tracing::error;
 
 use crate::admin::AdminError;
-use crate::broker::{Broker, Settings, Store};
+use crate::broker::{Broker, Settings};
 use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::apply::Applier;
 use crate::cluster::replicated::groups::Groups;
 use crate::definitions::records::{self, RecordError};
-use crate::lifecycle::{due_queues, paging_threads};
+use crate::lifecycle::{due_queues, paging_threads, transfer_threads};
 use crate::monitoring::events::publisher;
 use crate::monitoring::statistics;
 use crate::queue::dead_letter_requests::{DeadLetterRequests, Request};
 use crate::queue::paging::pager::{self, Pager};
-use crate::transfer::dead_letters;
-use crate::transfer::schedule;
+use crate::store::Store;
 
 pub use first_definitions::define_first;
 use first_definitions::{Hashing, define, hash_ahead};
@@ -165,26 +164,21 @@ fn run(
     hashing: Option<Hashing>,
     events: &LogEvents,
 ) -> Result<Arc<Broker>, StartError> {
-    let (pager, work) = match &store {
-        Store::Log(_) => {
-            let (pager, work) = Pager::new();
-            (Some(pager), Some(work))
-        }
-        Store::Memory(_) => (None, None),
-    };
+    let (pager, work) = store.storage().map(|_| Pager::new()).unzip();
     let authorities = Arc::new(Authorities::new(options.auth.clone()));
     let first_queue_id = match first_queue_id(store.meta())? {
         // The log also has ids of other nodes.
         stored if NodeNumber::of(QueueId(stored)) != NodeNumber::default() => stored,
         stored => stored.max(recovered.next_queue_id),
     };
+    store.start_queue_ids_at(first_queue_id);
     let (dead_letters, requests) = DeadLetterRequests::new();
     let settings = options.settings.clone();
     let event_vhost = options.event_vhost.as_deref().map(Name::truncated);
     let found = logs.as_ref().map(Logs::groups).unwrap_or_default();
     let groups = options.keep.groups().map(|last| Groups::new(last, found, options.nodes.is_some()));
     let store = (store, groups);
-    let broker = Broker::new(settings, store, pager, dead_letters, authorities, first_queue_id, event_vhost);
+    let broker = Broker::new(settings, store, pager, dead_letters, authorities, event_vhost);
     broker.set_on_fatal(options.on_fatal);
     if let Some(nodes) = options.nodes.as_ref().filter(|nodes| !nodes.names.is_empty()) {
         broker.join(nodes.clone());
@@ -192,7 +186,7 @@ fn run(
     let broker = Arc::new(broker);
     let begun = begin(&broker, &options, (recovered, logs), hashing, events, (work, requests));
     if begun.is_err()
-        && let Store::Log(storage) = broker.store()
+        && let Some(storage) = broker.store().storage()
     {
         storage.abandon();
     }
@@ -214,7 +208,7 @@ fn begin(
     };
     let was_clean = recovered.clean;
     let queues = restore::restore(broker, recovered, undefined_queues)?;
-    if let Store::Log(storage) = broker.store()
+    if let Some(storage) = broker.store().storage()
         && was_clean
     {
         storage.messages.begin().map_err(OpenError::from)?;
@@ -240,12 +234,12 @@ fn begin(
         upkeep::start_checkpoints(broker, events.take_work(), options.on_fatal)?;
         upkeep::start_rewriting(broker)?;
     }
-    dead_letters::start(broker, requests)?;
+    transfer_threads::start_dead_letters(broker, requests)?;
     upkeep::start_watch(broker)?;
     publisher::start(broker)?;
     broker.events().open();
     due_queues::start(broker)?;
-    schedule::worker::start(broker)?;
+    transfer_threads::start_schedules(broker)?;
     statistics::start(broker)?;
     if let Some(wal) = broker.wal() {
         wal.start_preallocating();
@@ -268,7 +262,7 @@ fn open(
     events: &Arc<LogEvents>,
 ) -> Result<(Store, Recovered, Option<Logs>), StartError> {
     let Keep::InDirectory { path, wal, .. } = &options.keep else {
-        return Ok((Store::Memory(Arc::new(MetaStore::in_memory())), Recovered::default(), None));
+        return Ok((Store::new(None), Recovered::default(), None));
     };
     let on_fatal = options.on_fatal;
     let storage_options = StorageOptions { wal: wal.clone(), ..StorageOptions::default() };
@@ -293,7 +287,7 @@ fn open(
     for damage in &recovered.damages {
         error!(%damage, "damage found: undamaged data was recovered");
     }
-    Ok((Store::Log(Box::new(storage)), recovered, logs))
+    Ok((Store::new(Some(storage)), recovered, logs))
 }
 
 fn first_queue_id(meta: &MetaStore) -> Result<u64, StartError> {

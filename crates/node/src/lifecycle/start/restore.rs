@@ -22,7 +22,7 @@ use posthouse_storage::meta::MetaTable;
 use posthouse_storage::segment::{Location, SegmentStore};
 use tracing::{error, info, warn};
 
-use crate::broker::{Broker, Store};
+use crate::broker::Broker;
 use crate::clock;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::groups::Groups;
@@ -35,6 +35,7 @@ use crate::queue::services::Services;
 use crate::queue::setup::QueueSetup;
 use crate::queue::update::{Effects, update_current};
 use crate::queue::{expiry, paging};
+use crate::store::Store;
 use crate::transfer::schedule;
 use crate::vhost::policies::effective_settings;
 use crate::vhost::{Inner, VirtualHost};
@@ -49,7 +50,7 @@ pub(super) fn restore(
     let meta = broker.store().meta();
     for (key, value) in meta.scan(MetaTable::Vhosts)? {
         let (name, metadata) = records::read_vhost(&key, &value)?;
-        broker.insert_vhost(Arc::new(broker.new_vhost(&name, metadata)));
+        broker.vhosts().insert(Arc::new(broker.new_vhost(&name, metadata)));
     }
     restore_users(broker, highest_publisher(&recovered))?;
     restore_parameters(broker)?;
@@ -69,14 +70,14 @@ pub(super) fn restore(
         }
         restore_topology(broker, &vhost, &change);
     }
-    for vhost in broker.vhosts() {
+    for vhost in broker.vhosts().list() {
         if vhost.look(|inner| !inner.policies.is_empty()) {
             vhost.change(Inner::apply_exchange_policies);
         }
     }
-    match broker.store() {
-        Store::Log(_) if recovered.new => info!("starting with an empty data directory"),
-        Store::Log(_) => {
+    match broker.store().storage() {
+        Some(_) if recovered.new => info!("starting with an empty data directory"),
+        Some(_) => {
             let messages = |queue: &Arc<QueueHandle>| {
                 let state = queue.lock();
                 state.machine.ready() + state.machine.delayed()
@@ -84,7 +85,7 @@ pub(super) fn restore(
             let messages: u64 = queues.iter().map(messages).sum();
             info!(messages, replayed = recovered.replayed_records, clean = recovered.clean, "recovered");
         }
-        Store::Memory(_) => {}
+        None => {}
     }
     Ok(queues)
 }
@@ -113,7 +114,7 @@ fn restore_users(broker: &Broker, highest: UserNumber) -> Result<(), StartError>
     for (_, value) in meta.scan(MetaTable::Users)? {
         authorities.restore(AuthChange::PutUser(User::decode(&value)?))?;
     }
-    broker.persist_auth(&authorities.number_users(highest));
+    broker.store().persist_auth(&authorities.number_users(highest));
     for (_, value) in meta.scan(MetaTable::Permissions)? {
         authorities.restore(AuthChange::PutPermissions(PermissionRecord::decode(&value)?))?;
     }
@@ -158,7 +159,7 @@ fn restore_queues(
     if let Some(groups) = broker.services().groups().filter(|groups| groups.are_shared()) {
         restore_groups(groups, &mut found);
     }
-    if let Store::Log(storage) = broker.store() {
+    if let Some(storage) = broker.store().storage() {
         let orphans = found.into_values().flatten().collect();
         orphans::discard(storage, broker.services().groups(), orphans, recovered.clean, undefined_queues)?;
     }
@@ -181,12 +182,12 @@ fn restore_groups(groups: &Groups, found: &mut Found) {
 /// Handles a queue whose deletion is in the log but not in the definitions. It was not confirmed, so the queue stays,
 /// without its messages. It gets another id, because the log's records of the former one are void, whatever follows.
 fn renew_id(broker: &Broker, former: QueueId, definition: &QueueDefinition, setup: &QueueSetup) -> QueueId {
-    let id = broker.next_queue_id();
+    let id = broker.store().next_queue_id();
     warn!(
         %former, %id, queue = %definition.name, vhost = %definition.vhost,
         "queue is empty: its deletion was interrupted"
     );
-    broker.persist(vec![records::put_queue(id, definition, setup)]);
+    broker.store().persist(vec![records::put_queue(id, definition, setup)]);
     id
 }
 
@@ -379,8 +380,8 @@ fn restore_schedules(
         let backlogs = match deleted.contains(&id) {
             true => {
                 // As with other queues, above: the log's records of the former id are void.
-                id = broker.next_queue_id();
-                broker.persist(vec![records::put_schedule(vhost.name(), id)]);
+                id = broker.store().next_queue_id();
+                broker.store().persist(vec![records::put_schedule(vhost.name(), id)]);
                 Vec::new()
             }
             false => found.remove(&id).unwrap_or_default(),
@@ -438,7 +439,7 @@ fn restore_windows(broker: &Broker, windows: Vec<FoundWindow>) {
 fn restore_parameters(broker: &Broker) -> Result<(), StartError> {
     for (key, value) in broker.store().meta().scan(MetaTable::GlobalParameters)? {
         let (name, value) = records::read_global_parameter(&key, &value)?;
-        broker.restore_global_parameter(name, value);
+        broker.parameters().restore(name, value);
     }
     let table = MetaTable::Parameters;
     for (key, value) in broker.store().meta().scan(table)? {

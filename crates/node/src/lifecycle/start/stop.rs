@@ -3,7 +3,7 @@
 use posthouse_storage::engine::OpenError;
 use tracing::warn;
 
-use crate::broker::{Broker, Store};
+use crate::broker::Broker;
 
 /// Stops a broker that cannot accept clients after all, as if it had not been started: a data directory that was made
 /// for it is removed.
@@ -12,7 +12,7 @@ pub fn abandon(broker: &Broker) {
         warn!(%problem, "the last checkpoint was not written");
     }
     // Other nodes of a cluster may identify this node by its stored state.
-    if let Store::Log(storage) = broker.store()
+    if let Some(storage) = broker.store().storage()
         && !broker.is_in_cluster()
     {
         storage.abandon();
@@ -42,11 +42,11 @@ pub fn stop(broker: &Broker) -> Result<(), OpenError> {
     if let Some((wal, groups)) = broker.wal().zip(broker.services().groups()) {
         groups.wait_until_applied(wal.appended(), || wal.shortage().is_some());
     }
-    match broker.store() {
-        Store::Memory(_) => Ok(()),
+    match broker.store().storage() {
+        None => Ok(()),
         // The entries of replication groups in the log would be lost.
-        Store::Log(_) if broker.has_waiting_groups() => Ok(()),
-        Store::Log(storage) => storage.close(broker).map(drop),
+        Some(_) if broker.has_waiting_groups() => Ok(()),
+        Some(storage) => storage.close(broker).map(drop),
     }
 }
 

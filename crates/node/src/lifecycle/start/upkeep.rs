@@ -10,7 +10,7 @@ use posthouse_storage::engine::{MessageStore, SpillSurvey};
 use posthouse_storage::segment::Class;
 use tracing::error;
 
-use crate::broker::{Broker, Store};
+use crate::broker::Broker;
 use crate::lifecycle::start::StartError;
 use crate::publish::quotas::StoredBytes;
 use crate::queue::{paging, streams};
@@ -48,8 +48,8 @@ pub(super) fn start_checkpoints(
                 return;
             }
             let Some(broker) = broker.upgrade() else { return };
-            let Store::Log(storage) = broker.store() else { return };
-            if broker.has_waiting_groups() || !checkpoint_helps(&storage.messages, broker.disk_alarm_on()) {
+            let Some(storage) = broker.store().storage() else { return };
+            if broker.has_waiting_groups() || !checkpoint_helps(&storage.messages, broker.alarms().disk()) {
                 continue;
             }
             let failed_before = std::mem::take(&mut failed);
@@ -92,7 +92,7 @@ pub(super) fn start_rewriting(broker: &Arc<Broker>) -> Result<(), StartError> {
     broker.workers().spawn("rewrite", move |stopping| {
         let mut survey = SpillSurvey::default();
         while let Some(broker) = weak.upgrade() {
-            let Store::Log(storage) = broker.store() else { return };
+            let Some(storage) = broker.store().storage() else { return };
             rewrite_spill(&broker, &storage.messages, &mut survey);
             drop(broker);
             if !stopping.pause(REWRITE_PERIOD) {
@@ -123,12 +123,12 @@ pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
         let mut stored = StoredBytes::default();
         while let Some(broker) = weak.upgrade() {
             broker.watch(broker.store().free_space());
-            paging::page_out_all(broker.services(), broker.all_queues());
+            paging::page_out_all(broker.services(), broker.vhosts().all_queues());
             broker.deadlines().look();
             stored.look(&broker, WATCH_PERIOD);
             if retained.elapsed() >= streams::RETENTION_PERIOD {
                 retained = Instant::now();
-                streams::retain_all(broker.services(), broker.all_queues());
+                streams::retain_all(broker.services(), broker.vhosts().all_queues());
             }
             drop(broker);
             if !stopping.pause(WATCH_PERIOD) {
@@ -174,10 +174,7 @@ mod tests {
     }
 
     fn messages(broker: &Broker) -> &MessageStore {
-        match broker.store() {
-            Store::Log(storage) => &storage.messages,
-            Store::Memory(_) => panic!("it is on disk"),
-        }
+        &broker.store().storage().expect("it is on disk").messages
     }
 
     fn usage(broker: &Broker) -> SegmentUsage {

@@ -91,7 +91,7 @@ impl Statistics {
     /// Returns the latest sample, or a new one when queues have been declared or deleted since.
     pub fn with_all_queues(&self, broker: &Broker) -> Arc<Sample> {
         let latest = self.latest(broker);
-        let vhosts = broker.vhosts();
+        let vhosts = broker.vhosts().list();
         let is_current = |(seen, vhost): (&VhostStats, &Arc<VirtualHost>)| {
             Arc::ptr_eq(&seen.vhost, vhost) && seen.epoch == vhost.epoch()
         };
@@ -167,7 +167,7 @@ impl Sample {
     fn next(&self, broker: &Broker, now_ms: u64) -> Self {
         let turn = samples::Turn::new(now_ms, &self.vhosts);
         let traffic = broker.connections().traffic_by_vhost();
-        let vhosts = broker.vhosts().into_iter().map(|vhost| {
+        let vhosts = broker.vhosts().list().into_iter().map(|vhost| {
             let before = self.vhost(vhost.name()).filter(|before| Arc::ptr_eq(&before.vhost, &vhost));
             let traffic = traffic.get(&**vhost.name()).copied().unwrap_or_default();
             VhostStats::next(before, vhost, turn, traffic)

@@ -1,6 +1,6 @@
 //! Memory, threads and files that the process uses, from Linux.
 
-use crate::broker::Store;
+use crate::store::Store;
 
 /// Resources in use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -43,7 +43,7 @@ impl Quota {
         }
         let limits = of_user.publish;
         if !limits.is_off() || of_user.stored_bytes().is_some() {
-            parts.push(Part { holder: Holder::User, account: broker.user_account(user), limits });
+            parts.push(Part { holder: Holder::User, account: broker.accounts().of(user), limits });
         }
         (!parts.is_empty()).then_some(Self(parts))
     }

@@ -57,7 +57,7 @@ impl StoredBytes {
         }
         self.find_users(broker);
         let mut chunks = 0;
-        for vhost in broker.vhosts() {
+        for vhost in broker.vhosts().list() {
             let max = vhost.max_stored_bytes();
             let mut bytes = 0;
             if max.is_some() || !self.users.is_empty() {
@@ -106,7 +106,7 @@ impl StoredBytes {
         self.users = limited
             .into_iter()
             .map(|(identity, max)| {
-                let account = broker.user_account(&identity.user);
+                let account = broker.accounts().of(&identity.user);
                 LimitedUser { identity, account, max, bytes: 0 }
             })
             .collect();

@@ -12,6 +12,7 @@ use crate::lifecycle::start::Keep;
 use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
 use crate::publish::Publisher;
 use crate::queue::drain::Drain;
+use crate::queue::operations;
 use crate::queue::paging::*;
 use crate::session::waker::{ConsumerWaker, Inbox};
 
@@ -58,7 +59,7 @@ fn consumer_continues_after_a_damaged_chunk_on_any_read_path() {
     let session = Arc::new(SessionWaker::default());
     let id = broker.next_consumer_id();
     let waker = ConsumerWaker::new(session.clone(), 7, 1, "c".into());
-    broker.add_consumer(&queue, id, waker, 0, false).unwrap();
+    operations::add_consumer(&queue, id, waker, 0, false).unwrap();
     await_paged_out(&broker, budget);
     let (first_seq, location) = loop {
         let mut state = queue.lock();

@@ -18,7 +18,6 @@ use posthouse_queue::topology::Routed;
 use posthouse_storage::segment::Location;
 use smallvec::SmallVec;
 
-use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::draws::Draws;
 use crate::monitoring::tail::{Passing, Tails};
@@ -26,7 +25,7 @@ use crate::queue::handle::{DroppedLetters, QueueHandle};
 use crate::queue::paging;
 use crate::queue::update::resume_publishers;
 use crate::transfer::dead_letters::chunks::Reading;
-use crate::transfer::{Done, Mode, Moving, Outcome, Target, Targets, Transfer, extra_keys};
+use crate::transfer::{Done, Mode, Mover, Moving, Outcome, Target, Targets, Transfer, extra_keys};
 use crate::vhost::VirtualHost;
 use crate::vhost::routing::Traces;
 
@@ -56,7 +55,7 @@ pub(super) struct Batch {
 
 /// Moves a batch of dead letters; of those that wait for a queue, as many as it has capacity for.
 pub(super) fn move_some(
-    broker: &Arc<Broker>,
+    mover: Mover<'_>,
     vhost: &VirtualHost,
     queue: &Arc<QueueHandle>,
     Batch { from, bytes: most, exchanged }: Batch,
@@ -85,7 +84,7 @@ pub(super) fn move_some(
         (parcels, target, keeps)
     };
     let now_ms = now_ms();
-    let mut transfer = Transfer::new(broker, queue, Mode::Leaving(from), now_ms).entering(vhost);
+    let mut transfer = Transfer::new(mover, queue, Mode::Leaving(from), now_ms).entering(vhost);
     if exchanged.is_some() {
         transfer.exchange_with(from);
     }
@@ -113,7 +112,7 @@ pub(super) fn move_some(
         }
         let read = || {
             let location = parcel.residence.location()?;
-            paging::read_chunk(broker.services(), queue, parcel.first_seq, location).ok()
+            paging::read_chunk(mover.services, queue, parcel.first_seq, location).ok()
         };
         match reading.chunk_of(&parcel, read) {
             Some(chunk) => letters.add_all(&parcel, &chunk),

@@ -9,20 +9,19 @@ mod letters;
 mod retries;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use posthouse_model::ids::QueueId;
 use posthouse_queue::removal::leaving::stalled::Line;
 
-use crate::broker::Broker;
 use crate::draws::Draws;
 use crate::queue::dead_letter_requests::Request;
 use crate::queue::handle::QueueHandle;
-use crate::transfer;
 use crate::transfer::losses::{Destination, Losses};
 use crate::transfer::unfinished::Unfinished;
+use crate::transfer::{self, Mover};
 use cycles::Cycle;
 use letters::{Batch, Moved};
 use retries::{Retries, Retry};
@@ -36,26 +35,8 @@ const UNFINISHED_PAUSE: Duration = Duration::from_millis(5);
 /// How long an orderly stop waits for dead letters to be moved.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Starts the thread; it ends when the broker is dropped or stopped.
-pub(crate) fn start(broker: &Arc<Broker>, inbox: Receiver<Request>) -> std::io::Result<()> {
-    let worker = Worker {
-        broker: Arc::downgrade(broker),
-        inbox,
-        turns: VecDeque::new(),
-        unfinished: Unfinished::default(),
-        retries: Retries::default(),
-        draws: Draws::seeded(),
-        must_sync: false,
-        stop_at: None,
-        losses: Losses::new("dead letters dropped"),
-    };
-    let thread = std::thread::Builder::new().name("dead-letter".into()).spawn(move || worker.run())?;
-    broker.services().dead_letters().set_thread(thread);
-    Ok(())
-}
-
-struct Worker {
-    broker: Weak<Broker>,
+/// The state of the thread, which `lifecycle/transfer_threads.rs` runs.
+pub(crate) struct Worker {
     inbox: Receiver<Request>,
     /// Work to do, in order.
     turns: VecDeque<Turn>,
@@ -83,29 +64,41 @@ enum Turn {
 }
 
 impl Worker {
-    fn run(mut self) {
-        while self.take_requests() {
-            let Some(broker) = self.broker.upgrade() else { return };
-            self.losses.log_due(Instant::now());
-            while let Some(retry) = self.retries.pop_due(Instant::now()) {
-                self.begin_retry(&broker, retry);
-            }
-            match self.turns.pop_front() {
-                Some(Turn::New(queue)) => self.turn(&broker, queue),
-                Some(Turn::Resume(queue, target)) => self.resume(&broker, &queue, target),
-                Some(Turn::Retry(retry)) => self.continue_retry(&broker, retry),
-                None => {}
-            }
-            if !self.unfinished.finish(broker.services(), self.must_sync) {
-                // The log has failed, and the process is about to end.
-                return;
-            }
+    pub(crate) fn new(inbox: Receiver<Request>) -> Self {
+        Self {
+            inbox,
+            turns: VecDeque::new(),
+            unfinished: Unfinished::default(),
+            retries: Retries::default(),
+            draws: Draws::seeded(),
+            must_sync: false,
+            stop_at: None,
+            losses: Losses::new("dead letters dropped"),
         }
+    }
+
+    /// Takes the next turn. Returns false when the log has failed.
+    pub(crate) fn work(&mut self, mover: Mover<'_>) -> bool {
+        self.losses.log_due(Instant::now());
+        while let Some(retry) = self.retries.pop_due(Instant::now()) {
+            self.begin_retry(mover, retry);
+        }
+        match self.turns.pop_front() {
+            Some(Turn::New(queue)) => self.turn(mover, queue),
+            Some(Turn::Resume(queue, target)) => self.resume(mover, &queue, target),
+            Some(Turn::Retry(retry)) => self.continue_retry(mover, retry),
+            None => {}
+        }
+        self.unfinished.finish(mover.services, self.must_sync)
+    }
+
+    /// Logs the dropped dead letters that are not logged yet.
+    pub(crate) fn end(mut self) {
         self.losses.log_all();
     }
 
     /// Takes requests, waiting for them when there is nothing to do. Returns false when the thread is to end.
-    fn take_requests(&mut self) -> bool {
+    pub(crate) fn take_requests(&mut self) -> bool {
         loop {
             let idle = self.turns.is_empty() && self.unfinished.is_empty();
             if self.stop_at.is_some_and(|stop_at| idle || Instant::now() >= stop_at) {
@@ -131,9 +124,9 @@ impl Worker {
     }
 
     /// Moves some dead letters of a queue that were not tried yet.
-    fn turn(&mut self, broker: &Arc<Broker>, queue: Arc<QueueHandle>) {
-        self.move_some(broker, &queue, Line::New);
-        self.exchange_with_cycle(broker, &queue);
+    fn turn(&mut self, mover: Mover<'_>, queue: Arc<QueueHandle>) {
+        self.move_some(mover, &queue, Line::New);
+        self.exchange_with_cycle(mover, &queue);
         let mut state = queue.lock();
         if state.machine.has_leaving() {
             drop(state);
@@ -144,25 +137,25 @@ impl Worker {
     }
 
     /// Moves dead letters that wait for capacity in a queue, as far as it has some.
-    fn resume(&mut self, broker: &Arc<Broker>, queue: &Arc<QueueHandle>, target: QueueId) {
+    fn resume(&mut self, mover: Mover<'_>, queue: &Arc<QueueHandle>, target: QueueId) {
         let line = Line::Behind(target);
-        let full = self.move_some(broker, queue, line).full;
+        let full = self.move_some(mover, queue, line).full;
         let has_more = queue.lock().machine.queue().is_some_and(|machine| machine.has_in_line(line));
         if has_more && !full.iter().any(|&(queue, _)| queue == target) {
             // How much capacity the first one needs is known only after it was tried.
-            self.await_target_capacity(broker, queue, target, 0);
+            self.await_target_capacity(mover, queue, target, 0);
         }
-        self.exchange_with_cycle(broker, queue);
+        self.exchange_with_cycle(mover, queue);
     }
 
     /// Moves dead letters of a queue that wait for a queue whose dead letters wait for this one.
-    fn exchange_with_cycle(&mut self, broker: &Arc<Broker>, queue: &Arc<QueueHandle>) {
-        let Ok(vhost) = broker.vhost(&queue.definition.vhost) else { return };
+    fn exchange_with_cycle(&mut self, mover: Mover<'_>, queue: &Arc<QueueHandle>) {
+        let Ok(vhost) = mover.vhosts.get(&queue.definition.vhost) else { return };
         let Some(cycle) = Cycle::of(&vhost, queue) else { return };
         let messages = cycle.messages();
         for (queue, target) in cycle.pairs() {
             let batch = Batch { from: Line::Behind(target), bytes: TURN_BYTES, exchanged: Some(messages) };
-            self.move_batch(broker, queue, batch);
+            self.move_batch(mover, queue, batch);
         }
         for (queue, target) in cycle.pairs() {
             // The rest, where there are more than in the other queues or than one batch takes.
@@ -174,8 +167,8 @@ impl Worker {
     }
 
     /// Begins another pass over a queue's dead letters without a target, if one is due.
-    fn begin_retry(&mut self, broker: &Broker, mut retry: Retry) {
-        let vhost = broker.vhost(&retry.queue.definition.vhost);
+    fn begin_retry(&mut self, mover: Mover<'_>, mut retry: Retry) {
+        let vhost = mover.vhosts.get(&retry.queue.definition.vhost);
         match vhost.is_ok_and(|vhost| retry.begin(vhost.epoch(), Instant::now())) {
             true => self.turns.push_back(Turn::Retry(retry)),
             false => self.end_retry(retry),
@@ -183,9 +176,9 @@ impl Worker {
     }
 
     /// Retries a batch of a queue's dead letters without a target.
-    fn continue_retry(&mut self, broker: &Arc<Broker>, mut retry: Retry) {
-        let moved = self.move_some(broker, &retry.queue, Line::Apart);
-        self.exchange_with_cycle(broker, &retry.queue);
+    fn continue_retry(&mut self, mover: Mover<'_>, mut retry: Retry) {
+        let moved = self.move_some(mover, &retry.queue, Line::Apart);
+        self.exchange_with_cycle(mover, &retry.queue);
         retry.note(&moved.done, moved.count, Instant::now());
         match retry.is_over() {
             true => self.end_retry(retry),
@@ -208,24 +201,24 @@ impl Worker {
     /// Requests a notification when a queue has capacity for dead letters of another.
     fn await_target_capacity(
         &self,
-        broker: &Broker,
+        mover: Mover<'_>,
         queue: &Arc<QueueHandle>,
         target: QueueId,
         body_bytes: u64,
     ) {
-        let Ok(vhost) = broker.vhost(&queue.definition.vhost) else { return };
-        let waiting = broker.services().dead_letters().waiting(queue);
+        let Ok(vhost) = mover.vhosts.get(&queue.definition.vhost) else { return };
+        let waiting = mover.services.dead_letters().waiting(queue);
         transfer::await_capacity_of(&vhost, target, body_bytes, waiting);
     }
 
     /// Moves some of the first dead letters in a line of a queue.
-    fn move_some(&mut self, broker: &Arc<Broker>, queue: &Arc<QueueHandle>, from: Line) -> Moved {
-        self.move_batch(broker, queue, Batch { from, bytes: TURN_BYTES, exchanged: None })
+    fn move_some(&mut self, mover: Mover<'_>, queue: &Arc<QueueHandle>, from: Line) -> Moved {
+        self.move_batch(mover, queue, Batch { from, bytes: TURN_BYTES, exchanged: None })
     }
 
-    fn move_batch(&mut self, broker: &Arc<Broker>, queue: &Arc<QueueHandle>, batch: Batch) -> Moved {
-        let Ok(vhost) = broker.vhost(&queue.definition.vhost) else { return Moved::default() };
-        let moved = letters::move_some(broker, &vhost, queue, batch, &mut self.draws);
+    fn move_batch(&mut self, mover: Mover<'_>, queue: &Arc<QueueHandle>, batch: Batch) -> Moved {
+        let Ok(vhost) = mover.vhosts.get(&queue.definition.vhost) else { return Moved::default() };
+        let moved = letters::move_some(mover, &vhost, queue, batch, &mut self.draws);
         let done = &moved.done;
         self.unfinished.add(done.until, queue);
         if let Some((exchange, dropped)) = &moved.dropped {
@@ -233,7 +226,7 @@ impl Worker {
             self.losses.add(queue, to, *dropped, Instant::now());
         }
         for &(target, body_bytes) in &moved.full {
-            self.await_target_capacity(broker, queue, target, body_bytes);
+            self.await_target_capacity(mover, queue, target, body_bytes);
         }
         let mut state = queue.lock();
         let has_apart = state.machine.queue().is_some_and(|machine| machine.has_in_line(Line::Apart));

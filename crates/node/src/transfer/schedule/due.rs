@@ -14,12 +14,11 @@ use posthouse_queue::schedule::wheel::Place;
 use posthouse_queue::schedule::{Fate, Waiting};
 use posthouse_storage::segment::Location;
 
-use crate::broker::Broker;
 use crate::queue::handle::{MemoryUse, QueueHandle};
 use crate::queue::paging::{self, READ_AGAIN_AFTER, Unread};
 use crate::queue::services::Services;
 use crate::transfer::schedule::{Schedule, id_of};
-use crate::transfer::{Mode, Moving, Target, Targets, Transfer};
+use crate::transfer::{Mode, Mover, Moving, Target, Targets, Transfer};
 
 /// Bytes of records read in one step.
 const STEP_BYTES: usize = 1 << 20;
@@ -126,7 +125,7 @@ pub(super) fn read_chunk(
 /// Reads a part of a slot: indexes its messages, or moves them to finer slots. Returns the position up to which the log
 /// must be on disk before the schedule settles the moved messages, 0 for none.
 pub(super) fn read_slot(
-    broker: &Broker,
+    mover: Mover<'_>,
     schedule: &Schedule,
     slot: u8,
     now_ms: u64,
@@ -147,10 +146,10 @@ pub(super) fn read_slot(
     let Some((peeked, mut more)) = found else { return 0 };
     let mut next = from;
     let mut moved = Vec::new();
-    let mut transfer = Transfer::new(broker, queue, Mode::Ready, now_ms);
+    let mut transfer = Transfer::new(mover, queue, Mode::Ready, now_ms);
     for chunk_view in &peeked {
         let chunk =
-            match read_chunk(broker.services(), queue, chunk_view.first_seq, &chunk_view.residence, cache) {
+            match read_chunk(mover.services, queue, chunk_view.first_seq, &chunk_view.residence, cache) {
                 Ok(chunk) => chunk,
                 Err(unread) => {
                     if matches!(unread, Unread::Later) {

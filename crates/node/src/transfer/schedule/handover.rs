@@ -16,14 +16,14 @@ use posthouse_queue::schedule::wheel::place;
 use posthouse_queue::topology::Routed;
 use smallvec::SmallVec;
 
-use crate::broker::Broker;
 use crate::draws::Draws;
 use crate::queue::handle::DroppedLetters;
+use crate::queue::operations;
 use crate::queue::paging::{READ_AGAIN_AFTER, Unread};
 use crate::transfer::losses::{Destination, Losses};
 use crate::transfer::schedule::due::{Cache, KEPT_FLAGS, add_move, commit, read_chunk};
 use crate::transfer::schedule::{Schedule, WaitingMessages, route_of};
-use crate::transfer::{self, Mode, Moving, Outcome, Target, Targets, Transfer, extra_keys};
+use crate::transfer::{self, Mode, Mover, Moving, Outcome, Target, Targets, Transfer, extra_keys};
 use crate::vhost::VirtualHost;
 use crate::vhost::routing::Traces;
 
@@ -46,7 +46,7 @@ pub(super) struct StepContext<'a> {
 }
 
 pub(super) struct Handover<'a> {
-    broker: &'a Broker,
+    mover: Mover<'a>,
     vhost: &'a VirtualHost,
     schedule: &'a Arc<Schedule>,
     now_ms: u64,
@@ -74,18 +74,18 @@ impl<'a> Handover<'a> {
     /// Begins a step for messages of a line. Those of [`Line::New`] are due now; those that wait for a queue are moved
     /// as far as that has `capacity`.
     pub(super) fn new(
-        broker: &'a Broker,
+        mover: Mover<'a>,
         vhost: &'a VirtualHost,
         schedule: &'a Arc<Schedule>,
         (from, capacity): (Line, Capacity),
         now_ms: u64,
         lent: StepContext<'a>,
     ) -> Self {
-        let mut transfer = Transfer::new(broker, &schedule.queue, Mode::Ready, now_ms).entering(vhost);
+        let mut transfer = Transfer::new(mover, &schedule.queue, Mode::Ready, now_ms).entering(vhost);
         let lines: Vec<QueueId> = schedule.agenda.lock().blocking_queues().collect();
         transfer.mark_full(lines.into_iter().filter(|&queue| Line::Behind(queue) != from));
         Self {
-            broker,
+            mover,
             vhost,
             schedule,
             now_ms,
@@ -122,10 +122,10 @@ impl<'a> Handover<'a> {
             }
             rest = after;
         }
-        let Self { broker, vhost, schedule, now_ms, lent, transfer, from, unroutable, lost, .. } = self;
+        let Self { mover, vhost, schedule, now_ms, lent, transfer, from, unroutable, lost, .. } = self;
         let Outcome { done, stayed, full } = transfer.commit_listing();
         if !unroutable.is_empty() {
-            transfer::purge(broker.services(), &schedule.queue, &unroutable);
+            operations::remove(mover.services, &schedule.queue, &unroutable);
         }
         if let Some((to, dropped)) = lost {
             lent.losses.add(&schedule.queue, to, dropped, Instant::now());
@@ -135,7 +135,7 @@ impl<'a> Handover<'a> {
         let mut until = done.until;
         if schedule.agenda.lock().noted() > CROWDED {
             let without_capacity: Vec<Waiting> = stayed.into_iter().map(|(waiting, _)| waiting).collect();
-            until = until.max(postpone(broker, schedule, &without_capacity, now_ms, lent.cache));
+            until = until.max(postpone(mover, schedule, &without_capacity, now_ms, lent.cache));
         } else {
             let mut agenda = schedule.agenda.lock();
             for (waiting, obstacle) in stayed {
@@ -168,7 +168,7 @@ impl<'a> Handover<'a> {
         if let Some(chunk) = chunks.get(&first_seq) {
             return Ok(Some((first_seq, chunk.clone())));
         }
-        let chunk = read_chunk(self.broker.services(), queue, first_seq, &residence, self.lent.cache)?;
+        let chunk = read_chunk(self.mover.services, queue, first_seq, &residence, self.lent.cache)?;
         chunks.insert(first_seq, chunk.clone());
         Ok(Some((first_seq, chunk)))
     }
@@ -284,7 +284,7 @@ fn await_capacities(vhost: &VirtualHost, schedule: &Arc<Schedule>, from: Line, f
 
 /// Reschedules messages without capacity, so that they wait without taking memory.
 fn postpone(
-    broker: &Broker,
+    mover: Mover<'_>,
     schedule: &Schedule,
     messages: &[Waiting],
     now_ms: u64,
@@ -293,11 +293,11 @@ fn postpone(
     let due_ms = now_ms + RETRY_LATER_MS;
     let place = place(now_ms, due_ms);
     let queue = &schedule.queue;
-    let mut transfer = Transfer::new(broker, queue, Mode::Ready, now_ms);
+    let mut transfer = Transfer::new(mover, queue, Mode::Ready, now_ms);
     for waiting in messages {
         let located = queue.lock().machine.queue().and_then(|machine| machine.locate(waiting.seq));
         let Some((first_seq, residence)) = located else { continue };
-        match read_chunk(broker.services(), queue, first_seq, &residence, cache) {
+        match read_chunk(mover.services, queue, first_seq, &residence, cache) {
             Ok(chunk) => {
                 let found = chunk.find((waiting.seq - first_seq) as u32);
                 if let Some(record) = found.and_then(|found| chunk.record_at(found.offset)) {
@@ -323,7 +323,6 @@ mod tests {
     use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::Keep;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
-    use crate::queue::operations;
     use crate::transfer::schedule::handover::*;
     use crate::transfer::schedule::route_with_id;
 
@@ -346,12 +345,12 @@ mod tests {
         let (mut cache, mut draws, mut losses) =
             (Cache::new(broker.services()), Draws::seeded(), Losses::new(""));
         let waiting = Waiting { due_ms: 1_000, id: 1, seq };
-        postpone(&broker, &schedule, &[waiting], now_ms, &mut cache);
+        postpone(broker.mover(), &schedule, &[waiting], now_ms, &mut cache);
         let seq = first_of_backlog(place(now_ms, now_ms + RETRY_LATER_MS).slot);
         let waiting = Waiting { seq, ..waiting };
         let due = (Line::New, Capacity::UNLIMITED);
         let lent = StepContext { cache: &mut cache, draws: &mut draws, losses: &mut losses };
-        let handover = Handover::new(&broker, &vhost, &schedule, due, now_ms, lent);
+        let handover = Handover::new(broker.mover(), &vhost, &schedule, due, now_ms, lent);
         handover.hand_over(&[waiting]);
         let run = operations::get(broker.services(), &queue, true, &Arc::default()).1.unwrap();
         assert!(run.chunk.record_at(run.offset).unwrap().redelivered());

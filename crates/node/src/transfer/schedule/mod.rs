@@ -181,7 +181,7 @@ impl ScheduleWaker {
     }
 
     /// All schedules; `None` once closed.
-    fn schedules(&self) -> Option<Vec<Arc<Schedule>>> {
+    pub(crate) fn schedules(&self) -> Option<Vec<Arc<Schedule>>> {
         let mut state = self.state.lock();
         state.schedules.retain(|schedule| schedule.strong_count() > 0);
         (!state.is_closed).then(|| state.schedules.iter().filter_map(Weak::upgrade).collect())

@@ -132,7 +132,7 @@ mod tests {
             met.extend(records.iter().map(|(waiting, _)| waiting.id));
             if moves == 0 {
                 moves += 1;
-                let mut transfer = Transfer::new(&broker, &schedule.queue, Mode::Ready, 0);
+                let mut transfer = Transfer::new(broker.mover(), &schedule.queue, Mode::Ready, 0);
                 let (waiting, place) =
                     (Waiting { due_ms: 2_000, id: 2, seq }, Place { slot: 200, start_ms: 0 });
                 add_move(&mut transfer, &schedule.queue, &waiting, &chunk.records().next().unwrap(), place);

@@ -1,6 +1,6 @@
 //! The thread that moves due messages and splits crowded slots.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_model::ids::Lsn;
@@ -9,16 +9,16 @@ use posthouse_queue::chunks::times::NEVER_MS;
 use posthouse_queue::removal::leaving::stalled::Line;
 use posthouse_queue::schedule::{Step, Waiting};
 
-use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::draws::Draws;
+use crate::queue::services::Services;
+use crate::transfer::Mover;
 use crate::transfer::losses::Losses;
 use crate::transfer::schedule::due::{self, Cache};
 use crate::transfer::schedule::handover::{Handover, StepContext};
 use crate::transfer::schedule::{Schedule, ScheduleWaker};
 use crate::transfer::unfinished::Unfinished;
 use crate::vhost::VirtualHost;
-use crate::workers::Stopping;
 
 /// Messages moved in one step.
 const HANDED_OVER_MAX: usize = 4096;
@@ -32,24 +32,8 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// The sleep limit while moves wait for the disk.
 const UNFINISHED_SLEEP_MAX: Duration = Duration::from_millis(20);
 
-/// Pause while the log has too much to write.
-const CONGESTED_PAUSE: Duration = Duration::from_millis(5);
-
-/// Starts the thread; it ends when it is stopped, or with the broker.
-pub(crate) fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
-    let waker = broker.schedule_waker().clone();
-    let worker = Worker {
-        broker: Arc::downgrade(broker),
-        unfinished: Unfinished::default(),
-        cache: Cache::new(broker.services()),
-        draws: Draws::seeded(),
-        losses: Losses::new("scheduled messages dropped"),
-    };
-    broker.workers().spawn("schedule", move |stopping| worker.run(&waker, stopping))
-}
-
-struct Worker {
-    broker: Weak<Broker>,
+/// The state of the thread, which `lifecycle/transfer_threads.rs` runs.
+pub(crate) struct Worker {
     /// Schedules whose moved messages are not settled yet.
     unfinished: Unfinished,
     cache: Cache,
@@ -59,39 +43,50 @@ struct Worker {
 }
 
 impl Worker {
-    fn run(mut self, waker: &ScheduleWaker, stopping: &Stopping) {
-        while let Some(schedules) = waker.schedules() {
-            let Some(broker) = self.broker.upgrade() else { return };
-            let mut next_ms = NEVER_MS;
-            for schedule in &schedules {
-                next_ms = next_ms.min(self.turn(&broker, schedule, stopping));
-            }
-            self.losses.log_due(Instant::now());
-            if !self.unfinished.finish(broker.services(), false) {
-                // The log has failed, and the process is about to end.
-                return;
-            }
-            drop(schedules);
-            drop(broker);
-            if next_ms > now_ms() + SLEEP_MAX.as_millis() as u64 {
-                // Until then it would take memory for nothing, and the chunks' virtual host may be deleted.
-                self.cache.clear();
-            }
-            let most = if self.unfinished.is_empty() { SLEEP_MAX } else { UNFINISHED_SLEEP_MAX };
-            waker.sleep(next_ms, most);
+    pub(crate) fn new(services: &Services) -> Self {
+        Self {
+            unfinished: Unfinished::default(),
+            cache: Cache::new(services),
+            draws: Draws::seeded(),
+            losses: Losses::new("scheduled messages dropped"),
         }
+    }
+
+    /// Gives each schedule a turn, and asks `may_step` before each step. Returns when the next turn is due; `None` when
+    /// the log has failed.
+    pub(crate) fn work(
+        &mut self,
+        mover: Mover<'_>,
+        schedules: &[Arc<Schedule>],
+        may_step: impl Fn() -> bool,
+    ) -> Option<u64> {
+        let next_ms = schedules.iter().map(|schedule| self.turn(mover, schedule, &may_step)).min();
+        self.losses.log_due(Instant::now());
+        self.unfinished.finish(mover.services, false).then_some(next_ms.unwrap_or(NEVER_MS))
+    }
+
+    /// Sleeps until the next turn is due, or less long.
+    pub(crate) fn sleep(&mut self, waker: &ScheduleWaker, next_ms: u64) {
+        if next_ms > now_ms() + SLEEP_MAX.as_millis() as u64 {
+            // Until then it would take memory for nothing, and the chunks' virtual host may be deleted.
+            self.cache.clear();
+        }
+        let most = if self.unfinished.is_empty() { SLEEP_MAX } else { UNFINISHED_SLEEP_MAX };
+        waker.sleep(next_ms, most);
+    }
+
+    /// Logs the dropped messages that are not logged yet.
+    pub(crate) fn end(mut self) {
         self.losses.log_all();
     }
 
     /// Runs one turn of a schedule: moves due messages and reads upcoming slots, for a bounded number of steps. Returns
     /// when the next turn is due.
-    fn turn(&mut self, broker: &Arc<Broker>, schedule: &Arc<Schedule>, stopping: &Stopping) -> u64 {
-        let Ok(vhost) = broker.vhost(&schedule.queue.definition.vhost) else { return NEVER_MS };
+    fn turn(&mut self, mover: Mover<'_>, schedule: &Arc<Schedule>, may_step: impl Fn() -> bool) -> u64 {
+        let Ok(vhost) = mover.vhosts.get(&schedule.queue.definition.vhost) else { return NEVER_MS };
         for _ in 0..STEPS {
-            while broker.is_congested() {
-                if !stopping.pause(CONGESTED_PAUSE) {
-                    return NEVER_MS;
-                }
+            if !may_step() {
+                return NEVER_MS;
             }
             let now_ms = now_ms();
             let step = {
@@ -101,10 +96,10 @@ impl Worker {
             };
             let until = match step {
                 Step::Wait(until_ms) => return until_ms,
-                Step::Read(slot) => due::read_slot(broker, schedule, slot, now_ms, &mut self.cache),
+                Step::Read(slot) => due::read_slot(mover, schedule, slot, now_ms, &mut self.cache),
                 Step::HandOver(due) => {
                     let from = (Line::New, Capacity::UNLIMITED);
-                    self.hand_over(broker, &vhost, schedule, from, now_ms, &due)
+                    self.hand_over(mover, &vhost, schedule, from, now_ms, &due)
                 }
                 Step::GoOn(queue) => {
                     let target = vhost.queue_by_id(queue);
@@ -112,7 +107,7 @@ impl Worker {
                         target.map_or(Capacity::UNLIMITED, |target| target.lock().machine.capacity());
                     let most = capacity.messages.clamp(1, HANDED_OVER_MAX as u64) as usize;
                     let first = schedule.agenda.lock().take_line(queue, most);
-                    self.hand_over(broker, &vhost, schedule, (Line::Behind(queue), capacity), now_ms, &first)
+                    self.hand_over(mover, &vhost, schedule, (Line::Behind(queue), capacity), now_ms, &first)
                 }
             };
             self.unfinished.add(until, &schedule.queue);
@@ -122,7 +117,7 @@ impl Worker {
 
     fn hand_over(
         &mut self,
-        broker: &Broker,
+        mover: Mover<'_>,
         vhost: &VirtualHost,
         schedule: &Arc<Schedule>,
         from: (Line, Capacity),
@@ -130,6 +125,6 @@ impl Worker {
         messages: &[Waiting],
     ) -> Lsn {
         let lent = StepContext { cache: &mut self.cache, draws: &mut self.draws, losses: &mut self.losses };
-        Handover::new(broker, vhost, schedule, from, now_ms, lent).hand_over(messages)
+        Handover::new(mover, vhost, schedule, from, now_ms, lent).hand_over(messages)
     }
 }

@@ -64,7 +64,7 @@ impl Session {
 
     /// Sends the reply to a method that changed definitions. The reply is held until they are persisted.
     pub(crate) fn reply(&mut self, number: u16, nowait: bool, method: &Method<'_>) {
-        self.gate.meta = self.gate.meta.max(self.client.broker.meta_applied());
+        self.gate.meta = self.gate.meta.max(self.client.broker.store().applied());
         if !nowait {
             self.send(number, method);
         }

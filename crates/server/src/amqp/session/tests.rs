@@ -155,7 +155,7 @@ fn failed_commit_publishes_nothing_and_requeues_deliveries() {
     send(&mut session, &[ack(1)]);
     publish(&mut session, "", "q", &Properties::default());
     publish(&mut session, "x", "", &Properties::default());
-    broker.delete_exchange(&broker.vhost("/").unwrap(), "x", false).unwrap();
+    broker.vhost("/").unwrap().delete_exchange(broker.store(), "x", false).unwrap();
     assert_eq!(send(&mut session, &[Method::TxCommit {}]), ["ChannelClose"]);
     assert_eq!(counts(&broker, "q"), (1, 0), "the delivered one is back, none was published");
 }

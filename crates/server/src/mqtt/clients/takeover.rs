@@ -45,7 +45,7 @@ impl Mqtt {
             if !named.is_empty() {
                 self.broker.take_mqtt_clients(named);
             }
-            for vhost in self.broker.vhosts() {
+            for vhost in self.broker.vhosts().list() {
                 // A failed node may have left a will of one of these clients.
                 self.follow_wills(&vhost);
                 let clients = newcomers.iter().filter_map(|newcomer| newcomer.key.as_ref());

@@ -31,7 +31,7 @@ pub(in crate::mqtt) fn split(name: &str) -> (Option<&str>, &str) {
 /// Returns the virtual host of a client whose user name does not include one.
 pub(in crate::mqtt) fn of(broker: &Broker, origin: &Origin, default: &str) -> String {
     let find = |parameter, key: &str| {
-        let found = broker.with_global_parameter(parameter, |map| Some(map.get(key)?.as_str()?.to_owned()));
+        let found = broker.parameters().look(parameter, |map| Some(map.get(key)?.as_str()?.to_owned()));
         found.flatten()
     };
     let by_certificate = origin.certified.as_deref().and_then(|user| find(BY_CERTIFICATE, user));

@@ -71,7 +71,7 @@ impl Retained {
     pub(in crate::mqtt) fn load(broker: &Arc<Broker>, limits: Limits) -> Self {
         let retained = Self { vhosts: Mutex::default(), offline: Mutex::default(), limits };
         // In a cluster, the replicated queue is used instead.
-        for vhost in broker.vhosts().into_iter().filter(|_| !broker.is_in_cluster()) {
+        for vhost in broker.vhosts().list().into_iter().filter(|_| !broker.is_in_cluster()) {
             if let Some(queue) = vhost.find_queue(QUEUE) {
                 let topics = Topics::load(broker, queue);
                 retained.vhosts.lock().insert(vhost.name().clone(), Arc::new(Mutex::new(topics)));

@@ -159,7 +159,7 @@ impl Mqtt {
                 ticks.tick().await;
                 let Some(mqtt) = Weak::upgrade(&mqtt) else { return };
                 let follow = move || {
-                    for vhost in mqtt.broker.vhosts() {
+                    for vhost in mqtt.broker.vhosts().list() {
                         mqtt.share_retained(&vhost);
                         Retained::follow(&mqtt.broker, &vhost, &mqtt.retained.of(vhost.name()));
                         mqtt.adopt_wills(&vhost);

@@ -299,7 +299,7 @@ impl Session {
 
     /// Holds further output until definitions are persisted.
     pub(in crate::mqtt) fn wait_for_definitions(&mut self) {
-        let meta = self.client.broker.meta_applied();
+        let meta = self.client.broker.store().applied();
         self.gate = self.gate.max(Positions { meta, ..Positions::default() });
     }
 

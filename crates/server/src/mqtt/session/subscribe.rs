@@ -202,7 +202,7 @@ impl Session {
         };
         self.client.check_access(Permission::Write, ResourceKind::Queue, &queue.definition.name)?;
         self.client.check_route(Permission::Read, &binding.source, inner)?;
-        Ok(self.client.broker.bind(&self.client.vhost, binding).map(drop)?)
+        Ok(self.client.vhost.bind(self.client.broker.store(), binding).map(drop)?)
     }
 
     /// Removes the bindings with this key, except the one that was just made.
@@ -220,7 +220,7 @@ impl Session {
                 if &*binding.source == exchange && &*binding.routing_key == key && !is_new(&binding) {
                     match groups::inner_key(key) {
                         // Topic permissions do not apply to this key.
-                        Some(_) => self.client.broker.unbind(&self.client.vhost, binding)?,
+                        Some(_) => self.client.vhost.unbind(self.client.broker.store(), binding)?,
                         None => self.client.unbind(binding)?,
                     }
                 }

@@ -113,7 +113,7 @@ impl StoredWill {
 pub(in crate::mqtt) fn find_all(broker: &Arc<Broker>) -> Vec<FoundWill> {
     let (mut latest, mut unwanted): (HashMap<ClientKey, (Seq, FoundWill)>, Vec<StoredWill>) =
         Default::default();
-    for vhost in broker.vhosts() {
+    for vhost in broker.vhosts().list() {
         let Some(queue) = vhost.find_queue(QUEUE) else { continue };
         let read = own_queue::read_all(broker, &queue, &mut |number, record| {
             let stored = StoredWill { queue: queue.clone(), place: Place::Number(number) };

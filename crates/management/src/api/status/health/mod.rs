@@ -117,9 +117,9 @@ const FILES: &str = "file_descriptor_limit";
 fn own_alarms(call: &Call<'_>) -> Vec<Value> {
     let broker = call.broker();
     let known = [
-        ("memory", broker.memory_alarm_on()),
-        ("disk", broker.disk_alarm_on()),
-        (FILES, broker.files_alarm_on()),
+        ("memory", broker.alarms().memory()),
+        ("disk", broker.alarms().disk()),
+        (FILES, broker.alarms().files()),
     ];
     alarms_on(&broker.settings().node_name, known)
 }

@@ -151,7 +151,7 @@ impl Node {
             open(Arc::new(disk.clone()), storage_options(file_bytes), events.clone());
         assert!(recovered.damages.is_empty(), "{:?}", recovered.damages);
         let data_dir = DataDir::open(&dir.path().join("data")).unwrap();
-        let store = Store::Log(Box::new(Storage::of_parts(data_dir, meta, messages)));
+        let store = Store::new(Some(Storage::of_parts(data_dir, meta, messages)));
         let keep = Keep::InDirectory {
             path: dir.path().to_owned(),
             wal: WalOptions::default(),
@@ -249,7 +249,7 @@ impl Node {
     }
 
     fn checkpoint(&self) -> bool {
-        let Store::Log(storage) = self.broker.store() else { panic!("it is on disk") };
+        let Some(storage) = self.broker.store().storage() else { panic!("it is on disk") };
         // Several in a row may have to wait for each other; an error stops the run, as it stops a broker.
         storage.messages.checkpoint(&*self.broker, false).is_ok_and(|report| report.damages.is_empty())
     }

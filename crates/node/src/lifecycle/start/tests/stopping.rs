@@ -104,7 +104,7 @@ fn events_before_a_stop_are_persisted() {
         routing_key: Name::truncated("the.end"),
         arguments: FieldTable::default(),
     };
-    broker.bind(&vhost, binding).unwrap();
+    vhost.bind(broker.store(), binding).unwrap();
     (0..EVENTS).for_each(|number| broker.events().emit("the.end", |fields| fields.number("number", number)));
     stop(&broker).unwrap();
     drop((broker, vhost));

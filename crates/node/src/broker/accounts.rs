@@ -1,0 +1,25 @@
+//! The accounts that users' publishing is charged to.
+
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use posthouse_model::name::Name;
+use posthouse_model::sync::Mutex;
+
+use crate::publish::quotas::account::Account;
+
+/// Accounts of users who had a quota while they were connected.
+#[derive(Debug, Default)]
+pub struct Accounts(Mutex<HashMap<Name, Arc<Account>, foldhash::quality::RandomState>>);
+
+impl Accounts {
+    /// Returns a user's account, which is created with its first use.
+    pub(crate) fn of(&self, user: &str) -> Arc<Account> {
+        self.0.lock().entry(Name::truncated(user)).or_default().clone()
+    }
+
+    /// Removes the account of a deleted user.
+    pub(crate) fn forget(&self, user: &str) {
+        self.0.lock().remove(user);
+    }
+}

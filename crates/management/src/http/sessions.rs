@@ -23,11 +23,10 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hyper::header::{COOKIE, HOST, HeaderMap, HeaderValue, ORIGIN};
-use posthouse_auth::authorities::Identity;
+use posthouse_auth::authorities::{Authorities, Identity};
 use posthouse_auth::password::PasswordHash;
 use posthouse_auth::users::User;
 use posthouse_model::sync::Mutex;
-use posthouse_node::broker::Broker;
 use posthouse_node::clock::now_ms;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -113,10 +112,15 @@ impl Sessions {
     }
 
     /// Begins a session. Returns the cookie for the sender of these headers; none when the user was deleted meanwhile.
-    pub(crate) fn begin(&self, broker: &Broker, user: &str, headers: &HeaderMap) -> Option<HeaderValue> {
+    pub(crate) fn begin(
+        &self,
+        authorities: &Authorities,
+        user: &str,
+        headers: &HeaderMap,
+    ) -> Option<HeaderValue> {
         let mut token = [0; 32];
         getrandom::fill(&mut token).ok()?;
-        let (user, now) = (broker.authorities().user(user)?, Instant::now());
+        let (user, now) = (authorities.user(user)?, Instant::now());
         let session = Session {
             password: fingerprint(&user),
             user: user.name.as_str().to_owned(),
@@ -139,17 +143,17 @@ impl Sessions {
     }
 
     /// Returns the user of the session whose cookie the headers have; `None` if the session has ended.
-    pub(crate) fn find(&self, broker: &Broker, headers: &HeaderMap) -> Option<Arc<Identity>> {
+    pub(crate) fn find(&self, authorities: &Authorities, headers: &HeaderMap) -> Option<Arc<Identity>> {
         let (key, now) = (key_of(token(headers)?), Instant::now());
         let mut sessions = self.known.lock();
         let session = sessions.get_mut(&key)?;
         let is_same = |user: User| fingerprint(&user) == session.password;
-        if session.is_over(now) || !broker.authorities().user(&session.user).is_some_and(is_same) {
+        if session.is_over(now) || !authorities.user(&session.user).is_some_and(is_same) {
             sessions.remove(&key);
             return None;
         }
         session.used = now;
-        broker.authorities().identity(&session.user)
+        authorities.identity(&session.user)
     }
 
     /// Ends the session whose cookie the headers have. Returns a cookie that makes the browser forget it.

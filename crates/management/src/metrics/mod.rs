@@ -96,7 +96,7 @@ fn per_object(call: &Call<'_>) -> Answer {
     bridges::write(&mut text, &view);
     cluster::write(&mut text, &view);
     objects::write_connections(&mut text, &view);
-    let channels = listings::channels(call.broker(), |_| true)?;
+    let channels = listings::channels(call.broker().connections(), |_| true)?;
     objects::write_channels(&mut text, &channels, &|group| group == "channel_metrics");
     objects::write_exchanges(&mut text, &view);
     let queues = Lines::new(view, "rabbitmq_", None, Chosen::default());
@@ -116,7 +116,11 @@ fn detailed(call: &Call<'_>) -> Answer {
         objects::write_connections(&mut text, &view);
     }
     if objects::CHANNEL_GROUPS.into_iter().any(wants) {
-        objects::write_channels(&mut text, &listings::channels(call.broker(), |_| true)?, &wants);
+        objects::write_channels(
+            &mut text,
+            &listings::channels(call.broker().connections(), |_| true)?,
+            &wants,
+        );
     }
     if wants("exchange_metrics") {
         objects::write_exchanges(&mut text, &view);

@@ -18,14 +18,16 @@ use posthouse_storage::StorageError;
 use posthouse_storage::meta::MetaError;
 
 use crate::broker::Broker;
+use crate::broker::accounts::Accounts;
 use crate::broker::declare::{DeleteIf, QueueDeclaration};
 use crate::definitions::DefinitionsError;
 use crate::monitoring::events::declarations::{PURGED, purge_fields};
 use crate::monitoring::events::{self, Fields};
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
-use crate::session::connections::ConnectionInfo;
+use crate::session::connections::{ConnectionInfo, Connections};
 use crate::vhost::VirtualHost;
+use crate::vhost::all::VirtualHosts;
 use crate::vhost::metadata::InvalidMetadata;
 
 /// Why an action failed.
@@ -188,15 +190,15 @@ pub fn put_user(
 /// Deletes a user with their permissions and closes their connections.
 pub fn delete_user(broker: &Broker, name: &str) -> Result<()> {
     change_auth(broker, |authorities| authorities.delete_user(name))?;
-    close_for_deleted_user(broker, name);
+    close_for_deleted_user(broker.accounts(), broker.connections(), name);
     broker.events().emit("user.deleted", |fields| fields.text("name", name));
     Ok(())
 }
 
 /// Ends the connections of a deleted user.
-pub(crate) fn close_for_deleted_user(broker: &Broker, name: &str) {
-    broker.connections().close(|info| info.user == name, &BrokerError::UserDeleted(name.to_owned()));
-    broker.accounts().forget(name);
+pub(crate) fn close_for_deleted_user(accounts: &Accounts, connections: &Connections, name: &str) {
+    connections.close(|info| info.user == name, &BrokerError::UserDeleted(name.to_owned()));
+    accounts.forget(name);
 }
 
 /// Changes a user's password. Connections stay open.
@@ -228,7 +230,7 @@ pub fn set_user_tags(broker: &Broker, name: &str, tags: Vec<String>) -> Result<(
 
 /// Replaces a user's patterns in a virtual host: configure, write, read.
 pub fn set_permissions(broker: &Broker, user: &str, vhost: &str, patterns: [&str; 3]) -> Result<()> {
-    check_vhost(broker, vhost)?;
+    check_vhost(broker.vhosts(), vhost)?;
     let [configure, write, read] = patterns;
     change_auth(broker, |authorities| authorities.set_permissions(user, vhost, configure, write, read))?;
     broker.events().emit("permission.created", |fields| {
@@ -240,7 +242,7 @@ pub fn set_permissions(broker: &Broker, user: &str, vhost: &str, patterns: [&str
 
 /// Removes a user's permissions in a virtual host; missing ones are no error.
 pub fn clear_permissions(broker: &Broker, user: &str, vhost: &str) -> Result<()> {
-    check_vhost(broker, vhost)?;
+    check_vhost(broker.vhosts(), vhost)?;
     change_auth(broker, |authorities| authorities.clear_permissions(user, vhost))?;
     broker.events().emit("permission.deleted", |fields| fields.text("user", user).text("vhost", vhost));
     Ok(())
@@ -280,7 +282,7 @@ pub fn set_topic_permissions(
     exchange: &str,
     [write, read]: [&str; 2],
 ) -> Result<()> {
-    check_vhost(broker, vhost)?;
+    check_vhost(broker.vhosts(), vhost)?;
     change_auth(broker, |authorities| authorities.set_topic_permissions(user, vhost, exchange, write, read))?;
     broker.events().emit("topic.permission.created", |fields| {
         let fields = fields.text("user", user).text("vhost", vhost).text("exchange", exchange);
@@ -296,7 +298,7 @@ pub fn clear_topic_permissions(
     vhost: &str,
     exchange: Option<&str>,
 ) -> Result<()> {
-    check_vhost(broker, vhost)?;
+    check_vhost(broker.vhosts(), vhost)?;
     change_auth(broker, |authorities| authorities.clear_topic_permissions(user, vhost, exchange))?;
     broker.events().emit("topic.permission.deleted", |fields| fields.text("user", user).text("vhost", vhost));
     Ok(())
@@ -305,13 +307,13 @@ pub fn clear_topic_permissions(
 /// Starts or stops the firehose of a virtual host: copies of published and delivered messages go to
 /// `amq.rabbitmq.trace`. It is off again after a restart.
 pub fn set_tracing(broker: &Broker, vhost: &str, on: bool) -> Result<()> {
-    find_vhost(broker, vhost)?.set_traced(on);
+    find_vhost(broker.vhosts(), vhost)?.set_traced(on);
     Ok(())
 }
 
 /// Deletes a queue, an exclusive one too. Returns the number of its ready messages.
 pub fn delete_queue(broker: &Broker, vhost: &str, name: &str, when: DeleteIf) -> Result<u64> {
-    let vhost = find_vhost(broker, vhost)?;
+    let vhost = find_vhost(broker.vhosts(), vhost)?;
     if vhost.find_queue(name).is_none() {
         return Err(BrokerError::no_queue(vhost.name(), name).into());
     }
@@ -327,14 +329,14 @@ pub fn delete_queue(broker: &Broker, vhost: &str, name: &str, when: DeleteIf) ->
 pub fn declare_queue(broker: &Broker, vhost: &str, declaration: QueueDeclaration) -> Result<String> {
     /// A connection id that owns no queue.
     const NO_CONNECTION: u64 = 0;
-    let declared = broker.declare_queue(&*find_vhost(broker, vhost)?, declaration, NO_CONNECTION)?;
+    let declared = broker.declare_queue(&*find_vhost(broker.vhosts(), vhost)?, declaration, NO_CONNECTION)?;
     broker.store().meta().flush()?;
     Ok(declared.queue.definition.name.to_string())
 }
 
 /// Purges a queue. Returns the number of removed messages.
 pub fn purge_queue(broker: &Broker, vhost: &str, name: &str) -> Result<u64> {
-    let vhost = find_vhost(broker, vhost)?;
+    let vhost = find_vhost(broker.vhosts(), vhost)?;
     let queue = vhost.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost.name(), name))?;
     let messages = broker.purge(&vhost, &queue)?;
     broker.events().emit(PURGED, |fields| purge_fields(fields, (vhost.name(), name), messages));
@@ -354,7 +356,7 @@ pub fn close_connection(broker: &Broker, name: &str, reason: &str) -> Result<()>
 /// Closes all connections, or those to a virtual host, and sends the reason to their clients. Returns their number.
 pub fn close_all_connections(broker: &Broker, vhost: Option<&str>, reason: &str) -> Result<usize> {
     if let Some(vhost) = vhost {
-        check_vhost(broker, vhost)?;
+        check_vhost(broker.vhosts(), vhost)?;
     }
     Ok(close_connections(broker, |info| vhost.is_none_or(|vhost| info.vhost == vhost), reason))
 }
@@ -365,8 +367,8 @@ pub fn close_connections(broker: &Broker, which: impl Fn(&ConnectionInfo) -> boo
 }
 
 /// Fails if there is no such virtual host.
-pub(crate) fn check_vhost(broker: &Broker, name: &str) -> Result<()> {
-    find_vhost(broker, name).map(drop)
+pub(crate) fn check_vhost(vhosts: &VirtualHosts, name: &str) -> Result<()> {
+    find_vhost(vhosts, name).map(drop)
 }
 
 /// Creates a client of a virtual host for an operator.
@@ -374,21 +376,21 @@ pub(crate) fn check_vhost(broker: &Broker, name: &str) -> Result<()> {
 /// # Errors
 /// There is no such virtual host.
 pub fn operator(broker: &Arc<Broker>, vhost: &str) -> Result<Client> {
-    Ok(Client::operator(broker.clone(), find_vhost(broker, vhost)?))
+    Ok(Client::operator(broker.clone(), find_vhost(broker.vhosts(), vhost)?))
 }
 
 /// The virtual host of that name.
-pub(crate) fn find_vhost(broker: &Broker, name: &str) -> Result<Arc<VirtualHost>> {
-    broker.vhost(name).map_err(|_| AdminError::NoSuchVhost(name.to_owned()))
+pub(crate) fn find_vhost(vhosts: &VirtualHosts, name: &str) -> Result<Arc<VirtualHost>> {
+    vhosts.get(name).map_err(|_| AdminError::NoSuchVhost(name.to_owned()))
 }
 
 /// The queue of that name, and its virtual host.
 pub(crate) fn find_queue(
-    broker: &Broker,
+    vhosts: &VirtualHosts,
     vhost: &str,
     name: &str,
 ) -> Result<(Arc<VirtualHost>, Arc<QueueHandle>)> {
-    let vhost = find_vhost(broker, vhost)?;
+    let vhost = find_vhost(vhosts, vhost)?;
     let queue = vhost.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost.name(), name))?;
     vhost.check_is_here(&queue)?;
     Ok((vhost, queue))

@@ -216,7 +216,7 @@ impl Session {
 /// # Errors
 /// The virtual host does not exist.
 pub fn find(broker: &Broker, vhost: &str, which: &Which) -> Result<Vec<Session>, AdminError> {
-    let vhost = admin::find_vhost(broker, vhost)?;
+    let vhost = admin::find_vhost(broker.vhosts(), vhost)?;
     let (queues, connections) = (vhost.all_queues(), broker.connections().list());
     let mut places = HashMap::with_hasher(foldhash::fast::RandomState::default());
     let mut sessions: Vec<Session> = Vec::new();
@@ -259,7 +259,7 @@ pub fn list(broker: &Broker, vhost: &str, which: &Which) -> Result<Vec<SessionRo
 /// # Errors
 /// The virtual host does not exist.
 pub fn show(broker: &Broker, vhost: &str, client_id: &str) -> Result<Option<SessionDetails>, AdminError> {
-    let vhost = admin::find_vhost(broker, vhost)?;
+    let vhost = admin::find_vhost(broker.vhosts(), vhost)?;
     let connections = broker.connections().list();
     let connection =
         connections.iter().find(|info| info.client_id() == Some(client_id) && info.vhost == **vhost.name());
@@ -308,7 +308,7 @@ pub fn delete_one(broker: &Broker, vhost: &str, client_id: &str) -> Result<bool,
 
 /// Removes a client's queues that are not in use. Returns whether there was any.
 fn remove_queues(broker: &Broker, vhost: &str, client_id: &str) -> Result<bool, AdminError> {
-    let vhost = admin::find_vhost(broker, vhost)?;
+    let vhost = admin::find_vhost(broker.vhosts(), vhost)?;
     let when = DeleteIf { unused: true, empty: false };
     let session = Session::of(&vhost, client_id, None);
     let remove =

@@ -39,7 +39,7 @@ pub fn clear_parameter(broker: &Broker, vhost: &str, component: &str, name: &str
     if component == PolicyKind::Operator.component() {
         return clear_policy(broker, vhost, PolicyKind::Operator, name);
     }
-    let found = find_vhost(broker, vhost)?;
+    let found = find_vhost(broker.vhosts(), vhost)?;
     if component == VHOST_LIMITS && name == LIMITS {
         return if found.limits().is_empty() {
             Err(AdminError::NoSuchParameter)

@@ -2,8 +2,8 @@
 
 use crate::admin::AdminError;
 use crate::admin::messages::browse::{self, MessageRow};
-use crate::broker::Broker;
 pub use crate::broker::retained_topics::{COUNTED_MAX, RetainedTopics, TopicRow, Which};
+use crate::queue::services::Services;
 use crate::vhost::VirtualHost;
 
 /// Shows the message of a topic, with at most `body_bytes` of its body.
@@ -11,11 +11,11 @@ use crate::vhost::VirtualHost;
 /// # Errors
 /// It cannot be read from disk.
 pub fn show(
-    broker: &Broker,
+    services: &Services,
     topics: &dyn RetainedTopics,
     (vhost, topic): (&VirtualHost, &str),
     body_bytes: usize,
 ) -> Result<Option<MessageRow>, AdminError> {
     let Some((queue, number)) = topics.find(vhost, topic) else { return Ok(None) };
-    browse::find(broker, &queue, number, body_bytes)
+    browse::find(services, &queue, number, body_bytes)
 }

@@ -6,21 +6,24 @@ use posthouse_model::policy::{InvalidPolicy, Policy, PolicyKind};
 use crate::admin::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
 use crate::definitions::records;
+use crate::monitoring::events::Events;
+use crate::store::Store;
 use crate::vhost::VirtualHost;
 use crate::vhost::apply_policies;
 
 /// Adds a policy to a virtual host or replaces the one of that name, and applies it to existing objects.
 pub fn set_policy(broker: &Broker, vhost: &str, kind: PolicyKind, policy: Policy) -> Result<()> {
-    let vhost = find_vhost(broker, vhost)?;
+    let vhost = find_vhost(broker.vhosts(), vhost)?;
     policy.check_supported()?;
-    put_policy(broker, &vhost, kind, policy)?;
+    put_policy(broker.store(), broker.events(), &vhost, kind, policy)?;
     apply_policies::apply(broker.services(), &vhost);
     Ok(broker.store().meta().flush()?)
 }
 
 /// Adds a policy or replaces the one of that name. It has no effect before [`apply_policies::apply`].
 pub(crate) fn put_policy(
-    broker: &Broker,
+    store: &Store,
+    events: &Events,
     vhost: &VirtualHost,
     kind: PolicyKind,
     policy: Policy,
@@ -30,14 +33,14 @@ pub(crate) fn put_policy(
     vhost.change(|inner| {
         inner.policies.set(kind, policy)?;
         // Under the lock, so that changes are stored in the order in which they were made.
-        broker.store().persist(vec![put]);
+        store.persist(vec![put]);
         Ok::<(), InvalidPolicy>(())
     })?;
     let key = match kind {
         PolicyKind::User => "policy.set",
         PolicyKind::Operator => "operator.policy.set",
     };
-    broker.events().emit(key, |fields| {
+    events.emit(key, |fields| {
         let text = |key: &str| value[key].as_str().unwrap_or_default();
         fields
             .text("name", &name)
@@ -52,7 +55,7 @@ pub(crate) fn put_policy(
 
 /// Removes a policy, and its effect.
 pub fn clear_policy(broker: &Broker, vhost: &str, kind: PolicyKind, name: &str) -> Result<()> {
-    let vhost = find_vhost(broker, vhost)?;
+    let vhost = find_vhost(broker.vhosts(), vhost)?;
     vhost.change(|inner| {
         if !inner.policies.clear(kind, name) {
             return Err(AdminError::NoSuchParameter);

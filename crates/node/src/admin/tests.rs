@@ -70,12 +70,12 @@ fn users_are_added_changed_and_deleted() {
     clear_password(&broker, "bob").unwrap();
     assert_eq!(text(authenticate_user(&broker, "bob", b"two")), refused);
     set_user_tags(&broker, "bob", vec!["monitoring".into()]).unwrap();
-    assert_eq!(listings::users(&broker)[0].tags, ["monitoring"]);
+    assert_eq!(listings::users(broker.authorities())[0].tags, ["monitoring"]);
     let (bobs, other) = (connect(&broker, "bob", "/"), connect(&broker, "guest", "/"));
     delete_user(&broker, "bob").unwrap();
     assert_eq!(close_reason(&bobs), Some(BrokerError::UserDeleted("bob".to_owned())));
     assert_eq!(close_reason(&other), None);
-    assert_eq!(names(listings::users(&broker)), ["guest"]);
+    assert_eq!(names(listings::users(broker.authorities())), ["guest"]);
     for outcome in [
         delete_user(&broker, "bob"),
         change_password(&broker, "bob", b"x"),
@@ -83,7 +83,7 @@ fn users_are_added_changed_and_deleted() {
         set_user_tags(&broker, "bob", Vec::new()),
         set_permissions(&broker, "bob", "/", ["", "", ""]),
         clear_permissions(&broker, "bob", "/"),
-        listings::user_permissions(&broker, "bob").map(drop),
+        listings::user_permissions(broker.authorities(), "bob").map(drop),
     ] {
         assert_eq!(text(outcome), "user 'bob' does not exist");
     }
@@ -103,9 +103,9 @@ fn changed_permissions_apply_to_open_sessions() {
     set_permissions(&broker, "bob", "/", ["^b", "w", "r"]).unwrap();
     assert_eq!(broker.authorities().refresh(&mut access), Freshness::Changed);
     assert!(access.check(Permission::Configure, ResourceKind::Queue, "a").is_err());
-    let rows = listings::user_permissions(&broker, "bob").unwrap();
+    let rows = listings::user_permissions(broker.authorities(), "bob").unwrap();
     assert_eq!((&*rows[0].configure, &*rows[0].write, &*rows[0].read), ("^b", "w", "r"));
-    assert_eq!(listings::permissions(&broker, "/").unwrap().len(), 2);
+    assert_eq!(listings::permissions(broker.vhosts(), broker.authorities(), "/").unwrap().len(), 2);
     clear_permissions(&broker, "bob", "/").unwrap();
     clear_permissions(&broker, "bob", "/").unwrap();
     assert_eq!(broker.authorities().refresh(&mut access), Freshness::Revoked);
@@ -128,7 +128,7 @@ fn virtual_hosts_are_deleted_with_everything_in_them() {
     declare(&broker, "v", "q");
     delete_vhost(&broker, "v").unwrap();
     assert_eq!(close_reason(&inside), Some(BrokerError::VhostDeleted("v".to_owned())));
-    assert_eq!(listings::user_permissions(&broker, "guest").unwrap().len(), 1);
+    assert_eq!(listings::user_permissions(broker.authorities(), "guest").unwrap().len(), 1);
     for outcome in [
         delete_vhost(&broker, "v"),
         set_permissions(&broker, "guest", "v", ["", "", ""]),
@@ -137,10 +137,10 @@ fn virtual_hosts_are_deleted_with_everything_in_them() {
         purge_queue(&broker, "v", "q").map(drop),
         close_all_connections(&broker, Some("v"), "").map(drop),
         listings::queues(&broker, "v").map(drop),
-        listings::exchanges(&broker, "v").map(drop),
-        listings::bindings(&broker, "v").map(drop),
-        listings::consumers(&broker, "v").map(drop),
-        listings::permissions(&broker, "v").map(drop),
+        listings::exchanges(broker.vhosts(), "v").map(drop),
+        listings::bindings(broker.vhosts(), "v").map(drop),
+        listings::consumers(broker.vhosts(), broker.connections(), "v").map(drop),
+        listings::permissions(broker.vhosts(), broker.authorities(), "v").map(drop),
     ] {
         assert_eq!(text(outcome), "virtual host 'v' does not exist");
     }
@@ -153,9 +153,9 @@ fn queues_are_listed_purged_and_deleted() {
     let rows = listings::queues(&broker, "/").unwrap();
     assert_eq!((&*rows[0].name, rows[0].durable, rows[0].messages), ("q", true, 0));
     assert_eq!(rows[0].arguments, serde_json::json!({}));
-    let bindings = listings::bindings(&broker, "/").unwrap();
+    let bindings = listings::bindings(broker.vhosts(), "/").unwrap();
     assert_eq!((&*bindings[0].source_name, &*bindings[0].destination_name), ("", "q"));
-    assert_eq!(listings::exchanges(&broker, "/").unwrap().len(), 7);
+    assert_eq!(listings::exchanges(broker.vhosts(), "/").unwrap().len(), 7);
     assert_eq!(listings::totals(&broker).queues, 1);
     assert_eq!(purge_queue(&broker, "/", "q").unwrap(), 0);
     assert_eq!(delete_queue(&broker, "/", "q", DeleteIf { unused: true, empty: true }).unwrap(), 0);
@@ -168,7 +168,7 @@ fn connections_are_closed_by_name_number_or_all() {
     let broker = in_memory();
     let all =
         [connect(&broker, "guest", "/"), connect(&broker, "guest", "/"), connect(&broker, "guest", "/")];
-    let row = &listings::connections(&broker)[0];
+    let row = &listings::connections(broker.connections(), broker.alarms())[0];
     assert_eq!((&*row.peer_host, row.peer_port, &*row.host, row.port), ("[::1]", 1, "127.0.0.1", 5672));
     close_connection(&broker, &all[0].name, "why").unwrap();
     assert_eq!(close_reason(&all[0]), Some(BrokerError::ClosedByOperator("why".to_owned())));
@@ -199,11 +199,11 @@ fn changes_survive_a_restart() {
     start::stop(&first).unwrap();
     drop(first);
     let second = reopen(&path);
-    assert_eq!(names(listings::users(&second)), ["bob"]);
+    assert_eq!(names(listings::users(second.authorities())), ["bob"]);
     authenticate_user(&second, "bob", b"pw").unwrap();
-    let vhosts: Vec<_> = listings::vhosts(&second).into_iter().map(|row| row.name).collect();
+    let vhosts: Vec<_> = listings::vhosts(second.vhosts()).into_iter().map(|row| row.name).collect();
     assert_eq!(vhosts, ["/", "kept"]);
-    let rows = listings::user_permissions(&second, "bob").unwrap();
+    let rows = listings::user_permissions(second.authorities(), "bob").unwrap();
     assert_eq!((rows.len(), &*rows[0].vhost, &*rows[0].configure), (1, "kept", "c"));
     let queues: Vec<_> = listings::queues(&second, "kept").unwrap().into_iter().map(|row| row.name).collect();
     assert_eq!(queues, ["q1"]);

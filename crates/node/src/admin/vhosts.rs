@@ -7,6 +7,8 @@ use serde_json::Value;
 use super::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
 use crate::definitions::records::{self, LIMITS, VHOST_LIMITS};
+use crate::monitoring::events::Events;
+use crate::store::Store;
 use crate::vhost::metadata::{InvalidMetadata, VhostMetadata};
 use crate::vhost::{Inner, VirtualHost};
 
@@ -24,7 +26,7 @@ pub fn add_vhost(broker: &Broker, name: &str, metadata: &Value) -> Result<()> {
 
 /// Deletes a virtual host with everything in it and closes its connections, unless it is protected from that.
 pub fn delete_vhost(broker: &Broker, name: &str) -> Result<()> {
-    if find_vhost(broker, name)?.metadata().protected_from_deletion {
+    if find_vhost(broker.vhosts(), name)?.metadata().protected_from_deletion {
         return Err(AdminError::ProtectedVhost(name.to_owned()));
     }
     if !broker.delete_vhost(name) {
@@ -35,13 +37,13 @@ pub fn delete_vhost(broker: &Broker, name: &str) -> Result<()> {
 
 /// Applies the JSON form of metadata; fields that it does not mention stay.
 pub fn update_vhost_metadata(broker: &Broker, name: &str, metadata: &Value) -> Result<()> {
-    put_metadata(broker, &*find_vhost(broker, name)?, metadata)?;
+    put_metadata(broker.store(), &*find_vhost(broker.vhosts(), name)?, metadata)?;
     Ok(broker.store().meta().flush()?)
 }
 
 /// Like [`update_vhost_metadata`], without waiting until the change is persisted.
 pub(crate) fn put_metadata(
-    broker: &Broker,
+    store: &Store,
     vhost: &VirtualHost,
     metadata: &Value,
 ) -> std::result::Result<(), InvalidMetadata> {
@@ -49,25 +51,25 @@ pub(crate) fn put_metadata(
     all.update(metadata)?;
     vhost.change(|inner| {
         inner.metadata = all;
-        broker.store().persist(vec![records::put_vhost(vhost.name(), &inner.metadata)]);
+        store.persist(vec![records::put_vhost(vhost.name(), &inner.metadata)]);
     });
     Ok(())
 }
 
 /// Replaces a virtual host's limits. They apply to new objects: nothing is closed or deleted.
 pub fn set_vhost_limits(broker: &Broker, name: &str, limits: VhostLimits) -> Result<()> {
-    put_vhost_limits(broker, &*find_vhost(broker, name)?, limits);
+    put_vhost_limits(broker.store(), broker.events(), &*find_vhost(broker.vhosts(), name)?, limits);
     Ok(broker.store().meta().flush()?)
 }
 
 /// Like [`set_vhost_limits`], without waiting until the change is persisted.
-pub(crate) fn put_vhost_limits(broker: &Broker, vhost: &VirtualHost, limits: VhostLimits) {
-    broker.events().emit("vhost.limits.set", |fields| {
+pub(crate) fn put_vhost_limits(store: &Store, events: &Events, vhost: &VirtualHost, limits: VhostLimits) {
+    events.emit("vhost.limits.set", |fields| {
         fields.text("name", LIMITS).text("vhost", vhost.name()).limits(&limits.to_value())
     });
     vhost.change(|inner| {
         set_limits(inner, limits);
-        broker.store().persist(vec![records::put_parameter(
+        store.persist(vec![records::put_parameter(
             vhost.name(),
             VHOST_LIMITS,
             LIMITS,
@@ -89,7 +91,7 @@ fn set_limits(inner: &mut Inner, limits: VhostLimits) {
 
 /// Removes a virtual host's limits.
 pub fn clear_vhost_limits(broker: &Broker, name: &str) -> Result<()> {
-    let vhost = find_vhost(broker, name)?;
+    let vhost = find_vhost(broker.vhosts(), name)?;
     vhost.change(|inner| {
         set_limits(inner, VhostLimits::default());
         broker.store().persist(vec![records::delete_parameter(vhost.name(), VHOST_LIMITS, LIMITS)]);

@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use posthouse_auth::authorities::Authorities;
 use posthouse_auth::authorities::check_topic_patterns;
 use posthouse_auth::permissions::Permissions;
 use posthouse_model::errors::{BrokerError, Resource};
@@ -17,10 +18,10 @@ use super::read::binding_label;
 use super::{
     Definitions, DefinitionsError, Notes, PermissionDefinition, RESERVED_PREFIX, TopicPermissionDefinition,
 };
-use crate::broker::Broker;
 use crate::broker::declare::{self, QueueDeclaration};
 use crate::definitions::records::VHOST_LIMITS;
 use crate::vhost::VirtualHost;
+use crate::vhost::all::VirtualHosts;
 
 /// Checks a document, and removes from it the objects to skip. With `leaves_out_conflicts`, those are also objects that
 /// conflict with the existing users and virtual hosts.
@@ -28,13 +29,14 @@ use crate::vhost::VirtualHost;
 /// # Errors
 /// Names every mistake, those of reading it included.
 pub(super) fn check(
-    broker: &Broker,
+    vhosts: &VirtualHosts,
+    authorities: &Authorities,
     mut all: Definitions,
     leaves_out_conflicts: bool,
 ) -> Result<Definitions, DefinitionsError> {
     let mut check = Check {
-        broker,
-        vhosts: Vhosts::new(broker, &all),
+        authorities,
+        vhosts: Vhosts::new(vhosts, &all),
         users: all.user_names.iter().cloned().collect(),
         leaves_out_conflicts,
         left_out: std::mem::take(&mut all.left_out),
@@ -85,10 +87,10 @@ fn mistake(label: &str, problem: impl std::fmt::Display) -> Refusal {
 struct Vhosts(HashMap<Name, Option<Arc<VirtualHost>>>);
 
 impl Vhosts {
-    fn new(broker: &Broker, definitions: &Definitions) -> Self {
+    fn new(vhosts: &VirtualHosts, definitions: &Definitions) -> Self {
         let mut all: HashMap<_, _> =
             definitions.vhost_names.iter().map(|name| (name.clone(), None)).collect();
-        all.extend(broker.vhosts().list().into_iter().map(|vhost| (vhost.name().clone(), Some(vhost))));
+        all.extend(vhosts.list().into_iter().map(|vhost| (vhost.name().clone(), Some(vhost))));
         Self(all)
     }
 
@@ -105,7 +107,7 @@ impl Vhosts {
 }
 
 struct Check<'a> {
-    broker: &'a Broker,
+    authorities: &'a Authorities,
     vhosts: Vhosts,
     /// The users in the document.
     users: HashSet<Name>,
@@ -135,7 +137,7 @@ impl Check<'_> {
     }
 
     fn user(&self, user: &str, label: &str) -> Checked {
-        if self.users.contains(user) || self.broker.authorities().identity(user).is_some() {
+        if self.users.contains(user) || self.authorities.identity(user).is_some() {
             return Ok(());
         }
         Err(Refusal::Conflict(format!("{label}: user '{user}' does not exist")))

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use posthouse_auth::authorities::Authorities;
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::policy::PolicyKind;
 use posthouse_queue::topology::DestinationName;
@@ -26,12 +27,12 @@ pub fn export(broker: &Broker, rabbitmq_version: &str, version: &str) -> Value {
     let global: Vec<Value> = global.map(|(name, value)| json!({"name": name, "value": value})).collect();
     let mut document = origin("cluster", rabbitmq_version, version);
     document.extend(objects(&vhosts));
-    let users: Vec<Value> = users(broker).into_iter().map(portable::user).collect();
+    let users: Vec<Value> = users(broker.authorities()).into_iter().map(portable::user).collect();
     let sections = [
         ("users", users),
         ("vhosts", vhosts.iter().map(|vhost| vhost_value(vhost)).collect()),
-        ("permissions", permissions(broker)),
-        ("topic_permissions", topic_permissions(broker)),
+        ("permissions", permissions(broker.authorities())),
+        ("topic_permissions", topic_permissions(broker.authorities())),
         ("global_parameters", global),
     ];
     document.extend(sections.map(|(section, objects)| (section.to_owned(), objects.into())));
@@ -114,8 +115,8 @@ pub fn users_without_portable_password(document: &Value) -> Vec<&str> {
 }
 
 /// All users, with their passwords' hashes.
-pub fn users(broker: &Broker) -> Vec<Value> {
-    let users = broker.authorities().users().into_iter();
+pub fn users(authorities: &Authorities) -> Vec<Value> {
+    let users = authorities.users().into_iter();
     users
         .map(|user| {
             let hash = user.password.as_ref();
@@ -139,8 +140,8 @@ fn vhost_value(vhost: &VirtualHost) -> Value {
 }
 
 /// All permissions.
-pub fn permissions(broker: &Broker) -> Vec<Value> {
-    let records = broker.authorities().permissions().into_iter();
+pub fn permissions(authorities: &Authorities) -> Vec<Value> {
+    let records = authorities.permissions().into_iter();
     records
         .map(|record| {
             json!({
@@ -155,8 +156,8 @@ pub fn permissions(broker: &Broker) -> Vec<Value> {
 }
 
 /// All topic permissions.
-pub fn topic_permissions(broker: &Broker) -> Vec<Value> {
-    let records = broker.authorities().topic_permissions().into_iter();
+pub fn topic_permissions(authorities: &Authorities) -> Vec<Value> {
+    let records = authorities.topic_permissions().into_iter();
     records
         .map(|record| {
             json!({

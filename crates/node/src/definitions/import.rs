@@ -20,8 +20,10 @@ use crate::admin::listings::table_value;
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
 use crate::definitions::records::{self, VHOST_LIMITS};
+use crate::monitoring::events::Events;
 use crate::store::Store;
 use crate::vhost::VirtualHost;
+use crate::vhost::all::VirtualHosts;
 use crate::vhost::apply_policies;
 use crate::vhost::metadata::VhostMetadata;
 
@@ -37,14 +39,15 @@ pub(super) fn apply(broker: &Broker, definitions: Definitions) -> Result<Notes> 
     }
     for user in users {
         let label = format!("user '{}'", user.name);
-        put_user(broker, user).map_err(|problem| stopped(&label, problem))?;
+        put_user(broker.store(), broker.authorities(), user).map_err(|problem| stopped(&label, problem))?;
     }
     for permission in definitions.permissions {
         let label = format!("permissions of user '{}' in vhost '{}'", permission.user, permission.vhost);
         let [configure, write, read] = permission.patterns;
         let (user, vhost) = (Name::truncated(&permission.user), permission.vhost);
         let record = PermissionRecord { user, vhost, configure, write, read };
-        put_auth(broker, AuthChange::PutPermissions(record)).map_err(|problem| stopped(&label, problem))?;
+        put_auth(broker.store(), broker.authorities(), AuthChange::PutPermissions(record))
+            .map_err(|problem| stopped(&label, problem))?;
     }
     for permission in definitions.topic_permissions {
         let label =
@@ -52,12 +55,13 @@ pub(super) fn apply(broker: &Broker, definitions: Definitions) -> Result<Notes> 
         let [write, read] = permission.patterns;
         let [user, exchange] = [permission.user, permission.exchange].map(|name| Name::truncated(&name));
         let record = TopicPermissionRecord { user, vhost: permission.vhost, exchange, write, read };
-        put_auth(broker, AuthChange::PutTopicPermissions(record))
+        put_auth(broker.store(), broker.authorities(), AuthChange::PutTopicPermissions(record))
             .map_err(|problem| stopped(&label, problem))?;
     }
     for parameter in parameters {
         let label = format!("{} '{}' in vhost '{}'", parameter.component, parameter.name, parameter.vhost);
-        put_parameter(broker, parameter).map_err(|problem| stopped(&label, problem))?;
+        put_parameter(broker.vhosts(), broker.store(), broker.events(), parameter)
+            .map_err(|problem| stopped(&label, problem))?;
     }
     for (name, value) in global_parameters {
         broker.parameters().put(broker.store(), broker.events(), &name, value);
@@ -66,16 +70,16 @@ pub(super) fn apply(broker: &Broker, definitions: Definitions) -> Result<Notes> 
     for (vhost, exchange) in exchanges {
         limit_pending(broker.store())?;
         let label = format!("exchange '{}' in vhost '{vhost}'", exchange.name);
-        let vhost = find_vhost(broker, &vhost)?;
+        let vhost = find_vhost(broker.vhosts(), &vhost)?;
         broker.declare_exchange(&vhost, exchange).map_err(|problem| stopped(&label, problem))?;
     }
     for (vhost, queue) in queues {
         limit_pending(broker.store())?;
         let label = format!("queue '{}' in vhost '{vhost}'", queue.name);
-        let vhost = find_vhost(broker, &vhost)?;
+        let vhost = find_vhost(broker.vhosts(), &vhost)?;
         broker.import_queue(&vhost, &queue).map_err(|problem| stopped(&label, problem))?;
     }
-    bind(broker, definitions.bindings, &mut left_out)?;
+    bind(broker.vhosts(), broker.store(), definitions.bindings, &mut left_out)?;
     Ok(left_out)
 }
 
@@ -90,8 +94,8 @@ fn limit_pending(store: &Store) -> Result<()> {
 }
 
 /// Finds a virtual host that existed when it was checked; it may be deleted by now.
-fn find_vhost(broker: &Broker, name: &Name) -> Result<std::sync::Arc<VirtualHost>> {
-    broker.vhost(name).map_err(|_| stopped(&format!("vhost '{name}'"), "it does not exist any more"))
+fn find_vhost(vhosts: &VirtualHosts, name: &Name) -> Result<std::sync::Arc<VirtualHost>> {
+    vhosts.get(name).map_err(|_| stopped(&format!("vhost '{name}'"), "it does not exist any more"))
 }
 
 fn put_vhost(broker: &Broker, vhost: VhostDefinition) -> std::result::Result<(), AdminError> {
@@ -100,24 +104,32 @@ fn put_vhost(broker: &Broker, vhost: VhostDefinition) -> std::result::Result<(),
     let mut all = VhostMetadata::default();
     all.update(&said)?;
     if !broker.add_vhost(&name, all) {
-        admin::put_metadata(broker, &*admin::find_vhost(broker, &name)?, &said)?;
+        admin::put_metadata(broker.store(), &*admin::find_vhost(broker.vhosts(), &name)?, &said)?;
     }
     if !limits.is_empty() {
-        admin::put_vhost_limits(broker, &*admin::find_vhost(broker, &name)?, limits);
+        admin::put_vhost_limits(
+            broker.store(),
+            broker.events(),
+            &*admin::find_vhost(broker.vhosts(), &name)?,
+            limits,
+        );
     }
     Ok(())
 }
 
-fn put_user(broker: &Broker, user: UserDefinition) -> std::result::Result<(), AdminError> {
+fn put_user(
+    store: &Store,
+    authorities: &Authorities,
+    user: UserDefinition,
+) -> std::result::Result<(), AdminError> {
     let UserDefinition { name, password, tags, limits } = user;
     let password = match password {
         Password::None => None,
         Password::Hash(hash) => Some(hash),
-        Password::Plain(text) => Some(hashed(broker.authorities(), text.as_bytes())?),
+        Password::Plain(text) => Some(hashed(authorities, text.as_bytes())?),
     };
-    let changes =
-        broker.authorities().put_user(User { name, password, tags, limits, number: UserNumber::NOBODY })?;
-    broker.store().persist_auth(&changes);
+    let changes = authorities.put_user(User { name, password, tags, limits, number: UserNumber::NOBODY })?;
+    store.persist_auth(&changes);
     Ok(())
 }
 
@@ -126,20 +138,29 @@ fn hashed(authorities: &Authorities, password: &[u8]) -> std::result::Result<Pas
     hashed.map_err(|problem| posthouse_auth::authorities::AuthError::from(problem).into())
 }
 
-fn put_auth(broker: &Broker, change: AuthChange) -> std::result::Result<(), AdminError> {
-    broker.authorities().restore(change.clone())?;
-    broker.store().persist_auth(&[change]);
+fn put_auth(
+    store: &Store,
+    authorities: &Authorities,
+    change: AuthChange,
+) -> std::result::Result<(), AdminError> {
+    authorities.restore(change.clone())?;
+    store.persist_auth(&[change]);
     Ok(())
 }
 
-fn put_parameter(broker: &Broker, parameter: ParameterDefinition) -> std::result::Result<(), AdminError> {
+fn put_parameter(
+    vhosts: &VirtualHosts,
+    store: &Store,
+    events: &Events,
+    parameter: ParameterDefinition,
+) -> std::result::Result<(), AdminError> {
     let ParameterDefinition { vhost, component, name, value } = parameter;
-    let vhost = admin::find_vhost(broker, &vhost)?;
+    let vhost = admin::find_vhost(vhosts, &vhost)?;
     if component == VHOST_LIMITS {
-        admin::put_vhost_limits(broker, &vhost, VhostLimits::from_value(&value)?);
+        admin::put_vhost_limits(store, events, &vhost, VhostLimits::from_value(&value)?);
     } else {
         vhost.change(|inner| {
-            broker.store().persist(vec![records::put_parameter(vhost.name(), &component, &name, &value)]);
+            store.persist(vec![records::put_parameter(vhost.name(), &component, &name, &value)]);
             inner.parameters.insert((component, name), value);
         });
     }
@@ -151,12 +172,13 @@ fn put_policies(broker: &Broker, all: Vec<PolicyDefinition>) -> Result<()> {
     let mut touched = BTreeSet::new();
     for PolicyDefinition { vhost: vhost_name, kind, policy } in all {
         let label = format!("{} '{}' in vhost '{vhost_name}'", kind.component(), policy.name);
-        let vhost = find_vhost(broker, &vhost_name)?;
-        admin::put_policy(broker, &vhost, kind, policy).map_err(|problem| stopped(&label, problem))?;
+        let vhost = find_vhost(broker.vhosts(), &vhost_name)?;
+        admin::put_policy(broker.store(), broker.events(), &vhost, kind, policy)
+            .map_err(|problem| stopped(&label, problem))?;
         touched.insert(vhost_name);
     }
     for vhost in &touched {
-        apply_policies::apply(broker.services(), &*find_vhost(broker, vhost)?);
+        apply_policies::apply(broker.services(), &*find_vhost(broker.vhosts(), vhost)?);
     }
     Ok(())
 }
@@ -167,18 +189,23 @@ type BindingKey = (Name, Name, DestinationName, Name, String);
 /// Creates the bindings that do not exist yet. JSON does not distinguish 32-bit integers from 64-bit ones, so bindings
 /// are compared by their JSON form: importing an export again binds nothing twice. Bindings that an exchange refuses
 /// are left out, as by RabbitMQ: it may have another type than in the document.
-fn bind(broker: &Broker, bindings: Vec<(Name, BindingRecord)>, left_out: &mut Notes) -> Result<()> {
+fn bind(
+    vhosts: &VirtualHosts,
+    store: &Store,
+    bindings: Vec<(Name, BindingRecord)>,
+    left_out: &mut Notes,
+) -> Result<()> {
     let names: BTreeSet<&Name> = bindings.iter().map(|(vhost, _)| vhost).collect();
     let mut known: HashSet<BindingKey> = HashSet::new();
     for name in names {
-        let there = find_vhost(broker, name)?.with_topology(|topology| topology.bindings());
+        let there = find_vhost(vhosts, name)?.with_topology(|topology| topology.bindings());
         known.extend(there.into_iter().map(|binding| {
             let arguments = table_value(&binding.arguments).to_string();
             (name.clone(), binding.source, binding.destination, binding.routing_key, arguments)
         }));
     }
     for (vhost_name, binding) in bindings {
-        limit_pending(broker.store())?;
+        limit_pending(store)?;
         let key = (
             vhost_name.clone(),
             binding.source.clone(),
@@ -191,9 +218,9 @@ fn bind(broker: &Broker, bindings: Vec<(Name, BindingRecord)>, left_out: &mut No
         }
         let destination = binding.destination.name();
         let label = binding_label(&vhost_name, &binding.source, destination, &binding.routing_key);
-        let vhost = find_vhost(broker, &vhost_name)?;
+        let vhost = find_vhost(vhosts, &vhost_name)?;
         // The history of a recent-history exchange is only for bindings that a client makes.
-        if let Err(problem) = vhost.bind(broker.store(), binding) {
+        if let Err(problem) = vhost.bind(store, binding) {
             left_out.note(format!("{label}: {problem}"));
         }
     }

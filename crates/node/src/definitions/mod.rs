@@ -236,11 +236,12 @@ pub fn import(
     document: &[u8],
     options: ImportOptions<'_>,
 ) -> std::result::Result<Imported, AdminError> {
-    let into = options.vhost.map(|vhost| admin::find_vhost(broker, vhost)).transpose()?;
+    let into = options.vhost.map(|vhost| admin::find_vhost(broker.vhosts(), vhost)).transpose()?;
     let definitions = read::read(document, into.as_ref().map(|vhost| vhost.name()))?;
     let counts = definitions.counts();
-    let imported = check::check(broker, definitions, options.leaves_out_conflicts)
-        .and_then(|checked| import::apply(broker, checked));
+    let imported =
+        check::check(broker.vhosts(), broker.authorities(), definitions, options.leaves_out_conflicts)
+            .and_then(|checked| import::apply(broker, checked));
     // Also after a failure: the objects imported before it are in effect.
     let kept = broker.store().meta().flush();
     let left_out = imported?.into_lines();

@@ -61,7 +61,7 @@ pub(super) fn read_from(
 ) -> Result<(), StorageError> {
     let (mut next, mut tries) = (first.or_else(|| queue.lock().machine.nth(Which::Ready, 0)), 0);
     while let Some(from) = next {
-        let walked = walk(broker, queue, Which::Ready, from, &mut |number, _, record| {
+        let walked = walk(broker.services(), queue, Which::Ready, from, &mut |number, _, record| {
             look(number, record);
             true
         });

@@ -1,8 +1,8 @@
 //! `permissions` and `topic-permissions`.
 
+use posthouse_auth::authorities::Authorities;
 use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_node::admin;
-use posthouse_node::broker::Broker;
 use posthouse_node::definitions::export;
 use serde_json::{Value, json};
 
@@ -85,7 +85,7 @@ pub(crate) const ROUTES: &[Route] = &[
 const EVERYTHING: &str = "\".*\"";
 
 /// Permissions of one kind, with their virtual hosts and users.
-type Rows = fn(&Broker) -> Vec<Value>;
+type Rows = fn(&Authorities) -> Vec<Value>;
 
 const PERMISSIONS: Rows = export::permissions;
 const TOPICS: Rows = export::topic_permissions;
@@ -107,23 +107,23 @@ fn with(rows: Vec<Value>, wanted: &[(&str, &str)]) -> Vec<Value> {
 }
 
 fn list(call: &Call<'_>, rows: Rows) -> Answer {
-    listed(call.request, rows(call.broker()))
+    listed(call.request, rows(call.broker().authorities()))
 }
 
 fn list_of_vhost(call: &Call<'_>, rows: Rows) -> Answer {
     call.vhost()?;
-    listed(call.request, with(rows(call.broker()), &[("vhost", call.part(0))]))
+    listed(call.request, with(rows(call.broker().authorities()), &[("vhost", call.part(0))]))
 }
 
 fn list_of_user(call: &Call<'_>, rows: Rows) -> Answer {
     check_user(call, call.part(0))?;
-    listed(call.request, with(rows(call.broker()), &[("user", call.part(0))]))
+    listed(call.request, with(rows(call.broker().authorities()), &[("user", call.part(0))]))
 }
 
 /// Returns a user's permissions in a virtual host.
 fn find(call: &Call<'_>) -> Result<Value, Refusal> {
     let wanted = [("vhost", call.part(0)), ("user", call.part(1))];
-    with(export::permissions(call.broker()), &wanted).pop().ok_or_else(Refusal::not_found)
+    with(export::permissions(call.broker().authorities()), &wanted).pop().ok_or_else(Refusal::not_found)
 }
 
 fn show(call: &Call<'_>) -> Answer {
@@ -176,7 +176,7 @@ fn clear(call: &Call<'_>) -> Answer {
 /// Returns a user's topic permissions in a virtual host.
 fn topics(call: &Call<'_>) -> Result<Vec<Value>, Refusal> {
     let wanted = [("vhost", call.part(0)), ("user", call.part(1))];
-    let found = with(export::topic_permissions(call.broker()), &wanted);
+    let found = with(export::topic_permissions(call.broker().authorities()), &wanted);
     if found.is_empty() { Err(Refusal::not_found()) } else { Ok(found) }
 }
 

@@ -58,18 +58,19 @@ fn whoami(call: &Call<'_>) -> Answer {
 }
 
 fn list(call: &Call<'_>) -> Answer {
-    listed(call.request, export::users(call.broker()))
+    listed(call.request, export::users(call.broker().authorities()))
 }
 
 fn list_without_permissions(call: &Call<'_>) -> Answer {
     let permissions = call.broker().authorities().permissions();
-    let mut users = export::users(call.broker());
+    let mut users = export::users(call.broker().authorities());
     users.retain(|user| permissions.iter().all(|permission| user["name"] != *permission.user));
     listed(call.request, users)
 }
 
 fn show(call: &Call<'_>) -> Answer {
-    let user = export::users(call.broker()).into_iter().find(|user| user["name"] == call.part(0));
+    let user =
+        export::users(call.broker().authorities()).into_iter().find(|user| user["name"] == call.part(0));
     shown(call.request, user.ok_or_else(Refusal::not_found)?)
 }
 

@@ -80,7 +80,7 @@ fn counts(row: &ChannelRow) -> ((u64, u16), ChannelCounts) {
 }
 
 fn list_if(call: &Call<'_>, which: impl Fn(&ConnectionInfo) -> bool) -> Answer {
-    let rows = listings::channels(call.broker(), |info| sees(call, info) && which(info))?;
+    let rows = listings::channels(call.broker().connections(), |info| sees(call, info) && which(info))?;
     let histories = call.broker().statistics().of_channels(rows.iter().map(counts));
     let rows = rows.iter().zip(&histories).map(|(row, messages)| value(call, row, messages, None));
     listed(call.request, rows.collect())
@@ -103,7 +103,8 @@ fn list_of_vhost(call: &Call<'_>) -> Answer {
 fn show(call: &Call<'_>) -> Answer {
     let name = call.part(0);
     let is_its_connection = |info: &ConnectionInfo| name.starts_with(&info.name);
-    let mut rows = listings::channels(call.broker(), |info| sees(call, info) && is_its_connection(info))?;
+    let mut rows =
+        listings::channels(call.broker().connections(), |info| sees(call, info) && is_its_connection(info))?;
     rows.retain(|row| row.name == name);
     let row = rows.first().ok_or_else(Refusal::not_found)?;
     let histories = call.broker().statistics().of_channels(once(counts(row)));
@@ -124,7 +125,7 @@ fn show(call: &Call<'_>) -> Answer {
 
 /// Returns the consumers of the given queues.
 pub(crate) fn consumers(call: &Call<'_>, queues: &[Arc<QueueHandle>]) -> Result<Vec<Value>, Refusal> {
-    let rows = listings::consumers_of(call.broker(), queues)?;
+    let rows = listings::consumers_of(call.broker().connections(), queues)?;
     let connections = call.broker().connections().list();
     let connections: HashMap<&str, &ConnectionInfo> =
         connections.iter().map(|info| (info.name.as_str(), &**info)).collect();

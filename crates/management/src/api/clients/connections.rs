@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_node::admin::{self, listings};
-use posthouse_node::broker::Broker;
+use posthouse_node::broker::alarms::Alarms;
+use posthouse_node::broker::{Broker, Settings};
 use posthouse_node::clock;
 use posthouse_node::monitoring::statistics::history::History;
 use posthouse_node::monitoring::statistics::{ConnectionStats, Sample};
@@ -63,20 +64,21 @@ impl Row for Connection {
     }
 
     fn field(&self, path: &str) -> Value {
-        value(&self.broker, &self.stats, None).field(path)
+        value(self.broker.settings(), self.broker.alarms(), &self.stats, None).field(path)
     }
 
     fn take(&mut self) -> Value {
-        value(&self.broker, &self.stats, None)
+        value(self.broker.settings(), self.broker.alarms(), &self.stats, None)
     }
 }
 
 fn value(
-    broker: &Broker,
+    settings: &Settings,
+    alarms: &Alarms,
     ConnectionStats { info, traffic }: &ConnectionStats,
     series: Option<Series>,
 ) -> Value {
-    let row = listings::connection_row(broker, info);
+    let row = listings::connection_row(alarms, info);
     let mut value = json!({
         "auth_mechanism": info.terms.mechanism,
         "channel_max": info.terms.channel_max,
@@ -85,7 +87,7 @@ fn value(
         "frame_max": info.terms.frame_max,
         "host": row.host,
         "name": row.name,
-        "node": broker.settings().node_name,
+        "node": settings.node_name,
         "peer_host": row.peer_host,
         "peer_port": row.peer_port,
         "port": row.port,
@@ -191,7 +193,10 @@ fn show(call: &Call<'_>) -> Answer {
     let info = find(call)?;
     let sample = call.broker().statistics().latest(call.broker());
     let series = Wanted::of(call.request)?.data;
-    shown(call.request, value(call.broker(), &stats(&sample, info), series))
+    shown(
+        call.request,
+        value(call.broker().settings(), call.broker().alarms(), &stats(&sample, info), series),
+    )
 }
 
 /// Returns the caller's reason for closing connections.

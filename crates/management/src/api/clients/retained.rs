@@ -71,7 +71,7 @@ fn show(call: &Call<'_>) -> Answer {
     let (vhost, topic) = (call.vhost()?, call.part(1));
     let topics = open(call, &vhost, Permission::Read, topic)?;
     let body_bytes = usize::try_from(number(call, "body_bytes", BODY_BYTES as u64)?).unwrap_or(usize::MAX);
-    let message = retained::show(call.broker(), &*topics, (&vhost, topic), body_bytes)?;
+    let message = retained::show(call.broker().services(), &*topics, (&vhost, topic), body_bytes)?;
     Ok(Reply::Json(json!(message.ok_or_else(Refusal::not_found)?)))
 }
 

@@ -72,7 +72,9 @@ fn list(call: &Call<'_>) -> Answer {
     for vhost in call.vhosts()? {
         let stats = sample.vhost(vhost.name());
         rows.extend(
-            listings::exchanges(call.broker(), vhost.name())?.iter().map(|row| value(row, stats, None)),
+            listings::exchanges(call.broker().vhosts(), vhost.name())?
+                .iter()
+                .map(|row| value(row, stats, None)),
         );
     }
     listed(call.request, rows)
@@ -80,7 +82,7 @@ fn list(call: &Call<'_>) -> Answer {
 
 fn show(call: &Call<'_>) -> Answer {
     let (vhost, sample) = (call.vhost()?, call.broker().statistics().latest(call.broker()));
-    let rows = listings::exchanges(call.broker(), vhost.name())?;
+    let rows = listings::exchanges(call.broker().vhosts(), vhost.name())?;
     let row = rows.iter().find(|row| row.name == call.exchange(1)).ok_or_else(Refusal::not_found)?;
     let mut value = value(row, sample.vhost(vhost.name()), Wanted::of(call.request)?.messages);
     // RabbitMQ counts by channel and queue only in its detailed mode.

@@ -21,6 +21,7 @@ use posthouse_node::monitoring::statistics::{QueueStats, Sample};
 use posthouse_node::queue::handle::{QueueDefinition, QueueHandle};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::ConnectionInfo;
+use posthouse_node::vhost::all::VirtualHosts;
 use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
 
@@ -180,7 +181,7 @@ impl Objects for Queues {
         }
         let mut by_node: HashMap<Name, Vec<usize>> = HashMap::new();
         for &place in places {
-            let home = home_of(&self.broker, &self.stats(place).queue);
+            let home = home_of(self.broker.vhosts(), &self.stats(place).queue);
             home.into_iter().for_each(|home| by_node.entry(home).or_default().push(place));
         }
         for (node, places) in by_node {
@@ -204,8 +205,8 @@ impl Objects for Queues {
 }
 
 /// Returns the other node that a queue belongs to, if any.
-fn home_of(broker: &Broker, queue: &QueueHandle) -> Option<Name> {
-    broker.vhost(&queue.definition.vhost).ok()?.home_elsewhere(queue.id)
+fn home_of(vhosts: &VirtualHosts, queue: &QueueHandle) -> Option<Name> {
+    vhosts.get(&queue.definition.vhost).ok()?.home_elsewhere(queue.id)
 }
 
 /// Describes local queues for another node; null for queues that no longer exist.
@@ -228,8 +229,8 @@ fn value(
     detail: Detail,
     series: Wanted,
 ) -> Value {
-    let row = listings::queue_row(broker, &stats.queue, connections);
-    let home = home_of(broker, &stats.queue);
+    let row = listings::queue_row(broker.services(), &stats.queue, connections);
+    let home = home_of(broker.vhosts(), &stats.queue);
     let node = home.as_deref().unwrap_or(&broker.settings().node_name);
     let mut fields = definition(node, &row);
     if row.kind != QueueKind::Classic.name() {
@@ -387,7 +388,7 @@ fn show(call: &Call<'_>) -> Answer {
         None => Vec::new(),
     };
     let series = Wanted::of(call.request)?;
-    let there = home_of(call.broker(), &queue).and_then(|home| {
+    let there = home_of(call.broker().vhosts(), &queue).and_then(|home| {
         let queues = vec![(vhost.name().to_string(), call.part(1).to_owned())];
         let answer = call.broker().ask_node(&home, &About::ShownQueues { queues, defined_only: false })?;
         answer.get(0).filter(|row| row.is_object()).cloned()

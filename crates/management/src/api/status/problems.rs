@@ -122,7 +122,7 @@ fn queues(call: &Call<'_>, sample: &Arc<Sample>) -> Vec<Value> {
                 "name": definition.name.as_str(),
                 "messages": stats.counts().messages(),
                 "growth": growth(stats),
-                "state": listings::queue_row(call.broker(), &stats.queue, &[]).state,
+                "state": listings::queue_row(call.broker().services(), &stats.queue, &[]).state,
                 "delay_seconds": stats.delay_seconds(),
             })
         });

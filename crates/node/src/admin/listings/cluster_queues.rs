@@ -38,7 +38,7 @@ pub fn all_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
 
 /// The rows of all queues known to this node, each with its home node if that is another one.
 fn with_homes(broker: &Broker, vhost: &str) -> Result<Vec<(Option<Name>, Value)>> {
-    let (host, node) = (find_vhost(broker, vhost)?, &broker.settings().node_name);
+    let (host, node) = (find_vhost(broker.vhosts(), vhost)?, &broker.settings().node_name);
     let rows = paced_queues(broker, vhost)?.into_iter().map(|row| {
         let mut row = serde_json::to_value(row).unwrap_or_default();
         row["node"] = node.as_str().into();

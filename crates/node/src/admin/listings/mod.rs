@@ -16,10 +16,11 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::admin::{self, AdminError};
-use crate::broker::Broker;
-use crate::session::connections::{self, ConnectionInfo, ConnectionState};
+use crate::broker::alarms::Alarms;
+use crate::session::connections::{self, ConnectionInfo, ConnectionState, Connections};
 use crate::transfer::schedule::Schedule;
 use crate::vhost::REPLY_QUEUE_PREFIX;
+use crate::vhost::all::VirtualHosts;
 use crate::vhost::policies::AppliedPolicy;
 
 pub use cluster_queues::{all_queues, own_queues};
@@ -192,8 +193,8 @@ pub struct ConnectionRow {
 }
 
 /// All virtual hosts.
-pub fn vhosts(broker: &Broker) -> Vec<VhostRow> {
-    let vhosts = broker.vhosts().list();
+pub fn vhosts(vhosts: &VirtualHosts) -> Vec<VhostRow> {
+    let vhosts = vhosts.list();
     let rows = vhosts.iter().map(|vhost| {
         let (metadata, schedule) = (vhost.metadata(), vhost.schedule());
         let schedule = schedule.as_deref();
@@ -212,8 +213,8 @@ pub fn vhosts(broker: &Broker) -> Vec<VhostRow> {
 }
 
 /// Limits of all virtual hosts that have any.
-pub fn vhost_limits(broker: &Broker) -> Vec<VhostLimitsRow> {
-    let limited = broker.vhosts().list().into_iter().map(|vhost| (vhost.limits(), vhost));
+pub fn vhost_limits(vhosts: &VirtualHosts) -> Vec<VhostLimitsRow> {
+    let limited = vhosts.list().into_iter().map(|vhost| (vhost.limits(), vhost));
     let rows = limited.filter(|(limits, _)| !limits.is_empty()).map(|(limits, vhost)| VhostLimitsRow {
         vhost: vhost.name().to_string(),
         limits: limits.to_value().to_string(),
@@ -223,8 +224,8 @@ pub fn vhost_limits(broker: &Broker) -> Vec<VhostLimitsRow> {
 }
 
 /// All exchanges of a virtual host.
-pub fn exchanges(broker: &Broker, vhost: &str) -> Result<Vec<ExchangeRow>> {
-    let vhost = admin::find_vhost(broker, vhost)?;
+pub fn exchanges(vhosts: &VirtualHosts, vhost: &str) -> Result<Vec<ExchangeRow>> {
+    let vhost = admin::find_vhost(vhosts, vhost)?;
     Ok(vhost.look(|inner| {
         let records = inner.topology.exchanges().into_iter();
         let rows = records.map(|record| ExchangeRow {
@@ -242,8 +243,8 @@ pub fn exchanges(broker: &Broker, vhost: &str) -> Result<Vec<ExchangeRow>> {
 }
 
 /// All policies of a kind in a virtual host, in the order in which they are tried.
-pub fn policies(broker: &Broker, vhost: &str, kind: PolicyKind) -> Result<Vec<PolicyRow>> {
-    let vhost = admin::find_vhost(broker, vhost)?;
+pub fn policies(vhosts: &VirtualHosts, vhost: &str, kind: PolicyKind) -> Result<Vec<PolicyRow>> {
+    let vhost = admin::find_vhost(vhosts, vhost)?;
     Ok(vhost.look(|inner| {
         let rows = inner.policies.list(kind).map(|policy| PolicyRow {
             vhost: vhost.name().to_string(),
@@ -258,8 +259,8 @@ pub fn policies(broker: &Broker, vhost: &str, kind: PolicyKind) -> Result<Vec<Po
 }
 
 /// All bindings of a virtual host, those of the default exchange included.
-pub fn bindings(broker: &Broker, vhost: &str) -> Result<Vec<BindingRow>> {
-    let vhost = admin::find_vhost(broker, vhost)?;
+pub fn bindings(vhosts: &VirtualHosts, vhost: &str) -> Result<Vec<BindingRow>> {
+    let vhost = admin::find_vhost(vhosts, vhost)?;
     let mut rows = Vec::new();
     for binding in vhost.with_topology(|topology| topology.bindings()) {
         let destination_kind = match &binding.destination {
@@ -281,12 +282,12 @@ pub fn bindings(broker: &Broker, vhost: &str) -> Result<Vec<BindingRow>> {
 }
 
 /// All connections, oldest first.
-pub fn connections(broker: &Broker) -> Vec<ConnectionRow> {
-    broker.connections().list().iter().map(|info| connection_row(broker, info)).collect()
+pub fn connections(connections: &Connections, alarms: &Alarms) -> Vec<ConnectionRow> {
+    connections.list().iter().map(|info| connection_row(alarms, info)).collect()
 }
 
 /// One connection.
-pub fn connection_row(broker: &Broker, info: &ConnectionInfo) -> ConnectionRow {
+pub fn connection_row(alarms: &Alarms, info: &ConnectionInfo) -> ConnectionRow {
     let [(peer_host, peer_port), (host, port)] = connections::addresses(&info.name);
     ConnectionRow {
         name: info.name.clone(),
@@ -294,7 +295,7 @@ pub fn connection_row(broker: &Broker, info: &ConnectionInfo) -> ConnectionRow {
         vhost: info.vhost.clone(),
         state: match info.state.get() {
             // It is blocked as soon as it publishes.
-            ConnectionState::Running if broker.alarms().any() => "blocking",
+            ConnectionState::Running if alarms.any() => "blocking",
             state => state.name(),
         },
         throttled_by: info.throttled_by().names(),

@@ -5,8 +5,9 @@ use serde::Serialize;
 
 use crate::admin;
 use crate::admin::listings::Result;
-use crate::broker::Broker;
+use crate::broker::global_parameters::GlobalParameters;
 use crate::definitions::records::{LIMITS, VHOST_LIMITS};
+use crate::vhost::all::VirtualHosts;
 
 /// A parameter of a virtual host.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
@@ -29,8 +30,8 @@ pub struct GlobalParameterRow {
 }
 
 /// All parameters of a virtual host except policies, by component and name.
-pub fn parameters(broker: &Broker, vhost: &str) -> Result<Vec<ParameterRow>> {
-    let mut rows = admin::find_vhost(broker, vhost)?.look(|inner| {
+pub fn parameters(vhosts: &VirtualHosts, vhost: &str) -> Result<Vec<ParameterRow>> {
+    let mut rows = admin::find_vhost(vhosts, vhost)?.look(|inner| {
         let row = |component: &str, name: &str, value: String| ParameterRow {
             component: component.to_owned(),
             name: name.to_owned(),
@@ -55,7 +56,7 @@ pub fn parameters(broker: &Broker, vhost: &str) -> Result<Vec<ParameterRow>> {
 }
 
 /// All global parameters, by name.
-pub fn global_parameters(broker: &Broker) -> Vec<GlobalParameterRow> {
-    let all = broker.parameters().all().into_iter();
+pub fn global_parameters(parameters: &GlobalParameters) -> Vec<GlobalParameterRow> {
+    let all = parameters.all().into_iter();
     all.map(|(name, value)| GlobalParameterRow { name, value: value.to_string() }).collect()
 }

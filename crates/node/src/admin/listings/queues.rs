@@ -13,6 +13,7 @@ use crate::broker::Broker;
 use crate::monitoring::statistics::QueueStats;
 use crate::queue::handle::{QueueHandle, QueueState};
 use crate::queue::paging;
+use crate::queue::services::Services;
 use crate::session::connections::ConnectionInfo;
 use crate::session::waker::ConsumerWaker;
 
@@ -138,15 +139,15 @@ pub fn paced_queues(broker: &Broker, vhost: &str) -> Result<Vec<PacedRow>> {
 /// All queues of a virtual host.
 pub fn queues(broker: &Broker, vhost: &str) -> Result<Vec<QueueRow>> {
     let connections = broker.connections().list();
-    Ok(admin::find_vhost(broker, vhost)?
+    Ok(admin::find_vhost(broker.vhosts(), vhost)?
         .queues()
         .iter()
-        .map(|queue| queue_row(broker, queue, &connections))
+        .map(|queue| queue_row(broker.services(), queue, &connections))
         .collect())
 }
 
 /// One queue; `connections` are all that there are.
-pub fn queue_row(broker: &Broker, queue: &QueueHandle, connections: &[Arc<ConnectionInfo>]) -> QueueRow {
+pub fn queue_row(services: &Services, queue: &QueueHandle, connections: &[Arc<ConnectionInfo>]) -> QueueRow {
     let definition = &queue.definition;
     let owner = definition.owner.and_then(|id| connections.iter().find(|info| info.id == id));
     let mut state = queue.lock();
@@ -156,7 +157,7 @@ pub fn queue_row(broker: &Broker, queue: &QueueHandle, connections: &[Arc<Connec
     let sizes = SizeColumns::of(&state);
     let active = state.machine.consumers().active_waker();
     // Without a log nothing is persisted, whatever the queue was declared as.
-    let durability = broker.wal().map_or(Durability::Memory, |_| queue.durability(&state));
+    let durability = services.wal().map_or(Durability::Memory, |_| queue.durability(&state));
     QueueRow {
         name: definition.name.to_string(),
         durable: definition.durable,

@@ -10,12 +10,12 @@ use serde_json::Value;
 
 use crate::admin::listings::{Result, table_value};
 use crate::admin::{self, AdminError};
-use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
 use crate::session::channel_counts::ChannelCounts;
 use crate::session::connections::ConnectionInfo;
 use crate::session::connections::Connections;
 use crate::session::survey::{self, ChannelReport, ConsumerReport, SessionReport};
+use crate::vhost::all::VirtualHosts;
 
 /// A channel.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -97,9 +97,9 @@ pub struct ConsumerRow {
 }
 
 /// The channels of these connections, those of the oldest one first. Blocks until their sessions have answered.
-pub fn channels(broker: &Broker, of: impl Fn(&ConnectionInfo) -> bool) -> Result<Vec<ChannelRow>> {
+pub fn channels(connections: &Connections, of: impl Fn(&ConnectionInfo) -> bool) -> Result<Vec<ChannelRow>> {
     let mut rows = Vec::new();
-    for SessionReport { info, channels, .. } in ask(broker.connections(), of)? {
+    for SessionReport { info, channels, .. } in ask(connections, of)? {
         rows.extend(channels.into_iter().map(|channel| channel_row(&info, channel)));
     }
     Ok(rows)
@@ -128,13 +128,13 @@ fn channel_row(info: &ConnectionInfo, channel: ChannelReport) -> ChannelRow {
 }
 
 /// All consumers of a virtual host's queues; see [`consumers_of`].
-pub fn consumers(broker: &Broker, vhost: &str) -> Result<Vec<ConsumerRow>> {
-    consumers_of(broker, &admin::find_vhost(broker, vhost)?.queues())
+pub fn consumers(vhosts: &VirtualHosts, connections: &Connections, vhost: &str) -> Result<Vec<ConsumerRow>> {
+    consumers_of(connections, &admin::find_vhost(vhosts, vhost)?.queues())
 }
 
 /// All consumers of these queues. Blocks until the sessions that have them have answered; consumers that began or ended
 /// meanwhile are omitted.
-pub fn consumers_of(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Result<Vec<ConsumerRow>> {
+pub fn consumers_of(connections: &Connections, queues: &[Arc<QueueHandle>]) -> Result<Vec<ConsumerRow>> {
     let mut sessions = HashSet::new();
     for queue in queues {
         let state = queue.lock();
@@ -144,7 +144,7 @@ pub fn consumers_of(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Result<Vec<
     }
     let mut reports = HashMap::new();
     let is_asked = |info: &ConnectionInfo| sessions.contains(&Arc::as_ptr(&info.waker));
-    for SessionReport { info, consumers, .. } in ask(broker.connections(), is_asked)? {
+    for SessionReport { info, consumers, .. } in ask(connections, is_asked)? {
         reports.extend(consumers.into_iter().map(|consumer| (consumer.id, (info.clone(), consumer))));
     }
     let mut rows = Vec::new();

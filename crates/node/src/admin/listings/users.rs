@@ -7,7 +7,8 @@ use serde::Serialize;
 
 use crate::admin;
 use crate::admin::listings::Result;
-use crate::broker::Broker;
+use crate::broker::accounts::Accounts;
+use crate::vhost::all::VirtualHosts;
 
 /// A user.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -60,23 +61,27 @@ pub struct TopicPermissionRow {
 }
 
 /// All users.
-pub fn users(broker: &Broker) -> Vec<UserRow> {
-    let users = broker.authorities().users().into_iter();
+pub fn users(authorities: &Authorities) -> Vec<UserRow> {
+    let users = authorities.users().into_iter();
     users.map(|user| UserRow { user: user.name.to_string(), tags: user.tags }).collect()
 }
 
 /// Permissions of all users in a virtual host.
-pub fn permissions(broker: &Broker, vhost: &str) -> Result<Vec<PermissionRow>> {
-    admin::check_vhost(broker, vhost)?;
-    Ok(permission_rows(broker.authorities(), |row| row.vhost == vhost))
+pub fn permissions(
+    vhosts: &VirtualHosts,
+    authorities: &Authorities,
+    vhost: &str,
+) -> Result<Vec<PermissionRow>> {
+    admin::check_vhost(vhosts, vhost)?;
+    Ok(permission_rows(authorities, |row| row.vhost == vhost))
 }
 
 /// Permissions of a user in all virtual hosts.
-pub fn user_permissions(broker: &Broker, user: &str) -> Result<Vec<PermissionRow>> {
-    if broker.authorities().identity(user).is_none() {
+pub fn user_permissions(authorities: &Authorities, user: &str) -> Result<Vec<PermissionRow>> {
+    if authorities.identity(user).is_none() {
         return Err(AuthError::NoSuchUser(user.to_owned()).into());
     }
-    Ok(permission_rows(broker.authorities(), |row| row.user == user))
+    Ok(permission_rows(authorities, |row| row.user == user))
 }
 
 fn permission_rows(authorities: &Authorities, which: impl Fn(&PermissionRow) -> bool) -> Vec<PermissionRow> {
@@ -92,28 +97,32 @@ fn permission_rows(authorities: &Authorities, which: impl Fn(&PermissionRow) -> 
 }
 
 /// Limits of all users that have any.
-pub fn user_limits(broker: &Broker) -> Vec<UserLimitsRow> {
-    let rows = broker.authorities().users().into_iter().filter(|user| user.limits != UserLimits::default());
+pub fn user_limits(authorities: &Authorities, accounts: &Accounts) -> Vec<UserLimitsRow> {
+    let rows = authorities.users().into_iter().filter(|user| user.limits != UserLimits::default());
     let rows = rows.map(|user| UserLimitsRow {
         user: user.name.to_string(),
         limits: user.limits.to_value().to_string(),
-        stored_bytes: broker.accounts().of(&user.name).stored_bytes(),
+        stored_bytes: accounts.of(&user.name).stored_bytes(),
     });
     rows.collect()
 }
 
 /// Topic permissions of all users in a virtual host.
-pub fn topic_permissions(broker: &Broker, vhost: &str) -> Result<Vec<TopicPermissionRow>> {
-    admin::check_vhost(broker, vhost)?;
-    Ok(topic_rows(broker.authorities(), |row| row.vhost == vhost))
+pub fn topic_permissions(
+    vhosts: &VirtualHosts,
+    authorities: &Authorities,
+    vhost: &str,
+) -> Result<Vec<TopicPermissionRow>> {
+    admin::check_vhost(vhosts, vhost)?;
+    Ok(topic_rows(authorities, |row| row.vhost == vhost))
 }
 
 /// Topic permissions of a user in all virtual hosts.
-pub fn user_topic_permissions(broker: &Broker, user: &str) -> Result<Vec<TopicPermissionRow>> {
-    if broker.authorities().identity(user).is_none() {
+pub fn user_topic_permissions(authorities: &Authorities, user: &str) -> Result<Vec<TopicPermissionRow>> {
+    if authorities.identity(user).is_none() {
         return Err(AuthError::NoSuchUser(user.to_owned()).into());
     }
-    Ok(topic_rows(broker.authorities(), |row| row.user == user))
+    Ok(topic_rows(authorities, |row| row.user == user))
 }
 
 fn topic_rows(

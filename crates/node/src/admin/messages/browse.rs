@@ -22,6 +22,7 @@ use crate::admin::messages::filter::MessageFilter;
 use crate::admin::{AdminError, find_queue};
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
+use crate::queue::services::Services;
 
 /// Limit of messages shown.
 pub const COUNT_MAX: usize = 1_000;
@@ -117,13 +118,13 @@ pub fn browse(
     queue: &str,
     request: &Request,
 ) -> Result<Vec<MessageRow>, AdminError> {
-    let (_, found) = find_queue(broker, vhost, queue)?;
-    look(broker, &found, Which::Ready, request)
+    let (_, found) = find_queue(broker.vhosts(), vhost, queue)?;
+    look(broker.services(), &found, Which::Ready, request)
 }
 
 /// Like [`browse`], for the selected messages of a queue.
 pub(crate) fn look(
-    broker: &Broker,
+    services: &Services,
     queue: &QueueHandle,
     which: Which,
     request: &Request,
@@ -133,7 +134,7 @@ pub(crate) fn look(
         View { request, rows: Vec::new(), position: request.skip, body_bytes: 0, next_number: None };
     let (mut next, mut tries) = (first, 0);
     while let Some(from) = next {
-        let walked = walk(broker, queue, which, from, &mut |number, ready, record| {
+        let walked = walk(services, queue, which, from, &mut |number, ready, record| {
             view.examine(number, ready, record)
         });
         match walked {
@@ -154,14 +155,14 @@ pub(crate) fn look(
 /// # Errors
 /// A segment cannot be read.
 pub(crate) fn find(
-    broker: &Broker,
+    services: &Services,
     queue: &QueueHandle,
     number: Seq,
     body_bytes: usize,
 ) -> Result<Option<MessageRow>, AdminError> {
     let (mut found, mut tries) = (None, 0);
     loop {
-        let walked = walk(broker, queue, Which::Ready, number, &mut |first, ready, record| {
+        let walked = walk(services, queue, Which::Ready, number, &mut |first, ready, record| {
             found = (first == number).then(|| row(0, number, ready, record, body_bytes));
             false
         });
@@ -180,7 +181,7 @@ pub(crate) fn find(
 ///
 /// # Errors A segment cannot be read. A chunk may have been settled or moved meanwhile: the caller must then retry.
 pub fn walk(
-    broker: &Broker,
+    services: &Services,
     queue: &QueueHandle,
     which: Which,
     from: Seq,
@@ -195,7 +196,7 @@ pub fn walk(
     };
     let mut next = None;
     for chunk_view in &peeked {
-        let Some(chunk) = read(broker, queue, chunk_view)? else { continue };
+        let Some(chunk) = read(services, queue, chunk_view)? else { continue };
         for ready in &chunk_view.ready {
             let place = chunk.find((ready.first - chunk_view.first_seq) as u32);
             let mut offset = place.map_or(u32::MAX, |place| place.offset);
@@ -217,11 +218,11 @@ pub fn walk(
 
 /// Returns a chunk from memory or disk; none if it is in neither, which happens only without storage.
 fn read(
-    broker: &Broker,
+    services: &Services,
     queue: &QueueHandle,
     chunk_view: &ChunkView<Location>,
 ) -> Result<Option<Arc<Chunk>>, StorageError> {
-    let segments = match (chunk_view.residence.chunk(), broker.segments()) {
+    let segments = match (chunk_view.residence.chunk(), services.segments()) {
         (Some(chunk), _) => return Ok(Some(chunk.clone())),
         (None, Some(segments)) => segments,
         (None, None) => return Ok(None),
@@ -374,7 +375,8 @@ mod tests {
         let even = shown(Request { count: 3, filters, ..Request::default() });
         assert_eq!(ids(&even), [(1, "2".to_owned()), (3, "4".to_owned()), (5, "6".to_owned())]);
         assert_eq!(shown(Request { skip: 9, count: 5, ..Request::default() }), []);
-        let number_of = |number| find(&broker, &queue, number, 9).unwrap().map(|found| found.number);
+        let number_of =
+            |number| find(broker.services(), &queue, number, 9).unwrap().map(|found| found.number);
         assert_eq!([0, 4, 99].map(number_of), [None, Some(4), None]);
         assert_eq!(queue.lock().machine.ready(), 9, "nothing was taken");
     }

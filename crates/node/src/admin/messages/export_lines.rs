@@ -40,7 +40,7 @@ impl Export {
         count: u64,
         progress: Option<Progress>,
     ) -> Result<Self, AdminError> {
-        let (_, queue) = find_queue(broker, vhost, queue)?;
+        let (_, queue) = find_queue(broker.vhosts(), vhost, queue)?;
         let progress = progress.or_else(|| relocate::begin(&queue));
         Ok(Self { broker: broker.clone(), queue, filters, left: count, progress })
     }
@@ -52,16 +52,17 @@ impl Export {
     pub fn next_part(&mut self) -> Result<(Vec<u8>, u64), AdminError> {
         let (mut lines, mut count) = (Vec::new(), 0);
         while let Some(progress) = self.progress.take().filter(|_| self.left > 0) {
-            let from = relocate::examine(&self.broker, &self.queue, &progress, &mut |_, record| {
-                if lines.len() >= PART_BYTES || self.left == 0 {
-                    return false;
-                }
-                if self.filters.iter().all(|filter| filter.matches(record)) {
-                    lines::write(record, &mut lines);
-                    (self.left, count) = (self.left - 1, count + 1);
-                }
-                true
-            })?;
+            let from =
+                relocate::examine(self.broker.services(), &self.queue, &progress, &mut |_, record| {
+                    if lines.len() >= PART_BYTES || self.left == 0 {
+                        return false;
+                    }
+                    if self.filters.iter().all(|filter| filter.matches(record)) {
+                        lines::write(record, &mut lines);
+                        (self.left, count) = (self.left - 1, count + 1);
+                    }
+                    true
+                })?;
             if self.queue.lock().deleted {
                 let definition = &self.queue.definition;
                 return Err(BrokerError::no_queue(&definition.vhost, &definition.name).into());

@@ -153,7 +153,7 @@ pub fn step_as(
     request: &Request,
     may_write: &mut dyn FnMut(&str) -> bool,
 ) -> Result<Report, AdminError> {
-    let (vhost, source) = find_queue(broker, &request.vhost, &request.queue)?;
+    let (vhost, source) = find_queue(broker.vhosts(), &request.vhost, &request.queue)?;
     let mut targets = Targets::new();
     if let Action::Move(name) | Action::Copy(name) = &request.action {
         let queue = vhost.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost.name(), name))?;
@@ -186,7 +186,7 @@ pub fn step_as(
         stayed: 0,
         may_write,
     };
-    let from = examine(broker, &source, &progress, &mut |number, record| {
+    let from = examine(broker.services(), &source, &progress, &mut |number, record| {
         let goes_on = chosen.count < request.count;
         if goes_on && request.filters.iter().all(|filter| filter.matches(record)) {
             chosen.add(number, record);
@@ -211,7 +211,7 @@ pub(super) fn begin(source: &QueueHandle) -> Option<Progress> {
 
 /// Passes the next messages to `look`, until it declines one by returning false. Returns where to continue.
 pub(super) fn examine(
-    broker: &Broker,
+    services: &Services,
     source: &QueueHandle,
     progress: &Progress,
     look: &mut dyn FnMut(Seq, &Record<'_>) -> bool,
@@ -219,7 +219,7 @@ pub(super) fn examine(
     let (mut tries, mut next, mut goes_on, mut is_over) = (0, None, true, false);
     loop {
         let from = next.unwrap_or(progress.from);
-        let walked = browse::walk(broker, source, Which::Ready, from, &mut |number, _, record| {
+        let walked = browse::walk(services, source, Which::Ready, from, &mut |number, _, record| {
             is_over = progress.ends_before(number);
             goes_on = !is_over && (!progress.includes(number) || look(number, record));
             if goes_on {

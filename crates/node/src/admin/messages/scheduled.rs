@@ -94,7 +94,7 @@ pub fn list(
     which: &Which,
     count: usize,
 ) -> Result<Vec<ScheduledRow>, AdminError> {
-    let vhost = admin::find_vhost(broker, vhost)?;
+    let vhost = admin::find_vhost(broker.vhosts(), vhost)?;
     let Some(schedule) = vhost.schedule() else { return Ok(Vec::new()) };
     let mut first = BTreeMap::new();
     let is_of_interest = |first: &BTreeMap<Waiting, ScheduledRow>, due_ms: u64| {
@@ -132,7 +132,7 @@ pub fn list(
 /// # Errors
 /// There is no such virtual host or no scheduled message with the id that is selected, or the log has failed.
 pub fn cancel(broker: &Broker, vhost: &str, which: &Which) -> Result<u64, AdminError> {
-    let vhost = admin::find_vhost(broker, vhost)?;
+    let vhost = admin::find_vhost(broker.vhosts(), vhost)?;
     let mut cancelled = 0;
     if let Some(schedule) = vhost.schedule() {
         cancelled = cancel_in(broker.services(), &vhost, &schedule, which);

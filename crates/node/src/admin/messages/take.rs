@@ -47,7 +47,8 @@ pub fn get(
     }
     let request = Request { count, only: browse::Only::Ready, body_bytes: usize::MAX, ..Request::default() };
     let rows = browse::browse(broker, vhost, queue, &request)?;
-    let ready = find_vhost(broker, vhost)?.find_queue(queue).map_or(0, |queue| queue.lock().machine.ready());
+    let ready =
+        find_vhost(broker.vhosts(), vhost)?.find_queue(queue).map_or(0, |queue| queue.lock().machine.ready());
     let with_count = |(before, message)| GotRow { message, message_count: ready.saturating_sub(before + 1) };
     Ok((0_u64..).zip(rows).map(with_count).collect())
 }

@@ -63,8 +63,8 @@ pub fn list(
     queue: &str,
     request: &Request,
 ) -> Result<Vec<UnacknowledgedRow>, AdminError> {
-    let (_, queue) = find_queue(broker, vhost, queue)?;
-    let messages = browse::look(broker, &queue, Which::Unacknowledged, request)?;
+    let (_, queue) = find_queue(broker.vhosts(), vhost, queue)?;
+    let messages = browse::look(broker.services(), &queue, Which::Unacknowledged, request)?;
     if messages.is_empty() {
         return Ok(Vec::new());
     }

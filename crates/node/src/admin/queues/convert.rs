@@ -37,7 +37,7 @@ const CHECKPOINTS_MAX: u32 = 16;
 /// The virtual host or queue does not exist, the queue cannot have that type or is being converted, or the disk is
 /// full. The queue is then unchanged.
 pub fn convert(broker: &Broker, vhost: &str, name: &str, to: QueueKind) -> Result<QueueKind, AdminError> {
-    let (vhost, queue) = find_queue(broker, vhost, name)?;
+    let (vhost, queue) = find_queue(broker.vhosts(), vhost, name)?;
     let (from, setup) = begin(&queue, to)?;
     if from == to {
         return Ok(from);

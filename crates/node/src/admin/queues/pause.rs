@@ -14,7 +14,7 @@ use crate::queue::update::update;
 /// # Errors
 /// The virtual host or the queue does not exist, or the change cannot be stored.
 pub fn set_paused(broker: &Broker, vhost: &str, name: &str, paused: bool) -> Result<(), AdminError> {
-    let (vhost, queue) = find_queue(broker, vhost, name)?;
+    let (vhost, queue) = find_queue(broker.vhosts(), vhost, name)?;
     // Under the virtual host's lock, so that a deleted queue is not stored again.
     let changes = vhost.change(|_| {
         let mut state = queue.lock();

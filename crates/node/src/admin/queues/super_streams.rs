@@ -63,7 +63,7 @@ impl SuperStream {
 /// When a queue or exchange of one of the names exists, an argument is refused, or there would be too many queues.
 pub fn add_super_stream(broker: &Broker, vhost: &str, wanted: &SuperStream) -> Result<()> {
     check(wanted)?;
-    let vhost = find_vhost(broker, vhost)?;
+    let vhost = find_vhost(broker.vhosts(), vhost)?;
     vhost.change(|inner| {
         let declarations = check_free(inner, &vhost, wanted)?;
         let (partitions, made) = make(broker, inner, &vhost, wanted, declarations)?;
@@ -81,7 +81,7 @@ pub fn add_super_stream(broker: &Broker, vhost: &str, wanted: &SuperStream) -> R
 /// # Errors
 /// When there is no such super stream.
 pub fn delete_super_stream(broker: &Broker, vhost: &str, name: &str) -> Result<()> {
-    let vhost = find_vhost(broker, vhost)?;
+    let vhost = find_vhost(broker.vhosts(), vhost)?;
     let partitions = vhost.look(|inner| inner.topology.partitions(name));
     let missing = || invalid(format!("no super stream '{name}' in vhost '{}'", vhost.name()));
     for partition in partitions.ok_or_else(missing)? {

@@ -15,6 +15,7 @@ use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
 use crate::queue::update::update_in_log_order;
 use crate::vhost::VirtualHost;
+use crate::vhost::all::VirtualHosts;
 
 /// A consumer's stored offset, or a publisher's last number.
 #[derive(Debug, Serialize)]
@@ -43,8 +44,13 @@ pub enum Tracked {
 ///
 /// # Errors
 /// When there is no such stream.
-pub fn stream_tracking(broker: &Broker, vhost: &str, name: &str, which: Tracked) -> Result<Vec<TrackingRow>> {
-    let queue = find_replica(broker, vhost, name)?;
+pub fn stream_tracking(
+    vhosts: &VirtualHosts,
+    vhost: &str,
+    name: &str,
+    which: Tracked,
+) -> Result<Vec<TrackingRow>> {
+    let queue = find_replica(vhosts, vhost, name)?;
     let mut state = queue.lock();
     let (mut offsets, mut publishers) = (Vec::new(), Vec::new());
     if let Some(stream) = state.machine.stream() {
@@ -69,8 +75,8 @@ pub fn stream_tracking(broker: &Broker, vhost: &str, name: &str, which: Tracked)
 ///
 /// # Errors
 /// When there is no such stream.
-pub fn offsets(broker: &Broker, vhost: &str, name: &str) -> Result<Range<Seq>> {
-    let queue = find_replica(broker, vhost, name)?;
+pub fn offsets(vhosts: &VirtualHosts, vhost: &str, name: &str) -> Result<Range<Seq>> {
+    let queue = find_replica(vhosts, vhost, name)?;
     let mut state = queue.lock();
     Ok(state.machine.stream().map_or(0..0, |stream| stream.floor()..stream.next_seq()))
 }
@@ -80,7 +86,7 @@ pub fn offsets(broker: &Broker, vhost: &str, name: &str) -> Result<Range<Seq>> {
 /// # Errors
 /// When there is no such stream, or no offset is stored.
 pub fn reset_offset(broker: &Broker, vhost: &str, name: &str, reference: &str) -> Result<()> {
-    let (host, queue) = find_stream(broker, vhost, name)?;
+    let (host, queue) = find_stream(broker.vhosts(), vhost, name)?;
     if broker.forget_offset(&host, &queue, reference)? {
         return Ok(());
     }
@@ -106,16 +112,20 @@ pub(super) fn forget_own_offset(
 }
 
 /// A stream, and its virtual host.
-fn find_stream(broker: &Broker, vhost: &str, name: &str) -> Result<(Arc<VirtualHost>, Arc<QueueHandle>)> {
-    let host = find_vhost(broker, vhost)?;
+fn find_stream(
+    vhosts: &VirtualHosts,
+    vhost: &str,
+    name: &str,
+) -> Result<(Arc<VirtualHost>, Arc<QueueHandle>)> {
+    let host = find_vhost(vhosts, vhost)?;
     let queue = host.find_queue(name).filter(|queue| queue.is_stream);
     let no_stream = || AdminError::NoSuchStream { stream: name.to_owned(), vhost: vhost.to_owned() };
     Ok((host, queue.ok_or_else(no_stream)?))
 }
 
 /// Finds a stream whose messages are on this node, as leader or follower.
-fn find_replica(broker: &Broker, vhost: &str, name: &str) -> Result<Arc<QueueHandle>> {
-    let (host, queue) = find_stream(broker, vhost, name)?;
+fn find_replica(vhosts: &VirtualHosts, vhost: &str, name: &str) -> Result<Arc<QueueHandle>> {
+    let (host, queue) = find_stream(vhosts, vhost, name)?;
     if !queue.has_stream_here {
         host.check_is_here(&queue)?;
     }

@@ -253,7 +253,7 @@ fn delete(broker: &Broker, table: MetaTable, key: &[u8]) -> Result<(), Problem> 
         MetaTable::Users => {
             let [name] = names(key).ok_or_else(unreadable)?;
             if authorities.delete_user(&name).is_ok() {
-                close_for_deleted_user(broker, &name);
+                close_for_deleted_user(broker.accounts(), broker.connections(), &name);
             }
         }
         MetaTable::Permissions => {

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use posthouse_auth::authorities::Authorities;
 use posthouse_auth::users::{AuthChange, PermissionRecord, TopicPermissionRecord, User};
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::{QueueId, Seq, first_of_backlog};
@@ -23,6 +24,7 @@ use posthouse_storage::segment::{Location, SegmentStore};
 use tracing::{error, info, warn};
 
 use crate::broker::Broker;
+use crate::broker::global_parameters::GlobalParameters;
 use crate::clock;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::groups::Groups;
@@ -37,6 +39,7 @@ use crate::queue::update::{Effects, update_current};
 use crate::queue::{expiry, paging};
 use crate::store::Store;
 use crate::transfer::schedule;
+use crate::vhost::all::VirtualHosts;
 use crate::vhost::policies::effective_settings;
 use crate::vhost::{Inner, VirtualHost};
 
@@ -52,14 +55,14 @@ pub(super) fn restore(
         let (name, metadata) = records::read_vhost(&key, &value)?;
         broker.vhosts().insert(Arc::new(broker.new_vhost(&name, metadata)));
     }
-    restore_users(broker, highest_publisher(&recovered))?;
-    restore_parameters(broker)?;
+    restore_users(broker.store(), broker.authorities(), highest_publisher(&recovered))?;
+    restore_parameters(broker.vhosts(), broker.store(), broker.parameters())?;
     let (queues, windows) = restore_queues(broker, &mut recovered, undefined_queues)?;
     for (key, value) in meta.scan(MetaTable::Exchanges)? {
         let (vhost, change) = records::read_exchange(&key, &value)?;
-        restore_topology(broker, &vhost, &change);
+        restore_topology(broker.vhosts(), &vhost, &change);
     }
-    restore_windows(broker, windows);
+    restore_windows(broker.vhosts(), windows);
     for (key, value) in meta.scan(MetaTable::Bindings)? {
         let (vhost, change) = records::read_binding(&key, &value)?;
         if let TopologyChange::PutBinding(binding) = &change
@@ -68,7 +71,7 @@ pub(super) fn restore(
         {
             continue;
         }
-        restore_topology(broker, &vhost, &change);
+        restore_topology(broker.vhosts(), &vhost, &change);
     }
     for vhost in broker.vhosts().list() {
         if vhost.look(|inner| !inner.policies.is_empty()) {
@@ -109,12 +112,12 @@ fn highest_publisher(recovered: &Recovered) -> UserNumber {
     highest
 }
 
-fn restore_users(broker: &Broker, highest: UserNumber) -> Result<(), StartError> {
-    let (meta, authorities) = (broker.store().meta(), broker.authorities());
+fn restore_users(store: &Store, authorities: &Authorities, highest: UserNumber) -> Result<(), StartError> {
+    let meta = store.meta();
     for (_, value) in meta.scan(MetaTable::Users)? {
         authorities.restore(AuthChange::PutUser(User::decode(&value)?))?;
     }
-    broker.store().persist_auth(&authorities.number_users(highest));
+    store.persist_auth(&authorities.number_users(highest));
     for (_, value) in meta.scan(MetaTable::Permissions)? {
         authorities.restore(AuthChange::PutPermissions(PermissionRecord::decode(&value)?))?;
     }
@@ -149,7 +152,7 @@ fn restore_queues(
                 broker.delete_later(vhost.name(), &definition.name);
                 continue;
             }
-            true => (renew_id(broker, id, &definition, &setup), Vec::new()),
+            true => (renew_id(broker.store(), id, &definition, &setup), Vec::new()),
             false => (id, found.remove(&id).unwrap_or_default()),
         };
         queues.push(restore_queue(broker, &vhost, id, (definition, setup), backlogs)?);
@@ -181,13 +184,13 @@ fn restore_groups(groups: &Groups, found: &mut Found) {
 
 /// Handles a queue whose deletion is in the log but not in the definitions. It was not confirmed, so the queue stays,
 /// without its messages. It gets another id, because the log's records of the former one are void, whatever follows.
-fn renew_id(broker: &Broker, former: QueueId, definition: &QueueDefinition, setup: &QueueSetup) -> QueueId {
-    let id = broker.store().next_queue_id();
+fn renew_id(store: &Store, former: QueueId, definition: &QueueDefinition, setup: &QueueSetup) -> QueueId {
+    let id = store.next_queue_id();
     warn!(
         %former, %id, queue = %definition.name, vhost = %definition.vhost,
         "queue is empty: its deletion was interrupted"
     );
-    broker.store().persist(vec![records::put_queue(id, definition, setup)]);
+    store.persist(vec![records::put_queue(id, definition, setup)]);
     id
 }
 
@@ -425,10 +428,10 @@ fn find_windows(store: &Store, found: &mut Found) -> Result<Vec<FoundWindow>, St
 }
 
 /// Restores the deduplication windows of exchanges.
-fn restore_windows(broker: &Broker, windows: Vec<FoundWindow>) {
+fn restore_windows(vhosts: &VirtualHosts, windows: Vec<FoundWindow>) {
     let now_ms = clock::now_ms();
     for FoundWindow { vhost, exchange, id, backlogs } in windows {
-        let Ok(vhost) = broker.vhost(&vhost) else { continue };
+        let Ok(vhost) = vhosts.get(&vhost) else { continue };
         if let Some(window) = vhost.with_topology(|topology| topology.window_limits(&exchange)) {
             vhost.windows().restore(&exchange, id, &backlogs, window, now_ms);
         }
@@ -436,19 +439,23 @@ fn restore_windows(broker: &Broker, windows: Vec<FoundWindow>) {
 }
 
 /// Restores limits and policies, before the queues that they are for.
-fn restore_parameters(broker: &Broker) -> Result<(), StartError> {
-    for (key, value) in broker.store().meta().scan(MetaTable::GlobalParameters)? {
+fn restore_parameters(
+    vhosts: &VirtualHosts,
+    store: &Store,
+    parameters: &GlobalParameters,
+) -> Result<(), StartError> {
+    for (key, value) in store.meta().scan(MetaTable::GlobalParameters)? {
         let (name, value) = records::read_global_parameter(&key, &value)?;
-        broker.parameters().restore(name, value);
+        parameters.restore(name, value);
     }
     let table = MetaTable::Parameters;
-    for (key, value) in broker.store().meta().scan(table)? {
+    for (key, value) in store.meta().scan(table)? {
         let ([vhost_name, component, name], value) = records::read_parameter(&key, &value)?;
         let bad = |problem: String| RecordError {
             table: table.name(),
             problem: format!("{component} '{name}' in vhost '{vhost_name}': {problem}"),
         };
-        let Ok(vhost) = broker.vhost(&vhost_name) else { continue };
+        let Ok(vhost) = vhosts.get(&vhost_name) else { continue };
         if component == records::VHOST_LIMITS {
             let limits = VhostLimits::from_value(&value).map_err(|e| bad(e.to_string()))?;
             vhost.change(|inner| inner.limits = limits);
@@ -466,8 +473,8 @@ fn restore_parameters(broker: &Broker) -> Result<(), StartError> {
     Ok(())
 }
 
-fn restore_topology(broker: &Broker, vhost: &Name, change: &TopologyChange) {
-    let Ok(vhost) = broker.vhost(vhost) else { return };
+fn restore_topology(vhosts: &VirtualHosts, vhost: &Name, change: &TopologyChange) {
+    let Ok(vhost) = vhosts.get(vhost) else { return };
     if !vhost.change(|inner| inner.topology.restore(change)) {
         warn!(vhost = %vhost.name(), ?change, "skipping invalid stored definition");
     }

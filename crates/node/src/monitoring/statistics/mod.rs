@@ -14,8 +14,10 @@ use posthouse_storage::wal::LogCounts;
 
 use crate::broker::Broker;
 use crate::clock;
+use crate::queue::services::Services;
 use crate::session::channel_counts::ChannelCounts;
 use crate::session::connections::{Churn, ConnectionInfo, Connections, TrafficCounts};
+use crate::store::Store;
 use crate::vhost::VirtualHost;
 use crate::vhost::activity::ActivityCounts;
 
@@ -126,8 +128,9 @@ impl Statistics {
     fn sample(&self, broker: &Broker) -> Arc<Sample> {
         let _turn = self.sampling.lock();
         let (before, now_ms) = (self.latest.lock().clone(), clock::uptime_ms());
-        let next =
-            Arc::new(before.unwrap_or_else(|| Arc::new(Sample::empty(broker, now_ms))).next(broker, now_ms));
+        let empty =
+            || Arc::new(Sample::empty(broker.store(), broker.services(), broker.connections(), now_ms));
+        let next = Arc::new(before.unwrap_or_else(empty).next(broker, now_ms));
         *self.latest.lock() = Some(next.clone());
         next
     }
@@ -150,16 +153,16 @@ pub(crate) fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
 
 impl Sample {
     /// Creates a sample without virtual hosts and connections.
-    fn empty(broker: &Broker, now_ms: u64) -> Self {
+    fn empty(store: &Store, services: &Services, connections: &Connections, now_ms: u64) -> Self {
         Self {
             vhosts: Vec::new(),
             connections: Vec::new(),
             messages: History::new(now_ms, Counts::default()),
             delay: History::new(now_ms, Delay::default()),
             activity: History::new(now_ms, ActivityCounts::default()),
-            churn: History::new(now_ms, broker.connections().churn()),
-            process: History::new(now_ms, ProcessCounts::now(broker.store())),
-            log: History::new(now_ms, log_counts(broker)),
+            churn: History::new(now_ms, connections.churn()),
+            process: History::new(now_ms, ProcessCounts::now(store)),
+            log: History::new(now_ms, log_counts(services)),
             deleted: (Counts::default(), ActivityCounts::default()),
         }
     }
@@ -195,7 +198,7 @@ impl Sample {
             activity: self.activity.next_of_day(now_ms, activity),
             churn: self.churn.next_of_day(now_ms, broker.connections().churn()),
             process: self.process.next_of_day(now_ms, ProcessCounts::now(broker.store())),
-            log: self.log.next_of_day(now_ms, log_counts(broker)),
+            log: self.log.next_of_day(now_ms, log_counts(broker.services())),
             deleted,
         }
     }
@@ -236,8 +239,8 @@ fn find_vhost<'a>(vhosts: &'a [VhostStats], name: &str) -> Option<&'a VhostStats
 }
 
 /// Writes and syncs of the log, if there is one.
-fn log_counts(broker: &Broker) -> LogCounts {
-    broker.wal().map(|wal| wal.counts()).unwrap_or_default()
+fn log_counts(services: &Services) -> LogCounts {
+    services.wal().map(|wal| wal.counts()).unwrap_or_default()
 }
 
 /// Appends a sample to a history, or starts a new history.

@@ -159,19 +159,29 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
             admin::authenticate_user(broker, &name, password.as_bytes())?;
             Value::Null
         }
-        Command::ListUsers {} => rows(listings::users(broker)),
-        Command::ListPermissions { vhost } => rows(listings::permissions(broker, &vhost)?),
-        Command::ListUserPermissions { user } => rows(listings::user_permissions(broker, &user)?),
-        Command::ListTopicPermissions { vhost } => rows(listings::topic_permissions(broker, &vhost)?),
-        Command::ListUserTopicPermissions { user } => rows(listings::user_topic_permissions(broker, &user)?),
-        Command::ListUserLimits {} => rows(listings::user_limits(broker)),
-        Command::ListVhostLimits {} => rows(listings::vhost_limits(broker)),
-        Command::ListVhosts {} => rows(listings::vhosts(broker)),
+        Command::ListUsers {} => rows(listings::users(broker.authorities())),
+        Command::ListPermissions { vhost } => {
+            rows(listings::permissions(broker.vhosts(), broker.authorities(), &vhost)?)
+        }
+        Command::ListUserPermissions { user } => {
+            rows(listings::user_permissions(broker.authorities(), &user)?)
+        }
+        Command::ListTopicPermissions { vhost } => {
+            rows(listings::topic_permissions(broker.vhosts(), broker.authorities(), &vhost)?)
+        }
+        Command::ListUserTopicPermissions { user } => {
+            rows(listings::user_topic_permissions(broker.authorities(), &user)?)
+        }
+        Command::ListUserLimits {} => rows(listings::user_limits(broker.authorities(), broker.accounts())),
+        Command::ListVhostLimits {} => rows(listings::vhost_limits(broker.vhosts())),
+        Command::ListVhosts {} => rows(listings::vhosts(broker.vhosts())),
         Command::ListQueues { vhost } => rows(listings::all_queues(broker, &vhost)?),
-        Command::ListExchanges { vhost } => rows(listings::exchanges(broker, &vhost)?),
-        Command::ListBindings { vhost } => rows(listings::bindings(broker, &vhost)?),
-        Command::ListConsumers { vhost } => rows(listings::consumers(broker, &vhost)?),
-        Command::ListConnections {} => rows(listings::connections(broker)),
+        Command::ListExchanges { vhost } => rows(listings::exchanges(broker.vhosts(), &vhost)?),
+        Command::ListBindings { vhost } => rows(listings::bindings(broker.vhosts(), &vhost)?),
+        Command::ListConsumers { vhost } => {
+            rows(listings::consumers(broker.vhosts(), broker.connections(), &vhost)?)
+        }
+        Command::ListConnections {} => rows(listings::connections(broker.connections(), broker.alarms())),
         Command::ListMqttBridges {} => rows(mqtt_bridges::list(broker)),
         Command::ListMqttConnections {} => rows(mqtt_sessions::connections(broker)),
         Command::ListMqttSessions(chosen) => {
@@ -182,7 +192,7 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
             all.retain(|gone| gone.client_id.contains(&client));
             rows(all)
         }
-        Command::ListChannels {} => rows(listings::channels(broker, |_| true)?),
+        Command::ListChannels {} => rows(listings::channels(broker.connections(), |_| true)?),
         Command::BrowseQueue(which) => {
             rows(browse::browse(broker, &which.vhost, &which.name, &which.request()?)?)
         }
@@ -194,11 +204,13 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
             let which = which(None, due_at, filter.as_deref())?;
             rows(scheduled::list(broker, &vhost, &which, count)?)
         }
-        Command::ListPolicies { vhost } => rows(listings::policies(broker, &vhost, PolicyKind::User)?),
-        Command::ListParameters { vhost } => rows(listings::parameters(broker, &vhost)?),
-        Command::ListGlobalParameters {} => rows(listings::global_parameters(broker)),
+        Command::ListPolicies { vhost } => {
+            rows(listings::policies(broker.vhosts(), &vhost, PolicyKind::User)?)
+        }
+        Command::ListParameters { vhost } => rows(listings::parameters(broker.vhosts(), &vhost)?),
+        Command::ListGlobalParameters {} => rows(listings::global_parameters(broker.parameters())),
         Command::ListOperatorPolicies { vhost } => {
-            rows(listings::policies(broker, &vhost, PolicyKind::Operator)?)
+            rows(listings::policies(broker.vhosts(), &vhost, PolicyKind::Operator)?)
         }
     };
     Ok(value)

@@ -177,7 +177,7 @@ fn read_some(
         if builder.bytes().len() >= PORTION_BYTES {
             break;
         }
-        let walked = walk(broker, queue, Which::Ready, first, &mut |number, _, record| {
+        let walked = walk(broker.services(), queue, Which::Ready, first, &mut |number, _, record| {
             while numbers.get(done).is_some_and(|&wanted| wanted < number) {
                 // It has expired.
                 done += 1;

@@ -74,7 +74,7 @@ impl Mqtt {
         let queue = self.broker.vhost(&key.0).ok()?.find_queue(&of_cluster(WILLS.to_owned()))?;
         let (number, connection) = self.place_of_lost(key)?;
         let mut found = None;
-        let read = walk(&self.broker, &queue, Which::Ready, number, &mut |first, _, record| {
+        let read = walk(self.broker.services(), &queue, Which::Ready, number, &mut |first, _, record| {
             let header = HeaderView::parse(record.header()).ok();
             let user = header.and_then(|header| str::from_utf8(header.user_id()?).ok());
             let identity = user.and_then(|user| self.broker.authorities().identity(user));

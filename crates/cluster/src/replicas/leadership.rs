@@ -88,7 +88,7 @@ impl Balancer {
     }
 
     /// Transfers the leadership if another node should have it. Returns whether that has happened.
-    async fn hand_over(&self) -> bool {
+    pub(super) async fn hand_over(&self) -> bool {
         match self.successor().await {
             Some(successor) => self.transfer(successor).await,
             None => false,

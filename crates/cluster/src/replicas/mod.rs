@@ -260,6 +260,8 @@ impl Replicas {
 
     /// Transfers leadership of this node's groups, waiting briefly for that, then stops all replicas.
     pub fn end(&self) {
+        // So any available node is a successor, and no leader hands a group back.
+        self.set_drained(true);
         if let Some(runtime) = &self.runtime {
             runtime.block_on(join_all(self.replicas.values().map(Replica::end)));
         }
@@ -388,22 +390,9 @@ impl Replica {
     }
 
     async fn end(&self) {
-        let own = Some(*self.raft.node_id());
-        let leader = || self.raft.metrics().borrow_watched().current_leader;
-        let has_all = |node: &u64| {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow_watched();
-            let has = metrics.replication.as_ref().and_then(|all| all.get(node).copied().flatten());
-            has.map(|id| id.index) == metrics.last_log_index
-        };
-        let others = self.raft.voter_ids().filter(|node| Some(*node) != own);
-        let other = others.max_by_key(has_all).filter(|_| leader() == own);
-        if let Some(other) = other {
+        if let Some(balancer) = &self.balancer {
             // On failure, the other nodes hold a normal election.
-            let _ = self.raft.trigger().transfer_leader(other).await;
-            let mut metrics = self.raft.metrics();
-            let given = metrics.wait_until(|metrics| metrics.current_leader != own);
-            let _ = timeout(TRANSFER_TIME, given).await.map(drop);
+            balancer.hand_over().await;
         }
         let _ = self.raft.shutdown().await;
     }

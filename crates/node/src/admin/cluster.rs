@@ -10,6 +10,7 @@ use tracing::info;
 
 use crate::broker::Broker;
 use crate::cluster::nodes::About;
+use crate::cluster::replicated::GroupId;
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
 
@@ -84,13 +85,42 @@ pub fn replicas(broker: &Broker) -> Vec<ReplicaRow> {
     rows
 }
 
-/// Lists the replicas of a queue's group. A queue that is not replicated has one, on its node `home`.
-pub fn replicas_of(broker: &Broker, queue: &QueueHandle, home: &str) -> Vec<ReplicaRow> {
-    let Some(group) = queue.definition.group.filter(|_| shared_replicas(broker.services()).is_some()) else {
-        let (node, state) = (home.to_owned(), "leader".to_owned());
-        return vec![ReplicaRow { node, state, term: Some(1), ..ReplicaRow::default() }];
+/// The nodes that have a queue, as this node knows without asking them.
+#[derive(Debug)]
+pub struct QueueReplicas {
+    /// The node that leads the queue; empty during an election.
+    pub leader: String,
+    /// The nodes that have a replica. A queue that is not replicated has one, on its own node.
+    pub members: Vec<String>,
+    /// The reachable ones among them.
+    pub online: Vec<String>,
+    group: Option<GroupId>,
+}
+
+/// Returns the nodes that have a queue.
+pub fn replicas_of(broker: &Broker, queue: &QueueHandle) -> QueueReplicas {
+    let own = &broker.settings().node_name;
+    let home = broker.vhost(&queue.definition.vhost).ok().and_then(|vhost| vhost.home_elsewhere(queue.id));
+    let leader = home.map_or_else(|| own.clone(), |home| home.to_string());
+    let Some(shard) = broker.replicated_shard_of(queue) else {
+        let members = vec![leader.clone()];
+        return QueueReplicas { leader, online: members.clone(), members, group: None };
     };
-    replicas(broker).into_iter().filter(|row| row.group == group.get()).collect()
+    let members: Vec<_> = broker.nodes().names.iter().map(|(_, name)| name.to_string()).collect();
+    let connected = shard.connected();
+    let online = members.iter().filter(|node| *node == own || connected.contains(node)).cloned().collect();
+    QueueReplicas { leader, members, online, group: queue.definition.group }
+}
+
+impl QueueReplicas {
+    /// Lists the replicas with their progress. Blocks while the other nodes are asked.
+    pub fn rows(self, broker: &Broker) -> Vec<ReplicaRow> {
+        let Some(group) = self.group else {
+            let (node, state) = (self.leader, "leader".to_owned());
+            return vec![ReplicaRow { node, state, term: Some(1), ..ReplicaRow::default() }];
+        };
+        replicas(broker).into_iter().filter(|row| row.group == group.get()).collect()
+    }
 }
 
 /// Moves each group to its preferred leader now, which the nodes otherwise do after a calm half minute. Returns how

@@ -8,6 +8,7 @@ use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::admin::AdminError;
+use posthouse_node::admin::cluster::{QueueReplicas, replicas_of};
 use posthouse_node::admin::listings::{self, QueueRow};
 use posthouse_node::admin::queues::effective;
 use posthouse_node::admin::queues::pause;
@@ -234,8 +235,8 @@ fn value(
     let node = home.as_deref().unwrap_or(&broker.settings().node_name);
     let mut fields = definition(node, &row);
     if row.kind != QueueKind::Classic.name() {
-        let (members, online) = broker.replicas_of(&stats.queue, node);
-        let replicas = [("leader", json!(node)), ("members", json!(members)), ("online", json!(online))];
+        let QueueReplicas { leader, members, online, .. } = replicas_of(broker, &stats.queue);
+        let replicas = [("leader", json!(leader)), ("members", json!(members)), ("online", json!(online))];
         fields.extend(replicas.map(|(field, nodes)| (field.to_owned(), nodes)));
     }
     if row.kind == QueueKind::Quorum.name() {

@@ -27,12 +27,8 @@ fn status(call: &Call<'_>) -> Answer {
     if queue.kind() != QueueKind::Quorum {
         return Err(Refusal::bad_request("not_quorum_queue"));
     }
-    let home = vhost.home_elsewhere(queue.id);
-    let leader = home.as_deref().unwrap_or(&broker.settings().node_name);
-    listed(
-        call.request,
-        cluster::replicas_of(broker, &queue, leader).into_iter().map(as_in_rabbitmq).collect(),
-    )
+    let replicas = cluster::replicas_of(broker, &queue).rows(broker);
+    listed(call.request, replicas.into_iter().map(as_in_rabbitmq).collect())
 }
 
 fn as_in_rabbitmq(replica: ReplicaRow) -> Value {

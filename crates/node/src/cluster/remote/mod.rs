@@ -213,17 +213,6 @@ impl Shards {
 }
 
 impl Broker {
-    /// Returns the names of the nodes that have a replica of a queue, and of the reachable ones among them.
-    pub fn replicas_of(&self, queue: &QueueHandle, leader: &str) -> (Vec<String>, Vec<String>) {
-        let Some(shard) = self.replicated_shard_of(queue) else {
-            return (vec![leader.to_owned()], vec![leader.to_owned()]);
-        };
-        let members: Vec<_> = self.nodes().names.iter().map(|(_, name)| name.to_string()).collect();
-        let (connected, own) = (shard.wire.connected(), &self.settings().node_name);
-        let online = members.iter().filter(|member| *member == own || connected.contains(member));
-        (members.clone(), online.cloned().collect())
-    }
-
     /// The shard of a replicated queue, if its clients must ask the leader.
     #[inline]
     pub(crate) fn replicated_shard_of(&self, queue: &QueueHandle) -> Option<&Arc<Shard>> {
@@ -241,6 +230,11 @@ impl Broker {
 impl Shard {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+
+    /// The names of the nodes with which this one is connected.
+    pub(crate) fn connected(&self) -> Vec<String> {
+        self.wire.connected()
     }
 
     fn receiver(&self) -> MutexGuard<'_, Receiver> {

@@ -78,9 +78,7 @@ fn quorum_status(shared: &Shared, vhost: &str, name: &str) -> Result<Value, Admi
             "expected a quorum queue or a stream, got classic queue '{name}'"
         )));
     }
-    let home = vhost.home_elsewhere(queue.id);
-    let home = home.as_deref().unwrap_or(&shared.broker.settings().node_name);
-    Ok(rows(cluster::replicas_of(&shared.broker, &queue, home)))
+    Ok(rows(cluster::replicas_of(&shared.broker, &queue).rows(&shared.broker)))
 }
 
 /// All nodes, this one included.

@@ -2,6 +2,7 @@
 
 mod consuming;
 mod copying;
+mod first_member;
 mod health;
 mod maintenance;
 mod members;

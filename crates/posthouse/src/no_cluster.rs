@@ -45,6 +45,10 @@ pub(crate) fn prepare(settings: &Settings) -> Result<Option<Prepared>, String> {
 }
 
 impl Prepared {
+    pub(crate) fn convert(&mut self, _: &str, _: Option<Arc<Tls>>) -> Result<(), String> {
+        match self.never {}
+    }
+
     pub(crate) fn join(self, _: &Arc<Broker>, _: &StartOptions, _: Option<Arc<Tls>>) -> Result<Node, String> {
         match self.never {}
     }

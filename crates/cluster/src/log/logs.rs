@@ -173,6 +173,17 @@ impl Logs {
         Ok(Log { group, wal: Arc::clone(&self.wal), options: self.options, log })
     }
 
+    /// Creates the logs of groups that have no records, each beginning after the entry `id`. Damage is no obstacle: no
+    /// other replica may exist. Blocks until that is durable.
+    pub(crate) fn begin_after(&self, groups: &[u16], id: EntryId, vote: Vote) -> Result<(), StorageError> {
+        for &group in groups {
+            let mut log = GroupLog::new(group);
+            log.begin_after(id, vote, &mut self.wal.stage());
+            self.groups.lock().insert(group, Ok(Arc::new(Mutex::new(log))));
+        }
+        self.wal.sync()
+    }
+
     /// Returns the position at which a lost replica restarts with empty state. The checkpoint must record it: see
     /// [`copying`].
     pub fn end(&self) -> Lsn {

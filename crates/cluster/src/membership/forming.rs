@@ -9,24 +9,35 @@
 //! cluster 0f4c1d6bb2e94f0aa5d1c09be87a3322
 //! member 1 9f3c2a7be1d04c55 rabbit@a
 //! ```
+//!
+//! A broker that has run alone [forms the cluster by itself](super::first_member), once it knows that all other nodes
+//! are empty. Until then it responds `expects 0`, so that they wait, and its requests contain its name.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use posthouse_model::sync::Mutex;
 use tokio::time::timeout;
+use tracing::warn;
 
 use crate::link::kind::{JOIN, WHERE};
 use crate::link::{Frame, Identity, Purpose};
 use crate::membership::joining::{self, Reply, Request};
-use crate::membership::node_file::{Cluster, Member, NodeFile, NodeFileError, random_id};
+use crate::membership::node_file::{Cluster, Member, NodeFile, NodeFileError, random_cluster_id};
 use crate::peers::{Answer, CHANGING_MEMBERS, Peers, Service};
 
 /// How long a node may take to answer, and how often all are asked.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// How long a cluster may take to take a node in: its nodes wait up to 30 seconds for each other.
 const JOIN_TIME: Duration = Duration::from_secs(70);
+
+/// The number of nodes that a broker with data reports to expect.
+const HAS_DATA: usize = 0;
+/// The advice when two nodes have data.
+const NO_MERGE: &str =
+    "data directories are never merged: start one side with empty ones, or keep them apart";
 
 /// A node's report of its own state.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,13 +60,57 @@ impl Situation {
     }
 }
 
-struct Shown(Mutex<Situation>);
+struct Shown {
+    situation: Mutex<Situation>,
+    /// The nodes with data of their own that were logged.
+    refused: Mutex<BTreeSet<u64>>,
+}
+
+impl Shown {
+    fn serve(peers: &Peers, situation: Situation) -> Arc<Self> {
+        let shown = Arc::new(Self { situation: Mutex::new(situation), refused: Mutex::default() });
+        peers.serve(WHERE, shown.clone());
+        shown
+    }
+}
 
 impl Service for Shown {
-    fn answer(&self, _: u64, _: Frame) -> Answer {
-        let text = self.0.lock().encode();
-        Box::pin(std::future::ready(Some(text.into())))
+    fn answer(&self, from: u64, question: Frame) -> Answer {
+        let situation = self.situation.lock().clone();
+        if situation.cluster.is_some() && !question.body.is_empty() && self.refused.lock().insert(from) {
+            let name = String::from_utf8_lossy(&question.body);
+            warn!("node {name} has data of its own and cannot join this cluster; {NO_MERGE}");
+        }
+        Box::pin(std::future::ready(Some(situation.encode().into())))
     }
+}
+
+/// Asks all connected nodes for their state. Also returns a reason not to form a cluster yet, if a node that may have
+/// one has not answered.
+async fn survey(
+    peers: &Peers,
+    expected: Expected,
+    body: &Bytes,
+) -> (Vec<(Identity, Situation)>, Option<String>) {
+    // Checked first: a node reached after this point may be missing from `others`.
+    let unreached = peers.unreached().filter(|_| expected.are_called);
+    let mut doubt = unreached.map(|name| {
+        format!("no node answers at {name}, which is among cluster.peers: it may have a cluster")
+    });
+    let mut others = Vec::new();
+    for identity in peers.connected() {
+        let question = Frame { kind: WHERE, body: body.clone(), ..Frame::default() };
+        let asked = peers.ask(identity.node, Purpose::Control, question);
+        let answer: Option<Bytes> = timeout(PATIENCE, asked).await.ok().and_then(Result::ok);
+        match answer.and_then(|text| Situation::decode(str::from_utf8(&text).ok()?)) {
+            Some(situation) => others.push((identity, situation)),
+            None => {
+                let name = identity.name;
+                doubt = Some(format!("node {name} has not reported whether it belongs to a cluster"));
+            }
+        }
+    }
+    (others, doubt)
 }
 
 /// The nodes expected in a new cluster.
@@ -91,33 +146,16 @@ pub async fn join(
     mut say: impl FnMut(&str),
 ) -> Result<Cluster, NodeFileError> {
     let expects = expected.nodes;
-    let shown = Arc::new(Shown(Mutex::new(Situation { expects, cluster: file.cluster().cloned() })));
-    peers.serve(WHERE, shown.clone());
+    let shown = Shown::serve(peers, Situation { expects, cluster: file.cluster().cloned() });
     let (mut changes, mut said, mut asked) = (peers.changes(), String::new(), 0);
     let cluster = loop {
         if let Some(cluster) = file.cluster() {
             break cluster.clone();
         }
         changes.mark_unchanged();
-        // Checked first: a node reached after this point may be missing from `others`.
-        let unreached = peers.unreached().filter(|_| expected.are_called);
-        let (mut others, mut silent) = (Vec::new(), None);
-        for identity in peers.connected() {
-            let asked = peers.ask(identity.node, Purpose::Control, Frame { kind: WHERE, ..Frame::default() });
-            let answer: Option<Bytes> = timeout(PATIENCE, asked).await.ok().and_then(Result::ok);
-            let situation = answer.and_then(|text| Situation::decode(str::from_utf8(&text).ok()?));
-            match situation {
-                Some(situation) => others.push((identity, situation)),
-                None => silent = Some(identity.name),
-            }
-        }
+        let (others, doubt) = survey(peers, expected, &Bytes::new()).await;
         let reason = match next(&peers.identity(), expects, others) {
-            Step::Found(_) if let Some(name) = &silent => {
-                format!("node {name} has not reported whether it belongs to a cluster")
-            }
-            Step::Found(_) if let Some(name) = &unreached => {
-                format!("no node answers at {name}, which is among cluster.peers: it may have a cluster")
-            }
+            Step::Found(_) if let Some(doubt) = &doubt => doubt.clone(),
             Step::Join(cluster) => {
                 file.join(cluster)?;
                 continue;
@@ -145,9 +183,46 @@ pub async fn join(
         // Another node may have formed the cluster, which does not change any link.
         let _ = timeout(PATIENCE, changes.changed()).await;
     };
-    shown.0.lock().cluster = Some(cluster.clone());
+    shown.situation.lock().cluster = Some(cluster.clone());
     peers.join(cluster.id);
     Ok(cluster)
+}
+
+/// Waits until a broker with data may form the cluster: all expected nodes are present, and all others are empty. Calls
+/// `say` whenever the reason for waiting changes.
+pub async fn wait_for_empty_nodes(peers: &Peers, expected: Expected, mut say: impl FnMut(&str)) {
+    Shown::serve(peers, Situation { expects: HAS_DATA, cluster: None });
+    let own = peers.identity();
+    let (mut changes, mut said, name) = (peers.changes(), String::new(), Bytes::from(own.name.clone()));
+    loop {
+        changes.mark_unchanged();
+        let (others, doubt) = survey(peers, expected, &name).await;
+        let Some(reason) = obstacle(&own, expected.nodes, others).or(doubt) else { return };
+        if reason != said {
+            say(&reason);
+            said = reason;
+        }
+        let _ = timeout(PATIENCE, changes.changed()).await;
+    }
+}
+
+/// Returns why a broker with data cannot form the cluster with these nodes.
+fn obstacle(own: &Identity, expects: usize, others: Vec<(Identity, Situation)>) -> Option<String> {
+    for (Identity { name, .. }, situation) in &others {
+        if situation.cluster.is_some() {
+            return Some(format!(
+                "this node has data and cannot join the cluster of node {name}; {NO_MERGE}"
+            ));
+        }
+        if situation.expects == HAS_DATA {
+            return Some(format!("this node and node {name} both have data; {NO_MERGE}"));
+        }
+    }
+    // No node has a lower id, so this one forms the cluster.
+    match next(&Identity { node: 0, ..own.clone() }, expects, others) {
+        Step::Wait(reason) => Some(reason),
+        _ => None,
+    }
 }
 
 async fn ask_to_join(peers: &Peers, member: &Identity) -> Reply {
@@ -179,6 +254,9 @@ fn next(own: &Identity, expects: usize, others: Vec<(Identity, Situation)>) -> S
     for (identity, situation) in others {
         match situation.cluster {
             Some(_) => {}
+            None if situation.expects == HAS_DATA => {
+                return Step::Wait(format!("node {} has data, and is to form the cluster", identity.name));
+            }
             None if situation.expects != expects => {
                 return Step::Wait(format!(
                     "node {} expects {} nodes and this one {expects}: give all nodes the same cluster.peers, or \
@@ -216,10 +294,7 @@ fn found(mut nodes: Vec<Identity>) -> std::io::Result<Cluster> {
     // Operators expect the numbers in the order of the names.
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     let member = |(number, Identity { node, name, .. })| Member { number, id: node, name, address: None };
-    let mut id = [0; 16];
-    for half in id.chunks_exact_mut(8) {
-        half.copy_from_slice(&random_id()?.to_be_bytes());
-    }
+    let id = random_cluster_id()?;
     Ok(Cluster { id, members: (1..).zip(nodes).map(member).collect(), former: Vec::new(), is_as_made: true })
 }
 
@@ -261,6 +336,18 @@ mod tests {
             Step::Ask(vec![identity(1)]),
             "the cluster has no place for it yet"
         );
+    }
+
+    #[test]
+    fn node_with_data_forms_the_cluster_only_with_empty_nodes() {
+        let obstacle =
+            |second| obstacle(&identity(9), 3, vec![(identity(1), alone(3)), (identity(2), second)]);
+        assert_eq!(obstacle(alone(3)), None);
+        assert!(obstacle(alone(2)).unwrap().contains("expects 2 nodes"));
+        assert!(obstacle(alone(HAS_DATA)).unwrap().contains("node rabbit@2 both have data"));
+        let member = Situation { expects: 3, cluster: Some(found(vec![identity(2)]).unwrap()) };
+        assert!(obstacle(member).unwrap().contains("cannot join the cluster of node rabbit@2"));
+        waits_for(&next(&identity(1), 2, vec![(identity(9), alone(HAS_DATA))]), "node rabbit@9 has data");
     }
 
     #[test]

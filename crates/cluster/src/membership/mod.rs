@@ -1,6 +1,7 @@
 //! The nodes of a cluster: how they form it, join it, and remember it.
 
 pub mod directory;
+pub mod first_member;
 pub mod forming;
 pub mod joining;
 pub mod node_file;

@@ -18,7 +18,8 @@
 //! former 2 4                                          node 4 has taken the place of node 2
 //! ```
 //!
-//! Numbers begin at 1 and belong to a node for the life of the cluster.
+//! Numbers begin at 1 and belong to a node for the life of the cluster. `former 0 1` says that node 1 has run alone
+//! before: see [`first_member`](super::first_member).
 
 use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions};
@@ -27,6 +28,8 @@ use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+
+use crate::link::Identity;
 
 /// The first line of the file.
 const HEADING: &str = "posthouse node, format ";
@@ -177,6 +180,14 @@ impl NodeFile {
         Ok(file)
     }
 
+    /// Makes `dir` the directory of a node of `cluster`, in one step. Returns when that is on the disk.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn create(dir: &Path, identity: &Identity, cluster: Cluster) -> Result<(), NodeFileError> {
+        Self { path: dir.join(FILE), id: identity.node, boot: identity.boot, cluster: Some(cluster) }.store()
+    }
+
     /// The cluster of the node whose data are in `dir`, if there is such a node, without starting it.
     ///
     /// # Errors
@@ -252,6 +263,11 @@ pub(crate) fn random_id() -> io::Result<u64> {
     getrandom::fill(&mut bytes).map_err(io::Error::other)?;
     // Zero stands for no node.
     Ok(u64::from_le_bytes(bytes).max(1))
+}
+
+/// Like [`random_id`], for a cluster.
+pub(crate) fn random_cluster_id() -> io::Result<ClusterId> {
+    Ok((u128::from(random_id()?) << 64 | u128::from(random_id()?)).to_be_bytes())
 }
 
 fn read(path: &Path, text: &str) -> Result<NodeFile, NodeFileError> {

@@ -14,10 +14,13 @@ use openraft::type_config::alias::StoredMembershipOf;
 use openraft::{Membership, StoredMembership};
 use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable};
 
+use super::{Replicas, ReplicasError};
 use crate::consensus::{decode_members, encode_members};
 use crate::group::Types;
 use crate::log::entry::{Entry, EntryId};
 use crate::log::log_store::{to_log_id, to_term};
+use crate::log::logs::Logs;
+use crate::membership::first_member;
 use crate::shared::store_and_wait;
 
 const PREFIX: &[u8] = b"members of group ";
@@ -63,13 +66,42 @@ impl Stored {
 
     /// Persists the membership. Returns once it is durable.
     pub(super) async fn store(&self, members: &Members) -> io::Result<()> {
-        let Some(id) = members.log_id() else { return Ok(()) };
+        match self.put(members)? {
+            Some(op) => store_and_wait(&self.store, vec![op]).await,
+            None => Ok(()),
+        }
+    }
+
+    fn put(&self, members: &Members) -> io::Result<Option<MetaOp>> {
+        let Some(id) = members.log_id() else { return Ok(None) };
         let mut value = Vec::new();
         value.put_u32_le(to_term(id.leader_id.term)?);
         value.put_u64_le(id.index);
         value.put_slice(&encode_members(members.membership()));
-        let op = MetaOp::Put { table: MetaTable::SharedLog, key: self.key(), value };
-        store_and_wait(&self.store, vec![op]).await
+        Ok(Some(MetaOp::Put { table: MetaTable::SharedLog, key: self.key(), value }))
+    }
+}
+
+impl Replicas {
+    /// Begins the groups of a [first member with data](first_member), except those that have begun. It must be the
+    /// only member. Blocks until that is durable.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn begin_with_data(
+        logs: &Logs,
+        groups: impl IntoIterator<Item = u16>,
+        super::Members { peers, store, .. }: &super::Members,
+    ) -> Result<(), ReplicasError> {
+        let (own, begun) = (peers.identity().node, logs.groups());
+        let new: Vec<u16> = groups.into_iter().filter(|group| !begun.contains(group)).collect();
+        // First the membership: a log that has begun is not begun again.
+        for &group in &new {
+            let put = Stored::new(store.clone(), group).put(&first_member::members(own))?;
+            store.store(put.into_iter().collect());
+        }
+        store.flush_stored()?;
+        Ok(logs.begin_after(&new, first_member::BEFORE, first_member::vote(own))?)
     }
 }
 

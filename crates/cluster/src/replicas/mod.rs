@@ -112,6 +112,9 @@ pub enum ReplicasError {
     /// The membership store failed.
     #[error(transparent)]
     Store(#[from] MetaError),
+    /// The log failed.
+    #[error(transparent)]
+    Log(#[from] StorageError),
     /// openraft refused.
     #[error("replication group {group} cannot start: {problem}")]
     Start {

@@ -14,7 +14,7 @@ use std::io;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::type_config::alias::{EntryOf, LeaderIdOf, LogIdOf, VoteOf};
 use openraft::{OptionalSend, RaftLogReader};
@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 
 use super::{SharedError, damaged};
 use crate::group::Types;
-use crate::log::entry::{Entry, EntryId, EntryKind};
+use crate::log::entry::{Entry, EntryId, EntryKind, Vote};
 use crate::log::log_store::{from_raft, to_log_id, to_raft, to_term};
 
 const TABLE: MetaTable = MetaTable::SharedLog;
@@ -93,12 +93,21 @@ impl SharedLog {
     pub(super) fn bytes(&self) -> usize {
         self.state.lock().bytes
     }
+}
 
-    fn put(&self, key: &[u8], write: impl FnOnce(&mut BytesMut)) -> MetaPos {
-        let mut value = BytesMut::new();
-        write(&mut value);
-        self.store.store(vec![MetaOp::Put { table: TABLE, key: key.to_vec(), value: value.to_vec() }])
-    }
+pub(super) fn put_vote(Vote { term, replica, is_leader }: Vote) -> MetaOp {
+    let mut value = Vec::new();
+    value.put_u32_le(term);
+    value.put_u64_le(replica);
+    value.put_u8(is_leader.into());
+    MetaOp::Put { table: TABLE, key: VOTE.to_vec(), value }
+}
+
+pub(super) fn put_purged(id: EntryId) -> MetaOp {
+    let mut value = Vec::new();
+    value.put_u32_le(id.term);
+    value.put_u64_le(id.index);
+    MetaOp::Put { table: TABLE, key: PURGED.to_vec(), value }
 }
 
 async fn wait(store: &MetaStore, stored: MetaPos) -> io::Result<()> {
@@ -163,12 +172,8 @@ impl RaftLogStorage<Types> for SharedLog {
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
         let term = to_term(vote.leader_id.term)?;
         self.state.lock().vote = Some(*vote);
-        let stored = self.put(VOTE, |value| {
-            value.put_u32_le(term);
-            value.put_u64_le(vote.leader_id.voted_for);
-            value.put_u8(vote.committed.into());
-        });
-        wait(&self.store, stored).await
+        let vote = Vote { term, replica: vote.leader_id.voted_for, is_leader: vote.committed };
+        store_and_wait(&self.store, vec![put_vote(vote)]).await
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
@@ -210,12 +215,8 @@ impl RaftLogStorage<Types> for SharedLog {
         let removed = std::mem::replace(&mut state.entries, rest);
         state.bytes -= bytes(removed.values());
         state.purged = Some(id);
-        let mut value = Vec::new();
-        value.put_u32_le(id.term);
-        value.put_u64_le(id.index);
         // Together, so that a crash leaves no entries behind.
-        let mark = MetaOp::Put { table: TABLE, key: PURGED.to_vec(), value };
-        self.store.store(removed.keys().map(delete).chain([mark]).collect());
+        self.store.store(removed.keys().map(delete).chain([put_purged(id)]).collect());
         Ok(())
     }
 }

@@ -62,14 +62,7 @@ impl Machine {
 
     /// Stores state changes together with the applied position.
     fn store(&mut self, mut ops: Vec<MetaOp>) -> io::Result<()> {
-        let mut value = BytesMut::new();
-        put_id(&mut value, self.applied)?;
-        put_id(&mut value, *self.members.log_id())?;
-        let members = encode_members(self.members.membership());
-        value.put_u32_le(members.len() as u32);
-        value.put_slice(&members);
-        self.changes.put(&mut value);
-        ops.push(MetaOp::Put { table: MetaTable::SharedLog, key: APPLIED.to_vec(), value: value.to_vec() });
+        ops.push(put_applied(self.applied, &self.members, &self.changes)?);
         let position = self.store.store(ops);
         self.state.stored_at(position, self.applied.map_or(0, |id| id.index));
         Ok(())
@@ -78,6 +71,21 @@ impl Machine {
     fn meta(&self) -> SnapshotMetaOf<Types> {
         SnapshotMetaOf::<Types> { last_log_id: self.applied, last_membership: self.members.clone() }
     }
+}
+
+pub(super) fn put_applied(
+    applied: Option<LogIdOf<Types>>,
+    members: &StoredMembershipOf<Types>,
+    changes: &Applied,
+) -> io::Result<MetaOp> {
+    let mut value = BytesMut::new();
+    put_id(&mut value, applied)?;
+    put_id(&mut value, *members.log_id())?;
+    let members = encode_members(members.membership());
+    value.put_u32_le(members.len() as u32);
+    value.put_slice(&members);
+    changes.put(&mut value);
+    Ok(MetaOp::Put { table: MetaTable::SharedLog, key: APPLIED.to_vec(), value: value.to_vec() })
 }
 
 fn put_id(out: &mut BytesMut, id: Option<LogIdOf<Types>>) -> io::Result<()> {

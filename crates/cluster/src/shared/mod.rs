@@ -19,12 +19,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, Raft, SnapshotPolicy};
-use posthouse_storage::meta::{MetaError, MetaOp, MetaPos, MetaStore};
+use posthouse_storage::meta::{MetaError, MetaOp, MetaPos, MetaStore, MetaTable};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
 use crate::consensus::{Lost, Network, Wanted, follow, is_of};
 use crate::group::{Timing, Types, config};
+use crate::membership::first_member;
 use crate::peers::Peers;
 pub use changes::{Applied, Origin};
 use log::SharedLog;
@@ -184,6 +185,31 @@ impl Shared {
         }
         let _ = self.raft.shutdown().await;
     }
+}
+
+/// Whether the store has any state of the group.
+///
+/// # Errors
+/// The store cannot be read.
+pub fn has_begun(store: &MetaStore) -> Result<bool, MetaError> {
+    Ok(!store.scan(MetaTable::SharedLog)?.is_empty())
+}
+
+/// Begins the group of a [first member with data](first_member), unless it has begun: its state is what the store has,
+/// and `more`. That is one step, and durable when this returns.
+///
+/// # Errors
+/// The store failed.
+pub fn begin_with_data(store: &MetaStore, own: u64, mut more: Vec<MetaOp>) -> Result<(), SharedError> {
+    if has_begun(store)? {
+        return Ok(());
+    }
+    let members = first_member::members(own);
+    let applied = machine::put_applied(*members.log_id(), &members, &Applied::default());
+    more.push(applied.map_err(|problem| SharedError::Start(problem.to_string()))?);
+    more.extend([log::put_purged(first_member::BEFORE), log::put_vote(first_member::vote(own))]);
+    store.store(more);
+    Ok(store.flush_stored()?)
 }
 
 /// Compacts the log when it has many bytes in few entries.

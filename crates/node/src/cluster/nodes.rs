@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use posthouse_cluster::membership::first_member::{FIRST, STANDALONE};
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
@@ -45,6 +46,11 @@ pub struct Nodes {
 }
 
 impl Nodes {
+    /// Whether the only node is a broker that has run alone before.
+    pub(crate) fn has_only_first_member(&self) -> bool {
+        self.names.len() == 1 && self.former == [(NodeNumber(STANDALONE), NodeNumber(FIRST))]
+    }
+
     /// All nodes except this one.
     pub(crate) fn others(&self) -> impl Iterator<Item = &(NodeNumber, Name)> {
         self.names.iter().filter(|(number, _)| *number != self.own)

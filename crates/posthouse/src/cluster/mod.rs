@@ -1,12 +1,13 @@
 //! Makes the broker a node of a cluster: it finds the others, shares definitions with them, and only then serves
 //! clients.
 
+mod first_member;
 mod members;
 mod remote;
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -57,6 +58,8 @@ pub(crate) struct Prepared {
     listener: TcpListener,
     secret: Secret,
     data_dir: PathBuf,
+    /// The data directory is that of a broker that has run alone.
+    is_standalone: bool,
     settings: config::Cluster,
     /// The cluster that the data directory belongs to; without names when it belongs to none.
     pub(crate) nodes: Nodes,
@@ -93,9 +96,7 @@ pub(crate) fn prepare(settings: &Settings) -> Result<Option<Prepared>, String> {
     }
     // Before the directory is opened, which gives it the format of a node.
     let format = format_of(&data_dir).map_err(|error| error.to_string())?;
-    if cluster.is_none() && format.is_some_and(|format| format < GROUP_FORMAT) {
-        return Err(not_of_cluster(&data_dir));
-    }
+    let is_standalone = cluster.is_none() && format.is_some_and(|format| format < GROUP_FORMAT);
     let secret = read_secret(&settings.cluster)?;
     let listener = TcpListener::bind(address).and_then(|listener| {
         listener.set_nonblocking(true)?;
@@ -104,15 +105,14 @@ pub(crate) fn prepare(settings: &Settings) -> Result<Option<Prepared>, String> {
     let listener = listener.map_err(|error| format!("cannot listen on {address} (--cluster): {error}"))?;
     let own_name = settings.node_name();
     let nodes = cluster.as_ref().map(|cluster| nodes(cluster, &own_name)).transpose()?.unwrap_or_default();
-    Ok(Some(Prepared { listener, secret, data_dir, settings: settings.cluster.clone(), nodes }))
-}
-
-fn not_of_cluster(data_dir: &Path) -> String {
-    format!(
-        "data directory {} is that of a broker without a cluster: export its definitions, and start the node with an \
-         empty directory",
-        data_dir.display()
-    )
+    Ok(Some(Prepared {
+        listener,
+        secret,
+        data_dir,
+        is_standalone,
+        settings: settings.cluster.clone(),
+        nodes,
+    }))
 }
 
 fn read_secret(settings: &config::Cluster) -> Result<Secret, String> {
@@ -174,7 +174,7 @@ impl Prepared {
     /// Joins the other nodes, and returns when the broker has their definitions. Waits for them as long as it takes.
     ///
     /// # Errors
-    /// The data directory is that of a broker that was in no cluster, or cannot be used.
+    /// The data directory cannot be used.
     pub(crate) fn join(
         self,
         broker: &Arc<Broker>,
@@ -187,12 +187,15 @@ impl Prepared {
         let mut file = NodeFile::open(&self.data_dir).map_err(text)?;
         let is_new = file.cluster().is_none();
         if is_new && !broker.vhosts().list().is_empty() {
-            return Err(not_of_cluster(&self.data_dir));
+            return Err(format!("data directory {} has groups, but no cluster", self.data_dir.display()));
         }
         let own_name = broker.settings().node_name.clone();
         let log_keep = self.settings.log_keep;
         let (peers, cluster) = runtime.block_on(self.find_others(&mut file, &own_name, tls))?;
         broker.join(nodes(&cluster, &own_name)?);
+        if cluster.has_only_first_member() {
+            first_member::share_definitions(broker.store().meta(), file.id(), &own_name).map_err(text)?;
+        }
         let directory = Directory::new(cluster.clone());
         let handle = runtime.handle().clone();
         let carrier: Arc<dyn Carrier> =
@@ -230,7 +233,7 @@ impl Prepared {
         members.changed();
         let node = Node { runtime, peers, group, definitions, members, arrivals: Arc::default() };
         node.catch_up();
-        if is_first || options.definitions.is_some() {
+        if is_first || cluster.has_only_first_member() || options.definitions.is_some() {
             start::define_first(broker, options).map_err(text)?;
         }
         node.wait_for_first_definitions();
@@ -262,25 +265,35 @@ impl Prepared {
                 "links between nodes are not encrypted: set tls.certfile and tls.keyfile unless the network is trusted"
             );
         }
-        let tls = tls.map(NodeTls::new).transpose().map_err(|error| format!("tls: {error}"))?;
         let identity = Identity {
             cluster: file.cluster().map_or([0; 16], |cluster| cluster.id),
             node: file.id(),
             boot: file.boot(),
             name: own_name.to_owned(),
         };
-        let options = Options { identity, secret: self.secret, tls, peers: self.settings.peers.clone() };
-        let listener = tokio::net::TcpListener::from_std(self.listener).map_err(text)?;
-        let peers = Peers::start(options, listener).map_err(text)?;
+        let peers = self.link(identity, tls)?;
         tokio::spawn(end_when_forgotten(peers.clone()));
         // Also connect to members that are not in the settings.
         for member in file.cluster().into_iter().flat_map(|cluster| &cluster.members) {
             member.address.into_iter().for_each(|address| peers.know(member.id, address));
         }
-        let say = |reason: &str| tracing::info!("waiting for the cluster: {reason}");
-        let cluster = forming::join(&peers, file, expected(&self.settings), say).await.map_err(text)?;
+        let cluster =
+            forming::join(&peers, file, expected(&self.settings), say_waiting).await.map_err(text)?;
         Ok((peers, cluster))
     }
+
+    /// Starts the links to the other nodes, on the current runtime.
+    fn link(&self, identity: Identity, tls: Option<Arc<Tls>>) -> Result<Peers, String> {
+        let tls = tls.map(NodeTls::new).transpose().map_err(|error| format!("tls: {error}"))?;
+        let options =
+            Options { identity, secret: self.secret.clone(), tls, peers: self.settings.peers.clone() };
+        let listener = self.listener.try_clone().and_then(tokio::net::TcpListener::from_std).map_err(text)?;
+        Peers::start(options, listener).map_err(text)
+    }
+}
+
+fn say_waiting(reason: &str) {
+    tracing::info!("waiting for the cluster: {reason}");
 }
 
 /// Exits the process when the other nodes report that this one was removed. It has nothing left to decide, and

@@ -71,9 +71,12 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     let places = places(loaded, &options.keep, files);
     // Before any file is written, because a port in use is the most frequent reason why a broker cannot start.
     let tls = tls::load(settings)?;
-    let cluster = cluster::prepare(settings)?;
-    options.nodes = cluster.as_ref().map(|cluster| cluster.nodes.clone());
+    let mut cluster = cluster::prepare(settings)?;
     let sockets = Sockets::take(loaded)?;
+    if let Some(cluster) = &mut cluster {
+        cluster.convert(&settings.node_name(), tls.clone())?;
+        options.nodes = Some(cluster.nodes.clone());
+    }
     let first_user = options.default_user.clone();
     let broker = start::start(options.clone()).map_err(|e| e.to_string())?;
     runtime.spawn(crate::process::memory::give_back());

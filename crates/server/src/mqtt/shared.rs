@@ -133,6 +133,7 @@ impl Mqtt {
         let clients: Arc<dyn MqttClients> = mqtt.clone();
         mqtt.broker.know_mqtt_clients(Arc::downgrade(&clients));
         if mqtt.broker.is_in_cluster() {
+            mqtt.listen_for_stored_sessions();
             mqtt.follow_nodes();
         }
         mqtt.broker.restore_mqtt_absence();

@@ -213,6 +213,12 @@ impl GroupLog {
         }
     }
 
+    /// Begins an empty log after the entry `id`, with a vote. One record has both.
+    pub(crate) fn begin_after(&mut self, id: EntryId, vote: Vote, sink: &mut dyn Sink) {
+        self.vote = Some(vote);
+        self.purge(id, sink);
+    }
+
     /// Returns whether the existing entries continue the log after `id`.
     fn purge_entries(&mut self, id: EntryId) -> bool {
         let next = id.index + 1;

@@ -4,6 +4,9 @@ use std::sync::Arc;
 
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::{Apply, Members, Replicas, ReplicasError};
+use posthouse_model::ids::Lsn;
+use posthouse_storage::StorageError;
+use posthouse_storage::engine::{MessageStore, QueueOwner};
 
 use super::GroupId;
 use super::apply::Applier;
@@ -29,8 +32,15 @@ impl Broker {
             // Everything is defined now, so these queues were deleted.
             groups.joining.take_all_undefined().iter().for_each(|queue| storage.messages.discard(queue));
         }
+        let (is_first_member, end) = (nodes.cluster().has_only_first_member(), logs.end());
+        if is_first_member {
+            Replicas::begin_with_data(&logs, groups.all().iter().copied(), members)?;
+        }
         let apply: Arc<dyn Apply> = Applier::new(self, Some(nodes));
         groups.start(Replicas::join(logs, groups.all().iter().copied(), &apply, members)?);
+        if is_first_member && let Some(storage) = self.store().storage() {
+            release_standalone_log(&storage.messages, &**self, end)?;
+        }
         Ok(())
     }
 
@@ -113,6 +123,25 @@ impl Applier {
     fn in_all_queues(&self, broker: &Broker, group: u16, change: impl Fn(&Services, &Arc<QueueHandle>)) {
         broker.queues_of(group).for_each(|queue| change(broker.services(), &queue));
     }
+}
+
+/// Writes checkpoints up to `end`. Recovery skips only a group's entries that a snapshot covers, so the records of a
+/// standalone broker must be gone before this node can receive one.
+fn release_standalone_log(
+    messages: &MessageStore,
+    owner: &dyn QueueOwner,
+    end: Lsn,
+) -> Result<(), StorageError> {
+    // The first checkpoint may go only as far as the log has asked for.
+    for _ in 0..2 {
+        match messages.checkpoint(owner, false) {
+            Ok(report) if report.lsn < end => {}
+            Err(problem) if !problem.is_transient() => return Err(problem),
+            // On a full disk the node must start, so that its queues can be emptied.
+            _ => break,
+        }
+    }
+    Ok(())
 }
 
 /// Makes a queue the leader: enforces its settings and lets it decide on changes.

@@ -34,6 +34,15 @@ const PREFIX: &str = "mqtt.clients.";
 /// The binding key for all topics.
 const ALL: &str = "#";
 
+impl VirtualHost {
+    /// Whether it has persistent MQTT sessions or shared subscriptions that only this node knows.
+    pub fn has_own_sessions(&self) -> bool {
+        self.all_queues().iter().map(|queue| &queue.definition).any(|queue| {
+            queue.durable && mqtt_names::is_own(&queue.name) && !mqtt_names::is_common(&queue.name)
+        })
+    }
+}
+
 impl Broker {
     fn listening_queue(&self) -> String {
         format!("{PREFIX}{}", self.settings().node_name)

@@ -1,6 +1,7 @@
 //! Starts a broker from a data directory or in memory, and stops it.
 
 mod first_definitions;
+mod first_member;
 mod log_events;
 mod orphans;
 mod restore;

@@ -31,7 +31,7 @@ use crate::cluster::replicated::groups::Groups;
 use crate::cluster::replicated::roles;
 use crate::cluster::replicated::{GroupId, lanes};
 use crate::definitions::records::{self, RecordError};
-use crate::lifecycle::start::{StartError, UndefinedQueues, orphans};
+use crate::lifecycle::start::{StartError, UndefinedQueues, first_member, orphans};
 use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
 use crate::queue::services::Services;
 use crate::queue::setup::QueueSetup;
@@ -137,6 +137,9 @@ fn restore_queues(
     for backlog in std::mem::take(&mut recovered.queues) {
         found.entry(backlog.id.without_backlog()).or_default().push(backlog);
     }
+    let groups = broker.services().groups().filter(|groups| groups.are_shared());
+    let assign = |groups| first_member::assign_groups(broker.store().meta(), groups, &broker.nodes());
+    let was_standalone = groups.map_or(Ok(false), assign)?;
     let mut queues = Vec::new();
     for (key, value) in broker.store().meta().scan(MetaTable::Queues)? {
         let (id, definition, setup) = records::read_queue(&key, &value)?;
@@ -148,7 +151,7 @@ fn restore_queues(
         }
         let (id, backlogs) = match recovered.deleted.contains(&id) {
             true if broker.nodes().home_of(id).is_some() => (id, Vec::new()),
-            true if NodeNumber::of(id) != NodeNumber::default() => {
+            true if broker.is_in_cluster() => {
                 broker.delete_later(vhost.name(), &definition.name);
                 continue;
             }
@@ -159,7 +162,8 @@ fn restore_queues(
     }
     restore_schedules(broker, &mut found, &recovered.deleted)?;
     let windows = find_windows(broker.store(), &mut found)?;
-    if let Some(groups) = broker.services().groups().filter(|groups| groups.are_shared()) {
+    // A standalone broker has missed no definitions.
+    if let Some(groups) = groups.filter(|_| !was_standalone) {
         restore_groups(groups, &mut found);
     }
     if let Some(storage) = broker.store().storage() {
@@ -177,9 +181,7 @@ fn restore_groups(groups: &Groups, found: &mut Found) {
             groups.lanes().restore(group, backlogs.iter().flat_map(|backlog| backlog.state.notes()));
         }
     }
-    groups
-        .joining
-        .keep_undefined(found.extract_if(|id, _| NodeNumber::of(*id) != NodeNumber::default()).collect());
+    groups.joining.keep_undefined(found.drain().collect());
 }
 
 /// Handles a queue whose deletion is in the log but not in the definitions. It was not confirmed, so the queue stays,

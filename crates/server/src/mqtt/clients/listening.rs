@@ -1,8 +1,25 @@
-//! Other nodes forward messages to this node as long as it has clients with node-local queues.
+//! Other nodes forward messages to this node as long as it has clients or sessions with node-local queues.
 
 use posthouse_model::errors::BrokerError;
+use tracing::warn;
 
 use crate::mqtt::session::Session;
+use crate::mqtt::shared::Mqtt;
+
+impl Mqtt {
+    /// Asks the other nodes to forward messages here until this node stops, if it has persistent sessions from before
+    /// the cluster. They need them while their clients are offline, too.
+    pub(in crate::mqtt) fn listen_for_stored_sessions(&self) {
+        for vhost in self.broker.vhosts().list().into_iter().filter(|vhost| vhost.has_own_sessions()) {
+            match self.broker.listen(&vhost, &self.settings.exchange) {
+                Ok(()) => *self.listeners.lock().entry(vhost.name().clone()).or_default() += 1,
+                Err(problem) => {
+                    warn!(vhost = %vhost.name(), %problem, "offline sessions get no messages from other nodes");
+                }
+            }
+        }
+    }
+}
 
 impl Session {
     /// Asks the other nodes to forward messages here, if the session's queues are node-local.

@@ -63,6 +63,16 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
+    /// Refuses a message in advance if a body of this size exceeds the capacity, and counts it. Returns whether it did.
+    /// A queue that dead-letters what it refuses needs the message itself, and refuses none here.
+    pub fn refuse_in_advance(&mut self, body_bytes: u64) -> bool {
+        let refuses = !self.capacity().has_place_for(body_bytes) && !self.settings().dead_letters_refused();
+        if refuses {
+            self.count_refused(1);
+        }
+        refuses
+    }
+
     /// Returns the capacity of a queue that refuses.
     pub(crate) fn capacity_of_refusing(&self) -> Option<Capacity> {
         self.settings().refuses().then(|| self.capacity())

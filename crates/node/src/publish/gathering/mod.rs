@@ -240,14 +240,7 @@ impl Publisher {
         let mut targets = slot.into_iter().flat_map(|slot| &slot.targets).filter(|target| !target.is_led);
         targets.any(|target| {
             let mut state = target.queue.lock();
-            let Some(queue) = state.machine.queue() else { return false };
-            let capacity = queue.capacity();
-            let is_full = capacity.messages == 0 || capacity.bytes < body_bytes;
-            let refuses = is_full && !queue.settings().dead_letters_refused();
-            if refuses {
-                queue.count_refused(1);
-            }
-            refuses
+            state.machine.queue().is_some_and(|queue| queue.refuse_in_advance(body_bytes))
         })
     }
 

@@ -37,6 +37,8 @@ pub(super) struct State {
     pub(super) wanted: VecDeque<Wanted>,
     /// Messages copied, plus the session's deliveries before copying began.
     pub(super) copied: u64,
+    /// Whether a message was copied since the log was last synced for this backlog.
+    is_unsynced: bool,
     /// Whether a task is copying.
     pub(super) is_busy: bool,
     /// The session's connection; none while the client is offline.
@@ -46,7 +48,8 @@ pub(super) struct State {
 impl RetainedBacklog {
     /// Creates the state for a connection with `delivered` deliveries so far.
     pub(super) fn new(waker: Arc<SessionWaker>, delivered: u64, stored_in: Option<Arc<QueueHandle>>) -> Self {
-        let state = State { wanted: VecDeque::new(), copied: delivered, is_busy: false, waker: Some(waker) };
+        let (wanted, waker) = (VecDeque::new(), Some(waker));
+        let state = State { wanted, copied: delivered, is_unsynced: false, is_busy: false, waker };
         Self { state: Mutex::new(state), stored_in }
     }
 
@@ -117,17 +120,21 @@ impl RetainedBacklog {
         let is_over = wanted.is_over || wanted.queue.lock().deleted;
         let mut state = self.lock();
         state.copied += copied;
+        state.is_unsynced |= copied > 0;
         // A repeated subscription may have replaced it meanwhile.
         let is_current =
             state.wanted.pop_front_if(|front| Arc::ptr_eq(&front.filter, &wanted.filter)).is_some();
         if is_current && !is_over {
             state.wanted.push_front(wanted);
         }
-        let is_finished = state.wanted.is_empty();
+        if !state.wanted.is_empty() || self.stored_in.is_none() {
+            return;
+        }
+        let is_unsynced = state.is_unsynced;
         drop(state);
         // The marker may go only when the copies are on disk. After an error it stays, and the filters start over.
-        let is_persisted = || client.broker.wal().is_none_or(|wal| wal.sync().is_ok());
-        if is_finished && self.stored_in.is_some() && is_persisted() {
+        if !is_unsynced || client.broker.wal().is_none_or(|wal| wal.sync().is_ok()) {
+            self.lock().is_unsynced = false;
             self.store(client, topics);
         }
     }

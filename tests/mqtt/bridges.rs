@@ -274,6 +274,34 @@ fn bridge_speaks_tls_and_logs_in_with_a_password_from_a_file() {
 }
 
 #[test]
+fn certificate_of_a_bridge_names_its_user_and_virtual_host() {
+    let directory = TempDir::new().unwrap();
+    let folder = directory.path().to_str().unwrap();
+    let made = program().args(["ctl", "make_certificates", folder, "--client", "device"]).output().unwrap();
+    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    let (file, address) = (|name: &str| format!("{folder}/{name}.pem"), free_address());
+    let far = Broker::start(
+        Options::memory()
+            .listen("--mqtts", &address)
+            .set("POSTHOUSE__TLS__CERTFILE", file("server_certificate"))
+            .set("POSTHOUSE__TLS__KEYFILE", file("server_key"))
+            .set("POSTHOUSE__TLS__CACERTFILE", file("ca_certificate"))
+            .set("POSTHOUSE__TLS__VERIFY", "verify_peer")
+            .set("POSTHOUSE__TLS__CERT_LOGIN_FROM", "common_name"),
+    );
+    far.ctl(&["add_vhost", "factory"]);
+    far.ctl(&["add_user", "device", "unused"]);
+    far.ctl(&["set_permissions", "-p", "factory", "device", ".*", ".*", ".*"]);
+    far.ctl(&["set_global_parameter", "mqtt_default_vhosts", r#"{"device": "factory"}"#]);
+    let [ca, certificate, key] = ["ca_certificate", "client_certificate", "client_key"].map(file);
+    let settings =
+        format!("topics = \"a out 1\"\ncacertfile = {ca:?}\ncertfile = {certificate:?}\nkeyfile = {key:?}");
+    let (edge, _config) = edge(&format!("mqtts://{}", address.replace("127.0.0.1", "localhost")), &settings);
+    await_column(&edge, "state", "running");
+    assert_eq!(far.ctl(&["list_connections", "user", "vhost"]), "device\tfactory\n");
+}
+
+#[test]
 fn state_of_a_bridge_is_shown_everywhere() {
     let far = Broker::start(Options::memory());
     let settings = "topics = \"a out 1\"\nnotification_topic = \"edge/link\"";

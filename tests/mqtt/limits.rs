@@ -4,7 +4,7 @@ use posthouse_mqtt::packet::{Connect, Kind, Packet, Qos, Version};
 use posthouse_mqtt::property::Property;
 use posthouse_mqtt::reason::Reason;
 use posthouse_testkit::mqtt::connect;
-use posthouse_testkit::{Broker, Method, MqttPeer, Options, Publish, expect_method};
+use posthouse_testkit::{Broker, Method, MqttPeer, Options, Publish, expect_method, repeat_if_slow};
 
 use crate::management::eventually;
 use crate::mqtt::client;
@@ -84,6 +84,15 @@ fn client_beyond_the_receive_maximum_is_served_and_logged_once() {
 }
 
 #[test]
+fn clients_that_take_one_identifier_in_turn_are_logged() {
+    let mut broker = Broker::start(Options::memory());
+    let _peers = ["moved", "moved", "twin", "twin", "twin", "twin"].map(|id| persistent(&broker, id));
+    let warnings = |log: &str, id| count(log, "duplicate client ID", id);
+    let log = eventually(|| Some(broker.process().stderr()).filter(|log| warnings(log, "twin") > 0));
+    assert_eq!(warnings(&log, "moved"), 0, "{log}");
+}
+
+#[test]
 fn refused_filters_are_logged_once_per_connection() {
     let mut broker = Broker::start(Options::memory());
     broker.ctl(&["set_log_level", "info"]);
@@ -105,22 +114,27 @@ fn count(log: &str, event: &str, client_id: &str) -> usize {
 
 #[test]
 fn publisher_blocked_by_an_alarm_stays_connected_and_loses_nothing() {
-    let broker = Broker::start(Options::memory().set("POSTHOUSE__MEMORY__WATERMARK", "16MiB"));
-    leave_subscribed(&broker, "sleeper");
-    let (mut filler, mut admin) = (broker.peer(), broker.peer());
-    let ballast = admin.server_named(1);
-    filler.publish_with(1, &Publish { body: &vec![1; 16 << 20], ..Publish::to("", &ballast) });
-    expect_method!(filler, 0, Method::ConnectionBlocked { reason: "low on memory" });
-    let hasty = Connect { keep_alive_s: 1, ..connect("writer", Version::V311, true) };
-    let (mut writer, _) = MqttPeer::open(broker.mqtt_address(), &hasty);
-    publish(&mut writer, "blocks");
-    writer.publish("t", b"not read", Qos::AtLeastOnce, 2);
-    writer.send(|out| out.extend_from_slice(&[0xc0, 0]));
-    writer.packet(|packet| assert!(matches!(packet, Packet::PingResp), "{packet:?}"));
-    admin.call(1, &Method::QueuePurge { queue: &ballast, nowait: false });
-    while !writer.packet(|packet| matches!(packet, Packet::Ack(ack) if ack.id == 2)) {}
-    let mut reader = persistent(&broker, "sleeper");
-    assert_eq!([reader.message().payload, reader.message().payload], [&b"blocks"[..], b"not read"]);
+    repeat_if_slow(1_000, |limit| {
+        let broker = Broker::start(Options::memory().set("POSTHOUSE__MEMORY__WATERMARK", "16MiB"));
+        leave_subscribed(&broker, "sleeper");
+        let (mut filler, mut admin) = (broker.peer(), broker.peer());
+        let ballast = admin.server_named(1);
+        filler.publish_with(1, &Publish { body: &vec![1; 16 << 20], ..Publish::to("", &ballast) });
+        expect_method!(filler, 0, Method::ConnectionBlocked { reason: "low on memory" });
+        let hasty =
+            Connect { keep_alive_s: (limit.ms / 1_000) as u16, ..connect("writer", Version::V311, true) };
+        limit.start();
+        let (mut writer, _) = MqttPeer::open(broker.mqtt_address(), &hasty);
+        publish(&mut writer, "blocks");
+        limit.stop();
+        writer.publish("t", b"not read", Qos::AtLeastOnce, 2);
+        writer.send(|out| out.extend_from_slice(&[0xc0, 0]));
+        writer.packet(|packet| assert!(matches!(packet, Packet::PingResp), "{packet:?}"));
+        admin.call(1, &Method::QueuePurge { queue: &ballast, nowait: false });
+        while !writer.packet(|packet| matches!(packet, Packet::Ack(ack) if ack.id == 2)) {}
+        let mut reader = persistent(&broker, "sleeper");
+        assert_eq!([reader.message().payload, reader.message().payload], [&b"blocks"[..], b"not read"]);
+    });
 }
 
 #[test]

@@ -9,7 +9,7 @@ use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{Broker, MqttPeer};
 
 use super::Cluster;
-use crate::mqtt::{client, expect};
+use crate::mqtt::{client, expect, sent_messages};
 
 /// Opens a persistent session.
 #[track_caller]
@@ -307,4 +307,18 @@ fn group_stores_messages_for_an_absent_member_of_another_node() {
     let mut publisher = client(&cluster.nodes[0], Version::V5);
     publish_once(&mut publisher, "jobs", 1);
     assert_eq!(take(&mut durable(&cluster.nodes[2], "second").0, 1), [1]);
+}
+
+#[test]
+fn sent_message_does_not_expire_when_the_client_moves() {
+    // v5:4.3.3-7
+    let cluster = start();
+    // At least one of these nodes does not lead the sessions.
+    for (home, next) in [(0, 1), (1, 0)] {
+        let (peer, id) = sent_messages::with_unanswered(&cluster.nodes[home]);
+        peer.disconnect();
+        sent_messages::publish_expiring(&cluster.nodes[home], "not sent", Qos::ExactlyOnce);
+        sent_messages::await_expiry(&cluster.nodes[home], 1);
+        sent_messages::expect_repeated(&cluster.nodes[next], id);
+    }
 }

@@ -15,6 +15,7 @@ mod retained;
 mod retained_backlog;
 mod scale;
 mod scram;
+pub(crate) mod sent_messages;
 mod sessions;
 mod settings;
 mod shared_subscriptions;

@@ -141,6 +141,8 @@ pub struct QueueSettings {
     pub delayed_retry: DelayedRetry,
     /// `x-consumer-timeout`: milliseconds after which an unacknowledged delivery is requeued, at least 1.
     pub consumer_timeout_ms: Option<u64>,
+    /// A message that may have been delivered does not expire by its own `expiration`. Set by MQTT sessions, not users.
+    pub spares_delivered: bool,
 }
 
 /// Defaults of RabbitMQ's quorum queues.

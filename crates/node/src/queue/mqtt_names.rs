@@ -15,6 +15,10 @@ pub const RETAINED: &str = "mqtt-retained";
 /// See [`RETAINED`].
 pub const WILLS: &str = "mqtt-wills";
 
+/// The argument of a session's queue from which a message with an expiry was sent with QoS 2. While the queue has it,
+/// messages that may have been delivered do not expire by their own expiry (MQTT-4.3.3-7).
+pub const QOS_2_SENT: &str = "x-mqtt-qos2-sent";
+
 /// Whether messages may stay in a queue without a consumer: they wait for a disconnected device, or are delivered by
 /// other means. Shared subscriptions serve groups of applications, so one without any member does lack a consumer.
 pub fn needs_no_consumer(queue: &str) -> bool {

@@ -10,6 +10,8 @@ use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::queue_settings::former_priorities::FormerPriorities;
 use posthouse_model::support::recent::Recent;
 
+use crate::queue::mqtt_names::QOS_2_SENT;
+
 /// Arguments that queues have in common.
 static RECENT: Recent<FieldTable> = Recent::new();
 
@@ -52,7 +54,8 @@ impl QueueSetup {
     /// Settings according to the arguments and policies.
     pub fn settings_under(&self, policy: &PolicySettings) -> QueueSettings {
         let former_priorities = self.former_priorities.clone();
-        QueueSettings { former_priorities, ..QueueSettings::of(&self.arguments, policy) }
+        let spares_delivered = self.arguments.get(QOS_2_SENT).is_some();
+        QueueSettings { former_priorities, spares_delivered, ..QueueSettings::of(&self.arguments, policy) }
     }
 
     /// The arguments with another type.

@@ -2,7 +2,7 @@
 //!
 //! A message expires when it has waited for as long as the queue's `x-message-ttl` says, or its own `expiration`,
 //! whichever is shorter, counted from when the broker received it. It cannot expire while it is delivered; returned, it
-//! may be due at once.
+//! may be due at once. A queue that spares delivered messages, for MQTT's QoS 2, applies only its own TTL to those.
 //!
 //! There is no timer per message. Each chunk is scheduled for a check when its first message may expire. For the
 //! queue's TTL, the arrival times of the chunk's first and last message are enough; only a partly expired chunk needs
@@ -40,9 +40,18 @@ struct Rule {
     ttl_ms: Option<u64>,
     /// How long messages are spared at least.
     grace_ms: u64,
+    /// Whether the messages' own `expiration` counts.
+    by_own: bool,
+    /// Whether it counts for messages that may have been delivered.
+    delivered_by_own: bool,
 }
 
 impl Rule {
+    /// Returns the rule for messages that may have been delivered.
+    fn of_delivered(self) -> Self {
+        Self { by_own: self.delivered_by_own, ..self }
+    }
+
     /// Returns the time when a message received then expires by the queue's time to live.
     fn by_queue_ms(self, received_ms: u64) -> u64 {
         self.ttl_ms.map_or(NEVER_MS, |ttl_ms| received_ms.saturating_add(ttl_ms.max(self.grace_ms)))
@@ -54,7 +63,7 @@ impl Rule {
         let details = held.details.as_deref();
         let received_ms = details.and_then(|details| details.received_ms(delta));
         let by_queue_ms = self.by_queue_ms(received_ms.unwrap_or(held.received.last_ms));
-        let own = details.and_then(|details| details.deadline(delta));
+        let own = details.filter(|_| self.by_own).and_then(|details| details.deadline(delta));
         let by_itself_ms = own.map_or(NEVER_MS, |own| own.at_ms + if own.short { self.grace_ms } else { 0 });
         by_queue_ms.min(by_itself_ms)
     }
@@ -127,7 +136,8 @@ impl<L: Copy> Backlog<L> {
 
     fn expire_in_chunk(&mut self, index: usize, now_ms: u64, grace_ms: u64, common: &mut Common<L>) {
         let ttl_ms = common.settings.message_ttl_ms;
-        let rule = Rule { now_ms, ttl_ms, grace_ms };
+        let delivered_by_own = !common.settings.spares_delivered;
+        let rule = Rule { now_ms, ttl_ms, grace_ms, by_own: true, delivered_by_own };
         self.learn_received(index, rule);
         let looks = self.chunks.take_looks(index);
         let Some(held) = self.chunks.get(index) else { return };
@@ -167,7 +177,7 @@ impl<L: Copy> Backlog<L> {
         let (from_seq, to_seq) = (first + Seq::from(from), first + Seq::from(to));
         let mut next_ms = NEVER_MS;
         // Only new messages are spared: neither returned nor delayed ones.
-        let strict = Rule { grace_ms: 0, ..rule };
+        let strict = Rule { grace_ms: 0, ..rule.of_delivered() };
         let delayed = self.delayed_within(from_seq, to_seq);
         for (from, to) in self.returned.within(from_seq, to_seq).chain(delayed) {
             let due_ms = look_at(held, (from - first) as u32, (to - first) as u32, strict, expired);
@@ -175,8 +185,13 @@ impl<L: Copy> Backlog<L> {
         }
         let mut next = (self.cursor.clamp(from_seq, to_seq + 1) - first) as u32;
         while let Some((live, end)) = self.next_untouched(held, next).filter(|&(live, _)| live <= to) {
-            next_ms = next_ms.min(look_at(held, live, end.min(to), rule, expired));
-            next = end.min(to) + 1;
+            let (mut end, mut rule) = (end.min(to), rule);
+            if first + Seq::from(live) < self.redelivered_below {
+                end = Seq::from(end).min(self.redelivered_below - 1 - first) as u32;
+                rule = rule.of_delivered();
+            }
+            next_ms = next_ms.min(look_at(held, live, end, rule, expired));
+            next = end + 1;
         }
         next_ms
     }

@@ -99,6 +99,20 @@ fn delivered_message_expires_when_requeued() {
 }
 
 #[test]
+fn spared_delivered_messages_expire_only_by_the_ttl_of_the_queue() {
+    let mut queue = TestQueue::default();
+    queue.set_settings(QueueSettings { spares_delivered: true, ..ttl(Some(900)) });
+    publish(&mut queue, 1_000, &[Some(500); 4]);
+    // Message 1 was delivered before a restart.
+    queue.first.redelivered_below = 2;
+    assert_eq!(take_any(&mut queue, 1), [0]);
+    queue.release(0, 0, &mut Vec::new());
+    assert_eq!(expired(&mut queue, 1_500), [2, 3]);
+    assert_eq!(queue.next_due_ms(), 1_900);
+    assert_eq!(expired(&mut queue, 1_900), [0, 1]);
+}
+
+#[test]
 fn waiting_consumer_gets_messages_with_zero_ttl() {
     let mut queue = with_ttl(0);
     publish(&mut queue, 1_000, &[None]);

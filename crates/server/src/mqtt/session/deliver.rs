@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use posthouse_model::field::FieldValue;
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::record::Record;
@@ -15,6 +16,7 @@ use posthouse_mqtt::session::in_flight::InFlight;
 use posthouse_mqtt::session::subscriptions::Subscriptions;
 use posthouse_mqtt::topic;
 use posthouse_node::clock::now_ms;
+use posthouse_node::queue::mqtt_names::QOS_2_SENT;
 use posthouse_node::session::connections::ConnectionInfo;
 use posthouse_queue::delivery::run::Run;
 
@@ -70,6 +72,18 @@ struct Writing {
     key: Option<Vec<u8>>,
     /// Properties of the packet that is being written.
     properties: Vec<u8>,
+    /// Whether a message of the session's queue was sent with QoS 2 and an expiry.
+    expiring: Expiring,
+}
+
+/// Whether the connection has sent a message that must not expire any more.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Expiring {
+    #[default]
+    NotSent,
+    /// Its queue does not spare it yet.
+    Sent,
+    Spared,
 }
 
 impl Session {
@@ -99,6 +113,35 @@ impl Session {
         }
         if has_settled {
             self.consuming.flush(&self.client);
+        }
+        if let Some(writing) = &mut self.delivering.writing
+            && writing.expiring == Expiring::Sent
+        {
+            writing.expiring = Expiring::Spared;
+            self.spare_sent();
+        }
+    }
+
+    /// Keeps sent messages from expiring when a disconnect or a restart requeues them (MQTT-4.3.3-7). A client that has
+    /// one with QoS 2 would otherwise get no PUBREL, and discard the next message with that identifier.
+    fn spare_sent(&mut self) {
+        let Some(queue) = self.queues[1].as_ref().filter(|_| self.is_durable) else { return };
+        let sent = vec![(QOS_2_SENT.to_owned(), FieldValue::Bool(true))];
+        self.client.broker.replace_arguments(&self.client.vhost, queue, &[QOS_2_SENT], sent);
+        self.wait_for_definitions();
+    }
+
+    /// Undoes [`Self::spare_sent`] at the end of a connection that leaves no message behind. After a crash the queue
+    /// would spare all that arrive meanwhile, because deliveries are not logged.
+    pub(in crate::mqtt) fn stop_sparing_sent(&self) {
+        let Some(queue) = &self.queues[1] else { return };
+        let is_needless = {
+            let state = queue.lock();
+            state.setup.arguments.get(QOS_2_SENT).is_some()
+                && state.machine.ready() + state.machine.unacked() == 0
+        };
+        if is_needless && self.stage != Stage::Resuming && self.delivering.in_flight.count() == 0 {
+            self.client.broker.replace_arguments(&self.client.vhost, queue, &[QOS_2_SENT], Vec::new());
         }
     }
 
@@ -175,7 +218,7 @@ impl Delivering {
             writing.translate(key);
         }
         writing.properties.clear();
-        let Some((qos, retain)) = self.agree(writing, source, record) else { return false };
+        let Some((qos, retain)) = self.agree(writing, source, record, is_repeated) else { return false };
         let Writing { topic, properties, .. } = writing;
         if let Source::Named(_) = source
             && self.version == Version::V5
@@ -220,8 +263,14 @@ impl Delivering {
     }
 
     /// Returns a delivery's QoS and retain flag, or none if the client must not get it. Writes its properties.
-    fn agree(&mut self, writing: &mut Writing, source: &Source, record: &Record<'_>) -> Option<(Qos, bool)> {
-        let Writing { headers, topic, properties, .. } = writing;
+    fn agree(
+        &mut self,
+        writing: &mut Writing,
+        source: &Source,
+        record: &Record<'_>,
+        is_repeated: bool,
+    ) -> Option<(Qos, bool)> {
+        let Writing { headers, topic, properties, expiring, .. } = writing;
         let described = headers.read(record.header(), self.info.client_id().unwrap_or_default());
         // An AMQP client may have used a wildcard in a routing key: no MQTT client could read the topic.
         topic::check_name(topic).ok()?;
@@ -258,6 +307,16 @@ impl Delivering {
             Source::Named(_) => granted,
             _ => described.qos.min(granted),
         };
+        if let (Some(expiration_ms), Source::Acknowledged) = (described.expiration_ms, source) {
+            if qos == Qos::ExactlyOnce && *expiring == Expiring::NotSent {
+                *expiring = Expiring::Sent;
+            }
+            // The queue spares messages whatever their QoS.
+            let is_expired = || now_ms().saturating_sub(record.received_ms()) >= expiration_ms;
+            if qos != Qos::ExactlyOnce && is_repeated && is_expired() {
+                return None;
+            }
+        }
         let retain = is_retained || retain_as_published && described.retain == Retain::Wanted;
         Some((qos, retain))
     }

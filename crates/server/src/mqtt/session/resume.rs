@@ -322,6 +322,7 @@ impl Session {
             for (filter, _) in self.delivering.subscriptions.iter() {
                 self.unsubscribe_from_sys(filter);
             }
+            self.stop_sparing_sent();
             self.finish_feeding();
             self.stop_listening();
             self.release_queues();

@@ -1,6 +1,6 @@
 //! Alarms that block publishers: too little memory, disk or file descriptors.
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 
 const MEMORY: u8 = 1;
 const DISK: u8 = 2;
@@ -12,9 +12,32 @@ pub struct Alarms {
     on: AtomicU8,
     /// The active alarms for which an event was emitted.
     told: AtomicU8,
+    /// Bytes by which the queues' count of their memory exceeded that of the process, when last compared.
+    overcounted_bytes: AtomicUsize,
 }
 
 impl Alarms {
+    /// Whether messages take more memory than the watermark. The queues count a shared message once each, so their
+    /// count is limited by the memory of the process, which is read only if the count is over the watermark.
+    pub(crate) fn measure_memory(
+        &self,
+        counted_bytes: usize,
+        watermark_bytes: usize,
+        process_bytes: impl FnOnce() -> Option<usize>,
+    ) -> bool {
+        let process_bytes = (counted_bytes > watermark_bytes).then(process_bytes).flatten();
+        let bytes = counted_bytes.min(process_bytes.unwrap_or(usize::MAX));
+        self.overcounted_bytes.store(counted_bytes - bytes, Ordering::Relaxed);
+        bytes > watermark_bytes
+    }
+
+    /// Whether the count has grown so much since [`Self::measure_memory`] that the watermark may be crossed.
+    #[inline]
+    pub(crate) fn may_exceed_memory(&self, counted_bytes: usize, watermark_bytes: usize) -> bool {
+        counted_bytes > watermark_bytes
+            && counted_bytes - watermark_bytes > self.overcounted_bytes.load(Ordering::Relaxed)
+    }
+
     /// Whether any alarm is on.
     #[inline]
     pub fn any(&self) -> bool {
@@ -98,6 +121,17 @@ mod tests {
         assert_eq!(alarms.take_changes().collect::<Vec<_>>(), [("memory", true)]);
         assert!(!alarms.raise_memory(), "it was on before");
         assert!(!alarms.set(true, false, false));
+    }
+
+    #[test]
+    fn counted_memory_is_limited_by_that_of_the_process() {
+        let alarms = Alarms::default();
+        assert!(!alarms.measure_memory(100, 100, || panic!("read without need")));
+        assert!(alarms.may_exceed_memory(101, 100));
+        assert!(!alarms.measure_memory(1_000, 100, || Some(30)));
+        assert!(!alarms.may_exceed_memory(1_070, 100) && alarms.may_exceed_memory(1_071, 100));
+        assert!(alarms.measure_memory(1_071, 100, || Some(101)));
+        assert!(alarms.measure_memory(101, 100, || None), "the count decides where the process is unknown");
     }
 
     /// RabbitMQ has no such alarm for publishers; the reason is worded like RabbitMQ's own.

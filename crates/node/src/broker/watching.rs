@@ -4,11 +4,12 @@ use posthouse_storage::wal::Shortage;
 
 use super::Broker;
 use crate::cluster::replicated::groups::Groups;
+use crate::monitoring::statistics::process;
 
 impl Broker {
     /// Sets the alarms by memory use and the state of the disk, and notifies every session when they change.
     pub fn watch(&self, disk_free_bytes: Option<u64>) {
-        let memory = self.memory().bytes() > self.settings.memory_watermark_bytes;
+        let memory = self.is_over_watermark();
         let shortage = self.wal().and_then(|wal| wal.shortage());
         let full = shortage == Some(Shortage::Disk) || self.store.meta().is_disk_full();
         let disk = full || disk_free_bytes.is_some_and(|free| free < self.settings.disk_free_limit_bytes);
@@ -27,10 +28,18 @@ impl Broker {
     /// [`Self::watch`], which is what clears the alarm.
     #[inline]
     pub(crate) fn watch_memory(&self) {
-        let over = self.memory().bytes() > self.settings.memory_watermark_bytes;
-        if over && !self.alarms.memory() && self.alarms.raise_memory() {
+        if self.alarms.may_exceed_memory(self.memory().bytes(), self.settings.memory_watermark_bytes)
+            && !self.alarms.memory()
+            && self.is_over_watermark()
+            && self.alarms.raise_memory()
+        {
             self.notify_alarms(None, None);
         }
+    }
+
+    fn is_over_watermark(&self) -> bool {
+        let watermark_bytes = self.settings.memory_watermark_bytes;
+        self.alarms.measure_memory(self.memory().bytes(), watermark_bytes, process::held_memory_bytes)
     }
 
     fn notify_alarms(&self, before: Option<&'static str>, disk_free_bytes: Option<u64>) {

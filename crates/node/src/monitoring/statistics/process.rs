@@ -28,6 +28,13 @@ impl ProcessCounts {
     }
 }
 
+/// Returns the bytes that the process has in RAM and in swap space; none where that is unknown.
+pub(crate) fn held_memory_bytes() -> Option<usize> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let bytes = (field(&status, "VmRSS:") + field(&status, "VmSwap:")) * 1024;
+    usize::try_from(bytes).ok().filter(|bytes| *bytes > 0)
+}
+
 /// The number in a line of `/proc/self/status`; 0 where there is none.
 fn field(status: &str, name: &str) -> u64 {
     let line = status.lines().find_map(|line| line.strip_prefix(name));

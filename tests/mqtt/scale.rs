@@ -1,10 +1,13 @@
 //! Many connections and subscribers. The full sizes need `POSTHOUSE_LONG=1`.
 
+use std::time::Instant;
+
 use posthouse_mqtt::packet::{Kind, Qos, Version};
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{Broker, MqttPeer, Options};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::management::eventually;
 use crate::mqtt::{client, expect};
 
 /// File descriptors that the broker and other tests need for themselves.
@@ -62,4 +65,45 @@ fn publish_to_ten_thousand_subscribers_stores_its_payload_once() {
     for number in [0, count / 2, count - 1] {
         assert!(open(number).message().payload == payload);
     }
+}
+
+#[test]
+fn shared_payload_raises_no_memory_alarm() {
+    let broker = Broker::start(Options::memory().set("POSTHOUSE__MEMORY__WATERMARK", "256MiB"));
+    for number in 0..100 {
+        let id = format!("device-{number}");
+        let mut device = MqttPeer::open(broker.mqtt_address(), &connect(&id, Version::V311, false)).0;
+        device.subscribe("firmware/#", Qos::AtLeastOnce);
+        device.disconnect();
+    }
+    // The queues count 400 MiB of the first. An alarm would block the second.
+    let mut publisher = client(&broker, Version::V5);
+    for id in [1, 2] {
+        publisher.publish("firmware/2", &vec![7; 4 << 20], Qos::AtLeastOnce, id);
+        publisher.acknowledged(Kind::PubAck, id);
+    }
+}
+
+/// 1,200 sessions, which is more than one batch. An unoptimized broker needs minutes to import 100,000.
+#[test]
+fn ages_of_many_absent_sessions_are_stored_and_restored() {
+    let (mut broker, count) = (Broker::start(Options::log()), 1_200_u64);
+    let queue = |number| {
+        let name = format!("mqtt-subscription-device-{number}qos1");
+        serde_json::json!({
+            "name": name, "vhost": "/", "durable": true, "auto_delete": false, "arguments": {"x-expires": 86_400_000},
+        })
+    };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let definitions = serde_json::json!({"queues": Vec::from_iter((0..count).map(queue))});
+    std::fs::write(&file, definitions.to_string()).unwrap();
+    broker.ctl(&["import_definitions", file.path().to_str().unwrap()]);
+    let aged =
+        |broker: &Broker| broker.ctl(&["list_mqtt_sessions", "-s", "--absent-for", "2"]).lines().count();
+    eventually(|| (aged(&broker) as u64 == count).then_some(()));
+    let began = Instant::now();
+    broker.restart();
+    eprintln!("{count} absent sessions, {:?} for a restart", began.elapsed());
+    assert_eq!(aged(&broker) as u64, count);
+    assert!(!broker.ctl(&["list_queues", "arguments"]).contains("absent"));
 }

@@ -136,8 +136,7 @@ impl Mqtt {
             mqtt.listen_for_stored_sessions();
             mqtt.follow_nodes();
         }
-        mqtt.broker.restore_mqtt_absence();
-        mqtt.broker.remove_unused_mqtt_groups();
+        mqtt.broker.restore_mqtt_queues();
         mqtt.restore_wills();
         mqtt.publish_sys_topics();
         mqtt

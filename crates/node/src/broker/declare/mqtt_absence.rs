@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
-use posthouse_model::field::FieldValue;
+use posthouse_model::field::{FieldTable, FieldValue};
 
 use crate::broker::Broker;
 use crate::clock::uptime_ms;
+use crate::definitions::records;
 use crate::queue::expiry;
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names::session_in;
@@ -18,43 +19,71 @@ use crate::vhost::VirtualHost;
 /// The argument with the milliseconds of absence before the stop. Downtime does not count: no client can return then.
 const ABSENT_FOR: &str = "x-mqtt-absent-for";
 
+/// Queues whose definitions are rewritten under one lock, and queued for the metadata store together.
+const BATCH_QUEUES: usize = 1_000;
+
 impl Broker {
     /// Stores how long the sessions that expire have been absent. No MQTT client may connect afterwards.
     pub fn store_mqtt_absence(&self) {
-        self.visit_session_queues(|vhost, queue| {
-            let absent_ms = {
-                let state = queue.lock();
-                state.lease_left_ms().map(|_| state.unused_ms())
-            };
-            if let Some(absent_ms) = absent_ms {
-                let absent = FieldValue::I64(absent_ms as i64);
-                self.replace_arguments(vhost, queue, &[ABSENT_FOR], vec![(ABSENT_FOR.to_owned(), absent)]);
-            }
-        });
-    }
-
-    /// Continues the expiry of sessions from the stored times, and removes those. No MQTT client may connect before.
-    pub fn restore_mqtt_absence(&self) {
-        self.visit_session_queues(|vhost, queue| {
-            let absent_ms = queue.lock().setup.arguments.get(ABSENT_FOR).and_then(FieldValue::as_int);
-            let Some(absent_ms) = absent_ms.filter(|absent_ms| *absent_ms >= 0) else { return };
-            self.replace_arguments(vhost, queue, &[ABSENT_FOR], Vec::new());
-            update(self.services(), queue, |state, effects| {
-                state.used_at_ms = uptime_ms() as i64 - absent_ms;
-                expiry::await_lease(effects, queue, state);
-            });
-        });
-    }
-
-    fn visit_session_queues(&self, visit: impl Fn(&VirtualHost, &Arc<QueueHandle>)) {
         for vhost in self.vhosts().list() {
-            for queue in vhost.all_queues() {
-                let definition = &queue.definition;
-                if definition.durable && definition.group.is_none() && session_in(&definition.name).is_some()
-                {
-                    visit(&vhost, &queue);
-                }
-            }
+            let sessions = vhost.all_queues().into_iter().filter(|queue| is_of_local_session(queue));
+            let with_age = |queue: Arc<QueueHandle>| {
+                let absent_ms = {
+                    let state = queue.lock();
+                    state.lease_left_ms().map(|_| state.unused_ms())
+                };
+                absent_ms.is_some().then_some((queue, absent_ms))
+            };
+            self.write_absence(&vhost, &Vec::from_iter(sessions.filter_map(with_age)));
         }
     }
+
+    /// Continues the expiry of sessions from the stored times, removes those, and deletes the queues of abandoned
+    /// shared subscriptions. Visits every queue once. No MQTT client may connect before.
+    pub fn restore_mqtt_queues(&self) {
+        for vhost in self.vhosts().list() {
+            let mut restored = Vec::new();
+            for queue in vhost.all_queues() {
+                if !is_of_local_session(&queue) {
+                    self.remove_abandoned_mqtt_group(&vhost, &queue);
+                } else if self.restore_absence(&queue) {
+                    restored.push((queue, None));
+                }
+            }
+            self.write_absence(&vhost, &restored);
+        }
+    }
+
+    /// Continues the expiry of a queue from its stored time. Returns whether it has one.
+    fn restore_absence(&self, queue: &Arc<QueueHandle>) -> bool {
+        let absent_ms = queue.lock().setup.arguments.get(ABSENT_FOR).and_then(FieldValue::as_int);
+        let Some(absent_ms) = absent_ms.filter(|absent_ms| *absent_ms >= 0) else { return false };
+        update(self.services(), queue, |state, effects| {
+            state.used_at_ms = uptime_ms() as i64 - absent_ms;
+            expiry::await_lease(effects, queue, state);
+        });
+        true
+    }
+
+    /// Sets or removes the argument of each queue. No setting depends on it, so none is applied anew.
+    fn write_absence(&self, vhost: &VirtualHost, ages: &[(Arc<QueueHandle>, Option<u64>)]) {
+        let rewrite = |(queue, absent_ms): &(Arc<QueueHandle>, Option<u64>)| {
+            let mut state = queue.lock();
+            let others = state.setup.arguments.0.iter().filter(|(name, _)| name != ABSENT_FOR).cloned();
+            let absent = absent_ms.map(|ms| (ABSENT_FOR.to_owned(), FieldValue::I64(ms as i64)));
+            let arguments = FieldTable(others.chain(absent).collect());
+            state.setup.set_arguments(arguments);
+            (!state.deleted).then(|| records::put_queue(queue.id, &queue.definition, &state.setup))
+        };
+        for batch in ages.chunks(BATCH_QUEUES) {
+            // Under the virtual host's lock, so that a deleted queue is not stored again.
+            vhost.change(|_| self.store().persist(batch.iter().filter_map(rewrite).collect()));
+        }
+    }
+}
+
+/// Whether a queue belongs to a persistent session that is not replicated.
+fn is_of_local_session(queue: &QueueHandle) -> bool {
+    let definition = &queue.definition;
+    definition.durable && definition.group.is_none() && session_in(&definition.name).is_some()
 }

@@ -23,16 +23,12 @@ impl Broker {
         });
     }
 
-    /// Deletes the queues of groups whose members ended with a crash. One with messages, which an earlier version may
-    /// have kept for later members, is left to its expiry. Visits every queue.
-    pub fn remove_unused_mqtt_groups(&self) {
-        for vhost in self.vhosts() {
-            for queue in vhost.all_queues() {
-                let is_empty = |_: &&str| queue.lock().machine.ready() == 0;
-                if let Some(filter) = filter_of(&queue.definition).filter(is_empty) {
-                    self.remove_unused_mqtt_group(&vhost, filter);
-                }
-            }
+    /// Deletes a queue at startup if it serves a group whose members ended with a crash. One with messages, which an
+    /// earlier version may have kept for later members, is left to its expiry.
+    pub(super) fn remove_abandoned_mqtt_group(&self, vhost: &VirtualHost, queue: &QueueHandle) {
+        let is_empty = |_: &&str| queue.lock().machine.ready() == 0;
+        if let Some(filter) = filter_of(&queue.definition).filter(is_empty) {
+            self.remove_unused_mqtt_group(vhost, filter);
         }
     }
 }

@@ -9,7 +9,8 @@
 //! * [`backlog`] and [`chunks`]: where messages are, and which of them are settled
 //! * [`delivery`]: who gets the next message, and what happens to those that come back
 //! * [`removal`]: what leaves without being acknowledged: expired, dropped, dead-lettered
-//! * [`durable`] and [`replication`]: what records change, after a restart and in replicas
+//! * [`durable`]: what records change, and the state that a restart recovers
+//! * [`replication`]: proposals, followers and snapshots
 //!
 //! [`topology`] has exchanges, bindings and routes, [`schedule`] the messages that wait for a time.
 

@@ -205,21 +205,8 @@ fn inherit_failures(
     state: &mut QueueGuard<'_>,
     (first, count): (Seq, u32),
 ) -> Vec<AttemptRange> {
-    let (last, mut known) = (first + Seq::from(count) - 1, Vec::new());
-    if state.machine.is_replicated() {
-        // They count when the messages enter.
-        let attempts = Attempts { failed: failures, acquired: 0 };
-        known.extend(state.machine.settings().delivery_limit().map(|_| AttemptRange {
-            first,
-            last,
-            attempts,
-        }));
-        return known;
-    }
-    if let Some(machine) = state.machine.queue()
-        && machine.inherit_failures(first, last, failures)
-    {
-        machine.note_attempts(first, last, &mut known);
-    }
-    known
+    let last = first + Seq::from(count) - 1;
+    let counts = state.machine.queue().is_some_and(|queue| queue.inherit_failures(first, last, failures));
+    let attempts = Attempts { failed: failures, acquired: 0 };
+    counts.then_some(AttemptRange { first, last, attempts }).into_iter().collect()
 }

@@ -135,6 +135,12 @@ impl<L: Copy> Backlog<L> {
         self.chunks.is_empty() && self.tail.is_empty()
     }
 
+    /// Returns the runs of `first..=last` that are neither removed nor on their way to another queue.
+    pub(crate) fn present(&self, first: Seq, last: Seq) -> Vec<(Seq, Seq)> {
+        let in_tail = self.tail_first().map(|tail| (first.max(tail), last.min(self.next_seq - 1)));
+        self.chunks.live_within(first, last).chain(in_tail.filter(|(first, last)| first <= last)).collect()
+    }
+
     /// Returns how often returned messages failed, in order; nothing in queues without a delivery limit.
     pub fn attempts(&self) -> impl Iterator<Item = AttemptRange> + '_ {
         self.attempts.iter()

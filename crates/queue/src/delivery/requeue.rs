@@ -47,14 +47,17 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// Records the failures that `first..=last`, which have just entered one backlog, had in other queues. Returns
-    /// whether this queue counts failures.
+    /// Records the failures that `first..=last`, a batch that has just entered or is proposed, had in other queues.
+    /// Returns whether this queue counts failures.
     pub fn inherit_failures(&mut self, first: Seq, last: Seq, failures: u32) -> bool {
         if self.settings().delivery_limit().is_none() {
             return false;
         }
-        let range = AttemptRange { first, last, attempts: Attempts { failed: failures, acquired: 0 } };
-        self.in_backlog(backlog_of(first), |backlog, _| backlog.restore_attempts(range));
+        let attempts = Attempts { failed: failures, acquired: 0 };
+        match self.common.proposals.as_mut().and_then(|proposals| proposals.entering_at(first)) {
+            Some(batch) => batch.failures = failures,
+            None => self.restore_attempts([AttemptRange { first, last, attempts }]),
+        }
         true
     }
 }
@@ -118,11 +121,8 @@ impl<L: Copy> Backlog<L> {
     }
 
     /// Raises the attempts of the messages in a range, skipping those that were removed since.
-    pub(crate) fn restore_attempts(&mut self, range: AttemptRange) {
-        if let Some(tail) = self.tail_first().filter(|tail| range.last >= *tail) {
-            self.attempts.raise(AttemptRange { first: range.first.max(tail), ..range });
-        }
-        for (first, last) in self.chunks.live_within(range.first, range.last) {
+    fn restore_attempts(&mut self, range: AttemptRange) {
+        for (first, last) in self.present(range.first, range.last) {
             self.attempts.raise(AttemptRange { first, last, ..range });
         }
     }

@@ -7,6 +7,7 @@ use posthouse_model::message::chunk::shares::Shares;
 use posthouse_model::queue_record::attempts::AttemptRange;
 use posthouse_model::queue_record::delays::DelayRange;
 
+use super::apply::Retries;
 use super::{DurableChunk, DurableQueue, Source};
 use crate::backlog::Backlog;
 use crate::chunks::{Held, Persistence};
@@ -101,8 +102,7 @@ impl<L: Copy> DurableQueue<L> {
             entered_below: state.covered,
             notes: state.notes.into_iter().map(|note| (note.key, note.value)).collect(),
             chunks: chunks.filter(|chunk| chunk.live() > 0).collect(),
-            attempts: state.attempts.into_iter().collect(),
-            delays: state.delays.into_iter().collect(),
+            retries: Retries::new(state.attempts, state.delays),
             delivery_times: state.delivery_times.into_iter().collect(),
             ..Self::default()
         }
@@ -116,7 +116,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
             Self::Queue(queue) => {
                 let state = |backlog: &Backlog<L>| {
                     let notes = if backlog.number() == 0 { queue.notes(durable, now_ms) } else { Vec::new() };
-                    state_of(id, backlog, notes, queue.delays_of(backlog))
+                    state_of(id, backlog, notes, queue.retries_of(backlog))
                 };
                 queue.backlogs().map(state).collect()
             }
@@ -140,7 +140,7 @@ fn state_of<L: Copy>(
     id: QueueId,
     backlog: &Backlog<L>,
     notes: Vec<Note>,
-    delays: Vec<DelayRange>,
+    (attempts, delays): (Vec<AttemptRange>, Vec<DelayRange>),
 ) -> QueueState<L> {
     let covered = backlog.covered();
     let is_durable =
@@ -156,7 +156,7 @@ fn state_of<L: Copy>(
         delivered_below: backlog.delivered_below(),
         blocks,
         notes,
-        attempts: backlog.attempts().collect(),
+        attempts,
         delays,
         delivery_times: backlog.timed().collect(),
     }

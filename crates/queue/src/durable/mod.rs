@@ -1,22 +1,14 @@
-//! The durable state of a queue, and the rules by which log records change it.
+//! The durable state of a queue, and the one function by which records change it: `apply`.
 //!
-//! A restart applies the records of the log to the state in the last checkpoint, or to an empty one, and [`restore`]
-//! makes a live queue of the result. Replicas in use apply records by [`Queue::apply`](crate::queue::Queue::apply), and
-//! a test compares what both leave. A checkpoint is taken while queues change, so records may repeat changes that it
-//! has already:
-//!
-//! * An enqueue adds the messages that neither the checkpoint nor an earlier record had. The log has the records of a
-//!   queue in the order of its changes, so one number tells them apart.
-//! * Removed messages stay removed.
-//! * Attempts only grow, delays only end later; those of removed messages are dropped.
-//! * Of several notes with one key the last counts.
-//! * The next number is above every number in any record, including those of transient messages, which are not logged:
-//!   a number is not reused while a record may still name it.
+//! A restart applies the records of the log to a [`DurableQueue`], which is the state in the last checkpoint or an
+//! empty one, and [`restore`] makes a live queue of the result. A live queue would not do: it needs its settings, and
+//! numbers without gaps. [Replicas](crate::replication) apply records to live queues, by the same function.
 //!
 //! A record of the log may concern several queues, as a message that moves does: `storage/src/engine/replay.rs` takes
 //! it apart. In the log, and so here, each priority of a queue is a queue of its own. `L` is the place of a chunk in a
 //! segment. The owner of the state decides which chunks are in memory.
 
+pub(crate) mod apply;
 mod checkpoint;
 mod chunk;
 pub(crate) mod restore;
@@ -28,10 +20,11 @@ use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::{Chunk, Records};
 use posthouse_model::message::headers::delivery_time;
 use posthouse_model::message::record::{FLAG_DELIVERY_TIME, Record};
-use posthouse_model::queue_record::attempts::{AttemptMap, AttemptRange};
+use posthouse_model::queue_record::attempts::AttemptRange;
 use posthouse_model::queue_record::delays::{DelayMap, DelayRange};
 use posthouse_model::queue_record::{Payload, QueueRecord};
 
+use apply::{Holder, Retries};
 pub use checkpoint::{BlockRef, QueueState};
 use chunk::Growing;
 pub use chunk::{DurableChunk, Source};
@@ -51,8 +44,7 @@ pub struct DurableQueue<L> {
     /// The last chunk, into which small runs of messages are merged.
     growing: Option<Growing>,
     memory_bytes: usize,
-    attempts: AttemptMap,
-    delays: DelayMap,
+    retries: Retries,
     delivery_times: DelayMap,
 }
 
@@ -67,41 +59,56 @@ impl<L> Default for DurableQueue<L> {
             chunks: VecDeque::new(),
             growing: None,
             memory_bytes: 0,
-            attempts: AttemptMap::default(),
-            delays: DelayMap::default(),
+            retries: Retries::default(),
             delivery_times: DelayMap::default(),
         }
+    }
+}
+
+impl<L: Copy> Holder for DurableQueue<L> {
+    fn entered_below(&self, _: Seq) -> Seq {
+        self.entered_below
+    }
+
+    fn add(&mut self, first: Seq, count: u32, messages: Payload<'_>) {
+        self.entered_below = first.saturating_add(count.into());
+        match messages {
+            Payload::Shared(chunk) => self.push_shared(first, chunk),
+            Payload::Copy(records) => self.push_copied(first, records),
+        }
+    }
+
+    fn remove(&mut self, first: Seq, last: Seq) {
+        self.delivery_times.take_within(first, last);
+        let at = self.chunks.partition_point(|chunk| chunk.end() <= first);
+        for chunk in self.chunks.iter_mut().skip(at).take_while(|chunk| chunk.first_seq <= last) {
+            chunk.remove(first, last);
+        }
+        if let Some(growing) = &mut self.growing {
+            growing.remove(first, last);
+        }
+    }
+
+    fn set_note(&mut self, key: &[u8], value: Option<&[u8]>) {
+        match value {
+            Some(value) => self.notes.insert(key.to_vec(), value.to_vec()),
+            None => self.notes.remove(key),
+        };
+    }
+
+    fn retries(&mut self) -> Option<&mut Retries> {
+        Some(&mut self.retries)
+    }
+
+    fn reserve_below(&mut self, end: Seq) {
+        self.next_seq = self.next_seq.max(end);
     }
 }
 
 impl<L: Copy> DurableQueue<L> {
     /// Applies the next record of the log.
     pub fn apply(&mut self, record: QueueRecord<'_>) {
-        match record {
-            QueueRecord::Enqueued { first, count, messages } => self.enqueue(first, count, &messages),
-            QueueRecord::Removed(ranges) => {
-                ranges.iter().filter(|(first, last)| first <= last).for_each(|&(first, last)| {
-                    self.reserve_numbers(last);
-                    self.remove(first, last);
-                });
-            }
-            QueueRecord::Attempts(ranges) => {
-                for &range in ranges.iter().filter(|range| range.first <= range.last) {
-                    self.reserve_numbers(range.last);
-                    self.attempts.raise(range);
-                }
-            }
-            QueueRecord::Delays(ranges) => {
-                for &range in ranges.iter().filter(|range| range.first <= range.last) {
-                    self.reserve_numbers(range.last);
-                    self.delays.raise(range);
-                }
-            }
-            QueueRecord::Note { key, value } if value.is_empty() => drop(self.notes.remove(&*key)),
-            QueueRecord::Note { key, value } => {
-                self.notes.insert(key.into_owned(), value.into_owned());
-            }
-        }
+        apply::apply(self, record);
     }
 
     /// Returns whether no record had a message numbered `first` or above.
@@ -109,26 +116,8 @@ impl<L: Copy> DurableQueue<L> {
         first >= self.entered_below
     }
 
-    /// Keeps numbers up to `last` from being assigned.
-    fn reserve_numbers(&mut self, last: Seq) {
-        self.next_seq = self.next_seq.max(last.saturating_add(1));
-    }
-
-    fn enqueue(&mut self, first: Seq, count: u32, messages: &Payload<'_>) {
-        let (start, end) = (self.entered_below, first.saturating_add(count.into()));
-        self.next_seq = self.next_seq.max(end);
-        if end <= start {
-            return;
-        }
-        self.entered_below = end;
-        match messages {
-            Payload::Shared(chunk) if first >= start => self.push_shared(first, chunk),
-            _ => self.push_copied(first, messages.bytes(), start),
-        }
-    }
-
     /// Adds a chunk that other queues may share.
-    fn push_shared(&mut self, first: Seq, chunk: &Arc<Chunk>) {
+    fn push_shared(&mut self, first: Seq, chunk: Arc<Chunk>) {
         self.close();
         if chunk.flags() & FLAG_DELIVERY_TIME != 0 {
             for record in chunk.records() {
@@ -136,19 +125,16 @@ impl<L: Copy> DurableQueue<L> {
             }
         }
         self.memory_bytes += chunk.bytes().len();
-        self.chunks.push_back(DurableChunk::in_memory(first, chunk.count(), chunk.clone()));
+        self.chunks.push_back(DurableChunk::in_memory(first, chunk.count(), chunk));
     }
 
-    /// Adds the messages whose numbers are `from` or higher.
-    fn push_copied(&mut self, first: Seq, records: &[u8], from: Seq) {
+    /// Adds messages by copying them into the last chunk.
+    fn push_copied(&mut self, first: Seq, records: &[u8]) {
         let mut rest = records;
         for record in Records::new(records) {
             let (bytes, after) = rest.split_at(record.len());
             rest = after;
             let seq = first + Seq::from(record.delta());
-            if seq < from {
-                continue;
-            }
             self.note_delivery_time(seq, &record);
             if self.growing.as_ref().is_some_and(|growing| !growing.has_place_for(seq, bytes)) {
                 self.close();
@@ -162,19 +148,6 @@ impl<L: Copy> DurableQueue<L> {
     fn note_delivery_time(&mut self, seq: Seq, record: &Record<'_>) {
         if let Some(due_ms) = delivery_time::of_record(record) {
             self.delivery_times.raise(DelayRange { first: seq, last: seq, due_ms });
-        }
-    }
-
-    fn remove(&mut self, first: Seq, last: Seq) {
-        self.attempts.forget(first, last);
-        self.delays.take_within(first, last);
-        self.delivery_times.take_within(first, last);
-        let at = self.chunks.partition_point(|chunk| chunk.end() <= first);
-        for chunk in self.chunks.iter_mut().skip(at).take_while(|chunk| chunk.first_seq <= last) {
-            chunk.remove(first, last);
-        }
-        if let Some(growing) = &mut self.growing {
-            growing.remove(first, last);
         }
     }
 
@@ -259,12 +232,12 @@ impl<L: Copy> DurableQueue<L> {
 
     /// Delivery attempts of requeued messages, in ascending order.
     pub fn attempts(&self) -> impl Iterator<Item = AttemptRange> + '_ {
-        self.attempts.within(self.floor(), Seq::MAX)
+        self.retries.attempts.within(self.floor(), Seq::MAX)
     }
 
     /// Delayed retries, in ascending order; some may be due.
     pub fn delays(&self) -> impl Iterator<Item = DelayRange> + '_ {
-        self.delays.within(self.floor(), Seq::MAX)
+        self.retries.delays.within(self.floor(), Seq::MAX)
     }
 
     /// Delivery times of messages, in ascending order; some may be over.

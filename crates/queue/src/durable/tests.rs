@@ -192,3 +192,29 @@ proptest! {
         }
     }
 }
+
+fn enqueued(first: Seq, count: u32, is_shared: bool) -> Owned {
+    Model { next_seq: first, ..Model::default() }.apply(&Said::Entered { gap: 0, count, is_shared })
+}
+
+#[test]
+fn enqueue_that_repeats_in_part_adds_only_the_new_messages() {
+    for is_shared in [false, true] {
+        let mut state = DurableQueue::default();
+        for record in [enqueued(0, 3, false), Owned::Removed(vec![(1, 1)]), enqueued(1, 4, is_shared)] {
+            state.apply(record.record());
+        }
+        state.close();
+        let messages = [0, 2, 3, 4].map(|seq| (seq, 0, 0)).into();
+        assert_eq!(Model::of(&state, &[]), Model { next_seq: 5, messages, notes: Vec::new() });
+    }
+}
+
+#[test]
+fn range_that_ends_before_it_begins_changes_nothing() {
+    let (mut state, attempts) = (DurableQueue::<usize>::default(), Attempts { failed: 1, acquired: 1 });
+    state.apply(Owned::Removed(vec![(9, 8)]).record());
+    state.apply(Owned::Attempts(vec![AttemptRange { first: 9, last: 8, attempts }]).record());
+    state.apply(Owned::Delays(vec![DelayRange { first: 9, last: 8, due_ms: 1 }]).record());
+    assert_eq!(state, DurableQueue::default());
+}

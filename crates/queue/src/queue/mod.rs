@@ -147,7 +147,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         let others = self.others.as_ref().map_or(0, |others| others.descriptor_bytes());
         let producers = self.producers.as_ref().map_or(0, |producers| producers.memory_bytes());
         let window = self.window.as_ref().map_or(0, |window| window.memory_bytes());
-        self.first.descriptor_bytes() + others + self.common.memory_bytes() + producers + window
+        let retries = self.following.as_ref().map_or(0, |following| following.retries.memory_bytes());
+        self.first.descriptor_bytes() + others + self.common.memory_bytes() + producers + window + retries
     }
 
     /// Adds a chunk whose deltas are `0..count`, by reference, to a backlog. Returns the first message's number.

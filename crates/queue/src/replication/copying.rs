@@ -15,6 +15,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         let mut notes = self.notes(0, now_ms);
         let state = |backlog: &Backlog<L>| {
             let next_seq = backlog.next_seq();
+            let (attempts, delays) = self.retries_of(backlog);
             let block = |held: &Held<L>| BlockRef {
                 location: (),
                 first_seq: held.first_seq,
@@ -32,8 +33,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
                 delivered_below: backlog.delivered_below(),
                 blocks: backlog.held().map(block).collect(),
                 notes: if backlog.number() == 0 { std::mem::take(&mut notes) } else { Vec::new() },
-                attempts: backlog.attempts().collect(),
-                delays: self.delays_of(backlog),
+                attempts,
+                delays,
                 delivery_times: backlog.timed().collect(),
             }
         };

@@ -13,23 +13,23 @@
 use std::collections::BTreeMap;
 
 use posthouse_model::exchange::arguments::WindowLimits;
-use posthouse_model::ids::{Lsn, Seq, backlog_of, first_of_backlog};
-use posthouse_model::queue_record::QueueRecord;
-use posthouse_model::queue_record::delays::{DelayMap, DelayRange};
+use posthouse_model::ids::{Seq, first_of_backlog};
+use posthouse_model::queue_record::attempts::AttemptRange;
+use posthouse_model::queue_record::delays::DelayRange;
 use posthouse_model::queue_settings::QueueSettings;
 
 use crate::backlog::{Backlog, Recovered};
 use crate::chunks::Held;
+use crate::durable::apply::Retries;
 use crate::durable::restore::{Known, Segments, put_in_force};
 use crate::notes::Note;
 use crate::queue::Queue;
 
 /// State of a following replica that takes effect when it leads.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Following {
-    /// In force when it leads.
     pub(crate) settings: QueueSettings,
-    delays: DelayMap,
+    pub(crate) retries: Retries,
 }
 
 impl<L: Copy, W: Clone> Queue<L, W> {
@@ -65,16 +65,13 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         mut known: Known,
         settings: QueueSettings,
     ) -> Self {
-        let (mut follower, mut following) = (Self::default(), Following { settings, ..Following::default() });
+        let mut follower = Self::default();
         backlogs.into_iter().for_each(|(backlog, found)| follower.recover_backlog(backlog, found));
         known.delivery_times.sort_unstable_by_key(|range| range.first);
         // Messages that are due become ready when this replica leads.
         follower.restore_times(&known.delivery_times, 0);
-        for range in known.attempts {
-            follower.in_backlog(backlog_of(range.first), |backlog, _| backlog.restore_attempts(range));
-        }
-        known.delays.into_iter().for_each(|range| following.delays.raise(range));
-        follower.following = Some(Box::new(following));
+        let retries = Retries::new(known.attempts, known.delays);
+        follower.following = Some(Box::new(Following { settings, retries }));
         let (values, others): (Vec<_>, Vec<_>) = known
             .notes
             .iter()
@@ -96,7 +93,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             backlog.redelivered_below = backlog.next_seq;
         });
         self.replicate();
-        let known = Known { delays: following.delays.within(0, Seq::MAX).collect(), ..Known::default() };
+        let (attempts, delays) = following.retries.within(0, Seq::MAX);
+        let known = Known { attempts, delays, ..Known::default() };
         self.is_opening = true;
         put_in_force(self, following.settings, known, segments, now_ms);
         self.in_each_backlog(|backlog, common| backlog.end_times_of_leader(now_ms, common));
@@ -113,40 +111,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         was_opening
     }
 
-    /// Makes a change that the leader has decided on; its record is at `lsn` in the log.
-    pub(super) fn follow_record(&mut self, record: QueueRecord<'_>, lsn: Lsn) {
-        match record {
-            QueueRecord::Enqueued { first, count, messages } => {
-                self.make_backlog(backlog_of(first));
-                self.in_backlog(backlog_of(first), |backlog, common| {
-                    backlog.enter(first, (messages, count), lsn, common);
-                });
-            }
-            QueueRecord::Removed(ranges) => {
-                for &(first, last) in &*ranges {
-                    self.in_backlog(backlog_of(first), |backlog, common| {
-                        backlog.remove_present(first, last, common);
-                    });
-                    if let Some(following) = &mut self.following {
-                        following.delays.take_within(first, last);
-                    }
-                }
-            }
-            QueueRecord::Attempts(ranges) => {
-                for &range in &*ranges {
-                    self.in_backlog(backlog_of(range.first), |backlog, _| backlog.restore_attempts(range));
-                }
-            }
-            QueueRecord::Delays(ranges) => {
-                if let Some(following) = &mut self.following {
-                    ranges.iter().for_each(|&range| following.delays.raise(range));
-                }
-            }
-            QueueRecord::Note { key, value } => self.follow_note(&key, &value),
-        }
-    }
-
-    fn follow_note(&mut self, key: &[u8], value: &[u8]) {
+    /// Takes over a note of the leader.
+    pub(super) fn follow_note(&mut self, key: &[u8], value: &[u8]) {
         if Note::is_of_values(key) {
             self.follow_values([(key, value)]);
         } else {
@@ -161,14 +127,14 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.window.get_or_insert_default().remember(notes, wanted.unwrap_or(everything), 0);
     }
 
-    /// Returns the delayed retries of one of its backlogs, in order, for a checkpoint.
-    pub(crate) fn delays_of(&self, backlog: &Backlog<L>) -> Vec<DelayRange> {
+    /// Returns the attempts and the delays in one of its backlogs, in order, for a checkpoint.
+    pub(crate) fn retries_of(&self, backlog: &Backlog<L>) -> (Vec<AttemptRange>, Vec<DelayRange>) {
         match &self.following {
             Some(following) => {
                 let first = first_of_backlog(backlog.number());
-                following.delays.within(first, first | (first_of_backlog(1) - 1)).collect()
+                following.retries.within(first, first | (first_of_backlog(1) - 1))
             }
-            None => backlog.delays().collect(),
+            None => (backlog.attempts().collect(), backlog.delays().collect()),
         }
     }
 }

@@ -8,28 +8,25 @@
 //! * removed messages are neither ready nor unacknowledged, but are there for a checkpoint: if the leader fails,
 //!   another delivers them again.
 //!
-//! [`Queue::apply`] completes both, in the order of the records, so a checkpoint has the messages that the committed
-//! records leave. Attempts, delays and notes count at once.
+//! [`Queue::apply`] (`committed`) completes both, in the order of the records, so a checkpoint has the messages that
+//! the committed records leave. Attempts, delays and notes count at once.
 //!
 //! Followers apply committed changes only: `following`. A follower that is too far behind the log gets a snapshot:
 //! `copying`. Streams do the same in [a simpler way](crate::stream::replication).
 
+mod committed;
 pub(crate) mod copying;
 pub(crate) mod following;
 mod machine;
 pub(crate) mod proposals;
 
-use posthouse_model::ids::{Lsn, Seq, backlog_of};
+use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Records;
-use posthouse_model::queue_record::{Payload, QueueRecord};
 use posthouse_model::queue_settings::Overflow;
 
 use crate::backlog::Backlog;
-use crate::backlog::common::Common;
 use crate::backlog::counts::Amount;
-use crate::chunks::Persistence;
 use crate::queue::Queue;
-use proposals::Fate;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
     /// Turns on replication: from now on every change is proposed first.
@@ -79,78 +76,5 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         let proposals = self.common.proposals.as_mut();
         let reserved = proposals.and_then(|proposals| proposals.remove_excess(first));
         reserved.inspect(|&reserved| self.end_reservation(reserved)).is_some()
-    }
-
-    /// Makes a change that is committed; its record is at `lsn` in the log. It was proposed here, unless another
-    /// replica [leads](Self::is_following).
-    pub fn apply(&mut self, record: QueueRecord<'_>, lsn: Lsn, wakes: &mut Vec<W>) {
-        if self.is_following() {
-            return self.follow_record(record, lsn);
-        }
-        match record {
-            QueueRecord::Enqueued { first, count, messages } => {
-                self.enter(first, count, messages, lsn, wakes);
-            }
-            QueueRecord::Removed(ranges) => {
-                for &(first, last) in &*ranges {
-                    self.in_backlog(backlog_of(first), |backlog, common| {
-                        backlog.complete_removal(first, last, common);
-                    });
-                }
-            }
-            // Messages from another queue bring their attempts.
-            QueueRecord::Attempts(ranges) => self.restore_attempts(ranges.iter().copied()),
-            QueueRecord::Note { key, .. } => self.note_committed(&key),
-            QueueRecord::Delays(_) => {}
-        }
-    }
-
-    fn enter(&mut self, first: Seq, count: u32, messages: Payload<'_>, lsn: Lsn, wakes: &mut Vec<W>) {
-        let proposals = self.common.proposals.as_mut();
-        let batch = proposals.and_then(|proposals| proposals.take_entering(first));
-        let Some((reserved, fate)) = batch else { return };
-        self.end_reservation(reserved);
-        self.in_backlog(backlog_of(first), |backlog, common| {
-            backlog.enter(first, (messages, count), lsn, common);
-            match fate {
-                Fate::Ready => {}
-                // Their removal was proposed before.
-                Fate::Purged => backlog.remove_present(first, first + Seq::from(count) - 1, common),
-                Fate::Excess => backlog.remove_excess(first, count, common),
-            }
-        });
-        self.wake(wakes);
-        self.enforce_limits();
-    }
-}
-
-impl<L: Copy> Backlog<L> {
-    /// Adds messages that are committed.
-    fn enter(&mut self, first: Seq, (messages, count): (Payload<'_>, u32), lsn: Lsn, common: &mut Common<L>) {
-        debug_assert_eq!(self.next_seq(), first, "messages enter in the order of their numbers");
-        match messages {
-            Payload::Shared(chunk) => self.push_shared(chunk, Persistence::Persistent, lsn, common),
-            Payload::Copy(records) => {
-                self.push_copied((records, count), Persistence::Persistent, lsn, common)
-            }
-        };
-    }
-
-    /// Removes the messages in `first..=last` that are present, all of which are ready or delayed.
-    fn remove_present(&mut self, first: Seq, last: Seq, common: &mut Common<L>) {
-        self.close_tail();
-        let there: Vec<_> = self.chunks.live_within(first, last).collect();
-        for (first, last) in there {
-            self.uncount(first, last);
-            self.remove(first, last, common);
-        }
-    }
-
-    /// Removes `first..=last` for good, whose removal was proposed.
-    fn complete_removal(&mut self, first: Seq, last: Seq, common: &mut Common<L>) {
-        if let Some(proposals) = &mut common.proposals {
-            proposals.forget_removed(first, last);
-        }
-        self.chunks.left(first, last, &mut common.released);
     }
 }

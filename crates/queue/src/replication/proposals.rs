@@ -17,18 +17,22 @@ pub(crate) struct Proposals {
     removed: SeqRanges,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Entering {
+/// A batch of messages that is to enter.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Entering {
     count: u32,
     /// The capacity that is kept for them.
-    reserved: Amount,
-    fate: Fate,
+    pub(crate) reserved: Amount,
+    pub(crate) fate: Fate,
+    /// How often their delivery has failed in other queues.
+    pub(crate) failures: u32,
 }
 
 /// The fate of messages when they have entered.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Fate {
     /// They can be delivered.
+    #[default]
     Ready,
     /// The queue was purged after they had been published.
     Purged,
@@ -57,7 +61,7 @@ impl Proposals {
     /// for which this capacity is reserved. Returns the first one's number.
     pub(crate) fn promise(&mut self, backlog: u8, next_seq: Seq, count: u32, reserved: Amount) -> Seq {
         let first = self.end_of(backlog).unwrap_or(next_seq);
-        self.entering.insert(first, Entering { count, reserved, fate: Fate::Ready });
+        self.entering.insert(first, Entering { count, reserved, ..Entering::default() });
         first
     }
 
@@ -69,9 +73,14 @@ impl Proposals {
         Some(std::mem::take(&mut batch.reserved))
     }
 
-    /// Takes a batch that enters: the capacity reserved for it, and what happens to it.
-    pub(crate) fn take_entering(&mut self, first: Seq) -> Option<(Amount, Fate)> {
-        self.entering.remove(&first).map(|batch| (batch.reserved, batch.fate))
+    /// Returns the batch that is to enter at `first`.
+    pub(crate) fn entering_at(&mut self, first: Seq) -> Option<&mut Entering> {
+        self.entering.get_mut(&first)
+    }
+
+    /// Takes a batch that enters.
+    pub(crate) fn take_entering(&mut self, first: Seq) -> Option<Entering> {
+        self.entering.remove(&first)
     }
 
     /// Returns the number after the last one that was promised in a backlog; none when all have entered.

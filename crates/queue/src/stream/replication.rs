@@ -17,6 +17,7 @@ use super::cache::Cache;
 use super::directory::Block;
 use super::offsets::Offsets;
 use crate::delivery::consumers::Consumers;
+use crate::durable::apply::{Holder, apply};
 use crate::durable::restore::restore_stream;
 use crate::durable::{BlockRef, DurableQueue, QueueState, Segments};
 use crate::notes::{self, Note, Remembered};
@@ -126,48 +127,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
 
     /// Makes a change that is committed; its record is at `lsn` in the log.
     pub(crate) fn apply(&mut self, record: QueueRecord<'_>, lsn: Lsn, wakes: &mut Vec<W>) {
-        match record {
-            QueueRecord::Enqueued { first, count, messages } => {
-                debug_assert_eq!(self.next_seq(), first, "messages enter in the order of their numbers");
-                if self.is_following() {
-                    // The leader knows them since it has proposed the messages.
-                    let covered = self.covered();
-                    self.publishers.restore_from(first, Records::new(messages.bytes()), covered);
-                }
-                match messages {
-                    Payload::Shared(chunk) => self.push_shared(chunk, lsn, wakes),
-                    Payload::Copy(records) => self.push_copied(records, count, lsn, wakes),
-                };
-            }
-            QueueRecord::Removed(ranges) => {
-                if let Some((_, last)) = ranges.last() {
-                    self.remove_below(last + 1, wakes);
-                }
-            }
-            QueueRecord::Note { key, value } => self.note_committed(&key, &value),
-            // Streams have no delivery attempts and no delays.
-            QueueRecord::Attempts(_) | QueueRecord::Delays(_) => {}
-        }
-    }
-
-    fn note_committed(&mut self, key: &[u8], value: &[u8]) {
-        let (next_seq, next) = match notes::read(key, value) {
-            Some(Remembered::Offset(_, next)) => (self.next_seq(), Some(next)),
-            _ => (0, None),
-        };
-        let (Some(replication), Some(name)) = (&mut self.replication, notes::name_of_offset(key)) else {
-            return;
-        };
-        match next {
-            Some(next) => _ = replication.offsets.insert(name.into(), next),
-            None => _ = replication.offsets.remove(name),
-        }
-        if replication.follows {
-            match next {
-                Some(next) => self.offsets.restore(name, next, next_seq),
-                None => self.offsets.forget(name),
-            }
-        }
+        apply(&mut Replica { stream: self, lsn, wakes }, record);
     }
 
     /// Returns a snapshot of the stream `id` for a lagging replica. Its messages are [`Gathered`].
@@ -210,6 +170,59 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         *self = restore_stream(self.settings.clone(), state, segments).0;
         self.blocks.release(released);
         self.follow();
+    }
+}
+
+/// A stream while it applies the record at `lsn`. It has no attempts and no delays.
+struct Replica<'a, L, W> {
+    stream: &'a mut Stream<L, W>,
+    lsn: Lsn,
+    wakes: &'a mut Vec<W>,
+}
+
+impl<L: Copy, W: Clone> Holder for Replica<'_, L, W> {
+    fn entered_below(&self, first: Seq) -> Seq {
+        debug_assert_eq!(self.stream.next_seq(), first, "messages enter in the order of their numbers");
+        self.stream.next_seq()
+    }
+
+    fn add(&mut self, first: Seq, count: u32, messages: Payload<'_>) {
+        let stream = &mut *self.stream;
+        if stream.is_following() {
+            // The leader knows them since it has proposed the messages.
+            let covered = stream.covered();
+            stream.publishers.restore_from(first, Records::new(messages.bytes()), covered);
+        }
+        match messages {
+            Payload::Shared(chunk) => stream.push_shared(chunk, self.lsn, self.wakes),
+            Payload::Copy(records) => stream.push_copied(records, count, self.lsn, self.wakes),
+        };
+    }
+
+    /// A stream removes only its oldest messages.
+    fn remove(&mut self, _: Seq, last: Seq) {
+        let floor = self.stream.floor.max(last.saturating_add(1));
+        self.stream.remove_below(floor, self.wakes);
+    }
+
+    /// Only offsets are logged as notes: publishers are read from the messages.
+    fn set_note(&mut self, key: &[u8], value: Option<&[u8]>) {
+        let stream = &mut *self.stream;
+        let next_seq = stream.next_seq();
+        let (Some(replication), Some(name)) = (&mut stream.replication, notes::name_of_offset(key)) else {
+            return;
+        };
+        if let Some(Remembered::Offset(_, next)) = value.and_then(|value| notes::read(key, value)) {
+            replication.offsets.insert(name.into(), next);
+            if replication.follows {
+                stream.offsets.restore(name, next, next_seq);
+            }
+        } else {
+            replication.offsets.remove(name);
+            if replication.follows {
+                stream.offsets.forget(name);
+            }
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::queue_kind::QueueKind;
+use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
 use posthouse_model::queue_record::delays::DelayRange;
 use posthouse_model::queue_record::{Payload, QueueRecord};
 use posthouse_model::queue_settings::Overflow;
@@ -132,6 +133,40 @@ proptest! {
         };
         prop_assert_eq!(without_attempts(state_of(&mut restored)), theirs);
     }
+
+    #[test]
+    fn follower_and_recovery_agree_on_attempts(
+        settings in settings(),
+        steps in prop::collection::vec(step(), 1..60),
+    ) {
+        let mut replicas = Replicas::new(settings);
+        for step in steps {
+            replicas.act(step);
+            prop_assert_eq!(state_of(&mut replicas.follower), replicas.leader.durable_state(), "after {:?}", step);
+        }
+    }
+}
+
+#[test]
+fn follower_has_attempts_and_delays_only_of_messages_that_are_present() {
+    let mut replicas = Replicas::new(QueueSettings { delivery_limit: Some(9), ..QueueSettings::default() });
+    replicas.act(Step::Publish { backlog: 0, count: 3 });
+    replicas.commit_all();
+    let attempts = |first, last| AttemptRange { first, last, attempts: Attempts { failed: 1, acquired: 1 } };
+    let delays = |first, last| DelayRange { first, last, due_ms: 50 };
+    let queue = &mut replicas.follower;
+    for record in [
+        // The removal of 0 has overtaken its requeueing.
+        QueueRecord::Removed(vec![(0, 0), (2, 1)].into()),
+        QueueRecord::Attempts(vec![attempts(0, 2)].into()),
+        QueueRecord::Delays(vec![delays(0, 2)].into()),
+        QueueRecord::Removed(vec![(2, 2)].into()),
+    ] {
+        queue.apply(record, 0, &mut Vec::new());
+    }
+    assert_eq!(queue.retries_of(&queue.first), (vec![attempts(1, 1)], vec![delays(1, 1)]));
+    queue.lead(&mut NoSegments, 0);
+    assert_eq!(queue.first.attempts().collect::<Vec<_>>(), [attempts(1, 1)]);
 }
 
 #[test]

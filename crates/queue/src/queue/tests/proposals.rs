@@ -255,21 +255,21 @@ impl Driven {
 /// Returns the queue's checkpoint state, including the messages in memory.
 pub(super) fn state_of(queue: &mut TestQueue) -> State {
     let mut state = State::new();
-    queue.in_each_backlog(|backlog, _| {
-        backlog.close_tail();
-        let mut messages = Vec::new();
+    queue.in_each_backlog(|backlog, _| backlog.close_tail());
+    for backlog in queue.backlogs() {
+        let (mut messages, (attempts, _)) = (Vec::new(), queue.retries_of(backlog));
         for held in backlog.held() {
             let settled = backlog.permanently_settled(held);
             let is_there = |delta: &u32| settled.as_ref().is_none_or(|settled| !settled.get(*delta));
             let seqs = (0..held.span).filter(is_there).map(|delta| held.first_seq + Seq::from(delta));
-            messages.extend(seqs.map(|seq| (seq, attempts_of(backlog.attempts(), seq))));
+            messages.extend(seqs.map(|seq| (seq, attempts_of(attempts.iter().copied(), seq))));
         }
         let first = messages.first().map_or(backlog.next_seq(), |(seq, _)| *seq);
         assert_eq!(backlog.floor(), first);
         if backlog.next_seq() > first_of_backlog(backlog.number()) {
             state.insert(backlog.number(), (backlog.next_seq(), messages));
         }
-    });
+    }
     state
 }
 
@@ -337,6 +337,19 @@ fn messages_are_delivered_when_they_are_committed() {
     driven.queue.apply(driven.records[0].get(), 0, &mut wakes);
     assert_eq!((wakes, driven.queue.entering()), (vec![7], 2));
     assert_eq!(take(&mut driven.queue, 9), [(0, false), (1, false), (2, false)]);
+}
+
+#[test]
+fn failures_from_another_queue_count_when_the_messages_enter() {
+    let mut driven = replicated(QueueSettings { delivery_limit: Some(9), ..QueueSettings::default() });
+    driven.publish(0, 1);
+    driven.publish(0, 2);
+    assert!(driven.queue.inherit_failures(1, 2, 4));
+    driven.commit(1);
+    assert_eq!(driven.queue.first.attempts().count(), 0, "their numbers may still go to other messages");
+    driven.commit(1);
+    let inherited = AttemptRange { first: 1, last: 2, attempts: Attempts { failed: 4, acquired: 0 } };
+    assert_eq!(driven.queue.first.attempts().collect::<Vec<_>>(), [inherited]);
 }
 
 #[test]

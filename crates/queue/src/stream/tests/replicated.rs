@@ -328,6 +328,15 @@ proptest! {
 }
 
 #[test]
+fn removed_messages_stay_removed_when_removals_overtake_each_other() {
+    let mut replicas = Replicas::new(&QueueSettings::default());
+    (0..3).for_each(|_| replicas.publish(2, 0));
+    replicas.records.extend([Record::Removed(vec![(2, 3)]), Record::Removed(vec![(0, 1)])]);
+    replicas.commit(usize::MAX);
+    assert_eq!([&mut replicas.leader, &mut replicas.follower].map(|replica| stream(replica).floor()), [4, 4]);
+}
+
+#[test]
 fn publisher_numbers_are_known_to_each_leader() {
     let mut replicas = Replicas::new(&QueueSettings::default());
     let chunk = |id: i64| {

@@ -1,19 +1,20 @@
-//! Replaying the log reproduces the state of the live queues, for any operations on queues of all kinds. That also
-//! holds if the log is truncated after any record and the broker continues from there.
+//! Applying the records of the log reproduces the state of the live queues, for any operations on queues of all kinds,
+//! both in recovery and in a follower. That also holds if the log is truncated after any record and the broker
+//! continues from there.
+
+mod found;
+mod tour;
 
 use std::collections::BTreeSet;
 
 use posthouse_model::args::streams::{StreamConsumerArguments, StreamOffset};
 use posthouse_model::ids::{Lsn, QueueId, Seq};
-use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::QueueRecord;
-use posthouse_model::queue_record::attempts::{Attempts, Return};
+use posthouse_model::queue_record::attempts::Return;
 use posthouse_model::queue_settings::QueueSettings;
-use posthouse_queue::chunks::{Persistence, Residence};
 use posthouse_queue::delivery::run::{Limits, TakeEnd};
 use posthouse_queue::durable::{self, DurableQueue};
 use posthouse_queue::removal::removed::Reason;
-use posthouse_storage::segment::SegmentStore;
 use posthouse_storage::wal::{Enqueue, LogRecord, Payload, Stage, verify};
 use proptest::prelude::*;
 
@@ -23,6 +24,7 @@ use crate::lifecycle::start::tests::*;
 use crate::queue::handle::Machine;
 use crate::queue::streams::{self, Outcome};
 use crate::session::waker::ConsumerWaker;
+use found::Found;
 
 /// The log has everything from the beginning, unless a checkpoint is asked for.
 const FILE_BYTES: u64 = 1 << 20;
@@ -120,8 +122,14 @@ enum How {
     Returned(Return),
 }
 
-fn step() -> impl Strategy<Value = Step> {
-    let queue = 0..queues().len();
+/// Steps on three of the queues, so that they build on each other: a retry takes a publish, a get and a requeue.
+fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let chosen = prop::sample::subsequence(Vec::from_iter(0..queues().len()), 3);
+    chosen.prop_flat_map(|chosen| prop::collection::vec(step(chosen), 1..40))
+}
+
+fn step(queues: Vec<usize>) -> impl Strategy<Value = Step> {
+    let queue = prop::sample::select(queues);
     let how = prop_oneof![
         2 => Just(How::Acknowledged),
         1 => Just(How::Rejected),
@@ -211,7 +219,7 @@ impl World {
                 assert!(self.node.checkpoint());
                 self.has_whole_log = false;
             }
-            Step::Compare => self.compare(),
+            Step::Compare => drop(self.compare()),
             Step::Cut(thousandths) if self.has_whole_log => self.cut(thousandths),
             Step::Crash | Step::Cut(_) => self.go_on(self.disk.crash()),
         }
@@ -377,9 +385,10 @@ impl World {
         }
     }
 
-    /// Checks that replaying the log reproduces the live queues.
-    fn compare(&self) {
+    /// Checks that replaying the log reproduces the live queues. Returns their states, by name.
+    fn compare(&self) -> BTreeMap<String, Found> {
         self.settle_down();
+        let (mut followers, mut all) = (self.followers(), BTreeMap::new());
         let (store, recovered) = open_store(&self.disk.crash());
         assert!(recovered.damages.is_empty(), "{:?}", recovered.damages);
         let mut states: BTreeMap<QueueId, Vec<DurableQueue<_>>> = BTreeMap::new();
@@ -394,6 +403,12 @@ impl World {
             let settings = QueueSettings { max_length: None, ..state.machine.settings().clone() };
             let mut segments = SegmentsOfQueue { segments: Some(store.segments()), id: queue.id, name };
             let found = states.remove(&queue.id).unwrap_or_default();
+            if let Some(mut follower) = followers.remove(&queue.id) {
+                follower.set_settings(settings.clone());
+                follower.lead(&mut segments, crate::clock::now_ms());
+                let found = Found::of(queue.id, &mut follower, store.segments());
+                assert_eq!(found, live, "{name}: a follower, and the live queue");
+            }
             let restored = durable::restore(kind, settings, found, &mut segments, crate::clock::now_ms());
             assert_eq!((restored.unknown_notes, restored.corrections.len()), (0, 0), "{name}");
             let mut machine: Machine = restored.machine;
@@ -404,7 +419,30 @@ impl World {
                 assert!(next(&mut found) <= next(&mut live));
             }
             assert_eq!(found, live, "{name}: the log, and the live queue");
+            all.insert(name.to_owned(), live);
         }
+        all
+    }
+
+    /// Returns followers that began empty and have applied every record; none if the log is not complete.
+    fn followers(&self) -> BTreeMap<QueueId, Machine> {
+        let mut followers = BTreeMap::new();
+        if !self.has_whole_log {
+            return followers;
+        }
+        // Replicated queues have no transient messages.
+        let queues = self.node.broker.vhost("/").unwrap().all_queues();
+        for queue in queues.into_iter().filter(|queue| &*queue.definition.name != MIXED) {
+            let (kind, settings) = (queue.kind(), queue.lock().machine.settings().clone());
+            let mut segments = SegmentsOfQueue::new(&queue, None);
+            followers.insert(queue.id, durable::restore_following(kind, settings, Vec::new(), &mut segments));
+        }
+        let mut apply = |_, record: LogRecord<'_>| {
+            follow(&mut followers, record);
+            Ok(())
+        };
+        verify(&self.disk.crash(), Path::new("/data/wal"), 0, &mut apply).unwrap();
+        followers
     }
 }
 
@@ -424,6 +462,32 @@ fn start_on(disk: &SimDisk, definitions: &[MetaOp]) -> Node {
     let arguments = StreamConsumerArguments { offset: StreamOffset::First, ..Default::default() };
     node.broker.add_reader(&node.queue(STREAM), READER, waker, &arguments, Some(b"n")).unwrap();
     node
+}
+
+/// Applies a record of the log to the followers that it concerns.
+fn follow(followers: &mut BTreeMap<QueueId, Machine>, record: LogRecord<'_>) {
+    match record {
+        LogRecord::Queue { queue, record } => {
+            if let Some(follower) = followers.get_mut(&queue.without_backlog()) {
+                follower.apply(record, 0, &mut Vec::new());
+            }
+        }
+        LogRecord::Enqueue(entered) => {
+            for (queue, first) in entered.targets() {
+                let (count, messages) = (entered.count(), Payload::Copy(entered.records()));
+                let record = QueueRecord::Enqueued { first, count, messages };
+                follow(followers, LogRecord::Queue { queue, record });
+            }
+        }
+        LogRecord::Move { entered, source, removed } => {
+            follow(followers, LogRecord::Enqueue(entered));
+            follow(followers, LogRecord::Queue { queue: source, record: removed });
+        }
+        LogRecord::Group(group) => group.records().for_each(|record| follow(followers, record)),
+        LogRecord::QueueDeleted { .. } | LogRecord::Raft { .. } => {
+            panic!("no queue here is deleted or replicated")
+        }
+    }
 }
 
 /// Puts a record of another log into this one.
@@ -447,97 +511,6 @@ fn stage(stage: &mut Stage<'_>, record: LogRecord<'_>) {
     };
 }
 
-/// The state of a queue that must survive a restart.
-#[derive(Default, PartialEq, Debug)]
-struct Found {
-    /// Of each priority.
-    next: BTreeMap<QueueId, Seq>,
-    messages: BTreeMap<Seq, Message>,
-    notes: BTreeMap<Vec<u8>, Vec<u8>>,
-}
-
-#[derive(PartialEq, Debug)]
-struct Message {
-    number: u64,
-    flags: u16,
-    received_ms: u64,
-    header: Vec<u8>,
-    attempts: Attempts,
-    delayed_until_ms: Option<u64>,
-    delivered_from_ms: Option<u64>,
-}
-
-impl Message {
-    fn of(record: &Record<'_>) -> Self {
-        Self {
-            number: number_of(record.body()),
-            flags: record.flags(),
-            received_ms: record.received_ms(),
-            header: record.header().to_vec(),
-            attempts: Attempts::default(),
-            delayed_until_ms: None,
-            delivered_from_ms: None,
-        }
-    }
-}
-
-impl Found {
-    fn of(id: QueueId, machine: &mut Machine, segments: &SegmentStore) -> Self {
-        if let Some(queue) = machine.queue() {
-            // Closes the open tails, too.
-            queue.plan_migration(Lsn::MAX, &mut Vec::new());
-        }
-        let mut found = Self::default();
-        let mut add = |first_seq: Seq, residence: &Residence<_>, is_there: &dyn Fn(Seq) -> bool| {
-            let read = || segments.read(&residence.location().unwrap(), id, first_seq).unwrap();
-            let chunk = residence.chunk().cloned().unwrap_or_else(|| Arc::new(read()));
-            for record in chunk.records() {
-                let seq = first_seq + Seq::from(record.delta());
-                if is_there(seq) {
-                    found.messages.insert(seq, Message::of(&record));
-                }
-            }
-        };
-        match machine {
-            Machine::Queue(queue) => {
-                let held = queue.backlogs().flat_map(|backlog| backlog.held());
-                for held in held.filter(|held| held.persistence == Persistence::Persistent) {
-                    let is_there = |seq| !held.is_settled((seq - held.first_seq) as u32);
-                    add(held.first_seq, &held.residence, &is_there);
-                }
-            }
-            Machine::Stream(stream) => {
-                for chunk_view in stream.peek(0, usize::MAX) {
-                    let there = chunk_view.ready[0];
-                    add(chunk_view.first_seq, &chunk_view.residence, &|seq| {
-                        (there.first..=there.last).contains(&seq)
-                    });
-                }
-                let offsets = stream.stored_offsets().into_iter().map(|of| (of.name, of.next));
-                let publishers = stream.known_publishers().into_iter().map(|of| (of.name, of.last_id));
-                let notes = offsets.chain(publishers);
-                found.notes = notes.map(|(name, value)| (name.into(), value.to_le_bytes().into())).collect();
-            }
-        }
-        for state in machine.states(id, Lsn::MAX, crate::clock::now_ms()) {
-            found.next.insert(state.id, state.next_seq);
-            for (seq, message) in &mut found.messages {
-                let covers = |first: Seq, last: Seq| (first..=last).contains(seq);
-                let attempts = state.attempts.iter().find(|range| covers(range.first, range.last));
-                message.attempts = attempts.map_or(message.attempts, |range| range.attempts);
-                let delay = state.delays.iter().find(|range| covers(range.first, range.last));
-                message.delayed_until_ms = delay.map(|range| range.due_ms).or(message.delayed_until_ms);
-                let time = state.delivery_times.iter().find(|range| covers(range.first, range.last));
-                message.delivered_from_ms = time.map(|range| range.due_ms).or(message.delivered_from_ms);
-            }
-            if machine.stream().is_none() {
-                found.notes.extend(state.notes.into_iter().map(|note| (note.key, note.value)));
-            }
-        }
-        found
-    }
-}
-
 fn play(steps: &[Step]) {
     let mut world = World::new();
     steps.iter().for_each(|step| world.take_step(step));
@@ -551,9 +524,7 @@ proptest! {
     })]
 
     #[test]
-    fn log_replay_reproduces_live_queues_after_any_operations(
-        steps in prop::collection::vec(step(), 1..40),
-    ) {
+    fn log_replay_reproduces_live_queues_after_any_operations(steps in steps()) {
         play(&steps);
     }
 }

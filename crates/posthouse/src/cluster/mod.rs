@@ -181,9 +181,7 @@ impl Prepared {
         options: &StartOptions,
         tls: Option<Arc<Tls>>,
     ) -> Result<Node, String> {
-        let runtime =
-            Builder::new_multi_thread().worker_threads(2).thread_name("cluster").enable_all().build();
-        let runtime = runtime.map_err(|error| format!("cannot start the cluster's threads: {error}"))?;
+        let runtime = start_threads()?;
         let mut file = NodeFile::open(&self.data_dir).map_err(text)?;
         let is_new = file.cluster().is_none();
         if is_new && !broker.vhosts().list().is_empty() {
@@ -198,9 +196,7 @@ impl Prepared {
         }
         let directory = Directory::new(cluster.clone());
         let handle = runtime.handle().clone();
-        let carrier: Arc<dyn Carrier> =
-            Arc::new(Links { handle: handle.clone(), peers: peers.clone(), nodes: directory.clone() });
-        broker.start_forwarding(&carrier, file.boot()).map_err(text)?;
+        broker.start_forwarding(&Links::carrier(&handle, &peers, &directory), file.boot()).map_err(text)?;
         remote::start(broker, &handle, &peers, &directory, file.boot()).map_err(text)?;
         let definitions = Definitions::new(broker, file.id(), file.boot()).map_err(text)?;
         // The founders remain the groups' members until a membership change is committed.
@@ -244,11 +240,7 @@ impl Prepared {
         if is_new && cluster.is_as_made {
             wait_for_groups(broker);
         }
-        // Until then this node might not know the queues that messages are for.
-        let arriving = Arriving { broker: broker.clone(), arrivals: node.arrivals.clone() };
-        node.peers.serve(kind::FORWARD, Arc::new(arriving));
-        node.peers.serve(kind::JOIN, node.members.clone());
-        node.runtime.spawn(node.members.clone().settle());
+        node.serve_nodes(Arriving { broker: broker.clone(), arrivals: node.arrivals.clone() });
         tracing::info!(node = own_name, nodes = directory.ids().len(), "joined the cluster");
         Ok(node)
     }
@@ -292,6 +284,11 @@ impl Prepared {
     }
 }
 
+fn start_threads() -> Result<Runtime, String> {
+    let runtime = Builder::new_multi_thread().worker_threads(2).thread_name("cluster").enable_all().build();
+    runtime.map_err(|error| format!("cannot start the cluster's threads: {error}"))
+}
+
 fn say_waiting(reason: &str) {
     tracing::info!("waiting for the cluster: {reason}");
 }
@@ -324,6 +321,14 @@ fn text(error: impl std::fmt::Display) -> String {
 }
 
 impl Node {
+    /// Accepts forwarded messages and joining nodes. Before its groups have started, this node might not know the
+    /// queues that messages are for, and would have nothing to copy.
+    fn serve_nodes(&self, arriving: Arriving) {
+        self.peers.serve(kind::FORWARD, Arc::new(arriving));
+        self.peers.serve(kind::JOIN, self.members.clone());
+        self.runtime.spawn(self.members.clone().settle());
+    }
+
     /// Waits until a new cluster has its first virtual host and user.
     fn wait_for_first_definitions(&self) {
         if self.definitions.is_empty() {
@@ -385,6 +390,10 @@ struct Links {
 }
 
 impl Links {
+    fn carrier(handle: &Handle, peers: &Peers, nodes: &Directory) -> Arc<dyn Carrier> {
+        Arc::new(Self { handle: handle.clone(), peers: peers.clone(), nodes: nodes.clone() })
+    }
+
     fn send(&self, node: &str, purpose: Purpose, question: Frame, patience: Duration) -> Option<Bytes> {
         let asked = self.peers.ask(self.nodes.id_of(node)?, purpose, question);
         self.handle.block_on(async { timeout(patience, asked).await }).ok()?.ok()

@@ -29,6 +29,8 @@ fn health_checks_report_lost_and_endangered_quorum() {
     let mut cluster = Cluster::start();
     cluster.nodes[0].peer().declare(1, &quorum("orders"));
     cluster.all_print(&[0, 1, 2], &["list_queues"], "orders");
+    // Read first: the node that is killed may lose its leadership before.
+    let before: Vec<u64> = cluster.nodes.iter().map(terms).collect();
     let leader = eventually(|| {
         let queue = cluster.nodes[0].http().get("queues/%2F/orders");
         ["rabbit-1@test", "rabbit-2@test", "rabbit-3@test"].iter().position(|node| queue["node"] == *node)
@@ -39,11 +41,10 @@ fn health_checks_report_lost_and_endangered_quorum() {
     }
     cluster.nodes[last].ctl(&["check_if_node_is_quorum_critical"]);
 
-    let before = terms(&cluster.nodes[last]);
     cluster.nodes[leader].kill();
     await_status(&cluster.nodes[last], "node-is-quorum-critical", 503);
     await_status(&cluster.nodes[last], "reached-target-cluster-size", 503);
-    eventually(|| (terms(&cluster.nodes[last]) > before).then_some(()));
+    eventually(|| (terms(&cluster.nodes[last]) > before[last]).then_some(()));
     await_status(&cluster.nodes[last], ELECTED, 200);
     let refusal = cluster.nodes[last].ctl_refused(&["check_if_node_is_quorum_critical"]);
     assert!(refusal.contains("no majority for 1 of the quorum queues"), "{refusal}");

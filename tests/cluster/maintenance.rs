@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use posthouse_testkit::{Broker, HttpClient, Options, Queue};
+use posthouse_testkit::{Broker, Consume, HttpClient, Options, Queue};
 
 use super::Cluster;
 use super::replicated::{await_confirm, publish, quorum};
@@ -63,7 +63,10 @@ fn drained_node_gives_up_clients_and_leaders_until_it_is_revived() {
     assert_eq!(in_service(drained), 200);
     rebalance(other);
     eventually(|| TcpStream::connect(drained.address()).ok());
-    assert_eq!(drained.peer().drain(1, "orders"), sent);
+    let mut consumer = drained.peer();
+    consumer.consume(1, &Consume::from("orders"));
+    assert_eq!(consumer.messages(1, sent.len()), sent);
+    cluster.all_print(&[number], &["list_queues", "name", "messages"], "orders\t50");
 }
 
 #[test]

@@ -13,7 +13,8 @@ use super::Cluster;
 use super::replicated::{await_confirm, publish, quorum};
 use crate::management::eventually;
 
-/// Publishes to the queue `orders` until it is stopped, each message when the one before is confirmed.
+/// Publishes to the queue `orders` until it is stopped, but more than ten messages, each when the one before is
+/// confirmed.
 struct Load {
     must_stop: Arc<AtomicBool>,
     publishing: JoinHandle<BTreeSet<String>>,
@@ -26,7 +27,7 @@ impl Load {
         let publishing = thread::spawn(move || {
             let mut confirmed = BTreeSet::new();
             peer.select_confirms(1);
-            while !stopping.load(Ordering::Relaxed) {
+            while !stopping.load(Ordering::Relaxed) || confirmed.len() <= 10 {
                 let number = confirmed.len() as u64 + 1;
                 let body = format!("order {number}");
                 publish(&mut peer, &body);
@@ -42,7 +43,6 @@ impl Load {
     fn check(self, node: &Broker) {
         self.must_stop.store(true, Ordering::Relaxed);
         let confirmed = self.publishing.join().unwrap();
-        assert!(confirmed.len() > 10, "{}", confirmed.len());
         let (mut peer, mut found) = (node.peer(), BTreeSet::new());
         eventually(|| {
             found.extend(peer.drain(1, "orders"));
@@ -176,6 +176,7 @@ fn node_that_is_gone_is_forgotten() {
     assert_eq!(forget(1, "rabbit@c"), unknown);
     let load = Load::start(&cluster.nodes[0]);
     cluster.nodes[2].kill();
+    cluster.all_print(&[0, 1], &["cluster_status"], "rabbit-3@test\tfalse");
     let mut command = program();
     command.args(["ctl", "--data-dir"]).arg(cluster.nodes[1].data_dir());
     let said = command.args(["forget_cluster_node", "rabbit-3@test"]).output().unwrap();

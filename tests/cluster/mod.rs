@@ -90,9 +90,8 @@ fn publish(peer: &mut Peer, exchange: &str, key: &str, body: &str) {
 fn definitions_are_the_same_on_all_nodes() {
     let cluster = Cluster::start();
     let all = [0, 1, 2];
-    let status = cluster.nodes[1].ctl(&["cluster_status"]);
     for name in ["rabbit-1@test\ttrue", "rabbit-2@test\ttrue", "rabbit-3@test\ttrue"] {
-        assert!(eventually(|| Some(cluster.nodes[1].ctl(&["cluster_status"]))).contains(name), "{status}");
+        cluster.all_print(&[1], &["cluster_status"], name);
     }
     cluster.nodes[0].ctl(&["add_vhost", "shop"]);
     cluster.all_print(&all, &["list_vhosts"], "shop");
@@ -113,10 +112,15 @@ fn definitions_are_the_same_on_all_nodes() {
     peer.bind(1, "q", "x", "a.*");
     cluster.all_print(&all, &["list_bindings"], "a.*");
     cluster.all_print(&all, &["list_exchanges"], "x\ttopic");
-    let nodes = cluster.nodes[0].http().get("nodes");
-    let running =
-        nodes.as_array().unwrap().iter().filter(|node| node["running"] == true && node["uptime"].is_u64());
-    assert_eq!(running.count(), 3, "{nodes}");
+    eventually(|| {
+        let nodes = cluster.nodes[0].http().get("nodes");
+        let running = nodes
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|node| node["running"] == true && node["uptime"].is_u64());
+        (running.count() == 3).then_some(())
+    });
     assert_eq!(cluster.nodes[0].http().get("queues/%2F/q")["node"], "rabbit-3@test");
 
     peer.unbind(1, "q", "x", "a.*");
@@ -202,7 +206,7 @@ fn majority_continues_without_a_node_which_catches_up_on_return() {
     cluster.nodes[0].kill();
     cluster.nodes[1].ctl(&["add_user", "ann", "a password"]);
     cluster.all_print(&[2], &["list_users"], "ann");
-    cluster.all_print(&[1], &["cluster_status"], "rabbit-1@test\tfalse");
+    cluster.all_print(&[1, 2], &["cluster_status"], "rabbit-1@test\tfalse");
     let nodes = cluster.nodes[2].http().get("nodes");
     assert_eq!(nodes[0]["running"], Value::Bool(false), "{nodes}");
     assert_eq!(cluster.nodes[2].http().get("queues/%2F/orders")["state"], "down");

@@ -112,9 +112,12 @@ fn any_node_gets_purges_and_deletes() {
     cluster.all_print(&[1, 2], &["list_queues"], "orders");
     for (node, peer) in peers.iter_mut().enumerate() {
         assert!(peer.get(1, "orders", true).is_none());
+        peer.select_confirms(1);
         for number in 0..3 {
             publish(peer, &format!("{node}.{number}"));
         }
+        // An unconfirmed message could arrive after the purge.
+        await_confirm(peer, 3);
         let first = eventually(|| peer.get(1, "orders", false));
         assert_eq!(first.text(), format!("{node}.0"));
         peer.ack(1, first.tag);

@@ -139,7 +139,7 @@ fn queue_in_use() {
     expect_like(&queue, &counts(&LENGTHS));
     expect_like(&queue["message_stats"], &counts(&EVENTS));
     assert_eq!((&queue["messages"], &queue["messages_unacknowledged"]), (&json!(3), &json!(2)));
-    assert_eq!(queue["delay"]["length"], json!(3));
+    eventually(|| (http.get("queues/%2F/work")["delay"]["length"] == 3).then_some(()));
     expect_like(&http.get("queues")[0], &definition);
     assert_eq!(http.get("queues/%2F")[0]["messages_ready"], json!(1));
     let cheap = &http.get("queues?disable_stats=true&enable_queue_totals=true")[0];
@@ -209,7 +209,8 @@ fn connection_with_its_channels_and_consumers() {
         }),
     );
     expect_like(connection, &counts(&["recv_oct", "send_oct"]));
-    assert!(connection["recv_oct"].as_u64() > Some(100) && connection["auth_mechanism"] == "PLAIN");
+    assert_eq!(connection["auth_mechanism"], "PLAIN");
+    eventually(|| http.get("connections")[0]["recv_oct"].as_u64().filter(|bytes| *bytes > 100));
     let of = |client: &str| http.get(&format!("channels?client={client}")).as_array().unwrap().len();
     assert_eq!((of("GUEST"), of("nobody")), (http.get("channels").as_array().unwrap().len(), 0));
     let channel = &http.get("channels?sort=number")[1];

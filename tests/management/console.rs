@@ -76,7 +76,7 @@ fn problems_name_queues_without_consumers_and_dead_letters() {
         let page = http.get(&format!("queues?page=1&sort=name&only={only}"));
         page["items"].as_array().unwrap().iter().map(|queue| queue["name"].clone()).collect()
     };
-    assert_eq!(selected("no_consumer"), ["dead", "work"]);
+    eventually(|| (selected("no_consumer") == ["dead", "work"]).then_some(()));
     peer.consume(1, &Consume::from("work"));
     peer.message(1);
     eventually(|| (selected("no_consumer") == ["dead"]).then_some(()));

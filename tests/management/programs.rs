@@ -1,6 +1,6 @@
 //! Programs without a client library publish and consume, and operators look into queues and move messages.
 
-use posthouse_testkit::{Broker, HttpClient, Queue};
+use posthouse_testkit::{Broker, HttpClient, Queue, repeat_if_slow};
 use serde_json::{Value, json};
 
 use super::{broker, eventually};
@@ -27,23 +27,31 @@ fn payloads(messages: &Value) -> Vec<&str> {
 
 #[test]
 fn leased_messages_return_unless_they_are_acknowledged() {
-    let broker = broker();
-    let http = declare(&broker, &["work"]);
-    publish(&http, &[json!("a"), json!({"b": 1}), json!("c")]);
-    let (status, leased) = http.send("POST", "queues/%2F/work/leases", &json!({"count": 2, "visibility": 1}));
-    assert_eq!((status, payloads(&leased["messages"])), (200, vec!["a", "{\"b\":1}"]));
-    assert_eq!(leased["messages"][1]["properties"]["content_type"], "application/json");
-    let lease = leased["lease"].as_str().unwrap();
-    let acknowledged = http.send("POST", &format!("leases/{lease}/acknowledge"), &json!({"tags": [1]}));
-    assert_eq!(acknowledged, (200, json!({"messages": 1})));
-    let messages = eventually(|| {
-        let messages = http.get("queues/%2F/work/messages");
-        (messages.as_array().unwrap().len() == 2).then_some(messages)
+    repeat_if_slow(1_000, |limit| {
+        let broker = broker();
+        let http = declare(&broker, &["work"]);
+        publish(&http, &[json!("a"), json!({"b": 1}), json!("c")]);
+        let request = json!({"count": 2, "visibility": limit.ms / 1_000});
+        limit.start();
+        let (status, leased) = http.send("POST", "queues/%2F/work/leases", &request);
+        assert_eq!((status, payloads(&leased["messages"])), (200, vec!["a", "{\"b\":1}"]));
+        assert_eq!(leased["messages"][1]["properties"]["content_type"], "application/json");
+        let lease = leased["lease"].as_str().unwrap();
+        let acknowledged = http.send("POST", &format!("leases/{lease}/acknowledge"), &json!({"tags": [1]}));
+        limit.stop();
+        assert_eq!(acknowledged, (200, json!({"messages": 1})));
+        let messages = eventually(|| {
+            let messages = http.get("queues/%2F/work/messages");
+            (messages.as_array().unwrap().len() == 2).then_some(messages)
+        });
+        assert_eq!(payloads(&messages), ["{\"b\":1}", "c"]);
+        assert_eq!((&messages[0]["redelivered"], &messages[1]["redelivered"]), (&json!(true), &json!(false)));
+        let (status, refusal) = http.send("POST", &format!("leases/{lease}/acknowledge"), &json!({}));
+        assert!(
+            status == 404 && refusal["reason"].as_str().unwrap().contains("expired"),
+            "{status} {refusal}"
+        );
     });
-    assert_eq!(payloads(&messages), ["{\"b\":1}", "c"]);
-    assert_eq!((&messages[0]["redelivered"], &messages[1]["redelivered"]), (&json!(true), &json!(false)));
-    let (status, refusal) = http.send("POST", &format!("leases/{lease}/acknowledge"), &json!({}));
-    assert!(status == 404 && refusal["reason"].as_str().unwrap().contains("expired"), "{status} {refusal}");
 }
 
 #[test]

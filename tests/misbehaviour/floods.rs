@@ -27,6 +27,8 @@ fn assert_growth(broker: &mut Broker, before: u64, mib: u64) {
 fn write_until_held_back(peer: &Peer, bytes: &[u8], limit: u64) -> u64 {
     let mut stream = peer.stream();
     stream.set_write_timeout(Some(HELD_BACK)).expect("a socket option");
+    stream.set_read_timeout(Some(Duration::from_millis(1))).expect("a socket option");
+    let deadline = std::time::Instant::now() + TIMEOUT;
     let (mut at, mut total) = (0, 0);
     while total < limit {
         match stream.write(&bytes[at..]) {
@@ -35,7 +37,11 @@ fn write_until_held_back(peer: &Peer, bytes: &[u8], limit: u64) -> u64 {
                 total += written as u64;
             }
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                return total;
+                // A stalled broker does not read either, but it has not sent an answer or `connection.blocked`.
+                if stream.peek(&mut [0]).is_ok() {
+                    return total;
+                }
+                assert!(std::time::Instant::now() < deadline, "held back without notice after {total} bytes");
             }
             Err(error) => panic!("after {total} bytes: {error}"),
         }

@@ -3,6 +3,7 @@
 use posthouse_testkit::{Broker, Options, Queue, program};
 use serde_json::Value;
 
+use crate::management::eventually;
 use crate::shell::{printed, refused};
 
 /// Addresses of a broker by AMQP, MQTT and HTTP.
@@ -48,7 +49,9 @@ fn lines_are_messages_and_what_is_not_printed_stays() {
         printed(&[&["pub", &**uri], &place[..], &["-l"]].concat(), "one\r\ntwo\nthree");
         let first = printed(&["sub", &amqp, "--queue", "work", "-c", "2"], "");
         assert_eq!(first, "one\ntwo\n");
-        let rest = printed(&["sub", uri, place[0], place[1], "-W", "1", "-v"], "");
+        // On a busy machine the second may pass before the message arrives.
+        let subscribe = ["sub", uri, place[0], place[1], "-W", "1", "-v"];
+        let rest = eventually(|| Some(printed(&subscribe, "")).filter(|rest| !rest.is_empty()));
         assert!(rest.ends_with(" three\n") && rest.lines().count() == 1, "{rest}");
     }
 }

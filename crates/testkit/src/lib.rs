@@ -17,6 +17,7 @@ pub mod mqtt;
 pub mod peer;
 pub mod ports;
 pub mod process;
+mod time_limit;
 
 use std::time::Duration;
 
@@ -33,6 +34,7 @@ pub use posthouse_amqp::method::Method;
 pub use posthouse_model::field::{FieldTable, FieldValue};
 pub use posthouse_model::message::props::Properties;
 pub use process::Process;
+pub use time_limit::{TimeLimit, repeat_if_slow};
 
 /// The limit of every wait: far more than an event takes, also for a cluster beside two builds.
 pub const TIMEOUT: Duration = Duration::from_secs(120);

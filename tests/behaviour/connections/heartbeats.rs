@@ -5,49 +5,66 @@ use std::time::{Duration, Instant};
 use posthouse_amqp::frame::FrameKind;
 use posthouse_testkit::peer::Arrival;
 use posthouse_testkit::{
-    Broker, Consume, Handshake, Method, Options, Peer, Publish, Queue, TIMEOUT, expect_method,
+    Broker, Consume, Handshake, Method, Options, Peer, Publish, Queue, TIMEOUT, TimeLimit, expect_method,
+    repeat_if_slow,
 };
 
-use crate::behaviour::broker;
+use crate::behaviour::{broker, unique};
 
-const EVERY_SECOND: u16 = 1;
+/// The silence that the broker tolerates for certain, for each second of the heartbeat interval.
+const SILENCE_MS: i32 = 1_500;
+
+/// Connects with a heartbeat interval of one second, or a longer one for a longer limit, and returns the interval.
+fn beating(broker: &Broker, limit: &mut TimeLimit) -> (Peer, Duration) {
+    let heartbeat = (limit.ms / SILENCE_MS) as u16;
+    limit.start();
+    let peer = broker.peer_with(&Handshake { heartbeat, ..Handshake::default() });
+    (peer, Duration::from_secs(heartbeat.into()))
+}
 
 #[test]
 fn broker_sends_heartbeats_and_closes_silent_connections() {
-    let mut peer = broker().peer_with(&Handshake { heartbeat: EVERY_SECOND, ..Handshake::default() });
-    let silent_since = Instant::now();
-    let mut beats = 0;
-    loop {
-        match peer.arrival(TIMEOUT) {
-            Arrival::Frame(frame) => {
-                let expected = (FrameKind::Heartbeat, 0, &[][..]);
-                assert_eq!((frame.kind, frame.channel, &frame.payload[..]), expected);
-                beats += 1;
+    repeat_if_slow(SILENCE_MS, |limit| {
+        let broker = broker();
+        let silent_since = Instant::now();
+        let (mut peer, interval) = beating(&broker, limit);
+        let mut beats = 0;
+        loop {
+            match peer.arrival(TIMEOUT) {
+                Arrival::Frame(frame) => {
+                    let expected = (FrameKind::Heartbeat, 0, &[][..]);
+                    assert_eq!((frame.kind, frame.channel, &frame.payload[..]), expected);
+                    beats += 1;
+                    limit.start();
+                }
+                Arrival::Eof => break,
+                Arrival::Nothing => panic!("expected heartbeats and then the end"),
             }
-            Arrival::Eof => break,
-            Arrival::Nothing => panic!("expected heartbeats and then the end"),
         }
-    }
-    let silence = silent_since.elapsed();
-    assert!(beats >= 2, "expected heartbeats meanwhile, got {beats}");
-    // RabbitMQ waits between two and three intervals.
-    assert!(silence >= Duration::from_millis(1900), "expected two intervals of patience, got {silence:?}");
+        let silence = silent_since.elapsed();
+        assert!(beats >= 2, "expected heartbeats meanwhile, got {beats}");
+        // RabbitMQ waits between two and three intervals.
+        assert!(silence >= interval * 19 / 10, "expected two intervals of patience, got {silence:?}");
+    });
 }
 
 #[test]
 fn connection_with_heartbeats_stays_open() {
-    let mut peer = broker().peer_with(&Handshake { heartbeat: EVERY_SECOND, ..Handshake::default() });
-    // The client only answers heartbeats, for longer than the broker's timeout.
-    let until = Instant::now() + Duration::from_millis(3500);
-    while Instant::now() < until {
-        match peer.arrival(TIMEOUT) {
-            Arrival::Frame(frame) => assert_eq!(frame.kind, FrameKind::Heartbeat),
-            other => panic!("expected a heartbeat, got {other:?}"),
+    repeat_if_slow(SILENCE_MS, |limit| {
+        let (mut peer, interval) = beating(&broker(), limit);
+        // The client only answers heartbeats, for longer than the broker's timeout.
+        let until = Instant::now() + interval * 7 / 2;
+        while Instant::now() < until {
+            match peer.arrival(TIMEOUT) {
+                Arrival::Frame(frame) => assert_eq!(frame.kind, FrameKind::Heartbeat),
+                other => panic!("expected a heartbeat, got {other:?}"),
+            }
+            limit.start();
+            peer.send_frame(FrameKind::Heartbeat, 0, b"");
         }
-        peer.send_frame(FrameKind::Heartbeat, 0, b"");
-    }
-    peer.expect_quiet(1);
-    peer.close();
+        peer.expect_quiet(1);
+        peer.close();
+    });
 }
 
 /// Whether TCP keepalive is on for the broker's socket, by `/proc/net/tcp`.
@@ -78,68 +95,78 @@ fn connections_without_heartbeats_use_tcp_keepalive() {
 /// The size of a message: more than socket buffers hold, and more than the broker reads ahead.
 const MORE_THAN_SOCKETS_HOLD: usize = 12 << 20;
 
-/// Connects a publisher, and a consumer that does not read its deliveries; returns them and their queue.
-fn stalled(stem: &str) -> (Peer, Peer, String) {
+/// Connects a publisher, and a consumer that does not read its deliveries; returns them, their queue and the
+/// consumer's heartbeat interval.
+fn stalled(stem: &str, limit: &mut TimeLimit) -> (Peer, Peer, String, Duration) {
     let broker = broker();
     let mut publisher = broker.peer();
-    let queue = broker.name(stem);
+    let queue = unique(stem);
     publisher.declare(1, &Queue::named(&queue));
     let body = vec![b'x'; MORE_THAN_SOCKETS_HOLD];
     publisher.select_confirms(1);
     publisher.publish_with(1, &Publish { body: &body, ..Publish::to("", &queue) });
     publisher.confirmed(1, 1);
-    let mut consumer = broker.peer_with(&Handshake { heartbeat: EVERY_SECOND, ..Handshake::default() });
+    let (mut consumer, interval) = beating(&broker, limit);
     consumer.consume(1, &Consume::from(&queue));
-    (publisher, consumer, queue)
+    publisher.await_counts(1, &queue, (0, 1));
+    (publisher, consumer, queue, interval)
 }
 
 #[test]
 fn consumer_that_neither_reads_nor_sends_is_disconnected() {
-    let (mut publisher, _consumer, queue) = stalled("stalled");
-    // The message is requeued when the consumer's connection is closed.
-    publisher.await_counts(1, &queue, (0, 1));
-    publisher.await_counts(1, &queue, (1, 0));
-    publisher.delete(1, &queue);
+    repeat_if_slow(SILENCE_MS, |limit| {
+        let (mut publisher, _consumer, queue, _) = stalled("stalled", limit);
+        limit.stop();
+        // The message is requeued when the consumer's connection is closed.
+        publisher.await_counts(1, &queue, (1, 0));
+        publisher.delete(1, &queue);
+    });
 }
 
 #[test]
 fn consumer_that_sends_without_reading_stays_connected() {
-    let (mut publisher, mut consumer, queue) = stalled("slow");
-    publisher.await_counts(1, &queue, (0, 1));
-    let until = Instant::now() + Duration::from_millis(3500);
-    while Instant::now() < until {
-        consumer.send_frame(FrameKind::Heartbeat, 0, b"");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    assert_eq!(consumer.message(1).body.len(), MORE_THAN_SOCKETS_HOLD);
-    publisher.delete(1, &queue);
+    repeat_if_slow(SILENCE_MS, |limit| {
+        let (mut publisher, mut consumer, queue, interval) = stalled("slow", limit);
+        let until = Instant::now() + interval * 7 / 2;
+        while Instant::now() < until {
+            limit.start();
+            consumer.send_frame(FrameKind::Heartbeat, 0, b"");
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        assert_eq!(consumer.message(1).body.len(), MORE_THAN_SOCKETS_HOLD);
+        publisher.delete(1, &queue);
+    });
 }
 
 #[test]
 fn throttled_publisher_may_be_silent() {
-    let options = Options::memory().set("POSTHOUSE__MEMORY__WATERMARK", "16MiB");
-    let broker = Broker::start(options.set("POSTHOUSE__MEMORY__BUDGET", "16MiB"));
-    let mut peer = broker.peer_with(&Handshake { heartbeat: EVERY_SECOND, ..Handshake::default() });
-    peer.declare(1, &Queue::named("q"));
-    let body = vec![b'x'; 12 << 20];
-    for _ in 0..2 {
-        peer.publish_with(1, &Publish { body: &body, ..Publish::to("", "q") });
-    }
-    peer.publish(1, "", "q", "third");
-    expect_method!(peer, 0, Method::ConnectionBlocked { reason: "low on memory" });
-    // It sends nothing for longer than the timeout of connections that are not throttled.
-    let until = Instant::now() + Duration::from_millis(4000);
-    while Instant::now() < until {
-        match peer.arrival(TIMEOUT) {
-            Arrival::Frame(frame) => assert_eq!(frame.kind, FrameKind::Heartbeat),
-            other => panic!("expected a heartbeat, got {other:?}"),
+    repeat_if_slow(SILENCE_MS, |limit| {
+        let options = Options::memory().set("POSTHOUSE__MEMORY__WATERMARK", "16MiB");
+        let broker = Broker::start(options.set("POSTHOUSE__MEMORY__BUDGET", "16MiB"));
+        let (mut peer, interval) = beating(&broker, limit);
+        peer.declare(1, &Queue::named("q"));
+        let body = vec![b'x'; 12 << 20];
+        for _ in 0..2 {
+            peer.publish_with(1, &Publish { body: &body, ..Publish::to("", "q") });
         }
-    }
-    let mut other = broker.peer();
-    other.send(1, &Method::QueuePurge { queue: "q", nowait: false });
-    expect_method!(other, 1, Method::QueuePurgeOk { .. });
-    expect_method!(peer, 0, Method::ConnectionUnblocked {});
-    peer.close();
+        peer.publish(1, "", "q", "third");
+        expect_method!(peer, 0, Method::ConnectionBlocked { reason: "low on memory" });
+        limit.start();
+        // It sends nothing for longer than the timeout of connections that are not throttled.
+        let until = Instant::now() + interval * 4;
+        while Instant::now() < until {
+            match peer.arrival(TIMEOUT) {
+                Arrival::Frame(frame) => assert_eq!(frame.kind, FrameKind::Heartbeat),
+                other => panic!("expected a heartbeat, got {other:?}"),
+            }
+            limit.start();
+        }
+        let mut other = broker.peer();
+        other.send(1, &Method::QueuePurge { queue: "q", nowait: false });
+        expect_method!(other, 1, Method::QueuePurgeOk { .. });
+        expect_method!(peer, 0, Method::ConnectionUnblocked {});
+        peer.close();
+    });
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use posthouse_testkit::{
-    Broker, Consume, FieldTable, FieldValue, Handshake, Method, Options, Peer, Queue, expect_method, table,
-    text,
+    Broker, Consume, FieldTable, FieldValue, Handshake, Method, Options, Peer, Queue, expect_method,
+    repeat_if_slow, table, text,
 };
 
 use crate::behaviour::{broker, unique};
@@ -43,8 +43,8 @@ fn late_delivery_is_requeued_and_its_consumer_cancelled() {
     for body in ["1", "2"] {
         peer.publish(1, "", &queue, body);
     }
-    peer.consume(2, &Consume { consumer_tag: "slow", ..Consume::from(&queue) });
     let began = Instant::now();
+    peer.consume(2, &Consume { consumer_tag: "slow", ..Consume::from(&queue) });
     let tags: Vec<u64> = (0..2).map(|_| peer.message(2).tag).collect();
     assert_eq!(cancelled(&mut peer, 2), "slow");
     let took = began.elapsed();
@@ -64,28 +64,31 @@ fn late_delivery_is_requeued_and_its_consumer_cancelled() {
 
 #[test]
 fn consumer_that_acknowledges_in_time_stays() {
-    // So long that a busy machine does not make this one late.
-    const CALM_MS: u64 = 2_000;
-    let mut peer = broker().peer();
-    let queue = unique("hurried");
-    peer.declare(1, &Queue { arguments: timeout(CALM_MS as i64), ..Queue::exclusive(&queue) });
-    peer.open_channel(2);
-    peer.open_channel(3);
-    peer.consume(2, &Consume { consumer_tag: "quick", ..Consume::from(&queue) });
-    peer.consume(3, &Consume { consumer_tag: "automatic", ..Consume::no_ack(&queue) });
-    let until = Instant::now() + Duration::from_millis(CALM_MS + CALM_MS / 4);
-    let mut answered = 0;
-    while Instant::now() < until {
-        peer.publish(1, "", &queue, "x");
-        peer.publish(1, "", &queue, "y");
-        peer.message(3);
-        let tag = peer.message(2).tag;
-        peer.ack(2, tag);
-        answered += 1;
-    }
-    is_quiet(&mut peer, 2);
-    is_quiet(&mut peer, 3);
-    assert_eq!(peer.counts(1, &queue), (0, 2), "after {answered} rounds");
+    repeat_if_slow(1_000, |limit| {
+        let mut peer = broker().peer();
+        let queue = unique("hurried");
+        peer.declare(1, &Queue { arguments: timeout(limit.ms.into()), ..Queue::exclusive(&queue) });
+        peer.open_channel(2);
+        peer.open_channel(3);
+        peer.consume(2, &Consume { consumer_tag: "quick", ..Consume::from(&queue) });
+        peer.consume(3, &Consume { consumer_tag: "automatic", ..Consume::no_ack(&queue) });
+        let until = Instant::now() + limit.duration() * 5 / 4;
+        let mut answered = 0;
+        while Instant::now() < until {
+            limit.start();
+            peer.publish(1, "", &queue, "x");
+            peer.publish(1, "", &queue, "y");
+            peer.message(3);
+            let tag = peer.message(2).tag;
+            peer.ack(2, tag);
+            peer.counts(1, &queue);
+            limit.stop();
+            answered += 1;
+        }
+        is_quiet(&mut peer, 2);
+        is_quiet(&mut peer, 3);
+        assert_eq!(peer.counts(1, &queue), (0, 2), "after {answered} rounds");
+    });
 }
 
 #[test]
@@ -161,47 +164,59 @@ fn timeout_requeues_deliveries_of_get_and_of_cancelled_consumers() {
 
 #[test]
 fn next_single_active_consumer_takes_over_after_a_timeout_without_failures() {
-    let mut peer = broker().peer();
-    let queue = unique("hurried");
-    let mut arguments = timeout(TIMEOUT_MS);
-    arguments.0.push(("x-single-active-consumer".to_owned(), FieldValue::Bool(true)));
-    arguments.0.push(("x-delivery-limit".to_owned(), FieldValue::I32(0)));
-    peer.declare(1, &Queue { arguments, ..Queue::exclusive(&queue) });
-    for channel in [2, 3] {
-        peer.open_channel(channel);
-        peer.consume(channel, &Consume::from(&queue));
-    }
-    for body in ["1", "2", "3"] {
-        peer.publish(1, "", &queue, body);
-    }
-    assert_eq!(peer.messages(2, 3), ["1", "2", "3"]);
-    cancelled(&mut peer, 2);
-    for expected in ["1", "2", "3"] {
-        let message = peer.message(3);
-        let headers = message.properties().headers.unwrap_or_default();
-        assert_eq!((message.text().as_str(), message.redelivered), (expected, true));
-        assert_eq!(headers.get("x-acquired-count"), Some(&FieldValue::I64(1)));
-        assert_eq!(headers.get("x-delivery-count"), None);
-        peer.ack(3, message.tag);
-    }
+    repeat_if_slow(300, |limit| {
+        let mut peer = broker().peer();
+        let queue = unique("hurried");
+        let mut arguments = timeout(limit.ms.into());
+        arguments.0.push(("x-single-active-consumer".to_owned(), FieldValue::Bool(true)));
+        arguments.0.push(("x-delivery-limit".to_owned(), FieldValue::I32(0)));
+        peer.declare(1, &Queue { arguments, ..Queue::exclusive(&queue) });
+        for channel in [2, 3] {
+            peer.open_channel(channel);
+            peer.consume(channel, &Consume::from(&queue));
+        }
+        limit.start();
+        for body in ["1", "2", "3"] {
+            peer.publish(1, "", &queue, body);
+        }
+        peer.counts(1, &queue);
+        limit.stop();
+        assert_eq!(peer.messages(2, 3), ["1", "2", "3"]);
+        cancelled(&mut peer, 2);
+        for expected in ["1", "2", "3"] {
+            let message = peer.message(3);
+            let headers = message.properties().headers.unwrap_or_default();
+            assert_eq!((message.text().as_str(), message.redelivered), (expected, true));
+            assert_eq!(headers.get("x-acquired-count"), Some(&FieldValue::I64(1)));
+            assert_eq!(headers.get("x-delivery-count"), None);
+            peer.ack(3, message.tag);
+        }
+    });
 }
 
 #[test]
 fn timeout_leaves_acknowledgements_of_an_open_transaction() {
-    let mut peer = broker().peer();
-    let queue = hurried(&mut peer);
-    peer.send(2, &Method::TxSelect {});
-    expect_method!(peer, 2, Method::TxSelectOk {});
-    peer.consume(2, &Consume::from(&queue));
-    peer.publish(1, "", &queue, "kept");
-    let kept = peer.message(2).tag;
-    peer.ack(2, kept);
-    peer.publish(1, "", &queue, "late");
-    peer.message(2);
-    cancelled(&mut peer, 2);
-    peer.send(2, &Method::TxRollback {});
-    expect_method!(peer, 2, Method::TxRollbackOk {});
-    peer.await_counts(1, &queue, (2, 0));
+    repeat_if_slow(300, |limit| {
+        let mut peer = broker().peer();
+        let queue = unique("hurried");
+        peer.declare(1, &Queue { arguments: timeout(limit.ms.into()), ..Queue::exclusive(&queue) });
+        peer.open_channel(2);
+        peer.send(2, &Method::TxSelect {});
+        expect_method!(peer, 2, Method::TxSelectOk {});
+        peer.consume(2, &Consume::from(&queue));
+        limit.start();
+        peer.publish(1, "", &queue, "kept");
+        let kept = peer.message(2).tag;
+        peer.ack(2, kept);
+        peer.publish(1, "", &queue, "late");
+        peer.counts(1, &queue);
+        limit.stop();
+        peer.message(2);
+        cancelled(&mut peer, 2);
+        peer.send(2, &Method::TxRollback {});
+        expect_method!(peer, 2, Method::TxRollbackOk {});
+        peer.await_counts(1, &queue, (2, 0));
+    });
 }
 
 #[test]

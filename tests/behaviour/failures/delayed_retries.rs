@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use posthouse_testkit::{Broker, Consume, FieldTable, FieldValue, Method, Options, Peer, Queue, table, text};
+use posthouse_testkit::{
+    Broker, Consume, FieldTable, FieldValue, Method, Options, Peer, Queue, repeat_if_slow, table, text,
+};
 
 use crate::behaviour::{broker, unique};
 
@@ -40,6 +42,8 @@ fn reject(delivery_tag: u64) -> Method<'static> {
 fn fail(peer: &mut Peer, queue: &str) {
     let tag = peer.get(1, queue, false).unwrap().tag;
     peer.send(1, &nack(tag));
+    // The answer shows that the broker has applied it, also for commands of an operator.
+    peer.counts(1, queue);
 }
 
 /// Returns these columns of `list_queues` for a queue.
@@ -77,19 +81,24 @@ fn delay_grows_with_each_failure() {
 
 #[test]
 fn other_messages_overtake_delayed_ones_and_a_closed_channel_is_a_failure() {
-    let mut peer = broker().peer();
-    let queue = queue(&mut peer, delays("failed", 100, 100));
-    for body in ["a", "b", "c"] {
-        peer.publish(1, "", &queue, body);
-    }
-    peer.open_channel(2);
-    peer.open_channel(3);
-    let began = Instant::now();
-    assert_eq!(peer.get(2, &queue, false).unwrap().text(), "a");
-    peer.close_channel(2);
-    peer.consume(3, &Consume::from(&queue));
-    assert_eq!(peer.messages(3, 3), ["b", "c", "a"]);
-    assert!(began.elapsed() >= Duration::from_millis(100));
+    repeat_if_slow(100, |limit| {
+        let mut peer = broker().peer();
+        let queue = queue(&mut peer, delays("failed", limit.ms, limit.ms));
+        for body in ["a", "b", "c"] {
+            peer.publish(1, "", &queue, body);
+        }
+        peer.open_channel(2);
+        peer.open_channel(3);
+        let began = Instant::now();
+        assert_eq!(peer.get(2, &queue, false).unwrap().text(), "a");
+        limit.start();
+        peer.close_channel(2);
+        peer.consume(3, &Consume::from(&queue));
+        assert_eq!(peer.messages(3, 2), ["b", "c"]);
+        limit.stop();
+        assert_eq!(peer.messages(3, 1), ["a"]);
+        assert!(began.elapsed() >= limit.duration());
+    });
 }
 
 #[test]
@@ -149,23 +158,27 @@ fn delayed_messages_are_counted_purged_and_keep_a_queue_from_being_empty() {
 
 #[test]
 fn delayed_messages_expire_and_can_be_moved() {
-    let broker = Broker::start(Options::log());
-    let mut peer = broker.peer();
-    let arguments = with(delays("all", LONG_MS, LONG_MS), "x-message-ttl", FieldValue::I32(200));
-    let arguments = with(arguments, "x-dead-letter-exchange", text(""));
-    let arguments = with(arguments, "x-dead-letter-routing-key", text("dead"));
-    peer.declare(1, &Queue { arguments, ..Queue::named("q") });
-    peer.declare(1, &Queue::named("dead"));
-    peer.publish(1, "", "q", "old");
-    fail(&mut peer, "q");
-    peer.await_counts(1, "dead", (1, 0));
-    peer.declare(1, &Queue { arguments: delays("all", LONG_MS, LONG_MS), ..Queue::named("from") });
-    peer.publish(1, "", "from", "moved");
-    fail(&mut peer, "from");
-    peer.declare(1, &Queue::named("to"));
-    broker.ctl(&["move_messages", "from", "to"]);
-    assert_eq!(peer.get(1, "to", true).unwrap().text(), "moved");
-    assert_eq!(listed(&broker, "from", "messages"), "0");
+    repeat_if_slow(200, |limit| {
+        let broker = Broker::start(Options::log());
+        let mut peer = broker.peer();
+        let arguments = with(delays("all", LONG_MS, LONG_MS), "x-message-ttl", FieldValue::I32(limit.ms));
+        let arguments = with(arguments, "x-dead-letter-exchange", text(""));
+        let arguments = with(arguments, "x-dead-letter-routing-key", text("dead"));
+        peer.declare(1, &Queue { arguments, ..Queue::named("q") });
+        peer.declare(1, &Queue::named("dead"));
+        limit.start();
+        peer.publish(1, "", "q", "old");
+        fail(&mut peer, "q");
+        limit.stop();
+        peer.await_counts(1, "dead", (1, 0));
+        peer.declare(1, &Queue { arguments: delays("all", LONG_MS, LONG_MS), ..Queue::named("from") });
+        peer.publish(1, "", "from", "moved");
+        fail(&mut peer, "from");
+        peer.declare(1, &Queue::named("to"));
+        broker.ctl(&["move_messages", "from", "to"]);
+        assert_eq!(peer.get(1, "to", true).unwrap().text(), "moved");
+        assert_eq!(listed(&broker, "from", "messages"), "0");
+    });
 }
 
 #[test]

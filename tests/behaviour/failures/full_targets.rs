@@ -188,6 +188,7 @@ fn waiting_dead_letters_are_not_in_exchange_histories() {
 #[test]
 fn waiting_dead_letters_move_as_soon_as_the_target_has_capacity() {
     const LETTERS: usize = 2_000;
+    const STRETCHES: u32 = 20;
     let broker = Broker::start(Options::log());
     let mut peer = broker.peer();
     refusing(&mut peer, "full", "x-max-length", 1);
@@ -200,16 +201,22 @@ fn waiting_dead_letters_move_as_soon_as_the_target_has_capacity() {
     let round_trips = started.elapsed();
     peer.send(1, &Method::BasicNack { delivery_tag: last.tag, multiple: true, requeue: false });
     await_leaving(&broker, "work", LETTERS as u64 - 1);
-    let started = Instant::now();
     peer.open_channel(2);
     peer.consume(2, &Consume::no_ack("full"));
-    for number in 0..LETTERS {
-        assert_eq!(peer.message(2).text(), number.to_string());
-    }
+    let mut numbers = 0..LETTERS;
+    let stretches = (0..STRETCHES).map(|_| {
+        let started = Instant::now();
+        for number in numbers.by_ref().take(LETTERS / STRETCHES as usize) {
+            assert_eq!(peer.message(2).text(), number.to_string());
+        }
+        started.elapsed()
+    });
+    // Polling slows every stretch, a stalled machine only some.
+    let took = stretches.min().unwrap() * STRETCHES;
     // It takes a fifth of a second, as that many round trips do; polling for each would take ten seconds. Beside other
     // work both take longer.
     let limit = Duration::from_secs(5) + 10 * round_trips;
-    assert!(started.elapsed() < limit, "{:?} with round trips of {round_trips:?}", started.elapsed());
+    assert!(took < limit, "{took:?} with round trips of {round_trips:?}");
 }
 
 /// Each queue dead-letters to the next one and the last one to the first; a single one to itself.

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use posthouse_testkit::process::Signal;
 use posthouse_testkit::{
     Broker, Consume, Exchange, FieldTable, FieldValue, Method, Options, Peer, Properties, Publish, Queue,
-    TIMEOUT, expect_method, table, text,
+    TIMEOUT, expect_method, repeat_if_slow, table, text,
 };
 
 use crate::behaviour::{broker, unique};
@@ -207,24 +207,28 @@ fn streams_deliver_at_once() {
 
 #[test]
 fn group_is_delivered_without_its_delayed_messages() {
-    let mut peer = broker().peer();
-    let queue = queue(&mut peer, table([("x-message-groups", FieldValue::Bool(true))]));
-    let grouped = |delay_ms: Option<i64>| {
-        let mut headers = table([("x-message-group", text("g"))]);
-        if let Some(delay_ms) = delay_ms {
-            headers.0.push(("x-opt-delivery-time".to_owned(), FieldValue::I64(now_ms() + delay_ms)));
-        }
-        Properties { headers: Some(headers), ..Properties::default() }
-    };
-    publish(&mut peer, &queue, grouped(Some(300)), "later");
-    publish(&mut peer, &queue, grouped(None), "1");
-    publish(&mut peer, &queue, grouped(None), "2");
-    peer.open_channel(3);
-    peer.open_channel(4);
-    peer.consume(3, &Consume::from(&queue));
-    assert_eq!(peer.messages(3, 2), ["1", "2"]);
-    peer.consume(4, &Consume::from(&queue));
-    // The first consumer owns the group, so it gets the delayed message, too.
-    let late = peer.message(3);
-    assert_eq!((late.text(), late.redelivered), ("later".to_owned(), false));
+    repeat_if_slow(300, |limit| {
+        let mut peer = broker().peer();
+        let queue = queue(&mut peer, table([("x-message-groups", FieldValue::Bool(true))]));
+        let grouped = |delay_ms: Option<i64>| {
+            let mut headers = table([("x-message-group", text("g"))]);
+            if let Some(delay_ms) = delay_ms {
+                headers.0.push(("x-opt-delivery-time".to_owned(), FieldValue::I64(now_ms() + delay_ms)));
+            }
+            Properties { headers: Some(headers), ..Properties::default() }
+        };
+        limit.start();
+        publish(&mut peer, &queue, grouped(Some(limit.ms.into())), "later");
+        publish(&mut peer, &queue, grouped(None), "1");
+        publish(&mut peer, &queue, grouped(None), "2");
+        peer.open_channel(3);
+        peer.open_channel(4);
+        peer.consume(3, &Consume::from(&queue));
+        assert_eq!(peer.messages(3, 2), ["1", "2"]);
+        peer.consume(4, &Consume::from(&queue));
+        limit.stop();
+        // The first consumer owns the group, so it gets the delayed message, too.
+        let late = peer.message(3);
+        assert_eq!((late.text(), late.redelivered), ("later".to_owned(), false));
+    });
 }

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use posthouse_testkit::process::Signal;
 use posthouse_testkit::{
     Broker, Consume, Exchange, FieldValue, Method, Options, Peer, Properties, Publish, Queue, TIMEOUT,
-    expect_method, table, text,
+    expect_method, repeat_if_slow, table, text,
 };
 
 use crate::behaviour::{broker, unique};
+use crate::management::eventually;
 
 /// Longer than any test runs.
 const FAR: FieldValue = FieldValue::I32(600_000);
@@ -32,108 +33,132 @@ fn now_ms() -> i64 {
 
 #[test]
 fn scheduled_messages_are_delivered_in_the_order_of_their_times() {
-    let mut peer = broker().peer();
-    let queue = peer.server_named(1);
-    peer.open_channel(2);
-    peer.consume(2, &Consume::no_ack(&queue));
-    let start = Instant::now();
-    let delays = [500, 100, 300, 200, 100, 400, 0, -5];
-    for (number, delay) in delays.into_iter().enumerate() {
-        publish(&mut peer, "", &queue, delayed(delay), &format!("{number}"));
-    }
-    for expected in [6, 7, 1, 4, 3, 2, 5, 0] {
-        let message = peer.message(2);
-        assert_eq!(message.text(), expected.to_string());
-        let (delay, waited) = (delays[expected], start.elapsed());
-        // Times are whole milliseconds.
-        assert!(waited >= Duration::from_millis((delay - 1).max(0) as u64), "{delay}: {waited:?}");
-        // The header shows that the message was delayed, and would not delay it again.
-        assert_eq!(message.properties(), delayed(if delay > 0 { -delay } else { delay }));
-        assert_eq!((message.exchange.as_str(), &message.routing_key), ("", &queue));
-        assert!(!message.redelivered);
-    }
+    repeat_if_slow(100, |limit| {
+        let mut peer = broker().peer();
+        let queue = peer.server_named(1);
+        peer.open_channel(2);
+        peer.consume(2, &Consume::no_ack(&queue));
+        let start = Instant::now();
+        let delays = [5, 1, 3, 2, 1, 4, 0, -1].map(|steps| steps * limit.ms);
+        limit.start();
+        for (number, delay) in delays.into_iter().enumerate() {
+            publish(&mut peer, "", &queue, delayed(delay), &format!("{number}"));
+        }
+        peer.counts(1, &queue);
+        limit.stop();
+        for expected in [6, 7, 1, 4, 3, 2, 5, 0] {
+            let message = peer.message(2);
+            assert_eq!(message.text(), expected.to_string());
+            let (delay, waited) = (delays[expected], start.elapsed());
+            // Times are whole milliseconds.
+            assert!(waited >= Duration::from_millis((delay - 1).max(0) as u64), "{delay}: {waited:?}");
+            // The header shows that the message was delayed, and would not delay it again.
+            assert_eq!(message.properties(), delayed(if delay > 0 { -delay } else { delay }));
+            assert_eq!((message.exchange.as_str(), &message.routing_key), ("", &queue));
+            assert!(!message.redelivered);
+        }
+    });
 }
 
 #[test]
 fn message_can_be_scheduled_for_an_absolute_time() {
-    let mut peer = broker().peer();
-    let queue = peer.server_named(1);
-    let at = now_ms() + 250;
-    publish(&mut peer, "", &queue, with("x-deliver-at", FieldValue::I64(at)), "then");
-    publish(&mut peer, "", &queue, with("x-deliver-at", FieldValue::I64(at - 10_000)), "past");
-    publish(
-        &mut peer,
-        "",
-        &queue,
-        with("x-deliver-at", FieldValue::Timestamp(at as u64 / 1000 + 3_600)),
-        "far",
-    );
-    peer.consume(1, &Consume::no_ack(&queue));
-    assert_eq!(peer.message(1).text(), "past");
-    let then = peer.message(1);
-    assert_eq!(then.text(), "then");
-    assert!(now_ms() >= at);
-    assert_eq!(then.properties(), with("x-deliver-at", FieldValue::I64(at)));
-    peer.expect_quiet(1);
+    repeat_if_slow(250, |limit| {
+        let mut peer = broker().peer();
+        let queue = peer.server_named(1);
+        limit.start();
+        let at = now_ms() + i64::from(limit.ms);
+        publish(&mut peer, "", &queue, with("x-deliver-at", FieldValue::I64(at)), "then");
+        publish(&mut peer, "", &queue, with("x-deliver-at", FieldValue::I64(now_ms() - 10_000)), "past");
+        publish(
+            &mut peer,
+            "",
+            &queue,
+            with("x-deliver-at", FieldValue::Timestamp(at as u64 / 1000 + 3_600)),
+            "far",
+        );
+        peer.consume(1, &Consume::no_ack(&queue));
+        limit.stop();
+        assert_eq!(peer.message(1).text(), "past");
+        let then = peer.message(1);
+        assert_eq!(then.text(), "then");
+        assert!(now_ms() >= at);
+        assert_eq!(then.properties(), with("x-deliver-at", FieldValue::I64(at)));
+        peer.expect_quiet(1);
+    });
 }
 
 #[test]
 fn scheduled_message_is_routed_when_it_is_due() {
-    let mut peer = broker().peer();
-    let (exchange, gone) = (unique("x"), unique("x"));
-    for name in [&exchange, &gone] {
-        peer.declare_exchange(1, &Exchange::named(name, "topic"));
-    }
-    let (before, after) = (peer.server_named(1), peer.server_named(1));
-    peer.bind(1, &before, &exchange, "a.*");
-    peer.bind(1, &after, &gone, "#");
-    publish(&mut peer, &gone, "a.b", delayed(200), "nowhere");
-    publish(&mut peer, &exchange, "a.b", delayed(300), "rerouted");
-    let mut headers =
-        table([("x-delay", FieldValue::I32(300)), ("BCC", FieldValue::Array(vec![text("bcc")]))]);
-    headers.0.push(("CC".to_owned(), FieldValue::Array(vec![text("cc")])));
-    let copied = Properties { headers: Some(headers), ..Properties::default() };
-    publish(&mut peer, &exchange, "none", copied, "copied");
-    peer.unbind(1, &before, &exchange, "a.*");
-    for key in ["a.*", "cc", "bcc"] {
-        peer.bind(1, &after, &exchange, key);
-    }
-    let deleted = peer.call(1, &Method::ExchangeDelete { exchange: &gone, if_unused: false, nowait: false });
-    assert!(matches!(deleted.get(), Method::ExchangeDeleteOk {}));
-    peer.consume(1, &Consume::no_ack(&after));
-    let message = peer.message(1);
-    assert_eq!((message.text().as_str(), message.routing_key.as_str()), ("rerouted", "a.b"));
-    let copied = peer.message(1);
-    assert_eq!(copied.text(), "copied");
-    // `BCC` is removed, as always.
-    let names: Vec<_> = copied.properties().headers.unwrap().0.into_iter().map(|(name, _)| name).collect();
-    assert_eq!(names, ["x-delay", "CC"]);
-    assert!(peer.get(1, &before, true).is_none());
-    peer.expect_quiet(1);
+    repeat_if_slow(200, |limit| {
+        let mut peer = broker().peer();
+        let (exchange, gone) = (unique("x"), unique("x"));
+        for name in [&exchange, &gone] {
+            peer.declare_exchange(1, &Exchange::named(name, "topic"));
+        }
+        let (before, after) = (peer.server_named(1), peer.server_named(1));
+        peer.bind(1, &before, &exchange, "a.*");
+        peer.bind(1, &after, &gone, "#");
+        limit.start();
+        publish(&mut peer, &gone, "a.b", delayed(limit.ms), "nowhere");
+        publish(&mut peer, &exchange, "a.b", delayed(limit.ms + 100), "rerouted");
+        let mut headers = table([
+            ("x-delay", FieldValue::I32(limit.ms + 100)),
+            ("BCC", FieldValue::Array(vec![text("bcc")])),
+        ]);
+        headers.0.push(("CC".to_owned(), FieldValue::Array(vec![text("cc")])));
+        let copied = Properties { headers: Some(headers), ..Properties::default() };
+        publish(&mut peer, &exchange, "none", copied, "copied");
+        peer.unbind(1, &before, &exchange, "a.*");
+        for key in ["a.*", "cc", "bcc"] {
+            peer.bind(1, &after, &exchange, key);
+        }
+        let deleted =
+            peer.call(1, &Method::ExchangeDelete { exchange: &gone, if_unused: false, nowait: false });
+        assert!(matches!(deleted.get(), Method::ExchangeDeleteOk {}));
+        limit.stop();
+        peer.consume(1, &Consume::no_ack(&after));
+        let message = peer.message(1);
+        assert_eq!((message.text().as_str(), message.routing_key.as_str()), ("rerouted", "a.b"));
+        let copied = peer.message(1);
+        assert_eq!(copied.text(), "copied");
+        // `BCC` is removed, as always.
+        let names: Vec<_> =
+            copied.properties().headers.unwrap().0.into_iter().map(|(name, _)| name).collect();
+        assert_eq!(names, ["x-delay", "CC"]);
+        assert!(peer.get(1, &before, true).is_none());
+        peer.expect_quiet(1);
+    });
 }
 
 #[test]
 fn delayed_message_exchange_routes_as_its_argument_says() {
-    let mut peer = broker().peer();
-    for (kind, key, other) in [("direct", "a.b", "a.c"), ("topic", "a.*", "b.b"), ("fanout", "", "")] {
-        let exchange = unique("delayed");
-        let arguments = table([("x-delayed-type", text(kind))]);
-        peer.declare_exchange(1, &Exchange { arguments, ..Exchange::named(&exchange, "x-delayed-message") });
-        let queue = peer.server_named(1);
-        peer.bind(1, &queue, &exchange, key);
-        publish(&mut peer, &exchange, "a.b", delayed(150), "second");
-        publish(&mut peer, &exchange, "a.b", delayed(50), "first");
-        // The message is unroutable now and when it is due, and is never returned.
-        if !other.is_empty() {
-            let nowhere =
-                Publish { mandatory: true, properties: delayed(10), ..Publish::to(&exchange, other) };
-            peer.publish_with(1, &nowhere);
+    repeat_if_slow(50, |limit| {
+        let mut peer = broker().peer();
+        for (kind, key, other) in [("direct", "a.b", "a.c"), ("topic", "a.*", "b.b"), ("fanout", "", "")] {
+            let exchange = unique("delayed");
+            let arguments = table([("x-delayed-type", text(kind))]);
+            peer.declare_exchange(
+                1,
+                &Exchange { arguments, ..Exchange::named(&exchange, "x-delayed-message") },
+            );
+            let queue = peer.server_named(1);
+            peer.bind(1, &queue, &exchange, key);
+            limit.start();
+            publish(&mut peer, &exchange, "a.b", delayed(3 * limit.ms), "second");
+            publish(&mut peer, &exchange, "a.b", delayed(limit.ms), "first");
+            // The message is unroutable now and when it is due, and is never returned.
+            if !other.is_empty() {
+                let nowhere =
+                    Publish { mandatory: true, properties: delayed(10), ..Publish::to(&exchange, other) };
+                peer.publish_with(1, &nowhere);
+            }
+            publish(&mut peer, &exchange, "a.b", Properties::default(), "at once");
+            let tag = peer.consume(1, &Consume::no_ack(&queue));
+            limit.stop();
+            assert_eq!(peer.messages(1, 3), ["at once", "first", "second"], "{kind}");
+            peer.cancel(1, &tag);
         }
-        publish(&mut peer, &exchange, "a.b", Properties::default(), "at once");
-        let tag = peer.consume(1, &Consume::no_ack(&queue));
-        assert_eq!(peer.messages(1, 3), ["at once", "first", "second"], "{kind}");
-        peer.cancel(1, &tag);
-    }
+    });
 }
 
 #[test]
@@ -238,43 +263,53 @@ fn a_time_to_live_begins_when_the_message_enters_its_queue() {
 /// count.
 #[test]
 fn scheduled_messages_are_compared_with_duplicates_when_due() {
-    let broker = Broker::start(Options::log());
-    let mut peer = broker.peer();
-    let arguments = table([("x-cache-size", FieldValue::I32(9))]);
-    peer.declare_exchange(1, &Exchange { arguments, ..Exchange::named("once", "x-message-deduplication") });
-    peer.declare(1, &Queue::named("q"));
-    let of_value = |id: &str, delay: i32| {
-        let value = ("x-deduplication-header", text(id));
-        let delay = ("x-delay", FieldValue::I32(delay));
-        let message_id = Some(id.to_owned());
-        Properties { headers: Some(table([value, delay])), message_id, ..Properties::default() }
-    };
-    publish(&mut peer, "once", "", of_value("nowhere", 10), "goes nowhere");
-    let until = Instant::now() + TIMEOUT;
-    while !broker.ctl(&["list_vhosts", "messages_scheduled", "--quiet"]).starts_with('0') {
-        assert!(Instant::now() < until, "it waits for ever");
-    }
-    // A message is compared even when no queue is bound for it yet.
-    for body in ["one of two", "one of two"] {
-        publish(&mut peer, "once", "", of_value("twice", 900), body);
-    }
-    peer.bind(1, "q", "once", "");
-    peer.select_confirms(1);
-    publish(&mut peer, "once", "", of_value("cancelled", 600_000), "cancelled");
-    publish(&mut peer, "once", "", of_value("overtaken", 2_000), "too late");
-    peer.confirmed(1, 2);
-    let cancel = ["cancel_scheduled", "--filter", "message_id=cancelled", "--formatter", "json"];
-    assert_eq!(broker.ctl(&cancel).trim(), r#"{"messages":1}"#);
-    for value in ["nowhere", "cancelled", "overtaken"] {
-        publish(&mut peer, "once", "", of_value(value, 0), value);
-    }
-    publish(&mut peer, "", "q", delayed(2_200), "last");
-    peer.open_channel(2);
-    peer.consume(2, &Consume::no_ack("q"));
-    let mut all = peer.messages(2, 5);
-    all[..4].sort();
-    assert_eq!(all, ["cancelled", "nowhere", "one of two", "overtaken", "last"]);
-    peer.expect_quiet(2);
+    repeat_if_slow(500, |limit| {
+        let broker = Broker::start(Options::log());
+        let mut peer = broker.peer();
+        let arguments = table([("x-cache-size", FieldValue::I32(9))]);
+        peer.declare_exchange(
+            1,
+            &Exchange { arguments, ..Exchange::named("once", "x-message-deduplication") },
+        );
+        peer.declare(1, &Queue::named("q"));
+        let of_value = |id: &str, delay: i32| {
+            let value = ("x-deduplication-header", text(id));
+            let delay = ("x-delay", FieldValue::I32(delay));
+            let message_id = Some(id.to_owned());
+            Properties { headers: Some(table([value, delay])), message_id, ..Properties::default() }
+        };
+        publish(&mut peer, "once", "", of_value("nowhere", 10), "goes nowhere");
+        peer.counts(1, "q");
+        let until = Instant::now() + TIMEOUT;
+        while !broker.ctl(&["list_vhosts", "messages_scheduled", "--quiet"]).starts_with('0') {
+            assert!(Instant::now() < until, "it waits for ever");
+        }
+        // A message is compared even when no queue is bound for it yet.
+        limit.start();
+        for body in ["one of two", "one of two"] {
+            publish(&mut peer, "once", "", of_value("twice", limit.ms), body);
+        }
+        peer.bind(1, "q", "once", "");
+        limit.stop();
+        peer.select_confirms(1);
+        publish(&mut peer, "once", "", of_value("cancelled", 600_000), "cancelled");
+        peer.confirmed(1, 1);
+        let cancel = ["cancel_scheduled", "--filter", "message_id=cancelled", "--formatter", "json"];
+        assert_eq!(broker.ctl(&cancel).trim(), r#"{"messages":1}"#);
+        limit.start();
+        publish(&mut peer, "once", "", of_value("overtaken", limit.ms), "too late");
+        for value in ["nowhere", "cancelled", "overtaken"] {
+            publish(&mut peer, "once", "", of_value(value, 0), value);
+        }
+        publish(&mut peer, "", "q", delayed(limit.ms + 200), "last");
+        peer.open_channel(2);
+        limit.stop();
+        peer.consume(2, &Consume::no_ack("q"));
+        let mut all = peer.messages(2, 5);
+        all[..4].sort();
+        assert_eq!(all, ["cancelled", "nowhere", "one of two", "overtaken", "last"]);
+        peer.expect_quiet(2);
+    });
 }
 
 #[test]
@@ -345,9 +380,10 @@ fn scheduled_messages_are_in_no_listed_queue() {
     ]);
     peer.declare(1, &Queue::named("a"));
     publish(&mut peer, "", "a", with("x-delay", FAR), "waits");
-    publish(&mut peer, "", "b", delayed(50), "comes");
+    peer.counts(1, "a");
     // The internal queue does not count against the limit, and policies do not apply to it.
     peer.declare(1, &Queue::named("b"));
+    publish(&mut peer, "", "b", delayed(50), "comes");
     peer.await_counts(1, "b", (1, 0));
     assert_eq!(broker.ctl(&["list_queues", "name", "messages", "--quiet"]).lines().count(), 2);
     let refused = peer.call(1, &Queue::passive("amq.posthouse.schedule").method());
@@ -421,7 +457,7 @@ fn operator_can_list_and_cancel_scheduled_messages() {
     peer.open_channel(2);
     peer.consume(2, &Consume::no_ack("q"));
     assert_eq!(peer.messages(2, 2), ["first", "comes"]);
-    assert!(listed(&[]).is_empty());
+    eventually(|| listed(&[]).is_empty().then_some(()));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The limit of a virtual host's scheduled messages. Each test starts a broker.
 
 use posthouse_testkit::{
-    Broker, Consume, FieldValue, Method, Options, Peer, Properties, Publish, Queue, table,
+    Broker, Consume, FieldValue, Method, Options, Peer, Properties, Publish, Queue, repeat_if_slow, table,
 };
 
 fn publish(peer: &mut Peer, queue: &str, delay_ms: i32, body: &str) {
@@ -95,20 +95,24 @@ fn limit_is_exact_for_concurrent_publishers() {
 
 #[test]
 fn due_messages_are_delivered_at_the_limit_and_free_capacity() {
-    let broker = Broker::start(Options::log());
-    broker.ctl(&["set_vhost_limits", r#"{"max-scheduled-messages":2}"#]);
-    let mut peer = broker.peer();
-    let queue = peer.server_named(1);
-    publish(&mut peer, &queue, 100, "first");
-    publish(&mut peer, &queue, 200, "second");
-    // Messages of one read are scheduled in the order of their times: the third must come with a later read.
-    peer.counts(1, &queue);
-    publish(&mut peer, &queue, 100, "dropped without a word");
-    peer.open_channel(2);
-    peer.consume(2, &Consume::no_ack(&queue));
-    assert_eq!(peer.messages(2, 2), ["first", "second"]);
-    publish(&mut peer, &queue, 1, "third");
-    assert_eq!(peer.messages(2, 1), ["third"]);
+    repeat_if_slow(100, |limit| {
+        let broker = Broker::start(Options::log());
+        broker.ctl(&["set_vhost_limits", r#"{"max-scheduled-messages":2}"#]);
+        let mut peer = broker.peer();
+        let queue = peer.server_named(1);
+        limit.start();
+        publish(&mut peer, &queue, limit.ms, "first");
+        publish(&mut peer, &queue, 2 * limit.ms, "second");
+        // Messages of one read are scheduled in the order of their times: the third must come with a later read.
+        peer.counts(1, &queue);
+        publish(&mut peer, &queue, limit.ms, "dropped without a word");
+        peer.open_channel(2);
+        limit.stop();
+        peer.consume(2, &Consume::no_ack(&queue));
+        assert_eq!(peer.messages(2, 2), ["first", "second"]);
+        publish(&mut peer, &queue, 1, "third");
+        assert_eq!(peer.messages(2, 1), ["third"]);
+    });
 }
 
 #[test]

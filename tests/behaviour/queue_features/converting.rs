@@ -65,6 +65,7 @@ fn consumers_and_publishers_stay_and_messages_keep_their_places() {
         rest.push(message.text());
     }
     assert_eq!(rest, ["c", "d", "e"]);
+    consumer.counts(1, "q");
     assert_eq!(broker.ctl(&["list_queues", "name,messages,consumers"]), "q\t0\t1\n");
 }
 
@@ -198,6 +199,7 @@ fn queue_can_be_converted_repeatedly_while_old_messages_are_consumed() {
     let mut types = ["quorum", "classic"].into_iter().cycle();
     for number in 0..40 {
         publish(&mut peer, None, &number.to_string());
+        peer.counts(1, "q");
         broker.ctl(&["convert_queue", "q", "--to", types.next().expect("no end")]);
         if number % 8 == 7 {
             broker.restart();

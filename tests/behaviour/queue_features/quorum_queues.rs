@@ -3,7 +3,8 @@
 use std::time::Instant;
 
 use posthouse_testkit::{
-    Broker, FieldTable, FieldValue, Method, Options, Properties, Publish, Queue, TIMEOUT, table, text,
+    Broker, FieldTable, FieldValue, Method, Options, Properties, Publish, Queue, TIMEOUT, repeat_if_slow,
+    table, text,
 };
 
 use crate::behaviour::{broker, unique};
@@ -134,21 +135,26 @@ fn quorum_queues_have_32_priorities() {
 
 #[test]
 fn redeclaration_does_not_prevent_a_quorum_queue_from_expiring() {
-    let mut peer = broker().peer();
-    let queue = unique("q");
-    let arguments = FieldTable([quorum().0, table([("x-expires", FieldValue::I32(300))]).0].concat());
-    let declared = Queue { arguments, ..Queue::durable(&queue) };
-    let deadline = Instant::now() + TIMEOUT;
-    peer.declare(1, &declared);
-    peer.publish(1, "", &queue, "m");
-    peer.await_counts(1, &queue, (1, 0));
-    // It expires meanwhile, and a new queue is declared.
-    while peer.declare(1, &declared).1 == 1 {
-        assert!(Instant::now() < deadline, "it does not expire");
-    }
-    // A passive declaration does not count as use either.
-    let passive = Queue::passive(&queue).method();
-    while matches!(peer.call(1, &passive).get(), Method::QueueDeclareOk { .. }) {
-        assert!(Instant::now() < deadline, "it does not expire");
-    }
+    repeat_if_slow(300, |limit| {
+        let mut peer = broker().peer();
+        let queue = unique("q");
+        let arguments =
+            FieldTable([quorum().0, table([("x-expires", FieldValue::I32(limit.ms))]).0].concat());
+        let declared = Queue { arguments, ..Queue::durable(&queue) };
+        let deadline = Instant::now() + TIMEOUT;
+        limit.start();
+        peer.declare(1, &declared);
+        peer.publish(1, "", &queue, "m");
+        peer.await_counts(1, &queue, (1, 0));
+        limit.stop();
+        // It expires meanwhile, and a new queue is declared.
+        while peer.declare(1, &declared).1 == 1 {
+            assert!(Instant::now() < deadline, "it does not expire");
+        }
+        // A passive declaration does not count as use either.
+        let passive = Queue::passive(&queue).method();
+        while matches!(peer.call(1, &passive).get(), Method::QueueDeclareOk { .. }) {
+            assert!(Instant::now() < deadline, "it does not expire");
+        }
+    });
 }

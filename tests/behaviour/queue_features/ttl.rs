@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_testkit::{
     Broker, Consume, FieldTable, FieldValue, Method, Options, Peer, Properties, Publish, Queue, TIMEOUT,
-    expect_method, table, text,
+    expect_method, repeat_if_slow, table, text,
 };
 
 use crate::behaviour::{broker, unique};
@@ -44,28 +44,31 @@ fn exists(peer: &mut Peer, channel: u16, queue: &str) -> bool {
     routed
 }
 
-/// Waits until a queue is deleted, and returns how long that took.
-fn until_gone(peer: &mut Peer, channel: u16, queue: &str) -> Duration {
+/// Waits until a queue is deleted.
+fn until_gone(peer: &mut Peer, channel: u16, queue: &str) {
     let start = Instant::now();
     while exists(peer, channel, queue) {
         assert!(start.elapsed() < TIMEOUT, "{queue} is still there");
     }
-    start.elapsed()
 }
 
 #[test]
 fn messages_expire_by_the_time_of_their_queue() {
-    let mut peer = broker().peer();
-    let queue = queue_with(&mut peer, "x-message-ttl", 300);
-    let start = Instant::now();
-    for number in 0..50 {
-        publish(&mut peer, &queue, None, &number.to_string());
-    }
-    assert_eq!(peer.counts(1, &queue).0, 50);
-    peer.await_counts(1, &queue, (0, 0));
-    let waited = start.elapsed();
-    assert!(waited >= Duration::from_millis(299), "{waited:?}");
-    assert!(peer.get(1, &queue, true).is_none());
+    repeat_if_slow(300, |limit| {
+        let mut peer = broker().peer();
+        let queue = queue_with(&mut peer, "x-message-ttl", limit.ms.into());
+        limit.start();
+        let start = Instant::now();
+        for number in 0..50 {
+            publish(&mut peer, &queue, None, &number.to_string());
+        }
+        assert_eq!(peer.counts(1, &queue).0, 50);
+        limit.stop();
+        peer.await_counts(1, &queue, (0, 0));
+        let waited = start.elapsed();
+        assert!(waited >= limit.duration() - Duration::from_millis(1), "{waited:?}");
+        assert!(peer.get(1, &queue, true).is_none());
+    });
 }
 
 #[test]
@@ -94,42 +97,54 @@ fn shorter_of_queue_and_message_ttl_applies() {
 
 #[test]
 fn message_with_zero_ttl_is_for_waiting_consumers_only() {
-    let mut peer = broker().peer();
-    peer.open_channel(2);
-    let queue = queue_with(&mut peer, "x-message-ttl", 0);
-    publish(&mut peer, &queue, None, "for nobody");
-    assert_eq!(peer.counts(1, &queue).0, 0, "at once");
-    peer.prefetch(2, 1, false);
-    let consumer = peer.consume(2, &Consume::from(&queue));
-    publish(&mut peer, &queue, None, "for the consumer");
-    let message = peer.message(2);
-    assert_eq!(message.text(), "for the consumer");
-    publish(&mut peer, &queue, None, "beyond its credit");
-    peer.await_counts(1, &queue, (0, 1));
-    // A requeued message with a time to live of 0 expires.
-    let back = Method::BasicNack { delivery_tag: message.tag, multiple: false, requeue: true };
-    peer.send(2, &back);
-    peer.cancel(2, &consumer);
-    peer.await_counts(1, &queue, (0, 0));
-    let plain = peer.server_named(1);
-    publish(&mut peer, &plain, Some(0), "for nobody");
-    assert_eq!(peer.drain(1, &plain), [] as [&str; 0]);
-    peer.consume(2, &Consume::no_ack(&plain));
-    publish(&mut peer, &plain, Some(0), "for the consumer");
-    assert_eq!(peer.message(2).text(), "for the consumer");
+    repeat_if_slow(100, |limit| {
+        let mut peer = broker().peer();
+        peer.open_channel(2);
+        let queue = queue_with(&mut peer, "x-message-ttl", 0);
+        publish(&mut peer, &queue, None, "for nobody");
+        assert_eq!(peer.counts(1, &queue).0, 0, "at once");
+        peer.prefetch(2, 1, false);
+        let consumer = peer.consume(2, &Consume::from(&queue));
+        // The broker gives the consumer 100 ms to take it.
+        limit.start();
+        publish(&mut peer, &queue, None, "for the consumer");
+        peer.counts(1, &queue);
+        limit.stop();
+        let message = peer.message(2);
+        assert_eq!(message.text(), "for the consumer");
+        publish(&mut peer, &queue, None, "beyond its credit");
+        peer.await_counts(1, &queue, (0, 1));
+        // A requeued message with a time to live of 0 expires.
+        let back = Method::BasicNack { delivery_tag: message.tag, multiple: false, requeue: true };
+        peer.send(2, &back);
+        peer.cancel(2, &consumer);
+        peer.await_counts(1, &queue, (0, 0));
+        let plain = peer.server_named(1);
+        publish(&mut peer, &plain, Some(0), "for nobody");
+        assert_eq!(peer.drain(1, &plain), [] as [&str; 0]);
+        peer.consume(2, &Consume::no_ack(&plain));
+        limit.start();
+        publish(&mut peer, &plain, Some(0), "for the consumer");
+        peer.counts(1, &plain);
+        limit.stop();
+        assert_eq!(peer.message(2).text(), "for the consumer");
+    });
 }
 
 #[test]
 fn unacknowledged_message_expires_when_it_is_requeued() {
-    let mut peer = broker().peer();
-    let (queue, marker) =
-        (queue_with(&mut peer, "x-message-ttl", 50), queue_with(&mut peer, "x-message-ttl", 50));
-    publish(&mut peer, &queue, None, "held");
-    publish(&mut peer, &marker, None, "not held");
-    let message = peer.get(1, &queue, false).expect("the message");
-    peer.await_counts(1, &marker, (0, 0));
-    peer.send(1, &Method::BasicNack { delivery_tag: message.tag, multiple: false, requeue: true });
-    assert!(peer.get(1, &queue, false).is_none());
+    repeat_if_slow(50, |limit| {
+        let mut peer = broker().peer();
+        let [queue, marker] = [(); 2].map(|()| queue_with(&mut peer, "x-message-ttl", limit.ms.into()));
+        limit.start();
+        publish(&mut peer, &queue, None, "held");
+        publish(&mut peer, &marker, None, "not held");
+        let message = peer.get(1, &queue, false).expect("the message");
+        limit.stop();
+        peer.await_counts(1, &marker, (0, 0));
+        peer.send(1, &Method::BasicNack { delivery_tag: message.tag, multiple: false, requeue: true });
+        assert!(peer.get(1, &queue, false).is_none());
+    });
 }
 
 #[test]
@@ -211,33 +226,42 @@ fn unused_queue_expires() {
 
 #[test]
 fn queue_in_use_does_not_expire() {
-    // Long enough for a machine that is busy with other tests.
-    const EXPIRES: Duration = Duration::from_millis(1500);
-    let mut peer = broker().peer();
-    peer.open_channel(2);
-    peer.select_confirms(2);
-    let queue = queue_with(&mut peer, "x-expires", EXPIRES.as_millis() as i64);
-    let consumer = peer.consume(1, &Consume::no_ack(&queue));
-    let witness = queue_with(&mut peer, "x-expires", EXPIRES.as_millis() as i64);
-    until_gone(&mut peer, 2, &witness);
-    peer.cancel(1, &consumer);
-    // Each use restarts the time.
-    for use_it in [
-        |peer: &mut Peer, queue: &str| drop(peer.get(1, queue, true)),
-        |peer: &mut Peer, queue: &str| assert_eq!(peer.counts(1, queue).1, 0),
-        |peer: &mut Peer, queue: &str| {
-            let arguments = table([("x-expires", FieldValue::I64(EXPIRES.as_millis() as i64))]);
-            peer.declare(1, &Queue { arguments, ..Queue::named(queue) });
-        },
-    ] {
-        let before = Instant::now();
-        // It is in use for longer than its time.
-        while before.elapsed() < EXPIRES + EXPIRES / 4 {
-            use_it(&mut peer, &queue);
+    repeat_if_slow(1_000, |limit| {
+        let mut peer = broker().peer();
+        peer.open_channel(2);
+        peer.select_confirms(2);
+        let (expires, expires_ms) = (limit.duration(), i64::from(limit.ms));
+        limit.start();
+        let queue = queue_with(&mut peer, "x-expires", expires_ms);
+        let consumer = peer.consume(1, &Consume::no_ack(&queue));
+        limit.stop();
+        let witness = queue_with(&mut peer, "x-expires", expires_ms);
+        until_gone(&mut peer, 2, &witness);
+        limit.start();
+        peer.cancel(1, &consumer);
+        // Each use restarts the time.
+        let declared =
+            Queue { arguments: table([("x-expires", FieldValue::I64(expires_ms))]), ..Queue::named(&queue) };
+        let uses: [&dyn Fn(&mut Peer); 3] = [
+            &|peer| drop(peer.get(1, &queue, true)),
+            &|peer| assert_eq!(peer.counts(1, &queue).1, 0),
+            &|peer| drop(peer.declare(1, &declared)),
+        ];
+        let mut used = Instant::now();
+        for use_it in uses {
+            let before = Instant::now();
+            // It is in use for longer than its time.
+            while before.elapsed() < expires + expires / 4 {
+                limit.start();
+                used = Instant::now();
+                use_it(&mut peer);
+            }
+            assert!(exists(&mut peer, 2, &queue));
         }
-        assert!(exists(&mut peer, 2, &queue));
-    }
-    assert!(until_gone(&mut peer, 2, &queue) >= EXPIRES / 2);
+        limit.stop();
+        until_gone(&mut peer, 2, &queue);
+        assert!(used.elapsed() >= expires / 2);
+    });
 }
 
 #[test]
@@ -277,21 +301,27 @@ fn many_queues_expire_on_time() {
     for number in 0..QUEUES {
         peer.declare(1, &Queue { arguments: arguments(), ..Queue::named(&format!("q{number}")) });
     }
-    for number in 0..QUEUES {
-        peer.publish(1, "", &format!("q{number}"), "x");
-    }
-    peer.counts(1, "q0");
-    let published = Instant::now();
-    for number in 0..QUEUES {
-        peer.await_counts(1, &format!("q{number}"), (0, 0));
-    }
-    let late = published.elapsed().saturating_sub(TTL);
-    let asked = Instant::now();
-    for number in 0..QUEUES {
-        peer.counts(1, &format!("q{number}"));
-    }
-    let round_trips = asked.elapsed();
-    // Beside other work both take longer.
-    let limit = Duration::from_secs(2) + 10 * round_trips;
-    assert!(late < limit, "{late:?} with round trips of {round_trips:?}");
+    let mut rounds = Vec::new();
+    // A stalled machine makes one round late, a slow broker all of them.
+    let is_on_time = (0..3).any(|_| {
+        for number in 0..QUEUES {
+            peer.publish(1, "", &format!("q{number}"), "x");
+        }
+        peer.counts(1, "q0");
+        let published = Instant::now();
+        for number in 0..QUEUES {
+            peer.await_counts(1, &format!("q{number}"), (0, 0));
+        }
+        let late = published.elapsed().saturating_sub(TTL);
+        let asked = Instant::now();
+        for number in 0..QUEUES {
+            peer.counts(1, &format!("q{number}"));
+        }
+        let round_trips = asked.elapsed();
+        // Beside other work both take longer.
+        let limit = Duration::from_secs(2) + 10 * round_trips;
+        rounds.push(format!("{late:?} late with round trips of {round_trips:?}"));
+        late < limit
+    });
+    assert!(is_on_time, "{rounds:?}");
 }

@@ -47,9 +47,14 @@ fn scheduled_messages_survive_restarts_and_are_delivered_in_order() {
     let mut broker = Broker::start(Options::log());
     let mut peer = confirming(&broker);
     let delays = [3_000, 700, 1, 2_000, 350];
+    // In one write, so that all delays begin at the same time.
+    let mut out = Vec::new();
     for delay in delays {
-        publish(&mut peer, delayed(delay), &delay.to_string());
+        let body = delay.to_string();
+        let publish = Publish { properties: delayed(delay), body: body.as_bytes(), ..Publish::to("", "q") };
+        publish.write(1, peer.frame_max, &mut out);
     }
+    peer.send_bytes(&out);
     let transient = Properties { delivery_mode: Some(1), ..delayed(500) };
     publish(&mut peer, transient, "not kept");
     let far = Properties { headers: Some(table([("x-delay", FieldValue::I64(1 << 38))])), ..persistent() };

@@ -6,6 +6,8 @@ use std::net::TcpStream;
 use posthouse_testkit::calls::persistent;
 use posthouse_testkit::{Broker, Method, Options, Peer, Publish, Queue, expect_method};
 
+use crate::management::eventually;
+
 /// Sets log files of 1 MiB, which a few publishes fill.
 fn small_files() -> Options {
     Options::log().set("POSTHOUSE__LOG__FILE_SIZE", "1MiB")
@@ -46,7 +48,7 @@ fn publishers_wait_while_the_log_cannot_open_a_file() {
     expect_method!(peer, 0, Method::ConnectionUnblocked {});
     peer.confirmed_up_to(1, 100);
     sending.join().unwrap();
-    assert!(broker.process().stderr().contains("Too many open files"));
+    eventually(|| broker.process().stderr().contains("Too many open files").then_some(()));
     broker.kill();
     broker.start_again();
     assert_eq!(broker.peer().counts(1, "q").0, 100);

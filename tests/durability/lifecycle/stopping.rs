@@ -1,7 +1,7 @@
 //! Stopping: the first signal closes connections in order, the second one ends the broker at once.
 
 use posthouse_testkit::process::Signal;
-use posthouse_testkit::{Broker, Options, Peer, TIMEOUT};
+use posthouse_testkit::{Broker, Options, Peer, TIMEOUT, repeat_if_slow};
 
 const GOODBYE: &str = "CONNECTION_FORCED - broker forced connection closure with reason 'shutdown'";
 
@@ -32,12 +32,16 @@ fn connection_in_its_handshake_does_not_delay_the_stop() {
 
 #[test]
 fn second_signal_ends_the_broker_at_once() {
-    let mut broker = Broker::start(Options::memory());
-    // It does not answer the close, so the broker waits for it.
-    let mut stubborn = broker.peer();
-    broker.process().signal(Signal::TERM);
-    assert_eq!(stubborn.connection_closed().reply_code, 320);
-    broker.process().signal(Signal::TERM);
-    let status = broker.process().wait(TIMEOUT);
-    assert_eq!(status.code(), Some(1), "{}", broker.process().stderr());
+    repeat_if_slow(3_000, |limit| {
+        let mut broker = Broker::start(Options::memory());
+        // It does not answer the close, so the broker waits for it.
+        let mut stubborn = broker.peer();
+        // The broker waits three seconds for the close-ok.
+        limit.start();
+        broker.process().signal(Signal::TERM);
+        assert_eq!(stubborn.connection_closed().reply_code, 320);
+        broker.process().signal(Signal::TERM);
+        let status = broker.process().wait(TIMEOUT);
+        assert_eq!(status.code(), Some(1), "{}", broker.process().stderr());
+    });
 }

@@ -49,7 +49,7 @@ fn identity(node: u64) -> Identity {
 }
 
 fn listener() -> std::net::TcpListener {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = std::net::TcpListener::bind(posthouse_testkit::free_address()).unwrap();
     listener.set_nonblocking(true).unwrap();
     listener
 }

@@ -68,13 +68,10 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
-        let listeners = NODES.map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-        let addresses: Vec<_> =
-            listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
+        let addresses = NODES.map(|_| posthouse_testkit::free_address()).to_vec();
         let (want, wanted) = watch::channel(None);
         let node = |(id, address): (u64, &String)| Node::new(id, address, &wanted);
         let nodes = NODES.into_iter().zip(&addresses).map(node).collect();
-        drop(listeners);
         let mut cluster = Self { nodes, addresses, want };
         cluster.nodes.iter_mut().for_each(|node| node.start(&cluster.addresses));
         let (runtime, shared, _) = cluster.nodes[0].running.as_ref().unwrap();
@@ -200,9 +197,7 @@ fn new_node_gets_a_snapshot_and_becomes_a_voter() {
         // Each time a new entry, so that the log is shortened.
         cluster.propose(1);
     }
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    drop(listener);
+    let address = posthouse_testkit::free_address();
     let mut new = Node::new(4, &address, &cluster.want.subscribe());
     new.start(&cluster.addresses);
     cluster.nodes.push(new);

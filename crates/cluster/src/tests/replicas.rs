@@ -426,10 +426,7 @@ fn changing(calm: Duration) -> (Vec<Linked>, Linked, watch::Sender<Option<BTreeS
 
 /// Like `changing`, with no node started.
 fn stopped(calm: Duration) -> (Vec<Linked>, Linked, watch::Sender<Option<BTreeSet<u64>>>) {
-    let listeners = [(); 4].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-    let addresses: Vec<_> =
-        listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
-    drop(listeners);
+    let addresses = [(); 4].map(|()| posthouse_testkit::free_address());
     let (want, wanted) = watch::channel(None);
     let linked = |id: u64| Linked {
         id,
@@ -548,19 +545,28 @@ fn three_nodes_commit_while_two_of_them_run() {
     nodes.iter_mut().for_each(Linked::kill);
     nodes.iter_mut().for_each(Linked::start);
     commit_on_all(&nodes, GROUPS[1], 50..60);
-    let from = leader(&nodes, GROUPS[1]);
-    let to = nodes[(from + 1) % 3].id;
-    nodes[from].node().replicas.transfer(GROUPS[1], to);
-    let got = nodes[from].node().replicas.wait_for_leader(GROUPS[1], PATIENCE, |leader| leader == to);
-    assert_eq!(got, Some(to));
-    // Each node knows its role.
     let role = |at: usize| nodes[at].node().queue.roles.lock().get(&GROUPS[1]).copied();
-    let leads = |role: Option<Role>| matches!(role, Some(Role::Leads { .. }));
-    let is_known = || leads(role((from + 1) % 3)) && role(from) == Some(Role::Follows { leader: Some(to) });
     let begun = Instant::now();
-    while !is_known() {
-        assert!(begun.elapsed() < PATIENCE, "{:?}", (0..3).map(role).collect::<Vec<_>>());
-        std::thread::sleep(Duration::from_millis(10));
+    // Repeated, because an election on a busy machine may overtake the transfer.
+    loop {
+        let from = leader(&nodes, GROUPS[1]);
+        let (replicas, next) = (&nodes[from].node().replicas, (from + 1) % 3);
+        let to = nodes[next].id;
+        replicas.transfer(GROUPS[1], to);
+        // Each node knows its role.
+        let is_known = || {
+            matches!(role(next), Some(Role::Leads { .. }))
+                && role(from) == Some(Role::Follows { leader: Some(to) })
+        };
+        let got = replicas.wait_for_leader(GROUPS[1], PATIENCE / 10, |leader| leader == to);
+        let transferred = Instant::now();
+        while got == Some(to) && transferred.elapsed() < PATIENCE / 10 {
+            if is_known() {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        assert!(begun.elapsed() < PATIENCE, "{got:?}: {:?}", (0..3).map(role).collect::<Vec<_>>());
     }
 }
 

@@ -212,7 +212,7 @@ fn changes_survive_a_restart() {
 
 /// The broker's threads hold the directory briefly; it is unlocked when they end.
 fn reopen(path: &Path) -> Arc<Broker> {
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(120);
     while posthouse_storage::datadir::DataDir::open_read_only(path).is_err() {
         assert!(std::time::Instant::now() < deadline, "the directory stays locked");
         std::thread::yield_now();

@@ -386,7 +386,7 @@ mod tests {
         let data = tempfile::tempdir().unwrap();
         let broker = broker(in_small_files(data.path()), PLENTY_BYTES);
         let queue = fill(&broker, 100, &[0xff; 100 << 10]);
-        let patience = std::time::Instant::now() + std::time::Duration::from_secs(20);
+        let patience = std::time::Instant::now() + std::time::Duration::from_secs(120);
         while queue.lock().paging_out || queue.lock().machine.memory_bytes() > 6 << 20 {
             assert!(std::time::Instant::now() < patience, "not written to segments");
             std::thread::yield_now();

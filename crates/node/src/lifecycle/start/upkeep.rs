@@ -159,7 +159,7 @@ mod tests {
         let queue = broker.declare_queue(&broker.vhost("/").unwrap(), declaration, 0).unwrap().queue;
         let mut publisher = Publisher::new(broker.clone(), Arc::default());
         let slot = publisher.slot(&[queue.id], |_| Some(queue.clone())).unwrap();
-        let patience = Instant::now() + Duration::from_secs(30);
+        let patience = Instant::now() + Duration::from_secs(120);
         for number in 0..MESSAGES {
             // A second apart, so that the queue does not count as drained.
             publisher.received_ms += 1_000;

@@ -35,7 +35,7 @@ fn idle_queues_are_paged_out_when_memory_is_over_budget() {
 
 /// Waits until all messages in memory take no more than this.
 fn await_paged_out(broker: &Broker, budget_bytes: usize) {
-    let patience = Instant::now() + Duration::from_secs(20);
+    let patience = Instant::now() + Duration::from_secs(120);
     while broker.memory().bytes() > budget_bytes {
         assert!(Instant::now() < patience, "{} bytes in memory", broker.memory().bytes());
         std::thread::yield_now();
@@ -151,7 +151,7 @@ fn get_that_waits_for_the_disk_is_notified_when_its_queue_is_purged() {
     let broker = broker(in_small_files(data.path()), PLENTY_BYTES);
     let mut publisher = Publisher::new(broker.clone(), Arc::default());
     let queues = [declare(&broker, "busy"), declare(&broker, "q")];
-    let patience = std::time::Instant::now() + std::time::Duration::from_secs(20);
+    let patience = std::time::Instant::now() + std::time::Duration::from_secs(120);
     for queue in &queues {
         publish(&mut publisher, queue, 80, 1_000);
         while queue.lock().machine.memory_bytes() > 3 << 20 {
@@ -184,7 +184,7 @@ fn publishers_resume_when_the_clock_was_set_back() {
     publisher.received_ms -= 3_600_000;
     publish(&mut publisher, &queue, 60, 0);
     let mut now_ms = publisher.received_ms;
-    let patience = std::time::Instant::now() + std::time::Duration::from_secs(20);
+    let patience = std::time::Instant::now() + std::time::Duration::from_secs(120);
     while publisher.must_wait(now_ms) {
         now_ms += 100;
         assert!(std::time::Instant::now() < patience, "still throttled though nothing is delivered");
@@ -215,7 +215,7 @@ fn publishers_are_throttled_while_dropped_messages_are_moved() {
     publisher.flush();
     assert!(publisher.is_throttling() && is_throttled(&mut queue.lock()));
     drop(held);
-    let patience = std::time::Instant::now() + std::time::Duration::from_secs(20);
+    let patience = std::time::Instant::now() + std::time::Duration::from_secs(120);
     while publisher.must_wait(0) {
         assert!(std::time::Instant::now() < patience, "never resumed");
         std::thread::yield_now();

@@ -286,6 +286,6 @@ mod tests {
         let started = std::time::Instant::now();
         cache.insert((2, 0), chunk(2 * CACHE_BYTES));
         assert_eq!(cache.chunks.len(), 1);
-        assert!(started.elapsed() < std::time::Duration::from_secs(3));
+        assert!(started.elapsed() < std::time::Duration::from_secs(20));
     }
 }

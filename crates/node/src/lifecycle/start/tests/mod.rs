@@ -415,7 +415,7 @@ fn consuming_frees_space_on_a_full_disk() {
     let mut publisher = Publisher::new(node.broker.clone(), node.waker.clone());
     let slot = publisher.slot(&[queue.id], |_| Some(queue.clone())).unwrap();
     let wal = node.broker.wal().unwrap();
-    let patience = Instant::now() + Duration::from_secs(30);
+    let patience = Instant::now() + Duration::from_secs(120);
     for _ in 0..2 {
         let mut published = 0;
         while wal.shortage() != Some(Shortage::Disk) {

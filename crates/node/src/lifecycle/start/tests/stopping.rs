@@ -18,17 +18,24 @@ fn wait_until(at_ms: u64) {
 
 #[test]
 fn nothing_expires_after_a_stop() {
-    const SOON_MS: u64 = 300;
-    let disk = SimDisk::new(1);
-    let node = Node::open(&disk, &definitions());
-    let messages = node.declare("m", &[("x-message-ttl", SOON_MS as u32)]);
-    let unused = node.declare("u", &[("x-expires", SOON_MS as u32)]);
-    node.publish(&messages, 0..5);
-    let last_ms = now_ms();
-    stop(&node.broker).unwrap();
-    assert!(now_ms() < last_ms + SOON_MS, "the machine is too slow for this test");
+    let mut soon_ms = 300;
+    // Repeated with more time if the stop took longer than that.
+    let (disk, _node, messages, unused, last_ms) = loop {
+        let disk = SimDisk::new(1);
+        let node = Node::open(&disk, &definitions());
+        let first_ms = now_ms();
+        let messages = node.declare("m", &[("x-message-ttl", soon_ms)]);
+        let unused = node.declare("u", &[("x-expires", soon_ms)]);
+        node.publish(&messages, 0..5);
+        let last_ms = now_ms();
+        stop(&node.broker).unwrap();
+        if now_ms() < first_ms + u64::from(soon_ms) {
+            break (disk, node, messages, unused, last_ms);
+        }
+        soon_ms *= 4;
+    };
     // The expiry thread would have acted by then.
-    wait_until(last_ms + SOON_MS + 100);
+    wait_until(last_ms + u64::from(soon_ms) + 100);
     assert_eq!(messages.lock().machine.ready(), 5);
     assert!(!unused.lock().deleted);
     // Nothing followed the checkpoint: the start is a clean one, and they expire only now.

@@ -6,29 +6,12 @@ use serde_json::Value;
 use super::broker;
 
 #[test]
-fn documented_lists_and_objects_can_be_had() {
+fn document_has_the_api_and_metrics() {
     let broker = broker();
-    let http = broker.http();
     let document = HttpClient::stranger(broker.http_address()).get("openapi.json");
     let paths = document["paths"].as_object().unwrap();
     let below_api = |path: &'static str| paths.contains_key(&format!("/api/{path}"));
     assert!(below_api("overview") && below_api("queues/{vhost}/{queue}") && paths.contains_key("/metrics"));
-    let fixed = paths.iter().filter(|(path, methods)| !path.contains('{') && methods["get"].is_object());
-    let mut lists = 0;
-    for (path, methods) in fixed {
-        let content = &methods["get"]["responses"]["200"]["content"];
-        let Some(schema) = content.get("application/json").map(|content| &content["schema"]) else {
-            continue;
-        };
-        let answer = http.get(path.strip_prefix("/api/").unwrap());
-        if schema["$ref"] == "#/components/schemas/List" {
-            assert!(answer.is_array(), "{path}: {answer}");
-            lists += 1;
-        } else if schema["type"] == "object" {
-            assert!(answer.is_object(), "{path}: {answer}");
-        }
-    }
-    assert!(lists > 10, "{lists} lists");
 }
 
 #[test]
@@ -40,6 +23,8 @@ fn page_runs_nothing_and_loads_nothing() {
         assert!(status == 200 && head.to_lowercase().contains("content-type: text/html"), "{head}");
         assert!(head.contains("default-src 'none'; style-src 'sha256-"), "{head}");
         assert!(text.contains("/api/queues/{vhost}/{queue}") && !text.contains("<script"));
+        assert!(text.contains("Answer: <a href=\"#Queue\">") && text.contains("<h4 id=\"Queue\">"));
+        assert!(text.contains("<code>messages_ready</code></dt><dd><i>integer</i>"));
         let elsewhere = text.matches("href=\"").count() - text.matches("href=\"#").count();
         assert_eq!((elsewhere, text.matches("src=").count()), (1, 0), "only openapi.json is linked");
     }

@@ -12,6 +12,7 @@ mod metrics;
 mod mqtt;
 mod programs;
 mod refusals;
+mod schemas;
 mod slow_calls;
 mod spans;
 mod tails;

@@ -11,7 +11,8 @@ use crate::series::Series;
 /// The kernel's limit of open files, used when the process has none.
 const FILES_MAX: u64 = 1 << 20;
 
-const MEASURES: &[Measure<ProcessCounts>] = &[
+/// The resources of the process.
+pub(crate) const MEASURES: &[Measure<ProcessCounts>] = &[
     ("mem_used", |counts| counts.memory_bytes),
     ("proc_used", |counts| counts.threads),
     ("fd_used", |counts| counts.files),

@@ -16,6 +16,7 @@ use crate::metrics;
 
 mod openapi;
 mod reference;
+mod schemas;
 
 pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "", Nothing, show_page).about("Shows this document as a page").gives(Text("text/html")),

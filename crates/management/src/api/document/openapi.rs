@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
+use super::schemas::{self, Schema, Shape};
 use super::{PARTS, path, subjects};
 use crate::http::access::Needs;
 use crate::http::route::field::{Field, Type};
@@ -31,30 +32,52 @@ pub(super) fn document(version: &str) -> Value {
         "paths": paths,
         "components": {
             "securitySchemes": {"basic": {"type": "http", "scheme": "basic"}},
-            "schemas": {"Refusal": refusal(), "List": list()},
+            "schemas": components(),
             "responses": {"Refusal": {
-                "description": "The request was refused, or a health check failed",
-                "content": {"application/json": {"schema": {"$ref": "#/components/schemas/Refusal"}}},
+                "description": "The request was refused",
+                "content": {"application/json": {"schema": schema_of("Refusal")}},
             }},
         },
     })
 }
 
-fn refusal() -> Value {
-    json!({
-        "type": "object",
-        "properties": {"error": {"type": "string"}, "reason": {"description": "Why: mostly a text"}},
-    })
+fn components() -> Map<String, Value> {
+    let component = |schema: Schema| {
+        let properties = schema.fields.into_iter().map(|field| {
+            let mut property = schema_of(field.holds);
+            if !field.about.is_empty() {
+                property["description"] = field.about.into();
+            }
+            (field.name, property)
+        });
+        let properties: Map<String, Value> = properties.collect();
+        (
+            schema.name.to_owned(),
+            json!({"type": "object", "description": schema.about, "properties": properties}),
+        )
+    };
+    schemas::all().into_iter().map(component).collect()
+}
+
+/// Returns the JSON Schema of a type of `schemas.txt`.
+fn schema_of(holds: &str) -> Value {
+    match Shape::of(holds) {
+        Shape::Nullable(inner) => json!({"oneOf": [schema_of(inner), {"type": "null"}]}),
+        Shape::List(item) => json!({"type": "array", "items": schema_of(item)}),
+        Shape::Map(item) => json!({"type": "object", "additionalProperties": schema_of(item)}),
+        Shape::Named(name) if schemas::ARE_INCLUDED => {
+            json!({"$ref": format!("#/components/schemas/{name}")})
+        }
+        Shape::Named(_) => json!({"type": "object"}),
+        Shape::Plain(name) => json!({"type": name}),
+        Shape::Any => json!({}),
+    }
 }
 
 /// Returns the schema of a whole list or, with the parameter `page`, of one page.
-fn list() -> Value {
-    let items = json!({"type": "array", "items": {"type": "object"}});
-    let counts = ["filtered_count", "item_count", "page", "page_count", "page_size", "total_count"];
-    let mut page: Map<String, Value> =
-        counts.iter().map(|count| ((*count).to_owned(), json!({"type": "integer"}))).collect();
-    page.insert("items".to_owned(), items.clone());
-    json!({"oneOf": [items, {"type": "object", "required": ["items"], "properties": page}]})
+fn list(row: &str) -> Value {
+    let items = json!({"type": "array", "items": schema_of(row)});
+    json!({"oneOf": [items, {"type": "object", "allOf": [schema_of("Page"), {"properties": {"items": items}}]}]})
 }
 
 fn operation(subject: &str, route: &Route) -> Value {
@@ -68,7 +91,12 @@ fn operation(subject: &str, route: &Route) -> Value {
         "parameters": parameters,
         "responses": {"default": {"$ref": "#/components/responses/Refusal"}},
     });
-    let (status, response) = response(route.gives);
+    let holds = schemas::answer_of(route);
+    let (status, response) = response(route.gives, holds);
+    if holds == Some("Health") {
+        operation["responses"]["503"] =
+            json!({"description": "The check failed", "content": response["content"]});
+    }
     operation["responses"][status] = response;
     if route.needs == Needs::Nothing {
         operation["security"] = json!([]);
@@ -150,15 +178,15 @@ fn request_body(body: &Body) -> Value {
 }
 
 /// Returns the status and the content of success.
-fn response(gives: Content) -> (&'static str, Value) {
+fn response(gives: Content, holds: Option<&str>) -> (&'static str, Value) {
     let with = |media: &str, schema: Value| {
         ("200", json!({"description": "The answer", "content": {(media): {"schema": schema}}}))
     };
     match gives {
         Content::Nothing => ("2XX", json!({"description": "It is done"})),
-        Content::Document => with("application/json", json!({})),
-        Content::Object => with("application/json", json!({"type": "object"})),
-        Content::List => with("application/json", json!({"$ref": "#/components/schemas/List"})),
+        Content::Document => with("application/json", schema_of(holds.unwrap_or("any"))),
+        Content::Object => with("application/json", schema_of(holds.unwrap_or("object"))),
+        Content::List => with("application/json", list(holds.unwrap_or("object"))),
         Content::Text(media) => with(media, json!({"type": "string"})),
     }
 }

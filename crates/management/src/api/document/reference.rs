@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use serde_json::{Map, Value};
 
+use super::schemas::{self, Schema, Shape};
 use super::{path, subjects};
 use crate::http::access::Needs;
 use crate::http::route::field::{Field, Type};
@@ -24,11 +25,18 @@ pub(super) fn html(address: &str) -> String {
     for (place, ((subject, _), _)) in subjects().enumerate() {
         add(&mut page, format_args!("<a href=\"#{place}\">{}</a> ", escaped(subject)));
     }
+    if schemas::ARE_INCLUDED {
+        page.push_str("<a href=\"#answers\">Fields of answers</a>");
+    }
     page.push_str("</nav>\n");
     for (place, ((subject, routes), prefix)) in subjects().enumerate() {
         add(&mut page, format_args!("<h2 id=\"{place}\">{}</h2>\n", escaped(subject)));
         routes.iter().for_each(|route| add_route(&mut page, prefix, route, address));
     }
+    if schemas::ARE_INCLUDED {
+        page.push_str("<h2 id=\"answers\">Fields of answers</h2>\n");
+    }
+    schemas::all().iter().for_each(|schema| add_schema(&mut page, schema));
     page.push_str("</body>\n</html>\n");
     page
 }
@@ -60,7 +68,34 @@ fn add_route(page: &mut String, prefix: &str, route: &Route, address: &str) {
         _ => "Body: JSON",
     };
     add_fields(page, body, route.body.fields.iter());
+    if let Some(holds) = schemas::answer_of(route) {
+        let answer = match route.gives {
+            Content::List => format!("list of {}, or a {}", in_words(holds), in_words("Page")),
+            _ => in_words(holds),
+        };
+        add(page, format_args!("<h3>Answer: {answer}</h3>\n"));
+    }
     add(page, format_args!("<pre>{}</pre></details>\n", escaped(&command(prefix, route, address))));
+}
+
+fn add_schema(page: &mut String, Schema { name, about, fields }: &Schema) {
+    add(page, format_args!("<h4 id=\"{name}\">{name} <span>{}</span></h4>\n<dl>", escaped(about)));
+    for field in fields {
+        let (name, holds, about) = (escaped(&field.name), in_words(field.holds), escaped(field.about));
+        add(page, format_args!("<dt><code>{name}</code></dt><dd><i>{holds}</i> {about}</dd>\n"));
+    }
+    page.push_str("</dl>\n");
+}
+
+/// Describes a type of `schemas.txt` in HTML, with links to schemas.
+fn in_words(holds: &str) -> String {
+    match Shape::of(holds) {
+        Shape::Nullable(inner) => format!("{} or null", in_words(inner)),
+        Shape::List(item) => format!("list of {}", in_words(item)),
+        Shape::Map(item) => format!("map of {}", in_words(item)),
+        Shape::Named(name) => format!("<a href=\"#{name}\">{name}</a>"),
+        Shape::Plain(_) | Shape::Any => holds.to_owned(),
+    }
 }
 
 fn add_fields<'a>(page: &mut String, title: &str, fields: impl Iterator<Item = &'a Field>) {

@@ -58,7 +58,7 @@ const PLUGINS: [&str; 9] = [
 const LOG_LINES: usize = 200;
 
 /// Categories of RabbitMQ's memory breakdown. Categories without a counterpart here report 0.
-const MEMORY_KINDS: [&str; 26] = [
+pub(crate) const MEMORY_KINDS: [&str; 26] = [
     "allocated_unused",
     "atom",
     "binary",

@@ -1,0 +1,299 @@
+//! The schemas of the OpenAPI document match the answers of a broker in use, field by field.
+
+use std::collections::BTreeSet;
+use std::net::TcpListener;
+
+use posthouse_mqtt::packet::{Kind, PublishHead, Qos, Version};
+use posthouse_testkit::mqtt::connect;
+use posthouse_testkit::{Broker, Consume, HttpClient, MqttPeer, Options, Peer, table, text};
+use serde_json::{Value, json};
+
+use super::eventually;
+
+/// Beginnings of the names of fields that need TLS, a cluster, an alarm or a lasting problem.
+const NOT_PROVOKED: &str = "Alarm. Connection.ssl_ Connection.peer_cert_ Health.alarms Health.expired Health.queues \
+    Problem.reason Problem.connections Problem.name Problem.address Problem.messages Problem.expires_in_seconds \
+    Problem.file QuorumStatus.Last QuorumStatus.Commit QuorumStatus.Snapshot Replica.";
+
+const SERIES: &str = "lengths_age=10&lengths_incr=1&msg_rates_age=10&msg_rates_incr=1";
+
+/// Compares answers with the document.
+struct Comparison<'a> {
+    document: &'a Value,
+    http: HttpClient,
+    differences: BTreeSet<String>,
+    /// Fields that some answer had, as `Schema.field`.
+    seen: BTreeSet<String>,
+    /// Methods and paths that were called.
+    called: BTreeSet<String>,
+}
+
+impl Comparison<'_> {
+    /// Makes a request of the route `template`, which must have this status, and compares the answer.
+    fn call(&mut self, method: &str, template: &str, path: &str, body: &Value, status: u16) -> Value {
+        let (got, answer) =
+            if body.is_null() { self.http.ask(method, path) } else { self.http.send(method, path, body) };
+        let document = self.document;
+        let responses = &document["paths"][format!("/api/{template}")][method.to_lowercase()]["responses"];
+        let response =
+            responses.get(got.to_string()).unwrap_or(&document["components"]["responses"]["Refusal"]);
+        if got != status {
+            self.differences.insert(format!("{method} {path}: expected {status}, got {got} {answer}"));
+        }
+        self.compare(&response["content"]["application/json"]["schema"], &answer, template);
+        self.called.insert(format!("{method} {template}"));
+        answer
+    }
+
+    /// Compares a value with the part of JSON Schema that the document uses. Fields without a schema are differences.
+    fn compare(&mut self, schema: &Value, value: &Value, place: &str) {
+        if let Some(name) = schema["$ref"].as_str().and_then(|path| path.rsplit('/').next()) {
+            let document = self.document;
+            let named = &document["components"]["schemas"][name];
+            self.compare(named, value, name);
+        } else if let Some(choices) = schema["oneOf"].as_array() {
+            let choice = choices.iter().find(|choice| has_type(choice, value));
+            self.compare(choice.unwrap_or(&choices[0]), value, place);
+        } else if let Some([page, items]) = schema["allOf"].as_array().map(Vec::as_slice) {
+            self.compare(page, value, place);
+            self.compare(&items["properties"]["items"], &value["items"], place);
+        } else if !schema.is_object() || !has_type(schema, value) {
+            self.differences.insert(format!("{place}: expected {}, got {value}", schema["type"]));
+        } else if let (Some(item), Some(items)) = (schema.get("items"), value.as_array()) {
+            items.iter().for_each(|value| self.compare(item, value, place));
+        } else if let Some(fields) = value.as_object() {
+            for (name, value) in fields {
+                let field = schema.get("properties").map(|fields| &fields[name]);
+                if let Some(field) = field.or(schema.get("additionalProperties")) {
+                    self.compare(field, value, &format!("{place}.{name}"));
+                    self.seen.insert(format!("{place}.{name}"));
+                }
+            }
+        }
+    }
+
+    /// Gets every path that answers JSON, and a page of every list.
+    fn get_all(&mut self) {
+        let connections = self.http.get("connections");
+        let amqp = connections.as_array().unwrap().iter().find(|row| row["client_id"].is_null()).unwrap();
+        let connection = amqp["name"].as_str().unwrap().replace(' ', "%20").replace('>', "%3E");
+        let overview = self.http.get("overview");
+        let parts = [
+            ("{connection}", connection.clone()),
+            ("{channel}", format!("{connection}%20(1)")),
+            ("{node}", overview["node"].as_str().unwrap().to_owned()),
+            ("{port}", amqp["port"].to_string()),
+        ];
+        for template in json_routes(self.document, "get") {
+            let path = parts.iter().fold(filled(template), |path, (part, name)| path.replace(part, name));
+            let parameters =
+                self.document["paths"][format!("/api/{template}")]["get"]["parameters"].as_array();
+            let takes = |name: &str| parameters.unwrap().iter().any(|parameter| parameter["name"] == name);
+            let queries = [
+                ("page", "page=1"),
+                ("lengths_age", SERIES),
+                ("memory", "memory=true"),
+                ("permission", "permission=read&type=queue&name=work"),
+            ];
+            let taken =
+                queries.iter().filter(|(name, _)| takes(name)).map(|(_, query)| format!("{path}?{query}"));
+            for path in taken.chain((!takes("permission")).then(|| path.clone())) {
+                self.call("GET", template, &path, &Value::Null, 200);
+            }
+        }
+    }
+
+    /// Makes the calls that change something and answer JSON, and some that fail.
+    fn change_all(&mut self) {
+        let mut post =
+            |template: &str, body: Value| self.call("POST", template, &filled(template), &body, 200);
+        post("exchanges/{vhost}/{exchange}/publish", message("work", &json!({})));
+        let batch = json!({"messages": [{"routing_key": "work", "payload": "x"}]});
+        post("exchanges/{vhost}/{exchange}/messages", batch);
+        post("exchanges/{vhost}/{exchange}/route", json!({"routing_key": "work"}));
+        post("policy-preview/{vhost}", json!({"pattern": "", "definition": {"max-length": 9}}));
+        post(
+            "queues/{vhost}/{queue}/get",
+            json!({"ackmode": "ack_requeue_true", "count": 9, "encoding": "auto"}),
+        );
+        for verb in ["move", "copy"] {
+            post(
+                &format!("queues/{{vhost}}/{{queue}}/messages/{verb}"),
+                json!({"to": "dead", "dry_run": true}),
+            );
+        }
+        for verb in ["redrive", "purge"] {
+            post(&format!("queues/{{vhost}}/{{queue}}/messages/{verb}"), json!({"dry_run": true}));
+        }
+        post("queues/{vhost}/{queue}/messages/import", json!({"payload": "x"}));
+        post("auth/hash_password", json!({"password": "secret"}));
+        post("session", json!({}));
+        for (method, end) in [("POST", "/acknowledge"), ("POST", "/reject"), ("DELETE", "")] {
+            let body = json!({"visibility": 3_600});
+            let leased =
+                self.call("POST", "queues/{vhost}/{queue}/leases", "queues/%2F/work/leases", &body, 200);
+            let path = format!("leases/{}{end}", leased["lease"].as_str().unwrap());
+            self.call(method, &format!("leases/{{lease}}{end}"), &path, &json!({}), 200);
+        }
+        let scheduled =
+            format!("scheduled/%2F/{}", self.http.get("scheduled/%2F")[0]["id"].as_str().unwrap());
+        for (method, template, path, status) in [
+            ("DELETE", "scheduled/{vhost}/{id}", &*scheduled, 200),
+            ("DELETE", "scheduled/{vhost}", "scheduled/%2F?filter=routing_key%3Dwork", 200),
+            ("DELETE", "mqtt/sessions/{vhost}", "mqtt/sessions/%2F?client=none", 200),
+            ("DELETE", "session", "session", 200),
+            ("GET", "queues/{vhost}/{queue}", "queues/%2F/none", 404),
+            ("GET", "queues/{vhost}/{queue}", "queues/%2F/log", 200),
+            ("GET", "health/checks/port-listener/{port}", "health/checks/port-listener/1", 503),
+        ] {
+            self.call(method, template, path, &Value::Null, status);
+        }
+        let (template, unroutable) =
+            ("exchanges/{vhost}/{exchange}/messages", json!({"messages": [{"payload": "x"}]}));
+        self.call("POST", template, &filled(template), &unroutable, 400);
+    }
+}
+
+fn has_type(schema: &Value, value: &Value) -> bool {
+    match schema["type"].as_str() {
+        Some("string") => value.is_string(),
+        Some("integer") => value.is_u64() || value.is_i64(),
+        Some("number") => value.is_number(),
+        Some("boolean") => value.is_boolean(),
+        Some("array") => value.is_array(),
+        Some("object") => value.is_object(),
+        Some(_) => value.is_null(),
+        None => schema.get("$ref").is_none() || value.is_object(),
+    }
+}
+
+/// Returns the paths below `/api/` at which this method answers JSON.
+fn json_routes<'a>(document: &'a Value, method: &str) -> Vec<&'a str> {
+    let paths = document["paths"].as_object().unwrap().iter();
+    let json =
+        paths.filter(|(_, of)| of[method]["responses"]["200"]["content"]["application/json"].is_object());
+    json.map(|(path, _)| path.strip_prefix("/api/").unwrap()).collect()
+}
+
+/// Fills the variable parts of a path with the names that [`fill`] uses.
+fn filled(template: &str) -> String {
+    let queue = if template.ends_with("tracking") { "log" } else { "work" };
+    let parts = format!(
+        "vhost=%2F queue={queue} exchange=amq.topic source=amq.topic destination=work properties=work user=guest \
+         name=one component=operator_policy within=1 unit=days protocols=amqp pattern=work client=device topic=t"
+    );
+    let parts = parts.split(' ').filter_map(|part| part.split_once('='));
+    parts.fold(template.to_owned(), |path, (part, name)| path.replace(&format!("{{{part}}}"), name))
+}
+
+fn message(routing_key: &str, properties: &Value) -> Value {
+    json!({"routing_key": routing_key, "properties": properties, "payload": "x", "payload_encoding": "string"})
+}
+
+/// Creates objects and messages of every kind.
+fn fill(http: &HttpClient) {
+    let dying =
+        json!({"x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"});
+    let queue = |arguments: Value| json!({"durable": true, "arguments": arguments});
+    let policy = |definition: Value| json!({"pattern": "work", "definition": definition});
+    for (path, body) in [
+        ("queues/%2F/work", queue(json!({"x-queue-type": "quorum"}))),
+        ("queues/%2F/log", queue(json!({"x-queue-type": "stream"}))),
+        ("queues/%2F/dead", queue(json!({}))),
+        ("queues/%2F/dying", queue(dying)),
+        ("exchanges/%2F/work", json!({"type": "fanout", "durable": true})),
+        ("policies/%2F/one", policy(json!({"max-length": 99, "alternate-exchange": "amq.fanout"}))),
+        ("policies/%2F/own", json!({"pattern": "none", "definition": {"durability": "sync"}})),
+        ("operator-policies/%2F/one", policy(json!({"max-length": 98}))),
+        ("global-parameters/one", json!({"value": 1})),
+        ("vhost-limits/%2F/max-queues", json!({"value": 99})),
+        ("user-limits/guest/max-channels", json!({"value": 99})),
+        ("topic-permissions/%2F/guest", json!({"exchange": "amq.topic", "write": ".*", "read": ".*"})),
+    ] {
+        let answer = http.send("PUT", path, &body);
+        assert!(answer.0 < 300, "{path}: {answer:?}");
+    }
+    for kind in ["q", "e"] {
+        http.send("POST", &format!("bindings/%2F/e/amq.topic/{kind}/work"), &json!({"routing_key": "work"}));
+    }
+    let all = json!({
+        "content_type": "a", "content_encoding": "a", "correlation_id": "a", "reply_to": "a", "expiration": "3600000",
+        "message_id": "a", "type": "a", "user_id": "guest", "app_id": "a", "cluster_id": "a", "delivery_mode": 2,
+        "priority": 1, "timestamp": 1, "headers": {"a": 1},
+    });
+    let (plain, delayed) = (json!({}), json!({"headers": {"x-delay": 3_600_000}}));
+    let messages = [("work", &all), ("work", &all), ("work", &delayed), ("log", &plain), ("dying", &plain)];
+    for (key, properties) in messages {
+        assert_eq!(http.send("POST", "exchanges/%2F/amq.default/publish", &message(key, properties)).0, 200);
+    }
+    http.send("POST", "exchanges/%2F/amq.direct/publish", &message("nowhere", &plain));
+}
+
+/// Connects consumers of a queue and of a stream, and an MQTT client that was connected before.
+fn connect_clients(broker: &Broker) -> (Peer, MqttPeer) {
+    let mut peer = broker.peer();
+    peer.prefetch(1, 1, false);
+    peer.consume(1, &Consume::from("work"));
+    peer.message(1);
+    let arguments = table([("x-stream-offset", text("first")), ("x-stream-consumer-name", text("app"))]);
+    peer.consume(1, &Consume { arguments, ..Consume::from("log") });
+    let tag = peer.message(1).tag;
+    peer.ack(1, tag);
+    let open = || MqttPeer::open(broker.mqtt_address(), &connect("device", Version::V311, false)).0;
+    open().disconnect();
+    let mut device = open();
+    device.subscribe("other", Qos::AtLeastOnce);
+    let head = PublishHead { topic: "t", qos: Qos::AtLeastOnce, id: 1, retain: true, dup: false };
+    device.publish_with(head, b"x", |_| {});
+    device.acknowledged(Kind::PubAck, 1);
+    (peer, device)
+}
+
+#[test]
+fn answers_have_exactly_the_documented_fields_and_types() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = directory.path().join("posthouse.toml");
+    // It never answers, so the bridge stays down.
+    let far = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = far.local_addr().unwrap();
+    let bridge = format!("[bridge.far]\naddress = \"mqtt://{address}\"\ntopics = [\"up/# out 1\"]\n");
+    std::fs::write(&config, bridge).unwrap();
+    let broker = Broker::start(Options::log().http().flag("--config", config.display()));
+    let http = broker.http();
+    fill(&http);
+    let _clients = connect_clients(&broker);
+    for (path, text) in [
+        ("dead-letters", "expired"),
+        ("queues/%2F/log/tracking", "app"),
+        ("mqtt/disconnects", "device"),
+        (&format!("overview?{SERIES}"), "timestamp"),
+        ("problems", "dead_letters"),
+    ] {
+        eventually(|| http.get(path).to_string().contains(text).then_some(()));
+    }
+    // An exchange counts from its first sample on.
+    eventually(|| {
+        http.send("POST", "exchanges/%2F/amq.direct/publish", &message("nowhere", &json!({})));
+        http.get("problems").to_string().contains("amq.direct").then_some(())
+    });
+    let document = &http.get("openapi.json");
+    let [differences, seen, called] = Default::default();
+    let mut comparison = Comparison { document, http, differences, seen, called };
+    comparison.get_all();
+    comparison.change_all();
+
+    let Comparison { mut differences, seen, called, .. } = comparison;
+    for method in ["get", "put", "post", "delete"] {
+        let routes = json_routes(document, method).into_iter();
+        let routes = routes.map(|path| format!("{} {path}", method.to_uppercase()));
+        differences
+            .extend(routes.filter(|route| !called.contains(route)).map(|route| route + ": not called"));
+    }
+    for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
+        let fields = schema["properties"].as_object().unwrap().keys().map(|field| format!("{name}.{field}"));
+        let expected = fields.filter(|field| !NOT_PROVOKED.split(' ').any(|start| field.starts_with(start)));
+        differences
+            .extend(expected.filter(|field| !seen.contains(field)).map(|field| field + ": in no answer"));
+    }
+    assert!(differences.is_empty(), "answers differ from schemas.txt: {differences:#?}");
+}

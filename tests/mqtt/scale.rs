@@ -84,7 +84,7 @@ fn shared_payload_raises_no_memory_alarm() {
     }
 }
 
-/// 1,200 sessions, which is more than one batch. An unoptimized broker needs minutes to import 100,000.
+/// 1,200 sessions are more than one batch.
 #[test]
 fn ages_of_many_absent_sessions_are_stored_and_restored() {
     let (mut broker, count) = (Broker::start(Options::log()), 1_200_u64);

@@ -1,5 +1,6 @@
 //! Reserves capacity in all queues that messages go to, before they leave their own.
 
+use posthouse_model::ids::Seq;
 use posthouse_model::message::record::Record;
 use posthouse_queue::removal::leaving::stalled::StallReason;
 use smallvec::SmallVec;
@@ -7,20 +8,52 @@ use smallvec::SmallVec;
 use super::Transfer;
 use super::group::Group;
 
+/// Messages that were taken out of a group, and why they cannot be moved.
+struct Unfit {
+    ranges: Vec<(Seq, Seq)>,
+    obstacle: StallReason,
+}
+
+impl Unfit {
+    /// Takes messages out of a group, by their position in it.
+    fn take(
+        group: &mut Group,
+        obstacle: StallReason,
+        mut is_taken: impl FnMut(u32, &Record<'_>) -> bool,
+    ) -> Self {
+        let mut position = 0;
+        let ranges = group.retain(|_, record| {
+            position += 1;
+            !is_taken(position - 1, record)
+        });
+        Self { ranges, obstacle }
+    }
+}
+
 impl Transfer<'_> {
     /// Reserves capacity for a group in all of its queues. Removes from the group the messages that do not fit into one
     /// of the queues, and those that would overtake them.
     pub(super) fn make_fit(&mut self, group: &mut Group) {
         let full = group.targets.iter().find(|(queue, _)| self.full.contains_key(&queue.id));
         if let Some(obstacle) = full.map(|(queue, _)| StallReason::Full(queue.id)) {
-            return self.take_out(group, obstacle, |_, _| true);
+            let all = Unfit::take(group, obstacle, |_, _| true);
+            return self.hold_back(group, all);
         }
-        while !group.targets.is_empty() && !group.is_empty() && !self.try_to_fit(group) {}
+        let mut taken = Vec::new();
+        while !group.targets.is_empty()
+            && !group.is_empty()
+            && let Err(unfit) = self.try_to_fit(group)
+        {
+            taken.push(unfit);
+        }
+        // A full queue refuses the last messages first. If it has less capacity at the next attempt, it refuses earlier
+        // ones, which must wait in front of those.
+        taken.into_iter().rev().for_each(|unfit| self.hold_back(group, unfit));
     }
 
-    /// Makes one attempt to reserve capacity. Returns false when messages were taken out: nothing is reserved then, and
-    /// it is to be tried again.
-    fn try_to_fit(&mut self, group: &mut Group) -> bool {
+    /// Makes one attempt to reserve capacity. If messages had to be taken out, nothing is reserved, and the rest is to
+    /// be tried again.
+    fn try_to_fit(&mut self, group: &mut Group) -> Result<(), Unfit> {
         let (mut any, mut reserved, mut refused) = (false, SmallVec::<[usize; 4]>::new(), Vec::new());
         for at in 0..group.targets.len() {
             let queue = group.targets[at].0.clone();
@@ -29,8 +62,7 @@ impl Transfer<'_> {
             {
                 // Waiting longer would hold up all other moves.
                 self.end_reservations(group, &reserved);
-                self.take_out(group, StallReason::NoLeader, |_, _| true);
-                return false;
+                return Err(Unfit::take(group, StallReason::NoLeader, |_, _| true));
             }
             let mut state = queue.lock();
             if state.deleted {
@@ -60,20 +92,17 @@ impl Transfer<'_> {
             }
             self.end_reservations(group, &reserved);
             if too_large.contains(&true) {
-                self.take_out(group, StallReason::NoPlace, |position, _| too_large[position as usize]);
-            } else {
-                let body =
-                    group.messages().nth(first as usize).map_or(0, |(_, record, _)| record.body().len());
-                self.full.insert(queue.id, Some(body as u64));
-                self.take_out(group, StallReason::Full(queue.id), |position, _| position >= first);
+                return Err(Unfit::take(group, StallReason::NoPlace, |at, _| too_large[at as usize]));
             }
-            return false;
+            let body = group.messages().nth(first as usize).map_or(0, |(_, record, _)| record.body().len());
+            self.full.insert(queue.id, Some(body as u64));
+            return Err(Unfit::take(group, StallReason::Full(queue.id), |at, _| at >= first));
         }
         if !any {
             // All targets were deleted a moment ago: the messages are routed again.
-            self.take_out(group, StallReason::NoPlace, |_, _| true);
+            return Err(Unfit::take(group, StallReason::NoPlace, |_, _| true));
         }
-        true
+        Ok(())
     }
 
     /// Ends the reservations for a group in some of its queues.
@@ -84,19 +113,9 @@ impl Transfer<'_> {
         }
     }
 
-    /// Takes messages out of a group that cannot be moved, by their position in it.
-    pub(super) fn take_out(
-        &mut self,
-        group: &mut Group,
-        obstacle: StallReason,
-        mut is_taken: impl FnMut(u32, &Record<'_>) -> bool,
-    ) {
-        let mut position = 0;
-        let taken = group.retain(|_, record| {
-            position += 1;
-            !is_taken(position - 1, record)
-        });
-        for (first, last) in taken {
+    /// Leaves messages of a group in their queue.
+    fn hold_back(&mut self, group: &Group, Unfit { ranges, obstacle }: Unfit) {
+        for (first, last) in ranges {
             self.stay(first, last, group.reason, obstacle);
         }
     }

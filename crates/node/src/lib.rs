@@ -15,6 +15,7 @@ pub mod publish;
 pub mod queue;
 pub mod session;
 pub mod store;
+mod striped;
 pub mod transfer;
 pub mod vhost;
 mod workers;

@@ -10,6 +10,7 @@ use posthouse_model::sync::Mutex;
 
 use crate::session::channel_counts::DeliveryCounts;
 use crate::session::protocol::Protocol;
+use crate::striped::Striped;
 
 /// A counted event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,10 +76,15 @@ pub struct Activity {
 /// Events that the clients of one protocol caused.
 #[derive(Debug, Default)]
 struct OfProtocol {
+    counters: Striped<Counters>,
+    deliveries: Mutex<Deliveries>,
+}
+
+#[derive(Debug, Default)]
+struct Counters {
     events: [AtomicU64; KINDS],
     sizes: [AtomicU64; SIZE_LIMITS.len() + 1],
     size_bytes: AtomicU64,
-    deliveries: Mutex<Deliveries>,
 }
 
 /// Deliveries by type of queue, as in [`QueueKind::ALL`].
@@ -86,7 +92,10 @@ pub type Deliveries = [DeliveryCounts; QueueKind::ALL.len()];
 
 /// Messages of an exchange since the broker started.
 #[derive(Debug, Default)]
-pub struct ExchangeActivity {
+pub struct ExchangeActivity(Striped<ExchangeCounters>);
+
+#[derive(Debug, Default)]
+struct ExchangeCounters {
     published: AtomicU64,
     routed: AtomicU64,
     unroutable: AtomicU64,
@@ -106,15 +115,20 @@ pub struct ExchangeCounts {
 impl ExchangeActivity {
     /// Adds to the counts.
     pub(crate) fn count(&self, more: ExchangeCounts) {
-        self.published.fetch_add(more.published, Ordering::Relaxed);
-        self.routed.fetch_add(more.routed, Ordering::Relaxed);
-        self.unroutable.fetch_add(more.unroutable, Ordering::Relaxed);
+        let counters = self.0.local();
+        counters.published.fetch_add(more.published, Ordering::Relaxed);
+        counters.routed.fetch_add(more.routed, Ordering::Relaxed);
+        if more.unroutable > 0 {
+            counters.unroutable.fetch_add(more.unroutable, Ordering::Relaxed);
+        }
     }
 
     fn counts(&self) -> ExchangeCounts {
-        let counters = [&self.published, &self.routed, &self.unroutable];
-        let [published, routed, unroutable] = counters.map(|counter| counter.load(Ordering::Relaxed));
-        ExchangeCounts { published, routed, unroutable }
+        ExchangeCounts {
+            published: self.0.sum(|counters| &counters.published),
+            routed: self.0.sum(|counters| &counters.routed),
+            unroutable: self.0.sum(|counters| &counters.unroutable),
+        }
     }
 }
 
@@ -126,13 +140,14 @@ impl Activity {
     /// Adds events caused by clients of this protocol.
     pub fn count(&self, by: Protocol, what: Counted, more: u64) {
         if more > 0 {
-            self.protocols[by as usize].events[what as usize].fetch_add(more, Ordering::Relaxed);
+            let counters = self.protocols[by as usize].counters.local();
+            counters.events[what as usize].fetch_add(more, Ordering::Relaxed);
         }
     }
 
     /// Adds the sizes of messages that were published by this protocol.
     pub fn count_sizes(&self, by: Protocol, sizes: &Sizes) {
-        let known = &self.protocols[by as usize];
+        let known = self.protocols[by as usize].counters.local();
         for (all, more) in known.sizes.iter().zip(sizes.messages).filter(|(_, more)| *more > 0) {
             all.fetch_add(more, Ordering::Relaxed);
         }
@@ -141,9 +156,9 @@ impl Activity {
 
     /// Returns the sizes of messages that were published by this protocol.
     pub fn sizes(&self, by: Protocol) -> Sizes {
-        let known = &self.protocols[by as usize];
-        let messages = std::array::from_fn(|class| known.sizes[class].load(Ordering::Relaxed));
-        Sizes { messages, bytes: known.size_bytes.load(Ordering::Relaxed) }
+        let known = &self.protocols[by as usize].counters;
+        let messages = std::array::from_fn(|class| known.sum(|counters| &counters.sizes[class]));
+        Sizes { messages, bytes: known.sum(|counters| &counters.size_bytes) }
     }
 
     /// Adds deliveries to clients of this protocol. AMQP 0-9-1 deliveries are not counted: they are the remainder of
@@ -167,8 +182,8 @@ impl Activity {
 
     /// Returns the counts of one protocol.
     pub fn counts_of(&self, by: Protocol) -> ActivityCounts {
-        let events = &self.protocols[by as usize].events;
-        ActivityCounts(std::array::from_fn(|kind| events[kind].load(Ordering::Relaxed)))
+        let known = &self.protocols[by as usize].counters;
+        ActivityCounts(std::array::from_fn(|kind| known.sum(|counters| &counters.events[kind])))
     }
 
     /// Returns the counters of an exchange, for a session that publishes to it.

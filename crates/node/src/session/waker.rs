@@ -1,16 +1,17 @@
 //! Notifies a connection's task: a small inbox and one notification per batch of events.
 
-use std::pin::pin;
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Wake, Waker};
+use std::task::{Poll, Wake, Waker};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
+use futures_util::task::AtomicWaker;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::Lsn;
 use posthouse_model::support::rare::Rare;
 use posthouse_model::sync::Mutex;
-use tokio::sync::Notify;
 
 use crate::publish::Origin;
 use crate::session::handed::InFlightBatches;
@@ -41,10 +42,11 @@ pub struct Inbox {
 }
 
 /// Wakes one connection's task. Every event sets a bit or adds to a short list, then notifies; the task takes
-/// everything at once.
+/// everything at once. Only one task or thread may wait at a time.
 #[derive(Debug, Default)]
 pub struct SessionWaker {
-    notify: Notify,
+    is_notified: AtomicBool,
+    waiter: AtomicWaker,
     inbox: Mutex<Inbox>,
     /// Absent until the session has published to a replication group.
     handed: OnceLock<Box<InFlightBatches>>,
@@ -76,7 +78,16 @@ impl Drop for Pending {
 impl SessionWaker {
     /// Waits until something is in the inbox. Cancel-safe.
     pub async fn notified(&self) {
-        self.notify.notified().await;
+        poll_fn(|context| self.poll_notified(context.waker())).await;
+    }
+
+    fn poll_notified(&self, waker: &Waker) -> Poll<()> {
+        if self.has_mail() {
+            return Poll::Ready(());
+        }
+        self.waiter.register(waker);
+        // A notification between the first check and the registration woke nobody.
+        if self.has_mail() { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Like [`Self::notified`], for a thread that may block.
@@ -86,10 +97,9 @@ impl SessionWaker {
 
     /// Like [`Self::wait`], with a timeout. Returns whether something is in the inbox.
     pub(crate) fn wait_at_most(&self, time: Duration) -> bool {
-        let mut notified = pin!(self.notify.notified());
         let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
         let begun = Instant::now();
-        while notified.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
+        while self.poll_notified(&waker).is_pending() {
             match time.checked_sub(begun.elapsed()) {
                 Some(left) if !left.is_zero() => std::thread::park_timeout(left),
                 _ => return false,
@@ -116,8 +126,7 @@ impl SessionWaker {
 
     /// Whether anything is in the inbox, so that [`Self::notified`] need not be waited for. Takes the notification.
     pub fn has_mail(&self) -> bool {
-        let notified = pin!(self.notify.notified());
-        notified.poll(&mut Context::from_waker(Waker::noop())).is_ready()
+        self.is_notified.load(Ordering::Relaxed) && self.is_notified.swap(false, Ordering::Acquire)
     }
 
     /// Moves the inbox's contents to `into`, whose lists are emptied first and whose memory is reused.
@@ -184,7 +193,9 @@ impl SessionWaker {
     fn post(&self, change: impl FnOnce(&mut Inbox)) {
         debug_assert!(!posthouse_storage::wal::is_staging(), "woken while the staging lock is held");
         change(&mut self.inbox.lock());
-        self.notify.notify_one();
+        if !self.is_notified.swap(true, Ordering::Release) {
+            self.waiter.wake();
+        }
     }
 }
 
@@ -244,5 +255,36 @@ impl ConsumerWaker {
     /// Its tag.
     pub fn tag(&self) -> &str {
         &self.0.tag
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notification_is_kept_until_it_is_taken_once() {
+        let waker = SessionWaker::default();
+        assert!(!waker.wait_at_most(Duration::ZERO));
+        waker.resume();
+        waker.overdue();
+        assert!(waker.wait_at_most(Duration::ZERO));
+        assert!(!waker.has_mail());
+    }
+
+    #[test]
+    fn two_threads_that_wake_each_other_miss_no_notification() {
+        let (ping, pong) = (SessionWaker::default(), SessionWaker::default());
+        let play = |own: &SessionWaker, other: &SessionWaker| {
+            for _ in 0..2_000 {
+                assert!(own.wait_at_most(Duration::from_secs(60)));
+                other.resume();
+            }
+        };
+        ping.resume();
+        std::thread::scope(|scope| {
+            scope.spawn(|| play(&pong, &ping));
+            play(&ping, &pong);
+        });
     }
 }

@@ -76,6 +76,8 @@ impl Writer {
     pub(super) fn apply(&self, mut ops: Vec<MetaOp>) -> MetaPos {
         let bytes = ops.iter().map(MetaOp::memory_bytes).sum();
         let mut queue = self.shared.queue.lock();
+        // The writer waits only for an empty queue, and a notification costs a system call.
+        let may_wait = queue.ops.is_empty();
         queue.appended += ops.len() as u64;
         if queue.failed.is_none() {
             self.shared.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -83,7 +85,9 @@ impl Writer {
         }
         let position = MetaPos(queue.appended);
         drop(queue);
-        self.shared.work.notify_one();
+        if may_wait {
+            self.shared.work.notify_one();
+        }
         position
     }
 

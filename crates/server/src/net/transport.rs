@@ -23,8 +23,11 @@ const WRITE_BYTES_MAX: usize = 288 << 10;
 /// Bytes of one encrypted record and its frame at most.
 const RECORD_BYTES_MAX: usize = 18 << 10;
 
+/// Encrypted bytes that are read from the socket at a time, so that they are still in the cache when decrypted.
+const ENCRYPTED_BYTES_MAX: usize = 64 << 10;
+
 /// Full reads that a TLS connection makes before it yields.
-const READS_PER_TURN: u8 = 4;
+const READS_PER_TURN: u8 = 8;
 
 #[derive(Debug)]
 pub(crate) struct Transport {
@@ -241,10 +244,11 @@ impl Secured {
     }
 
     fn read(&mut self, socket: &mut Stream, input: &mut Vec<u8>, wanted: usize) -> io::Result<Received> {
-        let (before, mut may_have_more) = (input.len(), true);
-        if self.end.is_none() {
-            self.received.reserve(wanted.max(RECORD_BYTES_MAX));
+        let (before, mut left, mut may_have_more) = (input.len(), wanted, true);
+        while self.end.is_none() && may_have_more && left > 0 {
+            self.received.reserve_exact(wanted.clamp(RECORD_BYTES_MAX, ENCRYPTED_BYTES_MAX));
             let room = self.received.capacity();
+            left = left.saturating_sub(room);
             let read = poll_read(socket, &mut self.received);
             may_have_more = matches!(read, Ok(Some(bytes)) if bytes == room);
             self.end = match read {

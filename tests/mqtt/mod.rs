@@ -22,6 +22,7 @@ mod shared_subscriptions;
 mod statements;
 mod subscriptions;
 mod terms;
+mod timed_exactly_once;
 mod times;
 mod tracing;
 mod wills;

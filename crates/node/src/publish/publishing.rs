@@ -169,7 +169,7 @@ impl Publishing {
     }
 
     /// Like [`Self::add_route`], for messages that also go to a queue of the client's own: they enter it and the others
-    /// together or, after a crash, none of them. Scheduled messages do not.
+    /// together or, after a crash, none of them. A scheduled message enters it together with the schedule.
     ///
     /// # Errors
     /// As [`Self::add_route`].

@@ -80,7 +80,7 @@ pub(crate) fn expire(
     if !state.machine.may_expire() {
         return false;
     }
-    let more = state.machine.expire(now_ms);
+    let more = !queue.has_marks && state.machine.expire(now_ms);
     services.dead_letters().request(queue, state);
     paging::survey(services, queue, state);
     more

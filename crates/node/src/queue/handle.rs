@@ -55,6 +55,8 @@ pub struct QueueHandle {
     pub has_stream_here: bool,
     /// Whether it recognizes duplicates by their publishers' numbers: a stream, or a queue declared so.
     pub is_numbered: bool,
+    /// Whether its messages are an MQTT session's marks for QoS 2. They neither expire nor wait for a delivery time.
+    pub(crate) has_marks: bool,
     /// Whether it has a deduplication window.
     pub(crate) has_window: bool,
     /// See [`Self::persists_all`].
@@ -241,6 +243,7 @@ impl QueueHandle {
         let persists_all = setup.kind() != QueueKind::Classic || definition.group.is_some();
         let handle = Self {
             id,
+            has_marks: super::mqtt_names::is_of_marks(&definition.name),
             definition,
             is_stream: has_stream_here,
             has_stream_here,

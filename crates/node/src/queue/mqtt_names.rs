@@ -28,7 +28,12 @@ pub fn needs_no_consumer(queue: &str) -> bool {
 /// Whether the broker alone uses a queue: retained messages, wills, or marks of messages with QoS 2. Clients do not
 /// read it, and no policy applies.
 pub fn is_internal(queue: &str) -> bool {
-    is_common(queue) || session_in(queue).is_some_and(|(_, index)| index == 2)
+    is_common(queue) || is_of_marks(queue)
+}
+
+/// Whether it is a session's queue of marks for QoS 2.
+pub(crate) fn is_of_marks(queue: &str) -> bool {
+    session_in(queue).is_some_and(|(_, index)| index == 2)
 }
 
 /// Whether it is the queue of retained messages or that of wills.

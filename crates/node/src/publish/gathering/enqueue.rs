@@ -40,7 +40,7 @@ pub(super) struct Enqueuer {
     /// Effects on the queues, to be carried out when none is locked.
     pub(super) effects: Effects<'static>,
     /// Queues that log all of the messages.
-    targets: Places,
+    pub(super) targets: Places,
     /// Queues that log a part of the messages, and that part.
     partial: Vec<(Option<GroupId>, QueueId, Seq, ChunkBuilder)>,
     /// The groups of the queues that log any; `None` for those that belong to none.
@@ -65,6 +65,8 @@ pub(super) struct Enqueuer {
     /// Messages to be enqueued again with a stage, because their queue began to persist everything after they were
     /// gathered.
     pub(super) missed: Vec<Slot>,
+    /// Messages of the batch that the last queue accepted.
+    pub(super) accepted: u32,
 }
 
 /// How messages enter a queue.
@@ -107,6 +109,7 @@ impl Enqueuer {
             decided: Vec::new(),
             refused: Vec::new(),
             missed: Vec::new(),
+            accepted: 0,
         }
     }
 
@@ -197,7 +200,11 @@ impl Enqueuer {
         let count = shared.map_or(slot.builder.count(), |chunk| chunk.count());
         self.shown = (!state.tails.is_empty()).then(Vec::new);
         let refused_before = self.refused.len();
-        let pushed = self.push(queue, &mut state.machine, slot, shared, arrival);
+        let pushed = match self.push_marks(queue, &mut state.machine, slot, shared, arrival) {
+            Some(pushed) => pushed,
+            None => self.push(queue, &mut state.machine, slot, shared, arrival),
+        };
+        self.accepted = pushed;
         if self.refused.len() > refused_before
             && let Some(machine) = state.machine.queue()
         {
@@ -295,10 +302,12 @@ impl Enqueuer {
         self.unplaced.clear();
     }
 
-    /// Logs a slot's messages; in one record with their notes, if there are any.
+    /// Logs a slot's messages; in one record with their notes and QoS 2 marks, if there are any.
     fn log(&mut self, recorder: &mut Recorder<'_>, slot: &mut Slot, count: u32, shared: Option<&Arc<Chunk>>) {
         let groups = std::mem::take(&mut self.groups);
-        if self.notes.is_empty() && self.notes_of_groups.is_empty() {
+        let is_split = !slot.by_priority.is_empty() || !self.partial.is_empty();
+        let needs_group = is_split && slot.targets.iter().any(|target| target.queue.has_marks);
+        if self.notes.is_empty() && self.notes_of_groups.is_empty() && !needs_group {
             for &group in &groups {
                 recorder.record(group, |stage| self.log_messages(stage, group, slot, count, shared));
             }
@@ -401,7 +410,7 @@ impl Enqueuer {
 
     /// Appends a part of a batch to a backlog of a queue, or without `backlog` to those of the messages' priorities.
     /// With `left_out` it is removed at once, to be dead-lettered.
-    fn push_part(
+    pub(super) fn push_part(
         &mut self,
         (queue, backlog): (&QueueHandle, Option<u8>),
         machine: &mut Machine,

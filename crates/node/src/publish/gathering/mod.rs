@@ -36,6 +36,7 @@ use waiting::Waits;
 pub(crate) mod by_priority;
 mod enqueue;
 mod leaders;
+mod marks;
 mod slot;
 mod waiting;
 

@@ -39,6 +39,8 @@ pub struct Later<'a> {
     pub persistent: bool,
     /// The keys of its `BCC` header, as short strings.
     pub hidden_keys: &'a [u8],
+    /// The publisher's queue of marks, which gets the message at once, in the same log record as the schedule.
+    pub also: Option<QueueId>,
 }
 
 impl Publisher {
@@ -59,7 +61,7 @@ impl Publisher {
             None => self.schedule.insert(self.broker.schedule_of(vhost)?).clone(),
         };
         let Place { slot: backlog, start_ms } = wheel::place(self.received_ms, later.due_ms);
-        let id = self.schedule_slot(vhost, &schedule, backlog);
+        let id = self.schedule_slot(vhost, &schedule, backlog, later.also);
         let route = route_with_id(route, schedule.next_id(self.received_ms), later.hidden_keys);
         let Some(slot) = self.slots.get(id as usize) else { return Ok(id) };
         let record = record::FIXED_BYTES + route.len() + header.len() + body.len();
@@ -84,16 +86,26 @@ impl Publisher {
     }
 
     /// Returns the slot for a backlog of the schedule. It has the limits of the virtual host's present epoch.
-    fn schedule_slot(&mut self, vhost: &VirtualHost, schedule: &Arc<Schedule>, backlog: u8) -> SlotId {
+    fn schedule_slot(
+        &mut self,
+        vhost: &VirtualHost,
+        schedule: &Arc<Schedule>,
+        backlog: u8,
+        also: Option<QueueId>,
+    ) -> SlotId {
         // The log's id of the backlog.
         let known_as: QueueId = schedule.queue().id.with_backlog_of(first_of_backlog(backlog));
-        if let Some(&slot) = self.slot_by_queues.get(&[known_as][..]) {
+        let ids = [known_as, also.unwrap_or(known_as)];
+        let ids = &ids[..1 + usize::from(also.is_some())];
+        if let Some(&slot) = self.slot_by_queues.get(ids) {
             return slot;
         }
+        // The schedule comes first: a message that it refuses gets no mark.
         let target = self.target_known_as(known_as, schedule.queue().clone());
+        let marks = also.and_then(|id| vhost.queue_by_id(id)).map(|queue| self.target(queue));
         let most = vhost.max_scheduled_messages();
         let waits = Waits { schedule: schedule.clone(), start_ms: NEVER_MS, most };
-        let slot = self.add_slot(&[known_as], [target].into_iter().collect(), backlog, Some(waits));
+        let slot = self.add_slot(ids, std::iter::once(target).chain(marks).collect(), backlog, Some(waits));
         self.slots[slot as usize].tracked = most.is_some();
         slot
     }

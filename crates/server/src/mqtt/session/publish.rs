@@ -92,14 +92,14 @@ impl Session {
             self.answers.add(Kind::PubRec, id, Reason::SUCCESS);
             return Ok(());
         }
-        let expires = publish.properties.number(Property::MessageExpiry).is_some();
         let also = match qos {
             // Without a queue for its mark, no message is accepted.
-            Qos::ExactlyOnce if self.is_durable => Some(self.marks_queue()?.id),
+            Qos::ExactlyOnce if self.is_durable => Some(self.marks_queue()?),
             _ => None,
         };
-        // A scheduled message does not enter its queues now, and the mark of one that expires has to stay.
-        let also = also.filter(|_| delay_ms.is_none() && !expires);
+        // The schedule is in no replication group, so it shares no record with replicated marks.
+        let also = also.filter(|marks| delay_ms.is_none() || marks.definition.group.is_none());
+        let also = also.map(|marks| marks.id);
         self.published.publish += 1;
         let publishing = self.publishing.get(&self.client);
         // MQTT has no way to notify the client of an alarm.

@@ -29,6 +29,9 @@ use found::Found;
 /// The log has everything from the beginning, unless a checkpoint is asked for.
 const FILE_BYTES: u64 = 1 << 20;
 
+/// Each start seals a log file. With more sealed files than this the broker makes a checkpoint by itself.
+const RESTARTS_MAX: usize = 2;
+
 /// A delay that outlasts the test.
 const HOUR_MS: u64 = 3_600_000;
 
@@ -164,6 +167,8 @@ struct World {
     published: u64,
     /// The log begins with the first record of all.
     has_whole_log: bool,
+    /// Starts on this log after the first.
+    restarts: usize,
 }
 
 impl World {
@@ -175,6 +180,7 @@ impl World {
             taken: Vec::new(),
             published: 0,
             has_whole_log: true,
+            restarts: 0,
         }
     }
 
@@ -183,6 +189,8 @@ impl World {
         self.node = start_on(&disk, &self.node.definitions());
         self.disk = disk;
         self.taken.clear();
+        self.restarts += 1;
+        self.has_whole_log &= self.restarts <= RESTARTS_MAX;
     }
 
     fn queue(&self, at: usize) -> Arc<QueueHandle> {
@@ -283,7 +291,8 @@ impl World {
         let vhost = self.node.broker.vhost("/").unwrap();
         for _ in 0..count {
             self.published += 1;
-            let (later, body) = (Later { due_ms, persistent: true, hidden_keys: &[] }, body(self.published));
+            let (later, body) =
+                (Later { due_ms, persistent: true, hidden_keys: &[], also: None }, body(self.published));
             publisher.append_later(&vhost, later, b"\0\x04dead", &header(&body), &body).unwrap();
         }
         publisher.flush();
@@ -357,6 +366,7 @@ impl World {
         verify(&whole, log, 0, &mut copy).unwrap();
         store.wal().sync().unwrap();
         drop(store);
+        self.restarts = 0;
         self.go_on(disk);
     }
 

@@ -11,7 +11,7 @@ use crate::management::eventually;
 use crate::mqtt::client;
 
 /// Starts a broker with a bridge that has these settings besides its address.
-fn edge(address: &str, settings: &str) -> (Broker, TempDir) {
+pub(super) fn edge(address: &str, settings: &str) -> (Broker, TempDir) {
     let directory = TempDir::new().unwrap();
     let path = directory.path().join("edge.toml");
     let common = "retry_after = \"100ms\"\nretry_max = \"200ms\"";
@@ -31,7 +31,7 @@ fn durable(broker: &Broker, id: &str, version: Version) -> MqttPeer {
 
 /// Waits until a column of the bridge has this value.
 #[track_caller]
-fn await_column(edge: &Broker, column: &str, expected: &str) {
+pub(super) fn await_column(edge: &Broker, column: &str, expected: &str) {
     eventually(|| (edge.ctl(&["list_mqtt_bridges", "-s", column]).trim() == expected).then_some(()));
 }
 

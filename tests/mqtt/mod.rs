@@ -1,5 +1,6 @@
 //! MQTT as its clients see it.
 
+mod bridge_loops;
 mod bridges;
 mod broker_topics;
 mod conversation;

@@ -153,6 +153,19 @@ impl<'a> Properties<'a> {
         self.0.is_empty()
     }
 
+    /// The encoded properties, without their length.
+    pub fn as_bytes(self) -> &'a [u8] {
+        self.0
+    }
+
+    /// The value of the first user property of this name.
+    pub fn user(self, wanted: &str) -> Option<&'a str> {
+        self.iter().find_map(|(_, value)| match value {
+            Value::Pair(name, value) if name == wanted => Some(value),
+            _ => None,
+        })
+    }
+
     /// The properties in their order.
     pub fn iter(self) -> impl Iterator<Item = (Property, Value<'a>)> {
         let mut rest = Reader { rest: self.0 };

@@ -1,7 +1,7 @@
 //! A broker's store of definitions and messages, with the position of its changes and the ids of its queues.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use posthouse_auth::users::AuthChange;
 use posthouse_model::ids::QueueId;
@@ -14,9 +14,13 @@ use posthouse_storage::meta::{MetaOp, MetaPos, MetaStore, MetaTable};
 
 use crate::cluster::nodes::NodeNumber;
 use crate::definitions::records;
+use crate::draws::Draws;
 
 /// Queue ids are reserved in the metadata store in steps of this size.
 const QUEUE_ID_STEP: u64 = 1024;
+
+/// The key of [`Store::identity`] in the table `system`.
+const IDENTITY: &[u8] = b"identity";
 
 /// The store of messages and definitions.
 pub struct Store {
@@ -25,6 +29,8 @@ pub struct Store {
     /// See [`Self::applied`].
     applied: AtomicU64,
     queue_ids: Mutex<QueueIds>,
+    /// See [`Self::identity`].
+    identity: OnceLock<u64>,
 }
 
 /// Ids are assigned only below `reserved`, which is stored.
@@ -44,7 +50,23 @@ impl Store {
     /// Creates a store in a data directory, or without one in memory only.
     pub(crate) fn new(storage: Option<Storage>) -> Self {
         let meta = storage.as_ref().map_or_else(|| Arc::new(MetaStore::in_memory()), |it| it.meta.clone());
-        Self { meta, storage: storage.map(Box::new), applied: AtomicU64::new(0), queue_ids: Mutex::default() }
+        let (applied, queue_ids, identity) = Default::default();
+        Self { meta, storage: storage.map(Box::new), applied, queue_ids, identity }
+    }
+
+    /// Returns a random number that identifies this store over restarts. The first call creates it, and it is persisted
+    /// once [`Self::applied`] has passed.
+    pub fn identity(&self) -> u64 {
+        *self.identity.get_or_init(|| {
+            let system = self.meta.scan(MetaTable::System).unwrap_or_default();
+            let stored = system.iter().find(|(key, _)| key == IDENTITY);
+            stored.and_then(|(_, value)| str::from_utf8(value).ok()?.parse().ok()).unwrap_or_else(|| {
+                let identity: u64 = Draws::seeded().next_draw();
+                let (key, value) = (IDENTITY.to_vec(), identity.to_string().into_bytes());
+                self.persist(vec![MetaOp::Put { table: MetaTable::System, key, value }]);
+                identity
+            })
+        })
     }
 
     /// Definitions.

@@ -10,4 +10,5 @@
 //! ```
 
 pub mod forwarding;
+pub mod path;
 pub mod topics;

@@ -1,6 +1,7 @@
 //! CONNACK: what the server agrees to.
 
 use super::ClientError;
+use crate::bridge::path::{BROKER_ID, BrokerId};
 use crate::packet::{ConnAck, PACKET_BYTES_MAX, Qos, Version};
 use crate::property::{Properties, Property};
 use crate::reason::Reason;
@@ -22,6 +23,8 @@ pub struct Terms {
     pub keep_alive_s: Option<u16>,
     /// The highest topic alias.
     pub topic_alias_max: u16,
+    /// The identity of a Posthouse broker, if CONNECT asked for it.
+    pub broker_id: Option<BrokerId>,
 }
 
 impl Terms {
@@ -53,6 +56,7 @@ impl Terms {
                 .map_or(PACKET_BYTES_MAX, |max| PACKET_BYTES_MAX.min(max as usize)),
             keep_alive_s: small(Property::ServerKeepAlive),
             topic_alias_max: small(Property::TopicAliasMaximum).unwrap_or(0),
+            broker_id: properties.user(BROKER_ID).and_then(BrokerId::read),
         })
     }
 }

@@ -10,13 +10,14 @@ use std::collections::HashSet;
 
 use foldhash::fast::RandomState;
 
+use super::path::{self, BrokerId, HOPS_MAX, RECEIVED_FROM, Stop};
 use super::topics::Topics;
 use crate::client::{ClientError, Terms};
 use crate::errors::PacketError;
 use crate::packet::{
     Ack, Kind, Packet, Publish, PublishHead, Qos, Version, next_frame, write_ack, write_publish,
 };
-use crate::property::{Property, PropertyWriter, Value};
+use crate::property::{Properties, Property, PropertyWriter, USER_PROPERTIES_MAX, Value};
 use crate::reason::Reason;
 
 /// The protocol version of the local session.
@@ -48,6 +49,8 @@ pub struct Counts {
     pub received: u64,
     /// Dropped because a broker refused them: too large, or not permitted.
     pub refused: u64,
+    /// Dropped because the next broker has had them.
+    pub looped: u64,
 }
 
 /// Pending output.
@@ -65,6 +68,8 @@ pub struct Forwarding<'t> {
     topics: &'t Topics,
     version: Version,
     terms: Terms,
+    /// The identity of this broker.
+    own_id: Option<BrokerId>,
     /// The largest payload that this broker takes.
     payload_bytes_max: usize,
     /// QoS 2 messages that were downgraded to QoS 1, the other broker's maximum.
@@ -76,6 +81,7 @@ pub struct Forwarding<'t> {
     /// Reused buffers.
     name: String,
     properties: Vec<u8>,
+    path: String,
 }
 
 impl<'t> Forwarding<'t> {
@@ -85,6 +91,7 @@ impl<'t> Forwarding<'t> {
             topics,
             version,
             terms,
+            own_id: None,
             payload_bytes_max,
             lowered: HashSet::default(),
             counts: Counts::default(),
@@ -92,7 +99,14 @@ impl<'t> Forwarding<'t> {
             is_subscribed: false,
             name: String::new(),
             properties: Vec::new(),
+            path: String::new(),
         }
+    }
+
+    /// Sets the identity of this broker, for the paths of messages.
+    #[must_use]
+    pub fn with_own_id(self, own_id: Option<BrokerId>) -> Self {
+        Self { own_id, ..self }
     }
 
     /// Counts since the link began.
@@ -160,12 +174,15 @@ impl<'t> Forwarding<'t> {
     /// Sends a message to the other broker.
     fn send(&mut self, publish: &Publish<'_>, out: &mut Outputs) {
         let Publish { head, properties, payload } = publish;
-        self.properties.clear();
-        if self.version == Version::V5 {
-            PropertyWriter::new(&mut self.properties).all(*properties);
-        }
         if !self.topics.to_remote(head.topic, &mut self.name) {
             // The subscription stems from earlier settings.
+            return accept(head, LOCAL, &mut out.local);
+        }
+        self.properties.clear();
+        if self.version == Version::V5
+            && let Err(stop) = self.copy_properties(*properties, self.own_id, self.terms.broker_id)
+        {
+            self.note_stop(stop);
             return accept(head, LOCAL, &mut out.local);
         }
         let bytes = HEAD_BYTES_MAX + self.name.len() + self.properties.len() + payload.len();
@@ -207,7 +224,24 @@ impl<'t> Forwarding<'t> {
             return accept(head, self.version, &mut out.remote);
         }
         self.properties.clear();
-        let mut writer = PropertyWriter::new(&mut self.properties);
+        if let Err(stop) = self.copy_properties(*properties, self.terms.broker_id, self.own_id) {
+            self.note_stop(stop);
+            return accept(head, self.version, &mut out.remote);
+        }
+        self.counts.received += 1;
+        let head = PublishHead { topic: &self.name, ..*head };
+        write_publish(&mut out.local, &head, LOCAL, &self.properties, payload.len());
+        out.local.extend_from_slice(payload);
+    }
+
+    /// Writes the properties of a message for the broker `to`, with `from` added to its path.
+    fn copy_properties(
+        &mut self,
+        properties: Properties<'_>,
+        from: Option<BrokerId>,
+        to: Option<BrokerId>,
+    ) -> Result<(), Stop> {
+        let (mut writer, mut passed, mut users) = (PropertyWriter::new(&mut self.properties), "", 0);
         for (property, value) in properties.iter() {
             match value {
                 // A client must not send it.
@@ -215,13 +249,30 @@ impl<'t> Forwarding<'t> {
                 Value::Number(number) => writer.number(property, number),
                 Value::Text(text) => writer.bytes(property, text.as_bytes()),
                 Value::Binary(bytes) => writer.bytes(property, bytes),
-                Value::Pair(name, value) => writer.user(name, value),
+                Value::Pair(RECEIVED_FROM, value) => passed = value,
+                Value::Pair(name, value) => {
+                    users += 1;
+                    writer.user(name, value);
+                }
             }
         }
-        self.counts.received += 1;
-        let head = PublishHead { topic: &self.name, ..*head };
-        write_publish(&mut out.local, &head, LOCAL, &self.properties, payload.len());
-        out.local.extend_from_slice(payload);
+        path::extend(passed, from, to, &mut self.path)?;
+        if self.path.is_empty() {
+            return Ok(());
+        }
+        writer.user(RECEIVED_FROM, &self.path);
+        if users < USER_PROPERTIES_MAX { Ok(()) } else { Err(Stop::TooManyProperties) }
+    }
+
+    /// Counts a message that is not forwarded because of its path.
+    fn note_stop(&mut self, stop: Stop) {
+        match stop {
+            Stop::Loop => self.counts.looped += 1,
+            Stop::TooFar => self.refuse(format!("message exceeds the limit of {HOPS_MAX} bridges")),
+            Stop::TooManyProperties => self.refuse(format!(
+                "message with {RECEIVED_FROM} exceeds the limit of {USER_PROPERTIES_MAX} user properties"
+            )),
+        }
     }
 
     /// Forwards this broker's acknowledgement or PUBREL to the other broker.

@@ -10,6 +10,7 @@ const TERMS: Terms = Terms {
     packet_bytes_max: PACKET_BYTES_MAX,
     keep_alive_s: None,
     topic_alias_max: 0,
+    broker_id: None,
 };
 
 fn topics() -> Topics {
@@ -76,7 +77,7 @@ fn forwarded_packets_keep_their_identifiers() {
         out.local.clear();
         link.on_remote(&publish("edge/down/y", Qos::AtLeastOnce, version, b""), &mut out).unwrap();
         assert_eq!(shown(&out.local, Version::V5), [format!("down/y 1 7 retain dup 0 {properties}")]);
-        assert_eq!(link.counts(), Counts { sent: 1, received: 1, refused: 0 });
+        assert_eq!(link.counts(), Counts { sent: 1, received: 1, ..Counts::default() });
     }
 }
 
@@ -122,6 +123,23 @@ fn unforwardable_messages_are_acknowledged() {
     assert_eq!(link.take_refusal().unwrap(), "message of 101 bytes exceeds this broker's limit of 100");
     assert_eq!(shown(&out.local, Version::V5), ["PUBACK 7 0x00", "PUBACK 7 0x00"]);
     assert_eq!(shown(&out.remote, Version::V5), ["PUBREC 7 0x00", "PUBACK 7 0x00"]);
+    assert_eq!(link.counts(), Counts { refused: 2, ..Counts::default() });
+}
+
+#[test]
+fn message_without_capacity_for_its_path_is_refused() {
+    let topics = topics();
+    let mut link = Forwarding::new(&topics, Version::V5, TERMS, 100).with_own_id(Some(BrokerId(1)));
+    let long = "f".repeat(65_535);
+    for users in [vec![("a", "b"); USER_PROPERTIES_MAX], vec![(RECEIVED_FROM, &*long)]] {
+        let (mut properties, mut input, mut out) = (Vec::new(), Vec::new(), Outputs::default());
+        users.iter().for_each(|(name, value)| PropertyWriter::new(&mut properties).user(name, value));
+        let head = PublishHead { topic: "up/x", qos: Qos::AtLeastOnce, id: 7, retain: false, dup: false };
+        write_publish(&mut input, &head, Version::V5, &properties, 0);
+        link.on_local(&input, &mut out).unwrap();
+        assert_eq!(shown(&out.local, Version::V5), ["PUBACK 7 0x00"]);
+        assert!(out.remote.is_empty());
+    }
     assert_eq!(link.counts(), Counts { refused: 2, ..Counts::default() });
 }
 

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use posthouse_mqtt::bridge::forwarding::{Counts, Forwarding, Outputs};
+use posthouse_mqtt::bridge::path::BrokerId;
 use posthouse_mqtt::packet::{Kind, Version, write_ack, write_ping};
 use posthouse_mqtt::reason::Reason;
 use posthouse_mqtt::session::in_flight::OWN_MAX;
@@ -11,7 +12,7 @@ use posthouse_node::session::connections::bridges::Forwarded;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::net::UnixStream;
 use tokio::time::{MissedTickBehavior, interval};
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::Bridge;
 use super::remote::Remote;
@@ -29,14 +30,15 @@ impl Bridge {
     /// Forwards packets in both directions. Returns why the link ended.
     pub(super) async fn pass(
         &mut self,
-        local: UnixStream,
+        (local, own_id): (UnixStream, Option<BrokerId>),
         remote: Remote,
         is_new: bool,
     ) -> Result<Infallible, String> {
         let Remote { socket, terms, input, out } = remote;
         let payload_bytes_max = self.mqtt.broker.settings().max_message_bytes as usize;
         let mut forwarding =
-            Forwarding::new(&self.settings.topics, self.settings.version, terms, payload_bytes_max);
+            Forwarding::new(&self.settings.topics, self.settings.version, terms, payload_bytes_max)
+                .with_own_id(own_id);
         let (mut local_read, mut local_write) = split(local);
         let (mut remote_read, mut remote_write) = split(socket);
         let (mut from_local, mut from_remote) = (Vec::new(), input);
@@ -55,6 +57,10 @@ impl Bridge {
             let taken = forwarding.on_local(&from_local, &mut out).map_err(|end| end.to_string())?;
             consume(&mut from_local, taken);
             self.note(&mut forwarding, &mut counted);
+            if counted.looped > 0 && !std::mem::replace(&mut self.has_logged_loop, true) {
+                let bridge = &*self.settings.name;
+                info!(bridge, "bridge loop: message dropped; further drops are not logged");
+            }
             let lost = |problem: std::io::Error| format!("the link was lost: {problem}");
             let ended = |problem: std::io::Error| format!("this broker ended the session: {problem}");
             tokio::select! {

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use posthouse_mqtt::bridge::path::{BROKER_ID, BrokerId};
 use posthouse_mqtt::client::{Client, Event, Terms};
 use posthouse_mqtt::packet::{Connect, Kind, Login, Version, write_connect, write_disconnect};
 use posthouse_mqtt::property::{Properties, Property, PropertyWriter};
@@ -52,8 +53,8 @@ impl Bridge {
         Ok(session.terms.session_present)
     }
 
-    /// Opens the session for a link to a broker with these terms.
-    pub(super) async fn open(&mut self, remote: &Terms) -> Result<UnixStream, String> {
+    /// Opens the session for a link to a broker with these terms. Returns also the identity of this broker.
+    pub(super) async fn open(&mut self, remote: &Terms) -> Result<(UnixStream, Option<BrokerId>), String> {
         // The remote broker lost its session, so it reuses packet identifiers for new messages.
         let rules = Rules { resets_packet_ids: !remote.session_present, ..self.rules() };
         let taken = if self.settings.version < Version::V5 { V3_WINDOW_MAX } else { remote.receive_max };
@@ -63,7 +64,7 @@ impl Bridge {
             (self.is_prepared, self.is_new) = (false, true);
             return Err("the bridge's session was deleted, with its buffered messages".to_owned());
         }
-        Ok(session.socket)
+        Ok((session.socket, session.terms.broker_id))
     }
 
     fn rules(&self) -> Rules {
@@ -93,6 +94,7 @@ impl Connection {
         let mut writer = PropertyWriter::new(&mut written);
         writer.number(Property::SessionExpiry, u32::MAX);
         writer.number(Property::ReceiveMaximum, window.into());
+        writer.user(BROKER_ID, "");
         let connect = Connect {
             version: Version::V5,
             is_bridge: true,

@@ -84,6 +84,8 @@ struct Bridge {
     knows_bridges: bool,
     /// Whether the remote session is known to have the subscriptions of the settings.
     is_subscribed: bool,
+    /// Whether a message that was dropped to prevent a loop has been logged.
+    has_logged_loop: bool,
 }
 
 impl Server {
@@ -96,8 +98,17 @@ impl Server {
         mqtt.show_bridge(&settings.name, false);
         let (is_prepared, is_new, knows_bridges, is_subscribed) = (false, false, true, false);
         let (mqtt, inside) = (mqtt.clone(), self.inside());
-        let bridge =
-            Bridge { mqtt, inside, settings, info, is_prepared, is_new, knows_bridges, is_subscribed };
+        let bridge = Bridge {
+            mqtt,
+            inside,
+            settings,
+            info,
+            is_prepared,
+            is_new,
+            knows_bridges,
+            is_subscribed,
+            has_logged_loop: false,
+        };
         self.run(bridge.run());
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use posthouse_mqtt::bridge::path::BROKER_ID;
 use posthouse_mqtt::client::{Client, ClientError, Event, Terms};
 use posthouse_mqtt::packet::{
     Connect, Kind, Login, PublishHead, Qos, SubscribeOptions, Version, Will, write_connect, write_publish,
@@ -130,6 +131,7 @@ impl Bridge {
         writer.number(Property::SessionExpiry, u32::MAX);
         writer.number(Property::ReceiveMaximum, settings.window.into());
         writer.number(Property::MaximumPacketSize, self.packet_bytes_max());
+        writer.user(BROKER_ID, "");
         let properties = match settings.version {
             Version::V5 => {
                 Properties::parse(&written, Kind::Connect).map_err(|problem| problem.to_string())?

@@ -11,6 +11,7 @@
 //! | Message Expiry Interval | `expiration` |
 //! | Payload Format Indicator 1 | header `x-mqtt-utf8` |
 //! | User Property | a header of that name; `x-opt-delivery-time` is a number |
+//! | User Property `x-mqtt-received-from` | that header alone, which only bridges get |
 //!
 //! Headers that begin with `x-`, `CC` and `BCC` mean something to the broker. User properties with such names, and
 //! those whose name is there twice, are in an array besides, `x-mqtt-user-properties`, which MQTT clients get instead
@@ -24,6 +25,7 @@ use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::headers::delivery_time;
 use posthouse_model::message::props::Properties;
 use posthouse_model::text::topic_keys;
+use posthouse_mqtt::bridge::path::{PATH_BYTES_MAX, RECEIVED_FROM};
 use posthouse_mqtt::packet::Qos;
 use posthouse_mqtt::property::{self, Property, Value};
 
@@ -65,7 +67,7 @@ pub(in crate::mqtt) enum Retain {
 }
 
 /// Header data other than MQTT properties.
-#[derive(Clone, Copy, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(in crate::mqtt) struct About {
     pub(in crate::mqtt) qos: Qos,
     pub(in crate::mqtt) retain: Retain,
@@ -83,6 +85,8 @@ pub(in crate::mqtt) struct Headers {
     plain: [Vec<u8>; 6],
     /// The buffer for all other headers.
     other: Vec<u8>,
+    /// The source of `other`, once a bridge has sent a path: nearly all of its messages have the same one.
+    last: Option<Box<(About, Vec<u8>)>>,
 }
 
 impl Headers {
@@ -102,21 +106,41 @@ impl Headers {
         let is_usual = about.packet_id.is_none() && about.delay_ms.is_none();
         let is_plain = is_usual && about.retain != Retain::Retained && says_nothing();
         if !is_plain {
-            self.other.clear();
-            let described = describe(about, properties, &self.client_id);
-            described.encode(payload_bytes as u64, &mut self.other);
-            return &self.other;
+            return self.encode_other(about, properties, payload_bytes);
         }
         let plain = &mut self.plain[about.qos as usize * 2 + usize::from(about.retain == Retain::Wanted)];
         if plain.is_empty() {
-            describe(about, properties, &self.client_id).encode(0, plain);
+            describe(about, properties, &self.client_id).0.encode(0, plain);
         }
         plain[BODY_SIZE].copy_from_slice(&(payload_bytes as u64).to_be_bytes());
         plain
     }
+
+    fn encode_other(
+        &mut self,
+        about: About,
+        properties: property::Properties<'_>,
+        payload_bytes: usize,
+    ) -> &[u8] {
+        let source = properties.as_bytes();
+        if self.last.as_ref().is_some_and(|last| last.0 == about && last.1 == source) {
+            self.other[BODY_SIZE].copy_from_slice(&(payload_bytes as u64).to_be_bytes());
+            return &self.other;
+        }
+        self.other.clear();
+        let (described, has_path) = describe(about, properties, &self.client_id);
+        described.encode(payload_bytes as u64, &mut self.other);
+        if has_path || self.last.is_some() {
+            let last = self.last.get_or_insert_default();
+            last.0 = about;
+            source.clone_into(&mut last.1);
+        }
+        &self.other
+    }
 }
 
-fn describe(about: About, properties: property::Properties<'_>, client_id: &str) -> Properties {
+/// Returns the properties of a content header, and whether they have a path.
+fn describe(about: About, properties: property::Properties<'_>, client_id: &str) -> (Properties, bool) {
     let mut headers = vec![
         (CLIENT_ID.to_owned(), FieldValue::string(client_id)),
         (PUBLISH_QOS.to_owned(), FieldValue::I8(about.qos as i8)),
@@ -135,7 +159,7 @@ fn describe(about: About, properties: property::Properties<'_>, client_id: &str)
         ..Properties::default()
     };
     let mut add = |name: &str, value| headers.push((name.to_owned(), value));
-    let mut users = Vec::new();
+    let (mut users, mut path) = (Vec::new(), None);
     for (property, value) in properties.iter() {
         match (property, value) {
             (Property::ContentType, Value::Text(text)) if text.len() <= SHORT_MAX => {
@@ -153,6 +177,9 @@ fn describe(about: About, properties: property::Properties<'_>, client_id: &str)
                 described.expiration = Some((u64::from(seconds) * 1_000).to_string());
             }
             (Property::PayloadFormat, Value::Number(1)) => add(UTF8, FieldValue::Bool(true)),
+            (Property::User, Value::Pair(RECEIVED_FROM, value)) if value.len() <= PATH_BYTES_MAX => {
+                path = Some(value);
+            }
             (Property::User, Value::Pair(name, value)) => {
                 users.push((name, value));
                 // For programs that schedule as AMQP 1.0 clients do.
@@ -166,8 +193,9 @@ fn describe(about: About, properties: property::Properties<'_>, client_id: &str)
         }
     }
     add_users(&users, &mut headers);
+    headers.extend(path.map(|path| (RECEIVED_FROM.to_owned(), FieldValue::string(path))));
     described.headers = Some(FieldTable(headers));
-    described
+    (described, path.is_some())
 }
 
 /// Adds user properties as headers, and all of them in an array if some cannot be headers.

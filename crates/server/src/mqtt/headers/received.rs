@@ -3,6 +3,7 @@
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::text::topic_keys;
+use posthouse_mqtt::bridge::path::{PATH_BYTES_MAX, RECEIVED_FROM};
 use posthouse_mqtt::packet::Qos;
 use posthouse_mqtt::property::{Property, PropertyWriter, USER_PROPERTIES_MAX};
 use posthouse_mqtt::topic;
@@ -27,6 +28,8 @@ pub(in crate::mqtt) struct DecodedHeader {
     pub(in crate::mqtt) expiration_ms: Option<u64>,
     /// The other properties, encoded for 5.0.
     pub(in crate::mqtt) properties: Vec<u8>,
+    /// Bytes at the end of `properties` with the message's path, which only bridges get.
+    pub(in crate::mqtt) path_bytes: u16,
 }
 
 /// Caches the last decoded header, because most publishers send the same header with every message.
@@ -65,7 +68,7 @@ fn describe(header: HeaderView<'_>, client_id: &str) -> DecodedHeader {
             properties.bytes(property, value);
         }
     };
-    let mut is_utf8 = false;
+    let (mut is_utf8, mut path) = (false, None);
     if let Some(content_type) = header.content_type() {
         text(Property::ContentType, content_type);
     }
@@ -87,6 +90,9 @@ fn describe(header: HeaderView<'_>, client_id: &str) -> DecodedHeader {
                 }
             }
             (UTF8, RawValue::Bool(true)) => is_utf8 = true,
+            (RECEIVED_FROM, RawValue::LongStr(passed)) if passed.len() <= PATH_BYTES_MAX => {
+                path = str::from_utf8(passed).ok().filter(|passed| is_text(passed));
+            }
             _ => {}
         }
     }
@@ -109,12 +115,17 @@ fn describe(header: HeaderView<'_>, client_id: &str) -> DecodedHeader {
     if is_utf8 {
         properties.number(Property::PayloadFormat, 1);
     }
-    write_users(header, &mut properties);
+    write_users(header, USER_PROPERTIES_MAX - usize::from(path.is_some()), &mut properties);
+    if let Some(path) = path {
+        let start = described.properties.len();
+        PropertyWriter::new(&mut described.properties).user(RECEIVED_FROM, path);
+        described.path_bytes = (described.properties.len() - start) as u16;
+    }
     described
 }
 
 /// Writes user properties: the ones an MQTT publisher sent, or else the message's headers.
-fn write_users(header: HeaderView<'_>, properties: &mut PropertyWriter<'_>) {
+fn write_users(header: HeaderView<'_>, headers_max: usize, properties: &mut PropertyWriter<'_>) {
     let Some(headers) = header.headers() else { return };
     if let Some(RawValue::Array(texts)) = headers.get(USER_PROPERTIES.as_bytes()) {
         let mut texts = texts.iter().map_while(shown);
@@ -127,7 +138,7 @@ fn write_users(header: HeaderView<'_>, properties: &mut PropertyWriter<'_>) {
         let name = str::from_utf8(name).ok().filter(|name| can_be_header(name) && is_text(name))?;
         Some((name, shown(value)?))
     });
-    named.take(USER_PROPERTIES_MAX).for_each(|(name, value)| properties.user(name, &value));
+    named.take(headers_max).for_each(|(name, value)| properties.user(name, &value));
 }
 
 /// Formats a header value as text; none for values without a text form.

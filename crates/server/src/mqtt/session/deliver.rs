@@ -47,6 +47,8 @@ pub(in crate::mqtt) struct Sent {
 #[derive(Debug)]
 pub(in crate::mqtt) struct Delivering {
     pub(in crate::mqtt) version: Version,
+    /// Whether the client is a bridge that gets the [paths](posthouse_mqtt::bridge::path) of messages.
+    pub(in crate::mqtt) sends_paths: bool,
     pub(in crate::mqtt) subscriptions: Subscriptions,
     pub(in crate::mqtt) in_flight: InFlight<Sent>,
     /// None if the client accepts no topic aliases.
@@ -167,6 +169,7 @@ impl Delivering {
     pub(in crate::mqtt) fn new(version: Version, info: Arc<ConnectionInfo>) -> Self {
         Self {
             version,
+            sends_paths: false,
             subscriptions: Subscriptions::default(),
             in_flight: InFlight::default(),
             aliases: None,
@@ -292,7 +295,8 @@ impl Delivering {
             None => (Qos::AtLeastOnce, false, &[][..]),
         };
         if self.version == Version::V5 {
-            properties.extend_from_slice(&described.properties);
+            let hidden = if self.sends_paths { 0 } else { usize::from(described.path_bytes) };
+            properties.extend_from_slice(&described.properties[..described.properties.len() - hidden]);
             let mut properties = PropertyWriter::new(properties);
             if let Some(expiration_ms) = described.expiration_ms {
                 let waited_ms = now_ms().saturating_sub(record.received_ms());

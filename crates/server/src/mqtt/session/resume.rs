@@ -8,6 +8,7 @@ use posthouse_model::errors::{BrokerError, Permission};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::Return;
+use posthouse_mqtt::bridge::path::{BROKER_ID, BrokerId};
 use posthouse_mqtt::packet::{Connect, Version, write_conn_ack};
 use posthouse_mqtt::property::Property;
 use posthouse_mqtt::reason::Reason;
@@ -188,6 +189,7 @@ impl Session {
         let aliases = aliases.unwrap_or(0).min(self.mqtt.settings.topic_alias_maximum);
         delivering.aliases = (aliases > 0).then(|| Box::new(SentAliases::new(aliases)));
         delivering.packet_bytes_max = connect.packet_bytes_max();
+        delivering.sends_paths = connect.properties.user(BROKER_ID).is_some();
     }
 
     /// The CONNACK of a client that is accepted.
@@ -204,6 +206,11 @@ impl Session {
             let max = self.client.broker.settings().max_message_bytes;
             properties.number(Property::MaximumPacketSize, u32::try_from(max).unwrap_or(u32::MAX));
             properties.number(Property::ReceiveMaximum, self.mqtt.settings.receive_maximum.into());
+            if connect.properties.user(BROKER_ID).is_some() {
+                let broker = &self.client.broker;
+                let id = BrokerId::new(broker.store().identity(), &broker.settings().node_name, &self.key.0);
+                properties.user(BROKER_ID, &id.to_string());
+            }
             if let Some(signature) = &self.signature {
                 properties.bytes(Property::AuthMethod, SCRAM.as_bytes());
                 properties.bytes(Property::AuthData, signature.as_bytes());

@@ -25,6 +25,7 @@ mod subscriptions;
 mod terms;
 mod timed_exactly_once;
 mod times;
+mod tokens;
 mod tracing;
 mod wills;
 

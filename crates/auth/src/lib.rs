@@ -9,6 +9,7 @@ pub mod mechanism;
 pub mod password;
 pub mod permissions;
 pub mod scram;
+pub mod tokens;
 mod topics;
 pub mod users;
 mod verified;

@@ -3,12 +3,14 @@
 //! A pattern may match anywhere in the name, as PCRE does ([`pattern`]); an empty one matches no name at all. The
 //! default exchange is matched as `amq.default`.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
 use posthouse_model::name::Name;
 use posthouse_model::text::pattern;
 
+use crate::tokens::Grant;
 use crate::topics::{Names, Topics};
 
 /// Granted checks that a session remembers.
@@ -61,9 +63,7 @@ impl Permissions {
 
     /// Returns whether the permission covers the resource.
     pub fn allow(&self, permission: Permission, resource: Resource<'_>) -> bool {
-        let default_exchange = resource.kind == ResourceKind::Exchange && resource.name.is_empty();
-        let name = if default_exchange { DEFAULT_EXCHANGE } else { resource.name };
-        self.of(permission).matches(name)
+        self.of(permission).matches(matched_name(resource.kind, resource.name))
     }
 
     fn of(&self, permission: Permission) -> &Pattern {
@@ -73,6 +73,11 @@ impl Permissions {
             Permission::Read => &self.read,
         }
     }
+}
+
+/// Returns the name that patterns and scopes see.
+fn matched_name(kind: ResourceKind, name: &str) -> &str {
+    if kind == ResourceKind::Exchange && name.is_empty() { DEFAULT_EXCHANGE } else { name }
 }
 
 impl Pattern {
@@ -126,9 +131,17 @@ pub struct Access {
     topics: Option<Arc<Topics>>,
     /// How patterns see an MQTT client; none for others.
     device: Option<Box<Device>>,
+    /// Replaces `permissions` and `topics` after a login by token.
+    token: Option<Box<Token>>,
+    /// The oldest first.
     granted: Vec<(Permission, ResourceKind, String)>,
-    /// The entry to be overwritten next.
-    oldest: usize,
+}
+
+/// The token of a session.
+#[derive(Debug)]
+struct Token {
+    grant: Arc<Grant>,
+    _timer: Option<Box<dyn Any + Send + Sync>>,
 }
 
 /// How patterns on keys see an MQTT client.
@@ -142,7 +155,24 @@ struct Device {
 impl Access {
     pub(crate) fn new(user: Name, vhost: Name, generation: u64, granted: Granted) -> Self {
         let Granted { permissions, topics } = granted;
-        Self { user, vhost, generation, permissions, topics, device: None, granted: Vec::new(), oldest: 0 }
+        Self { user, vhost, generation, permissions, topics, device: None, token: None, granted: Vec::new() }
+    }
+
+    pub(crate) fn of_token(grant: Arc<Grant>, vhost: Name) -> Self {
+        let without_permissions = Self::new(grant.user.clone(), vhost, 0, Granted::default());
+        Self { token: Some(Box::new(Token { grant, _timer: None })), ..without_permissions }
+    }
+
+    pub(crate) fn is_of_token(&self) -> bool {
+        self.token.is_some()
+    }
+
+    /// Keeps the timer of the token's expiry until this access is dropped. Sessions without a token thus need no field
+    /// for it.
+    pub fn keep_timer(&mut self, timer: impl Any + Send + Sync) {
+        if let Some(token) = &mut self.token {
+            token._timer = Some(Box::new(timer));
+        }
     }
 
     /// Returns the user.
@@ -169,7 +199,13 @@ impl Access {
             return Ok(());
         }
         let resource = Resource { kind, vhost: &self.vhost, name };
-        if !self.permissions.as_ref().is_some_and(|permissions| permissions.allow(permission, resource)) {
+        let is_allowed = match &self.token {
+            Some(token) => token.grant.scopes.allow(permission, &self.vhost, matched_name(kind, name), None),
+            None => {
+                self.permissions.as_ref().is_some_and(|permissions| permissions.allow(permission, resource))
+            }
+        };
+        if !is_allowed {
             return Err(BrokerError::AccessRefused {
                 permission,
                 resource: resource.into(),
@@ -188,12 +224,22 @@ impl Access {
     /// Returns whether the user has topic permissions; otherwise [`Self::check_topic`] need not be called.
     #[inline]
     pub fn has_topics(&self) -> bool {
-        self.topics.is_some()
+        self.topics.is_some() || self.token.is_some()
     }
 
     /// Checks a key published (write) or bound (read) in a topic exchange. An exchange for which the user has no
     /// topic permissions is open.
     pub fn check_topic(&self, permission: Permission, exchange: &str, key: &str) -> Result<(), BrokerError> {
+        if let Some(token) = &self.token
+            && !token.grant.scopes.allow(permission, &self.vhost, exchange, Some(key))
+        {
+            return Err(BrokerError::TopicAccessRefused {
+                permission,
+                key: key.to_owned(),
+                exchange: Resource::exchange(&self.vhost, exchange).into(),
+                user: self.user.to_string(),
+            });
+        }
         match self.topics.as_ref().and_then(|topics| topics.get(exchange)) {
             Some(patterns) => {
                 patterns.check(permission, key, Resource::exchange(&self.vhost, exchange), &self.user)
@@ -227,7 +273,6 @@ impl Access {
         self.topics = granted.topics;
         self.fill_topics();
         self.granted.clear();
-        self.oldest = 0;
     }
 
     fn remember(&mut self, permission: Permission, kind: ResourceKind, name: &str) {
@@ -235,11 +280,11 @@ impl Access {
             self.granted.push((permission, kind, name.to_owned()));
             return;
         }
-        let entry = &mut self.granted[self.oldest];
+        self.granted.rotate_left(1);
+        let entry = &mut self.granted[CACHE_ENTRIES - 1];
         (entry.0, entry.1) = (permission, kind);
         entry.2.clear();
         entry.2.push_str(name);
-        self.oldest = (self.oldest + 1) % CACHE_ENTRIES;
     }
 }
 

@@ -4,24 +4,30 @@
 struct Part {
     is_there: bool,
     name: &'static str,
-    command: &'static str,
+    command: Option<&'static str>,
     /// A section of the settings.
     section: Option<&'static str>,
 }
 
-const PARTS: [Part; 2] = [
-    Part { is_there: cfg!(feature = "bench"), name: "load generator", command: "bench", section: None },
+const PARTS: [Part; 3] = [
+    Part { is_there: cfg!(feature = "bench"), name: "load generator", command: Some("bench"), section: None },
     Part {
         is_there: cfg!(feature = "cluster"),
         name: "cluster",
-        command: "try_cluster",
+        command: Some("try_cluster"),
         section: Some("cluster"),
+    },
+    Part {
+        is_there: cfg!(feature = "tokens"),
+        name: "logins by token",
+        command: None,
+        section: Some("auth_oauth2"),
     },
 ];
 
 /// Returns the error for a subcommand that only other builds have.
 pub(crate) fn refuse_command(command: &str) -> Option<String> {
-    refuse(|part| part.command == command)
+    refuse(|part| part.command == Some(command))
 }
 
 /// Returns the error for a settings section that only other builds have.
@@ -48,6 +54,8 @@ mod tests {
             refuse_command("bench"),
             refused(cfg!(feature = "bench"), "this build has no load generator")
         );
+        let no_tokens = refused(cfg!(feature = "tokens"), "this build has no logins by token");
+        assert_eq!(refuse_section("auth_oauth2"), no_tokens);
         assert_eq!((refuse_section("amqp"), refuse_command("serv")), (None, None));
     }
 }

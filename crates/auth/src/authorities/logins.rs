@@ -6,6 +6,7 @@ use super::{Authorities, Identity};
 use crate::mechanism::{Credentials, Mechanism};
 use crate::password::{self, PasswordHash};
 use crate::scram::{Exchange, SCRAM};
+use crate::tokens::is_token;
 
 /// Why a login was refused. The text is for the broker's log; it shows no secret.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -22,13 +23,16 @@ pub enum Refusal {
     /// The user may log in from this machine only.
     #[error("user '{0}' can only connect via localhost")]
     OnlyLoopback(String),
+    /// A token is not accepted, for this reason.
+    #[error("invalid token: {0}")]
+    InvalidToken(&'static str),
 }
 
 impl Refusal {
     /// Returns the user whom the response named; empty where it named none.
     pub fn user(&self) -> &str {
         match self {
-            Self::UnknownMechanism(_) | Self::MalformedResponse(_) => "",
+            Self::UnknownMechanism(_) | Self::MalformedResponse(_) | Self::InvalidToken(_) => "",
             Self::InvalidCredentials(user) | Self::OnlyLoopback(user) => user,
         }
     }
@@ -37,7 +41,7 @@ impl Refusal {
     pub fn is_for_credentials(&self) -> bool {
         match self {
             Self::UnknownMechanism(_) | Self::MalformedResponse(_) => false,
-            Self::InvalidCredentials(_) | Self::OnlyLoopback(_) => true,
+            Self::InvalidCredentials(_) | Self::OnlyLoopback(_) | Self::InvalidToken(_) => true,
         }
     }
 }
@@ -123,7 +127,11 @@ impl Authorities {
     /// Verifies a password. As slow as a login.
     pub fn check_password(&self, user: &str, password: &[u8]) -> Result<(), Refusal> {
         let stored = self.users.read().get(user).and_then(|entry| entry.user.password.clone());
-        let refusal = || Refusal::InvalidCredentials(user.to_owned());
+        let refusal = || match is_token(user.as_bytes()) {
+            // Names are logged.
+            true => Refusal::InvalidToken("expected it as the password, got it as the user name"),
+            false => Refusal::InvalidCredentials(user.to_owned()),
+        };
         let verified = stored.as_ref().is_some_and(|stored| stored.verify(password));
         if !verified {
             if stored.as_ref().is_none_or(PasswordHash::is_fast) || password.is_empty() {
@@ -159,9 +167,15 @@ impl Authorities {
     /// Accepts a user whose password was verified or is not needed.
     fn admit(&self, user: &str, peer_is_loopback: bool) -> Result<Arc<Identity>, Refusal> {
         let identity = self.identity(user).ok_or_else(|| Refusal::InvalidCredentials(user.to_owned()))?;
+        self.check_origin(user, peer_is_loopback)?;
+        Ok(identity)
+    }
+
+    /// Refuses a remote login of a user who may log in from this machine only.
+    pub(super) fn check_origin(&self, user: &str, peer_is_loopback: bool) -> Result<(), Refusal> {
         if !peer_is_loopback && self.settings.loopback_users.iter().any(|known| known == user) {
             return Err(Refusal::OnlyLoopback(user.to_owned()));
         }
-        Ok(identity)
+        Ok(())
     }
 }

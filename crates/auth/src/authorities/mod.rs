@@ -20,6 +20,7 @@ use posthouse_model::sync::{Mutex, RwLock};
 
 use crate::password::{HashCost, PasswordError, PasswordHash};
 use crate::permissions::{Access, Granted, InvalidPattern, Permissions};
+use crate::tokens::{Grant, Verifier};
 use crate::topics::Topics;
 use crate::users::{AuthChange, PermissionRecord, TopicPermissionRecord, User};
 use crate::verified::VerifiedLogins;
@@ -31,6 +32,7 @@ use topic_permissions::delete_topic;
 
 mod logins;
 mod numbers;
+mod tokens;
 mod topic_permissions;
 
 /// The user every new broker has, its password, and its tag.
@@ -47,6 +49,8 @@ pub struct AuthSettings {
     pub hash_cost: HashCost,
     /// Whether users may log in by SCRAM-SHA-256, and new passwords get a key for that.
     pub scram: bool,
+    /// Verifies tokens; `None` refuses them.
+    pub tokens: Option<Arc<Verifier>>,
 }
 
 impl AuthSettings {
@@ -69,6 +73,7 @@ impl Default for AuthSettings {
             anonymous_user: Some(DEFAULT_USER.to_owned()),
             hash_cost: HashCost::default(),
             scram: false,
+            tokens: None,
         }
     }
 }
@@ -82,6 +87,8 @@ pub struct Identity {
     pub tags: Vec<String>,
     /// The user's number in records of messages.
     pub number: UserNumber,
+    /// The contents of the token that the user logged in with; its scopes replace all permissions.
+    pub token: Option<Arc<Grant>>,
 }
 
 impl Identity {
@@ -374,7 +381,7 @@ impl Authorities {
 
     /// Brings a session's access up to date. Costs one atomic load when nothing changed.
     pub fn refresh(&self, access: &mut Access) -> Freshness {
-        if access.generation == self.generation() {
+        if access.generation == self.generation() || access.is_of_token() {
             return Freshness::Unchanged;
         }
         let generation = self.generation();
@@ -407,7 +414,7 @@ impl Authorities {
 }
 
 fn identity_of(user: &User) -> Identity {
-    Identity { user: user.name.clone(), tags: user.tags.clone(), number: user.number }
+    Identity { user: user.name.clone(), tags: user.tags.clone(), number: user.number, token: None }
 }
 
 fn permission_record(user: &Name, vhost: &Name, permissions: &Permissions) -> PermissionRecord {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use posthouse_auth::authorities::Identity;
+use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_auth::permissions::Access;
 use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
 use posthouse_model::exchange::ExchangeKind;
@@ -14,6 +14,7 @@ use crate::monitoring::events::{self, Fields, OPERATOR};
 use crate::publish::Origin;
 use crate::queue::mqtt_names;
 use crate::session::connections::ConnectionInfo;
+use crate::session::logins::expiry::ExpiryTimer;
 use crate::session::positions::{Awaited, Positions};
 use crate::session::protocol::Protocol;
 use crate::session::waker::SessionWaker;
@@ -45,6 +46,7 @@ pub(super) fn operator() -> Identity {
         user: Name::truncated(OPERATOR),
         tags: vec![IMPERSONATOR.to_owned()],
         number: UserNumber::NOBODY,
+        token: None,
     }
 }
 
@@ -127,8 +129,31 @@ impl Client {
     /// # Errors
     /// When the user has no access to the virtual host any more.
     pub fn renew_access(&mut self) -> Result<(), BrokerError> {
-        self.access = Some(self.broker.authorities().access(&self.identity.user, self.vhost.name())?);
+        self.access = Some(self.broker.authorities().access_of(&self.identity, self.vhost.name())?);
+        self.watch_expiry();
         Ok(())
+    }
+
+    /// Has the connection closed when its token expires, if it logged in with one.
+    pub fn watch_expiry(&mut self) {
+        if let (Some(token), Some(access)) = (&self.identity.token, &mut self.access) {
+            access.keep_timer(ExpiryTimer::start(self.info.waker.clone(), token.expires_at_ms));
+        }
+    }
+
+    /// Replaces the connection's token: the new one's scopes and expiry apply. The session must then forget its routes
+    /// and check its consumers.
+    ///
+    /// # Errors
+    /// The token is invalid, is another user's, or has no scope for the virtual host. The connection must be closed.
+    pub fn renew_token(&mut self, token: &[u8]) -> Result<(), Refusal> {
+        // The user's address was accepted at the login.
+        let identity = self.broker.authorities().authenticate_token(token, true)?;
+        if identity.user != self.identity.user {
+            return Err(Refusal::InvalidToken("expected the user of the connection"));
+        }
+        self.identity = identity;
+        self.renew_access().map_err(|_| Refusal::InvalidToken("expected a scope for the virtual host"))
     }
 
     /// Adds events of this client to its virtual host's counts.

@@ -10,9 +10,9 @@ use posthouse_node::lifecycle::start::UndefinedQueues;
 use posthouse_sockets::Address;
 use posthouse_tls::peer::AlternativeName;
 
-use super::cluster;
 use super::settings::{LogFormat, LoginName, Profile, Settings, Storage, TlsVersion, Verify};
 use super::units::{Given, Share, show_duration, show_size};
+use super::{cluster, oauth2};
 use crate::output::logging;
 
 /// One setting.
@@ -351,6 +351,39 @@ pub(super) const FIELDS: &[Field] = &[
         "MQTT clients may log in by SCRAM-SHA-256, with passwords that are set from then on",
         |g| word(g, FLAG),
         |v| v.to_string()
+    ),
+    field!(
+        auth_oauth2.resource_server_id,
+        "audience of the tokens that clients may log in with, \"none\" for no tokens",
+        |g| oauth2::text_or(g, "none"),
+        |v| quoted(v.as_deref().unwrap_or("none"))
+    ),
+    field!(
+        auth_oauth2.signing_keys,
+        "PEM or JWKS files with the public keys of tokens, each as FILE or KID=FILE",
+        |g| oauth2::texts(g),
+        |v| list(v.iter())
+    ),
+    field!(auth_oauth2.issuer, "issuer of tokens, or \"any\"", |g| oauth2::text_or(g, "any"), |v| quoted(
+        v.as_deref().unwrap_or("any")
+    )),
+    field!(
+        auth_oauth2.scope_prefix,
+        "prefix of scopes, \"default\" for resource_server_id and a dot",
+        |g| g.text("a prefix").map(|prefix| (prefix != "default").then(|| prefix.to_owned())),
+        |v| quoted(v.as_deref().unwrap_or("default"))
+    ),
+    field!(
+        auth_oauth2.additional_scopes_key,
+        "claim with more scopes, or \"none\"",
+        |g| oauth2::text_or(g, "none"),
+        |v| quoted(v.as_deref().unwrap_or("none"))
+    ),
+    field!(
+        auth_oauth2.preferred_username_claims,
+        "claims that name the user, tried before sub and client_id",
+        |g| oauth2::texts(g),
+        |v| list(v.iter())
     ),
     field!(logging.filter, "log filter", |g| filter(g), |v| quoted(v)),
     field!(logging.format, "\"text\" or \"json\"", |g| word(g, LOG_FORMATS), |v| quoted(name_of(

@@ -10,6 +10,7 @@ mod cluster;
 mod error;
 mod fields;
 mod layers;
+mod oauth2;
 mod profile;
 mod settings;
 mod system;

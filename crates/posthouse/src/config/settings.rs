@@ -12,6 +12,7 @@ use posthouse_sockets::Address;
 use posthouse_tls::peer::AlternativeName;
 
 use super::cluster::Cluster;
+use super::oauth2::OAuth2;
 use super::system::Machine;
 use super::units::Share;
 
@@ -40,6 +41,8 @@ pub(crate) struct Settings {
     pub(crate) log: Log,
     /// `[auth]`
     pub(crate) auth: Auth,
+    /// `[auth_oauth2]`
+    pub(crate) auth_oauth2: OAuth2,
     /// `[logging]`
     pub(crate) logging: Logging,
     /// `[telemetry]`
@@ -380,6 +383,7 @@ impl Settings {
                 default_pass: "guest".into(),
                 scram: false,
             },
+            auth_oauth2: OAuth2::default(),
             logging: Logging { filter: "info".into(), format: LogFormat::Text },
             telemetry: Telemetry { collector: None },
             cluster: Cluster::default(),

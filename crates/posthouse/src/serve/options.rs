@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
+use std::sync::Arc;
 
 use posthouse_auth::authorities::AuthSettings;
 use posthouse_node::broker;
@@ -81,6 +82,7 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
             loopback_users: settings.auth.loopback_users.clone(),
             anonymous_user: settings.auth.anonymous_user.clone(),
             scram: settings.auth.scram,
+            tokens: settings.auth_oauth2.verifier()?.map(Arc::new),
             ..AuthSettings::default()
         },
         definitions: settings.server.load_definitions.as_deref().map(read_definitions).transpose()?,

@@ -86,6 +86,7 @@ async fn run_handshakes<O: Opening>(
         if let Step::Login(proof) = step {
             let mechanism = proof.mechanism().to_owned();
             let from = logins::Peer { protocol: O::Session::METRICS_NAME, address: peer.ip() };
+            let proof = proof.or_token(shared.broker.authorities());
             let outcome = logins::log_in(&shared.broker, from, proof).await;
             let connection = (name, O::Session::PROTOCOL, secured.is_some());
             events::login(&shared.broker, connection, &mechanism, outcome.as_deref());

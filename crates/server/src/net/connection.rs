@@ -72,7 +72,8 @@ fn begin_session<S: Session>(open: Open<S>, shared: &Shared) -> (Box<Io>, S, Hea
     if access.is_some() && broker.connections().is_drained() {
         info.waker.close(BrokerError::Drained);
     }
-    let client = Client::new(broker.clone(), identity, vhost, access, info);
+    let mut client = Client::new(broker.clone(), identity, vhost, access, info);
+    client.watch_expiry();
     events::connection_created(&client);
     let mut session = S::begin(client, place, agreed);
     *session.out() = io.out.take().map(|out| *out).unwrap_or_default();

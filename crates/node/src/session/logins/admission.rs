@@ -41,7 +41,7 @@ pub fn admit(broker: &Broker, vhost: &str, identity: Arc<Identity>) -> Result<Ad
         (vhost.name(), vhost.max_connections()),
         (&identity.user, limits::bound(limits.max_connections)),
     )?;
-    let access = authorities.access(&identity.user, vhost.name())?;
+    let access = authorities.access_of(&identity, vhost.name())?;
     Ok(Admitted { identity, vhost, access: Some(access), place })
 }
 

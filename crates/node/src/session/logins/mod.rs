@@ -3,6 +3,7 @@
 //! out a user.
 
 pub mod admission;
+pub mod expiry;
 pub mod pending;
 
 use std::collections::HashMap;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use posthouse_auth::authorities::{Authorities, Identity, Refusal};
 use posthouse_auth::mechanism;
 use posthouse_auth::scram::SCRAM;
+use posthouse_auth::tokens::TOKEN_METHOD;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use tokio::sync::Semaphore;
@@ -180,6 +182,8 @@ pub enum Proof {
     Certificate(String),
     /// A finished SCRAM-SHA-256 exchange: the user, and whether the client proved the password.
     Scram(String, bool),
+    /// A signed token.
+    Token(Vec<u8>),
 }
 
 impl std::fmt::Debug for Proof {
@@ -195,12 +199,21 @@ impl Proof {
         Self::Response("PLAIN".to_owned(), [b"\0", user.as_bytes(), b"\0", password].concat())
     }
 
+    /// Takes a password that has the form of a token as one, if tokens are configured. Only for connections, which end
+    /// when the token expires: the HTTP API looks up permissions by the user's name.
+    pub fn or_token(self, authorities: &Authorities) -> Self {
+        let Self::Response(mechanism, response) = &self else { return self };
+        let token = authorities.find_token(mechanism, response).map(<[u8]>::to_vec);
+        token.map_or(self, Self::Token)
+    }
+
     /// Returns the mechanism's name.
     pub fn mechanism(&self) -> &str {
         match self {
             Self::Response(mechanism, _) => mechanism,
             Self::Certificate(_) => mechanism::EXTERNAL,
             Self::Scram(..) => SCRAM,
+            Self::Token(_) => TOKEN_METHOD,
         }
     }
 }
@@ -217,6 +230,7 @@ pub async fn log_in(broker: &Arc<Broker>, peer: Peer, proof: Proof) -> Result<Ar
         }
         Proof::Certificate(user) => broker.authorities().authenticate_certified(&user, is_loopback),
         Proof::Scram(user, is_right) => broker.authorities().end_scram(&user, is_right, is_loopback),
+        Proof::Token(token) => broker.authorities().authenticate_token(&token, is_loopback),
     };
     let user = match &login {
         Ok(identity) => identity.user.as_str(),

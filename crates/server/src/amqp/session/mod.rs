@@ -210,8 +210,8 @@ impl Session {
                 self.send(0, &Method::ConnectionCloseOk {});
                 Ok(())
             }
-            Method::ConnectionUpdateSecret { .. } => {
-                self.update_secret().map_err(|failure| Failure { ids: method.ids(), ..failure })
+            Method::ConnectionUpdateSecret { new_secret, .. } => {
+                self.update_secret(new_secret).map_err(|failure| Failure { ids: method.ids(), ..failure })
             }
             Method::ConnectionBlocked { .. } | Method::ConnectionUnblocked {} => Ok(()),
             _ => Err(Failure { error: errors::unexpected_method("running"), ids: method.ids() }),

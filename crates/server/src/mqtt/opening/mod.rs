@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_auth::scram::{Exchange, SCRAM};
+use posthouse_auth::tokens::{TOKEN_METHOD, is_token};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
 use posthouse_model::text::topic_keys;
@@ -25,6 +26,7 @@ use posthouse_tls::peer::PeerNames;
 
 use crate::mqtt::failure::Failure;
 use crate::mqtt::opening::connect_bytes::{CONNECT_BYTES_MAX, ConnectBytes};
+use crate::mqtt::opening::scram::LoggedIn;
 use crate::mqtt::opening::virtual_host::Origin;
 use crate::mqtt::session::{Agreed, Session};
 use crate::mqtt::shared::{Mqtt, Rules};
@@ -96,6 +98,12 @@ impl Login {
             let admitted = admission::admit_itself(&self.mqtt.broker, &self.vhost)?;
             return Ok((bytes, self.open(admitted, ConnectBytes(input[..bytes].into()))?));
         }
+        if let Some(token) = self.token(&connect) {
+            self.vhost = self.vhost_of(connect.login.user.and_then(|name| virtual_host::split(name).0));
+            self.mechanism = TOKEN_METHOD.to_owned();
+            self.connect = Some(ConnectBytes(input[..bytes].into()));
+            return Ok((bytes, Step::Login(Proof::Token(token.to_vec()))));
+        }
         if let Some(method) = connect.properties.text(Property::AuthMethod) {
             let message = connect.properties.binary(Property::AuthData).unwrap_or_default();
             let exchange = scram::begin(&self.mqtt.broker, method, message)?;
@@ -115,12 +123,24 @@ impl Login {
         Ok((bytes, Step::Login(proof)))
     }
 
+    /// Returns the token of a client that uses the authentication method for tokens, if they are configured.
+    fn token<'c>(&self, connect: &'c Connect<'_>) -> Option<&'c [u8]> {
+        let is_asked_for = connect.properties.text(Property::AuthMethod) == Some(TOKEN_METHOD);
+        (is_asked_for && self.mqtt.broker.authorities().accepts_tokens())
+            .then(|| connect.properties.binary(Property::AuthData).unwrap_or_default())
+    }
+
     /// Extracts the client's credentials.
     fn proof(&mut self, connect: &Connect<'_>) -> Result<Proof, Failure> {
         let named = connect.login.user.map(virtual_host::split);
         self.vhost = self.vhost_of(named.and_then(|(vhost, _)| vhost));
+        let password = connect.login.password.unwrap_or_default();
         match (named, &self.origin.certified) {
-            (Some((_, user)), _) => Ok(Proof::password(user, connect.login.password.unwrap_or_default())),
+            (Some((_, user)), _) => Ok(Proof::password(user, password)),
+            // 5.0 allows a password without a user name.
+            (None, _) if self.mqtt.broker.authorities().accepts_tokens() && is_token(password) => {
+                Ok(Proof::password("", password))
+            }
             (None, Some(user)) => Ok(Proof::Certificate(user.clone())),
             (None, None) if self.mqtt.settings.allow_anonymous => {
                 Ok(Proof::Response(ANONYMOUS.to_owned(), Vec::new()))
@@ -177,8 +197,13 @@ impl Login {
             Version::V5 => Protocol::Mqtt50,
         };
         let (signature, rules) = (self.signature.take(), self.rules.clone());
-        let agreed =
-            Agreed { mqtt: self.mqtt.clone(), connect, client_id: client_id.clone(), signature, rules };
+        let logged_in = match &*terms.mechanism {
+            SCRAM => LoggedIn::ByScram,
+            TOKEN_METHOD => LoggedIn::ByToken,
+            _ => LoggedIn::AtOnce,
+        };
+        let mqtt = self.mqtt.clone();
+        let agreed = Agreed { mqtt, connect, client_id: client_id.clone(), logged_in, signature, rules };
         let client_id = Some(client_id);
         Ok(Step::Open(Box::new(Opened { protocol, admitted, client_properties, client_id, terms, agreed })))
     }

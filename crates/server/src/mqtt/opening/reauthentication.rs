@@ -1,6 +1,8 @@
-//! Re-authentication: a client that logged in by SCRAM may repeat the login with AUTH at any time.
+//! Re-authentication: a client that logged in by SCRAM may repeat the login with AUTH at any time, and one that
+//! used the method for tokens may send a new token.
 
 use posthouse_auth::scram::SCRAM;
+use posthouse_auth::tokens::TOKEN_METHOD;
 use posthouse_mqtt::errors::PacketError;
 use posthouse_mqtt::packet::{Disconnect, Kind, write_auth};
 use posthouse_mqtt::property::Property;
@@ -17,6 +19,10 @@ impl Session {
         match std::mem::replace(&mut self.logged_in, LoggedIn::ByScram) {
             // Without an authentication method in CONNECT there is no AUTH (MQTT-4.12.0-6).
             LoggedIn::AtOnce => Err(PacketError::Unexpected(Kind::Auth).into()),
+            LoggedIn::ByToken if auth.reason == Reason::RE_AUTHENTICATE => {
+                self.logged_in = LoggedIn::ByToken;
+                self.renew_token(auth)
+            }
             LoggedIn::ByScram if auth.reason == Reason::RE_AUTHENTICATE => {
                 let method = auth.properties.text(Property::AuthMethod).unwrap_or_default();
                 let message = auth.properties.binary(Property::AuthData).unwrap_or_default();
@@ -24,11 +30,11 @@ impl Session {
                 if virtual_host::split(exchange.user()).1 != &*self.client.identity.user {
                     return Err(Failure::new(Reason::NOT_AUTHORIZED, "expected the user of the connection"));
                 }
-                self.send_auth(Reason::CONTINUE_AUTHENTICATION, exchange.challenge());
+                self.send_auth(Reason::CONTINUE_AUTHENTICATION, SCRAM, exchange.challenge());
                 self.logged_in = LoggedIn::Again(Box::new(exchange));
                 Ok(())
             }
-            LoggedIn::ByScram => {
+            LoggedIn::ByScram | LoggedIn::ByToken => {
                 Err(Failure::new(Reason::PROTOCOL_ERROR, "expected AUTH to begin with re-authentication"))
             }
             LoggedIn::Again(exchange) => {
@@ -37,14 +43,37 @@ impl Session {
                     // MQTT-4.12.1-2
                     return Err(Failure::new(Reason::NOT_AUTHORIZED, "the login was refused"));
                 }
-                self.send_auth(Reason::SUCCESS, &outcome.signature);
+                self.send_auth(Reason::SUCCESS, SCRAM, &outcome.signature);
                 Ok(())
             }
         }
     }
 
-    fn send_auth(&mut self, reason: Reason, data: &str) {
-        write_auth(&mut self.out.bytes, reason, SCRAM, data.as_bytes());
+    fn renew_token(&mut self, auth: &Disconnect<'_>) -> Result<(), Failure> {
+        if auth.properties.text(Property::AuthMethod) != Some(TOKEN_METHOD) {
+            // MQTT-4.12.1-1
+            let text = format!("expected AUTH with the method {TOKEN_METHOD}");
+            return Err(Failure::new(Reason::BAD_AUTHENTICATION_METHOD, text));
+        }
+        let token = auth.properties.binary(Property::AuthData).unwrap_or_default();
+        self.client.renew_token(token).map_err(|refusal| Failure {
+            aside: format!(" ({refusal})"),
+            ..Failure::new(Reason::NOT_AUTHORIZED, "the login was refused")
+        })?;
+        self.publishing.forget_routes();
+        if !self.may_keep_subscriptions() {
+            // MQTT has no way to end a single subscription.
+            return Err(Failure::new(
+                Reason::NOT_AUTHORIZED,
+                "expected a token that allows all subscriptions",
+            ));
+        }
+        self.send_auth(Reason::SUCCESS, TOKEN_METHOD, "");
+        Ok(())
+    }
+
+    fn send_auth(&mut self, reason: Reason, method: &str, data: &str) {
+        write_auth(&mut self.out.bytes, reason, method, data.as_bytes());
         self.note_sent(format_args!("AUTH: {reason}"));
     }
 }

@@ -15,6 +15,8 @@ use crate::mqtt::opening::virtual_host;
 pub(in crate::mqtt) enum LoggedIn {
     /// By a single-step mechanism, without AUTH.
     AtOnce,
+    /// By the authentication method for tokens.
+    ByToken,
     /// By SCRAM.
     ByScram,
     /// By SCRAM, with a re-authentication in progress.

@@ -61,6 +61,7 @@ pub(crate) struct Agreed {
     pub(in crate::mqtt) connect: ConnectBytes,
     /// The client identifier.
     pub(in crate::mqtt) client_id: Arc<str>,
+    pub(in crate::mqtt) logged_in: LoggedIn,
     /// The final SCRAM message, with the server signature.
     pub(in crate::mqtt) signature: Option<String>,
     pub(in crate::mqtt) rules: Arc<Rules>,
@@ -252,7 +253,7 @@ impl protocol::Session for Session {
     type Failure = Failure;
 
     fn begin(client: Client, place: Place, agreed: Agreed) -> Self {
-        let Agreed { mqtt, connect, client_id, signature, rules } = agreed;
+        let Agreed { mqtt, connect, client_id, logged_in, signature, rules } = agreed;
         mqtt.connects.fetch_add(1, Ordering::Relaxed);
         let delivering = Delivering::new(Version::V311, client.info.clone());
         // Setup continues in `on_inbox`, which can refuse the client.
@@ -267,7 +268,7 @@ impl protocol::Session for Session {
             is_bridge: false,
             connect: Some(connect),
             stored_will: None,
-            logged_in: if signature.is_some() { LoggedIn::ByScram } else { LoggedIn::AtOnce },
+            logged_in,
             signature,
             expiry_s: 0,
             is_durable: false,

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use posthouse_auth::scram::SCRAM;
+use posthouse_auth::tokens::TOKEN_METHOD;
 use posthouse_model::args::QUEUE_TYPE;
-use posthouse_model::errors::{BrokerError, Permission};
+use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::Return;
@@ -21,6 +22,7 @@ use posthouse_queue::topology::DestinationName;
 use tracing::info;
 
 use crate::mqtt::failure::Failure;
+use crate::mqtt::opening::scram::LoggedIn;
 use crate::mqtt::session::consumers::{MARKS, Source, consume};
 use crate::mqtt::session::deliver::Delivering;
 use crate::mqtt::session::{Session, Stage, groups};
@@ -172,6 +174,16 @@ impl Session {
         })
     }
 
+    /// Whether the client's permissions still cover all of its subscriptions.
+    pub(in crate::mqtt) fn may_keep_subscriptions(&mut self) -> bool {
+        let mut named = self.consuming.consumers().filter(|of| matches!(of.writer.source, Source::Named(_)));
+        let may_read_named = named.all(|of| {
+            self.client.check_access(Permission::Read, ResourceKind::Queue, &of.queue.definition.name).is_ok()
+        });
+        drop(named);
+        may_read_named && self.queues.clone().iter().flatten().all(|queue| self.may_resume(queue))
+    }
+
     /// The name of one of the session's queues.
     fn queue_name(&self, index: usize) -> String {
         let name = mqtt_names::queue_name(&self.key.1, index);
@@ -214,6 +226,9 @@ impl Session {
             if let Some(signature) = &self.signature {
                 properties.bytes(Property::AuthMethod, SCRAM.as_bytes());
                 properties.bytes(Property::AuthData, signature.as_bytes());
+            }
+            if matches!(self.logged_in, LoggedIn::ByToken) {
+                properties.bytes(Property::AuthMethod, TOKEN_METHOD.as_bytes());
             }
         });
         greeting

@@ -86,7 +86,7 @@ impl DelayedWill {
     fn try_to_publish(&self, mqtt: &Mqtt) -> Result<(), Failure> {
         let broker = &mqtt.broker;
         let vhost = broker.vhost(&self.key.0)?;
-        let mut access = broker.authorities().access(&self.identity.user, vhost.name())?;
+        let mut access = broker.authorities().access_of(&self.identity, vhost.name())?;
         access.set_client_id(self.key.1.clone(), topic_keys::translate);
         let (id, name) = (broker.connections().next_id(), format!("will of {}", self.key.1));
         let info = ConnectionInfo::new(id, name, Protocol::Mqtt50, &self.identity.user, vhost.name());

@@ -1,0 +1,75 @@
+//! Reads public signing keys from PEM and JWKS. Each key has exactly one algorithm.
+
+use jsonwebtoken::{Algorithm, DecodingKey};
+use serde_json::Value;
+use x509_parser::pem::Pem;
+use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
+
+use super::signatures;
+
+/// Object identifiers of the types of keys.
+const RSA: &str = "1.2.840.113549.1.1.1";
+const ELLIPTIC_CURVE: &str = "1.2.840.10045.2.1";
+const ED25519: &str = "1.3.101.112";
+
+/// A key that signs tokens.
+#[derive(Debug)]
+pub(super) struct Key {
+    /// The `kid` of its tokens; none for any.
+    pub(super) id: Option<String>,
+    pub(super) algorithm: Algorithm,
+    pub(super) public: DecodingKey,
+}
+
+/// Reads the signing keys of a file. Keys of other kinds are skipped: providers publish keys for encryption, too.
+pub(super) fn read(file: &[u8]) -> Vec<Key> {
+    match serde_json::from_slice::<Value>(file) {
+        Ok(json) => match json["keys"].as_array() {
+            Some(keys) => keys.iter().filter_map(from_jwk).collect(),
+            None => Vec::from_iter(from_jwk(&json)),
+        },
+        // Only the first block: the others of a chain are authorities, which do not sign tokens.
+        Err(_) => Vec::from_iter(Pem::iter_from_buffer(file).next().and_then(|pem| from_pem(&pem.ok()?))),
+    }
+}
+
+fn from_jwk(jwk: &Value) -> Option<Key> {
+    let text = |name: &str| jwk[name].as_str();
+    if text("use").is_some_and(|purpose| purpose != "sig") {
+        return None;
+    }
+    let named: Option<Algorithm> = text("alg").map(str::parse).transpose().ok()?;
+    let (algorithm, public) = match (text("kty")?, text("crv")) {
+        ("RSA", _) => {
+            let algorithm = named.filter(|named| signatures::rsa(*named).is_some());
+            (algorithm.unwrap_or(Algorithm::RS256), DecodingKey::from_rsa_components(text("n")?, text("e")?))
+        }
+        ("EC", Some("P-256")) => (Algorithm::ES256, DecodingKey::from_ec_components(text("x")?, text("y")?)),
+        ("EC", Some("P-384")) => (Algorithm::ES384, DecodingKey::from_ec_components(text("x")?, text("y")?)),
+        ("OKP", Some("Ed25519")) => (Algorithm::EdDSA, DecodingKey::from_ed_components(text("x")?)),
+        _ => return None,
+    };
+    let key = Key { id: text("kid").map(str::to_owned), algorithm, public: public.ok()? };
+    named.is_none_or(|named| named == algorithm).then_some(key)
+}
+
+fn from_pem(pem: &Pem) -> Option<Key> {
+    match pem.label.as_str() {
+        "PUBLIC KEY" => from_key_info(&SubjectPublicKeyInfo::from_der(&pem.contents).ok()?.1),
+        "CERTIFICATE" => from_key_info(X509Certificate::from_der(&pem.contents).ok()?.1.public_key()),
+        _ => None,
+    }
+}
+
+fn from_key_info(info: &SubjectPublicKeyInfo<'_>) -> Option<Key> {
+    let bytes: &[u8] = &info.subject_public_key.data;
+    // The length of an uncompressed point tells its curve.
+    let (algorithm, public) = match (info.algorithm.algorithm.to_id_string().as_str(), bytes.len()) {
+        (RSA, _) => (Algorithm::RS256, DecodingKey::from_rsa_der(bytes)),
+        (ELLIPTIC_CURVE, 65) => (Algorithm::ES256, DecodingKey::from_ec_der(bytes)),
+        (ELLIPTIC_CURVE, 97) => (Algorithm::ES384, DecodingKey::from_ec_der(bytes)),
+        (ED25519, _) => (Algorithm::EdDSA, DecodingKey::from_ed_der(bytes)),
+        _ => return None,
+    };
+    Some(Key { id: None, algorithm, public })
+}

@@ -1,0 +1,65 @@
+//! Logins by signed tokens (JWT), as with RabbitMQ's OAuth 2 backend and local keys.
+//!
+//! A token names its user, who need not exist in the broker, and carries its permissions as scopes. The token itself
+//! is not kept, and no error quotes a part of it. Verifying needs the cargo feature `tokens`.
+
+#[cfg(not(feature = "tokens"))]
+mod absent;
+#[cfg(feature = "tokens")]
+mod keys;
+mod scopes;
+#[cfg(feature = "tokens")]
+mod signatures;
+#[cfg(test)]
+#[cfg(feature = "tokens")]
+mod tests;
+#[cfg(feature = "tokens")]
+mod verifier;
+
+#[cfg(not(feature = "tokens"))]
+pub use absent::Verifier;
+use posthouse_model::name::Name;
+pub use scopes::Scopes;
+#[cfg(feature = "tokens")]
+pub use verifier::Verifier;
+
+/// The authentication method of MQTT 5.0 whose data is a token.
+pub const TOKEN_METHOD: &str = "OAUTH2-JWT";
+
+/// Which tokens are accepted, and how they are read. The names are RabbitMQ's.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct TokenSettings {
+    /// The audience that a token must have.
+    pub resource_server_id: String,
+    /// The issuer that a token must have; none for any.
+    pub issuer: Option<String>,
+    /// The prefix of the scopes that count; none for the audience and a dot.
+    pub scope_prefix: Option<String>,
+    /// A claim with more scopes, besides `scope`.
+    pub additional_scopes_key: Option<String>,
+    /// Claims that name the user, tried before `sub` and `client_id`.
+    pub preferred_username_claims: Vec<String>,
+}
+
+/// The contents of a verified token.
+#[derive(PartialEq, Eq, Debug)]
+pub struct Grant {
+    /// The user.
+    pub user: Name,
+    /// When the token expires, in milliseconds since 1970.
+    pub expires_at_ms: u64,
+    /// The user's permissions.
+    pub scopes: Scopes,
+}
+
+/// Returns whether the bytes have the form of a token: three parts in Base64, the first a JSON object.
+pub fn is_token(bytes: &[u8]) -> bool {
+    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);
+    (bytes.starts_with(b"ey") || bytes.starts_with(b"ew"))
+        && bytes.iter().all(is_allowed)
+        && bytes.split(|&byte| byte == b'.').count() == 3
+        && bytes.iter().take_while(|&&byte| byte != b'.').count() >= HEADER_BYTES_MIN
+}
+
+/// The length of `{"alg":"none"}` in Base64.
+const HEADER_BYTES_MIN: usize = 19;

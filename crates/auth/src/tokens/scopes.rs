@@ -1,0 +1,136 @@
+//! Permissions in a token, as RabbitMQ's scopes: `configure|write|read:VHOST/NAME[/ROUTING_KEY]`.
+//!
+//! Each pattern must match a whole name. `*` stands for any text, and `%2F`, `%2A` and `%25` for `/`, `*` and `%`.
+
+use posthouse_model::errors::Permission;
+
+/// The permissions of one token.
+#[derive(PartialEq, Eq, Debug)]
+pub struct Scopes(Vec<Scope>);
+
+#[derive(PartialEq, Eq, Debug)]
+struct Scope {
+    permission: Permission,
+    vhost: Wildcard,
+    name: Wildcard,
+    /// None for all keys.
+    key: Option<Wildcard>,
+}
+
+/// The literal pieces of a pattern, between its stars; at least one.
+#[derive(PartialEq, Eq, Debug)]
+struct Wildcard(Vec<String>);
+
+impl Scopes {
+    /// Reads the scopes that begin with `prefix`. Others, and malformed ones, grant nothing.
+    pub fn read<'a>(prefix: &str, scopes: impl Iterator<Item = &'a str>) -> Self {
+        Self(scopes.filter_map(|scope| Scope::read(scope.strip_prefix(prefix)?)).collect())
+    }
+
+    /// Returns whether any scope is for this virtual host.
+    pub(crate) fn allow_vhost(&self, vhost: &str) -> bool {
+        self.0.iter().any(|scope| scope.vhost.matches(vhost))
+    }
+
+    /// Returns whether one scope covers the queue or exchange, and the routing key if there is one.
+    pub(crate) fn allow(&self, permission: Permission, vhost: &str, name: &str, key: Option<&str>) -> bool {
+        self.0.iter().any(|scope| {
+            scope.permission == permission
+                && scope.vhost.matches(vhost)
+                && scope.name.matches(name)
+                && scope.key.as_ref().zip(key).is_none_or(|(pattern, key)| pattern.matches(key))
+        })
+    }
+}
+
+impl Scope {
+    fn read(text: &str) -> Option<Self> {
+        let (permission, patterns) = match text.split_once(':')? {
+            ("configure", patterns) => (Permission::Configure, patterns),
+            ("write", patterns) => (Permission::Write, patterns),
+            ("read", patterns) => (Permission::Read, patterns),
+            _ => return None,
+        };
+        let patterns: Vec<_> = patterns.split('/').map(Wildcard::read).collect::<Option<_>>()?;
+        let mut patterns = patterns.into_iter();
+        let scope =
+            Self { permission, vhost: patterns.next()?, name: patterns.next()?, key: patterns.next() };
+        patterns.next().is_none().then_some(scope)
+    }
+}
+
+impl Wildcard {
+    fn read(text: &str) -> Option<Self> {
+        text.split('*').map(unescape).collect::<Option<_>>().map(Self)
+    }
+
+    fn matches(&self, text: &str) -> bool {
+        match self.0.as_slice() {
+            [first, middle @ .., last] => {
+                let between =
+                    text.strip_prefix(first.as_str()).and_then(|rest| rest.strip_suffix(last.as_str()));
+                let Some(between) = between else { return false };
+                middle
+                    .iter()
+                    .try_fold(between, |rest, piece| Some(rest.split_once(piece.as_str())?.1))
+                    .is_some()
+            }
+            whole => whole == [text],
+        }
+    }
+}
+
+/// Decodes `%XX`; none if an escape is malformed.
+fn unescape(text: &str) -> Option<String> {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend_from_slice(rest.as_bytes());
+    }
+    String::from_utf8(bytes).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcards_match_whole_names() {
+        for (pattern, name, expected) in [
+            ("*", "", true),
+            ("a", "a", true),
+            ("a", "ab", false),
+            ("a.*", "a.b.c", true),
+            ("a.*", "aXb", false),
+            ("*a", "ab", false),
+            ("a*a", "a", false),
+            ("a*b*c*d", "a-b-c-d", true),
+            ("a*b*c*d", "a-c-b-d", false),
+            ("%2F", "/", true),
+            ("%2a", "*", true),
+            ("%2A", "x", false),
+        ] {
+            assert_eq!(Wildcard::read(pattern).unwrap().matches(name), expected, "{pattern} on {name}");
+        }
+    }
+
+    #[test]
+    fn one_scope_must_cover_permission_vhost_name_and_key() {
+        let scopes = Scopes::read("p.", ["p.write:v/e/a.*", "p.write:v/f", "p.read:w/*"].into_iter());
+        let may_write = |vhost, name, key| scopes.allow(Permission::Write, vhost, name, key);
+        assert!(
+            may_write("v", "e", None) && may_write("v", "e", Some("a.1")) && may_write("v", "f", Some("b"))
+        );
+        assert!(!may_write("v", "e", Some("b")) && !may_write("w", "e", None) && !may_write("v", "g", None));
+        assert!(scopes.allow_vhost("w") && !scopes.allow_vhost("x"));
+    }
+
+    #[test]
+    fn foreign_and_malformed_scopes_grant_nothing() {
+        let scopes =
+            ["q.read:*/*", "read:*/*", "p.read:*", "p.read:*/*/*/*", "p.read:*/*/%", "p.tag:management"];
+        assert_eq!(Scopes::read("p.", scopes.into_iter()), Scopes(Vec::new()));
+    }
+}

@@ -1,0 +1,86 @@
+//! `[auth_oauth2]`: logins by token.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use posthouse_auth::tokens::{TokenSettings, Verifier};
+
+use super::fields::filled;
+use super::units::Given;
+use crate::cli::absolute;
+
+/// Bytes that are read of a file with keys.
+const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// `[auth_oauth2]`; see [`TokenSettings`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct OAuth2 {
+    /// `None` turns tokens off.
+    pub(super) resource_server_id: Option<String>,
+    /// `FILE` or `KID=FILE`.
+    pub(super) signing_keys: Vec<String>,
+    pub(super) issuer: Option<String>,
+    pub(super) scope_prefix: Option<String>,
+    pub(super) additional_scopes_key: Option<String>,
+    pub(super) preferred_username_claims: Vec<String>,
+}
+
+impl OAuth2 {
+    /// Reads the keys, and returns the verifier of tokens; none if they are turned off.
+    ///
+    /// # Errors
+    /// The audience or the keys are missing, or a file has no key.
+    pub(crate) fn verifier(&self) -> Result<Option<Verifier>, String> {
+        let resource_server_id = match (&self.resource_server_id, self.signing_keys.is_empty()) {
+            (None, true) => return Ok(None),
+            (Some(id), false) => id.clone(),
+            _ => {
+                return Err(
+                    "auth_oauth2: expected both resource_server_id and signing_keys, got one".to_owned()
+                );
+            }
+        };
+        let mut verifier = Verifier::new(TokenSettings {
+            resource_server_id,
+            issuer: self.issuer.clone(),
+            scope_prefix: self.scope_prefix.clone(),
+            additional_scopes_key: self.additional_scopes_key.clone(),
+            preferred_username_claims: self.preferred_username_claims.clone(),
+        });
+        for entry in &self.signing_keys {
+            // Identifiers may end with the padding of Base64.
+            let (id, path) =
+                entry.rsplit_once('=').map_or((None, entry.as_str()), |(id, path)| (Some(id), path));
+            let shown = format!("auth_oauth2.signing_keys: {}", absolute(Path::new(path)).display());
+            let mut keys = Vec::new();
+            let read = File::open(path).and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_end(&mut keys));
+            read.map_err(|error| format!("{shown}: {error}"))?;
+            verifier.add_keys(id, &keys).map_err(|error| format!("{shown}: {error}"))?;
+        }
+        Ok(Some(verifier))
+    }
+}
+
+/// Reads a text; none if it is the keyword.
+pub(super) fn text_or(given: &Given, keyword: &str) -> Result<Option<String>, String> {
+    filled(given, &format!("a name or \"{keyword}\"")).map(|text| Some(text).filter(|text| text != keyword))
+}
+
+pub(super) fn texts(given: &Given) -> Result<Vec<String>, String> {
+    Ok(given.list()?.into_iter().map(str::to_owned).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn incomplete_settings_are_refused() {
+        assert!(OAuth2::default().verifier().unwrap().is_none());
+        let without_keys = OAuth2 { resource_server_id: Some("mq".to_owned()), ..OAuth2::default() };
+        assert!(without_keys.verifier().unwrap_err().contains("expected both"));
+        let without_file = OAuth2 { signing_keys: vec!["a=/missing.pem".to_owned()], ..without_keys };
+        assert!(without_file.verifier().unwrap_err().starts_with("auth_oauth2.signing_keys: /missing.pem: "));
+    }
+}

@@ -6,6 +6,7 @@ use posthouse_testkit::calls::{Consume, persistent};
 use posthouse_testkit::{FieldValue, Method, Peer, Properties, Publish, Queue, expect_method, table, text};
 
 use super::Cluster;
+use crate::management::eventually;
 use crate::mqtt::client;
 
 const OFFSET: &str = "x-stream-offset";
@@ -199,8 +200,9 @@ fn all_nodes_apply_the_leaders_retention() {
         read(&mut peer, 2, 1, [(OFFSET, text("first"))]);
         peer.message(2).text().parse::<u64>().unwrap()
     };
-    let first = oldest(&cluster, &[0, 1, 2]);
-    assert!((24..32).contains(&first), "{first}");
+    // The last removal is committed after the confirm of the message that caused it. 13 messages fit.
+    let first = eventually(|| Some(oldest(&cluster, &[0, 1, 2])).filter(|first| *first >= 27));
+    assert!((27..32).contains(&first), "{first}");
     let leader = cluster.leader(&[0, 1, 2]);
     cluster.nodes[leader].kill();
     let running: Vec<_> = (0..3).filter(|node| *node != leader).collect();

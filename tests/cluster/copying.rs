@@ -137,19 +137,18 @@ fn node_with_a_damaged_log_serves_clients_again() {
     cluster.all_print(&[1, 2], &["list_queues"], "orders");
     publish(&mut peer, 0..60);
     peer.close();
+    cluster.nodes[2].kill();
     let mut damaged = body(20);
     damaged.truncate(1000);
-    // The confirms did not wait for this node.
-    let (path, at) = eventually(|| {
-        std::fs::read_dir(cluster.nodes[2].data_dir().join("wal")).unwrap().find_map(|file| {
+    let mut files = std::fs::read_dir(cluster.nodes[2].data_dir().join("wal")).unwrap();
+    let (path, mut bytes, at) = files
+        .find_map(|file| {
             let path = file.unwrap().path();
-            let at =
-                std::fs::read(&path).ok()?.windows(damaged.len()).position(|window| window == damaged)?;
-            Some((path, at))
+            let bytes = std::fs::read(&path).ok()?;
+            let at = bytes.windows(damaged.len()).position(|window| window == damaged)?;
+            Some((path, bytes, at))
         })
-    });
-    cluster.nodes[2].kill();
-    let mut bytes = std::fs::read(&path).unwrap();
+        .unwrap();
     bytes[at + 500] ^= 1;
     std::fs::write(path, bytes).unwrap();
     cluster.nodes[2].start_again();

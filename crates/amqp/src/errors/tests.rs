@@ -100,6 +100,7 @@ fn broker_errors_that_end_the_connection() {
             feature will be removed from a future major RabbitMQ version, regardless of the configuration."),
         (BrokerError::ClosedByOperator(own("Closed via management plugin")), Closed, 320,
             "Closed via management plugin"),
+        (BrokerError::TokenExpired, Closed, 320, "the token has expired"),
         (BrokerError::Shutdown, Closed, 320, "broker forced connection closure with reason 'shutdown'"),
         (BrokerError::Drained, Closed, 320, "Node was put into maintenance mode"),
         (BrokerError::VhostDeleted(own("x")), Closed, 320, "vhost 'x' is deleted"),

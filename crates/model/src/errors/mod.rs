@@ -232,6 +232,9 @@ pub enum BrokerError {
     /// An operator closed the connection and gave this reason.
     #[error("{0}")]
     ClosedByOperator(String),
+    /// The token with which the connection logged in has expired.
+    #[error("the token has expired")]
+    TokenExpired,
     /// The broker stops.
     #[error("broker forced connection closure with reason 'shutdown'")]
     Shutdown,
@@ -337,6 +340,7 @@ impl BrokerError {
             Self::VhostDeleted(_)
             | Self::UserDeleted(_)
             | Self::ClosedByOperator(_)
+            | Self::TokenExpired
             | Self::Shutdown
             | Self::Drained => ErrorKind::Closed,
             _ => ErrorKind::Invalid,

@@ -5,7 +5,6 @@ use std::fmt;
 use posthouse_model::errors::{BrokerError, ErrorKind};
 use posthouse_mqtt::errors::PacketError;
 use posthouse_mqtt::reason::Reason;
-use posthouse_node::session::logins::expiry::TOKEN_EXPIRED;
 
 /// Maximum size of a CONNACK or DISCONNECT without its reason string.
 const AROUND_TEXT_BYTES: usize = 12;
@@ -68,7 +67,7 @@ fn reason_of(error: &BrokerError) -> Reason {
     match (error, error.kind()) {
         (BrokerError::Shutdown, _) => Reason::SERVER_SHUTTING_DOWN,
         (BrokerError::Drained, _) => Reason::USE_ANOTHER_SERVER,
-        (BrokerError::ClosedByOperator(why), _) if why == TOKEN_EXPIRED => Reason::MAXIMUM_CONNECT_TIME,
+        (BrokerError::TokenExpired, _) => Reason::MAXIMUM_CONNECT_TIME,
         (BrokerError::MessageTooLarge { .. }, _) => Reason::PACKET_TOO_LARGE,
         // Do not reveal which virtual hosts exist.
         (BrokerError::VhostNotFound(_), _) | (_, ErrorKind::Refused) => Reason::NOT_AUTHORIZED,

@@ -9,9 +9,6 @@ use tokio::task::JoinHandle;
 use crate::clock::now_ms;
 use crate::session::waker::SessionWaker;
 
-/// The reason for which the connection is closed.
-pub const TOKEN_EXPIRED: &str = "the token has expired";
-
 /// The longest sleep: the expiry is a time of the system's clock, which may be set meanwhile.
 const SLEEP_MAX_MS: u64 = 60_000;
 
@@ -25,7 +22,7 @@ impl ExpiryTimer {
             while let left_ms @ 1.. = expires_at_ms.saturating_sub(now_ms()) {
                 tokio::time::sleep(Duration::from_millis(left_ms.min(SLEEP_MAX_MS))).await;
             }
-            session.close(BrokerError::ClosedByOperator(TOKEN_EXPIRED.to_owned()));
+            session.close(BrokerError::TokenExpired);
         }))
     }
 }

@@ -3,7 +3,7 @@
 //! out a user.
 
 pub mod admission;
-pub mod expiry;
+pub(super) mod expiry;
 pub mod pending;
 
 use std::collections::HashMap;

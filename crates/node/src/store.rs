@@ -58,10 +58,11 @@ impl Store {
     /// once [`Self::applied`] has passed.
     pub fn identity(&self) -> u64 {
         *self.identity.get_or_init(|| {
-            let system = self.meta.scan(MetaTable::System).unwrap_or_default();
+            let identity = Draws::seeded().next_draw();
+            // A stored identity that cannot be read now is not replaced.
+            let Ok(system) = self.meta.scan(MetaTable::System) else { return identity };
             let stored = system.iter().find(|(key, _)| key == IDENTITY);
             stored.and_then(|(_, value)| str::from_utf8(value).ok()?.parse().ok()).unwrap_or_else(|| {
-                let identity: u64 = Draws::seeded().next_draw();
                 let (key, value) = (IDENTITY.to_vec(), identity.to_string().into_bytes());
                 self.persist(vec![MetaOp::Put { table: MetaTable::System, key, value }]);
                 identity

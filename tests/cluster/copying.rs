@@ -1,6 +1,7 @@
 //! A node that was away for longer than the others keep their logs.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use posthouse_testkit::calls::{Consume, persistent};
 use posthouse_testkit::{FieldTable, Peer, Publish, Queue, text};
@@ -32,6 +33,16 @@ impl Cluster {
     fn log_bytes(&self, node: usize) -> u64 {
         let files = std::fs::read_dir(self.nodes[node].data_dir().join("wal")).unwrap();
         files.map(|file| file.unwrap().metadata().map_or(0, |file| file.len())).sum()
+    }
+
+    /// The file of a node's log that has a message, and where its body begins.
+    fn find_in_log(&self, node: usize, number: u32) -> Option<(PathBuf, usize)> {
+        let start = &body(number)[..1000];
+        std::fs::read_dir(self.nodes[node].data_dir().join("wal")).unwrap().find_map(|file| {
+            let path = file.unwrap().path();
+            let at = std::fs::read(&path).ok()?.windows(start.len()).position(|window| window == start)?;
+            Some((path, at))
+        })
     }
 
     /// Restarts other leaders until this node leads the queue.
@@ -131,24 +142,18 @@ fn node_that_was_away_for_longer_than_the_log_gets_streams() {
 
 #[test]
 fn node_with_a_damaged_log_serves_clients_again() {
-    let mut cluster = Cluster::start();
+    // So many files that no checkpoint takes the messages out of the log.
+    let mut cluster = Cluster::start_with(|options| options.set("POSTHOUSE__LOG__FILES", 32));
     let mut peer = cluster.nodes[0].peer();
     peer.declare(1, &quorum("orders"));
     cluster.all_print(&[1, 2], &["list_queues"], "orders");
     publish(&mut peer, 0..60);
     peer.close();
+    // The confirms did not wait for this node.
+    eventually(|| cluster.find_in_log(2, 59));
     cluster.nodes[2].kill();
-    let mut damaged = body(20);
-    damaged.truncate(1000);
-    let mut files = std::fs::read_dir(cluster.nodes[2].data_dir().join("wal")).unwrap();
-    let (path, mut bytes, at) = files
-        .find_map(|file| {
-            let path = file.unwrap().path();
-            let bytes = std::fs::read(&path).ok()?;
-            let at = bytes.windows(damaged.len()).position(|window| window == damaged)?;
-            Some((path, bytes, at))
-        })
-        .unwrap();
+    let (path, at) = cluster.find_in_log(2, 20).unwrap();
+    let mut bytes = std::fs::read(&path).unwrap();
     bytes[at + 500] ^= 1;
     std::fs::write(path, bytes).unwrap();
     cluster.nodes[2].start_again();

@@ -67,6 +67,13 @@ fn token_of_another_key_is_refused() {
 }
 
 #[test]
+fn unknown_header_fields_of_any_type_are_ignored() {
+    let (key, verifier) = with_new_key(settings());
+    let header = json!({"alg": "ES256", "version": 2, "tenant": {"id": "a"}});
+    assert_eq!(&*verifier.verify(&sign_with(&key, &header, &claims(json!({})))).unwrap().user, "ann");
+}
+
+#[test]
 fn token_cannot_choose_its_algorithm() {
     let (key, verifier) = with_new_key(settings());
     let none = unsigned(&json!({"alg": "none"}), &claims(json!({}))) + ".";

@@ -1,6 +1,9 @@
 //! A message's path: the brokers from which bridges have forwarded it, oldest first. It prevents loops.
 
 use std::fmt::{self, Write};
+use std::hash::Hasher;
+
+use fnv::FnvHasher;
 
 /// The user property, and the header, with the path: identities separated by commas.
 pub const RECEIVED_FROM: &str = "x-mqtt-received-from";
@@ -23,9 +26,11 @@ impl BrokerId {
     /// Derives an identity. The node's name separates machines whose data directories are copies of one image.
     pub fn new(store: u64, node: &str, vhost: &str) -> Self {
         // FNV-1a, because the result must be the same in every release.
-        let bytes = store.to_be_bytes().into_iter().chain(node.bytes()).chain([0]).chain(vhost.bytes());
-        let add = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        Self(bytes.fold(0xcbf2_9ce4_8422_2325, add))
+        let mut hasher = FnvHasher::default();
+        for part in [&store.to_be_bytes()[..], node.as_bytes(), &[0], vhost.as_bytes()] {
+            hasher.write(part);
+        }
+        Self(hasher.finish())
     }
 
     /// Reads an identity as it is displayed.
@@ -89,6 +94,7 @@ mod tests {
     #[test]
     fn identities_differ_by_store_node_and_virtual_host() {
         let id = BrokerId::new(1, "a", "/");
+        assert_eq!(id.to_string(), "70c294d5894a8c8c", "the same in every release");
         assert_eq!(BrokerId::read(&id.to_string()), Some(id));
         assert!(
             ![BrokerId::new(2, "a", "/"), BrokerId::new(1, "b", "/"), BrokerId::new(1, "a", "v")]

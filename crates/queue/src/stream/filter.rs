@@ -11,6 +11,9 @@
 //! MurmurHash3 does), bit number (h1 + i * h2) modulo the number of bits, lowest bit of a byte first. Version 1; the
 //! version is carried by the block.
 
+use std::hash::Hasher;
+
+use fnv::FnvHasher;
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::props::HeaderView;
@@ -90,9 +93,9 @@ fn bits_of(value: &[u8], bytes: usize) -> impl Iterator<Item = usize> {
 }
 
 fn hash(value: &[u8]) -> u64 {
-    let mut hash = value.iter().fold(0xcbf2_9ce4_8422_2325, |hash: u64, &byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
+    let mut hasher = FnvHasher::default();
+    hasher.write(value);
+    let mut hash = hasher.finish();
     hash = (hash ^ hash >> 33).wrapping_mul(0xff51_afd7_ed55_8ccd);
     hash = (hash ^ hash >> 33).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
     hash ^ hash >> 33

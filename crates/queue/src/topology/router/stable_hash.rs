@@ -2,8 +2,9 @@
 //! upgrades. FNV-1a over the bytes, then the finisher of SplitMix64, because FNV alone leaves the high bits of short
 //! keys nearly equal.
 
-const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
+use std::hash::Hasher;
+
+use fnv::FnvHasher;
 
 /// Hashes byte strings one after the other; where one ends is part of the hash.
 #[derive(Clone, Copy, Debug)]
@@ -12,14 +13,16 @@ pub(in crate::topology) struct StableHasher(u64);
 impl StableHasher {
     /// A hash of nothing.
     pub(in crate::topology) fn new() -> Self {
-        Self(FNV_OFFSET)
+        Self(FnvHasher::default().finish())
     }
 
     /// Adds a byte string.
     pub(in crate::topology) fn add(&mut self, bytes: &[u8]) {
+        let mut hasher = FnvHasher::with_key(self.0);
+        hasher.write(bytes);
         // No byte of a UTF-8 text is 255.
-        let ended = bytes.iter().copied().chain([0xff]);
-        self.0 = ended.fold(self.0, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME));
+        hasher.write(&[0xff]);
+        self.0 = hasher.finish();
     }
 
     /// The hash of what was added.

@@ -47,7 +47,8 @@ pub fn route(
 
 /// Returns the queues that a policy would match if it was set.
 ///
-/// # Errors Its pattern is not a valid regular expression.
+/// # Errors
+/// Its pattern is not a valid regular expression.
 pub fn matches(
     vhost: &VirtualHost,
     kind: PolicyKind,

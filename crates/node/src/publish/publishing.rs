@@ -225,7 +225,8 @@ impl Publishing {
 
     /// Publishes a message by a route.
     ///
-    /// # Errors Its headers request something invalid or forbidden.
+    /// # Errors
+    /// Its headers request something invalid or forbidden.
     #[inline(always)] // As `ChunkBuilder::push`.
     pub fn publish(
         &mut self,

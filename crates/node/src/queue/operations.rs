@@ -185,7 +185,8 @@ pub fn requeue(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges, w
 
 /// Removes all ready and delayed messages. Returns their number.
 ///
-/// # Errors The queue is a stream, which removes messages by retention only.
+/// # Errors
+/// The queue is a stream, which removes messages by retention only.
 pub fn purge(services: &Services, queue: &Arc<QueueHandle>) -> Result<u64, BrokerError> {
     if queue.is_stream {
         let stream = Resource::queue(&queue.definition.vhost, &queue.definition.name);

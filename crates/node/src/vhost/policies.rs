@@ -48,7 +48,8 @@ struct Compiled {
 impl Policies {
     /// Adds a policy or replaces the one of that name.
     ///
-    /// # Errors When its pattern is not a valid regular expression.
+    /// # Errors
+    /// When its pattern is not a valid regular expression.
     pub fn set(&mut self, kind: PolicyKind, policy: Policy) -> Result<(), InvalidPolicy> {
         let pattern = compile(&policy.pattern)?;
         let list = self.list_mut(kind);
@@ -155,7 +156,8 @@ impl Compiled {
 
 /// Compiles a policy's pattern.
 ///
-/// # Errors When it is not a valid regular expression; the text begins as RabbitMQ's does.
+/// # Errors
+/// When it is not a valid regular expression; the text begins as RabbitMQ's does.
 pub fn compile(pattern: &str) -> Result<Pattern, InvalidPolicy> {
     Pattern::new(pattern).map_err(|problem| {
         InvalidPolicy(format!("pattern should be regular expression but is invalid: {problem}"))

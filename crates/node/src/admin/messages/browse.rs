@@ -179,7 +179,8 @@ pub(crate) fn find(
 /// priority. `look` gets each message's number, its run, and its record, and returns whether to continue. Returns the
 /// number to continue from; none at the end, or when `look` returned false.
 ///
-/// # Errors A segment cannot be read. A chunk may have been settled or moved meanwhile: the caller must then retry.
+/// # Errors
+/// A segment cannot be read. A chunk may have been settled or moved meanwhile: the caller must then retry.
 pub fn walk(
     services: &Services,
     queue: &QueueHandle,

@@ -75,7 +75,8 @@ fn encode(properties: &Properties, body_bytes: usize) -> Vec<u8> {
 
 /// Reads a line.
 ///
-/// # Errors The error states what was expected and what was found.
+/// # Errors
+/// The error states what was expected and what was found.
 pub fn read(line: &[u8]) -> Result<Message, String> {
     let line = str::from_utf8(line).map_err(|problem| {
         format!("expected UTF-8, got something else after {} bytes", problem.valid_up_to())

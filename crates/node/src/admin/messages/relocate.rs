@@ -138,7 +138,8 @@ pub struct Report {
 
 /// Carries out one step.
 ///
-/// # Errors There is no such virtual host or queue, both queues are the same, messages would be removed from a stream,
+/// # Errors
+/// There is no such virtual host or queue, both queues are the same, messages would be removed from a stream,
 /// messages would be copied during an alarm, or a segment cannot be read.
 pub fn step(broker: &Arc<Broker>, request: &Request) -> Result<Report, AdminError> {
     step_as(broker, request, &mut |_| true)

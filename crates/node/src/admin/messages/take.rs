@@ -33,7 +33,8 @@ pub struct GotRow {
 /// Gets the first ready messages of a queue, `count` at most. With a verdict they are taken and settled; otherwise
 /// nothing about them changes.
 ///
-/// # Errors There is no such virtual host or queue, a segment cannot be read, or messages would be removed from a
+/// # Errors
+/// There is no such virtual host or queue, a segment cannot be read, or messages would be removed from a
 /// stream.
 pub fn get(
     broker: &Arc<Broker>,

@@ -95,7 +95,8 @@ const NAME_PREFIX_BYTES_MAX: usize = 64;
 
 /// The prefix of the name to generate for a queue with these arguments; none where they do not set one.
 ///
-/// # Errors For a value that is not a string or too long, and for the beginning of a reserved name.
+/// # Errors
+/// For a value that is not a string or too long, and for the beginning of a reserved name.
 pub fn name_prefix(vhost: &VirtualHost, arguments: &FieldTable) -> Result<Option<String>, BrokerError> {
     let Some(value) = arguments.get(NAME_PREFIX) else { return Ok(None) };
     let queue = Resource::queue(vhost.name(), "");

@@ -19,7 +19,8 @@ const DEFAULT_VHOST: &str = "/";
 /// Creates the first definitions of a cluster: the virtual host and the user of a new broker, or those that are to be
 /// imported.
 ///
-/// # Errors They are invalid, or the nodes do not commit them.
+/// # Errors
+/// They are invalid, or the nodes do not commit them.
 pub fn define_first(broker: &Broker, options: &StartOptions) -> Result<(), StartError> {
     define(broker, options, None)?;
     Ok(broker.store().meta().flush()?)

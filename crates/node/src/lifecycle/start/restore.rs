@@ -198,7 +198,8 @@ fn renew_id(store: &Store, former: QueueId, definition: &QueueDefinition, setup:
 
 /// Adds a queue whose definition came from other nodes.
 ///
-/// # Errors Its arguments are invalid in this version.
+/// # Errors
+/// Its arguments are invalid in this version.
 pub(crate) fn restore_empty(
     broker: &Arc<Broker>,
     vhost: &VirtualHost,

@@ -120,7 +120,8 @@ impl<W> Consuming<W> {
     /// Begins to consume. The caller has checked that the user may read the queue, and that the tag is new. Returns the
     /// positions that a reply must wait for.
     ///
-    /// # Errors The queue has an exclusive consumer, or the arguments are invalid for it.
+    /// # Errors
+    /// The queue has an exclusive consumer, or the arguments are invalid for it.
     pub fn subscribe(
         &mut self,
         client: &Client,

@@ -47,7 +47,8 @@ pub fn admit(broker: &Broker, vhost: &str, identity: Arc<Identity>) -> Result<Ad
 
 /// Admits an internal client of the broker.
 ///
-/// # Errors There is no such virtual host, or its connection limit is reached.
+/// # Errors
+/// There is no such virtual host, or its connection limit is reached.
 pub fn admit_itself(broker: &Broker, vhost: &str) -> Result<Admitted, BrokerError> {
     let vhost = broker.vhost(vhost)?;
     let identity = Arc::new(client::operator());

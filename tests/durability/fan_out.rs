@@ -119,8 +119,8 @@ fn transient_fan_out_is_paged_out_once() {
     let broker = Broker::start(options());
     let mut peer = broker.peer();
     fan_out(&mut peer, false);
-    let spilled = bytes_in(&broker, "spill");
-    assert!(spilled < ONCE_BYTES, "{spilled} bytes");
+    let paged_out = bytes_in(&broker, "spill");
+    assert!(paged_out < ONCE_BYTES, "{paged_out} bytes");
     (0..QUEUES).rev().for_each(|queue| take(&mut peer, queue, 0, MESSAGES));
     (0..QUEUES).for_each(|queue| assert_eq!(peer.counts(1, &name(queue)), (0, 0)));
 }

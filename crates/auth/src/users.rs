@@ -36,7 +36,7 @@ pub struct User {
     pub tags: Vec<String>,
     /// The user's limits.
     pub limits: UserLimits,
-    /// The user's number in records of messages; [`UserNumber::NOBODY`] when none is left or assigned.
+    /// The user's number in records of messages; [`UserNumber::NONE`] when none is left or assigned.
     pub number: UserNumber,
 }
 
@@ -255,7 +255,7 @@ mod tests {
     fn versions_are_fixed() {
         let first = "{\"v\":1,\"name\":\"bob\",\"password\":{\"algorithm\":\"sha256\",\
              \"hash\":\"kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR\"},\"tags\":[\"monitoring\"]}";
-        let unnumbered = User { number: UserNumber::NOBODY, ..user() };
+        let unnumbered = User { number: UserNumber::NONE, ..user() };
         let unlimited = User { limits: UserLimits::default(), ..unnumbered.clone() };
         assert_eq!(User::decode(first.as_bytes()), Ok(unlimited));
         let second = "{\"v\":2,\"name\":\"bob\",\"password\":{\"algorithm\":\"sha256\",\

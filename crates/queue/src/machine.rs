@@ -470,7 +470,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         match self {
             Self::Queue(queue) => {
                 let held = queue.backlogs().flat_map(Backlog::held);
-                held.filter_map(|held| held.residence.location()).collect()
+                held.filter_map(|held| held.page_state.location()).collect()
             }
             Self::Stream(stream) => {
                 stream.blocks().filter_map(|block| block.stored).map(|(location, _)| location).collect()

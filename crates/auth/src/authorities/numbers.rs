@@ -23,7 +23,7 @@ impl Numbers {
         self.0.fetch_max(number.0, Ordering::Relaxed);
     }
 
-    /// Assigns the next number that none of these users has, or [`UserNumber::NOBODY`] when all are in use. Called with
+    /// Assigns the next number that none of these users has, or [`UserNumber::NONE`] when all are in use. Called with
     /// the users locked.
     pub(super) fn next(&self, users: &BTreeMap<Name, Entry>) -> UserNumber {
         let last = self.0.load(Ordering::Relaxed);
@@ -32,7 +32,7 @@ impl Numbers {
             None => {
                 let taken: HashSet<u16> = users.values().map(|entry| entry.user.number.0).collect();
                 let free = (1..=u16::MAX).find(|number| !taken.contains(number));
-                return free.map_or(UserNumber::NOBODY, UserNumber);
+                return free.map_or(UserNumber::NONE, UserNumber);
             }
         };
         self.0.store(next.0, Ordering::Relaxed);
@@ -43,7 +43,7 @@ impl Numbers {
 /// Refuses limits on stored bytes for a user without a number, because they could not be enforced.
 pub(super) fn check_number(name: &str, number: UserNumber, limits: &UserLimits) -> Result<(), AuthError> {
     match limits.stored_bytes() {
-        Some(_) if number == UserNumber::NOBODY => Err(AuthError::NoNumber(name.to_owned())),
+        Some(_) if number == UserNumber::NONE => Err(AuthError::NoNumber(name.to_owned())),
         _ => Ok(()),
     }
 }
@@ -72,12 +72,12 @@ impl Authorities {
     pub fn number_users(&self, highest: UserNumber) -> Vec<AuthChange> {
         let mut users = self.users.write();
         self.numbers.note(highest);
-        let nobody = |entry: &&Entry| entry.user.number == UserNumber::NOBODY;
+        let nobody = |entry: &&Entry| entry.user.number == UserNumber::NONE;
         let names: Vec<Name> = users.values().filter(nobody).map(|entry| entry.user.name.clone()).collect();
         let mut changes = Vec::new();
         for name in names {
             let number = self.numbers.next(&users);
-            let Some(entry) = users.get_mut(&name).filter(|_| number != UserNumber::NOBODY) else { continue };
+            let Some(entry) = users.get_mut(&name).filter(|_| number != UserNumber::NONE) else { continue };
             entry.renumber(number);
             changes.push(AuthChange::PutUser(entry.user.clone()));
         }

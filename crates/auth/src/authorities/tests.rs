@@ -58,7 +58,7 @@ fn wrong_credentials_are_refused_alike() {
         password: PasswordHash::from_text("sha256", "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR").ok(),
         tags: Vec::new(),
         limits: UserLimits::default(),
-        number: UserNumber::NOBODY,
+        number: UserNumber::NONE,
     };
     authorities.put_user(imported).unwrap();
     assert!(login(&authorities, "imported", "test12").is_ok());
@@ -231,7 +231,7 @@ fn stored_bytes_limit_is_refused_for_a_user_without_a_number() {
     }
     authorities.add_user("bob", b"pw").unwrap();
     let bob = authorities.users().into_iter().find(|user| &*user.name == "bob").unwrap();
-    assert_eq!(bob.number, UserNumber::NOBODY);
+    assert_eq!(bob.number, UserNumber::NONE);
     let limits = UserLimits { max_stored_bytes: Some(5), ..UserLimits::default() };
     let refused = authorities.set_user_limits("bob", limits.clone()).unwrap_err();
     let expected =

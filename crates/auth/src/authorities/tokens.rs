@@ -34,7 +34,7 @@ impl Authorities {
         let grant = verifier.verify(token).map_err(Refusal::InvalidToken)?;
         self.check_origin(&grant.user, peer_is_loopback)?;
         // Limits are set by name: those of a user with this name apply.
-        let number = self.identity(&grant.user).map_or(UserNumber::NOBODY, |known| known.number);
+        let number = self.identity(&grant.user).map_or(UserNumber::NONE, |known| known.number);
         let user = grant.user.clone();
         Ok(Arc::new(Identity { user, tags: Vec::new(), number, token: Some(Arc::new(grant)) }))
     }

@@ -42,7 +42,7 @@ impl QueueOwner for Node {
         self.logs.release_point(target)
     }
 
-    fn spilled(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
+    fn blocks_in_spill_files(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
 }
 
 fn open(disk: &SimDisk) -> Result<(Node, Recovered), StorageError> {
@@ -202,7 +202,7 @@ impl QueueOwner for Copied {
         });
     }
 
-    fn spilled(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
+    fn blocks_in_spill_files(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
 }
 
 #[test]

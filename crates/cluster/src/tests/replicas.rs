@@ -144,7 +144,7 @@ impl QueueOwner for Queue {
         });
     }
 
-    fn spilled(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
+    fn blocks_in_spill_files(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
 }
 
 impl QueueOwner for Node {
@@ -166,7 +166,7 @@ impl QueueOwner for Node {
         self.replicas.checkpoint_written();
     }
 
-    fn spilled(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
+    fn blocks_in_spill_files(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
 }
 
 /// The change by which the queue's note gets a value.

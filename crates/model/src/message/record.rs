@@ -358,7 +358,7 @@ mod tests {
         let expected =
             b"\x2b\0\0\0\x07\0\0\0\x01\0\x07\0\x04\0\0\0\0\0\0\0\0\x01\0\0\x02ex\x03keyheadbody....";
         assert_eq!(&sample(b"body....")[..], expected);
-        assert_eq!(Record::parse(expected).unwrap().publisher(), UserNumber::NOBODY);
+        assert_eq!(Record::parse(expected).unwrap().publisher(), UserNumber::NONE);
     }
 
     #[test]

@@ -172,7 +172,7 @@ pub fn put_user(
     let authorities = broker.authorities();
     let checked = Name::new(name).ok().filter(|name| !name.is_empty());
     let checked = checked.ok_or(AuthError::InvalidName(name.len()))?;
-    let (limits, number) = (authorities.user_limits(name), UserNumber::NOBODY);
+    let (limits, number) = (authorities.user_limits(name), UserNumber::NONE);
     let (is_new, has_password) = (limits.is_none(), password.is_some());
     let limits = limits.unwrap_or_default();
     let user = User { name: checked, password, tags: tags.clone(), limits, number };

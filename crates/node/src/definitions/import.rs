@@ -128,7 +128,7 @@ fn put_user(
         Password::Hash(hash) => Some(hash),
         Password::Plain(text) => Some(hashed(authorities, text.as_bytes())?),
     };
-    let changes = authorities.put_user(User { name, password, tags, limits, number: UserNumber::NOBODY })?;
+    let changes = authorities.put_user(User { name, password, tags, limits, number: UserNumber::NONE })?;
     store.persist_auth(&changes);
     Ok(())
 }

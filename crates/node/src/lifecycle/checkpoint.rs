@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use posthouse_model::ids::{Lsn, QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
-use posthouse_queue::chunks::Residence;
+use posthouse_queue::chunks::PageState;
 use posthouse_queue::queue::persisting::ToPersist;
 use posthouse_storage::StorageError;
 use posthouse_storage::checkpoint::{BlockRef, QueueState};
@@ -86,10 +86,10 @@ impl QueueOwner for Broker {
         }
     }
 
-    fn spilled(&self, sink: &mut dyn FnMut(QueueId, BlockRef)) {
+    fn blocks_in_spill_files(&self, sink: &mut dyn FnMut(QueueId, BlockRef)) {
         for queue in self.vhosts().all_queues() {
-            let spilled = queue.lock().machine.blocks(|location| location.class == Class::Spill);
-            spilled.into_iter().for_each(|block| sink(queue.id, block));
+            let paged_out = queue.lock().machine.blocks(|location| location.class == Class::Spill);
+            paged_out.into_iter().for_each(|block| sink(queue.id, block));
         }
     }
 }
@@ -115,16 +115,16 @@ impl Broker {
             }
         }
         let logged = writes.into_iter().map(|write| {
-            let residence = Residence::Memory(write.chunk);
-            ToPersist { first_seq: write.first_seq, residence, settled: write.settled }
+            let page_state = PageState::Memory(write.chunk);
+            ToPersist { first_seq: write.first_seq, page_state, settled: write.settled }
         });
         keeping.extend(logged);
         keeping.sort_by_key(|chunk| chunk.first_seq);
-        for ToPersist { first_seq, residence, settled } in keeping {
-            let chunk = match residence {
-                Residence::Memory(chunk) | Residence::Both(chunk, _) => chunk,
-                Residence::Stored(at) | Residence::Loading(at) => {
-                    let Some(chunk) = self.read_spilled(queue, first_seq, at)? else { continue };
+        for ToPersist { first_seq, page_state, settled } in keeping {
+            let chunk = match page_state {
+                PageState::Memory(chunk) | PageState::Both(chunk, _) => chunk,
+                PageState::Stored(at) | PageState::Loading(at) => {
+                    let Some(chunk) = self.read_from_spill_file(queue, first_seq, at)? else { continue };
                     Arc::new(chunk)
                 }
             };
@@ -135,7 +135,7 @@ impl Broker {
 
     /// Reads a chunk from a spill file; none when it was removed, or is damaged. A damaged one is left in place, and is
     /// detected when its messages are delivered.
-    fn read_spilled(
+    fn read_from_spill_file(
         &self,
         queue: &QueueHandle,
         first_seq: Seq,

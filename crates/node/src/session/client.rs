@@ -45,7 +45,7 @@ pub(super) fn operator() -> Identity {
     Identity {
         user: Name::truncated(OPERATOR),
         tags: vec![IMPERSONATOR.to_owned()],
-        number: UserNumber::NOBODY,
+        number: UserNumber::NONE,
         token: None,
     }
 }

@@ -38,7 +38,7 @@ fn throttled(queue: &Arc<QueueHandle>) -> Arc<SessionWaker> {
 
 fn moving(seq: Seq) -> Moving<'static> {
     let (flags, header, body) = (FLAG_PERSISTENT, &b""[..], &b"x"[..]);
-    let (publisher, waits_until_ms, traces, route) = (UserNumber::NOBODY, None, None, &b"\0\x01q"[..]);
+    let (publisher, waits_until_ms, traces, route) = (UserNumber::NONE, None, None, &b"\0\x01q"[..]);
     Moving { seq, reason: None, flags, failures: 0, publisher, waits_until_ms, traces, route, header, body }
 }
 

@@ -22,7 +22,7 @@ pub enum Persistence {
 
 /// Where a chunk's bytes are.
 #[derive(Clone, Debug)]
-pub enum Residence<L> {
+pub enum PageState<L> {
     /// In memory only.
     Memory(Arc<Chunk>),
     /// In memory and in a segment.
@@ -33,7 +33,7 @@ pub enum Residence<L> {
     Loading(L),
 }
 
-impl<L: Copy> Residence<L> {
+impl<L: Copy> PageState<L> {
     /// Returns the bytes, where they are in memory.
     pub fn chunk(&self) -> Option<&Arc<Chunk>> {
         match self {
@@ -78,7 +78,7 @@ pub struct Held<L> {
     /// Settled messages after the prefix; absent while there are none.
     pub settled: Option<Box<SeqBitmap>>,
     /// Where the bytes are.
-    pub residence: Residence<L>,
+    pub page_state: PageState<L>,
     /// Which messages survive a restart.
     pub persistence: Persistence,
     /// The log position at which its first message's record starts.
@@ -152,7 +152,7 @@ impl<L: Copy> Held<L> {
             received,
             expires,
             shares,
-            ..Self::recovered(first_seq, count, None, Residence::Memory(chunk))
+            ..Self::recovered(first_seq, count, None, PageState::Memory(chunk))
         }
     }
 
@@ -169,14 +169,19 @@ impl<L: Copy> Held<L> {
     }
 
     /// Creates a recovered chunk, whose times of arrival and publishers are unknown.
-    pub fn recovered(first_seq: Seq, span: u32, settled: Option<SeqBitmap>, residence: Residence<L>) -> Self {
+    pub fn recovered(
+        first_seq: Seq,
+        span: u32,
+        settled: Option<SeqBitmap>,
+        page_state: PageState<L>,
+    ) -> Self {
         let mut held = Self {
             first_seq,
             span,
             prefix: 0,
             live: span - settled.as_ref().map_or(0, SeqBitmap::count),
             settled: settled.map(Box::new),
-            residence,
+            page_state,
             persistence: Persistence::Persistent,
             lsn: 0,
             details: None,

@@ -15,7 +15,7 @@ use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Received;
 
 use crate::chunks::details::{Details, Wanted};
-pub use crate::chunks::held::{Held, Persistence, Residence};
+pub use crate::chunks::held::{Held, PageState, Persistence};
 use crate::chunks::looks::Looks;
 use crate::chunks::ranges::SeqRanges;
 use crate::chunks::times::NEVER_MS;
@@ -102,7 +102,7 @@ impl<L: Copy> Chunks<L> {
     pub fn bytes_ahead(&mut self, cursor: Seq) -> usize {
         let mut index = self.held.partition_point(|held| held.first_seq < self.ahead.from);
         while let Some(held) = self.held.get(index).filter(|held| held.end_seq() <= cursor) {
-            self.ahead.memory_bytes -= held.residence.memory_bytes();
+            self.ahead.memory_bytes -= held.page_state.memory_bytes();
             self.ahead.from = held.end_seq();
             index += 1;
         }
@@ -281,8 +281,8 @@ impl<L: Copy> Chunks<L> {
     /// Adds a chunk after all others.
     pub fn push(&mut self, held: Held<L>) {
         debug_assert!(self.held.back().is_none_or(|last| last.end_seq() <= held.first_seq));
-        self.note_memory(held.first_seq, 0, held.residence.memory_bytes());
-        self.note_residence(held.first_seq, held.residence.chunk().is_some());
+        self.note_memory(held.first_seq, 0, held.page_state.memory_bytes());
+        self.note_page_state(held.first_seq, held.page_state.chunk().is_some());
         self.unsurveyed += usize::from(held.lacks(held.wanted(self.wants_bodies)));
         self.details_bytes += bytes_of(held.details.as_deref()) + held.shares.memory_bytes();
         if held.due_ms != NEVER_MS {
@@ -360,13 +360,13 @@ impl<L: Copy> Chunks<L> {
     }
 
     /// Changes where a chunk's bytes are.
-    pub fn set_residence(&mut self, index: usize, residence: Residence<L>) {
+    pub fn set_page_state(&mut self, index: usize, page_state: PageState<L>) {
         let Some(held) = self.held.get_mut(index) else { return };
         let first_seq = held.first_seq;
-        let before = std::mem::replace(&mut held.residence, residence).memory_bytes();
-        let (after, resident) = (held.residence.memory_bytes(), held.residence.chunk().is_some());
+        let before = std::mem::replace(&mut held.page_state, page_state).memory_bytes();
+        let (after, resident) = (held.page_state.memory_bytes(), held.page_state.chunk().is_some());
         self.note_memory(first_seq, before, after);
-        self.note_residence(first_seq, resident);
+        self.note_page_state(first_seq, resident);
     }
 
     /// Removes a chunk, dead or lost, and appends its place in a segment to `released`.
@@ -374,7 +374,7 @@ impl<L: Copy> Chunks<L> {
         self.leaving_bytes -= self.leaving_bytes_of(index);
         let Some(held) = self.held.remove(index) else { return };
         self.leaving.take_within(held.first_seq, held.end_seq() - 1);
-        self.note_memory(held.first_seq, held.residence.memory_bytes(), 0);
+        self.note_memory(held.first_seq, held.page_state.memory_bytes(), 0);
         match &mut self.resident {
             Some(_) if self.held.is_empty() => self.resident = None,
             Some(resident) => drop(resident.remove(&held.first_seq)),
@@ -385,7 +385,7 @@ impl<L: Copy> Chunks<L> {
         if held.due_ms != NEVER_MS {
             self.due.remove(&(held.due_ms, held.first_seq));
         }
-        released.extend(held.residence.location());
+        released.extend(held.page_state.location());
         if self.held.capacity() > KEPT_MAX.max(4 * self.held.len()) {
             self.held.shrink_to(2 * self.held.len());
         }
@@ -399,13 +399,13 @@ impl<L: Copy> Chunks<L> {
     }
 
     /// Notes whether a chunk that is there, or is about to be, is in memory.
-    fn note_residence(&mut self, first_seq: Seq, resident: bool) {
+    fn note_page_state(&mut self, first_seq: Seq, resident: bool) {
         match &mut self.resident {
             Some(seqs) if resident => drop(seqs.insert(first_seq)),
             Some(seqs) => drop(seqs.remove(&first_seq)),
             None if resident => {}
             None => {
-                let seqs = self.held.iter().filter(|held| held.residence.chunk().is_some());
+                let seqs = self.held.iter().filter(|held| held.page_state.chunk().is_some());
                 self.resident = Some(seqs.map(|held| held.first_seq).collect());
             }
         }

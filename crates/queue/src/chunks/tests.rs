@@ -62,8 +62,8 @@ fn a_backlog_on_disk_costs_a_small_descriptor_per_chunk() {
     assert!(size_of::<Held<Place>>() <= DESCRIPTOR_BYTES, "{} bytes", size_of::<Held<Place>>());
     let mut chunks: Chunks<Place> = Chunks::default();
     for n in 0..CHUNKS as u64 {
-        let residence = Residence::Stored((n / 64, 0, 256 << 10, 4_000, true));
-        chunks.push(Held::recovered(n * 4_000, 4_000, None, residence));
+        let page_state = PageState::Stored((n / 64, 0, 256 << 10, 4_000, true));
+        chunks.push(Held::recovered(n * 4_000, 4_000, None, page_state));
         let bound = (chunks.len() + chunks.len() / 8 + GROW_MIN) * DESCRIPTOR_BYTES;
         assert!(chunks.descriptor_bytes() <= bound, "{} of {bound}", chunks.descriptor_bytes());
     }
@@ -80,7 +80,7 @@ fn a_backlog_on_disk_costs_a_small_descriptor_per_chunk() {
 #[test]
 fn dead_stored_chunks_release_their_place() {
     let mut chunks = chunks();
-    chunks.set_residence(1, Residence::Stored(77));
+    chunks.set_page_state(1, PageState::Stored(77));
     let mut released = Vec::new();
     chunks.settle(15, 19, &mut released);
     assert_eq!(released, [77]);

@@ -129,7 +129,7 @@ impl<L: Copy> Backlog<L> {
         let Some((first, last)) = self.returned.first() else { return Step::Empty };
         let index = self.chunks.index_at_or_after(first);
         let Some(held) = self.chunks.get(index) else { return Step::Empty };
-        let Some(chunk) = held.residence.chunk() else { return Step::NeedsPageIn };
+        let Some(chunk) = held.page_state.chunk() else { return Step::NeedsPageIn };
         let Some(place) = chunk.find((first - held.first_seq) as u32) else { return Step::Empty };
         let (attempts, last) = self.attempts.run_at(first, last.min(held.end_seq() - 1));
         let (redelivered, last) = self.repeated_run(first, last, true);
@@ -166,7 +166,7 @@ impl<L: Copy> Backlog<L> {
     /// in, so a consumer must not wait for it.
     pub(crate) fn is_done_with(&self, held: &Held<L>) -> bool {
         let from = self.cursor.saturating_sub(held.first_seq) as u32;
-        held.live == 0 || held.residence.chunk().is_none() && held.next_live(from).is_none()
+        held.live == 0 || held.page_state.chunk().is_none() && held.next_live(from).is_none()
     }
 
     fn take_at_cursor(&mut self, left: &mut Limits, runs: &mut Vec<Run>) -> Step {
@@ -179,7 +179,7 @@ impl<L: Copy> Backlog<L> {
             return Step::Took;
         }
         let Some(held) = self.chunks.get(index) else { return Step::Empty };
-        let Some(chunk) = held.residence.chunk() else { return Step::NeedsPageIn };
+        let Some(chunk) = held.page_state.chunk() else { return Step::NeedsPageIn };
         let Some(place) = self.cursor_place(held, chunk) else { return self.skip_to(held.end_seq()) };
         let first_seq = held.first_seq + Seq::from(place.delta);
         let mut redelivered = first_seq < self.redelivered_below;

@@ -129,7 +129,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
     pub fn blocks(&self, wanted: impl Fn(L) -> bool) -> Vec<BlockRef<L>> {
         let Self::Queue(queue) = self else { return Vec::new() };
         let blocks = queue.backlogs().flat_map(|backlog| {
-            let held = backlog.held().filter(|held| held.residence.location().is_some_and(&wanted));
+            let held = backlog.held().filter(|held| held.page_state.location().is_some_and(&wanted));
             held.filter_map(|held| block(backlog, held))
         });
         blocks.collect()
@@ -165,7 +165,7 @@ fn state_of<L: Copy>(
 /// Returns the place of a chunk, if it is in a segment file.
 fn block<L: Copy>(backlog: &Backlog<L>, held: &Held<L>) -> Option<BlockRef<L>> {
     Some(BlockRef {
-        location: held.residence.location()?,
+        location: held.page_state.location()?,
         first_seq: held.first_seq,
         span: held.span,
         settled: backlog.permanently_settled(held),

@@ -13,7 +13,7 @@ use posthouse_model::queue_settings::QueueSettings;
 use super::{DurableQueue, Source};
 use crate::admission::publisher_numbers::RestoredNote;
 use crate::backlog::Recovered;
-use crate::chunks::{Held, Residence};
+use crate::chunks::{Held, PageState};
 use crate::machine::Machine;
 use crate::notes::Note;
 use crate::queue::Queue;
@@ -101,11 +101,11 @@ pub(crate) fn take_apart<L: Copy>(states: Vec<DurableQueue<L>>) -> (BTreeMap<u8,
         known.delivery_times.extend(state.delivery_times());
         known.notes.extend(state.notes);
         let chunks = state.chunks.into_iter().map(|chunk| {
-            let residence = match chunk.source {
-                Source::Memory(records) => Residence::Memory(records),
-                Source::Block(location) => Residence::Stored(location),
+            let page_state = match chunk.source {
+                Source::Memory(records) => PageState::Memory(records),
+                Source::Block(location) => PageState::Stored(location),
             };
-            Held::recovered(chunk.first_seq, chunk.span, chunk.settled, residence)
+            Held::recovered(chunk.first_seq, chunk.span, chunk.settled, page_state)
                 .with_times(chunk.received, chunk.expires)
                 .with_shares(chunk.shares)
         });
@@ -173,10 +173,10 @@ fn remember<L: Copy, W: Clone>(
 /// Reads all messages of a queue that recognizes duplicates by their headers.
 fn learn_values<L: Copy, W: Clone>(queue: &mut Queue<L, W>, segments: &mut impl Segments<L>) {
     let held = queue.backlogs().flat_map(|backlog| backlog.held());
-    let chunks: Vec<_> = held.map(|held| (held.first_seq, held.residence.clone())).collect();
-    for (first_seq, residence) in chunks {
-        let records = residence.chunk().cloned();
-        let stored = || segments.read(first_seq, residence.location()?);
+    let chunks: Vec<_> = held.map(|held| (held.first_seq, held.page_state.clone())).collect();
+    for (first_seq, page_state) in chunks {
+        let records = page_state.chunk().cloned();
+        let stored = || segments.read(first_seq, page_state.location()?);
         if let Some(records) = records.or_else(stored) {
             queue.learn_values(first_seq, &records);
         }

@@ -5,7 +5,7 @@ use posthouse_model::message::chunk::Received;
 use posthouse_model::queue_record::delays::DelayRange;
 
 use crate::backlog::Backlog;
-use crate::chunks::{Held, Residence};
+use crate::chunks::{Held, PageState};
 use crate::delivery::groups::Groups;
 use crate::queue::Queue;
 
@@ -16,7 +16,7 @@ pub struct ChunkView<L> {
     /// Identifies the chunk within its queue.
     pub first_seq: Seq,
     /// Where its bytes are.
-    pub residence: Residence<L>,
+    pub page_state: PageState<L>,
     /// When its messages were received.
     pub received: Received,
     /// The ready and delayed ones among its messages, or the unacknowledged ones if these are looked at.
@@ -145,13 +145,13 @@ impl<L: Copy> Backlog<L> {
             ready.retain(|run| run.last >= from);
             if let Some(first) = ready.first_mut() {
                 first.first = first.first.max(from);
-                *limit.bytes += held.residence.record_bytes(limit.bytes_of);
+                *limit.bytes += held.page_state.record_bytes(limit.bytes_of);
                 if *limit.bytes > limit.most && !peeked.is_empty() {
                     return true;
                 }
-                let (first_seq, residence, received) =
-                    (held.first_seq, held.residence.clone(), held.received);
-                peeked.push(ChunkView { first_seq, residence, received, ready });
+                let (first_seq, page_state, received) =
+                    (held.first_seq, held.page_state.clone(), held.received);
+                peeked.push(ChunkView { first_seq, page_state, received, ready });
             }
         }
         false

@@ -3,7 +3,7 @@
 use posthouse_model::ids::{Seq, backlog_of};
 
 use crate::chunks::times::NEVER_MS;
-use crate::chunks::{Held, Residence};
+use crate::chunks::{Held, PageState};
 use crate::queue::Queue;
 
 /// The size of a part of a backlog.
@@ -34,7 +34,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
                 && let Some(held) = backlog.chunks.get(index)
             {
                 extent.messages += u64::from(held.live);
-                extent.bytes += held.residence.record_bytes(&bytes_of);
+                extent.bytes += held.page_state.record_bytes(&bytes_of);
                 index += 1;
             }
             extent
@@ -44,12 +44,12 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     /// Returns the chunk of a message that is neither settled nor leaving: the number of its first message, and where
     /// its bytes are. It is valid for as long as the queue's lock is held; later the chunk may have moved to another
     /// segment.
-    pub fn locate(&mut self, seq: Seq) -> Option<(Seq, Residence<L>)> {
+    pub fn locate(&mut self, seq: Seq) -> Option<(Seq, PageState<L>)> {
         self.in_backlog(backlog_of(seq), |backlog, _| {
             backlog.close_tail();
             let held = backlog.chunks.get(backlog.chunks.index_at_or_after(seq))?;
             let delta = u32::try_from(seq.checked_sub(held.first_seq)?).ok()?;
-            (!held.is_settled(delta)).then(|| (held.first_seq, held.residence.clone()))
+            (!held.is_settled(delta)).then(|| (held.first_seq, held.page_state.clone()))
         })
     }
 

@@ -9,7 +9,7 @@ use posthouse_model::message::chunk::shares::UserNumber;
 
 use crate::backlog::Backlog;
 use crate::backlog::common::Common;
-use crate::chunks::{Chunks, Held, Persistence, Residence};
+use crate::chunks::{Chunks, Held, PageState, Persistence};
 use crate::queue::Queue;
 
 /// A chunk to be written to a segment.
@@ -95,9 +95,9 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
         self.in_backlog(backlog_of(first_seq), |Backlog { chunks, .. }, _| {
             let Some(index) = chunks.index_of(first_seq) else { return false };
-            match chunks.get(index).map(|held| &held.residence) {
-                Some(Residence::Loading(current)) if *current == location => {
-                    chunks.set_residence(index, Residence::Stored(location));
+            match chunks.get(index).map(|held| &held.page_state) {
+                Some(PageState::Loading(current)) if *current == location => {
+                    chunks.set_page_state(index, PageState::Stored(location));
                     true
                 }
                 _ => false,
@@ -110,7 +110,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     where
         L: PartialEq,
     {
-        self.chunk_at(first_seq).is_some_and(|held| held.residence.location() == Some(location))
+        self.chunk_at(first_seq).is_some_and(|held| held.page_state.location() == Some(location))
     }
 
     /// Stores a chunk that was paged in, and wakes the consumers that wait for it.
@@ -155,14 +155,14 @@ impl<L: Copy> Backlog<L> {
         let cursor = self.cursor;
         let mut evicted = Vec::new();
         for (index, held) in self.chunks.resident() {
-            let bytes = held.residence.memory_bytes();
+            let bytes = held.page_state.memory_bytes();
             if held.end_seq() > cursor && *keep > 0 {
                 *keep = keep.saturating_sub(bytes);
                 continue;
             }
-            match &held.residence {
-                Residence::Both(_, location) => evicted.push((index, *location)),
-                Residence::Memory(chunk) if *most > 0 => {
+            match &held.page_state {
+                PageState::Both(_, location) => evicted.push((index, *location)),
+                PageState::Memory(chunk) if *most > 0 => {
                     *most = most.saturating_sub(bytes);
                     writes.push(ToWrite::new(&self.chunks, held, chunk));
                 }
@@ -171,7 +171,7 @@ impl<L: Copy> Backlog<L> {
             }
         }
         for (index, location) in evicted {
-            self.chunks.set_residence(index, Residence::Stored(location));
+            self.chunks.set_page_state(index, PageState::Stored(location));
         }
     }
 
@@ -179,7 +179,7 @@ impl<L: Copy> Backlog<L> {
     /// `bytes_of` returns a block's size.
     pub fn shares(&self, bytes_of: impl Fn(L) -> usize, mut to: impl FnMut(UserNumber, u64)) {
         for held in self.chunks.iter() {
-            held.shares.divide(held.residence.record_bytes(&bytes_of) as u64, &mut to);
+            held.shares.divide(held.page_state.record_bytes(&bytes_of) as u64, &mut to);
         }
         self.tail.divide(to);
     }
@@ -188,14 +188,14 @@ impl<L: Copy> Backlog<L> {
     fn written(&mut self, first_seq: Seq, location: L, evict: bool, released: &mut Vec<L>) -> bool {
         let held = self.chunks.index_of(first_seq).and_then(|index| Some((index, self.chunks.get(index)?)));
         let Some((index, held)) = held else { return false };
-        released.extend(held.residence.location());
-        let residence = match &held.residence {
-            Residence::Memory(chunk) | Residence::Both(chunk, _) if !evict => {
-                Residence::Both(chunk.clone(), location)
+        released.extend(held.page_state.location());
+        let page_state = match &held.page_state {
+            PageState::Memory(chunk) | PageState::Both(chunk, _) if !evict => {
+                PageState::Both(chunk.clone(), location)
             }
-            _ => Residence::Stored(location),
+            _ => PageState::Stored(location),
         };
-        self.chunks.set_residence(index, residence);
+        self.chunks.set_page_state(index, page_state);
         true
     }
 
@@ -211,16 +211,16 @@ impl<L: Copy> Backlog<L> {
             if *left == 0 {
                 break;
             }
-            let bytes = match held.residence {
+            let bytes = match held.page_state {
                 // All its messages are delivered, or are being moved to another queue and are read separately for that.
-                Residence::Stored(_) if held.live == 0 || !self.may_be_taken(held) => 0,
-                Residence::Stored(location) => {
+                PageState::Stored(_) if held.live == 0 || !self.may_be_taken(held) => 0,
+                PageState::Stored(location) => {
                     plan.push((held.first_seq, location));
-                    self.chunks.set_residence(index, Residence::Loading(location));
+                    self.chunks.set_page_state(index, PageState::Loading(location));
                     bytes_of(location)
                 }
-                Residence::Loading(location) => bytes_of(location),
-                _ => held.residence.memory_bytes(),
+                PageState::Loading(location) => bytes_of(location),
+                _ => held.page_state.memory_bytes(),
             };
             *left = left.saturating_sub(bytes);
             index += 1;
@@ -241,13 +241,13 @@ impl<L: Copy> Backlog<L> {
     fn evict_before(&mut self, end: usize, keeps_passed: bool) {
         for index in (0..end).rev() {
             let Some(held) = self.chunks.get(index) else { return };
-            match &held.residence {
+            match &held.page_state {
                 _ if keeps_passed && self.may_be_taken(held) => {}
-                Residence::Both(_, location) => {
-                    let residence = Residence::Stored(*location);
-                    self.chunks.set_residence(index, residence);
+                PageState::Both(_, location) => {
+                    let page_state = PageState::Stored(*location);
+                    self.chunks.set_page_state(index, page_state);
                 }
-                Residence::Memory(_) => {}
+                PageState::Memory(_) => {}
                 _ => return,
             }
         }
@@ -258,9 +258,9 @@ impl<L: Copy> Backlog<L> {
         // A rewritten chunk may have other offsets.
         self.cursor_place = None;
         self.surveyed(first_seq, &chunk, ttl_ms);
-        if let Some(Residence::Loading(location)) = self.chunks.get(index).map(|held| &held.residence) {
-            let residence = Residence::Both(chunk, *location);
-            self.chunks.set_residence(index, residence);
+        if let Some(PageState::Loading(location)) = self.chunks.get(index).map(|held| &held.page_state) {
+            let page_state = PageState::Both(chunk, *location);
+            self.chunks.set_page_state(index, page_state);
             self.note_chunk_due(index, ttl_ms);
         }
     }
@@ -301,7 +301,7 @@ impl<L: Copy> Backlog<L> {
         for held in self.chunks.iter() {
             if held.persistence == Persistence::Persistent
                 && held.lsn < lsn
-                && let Residence::Memory(chunk) = &held.residence
+                && let PageState::Memory(chunk) = &held.page_state
             {
                 writes.push(ToWrite::new(&self.chunks, held, chunk));
             }
@@ -313,7 +313,7 @@ impl<L: Copy> Backlog<L> {
         let open = self
             .chunks
             .iter()
-            .find(|held| held.persistence == Persistence::Persistent && held.residence.location().is_none());
+            .find(|held| held.persistence == Persistence::Persistent && held.page_state.location().is_none());
         match open {
             Some(held) => held.first_seq,
             None => self.tail_first().unwrap_or(self.next_seq),

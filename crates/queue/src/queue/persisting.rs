@@ -7,7 +7,7 @@ use posthouse_model::ids::{Seq, backlog_of};
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
 
 use crate::backlog::Backlog;
-use crate::chunks::{Persistence, Residence};
+use crate::chunks::{PageState, Persistence};
 use crate::queue::Queue;
 
 /// A chunk whose messages do not survive a restart yet.
@@ -16,7 +16,7 @@ pub struct ToPersist<L> {
     /// Identifies it within its queue.
     pub first_seq: Seq,
     /// Where its bytes are. Valid for as long as the queue's lock is held; later it may have moved to another segment.
-    pub residence: Residence<L>,
+    pub page_state: PageState<L>,
     /// Which of its messages are settled for good.
     pub settled: Option<SeqBitmap>,
 }
@@ -31,7 +31,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             let transient = backlog.chunks.iter().filter(|held| held.persistence == Persistence::Transient);
             plan.extend(transient.map(|held| ToPersist {
                 first_seq: held.first_seq,
-                residence: held.residence.clone(),
+                page_state: held.page_state.clone(),
                 settled: backlog.chunks.permanently_settled(held),
             }));
         });

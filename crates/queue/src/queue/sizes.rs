@@ -43,7 +43,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 
 impl<L: Copy> Backlog<L> {
     fn add_sizes(&self, bytes_of: &impl Fn(L) -> usize, groups: Option<&Groups>, sizes: &mut Sizes) {
-        let chunk = self.chunks.resident().find_map(|(_, held)| held.residence.chunk());
+        let chunk = self.chunks.resident().find_map(|(_, held)| held.page_state.chunk());
         let one = self.tail.records().next().or_else(|| chunk?.records().next());
         let head_bytes = one.map_or(USUAL_HEAD_BYTES, head_bytes);
         let bodies = |held| Bodies::of(held, bytes_of, head_bytes);
@@ -54,7 +54,7 @@ impl<L: Copy> Backlog<L> {
             if held.persistence == Persistence::Persistent {
                 persistent += amount;
             }
-            if held.residence.chunk().is_some() {
+            if held.page_state.chunk().is_some() {
                 in_memory += amount;
             }
         }
@@ -90,7 +90,7 @@ impl<L: Copy> Backlog<L> {
             index += 1;
             let is_ready = |run: &MessageRun| run.delayed_until_ms.is_none();
             if let Some(ready) = self.ready_in(held, groups).into_iter().find(is_ready) {
-                let chunk = held.residence.chunk()?;
+                let chunk = held.page_state.chunk()?;
                 return chunk.record_at(chunk.find((ready.first - held.first_seq) as u32)?.offset);
             }
         }
@@ -126,9 +126,9 @@ enum Bodies<'a> {
 impl<'a> Bodies<'a> {
     /// Creates the source for a chunk; records on disk are assumed to have `head_bytes` of overhead.
     fn of<L: Copy>(held: &'a Held<L>, bytes_of: impl Fn(L) -> usize, head_bytes: usize) -> Self {
-        match held.residence.chunk() {
+        match held.page_state.chunk() {
             Some(chunk) => Self::of_records(chunk.records(), chunk.bytes().len(), chunk.count()),
-            None => Self::alike(held.residence.record_bytes(bytes_of), head_bytes, held.span),
+            None => Self::alike(held.page_state.record_bytes(bytes_of), head_bytes, held.span),
         }
     }
 
@@ -165,7 +165,7 @@ mod tests {
     use posthouse_model::message::chunk::ChunkBuilder;
 
     use super::*;
-    use crate::chunks::Residence;
+    use crate::chunks::PageState;
     use crate::delivery::run::Limits;
 
     type TestQueue = Queue<u32, u32>;
@@ -236,7 +236,7 @@ mod tests {
         assert_eq!((before.all, before.unacknowledged), (amount(1_001, 30_001), amount(10, 300)));
         let record_bytes = 1_000 * (24 + 3 + 6 + 30);
         let at = queue.first.chunks.index_of(first).unwrap();
-        queue.first.chunks.set_residence(at, Residence::Stored(7));
+        queue.first.chunks.set_page_state(at, PageState::Stored(7));
         let after = queue.sizes(|_| record_bytes);
         assert_eq!((after.all, after.unacknowledged), (before.all, before.unacknowledged));
         assert_eq!(after.in_memory, amount(1, 1));

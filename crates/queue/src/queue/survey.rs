@@ -25,7 +25,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         let unknown = self.backlogs().filter(|backlog| backlog.chunks.unsurveyed() > 0).flat_map(|backlog| {
             backlog.chunks.iter().filter(move |held| backlog.chunks.lacking(held).is_some())
         });
-        let places = unknown.filter_map(|held| Some((held.first_seq, held.residence.location()?)));
+        let places = unknown.filter_map(|held| Some((held.first_seq, held.page_state.location()?)));
         let wanted = places.take_while(|&(_, location)| {
             let wanted = planned < most;
             planned += bytes_of(location);
@@ -75,7 +75,7 @@ impl<L: Copy> Backlog<L> {
                 self.chunks.want_received(index, false);
             }
             let Some(held) = self.chunks.get(index) else { break };
-            if let (Some(wanted), Some(chunk)) = (self.chunks.lacking(held), held.residence.chunk()) {
+            if let (Some(wanted), Some(chunk)) = (self.chunks.lacking(held), held.page_state.chunk()) {
                 let details = Details::of(chunk, held.span, wanted);
                 self.chunks.set_details(index, Some(Box::new(details)));
             } else {

@@ -94,15 +94,15 @@ impl<L: Copy> Backlog<L> {
                     return Some(from);
                 }
                 let to = last.min(held.end_seq() - 1);
-                let all = held.residence.record_bytes(bytes_of) as u64;
+                let all = held.page_state.record_bytes(bytes_of) as u64;
                 let share = all * (to - from + 1) / u64::from(held.span);
                 *left = left.saturating_sub(share as usize + 1);
                 let mut next = from;
                 while next <= to {
                     let (attempts, end) = self.attempts.run_at(next, to);
                     let run = Run { first: next, last: end, ..run };
-                    let (failures, residence) = (attempts.failed, held.residence.clone());
-                    parcels.push(MoveBatch { run, failures, first_seq: held.first_seq, residence });
+                    let (failures, page_state) = (attempts.failed, held.page_state.clone());
+                    parcels.push(MoveBatch { run, failures, first_seq: held.first_seq, page_state });
                     next = end + 1;
                 }
             }

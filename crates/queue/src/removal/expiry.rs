@@ -223,7 +223,7 @@ impl<L: Copy> Backlog<L> {
         let is_across = first_ms.saturating_add(ttl_ms) <= rule.now_ms
             && rule.by_queue_ms(last_ms) > rule.now_ms
             && first_ms != last_ms;
-        let in_memory = held.residence.chunk().cloned();
+        let in_memory = held.page_state.chunk().cloned();
         if !is_across || (in_memory.is_none() && last_ms - first_ms <= WHOLE_MS) {
             return;
         }

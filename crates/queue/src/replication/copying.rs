@@ -3,13 +3,13 @@
 use posthouse_model::ids::{QueueId, Seq};
 
 use crate::backlog::Backlog;
-use crate::chunks::{Held, Residence};
+use crate::chunks::{Held, PageState};
 use crate::durable::{BlockRef, DurableQueue, QueueState, restore};
 use crate::queue::Queue;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
     /// Returns a snapshot of the queue `id` for a lagging replica: for each priority, its checkpoint state as if all
-    /// messages were in segments. [`Self::residence`] locates the messages.
+    /// messages were in segments. [`Self::page_state`] locates the messages.
     pub fn copy(&mut self, id: QueueId, now_ms: u64) -> Vec<QueueState<()>> {
         self.in_each_backlog(|backlog, _| backlog.close_tail());
         let mut notes = self.notes(0, now_ms);
@@ -43,8 +43,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 
     /// Returns where the messages are that begin at `first_seq`; none when all of them are removed. It is valid for as
     /// long as the queue's lock is held; later they may have moved to another segment.
-    pub fn residence(&self, first_seq: Seq) -> Option<Residence<L>> {
-        self.chunk_at(first_seq).map(|held| held.residence.clone())
+    pub fn page_state(&self, first_seq: Seq) -> Option<PageState<L>> {
+        self.chunk_at(first_seq).map(|held| held.page_state.clone())
     }
 
     /// Replaces everything in a queue that [follows](Self::is_following) by the state of another replica.
@@ -55,7 +55,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         let mut replaced = Self::following(backlogs, known, following.settings);
         let released = &mut replaced.common.released;
         released.append(&mut self.common.released);
-        released.extend(self.backlogs().flat_map(Backlog::held).filter_map(|held| held.residence.location()));
+        released
+            .extend(self.backlogs().flat_map(Backlog::held).filter_map(|held| held.page_state.location()));
         replaced.common.removed_counts = self.common.removed_counts.clone();
         *self = replaced;
     }

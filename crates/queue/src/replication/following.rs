@@ -143,9 +143,14 @@ impl<L: Copy> Backlog<L> {
     /// Returns the state that a restart would find, with the messages that are in memory.
     fn as_recovered(&self) -> Recovered<L> {
         let chunks = self.held().map(|held| {
-            Held::recovered(held.first_seq, held.span, self.permanently_settled(held), held.residence.clone())
-                .with_times(held.received, held.expires)
-                .with_shares(held.shares.clone())
+            Held::recovered(
+                held.first_seq,
+                held.span,
+                self.permanently_settled(held),
+                held.page_state.clone(),
+            )
+            .with_times(held.received, held.expires)
+            .with_shares(held.shares.clone())
         });
         Recovered {
             chunks: chunks.collect(),

@@ -3,7 +3,7 @@
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Received;
 
-use crate::chunks::Residence;
+use crate::chunks::PageState;
 use crate::queue::browse::{ChunkView, MessageRun};
 use crate::stream::Stream;
 
@@ -20,7 +20,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.window.close_tail();
         let in_memory = self.window.first_seq();
         let (mut peeked, mut bytes, mut next) = (Vec::new(), 0, from.max(self.floor));
-        let mut add = |first_seq: Seq, end_seq: Seq, size: usize, residence| {
+        let mut add = |first_seq: Seq, end_seq: Seq, size: usize, page_state| {
             bytes += size;
             if bytes > most && !peeked.is_empty() {
                 return false;
@@ -33,19 +33,19 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             };
             next = end_seq;
             let received = Received::UNKNOWN;
-            peeked.push(ChunkView { first_seq, residence, received, ready: vec![ready] });
+            peeked.push(ChunkView { first_seq, page_state, received, ready: vec![ready] });
             true
         };
         let older = self.blocks.from(from).take_while(|block| block.first_seq < in_memory);
         let all_fit =
             older.filter_map(|block| Some((block, block.stored?))).all(|(block, (location, span))| {
                 let end_seq = block.first_seq + Seq::from(span);
-                add(block.first_seq, end_seq, block.bytes as usize, Residence::Stored(location))
+                add(block.first_seq, end_seq, block.bytes as usize, PageState::Stored(location))
             });
         if all_fit {
             self.window.from(from).all(|recent| {
-                let residence = Residence::Memory(recent.chunk.clone());
-                add(recent.first_seq, recent.end_seq(), recent.chunk.bytes().len(), residence)
+                let page_state = PageState::Memory(recent.chunk.clone());
+                add(recent.first_seq, recent.end_seq(), recent.chunk.bytes().len(), page_state)
             });
         }
         peeked

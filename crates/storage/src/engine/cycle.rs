@@ -74,7 +74,7 @@ pub trait QueueOwner {
 
     /// Passes every block of every queue that is in a spill file to `sink`. Called from the thread that runs
     /// [`MessageStore::rewrite_spill`].
-    fn spilled(&self, sink: &mut dyn FnMut(QueueId, BlockRef));
+    fn blocks_in_spill_files(&self, sink: &mut dyn FnMut(QueueId, BlockRef));
 }
 
 /// The result of a checkpoint.

@@ -143,7 +143,7 @@ impl<'a> Replay<'a> {
         self.drop_settled();
         match self.in_memory > self.budget / 2 {
             true if self.counting => self.forget(),
-            true => self.spill()?,
+            true => self.page_out()?,
             false => {}
         }
         Ok(())
@@ -194,7 +194,7 @@ impl<'a> Replay<'a> {
     /// Writes every closed chunk that is in memory to segments. It needs no sync: the log still has it, and the next
     /// checkpoint syncs what it names. On a full disk they stay in memory: before the crash these messages were there,
     /// or in segments that no checkpoint named and that were deleted just now.
-    fn spill(&mut self) -> Result<(), StorageError> {
+    fn page_out(&mut self) -> Result<(), StorageError> {
         let mut locations = VecDeque::new();
         let written = self.write_chunks(&mut locations);
         self.in_memory = 0;

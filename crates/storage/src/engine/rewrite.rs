@@ -67,7 +67,7 @@ impl MessageStore {
         survey: &mut SpillSurvey,
     ) -> Result<Rewritten, StorageError> {
         let mut live = LiveBytes::default();
-        owner.spilled(&mut |_, block| live.add(&block));
+        owner.blocks_in_spill_files(&mut |_, block| live.add(&block));
         let before = std::mem::replace(&mut survey.0, live.by_file());
         let live = &survey.0;
         let mut files = self.segments.mostly_dead(Class::Spill, live);
@@ -75,7 +75,7 @@ impl MessageStore {
         let files = for_one_turn(files, live);
         let mut blocks = Vec::new();
         if !files.is_empty() {
-            owner.spilled(&mut |queue, block| {
+            owner.blocks_in_spill_files(&mut |queue, block| {
                 if files.contains(&block.location.file) {
                     blocks.push((queue, block));
                 }

@@ -462,7 +462,7 @@ mod tests {
     #[test]
     fn every_publisher_has_a_share() {
         let mut builder = ChunkBuilder::default();
-        assert_eq!(builder.shares(), Shares::One(UserNumber::NOBODY));
+        assert_eq!(builder.shares(), Shares::One(UserNumber::NONE));
         let mut push = |user, time_ms, body: &[u8]| {
             builder.push(0, record::stamp(time_ms, UserNumber(user)), b"\0\x01q", b"", body);
         };
@@ -479,8 +479,8 @@ mod tests {
         one.append_records(&builder.bytes()[..32]);
         assert_eq!(one.shares(), Shares::One(UserNumber(3)));
         builder.clear();
-        assert_eq!(builder.shares(), Shares::One(UserNumber::NOBODY));
-        assert_eq!(builder.finish().shares(), &Shares::One(UserNumber::NOBODY));
+        assert_eq!(builder.shares(), Shares::One(UserNumber::NONE));
+        assert_eq!(builder.finish().shares(), &Shares::One(UserNumber::NONE));
     }
 
     #[test]

@@ -11,7 +11,7 @@ pub struct UserNumber(pub u16);
 
 impl UserNumber {
     /// The broker itself, and users who published before they had numbers. It counts for no quota.
-    pub const NOBODY: Self = Self(0);
+    pub const NONE: Self = Self(0);
 }
 
 impl fmt::Display for UserNumber {
@@ -40,7 +40,7 @@ pub enum Shares {
 
 impl Default for Shares {
     fn default() -> Self {
-        Self::One(UserNumber::NOBODY)
+        Self::One(UserNumber::NONE)
     }
 }
 
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn bytes_of_a_run_are_divided_by_the_recorded_shares() {
         let mut list = Vec::new();
-        assert_eq!(Shares::of(&list), Shares::One(UserNumber::NOBODY));
+        assert_eq!(Shares::of(&list), Shares::One(UserNumber::NONE));
         add(&mut list, UserNumber(7), 100);
         add(&mut list, UserNumber(7), 200);
         assert_eq!(divided(&Shares::of(&list), 55), [(7, 55)]);

@@ -223,12 +223,12 @@ fn read(
     queue: &QueueHandle,
     chunk_view: &ChunkView<Location>,
 ) -> Result<Option<Arc<Chunk>>, StorageError> {
-    let segments = match (chunk_view.residence.chunk(), services.segments()) {
+    let segments = match (chunk_view.page_state.chunk(), services.segments()) {
         (Some(chunk), _) => return Ok(Some(chunk.clone())),
         (None, Some(segments)) => segments,
         (None, None) => return Ok(None),
     };
-    let Some(location) = chunk_view.residence.location() else { return Ok(None) };
+    let Some(location) = chunk_view.page_state.location() else { return Ok(None) };
     segments.read(&location, queue.id, chunk_view.first_seq).map(|chunk| Some(Arc::new(chunk)))
 }
 

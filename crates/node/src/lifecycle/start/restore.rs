@@ -105,7 +105,7 @@ pub(super) fn begin(services: &Services, queues: &[Arc<QueueHandle>]) {
 
 /// The highest number of a user among the recovered messages.
 fn highest_publisher(recovered: &Recovered) -> UserNumber {
-    let mut highest = UserNumber::NOBODY;
+    let mut highest = UserNumber::NONE;
     for chunk in recovered.queues.iter().flat_map(|queue| queue.state.chunks()) {
         chunk.shares.divide(0, |user, _| highest = highest.max(user));
     }

@@ -154,7 +154,7 @@ mod tests {
     const MESSAGES: usize = 6_000;
 
     /// Creates a queue with transient messages of 10 kB, most of which are in spill files.
-    fn spilled(broker: &Arc<Broker>) -> Arc<QueueHandle> {
+    fn paged_out(broker: &Arc<Broker>) -> Arc<QueueHandle> {
         let declaration = QueueDeclaration { name: "q".into(), ..QueueDeclaration::default() };
         let queue = broker.declare_queue(&broker.vhost("/").unwrap(), declaration, 0).unwrap().queue;
         let mut publisher = Publisher::new(broker.clone(), Arc::default());
@@ -200,7 +200,7 @@ mod tests {
     fn rewriting_reclaims_space_of_acknowledged_messages() {
         let data = tempfile::tempdir().unwrap();
         let broker = broker(in_small_files(data.path()), PLENTY_BYTES);
-        let queue = spilled(&broker);
+        let queue = paged_out(&broker);
         let full = usage(&broker);
         assert!(full.files > 2, "{full:?}");
         let mut unsettled = Vec::new();
@@ -230,7 +230,7 @@ mod tests {
     fn rewriting_under_consumers_loses_and_repeats_no_message() {
         let data = tempfile::tempdir().unwrap();
         let broker = broker(in_small_files(data.path()), PLENTY_BYTES);
-        let queue = spilled(&broker);
+        let queue = paged_out(&broker);
         let done = std::sync::atomic::AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| {

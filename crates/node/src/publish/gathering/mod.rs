@@ -129,7 +129,7 @@ impl Publisher {
             schedule: None,
             compared_in: None,
             received_ms: 0,
-            user: UserNumber::NOBODY,
+            user: UserNumber::NONE,
         }
     }
 
@@ -189,12 +189,12 @@ impl Publisher {
     /// Creates a target. Messages for targets with the same identity keep their order.
     fn target_known_as(&mut self, id: QueueId, queue: Arc<QueueHandle>) -> Target {
         /// No slot has this number.
-        const NOBODY: SlotId = SlotId::MAX;
+        const NO_SLOT: SlotId = SlotId::MAX;
         self.defined_at = self.defined_at.max(queue.defined_at());
         let next = self.holders.len() as u32;
         let holder = *self.holder_by_queue.entry(id).or_insert(next);
         if holder == next {
-            self.holders.push(NOBODY);
+            self.holders.push(NO_SLOT);
         }
         let is_led = self.shard_of(&queue).is_some();
         Target { queue, holder, is_led }

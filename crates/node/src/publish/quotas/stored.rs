@@ -152,9 +152,9 @@ fn stored(machine: &Machine, chunks: &mut usize) -> u64 {
     match machine {
         Machine::Queue(queue) => {
             let held = queue.backlogs().flat_map(|backlog| backlog.held()).inspect(|_| *chunks += 1);
-            let on_disk = held.filter(|held| held.residence.chunk().is_none());
+            let on_disk = held.filter(|held| held.page_state.chunk().is_none());
             let on_disk: u64 =
-                on_disk.filter_map(|held| held.residence.location()).map(|at| u64::from(at.len)).sum();
+                on_disk.filter_map(|held| held.page_state.location()).map(|at| u64::from(at.len)).sum();
             on_disk + queue.memory_bytes() as u64
         }
         Machine::Stream(stream) => stream.bytes(),

@@ -25,7 +25,7 @@ impl Reading {
         parcel: &MoveBatch<Location>,
         read: impl FnOnce() -> Option<Arc<Chunk>>,
     ) -> Option<Arc<Chunk>> {
-        if let Some(chunk) = parcel.residence.chunk() {
+        if let Some(chunk) = parcel.page_state.chunk() {
             return Some(chunk.clone());
         }
         if let Some((_, chunk)) = self.recent.iter().find(|(first_seq, _)| *first_seq == parcel.first_seq) {
@@ -43,7 +43,7 @@ impl Reading {
 #[cfg(test)]
 mod tests {
     use posthouse_model::message::chunk::ChunkBuilder;
-    use posthouse_queue::chunks::Residence;
+    use posthouse_queue::chunks::PageState;
     use posthouse_queue::removal::leaving::Run;
     use posthouse_queue::removal::removed::Reason;
     use posthouse_storage::segment::{Class, SegmentId};
@@ -60,7 +60,7 @@ mod tests {
             records: 1,
         };
         let run = Run { first: first_seq + at, last: first_seq + at, reason: Reason::Rejected };
-        MoveBatch { run, failures: 0, first_seq, residence: Residence::Stored(location) }
+        MoveBatch { run, failures: 0, first_seq, page_state: PageState::Stored(location) }
     }
 
     #[test]

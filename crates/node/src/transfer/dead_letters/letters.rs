@@ -111,7 +111,7 @@ pub(super) fn move_some(
             continue;
         }
         let read = || {
-            let location = parcel.residence.location()?;
+            let location = parcel.page_state.location()?;
             paging::read_chunk(mover.services, queue, parcel.first_seq, location).ok()
         };
         match reading.chunk_of(&parcel, read) {

@@ -8,7 +8,7 @@ use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::record::{
     FLAG_DEATHS, FLAG_MAYBE_DELIVERED, FLAG_ONE_KEY, FLAG_PERSISTENT, FLAG_REDELIVERED, Record,
 };
-use posthouse_queue::chunks::Residence;
+use posthouse_queue::chunks::PageState;
 use posthouse_queue::queue::browse::MessageRun;
 use posthouse_queue::schedule::wheel::Place;
 use posthouse_queue::schedule::{Fate, Waiting};
@@ -106,17 +106,17 @@ pub(super) fn read_chunk(
     services: &Services,
     queue: &Arc<QueueHandle>,
     first_seq: Seq,
-    residence: &Residence<Location>,
+    page_state: &PageState<Location>,
     cache: &mut Cache,
 ) -> Result<Arc<Chunk>, Unread> {
-    if let Some(chunk) = residence.chunk() {
+    if let Some(chunk) = page_state.chunk() {
         return Ok(chunk.clone());
     }
     let key = (queue.id.0, first_seq);
     if let Some(chunk) = cache.get(key) {
         return Ok(chunk);
     }
-    let location = residence.location().ok_or(Unread::Moved)?;
+    let location = page_state.location().ok_or(Unread::Moved)?;
     let chunk = paging::read_chunk(services, queue, first_seq, location)?;
     cache.insert(key, chunk.clone());
     Ok(chunk)
@@ -149,7 +149,7 @@ pub(super) fn read_slot(
     let mut transfer = Transfer::new(mover, queue, Mode::Ready, now_ms);
     for chunk_view in &peeked {
         let chunk =
-            match read_chunk(mover.services, queue, chunk_view.first_seq, &chunk_view.residence, cache) {
+            match read_chunk(mover.services, queue, chunk_view.first_seq, &chunk_view.page_state, cache) {
                 Ok(chunk) => chunk,
                 Err(unread) => {
                     if matches!(unread, Unread::Later) {

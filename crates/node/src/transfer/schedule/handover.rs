@@ -164,11 +164,11 @@ impl<'a> Handover<'a> {
     ) -> Result<Option<(Seq, Arc<Chunk>)>, Unread> {
         let queue = &self.schedule.queue;
         let located = queue.lock().machine.queue().and_then(|machine| machine.locate(waiting.seq));
-        let Some((first_seq, residence)) = located else { return Ok(None) };
+        let Some((first_seq, page_state)) = located else { return Ok(None) };
         if let Some(chunk) = chunks.get(&first_seq) {
             return Ok(Some((first_seq, chunk.clone())));
         }
-        let chunk = read_chunk(self.mover.services, queue, first_seq, &residence, self.lent.cache)?;
+        let chunk = read_chunk(self.mover.services, queue, first_seq, &page_state, self.lent.cache)?;
         chunks.insert(first_seq, chunk.clone());
         Ok(Some((first_seq, chunk)))
     }
@@ -296,8 +296,8 @@ fn postpone(
     let mut transfer = Transfer::new(mover, queue, Mode::Ready, now_ms);
     for waiting in messages {
         let located = queue.lock().machine.queue().and_then(|machine| machine.locate(waiting.seq));
-        let Some((first_seq, residence)) = located else { continue };
-        match read_chunk(mover.services, queue, first_seq, &residence, cache) {
+        let Some((first_seq, page_state)) = located else { continue };
+        match read_chunk(mover.services, queue, first_seq, &page_state, cache) {
             Ok(chunk) => {
                 let found = chunk.find((waiting.seq - first_seq) as u32);
                 if let Some(record) = found.and_then(|found| chunk.record_at(found.offset)) {

@@ -61,7 +61,7 @@ fn walk_slot(
         let Some((peeked, mut more)) = found else { return ControlFlow::Break(()) };
         for chunk_view in &peeked {
             if look(chunk_view, None)? {
-                match read_chunk(services, queue, chunk_view.first_seq, &chunk_view.residence, cache) {
+                match read_chunk(services, queue, chunk_view.first_seq, &chunk_view.page_state, cache) {
                     Ok(chunk) => {
                         look(
                             chunk_view,

@@ -101,7 +101,7 @@ impl<L: Copy> Backlog<L> {
     /// Finds a message before the cursor, or returns the step to continue with.
     fn find_passed(&self, groups: &mut Groups, seq: Seq) -> Result<Found, Step> {
         let held = self.chunks.get(self.chunks.index_at_or_after(seq)).ok_or(Step::Empty)?;
-        let Some(chunk) = held.residence.chunk() else {
+        let Some(chunk) = held.page_state.chunk() else {
             groups.want(seq);
             return Err(Step::NeedsPageIn);
         };
@@ -135,7 +135,7 @@ impl<L: Copy> Backlog<L> {
             return Step::Took;
         }
         let Some(held) = self.chunks.get(index) else { return Step::Empty };
-        let Some(chunk) = held.residence.chunk() else {
+        let Some(chunk) = held.page_state.chunk() else {
             groups.want(self.cursor.max(chunk_first));
             return Step::NeedsPageIn;
         };

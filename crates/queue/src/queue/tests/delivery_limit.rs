@@ -6,7 +6,7 @@ use posthouse_model::ids::first_of_backlog;
 use posthouse_model::name::Name;
 use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
 
-use crate::chunks::Residence;
+use crate::chunks::PageState;
 use crate::queue::tests::*;
 use crate::removal::leaving::stalled::Line;
 use crate::removal::removed::{Reason, Removed};
@@ -150,7 +150,7 @@ fn attempts_are_restored_for_surviving_messages() {
     let attempts = vec![AttemptRange { first: 1, last: 4, attempts: Attempts { failed: 1, acquired: 1 } }];
     push(&mut queue, 3);
     let mut kept = Queue::recover(Recovered {
-        chunks: vec![Held::recovered(0, 6, None, Residence::Memory(Arc::new(chunk(0, 6))))],
+        chunks: vec![Held::recovered(0, 6, None, PageState::Memory(Arc::new(chunk(0, 6))))],
         next_seq: 9,
         redelivered_below: 5,
     });
@@ -207,7 +207,7 @@ enum Op {
     Settle(usize, usize),
     Return(usize, usize, bool),
     Purge,
-    Spill(usize),
+    PageOut(usize),
     Load,
     Limit(Option<u64>),
 }
@@ -221,7 +221,7 @@ fn op() -> impl Strategy<Value = Op> {
         ((0usize..100), (0usize..40), any::<bool>()).prop_map(|(at, n, failed)| Op::Return(at, n, failed)),
         ((0usize..100), (0usize..40), Just(true)).prop_map(|(at, n, failed)| Op::Return(at, n, failed)),
         Just(Op::Purge),
-        (0usize..5_000).prop_map(Op::Spill),
+        (0usize..5_000).prop_map(Op::PageOut),
         Just(Op::Load),
         prop::option::of(0u64..4).prop_map(Op::Limit),
     ]
@@ -321,9 +321,12 @@ fn step(step: &Op, queue: &mut TestQueue, counts: &mut Counts, disk: &mut Disk) 
                 counts.attempts.clear();
             }
         }
-        Op::Spill(keep) => {
-            crate::queue::tests::apply(&crate::queue::tests::Op::Spill(keep), queue, &mut counts.plain, disk)
-        }
+        Op::PageOut(keep) => crate::queue::tests::apply(
+            &crate::queue::tests::Op::PageOut(keep),
+            queue,
+            &mut counts.plain,
+            disk,
+        ),
         Op::Load => load(queue, disk),
     }
 }

@@ -83,8 +83,8 @@ impl Replicas {
         let (mut chunks, mut states) = (BTreeMap::new(), Vec::new());
         for copy in leader.copy(QueueId(1), 0) {
             for block in &copy.blocks {
-                let residence = leader.residence(block.first_seq).unwrap();
-                chunks.insert(block.first_seq, residence.chunk().unwrap().clone());
+                let page_state = leader.page_state(block.first_seq).unwrap();
+                chunks.insert(block.first_seq, page_state.chunk().unwrap().clone());
             }
             states.push(DurableQueue::from_checkpoint(copy.with_places(|_| Some(0))));
         }

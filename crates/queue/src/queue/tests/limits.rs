@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
 use posthouse_model::queue_settings::Overflow;
 
-use crate::chunks::Residence;
+use crate::chunks::PageState;
 use crate::queue::tests::*;
 
 fn sized(sizes: &[u32]) -> Chunk {
@@ -89,7 +89,7 @@ fn above_a_limit_in_bytes_an_empty_message_is_refused_too() {
 fn a_limit_in_bytes_waits_until_all_sizes_are_known() {
     let mut queue = TestQueue::default();
     push(&mut queue, 4);
-    spill_all(&mut queue);
+    page_out_all(&mut queue);
     let bytes = QueueSettings { max_length_bytes: Some(16), ..QueueSettings::default() };
     queue.set_settings(bytes);
     push(&mut queue, 4);
@@ -121,7 +121,7 @@ enum Step {
     Settle(usize),
     Requeue(usize),
     Limit(Option<u64>, Option<u64>, bool),
-    Spill,
+    PageOut,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -132,7 +132,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (0usize..50).prop_map(Step::Settle),
         2 => (0usize..50).prop_map(Step::Requeue),
         1 => (limit(), limit(), any::<bool>()).prop_map(|(n, b, r)| Step::Limit(n, b, r)),
-        1 => Just(Step::Spill),
+        1 => Just(Step::PageOut),
     ]
 }
 
@@ -237,7 +237,7 @@ proptest! {
                     plain.enforce();
                     queue.set_settings(plain.settings.clone());
                 }
-                Step::Spill => page_out(&mut queue, &mut stored),
+                Step::PageOut => page_out(&mut queue, &mut stored),
             }
             for (first_seq, _) in queue.plan_survey(usize::MAX, |_| 1) {
                 queue.surveyed(first_seq, &stored[&first_seq]);
@@ -259,8 +259,8 @@ proptest! {
 fn the_limit_holds_behind_a_chunk_that_has_no_more() {
     let mut settled = SeqBitmap::new(3);
     settled.set_range(1, 3);
-    let residence = Residence::Memory(Arc::new(chunk(0, 3)));
-    let chunks = vec![Held::recovered(0, 3, Some(settled), residence)];
+    let page_state = PageState::Memory(Arc::new(chunk(0, 3)));
+    let chunks = vec![Held::recovered(0, 3, Some(settled), page_state)];
     let mut queue = TestQueue::recover(Recovered { chunks, next_seq: 3, redelivered_below: 3 });
     queue.set_settings(QueueSettings { max_length: Some(2), ..QueueSettings::default() });
     let mut runs = Vec::new();

@@ -20,10 +20,10 @@ mod following;
 mod groups;
 mod leaving;
 mod limits;
+mod paging;
 mod priorities;
 mod producers;
 mod proposals;
-mod residency;
 mod shares;
 mod single_active;
 mod ttl;
@@ -185,7 +185,7 @@ enum Op {
     Settle(usize, usize),
     Requeue(usize, usize),
     Purge,
-    Spill(usize),
+    PageOut(usize),
     Load,
 }
 
@@ -198,7 +198,7 @@ fn op() -> impl Strategy<Value = Op> {
         ((0usize..100), (0usize..60)).prop_map(|(at, n)| Op::Settle(at, n)),
         ((0usize..100), (0usize..60)).prop_map(|(at, n)| Op::Requeue(at, n)),
         Just(Op::Purge),
-        (0usize..20_000).prop_map(Op::Spill),
+        (0usize..20_000).prop_map(Op::PageOut),
         Just(Op::Load),
     ]
 }
@@ -298,7 +298,7 @@ fn apply(op: &Op, queue: &mut TestQueue, model: &mut Model, disk: &mut Disk) {
             assert_eq!(purged as usize, model.ready.len());
             model.ready.clear();
         }
-        Op::Spill(keep) => {
+        Op::PageOut(keep) => {
             let mut writes = Vec::new();
             queue.plan_page_out(keep, 20_000, &mut writes);
             for write in writes {
@@ -319,7 +319,7 @@ proptest! {
             apply(op, &mut queue, &mut model, &mut disk);
             prop_assert_eq!(queue.ready() as usize, model.ready.len());
             prop_assert_eq!(queue.unacked() as usize, model.unacked.len());
-            residency::check(&mut queue);
+            paging::check(&mut queue);
             for location in queue.take_released() {
                 prop_assert!(disk.stored.remove(&location).is_some(), "released twice");
             }
@@ -338,7 +338,7 @@ proptest! {
 }
 
 /// Everything that is in memory goes to places numbered by its first message.
-fn spill_all(queue: &mut TestQueue) {
+fn page_out_all(queue: &mut TestQueue) {
     let mut writes = Vec::new();
     queue.plan_page_out(0, usize::MAX, &mut writes);
     for write in &writes {
@@ -360,7 +360,7 @@ fn delivered_messages_of_a_lost_chunk_cannot_be_requeued() {
     push(&mut queue, 4);
     assert_eq!(take(&mut queue, 6).len(), 6);
     queue.requeue_failed(0, 1, &mut Vec::new());
-    spill_all(&mut queue);
+    page_out_all(&mut queue);
     assert_eq!(queue.plan_page_in(1, |_| 1), [(0, 0)]);
     assert_eq!(queue.lost(0, &mut Vec::new()), 4);
     assert_eq!((queue.ready(), queue.unacked()), (2, 2));
@@ -378,7 +378,7 @@ fn reading_a_backlog_without_settling_it_takes_bounded_memory() {
         push(&mut queue, 4);
     }
     let one = queue.memory_bytes() / 8;
-    spill_all(&mut queue);
+    page_out_all(&mut queue);
     for n in 0..8 {
         load_next(&mut queue, 4);
         assert!(queue.memory_bytes() <= 2 * one, "{} chunks in memory", queue.memory_bytes() / one);
@@ -394,7 +394,7 @@ fn a_chunk_that_could_not_be_read_is_read_again_later() {
     let mut queue = TestQueue::default();
     consumer(&mut queue);
     push(&mut queue, 4);
-    spill_all(&mut queue);
+    page_out_all(&mut queue);
     assert_eq!(queue.plan_page_in(1, |_| 1), [(0, 0)]);
     assert!(queue.not_paged_in(0, 0));
     assert_eq!(queue.plan_page_in(1, |_| 1), [(0, 0)], "planned again");

@@ -211,7 +211,7 @@ enum Step {
     Settle(usize, usize),
     Requeue(usize, usize),
     Purge,
-    Spill(usize),
+    PageOut(usize),
     Limit(Option<u64>, bool),
     Order(bool),
     Restart,
@@ -224,7 +224,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => ((0usize..100), (0usize..20)).prop_map(|(at, n)| Step::Settle(at, n)),
         2 => ((0usize..100), (0usize..20)).prop_map(|(at, n)| Step::Requeue(at, n)),
         1 => Just(Step::Purge),
-        1 => (0usize..3_000).prop_map(Step::Spill),
+        1 => (0usize..3_000).prop_map(Step::PageOut),
         1 => (prop::option::of(0u64..80), any::<bool>()).prop_map(|(most, highest)| Step::Limit(most, highest)),
         1 => any::<bool>().prop_map(Step::Order),
         1 => Just(Step::Restart),
@@ -386,7 +386,7 @@ fn check(steps: &[Step]) -> Result<(), TestCaseError> {
                 prop_assert_eq!(queue.purge(&mut ranges).count as usize, plain.ready());
                 plain.ready.clear();
             }
-            Step::Spill(keep) => {
+            Step::PageOut(keep) => {
                 let mut writes = Vec::new();
                 queue.plan_page_out(keep, 3_000, &mut writes);
                 for write in writes {

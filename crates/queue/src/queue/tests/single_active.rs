@@ -7,7 +7,7 @@ use crate::delivery::single_active::Activity;
 use crate::queue::tests::*;
 
 const NOTHING: [Seq; 0] = [];
-const NOBODY: [u32; 0] = [];
+const NO_CONSUMERS: [u32; 0] = [];
 
 fn single_active() -> TestQueue {
     let mut queue = TestQueue::default();
@@ -58,14 +58,14 @@ fn the_first_is_active_and_the_next_takes_over() {
     assert_eq!(take_as(&mut queue, 1, 2), [0, 1], "alone, regardless of other consumers");
     assert_eq!(status(&queue), [(1, "single_active"), (2, "waiting"), (3, "waiting")]);
     assert_eq!(queue.consumers.active_waker(), Some(&1));
-    assert_eq!(leave(&mut queue, 3), NOBODY, "nothing changes for the active one");
+    assert_eq!(leave(&mut queue, 3), NO_CONSUMERS, "nothing changes for the active one");
     assert_eq!(leave(&mut queue, 1), [2], "parked since it asked");
     // The former active consumer keeps its unacknowledged messages.
     assert_eq!(take_as(&mut queue, 2, 9), [2, 3, 4, 5]);
-    assert_eq!(settle(&mut queue, 0, 1), NOBODY);
+    assert_eq!(settle(&mut queue, 0, 1), NO_CONSUMERS);
     queue.requeue_failed(2, 3, &mut Vec::new());
     assert_eq!(take_as(&mut queue, 2, 9), [2, 3]);
-    assert_eq!(leave(&mut queue, 2), NOBODY);
+    assert_eq!(leave(&mut queue, 2), NO_CONSUMERS);
     assert_eq!(queue.consumers.active_waker(), None);
 }
 
@@ -80,7 +80,7 @@ fn blocked_consumer_stays_active() {
     queue.consumers.set(1, Standing::Blocked);
     let mut wakes = Vec::new();
     queue.consumers.wake(9, &mut wakes);
-    assert_eq!(wakes, NOBODY);
+    assert_eq!(wakes, NO_CONSUMERS);
     assert!(!queue.consumers.any_active(), "then the length limits hold");
 }
 
@@ -94,15 +94,15 @@ fn a_higher_priority_takes_over_once_nothing_is_outstanding() {
     assert_eq!(take_as(&mut queue, 2, 9), NOTHING);
     assert_eq!(take_as(&mut queue, 1, 9), NOTHING, "it gets no more");
     assert_eq!(status(&queue), [(1, "single_active"), (2, "waiting")]);
-    assert_eq!(settle(&mut queue, 0, 0), NOBODY);
+    assert_eq!(settle(&mut queue, 0, 0), NO_CONSUMERS);
     queue.requeue_failed(2, 2, &mut Vec::new());
     assert_eq!(settle(&mut queue, 1, 1), [2]);
     assert_eq!(status(&queue), [(1, "waiting"), (2, "single_active")]);
     assert_eq!(take_as(&mut queue, 2, 2), [2, 3]);
-    assert_eq!(settle(&mut queue, 2, 3), NOBODY);
+    assert_eq!(settle(&mut queue, 2, 3), NO_CONSUMERS);
     join(&mut queue, 3, 5);
     assert_eq!(take_as(&mut queue, 2, 1), [4], "an equal one has to wait");
-    assert_eq!(settle(&mut queue, 4, 4), NOBODY);
+    assert_eq!(settle(&mut queue, 4, 4), NO_CONSUMERS);
     join(&mut queue, 4, 6);
     assert_eq!(take_as(&mut queue, 4, 1), [5], "nothing was outstanding");
 }

@@ -7,7 +7,7 @@ use posthouse_model::message::record::FLAG_EXPIRES;
 
 use crate::chunks::times::GRACE_MS;
 use crate::chunks::times::NEVER_MS;
-use crate::chunks::{Held, Residence};
+use crate::chunks::{Held, PageState};
 use crate::queue::tests::*;
 
 const START_MS: u64 = 1_700_000_000_000;
@@ -157,10 +157,10 @@ fn chunks_on_disk_expire_unread_where_possible() {
     let mut queue = with_ttl(500);
     publish(&mut queue, 1_000, &[None]);
     publish(&mut queue, 1_015, &[None]);
-    spill_all(&mut queue);
+    page_out_all(&mut queue);
     publish(&mut queue, 1_100, &[None]);
     publish(&mut queue, 1_300, &[None]);
-    spill_all(&mut queue);
+    page_out_all(&mut queue);
     assert_eq!((expired(&mut queue, 1_500), queue.next_due_ms()), (vec![], 1_515));
     assert!(queue.is_surveyed());
     assert_eq!(expired(&mut queue, 1_515), [0, 1]);
@@ -181,7 +181,7 @@ fn deadlines_survive_a_restart() {
     let own = [Some(300), None, Some(1_000)];
     let chunk = received(0, 1_000, &own);
     let stored = || -> Held<u32> {
-        Held::recovered(0, 3, None, Residence::Stored(5)).with_times(chunk.received(), true)
+        Held::recovered(0, 3, None, PageState::Stored(5)).with_times(chunk.received(), true)
     };
     let restarted = |chunks| {
         let mut queue = TestQueue::recover(Recovered { chunks, next_seq: 3, redelivered_below: 3 });
@@ -200,7 +200,7 @@ fn deadlines_survive_a_restart() {
     }
     let mut unread = restarted(vec![stored()]);
     assert_eq!(expired(&mut unread, 1_600), [0, 1, 2], "by the queue's time nothing must be read");
-    let mut unknown = restarted(vec![Held::recovered(0, 3, None, Residence::Stored(5))]);
+    let mut unknown = restarted(vec![Held::recovered(0, 3, None, PageState::Stored(5))]);
     assert_eq!(expired(&mut unknown, 9_000), NOTHING);
     unknown.surveyed(0, &received(0, 8_500, &[None, None, None]));
     assert_eq!((expired(&mut unknown, 9_000), unknown.next_due_ms()), (vec![], 9_100));
@@ -215,7 +215,7 @@ fn a_message_costs_four_bytes_and_only_one_with_a_time_of_its_own() {
             let chunk = received(queue.first.next_seq(), 1_000, &vec![own; 1_000]);
             queue.push_shared(0, Arc::new(chunk), Persistence::Persistent, 0, &mut Vec::new());
         }
-        spill_all(&mut queue);
+        page_out_all(&mut queue);
         queue.descriptor_bytes()
     };
     let (without, with) = (descriptors(None), descriptors(Some(5)));
@@ -299,7 +299,7 @@ enum Step {
     Settle(usize),
     Requeue(usize),
     Ttl(Option<u64>),
-    Spill,
+    PageOut,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -311,7 +311,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (0usize..50).prop_map(Step::Settle),
         2 => (0usize..50).prop_map(Step::Requeue),
         1 => prop::option::of((0u64..60).prop_map(|n| n * 25)).prop_map(Step::Ttl),
-        1 => Just(Step::Spill),
+        1 => Just(Step::PageOut),
     ]
 }
 
@@ -392,7 +392,7 @@ impl Compared {
                 plain.ttl = ms;
                 queue.set_settings(ttl(ms));
             }
-            Step::Spill => {
+            Step::PageOut => {
                 let mut writes = Vec::new();
                 queue.plan_page_out(0, usize::MAX, &mut writes);
                 for write in writes {

@@ -162,7 +162,7 @@ proptest! {
         let next_seq = queue.first.next_seq();
         let mut found = TestQueue::recover(Recovered { chunks, next_seq, redelivered_below: 0 });
         found.set_settings(QueueSettings { unique: true, ..QueueSettings::default() });
-        let chunks: Vec<_> = found.first.held().map(|h| (h.first_seq, h.residence.chunk().unwrap().clone())).collect();
+        let chunks: Vec<_> = found.first.held().map(|h| (h.first_seq, h.page_state.chunk().unwrap().clone())).collect();
         for (first_seq, chunk) in chunks {
             found.learn_values(first_seq, &chunk);
         }
@@ -225,7 +225,7 @@ fn duplicates_are_detected_across_priorities() {
     [5, 9].into_iter().for_each(|backlog| found.recover_backlog(backlog, line(&queue, backlog)));
     found.set_settings(settings());
     let held: Vec<_> = found.backlogs().flat_map(|line| line.held()).cloned().collect();
-    held.iter().for_each(|held| found.learn_values(held.first_seq, held.residence.chunk().unwrap()));
+    held.iter().for_each(|held| found.learn_values(held.first_seq, held.page_state.chunk().unwrap()));
     assert_eq!(found.ready(), 5);
     push_at(&mut found, 5, &[text("a"), text("c"), text("d"), text("e")]);
     assert_eq!(found.ready(), 6);

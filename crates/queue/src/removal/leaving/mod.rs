@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use posthouse_model::ids::{Lsn, Seq};
 use posthouse_model::name::Name;
 
-use crate::chunks::Residence;
+use crate::chunks::PageState;
 use crate::removal::removed::Reason;
 use stalled::{Line, Stalled};
 
@@ -61,7 +61,7 @@ pub struct MoveBatch<L> {
     /// Identifies the chunk within its queue.
     pub first_seq: Seq,
     /// Where its bytes are.
-    pub residence: Residence<L>,
+    pub page_state: PageState<L>,
 }
 
 #[derive(Clone, Default, Debug)]

@@ -53,7 +53,7 @@ fn lost_blocks_are_passed_over() {
     for _ in 0..4 {
         rig.push(100, 2000, true, None);
     }
-    rig.spill(0);
+    rig.page_out(0);
     rig.add(1, StreamOffset::First, None);
     assert_eq!(rig.take(1, 10, 10).0, TakeEnd::NeedsPageIn);
     assert!(matches!(rig.stream.next_read(&mut rig.woken), Some(Read::Block(0, _))));
@@ -82,7 +82,7 @@ fn holes_that_damage_left_are_no_messages() {
     rig.push(2, 0, false, None);
     rig.add(1, StreamOffset::First, None);
     assert_eq!(rig.drain(1), [3, 4, 7, 10, 11]);
-    rig.spill(0);
+    rig.page_out(0);
     rig.add(2, StreamOffset::First, None);
     assert_eq!(rig.drain(2), [3, 4, 7, 10, 11]);
 }

@@ -78,7 +78,7 @@ impl Rig {
         }
     }
 
-    fn spill(&mut self, keep: usize) {
+    fn page_out(&mut self, keep: usize) {
         let mut writes = Vec::new();
         self.stream.plan_page_out(keep, 1 << 20, &mut writes);
         self.store(writes);
@@ -157,7 +157,7 @@ fn every_offset_begins_where_it_should() {
         for _ in 0..50 {
             rig.push(20, 1000, true, None);
         }
-        rig.spill(keep);
+        rig.page_out(keep);
         for (offset, first) in [
             (StreamOffset::First, 0),
             (StreamOffset::Last, 999),
@@ -218,7 +218,7 @@ fn a_bounded_window_serves_the_tail_and_blocks_serve_the_rest() {
     let mut tail = Vec::new();
     for _ in 0..400 {
         rig.push(50, 1000, true, None);
-        rig.spill(1 << 20);
+        rig.page_out(1 << 20);
         assert!(rig.stream.memory_bytes() < (1 << 20) + (512 << 10), "{}", rig.stream.memory_bytes());
         let (end, seqs) = rig.take(1, 50, usize::MAX);
         assert_ne!(end, TakeEnd::NeedsPageIn, "the tail is in memory");
@@ -239,7 +239,7 @@ fn readers_beyond_the_cache_capacity_all_make_progress() {
         rig.push(50, 1000, true, None);
     }
     while rig.stream.covered() < 20_000 {
-        rig.spill(0);
+        rig.page_out(0);
     }
     let readers = 1..=60;
     readers.clone().for_each(|id| rig.add(id, StreamOffset::Number(id * 300), None));
@@ -288,7 +288,7 @@ fn filters_pass_over_whole_blocks() {
         rig.push(300, 1000, true, Some(i / 10));
     }
     while rig.stream.covered() < 12_000 {
-        rig.spill(0);
+        rig.page_out(0);
     }
     rig.add(1, StreamOffset::First, Some(filter(&[2], false)));
     let before = rig.segments.len();
@@ -315,12 +315,12 @@ fn retention_wakes_readers_of_removed_messages() {
     for _ in 0..8 {
         rig.push(100, 1000, true, None);
     }
-    rig.spill(0);
+    rig.page_out(0);
     rig.add(1, StreamOffset::First, None);
     assert_eq!(rig.take(1, 10, 10).0, TakeEnd::NeedsPageIn);
     for _ in 0..20 {
         rig.push(100, 1000, true, None);
-        rig.spill(0);
+        rig.page_out(0);
     }
     assert!(rig.stream.bytes() <= (1 << 20) + (256 << 10) && rig.stream.floor() > 1000);
     assert_eq!(rig.woken, [1]);
@@ -358,7 +358,7 @@ fn browsing_finds_every_message_in_memory_or_on_disk() {
     for round in 0..6 {
         rig.push(100, 1000, round % 2 == 0, None);
         if round == 3 {
-            rig.spill(0);
+            rig.page_out(0);
         }
     }
     let mut seen = Vec::new();
@@ -367,8 +367,8 @@ fn browsing_finds_every_message_in_memory_or_on_disk() {
         let peeked = rig.stream.peek(from, 300_000);
         next = peeked.last().and_then(|last| last.ready.last()).map(|run| run.last + 1);
         for chunk_view in peeked {
-            let stored = chunk_view.residence.location().map(|at| rig.segments[&at].1.clone());
-            let chunk = stored.or_else(|| chunk_view.residence.chunk().cloned()).unwrap();
+            let stored = chunk_view.page_state.location().map(|at| rig.segments[&at].1.clone());
+            let chunk = stored.or_else(|| chunk_view.page_state.chunk().cloned()).unwrap();
             for seq in chunk_view.ready.iter().flat_map(|run| run.first..=run.last) {
                 let place = chunk.find((seq - chunk_view.first_seq) as u32).unwrap();
                 assert_eq!(chunk.record_at(place.offset).unwrap().body()[..8], seq.to_le_bytes());
@@ -383,7 +383,7 @@ fn browsing_finds_every_message_in_memory_or_on_disk() {
 #[derive(Clone, Debug)]
 enum Step {
     Push { count: u32, body: usize, shared: bool, filter_value: Option<u8> },
-    Spill { keep: usize },
+    PageOut { keep: usize },
     Migrate { back: u64 },
     Read,
     Take { reader: u64, messages: u32, bytes: usize },
@@ -395,7 +395,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         4 => (1u32..40, 0usize..3000, any::<bool>(), proptest::option::of(0u8..3))
             .prop_map(|(count, body, shared, filter_value)| Step::Push { count, body, shared, filter_value }),
-        2 => prop_oneof![Just(0), Just(100_000)].prop_map(|keep| Step::Spill { keep }),
+        2 => prop_oneof![Just(0), Just(100_000)].prop_map(|keep| Step::PageOut { keep }),
         2 => (0u64..4).prop_map(|back| Step::Migrate { back }),
         3 => Just(Step::Read),
         6 => (0u64..4, 1u32..60, 1usize..50_000)
@@ -440,7 +440,7 @@ proptest! {
         for step in steps {
             match step {
                 Step::Push { count, body, shared, filter_value } => rig.push(count, body, shared, filter_value),
-                Step::Spill { keep } => rig.spill(keep),
+                Step::PageOut { keep } => rig.page_out(keep),
                 Step::Migrate { back } => {
                     let below = rig.lsn.saturating_sub(back);
                     rig.migrate(below);
@@ -482,7 +482,7 @@ proptest! {
         for (count, body) in pushes {
             rig.push(count, body, count % 2 == 0, None);
             if count % 3 == 0 {
-                rig.spill(30_000);
+                rig.page_out(30_000);
             }
             prop_assert!(rig.stream.bytes() < 100_000 + 20_000 + 20 * 2100);
             if count % 5 == 0 {

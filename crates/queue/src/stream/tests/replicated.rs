@@ -236,9 +236,9 @@ impl Replicas {
             while let Some(next) = gathered.next() {
                 let views = leader.peek(next, 0);
                 let Some(view) = views.first() else { break };
-                let chunk = match &view.residence {
-                    crate::chunks::Residence::Stored(at) => &self.segments.0[at],
-                    residence => residence.chunk().unwrap(),
+                let chunk = match &view.page_state {
+                    crate::chunks::PageState::Stored(at) => &self.segments.0[at],
+                    page_state => page_state.chunk().unwrap(),
                 };
                 gathered.take((view.first_seq, view.ready[0].last + 1), chunk);
             }
@@ -265,9 +265,9 @@ type State = (Seq, Seq, Option<Seq>, Vec<(Seq, u64)>);
 fn state_of(stream: &mut Stream<u64, ConsumerId>, segments: &Copied) -> State {
     let (mut messages, mut next) = (Vec::new(), stream.floor());
     while let Some(view) = stream.peek(next, 0).first() {
-        let chunk = match &view.residence {
-            crate::chunks::Residence::Stored(at) => &segments.0[at],
-            residence => residence.chunk().unwrap(),
+        let chunk = match &view.page_state {
+            crate::chunks::PageState::Stored(at) => &segments.0[at],
+            page_state => page_state.chunk().unwrap(),
         };
         for record in chunk.records() {
             let seq = view.first_seq + u64::from(record.delta());

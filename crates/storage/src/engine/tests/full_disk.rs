@@ -123,7 +123,7 @@ fn crash_with_a_prepared_file(disk: &SimDisk) -> SimDisk {
 }
 
 #[test]
-fn a_full_disk_is_opened_and_what_cannot_be_spilled_stays_in_memory() {
+fn a_full_disk_is_opened_and_what_cannot_be_paged_out_stays_in_memory() {
     let disk = new_disk(1);
     let (owner, _) = start(&disk, None);
     for i in 0..200 {

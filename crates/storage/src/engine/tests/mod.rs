@@ -92,7 +92,7 @@ enum Command {
         skip: usize,
         count: usize,
     },
-    Spill {
+    PageOut {
         queue: u64,
     },
     Purge {
@@ -122,7 +122,7 @@ fn command() -> impl Strategy<Value = Command> {
             .prop_map(|(queue, key, value)| Command::Note { queue, key, value }),
         3 => (queue.clone(), 0usize..10, 1usize..30)
             .prop_map(|(queue, skip, count)| Command::GiveBack { queue, skip, count }),
-        2 => queue.clone().prop_map(|queue| Command::Spill { queue }),
+        2 => queue.clone().prop_map(|queue| Command::PageOut { queue }),
         1 => queue.clone().prop_map(|queue| Command::Purge { queue }),
         1 => queue.prop_map(|queue| Command::Delete { queue }),
         3 => Just(Command::Sync),
@@ -154,7 +154,7 @@ fn act(owner: &Owner, command: &Command) -> Result<(), StorageError> {
         }
         Command::Note { queue, key, value } => owner.note(current(owner, queue), key, value),
         Command::GiveBack { queue, skip, count } => owner.requeue(current(owner, queue), skip, count),
-        Command::Spill { queue } => owner.spill(current(owner, queue))?,
+        Command::PageOut { queue } => owner.page_out(current(owner, queue))?,
         Command::Purge { queue } => owner.purge(current(owner, queue)),
         Command::Delete { queue } => owner.delete(current(owner, queue)),
         Command::Sync => owner.store.wal().sync()?,
@@ -249,7 +249,7 @@ fn script() -> Vec<Command> {
         commands.push(Command::Settle { queue: 0, skip: 2, count: 15 });
         commands.push(Command::Settle { queue: 1, skip: 0, count: 20 });
         commands.push(Command::GiveBack { queue: 0, skip: 3, count: 5 });
-        commands.push(Command::Spill { queue: 2 });
+        commands.push(Command::PageOut { queue: 2 });
         commands.push(Command::Checkpoint);
         commands.push(Command::GiveBack { queue: 1, skip: 0, count: 9 });
         commands.push(Command::Settle { queue: 2, skip: 1, count: 9 });
@@ -301,7 +301,7 @@ fn a_checkpoint_that_is_ahead_of_the_log_does_not_count() {
         disk.fail(op, 1, Fault::Io);
         owner.transfer(1, 2, 0, 10);
         owner.store.wal().sync().unwrap_err();
-        owner.spill(2).unwrap();
+        owner.page_out(2).unwrap();
         let checkpoint = owner.store.checkpoint(&owner, false);
         crash(&mut disk, owner);
         assert!(matches!(checkpoint, Err(StorageError::Stopped { .. })), "{checkpoint:?}");

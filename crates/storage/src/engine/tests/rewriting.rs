@@ -14,12 +14,12 @@ const QUEUE: QueueId = QueueId(3);
 const RUN: u32 = 10;
 
 /// One queue whose messages are in spill files: where each chunk is, by its first number, and what is settled of it.
-struct Spilled {
+struct PagedOut {
     store: MessageStore,
     chunks: Mutex<BTreeMap<Seq, (Location, SeqBitmap)>>,
 }
 
-impl Spilled {
+impl PagedOut {
     fn new(disk: &SimDisk, chunks: u64) -> Self {
         let owner = Self { store: open(disk).unwrap().0, chunks: Mutex::default() };
         for first_seq in (0..chunks).map(|n| n * u64::from(RUN)) {
@@ -77,7 +77,7 @@ impl Spilled {
     }
 }
 
-impl QueueOwner for Spilled {
+impl QueueOwner for PagedOut {
     fn collect(&self, _: Lsn, _: ChunkSink<'_>) -> Result<(), StorageError> {
         Ok(())
     }
@@ -92,7 +92,7 @@ impl QueueOwner for Spilled {
 
     fn states(&self, _: &mut dyn FnMut(QueueState)) {}
 
-    fn spilled(&self, sink: &mut dyn FnMut(QueueId, BlockRef)) {
+    fn blocks_in_spill_files(&self, sink: &mut dyn FnMut(QueueId, BlockRef)) {
         let chunks = self.chunks.lock().clone();
         for (first_seq, (location, settled)) in chunks {
             let (settled, received) = (Some(settled), Received::UNKNOWN);
@@ -114,7 +114,7 @@ impl QueueOwner for Spilled {
 
 #[test]
 fn unsettled_messages_do_not_pin_dead_space() {
-    let owner = Spilled::new(&new_disk(1), 40);
+    let owner = PagedOut::new(&new_disk(1), 40);
     let full = owner.bytes();
     owner.settle_most();
     let live = owner.live();
@@ -133,7 +133,7 @@ fn unsettled_messages_do_not_pin_dead_space() {
 
 #[test]
 fn files_being_consumed_are_not_rewritten() {
-    let owner = Spilled::new(&new_disk(1), 40);
+    let owner = PagedOut::new(&new_disk(1), 40);
     let mut survey = SpillSurvey::default();
     for delta in 1..u64::from(RUN) {
         (0..40).for_each(|chunk| owner.settle(chunk * u64::from(RUN) + delta));
@@ -148,7 +148,7 @@ fn a_failure_while_rewriting_loses_nothing() {
         for fault in [Fault::Io, Fault::NoSpace] {
             for nth in 1.. {
                 let disk = new_disk(nth);
-                let owner = Spilled::new(&disk, 40);
+                let owner = PagedOut::new(&disk, 40);
                 owner.settle_most();
                 let mut survey = SpillSurvey::default();
                 owner.rewrite(&mut survey).unwrap();
@@ -172,7 +172,7 @@ fn a_failure_while_rewriting_loses_nothing() {
 #[test]
 fn damaged_block_is_reported_once_and_the_others_move() {
     let disk = new_disk(1);
-    let owner = Spilled::new(&disk, 40);
+    let owner = PagedOut::new(&disk, 40);
     owner.settle_most();
     let (location, _) = owner.chunks.lock()[&100].clone();
     let path = Path::new(DIR).join("spill").join(crate::segment::file_name(location.file));

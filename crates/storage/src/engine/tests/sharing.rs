@@ -39,7 +39,7 @@ fn a_backlog_of_many_queues_is_written_once() {
     fan_out(&owner);
     // Some go to segments because there is too much in memory, the others with the checkpoint, whatever they have
     // settled.
-    QUEUES[..3].iter().for_each(|&queue| owner.spill(queue).unwrap());
+    QUEUES[..3].iter().for_each(|&queue| owner.page_out(queue).unwrap());
     for (queue, settled) in [(1, 3), (5, 4), (9, 72)] {
         owner.settle(queue, 2, settled);
     }
@@ -120,7 +120,7 @@ fn a_record_that_was_partly_there_is_replayed_for_each_queue() {
     for round in 0..4 {
         fan_out(&owner);
         // Some queues have all of it in segments, others nothing.
-        QUEUES[..3 * round].iter().for_each(|&queue| owner.spill(queue).unwrap());
+        QUEUES[..3 * round].iter().for_each(|&queue| owner.page_out(queue).unwrap());
         if round == 2 {
             checkpoint(&owner);
         }
@@ -157,8 +157,8 @@ fn shared_message_is_live_until_every_queue_settles_it() {
 fn each_operation_on_shared_blocks_may_fail() {
     let script = |owner: &Owner| -> Result<(), StorageError> {
         fan_out_may_fail(owner)?;
-        owner.spill(2)?;
-        owner.spill(3)?;
+        owner.page_out(2)?;
+        owner.page_out(3)?;
         owner.store.checkpoint(owner, false)?;
         QUEUES[1..].iter().for_each(|&queue| owner.settle(queue, 1, 70));
         owner.settle(0, 0, 70);

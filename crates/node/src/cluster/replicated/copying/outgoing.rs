@@ -8,7 +8,7 @@ use bytes::Bytes;
 use posthouse_cluster::copying::Outgoing;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
-use posthouse_queue::chunks::Residence;
+use posthouse_queue::chunks::PageState;
 use posthouse_queue::durable::BlockRef;
 use posthouse_queue::stream::replication::Gathered;
 
@@ -96,9 +96,9 @@ fn gather(
             break;
         };
         let (first_seq, end) = (view.first_seq, ready.last + 1);
-        let chunk = match &view.residence {
-            Residence::Memory(chunk) | Residence::Both(chunk, _) => Ok(chunk.clone()),
-            Residence::Stored(location) | Residence::Loading(location) => {
+        let chunk = match &view.page_state {
+            PageState::Memory(chunk) | PageState::Both(chunk, _) => Ok(chunk.clone()),
+            PageState::Stored(location) | PageState::Loading(location) => {
                 read_chunk(services, queue, first_seq, *location)
             }
         };
@@ -121,14 +121,14 @@ fn gather(
 
 fn find(services: &Services, queue: &Arc<QueueHandle>, first_seq: Seq) -> io::Result<Option<Arc<Chunk>>> {
     for _ in 0..ATTEMPTS {
-        let residence = {
+        let page_state = {
             let mut state = queue.lock();
-            state.machine.queue().and_then(|machine| machine.residence(first_seq))
+            state.machine.queue().and_then(|machine| machine.page_state(first_seq))
         };
-        let location = match residence {
+        let location = match page_state {
             None => return Ok(None),
-            Some(Residence::Memory(chunk) | Residence::Both(chunk, _)) => return Ok(Some(chunk)),
-            Some(Residence::Stored(location) | Residence::Loading(location)) => location,
+            Some(PageState::Memory(chunk) | PageState::Both(chunk, _)) => return Ok(Some(chunk)),
+            Some(PageState::Stored(location) | PageState::Loading(location)) => location,
         };
         match read_chunk(services, queue, first_seq, location) {
             Ok(chunk) => return Ok(Some(chunk)),

@@ -6,7 +6,7 @@ use posthouse_model::name::Name;
 use posthouse_model::queue_record::delays::DelayRange;
 use posthouse_model::queue_settings::delayed_retry::{DelayedRetry, RetryType};
 
-use crate::chunks::Residence;
+use crate::chunks::PageState;
 use crate::chunks::times::NEVER_MS;
 use crate::delivery::single_active::Activity;
 use crate::queue::tests::*;
@@ -320,7 +320,7 @@ fn a_chunk_that_is_lost_takes_its_delayed_messages_along() {
     push(&mut queue, 2);
     seqs(&mut queue, 3);
     fail(&mut queue, 1, 1, 0);
-    queue.first.chunks.set_residence(0, Residence::Loading(9));
+    queue.first.chunks.set_page_state(0, PageState::Loading(9));
     assert_eq!(queue.lost(0, &mut Vec::new()), 5);
     assert_eq!((counts(&queue), queue.next_due_ms()), ((2, 0, 0), NEVER_MS));
 }
@@ -352,7 +352,7 @@ fn recovered(settings: QueueSettings) -> TestQueue {
     let mut settled = posthouse_model::message::chunk::bitmap::SeqBitmap::new(6);
     settled.set(4);
     let held = |first, span, settled| {
-        Held::recovered(first, span, settled, Residence::Memory(Arc::new(chunk(first, span))))
+        Held::recovered(first, span, settled, PageState::Memory(Arc::new(chunk(first, span))))
     };
     let chunks = vec![held(0, 6, Some(settled)), held(6, 4, None)];
     let mut queue = Queue::recover(Recovered { chunks, next_seq: 10, redelivered_below: 10 });
@@ -405,7 +405,7 @@ fn each_priority_keeps_its_own_delays() {
         [DelayRange { first: 0, last: 1, due_ms }, DelayRange { first: high + 1, last: high + 1, due_ms }];
     assert_eq!(noted, expected);
     let of_backlog = |first| Recovered {
-        chunks: vec![Held::recovered(first, 3, None, Residence::Memory(Arc::new(chunk(first, 3))))],
+        chunks: vec![Held::recovered(first, 3, None, PageState::Memory(Arc::new(chunk(first, 3))))],
         next_seq: first + 3,
         redelivered_below: first + 3,
     };

@@ -25,7 +25,7 @@ enum Step {
     Ttl(Option<u64>),
     Claim(usize, u64),
     Purge,
-    Spill(usize),
+    PageOut(usize),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -51,7 +51,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => prop::option::of(100u64..900).prop_map(Step::Ttl),
         1 => ((0usize..50), (0u64..9)).prop_map(|(at, n)| Step::Claim(at, n)),
         1 => prop::bool::weighted(0.2).prop_map(|purge| if purge { Step::Purge } else { Step::Clock(500) }),
-        2 => (0usize..2_000).prop_map(Step::Spill),
+        2 => (0usize..2_000).prop_map(Step::PageOut),
     ]
 }
 
@@ -303,7 +303,7 @@ impl World {
                 assert_eq!(self.queue.purge(&mut Vec::new()).count as usize, waiting.len());
                 self.messages.retain(|seq, _| !waiting.contains(seq));
             }
-            Step::Spill(keep) => {
+            Step::PageOut(keep) => {
                 let mut writes = Vec::new();
                 self.queue.plan_page_out(keep, 20_000, &mut writes);
                 for write in writes {

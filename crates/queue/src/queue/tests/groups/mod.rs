@@ -13,7 +13,7 @@ use crate::queue::tests::*;
 mod model;
 
 const NOTHING: [Seq; 0] = [];
-const NOBODY: [u32; 0] = [];
+const NO_CONSUMERS: [u32; 0] = [];
 
 fn grouped() -> TestQueue {
     let mut queue = TestQueue::default();
@@ -96,7 +96,7 @@ fn a_group_stays_until_its_last_message_is_settled() {
     join(&mut queue, 2, 0);
     assert_eq!(take_as(&mut queue, 2, 9).0, [2, 4, 5], "a blocked head does not stop other consumers");
     assert_eq!((queue.ready(), queue.unacked()), (1, 5));
-    assert_eq!(settle(&mut queue, &[0]), NOBODY);
+    assert_eq!(settle(&mut queue, &[0]), NO_CONSUMERS);
     assert_eq!(take_as(&mut queue, 2, 9).0, NOTHING);
     assert_eq!(settle(&mut queue, &[1]), [2], "the group is free now");
     assert_eq!(take_as(&mut queue, 2, 9).0, [3]);
@@ -285,7 +285,7 @@ fn waiting_message_is_paged_in_when_its_turn_comes() {
     assert_eq!(take_as(&mut queue, 1, 1).0, [0]);
     join(&mut queue, 2, 0);
     assert_eq!(take_as(&mut queue, 2, 2).0, [2, 3]);
-    spill_all(&mut queue);
+    page_out_all(&mut queue);
     settle(&mut queue, &[2, 3]);
     let (seqs, _) = take_as(&mut queue, 2, 9);
     assert_eq!((seqs, queue.plan_page_in(usize::MAX, |_| 1)), (vec![], vec![(4, 4)]), "not what is blocked");

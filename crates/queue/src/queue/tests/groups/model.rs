@@ -56,7 +56,7 @@ enum Op {
     Cancel(usize),
     CloseGone,
     Purge,
-    Spill,
+    PageOut,
     Load,
     /// Consumers are served until none is woken.
     Settled,
@@ -76,7 +76,7 @@ fn op() -> impl Strategy<Value = Op> {
         2 => (0u64..60).prop_map(Op::Clock),
         1 => (0usize..9).prop_map(Op::Cancel),
         1 => Just(Op::CloseGone),
-        1 => Just(Op::Spill),
+        1 => Just(Op::PageOut),
         1 => Just(Op::Load),
         2 => Just(Op::Settled),
         1 => (0u8..8).prop_map(|n| if n == 0 { Op::Purge } else { Op::Settled }),
@@ -369,7 +369,7 @@ impl World {
                 self.messages.retain(|_, (_, fate)| matches!(fate, Fate::With(_)));
                 self.woken(wakes);
             }
-            Op::Spill => {
+            Op::PageOut => {
                 let mut writes = Vec::new();
                 self.queue().plan_page_out(0, usize::MAX, &mut writes);
                 for write in writes {

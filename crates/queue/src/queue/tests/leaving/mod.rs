@@ -3,7 +3,7 @@
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 
-use crate::chunks::Residence;
+use crate::chunks::PageState;
 use crate::queue::tests::*;
 use crate::removal::leaving::Run as Leaving;
 use crate::removal::leaving::stalled::{Line, StallReason};
@@ -61,7 +61,7 @@ fn recovered(queue: &mut TestQueue) -> Vec<Seq> {
     queue.first.close_tail();
     let chunks = queue.first.held().map(|held| {
         let settled = queue.first.permanently_settled(held);
-        Held::recovered(held.first_seq, held.span, settled, held.residence.clone())
+        Held::recovered(held.first_seq, held.span, settled, held.page_state.clone())
     });
     let chunks: Vec<_> = chunks.filter(|held| held.live > 0).collect();
     let live: Vec<Seq> = chunks
@@ -202,7 +202,7 @@ fn lost_chunk_loses_its_leaving_messages() {
     push(&mut queue, 3);
     take_any(&mut queue, 6);
     queue.reject(1, 4, Reason::Rejected);
-    spill_all(&mut queue);
+    page_out_all(&mut queue);
     queue.requeue_failed(0, 0, &mut Vec::new());
     assert_eq!(queue.lost(0, &mut Vec::new()), 3);
     assert_eq!((queue.ready(), queue.unacked(), queue.leaving()), (0, 1, 2));
@@ -214,12 +214,12 @@ fn overflow_is_dead_lettered_and_not_paged_in_for_consumers() {
     let mut queue = TestQueue::default();
     queue.set_settings(with_dead_letters(Some(2)));
     push(&mut queue, 2);
-    spill_all(&mut queue);
+    page_out_all(&mut queue);
     push(&mut queue, 2);
     assert_eq!((queue.ready(), queue.leaving()), (2, 2));
     assert_eq!(take_any(&mut queue, 9), [2, 3]);
     let parcels = queue.take_leaving(Line::New, usize::MAX, |_| 1);
-    assert!(matches!(parcels[0].residence, Residence::Stored(0)), "{parcels:?}");
+    assert!(matches!(parcels[0].page_state, PageState::Stored(0)), "{parcels:?}");
     queue.set_settings(QueueSettings::default());
     assert_eq!(queue.dead_letter_target().unwrap().exchange, Name::new("dlx").unwrap());
 }

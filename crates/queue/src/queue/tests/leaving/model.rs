@@ -10,7 +10,7 @@ enum Step {
     Reject(usize, usize),
     Requeue(usize),
     Purge,
-    Spill,
+    PageOut,
     Leave(usize),
     Moved(u64),
     Stalled(u64),
@@ -28,7 +28,7 @@ fn step() -> impl Strategy<Value = Step> {
         6 => ((0usize..40), (1usize..20)).prop_map(|(at, count)| Step::Reject(at, count)),
         2 => (0usize..40).prop_map(Step::Requeue),
         1 => Just(Step::Purge),
-        2 => Just(Step::Spill),
+        2 => Just(Step::PageOut),
         4 => (1usize..3000).prop_map(Step::Leave),
         3 => (1u64..9).prop_map(Step::Moved),
         2 => (0u64..3).prop_map(Step::Stalled),
@@ -140,7 +140,7 @@ fn act_as_clients(step: &Step, queue: &mut TestQueue, plain: &mut Plain, disk: &
             let purged: Vec<Seq> = purged.filter(|seq| unsettled.contains(seq)).collect();
             assert_eq!(purged, std::mem::take(&mut plain.ready));
         }
-        Step::Spill => {
+        Step::PageOut => {
             let mut writes = Vec::new();
             queue.plan_page_out(0, usize::MAX, &mut writes);
             for write in writes {

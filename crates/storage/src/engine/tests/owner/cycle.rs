@@ -30,7 +30,7 @@ impl QueueOwner for Owner {
         }
     }
 
-    fn spilled(&self, sink: &mut dyn FnMut(QueueId, BlockRef)) {
+    fn blocks_in_spill_files(&self, sink: &mut dyn FnMut(QueueId, BlockRef)) {
         for (&id, queue) in &*self.queues.lock() {
             for chunk in &queue.chunks {
                 if let Source::Block(location) = chunk.source

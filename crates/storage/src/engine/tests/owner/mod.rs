@@ -264,7 +264,7 @@ impl Owner {
     }
 
     /// Writes what a queue has in memory to segments, as it does when that is too much.
-    pub(super) fn spill(&self, id: u64) -> Result<(), StorageError> {
+    pub(super) fn page_out(&self, id: u64) -> Result<(), StorageError> {
         let blocks: Vec<_> = {
             let queues = self.queues.lock();
             let chunks = queues.get(&QueueId(id)).into_iter().flat_map(|queue| &queue.chunks);

@@ -2,7 +2,7 @@
 
 use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::attempts::Attempts;
-use posthouse_queue::chunks::{Persistence, Residence};
+use posthouse_queue::chunks::{PageState, Persistence};
 use posthouse_storage::segment::SegmentStore;
 
 use super::*;
@@ -48,9 +48,9 @@ impl Found {
             queue.plan_migration(Lsn::MAX, &mut Vec::new());
         }
         let mut found = Self::default();
-        let mut add = |first_seq: Seq, residence: &Residence<_>, is_there: &dyn Fn(Seq) -> bool| {
-            let read = || segments.read(&residence.location().unwrap(), id, first_seq).unwrap();
-            let chunk = residence.chunk().cloned().unwrap_or_else(|| Arc::new(read()));
+        let mut add = |first_seq: Seq, page_state: &PageState<_>, is_there: &dyn Fn(Seq) -> bool| {
+            let read = || segments.read(&page_state.location().unwrap(), id, first_seq).unwrap();
+            let chunk = page_state.chunk().cloned().unwrap_or_else(|| Arc::new(read()));
             for record in chunk.records() {
                 let seq = first_seq + Seq::from(record.delta());
                 if is_there(seq) {
@@ -63,13 +63,13 @@ impl Found {
                 let held = queue.backlogs().flat_map(|backlog| backlog.held());
                 for held in held.filter(|held| held.persistence == Persistence::Persistent) {
                     let is_there = |seq| !held.is_settled((seq - held.first_seq) as u32);
-                    add(held.first_seq, &held.residence, &is_there);
+                    add(held.first_seq, &held.page_state, &is_there);
                 }
             }
             Machine::Stream(stream) => {
                 for chunk_view in stream.peek(0, usize::MAX) {
                     let there = chunk_view.ready[0];
-                    add(chunk_view.first_seq, &chunk_view.residence, &|seq| {
+                    add(chunk_view.first_seq, &chunk_view.page_state, &|seq| {
                         (there.first..=there.last).contains(&seq)
                     });
                 }

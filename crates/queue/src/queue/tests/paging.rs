@@ -11,9 +11,9 @@ use crate::queue::tests::*;
 pub(crate) fn check(queue: &mut TestQueue) {
     let cursor = queue.first.cursor;
     let ahead = queue.first.held().filter(|held| held.end_seq() > cursor);
-    let waiting: usize = ahead.map(|held| held.residence.memory_bytes()).sum();
+    let waiting: usize = ahead.map(|held| held.page_state.memory_bytes()).sum();
     assert_eq!(queue.waiting_bytes(), waiting + queue.first.tail.len());
-    let in_memory = queue.first.held().filter(|held| held.residence.chunk().is_some());
+    let in_memory = queue.first.held().filter(|held| held.page_state.chunk().is_some());
     let expected: Vec<Seq> = in_memory.map(|held| held.first_seq).collect();
     let resident: Vec<Seq> = queue.first.chunks.resident().map(|(_, held)| held.first_seq).collect();
     assert_eq!(resident, expected);
@@ -53,7 +53,7 @@ fn chunk_with_only_removed_messages_ahead_is_not_waited_for() {
     queue.restore_times(&[DelayRange { first: 0, last: 0, due_ms: 99 }], 0);
     queue.claim(1, 3, &mut Vec::new());
     assert_eq!(queue.settle_leaving(1, 3).count, 3);
-    spill_all(&mut queue);
+    page_out_all(&mut queue);
     assert_eq!(queue.take_any(ALL, false, &mut Vec::new()).0, TakeEnd::Parked);
     assert!(queue.plan_page_in(1, |_| 1).is_empty());
 }
@@ -69,7 +69,7 @@ fn batches_for_a_backlog_on_disk_share_chunks() {
     let chunks = |machine: &mut Machine<u32, u32>| machine.queue().unwrap().first.chunks.len();
     (0..5).for_each(|_| push(&mut machine, 1));
     assert_eq!(chunks(&mut machine), 5, "they are by reference in memory");
-    spill_all(machine.queue().unwrap());
+    page_out_all(machine.queue().unwrap());
     (0..50).for_each(|_| push(&mut machine, 1));
     assert_eq!(chunks(&mut machine), 5, "the others are in the open tail");
     // A chunk shared by several queues is stored once.

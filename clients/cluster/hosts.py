@@ -71,7 +71,7 @@ class Host:
     @contextlib.contextmanager
     def silent_towards(self, others):
         """Meanwhile these hosts get nothing from this one, which still hears them."""
-        for other in others:  # What is for them goes to a card that nobody has.
+        for other in others:  # Their packets go to a hardware address that does not exist.
             self.run("ip", "neighbour", "replace", other.address, "lladdr", NOBODY, "dev", "eth0", "nud", "permanent")
         try:
             yield

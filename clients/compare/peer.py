@@ -136,7 +136,7 @@ class Peer:
         self.ended = False
         self.heartbeats = 0
         self.silent = False
-        self.version = ""  # What the broker says of itself.
+        self.version = ""  # From the server properties.
         self.zero = Channel(self, 0)
 
     def note(self, channel, line):

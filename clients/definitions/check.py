@@ -21,7 +21,7 @@ import pika
 from pika.exceptions import ChannelClosedByBroker, ProbableAuthenticationError
 
 VHOST = "of the shop"
-# What RabbitMQ is told by a document; users and the rest are told by commands and by AMQP.
+# Definitions that RabbitMQ imports; users and the rest are created by commands and by AMQP.
 DOCUMENT = {
     "users": [
         {"name": "sha512", "password": "x", "hashing_algorithm": "rabbit_password_hashing_sha512", "tags": []},

@@ -18,7 +18,7 @@ from install import Problem
 
 LISTENING = re.compile(r"listening for AMQP 0-9-1 on (\S+:\d+)")
 RABBITMQ_START_SECONDS = 120
-# What rabbitmqctl needs to find the RabbitMQ that was started last.
+# Variables by which rabbitmqctl finds the RabbitMQ that was started last.
 _rabbitmq_environment = {}
 RABBITMQ_PLUGINS = (
     "rabbitmq_consistent_hash_exchange",

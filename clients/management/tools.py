@@ -142,7 +142,7 @@ TOOLS = {
     },
 }
 
-# What is there only while a program is connected.
+# Objects that exist only while a program is connected.
 CONNECTED = {
     "rabbit-hole": {
         "connections": {

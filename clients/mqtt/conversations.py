@@ -6,7 +6,7 @@ ping (`rest`). Where the order is the broker's choice, it sorts (`gather`).
 
 import wire
 
-# What a broker says of itself to every client. Reasons in words are its own, too.
+# Properties of CONNACK that differ between brokers, as reason strings do.
 LIMITS = ("alias-maximum", "receive-maximum", "maximum-packet", "server-keep-alive")
 
 # By name and version of the protocol.
@@ -348,7 +348,7 @@ def shares(talk):
 
 # Where 5.0 has properties.
 NONE = b"(no properties)"
-# What no client may send: the first byte, and what is behind the length.
+# Malformed packets: the first byte, and the bytes after the length.
 BROKEN = {
     "flags of PINGREQ": (0xC1, b""),
     "flags of SUBSCRIBE": (0x80, b"\0\1" + NONE + wire.text("a") + b"\0"),

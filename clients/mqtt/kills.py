@@ -169,7 +169,7 @@ def exactly_once():
             for name in names:
                 crowd.start(name)
                 if name == "subscriber":
-                    # What is published before has nowhere to go.
+                    # Messages published earlier would have no subscriber.
                     checks.until(lambda: crowd.lines(name), "the subscription is there")
             for kill in range(KILLS):
                 wanted = len(crowd.arrived()) + chance.randrange(PAUSE_MESSAGES)

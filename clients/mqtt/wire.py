@@ -106,7 +106,7 @@ class Packet:
     def __init__(self, first, body, version):
         self.kind, self.flags = KINDS[first >> 4], first & 15
         self.id, self.topic, self.payload, self.codes, self.properties = None, None, None, [], []
-        # What is shown of the identifier, if it is something else.
+        # Replaces the identifier in the transcript.
         self.shown_id = None
         reader = Reader(body)
         has_properties = version == 5

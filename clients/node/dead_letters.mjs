@@ -9,7 +9,7 @@ async function arrives(channel, queue) {
   return message;
 }
 
-// What a worker does not want goes to the dead-letter exchange and tells why.
+// A rejected message goes to the dead-letter exchange with its reason.
 async function rejectedByAWorker() {
   await withChannel(async (channel) => {
     const exchange = name("dlx");

@@ -1,4 +1,4 @@
-// What the programs beside have in common: the broker, names no other run uses, waiting, and running scenarios.
+// Shared by the programs in this folder: the broker, unique names, waiting, and running scenarios.
 
 import assert from "node:assert/strict";
 import { basename } from "node:path";

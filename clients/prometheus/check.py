@@ -21,9 +21,9 @@ import work
 
 PACKAGING = install.ROOT / "packaging"
 RULES = PACKAGING / "prometheus-rules.yml"
-# What promtool answers for names that it would not have chosen: they are RabbitMQ's.
+# Exit code of promtool for unconventional names, which are RabbitMQ's.
 LINT = 3
-# What Prometheus answers while it starts.
+# Status of Prometheus while it starts.
 NOT_READY = 503
 
 

@@ -85,7 +85,7 @@ mod vhosts;
 #[path = "../published/blocking_whoami_tests.rs"]
 mod whoami;
 
-/// What the tests have in common. Their own know one address only, and need a client for AMQP.
+/// Replaces the tests' own helpers, which have a fixed address and need an AMQP client.
 mod test_helpers {
     use rabbitmq_http_client::blocking_api::Client;
 

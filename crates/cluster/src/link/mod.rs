@@ -79,7 +79,7 @@ pub struct Peer {
     pub identity: Identity,
     /// The protocol that both speak.
     pub protocol: u16,
-    /// What the link is for.
+    /// The link's purpose.
     pub purpose: Purpose,
     /// The port of its cluster listener; 0 if not advertised.
     pub port: u16,

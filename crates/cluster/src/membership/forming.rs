@@ -122,7 +122,7 @@ pub struct Expected {
     pub are_called: bool,
 }
 
-/// What to do next.
+/// The next step in forming a cluster.
 #[derive(PartialEq, Eq, Debug)]
 enum Step {
     /// This node is a member of a cluster.

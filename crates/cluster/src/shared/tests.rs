@@ -53,7 +53,7 @@ struct Node {
     id: u64,
     boot: u32,
     address: String,
-    /// What is on the disk.
+    /// The state that survives a restart.
     store: Arc<MetaStore>,
     running: Option<(Runtime, Shared, watch::Receiver<Changes>)>,
     proposed: usize,

@@ -199,7 +199,7 @@ export async function logIn(user, password) {
   const authorization = `Basic ${btoa(String.fromCharCode(...bytes))}`;
   const response = await send('POST', 'session', { headers: { authorization } });
   const begun = await response.json();
-  // What this page has loaded may be of the version before.
+  // The loaded scripts may be of the previous version.
   const before = ended.get();
   if (before && before.version !== begun.version) location.reload();
   else session.set(begun);

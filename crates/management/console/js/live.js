@@ -68,7 +68,7 @@ export function useLive(load, inputs, { once = false, keeps = false } = {}) {
     };
     const onSight = () => (document.hidden ? clearTimeout(timer) : !isOnce.current && pace && read());
     document.addEventListener('visibilitychange', onSight);
-    // What had no answer is asked for again, whatever the pace: the broker may have been restarted.
+    // Unanswered requests are repeated at any refresh rate: the broker may have been restarted.
     const ignore = silence.subscribe(() => !silence.get() && isMissing && read());
     read();
     return () => {

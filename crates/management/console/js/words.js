@@ -16,7 +16,7 @@ export const words = {
   // Why publishers are blocked.
   'low on memory': 'low on memory', 'low on disk': 'low on disk', 'low on file descriptors': 'low on file descriptors',
   'low on memory & disk': 'low on memory and disk',
-  // What takes memory.
+  // Uses of memory.
   queue_procs: 'classic queues', quorum_queue_procs: 'quorum queues', stream_queue_procs: 'streams', other_proc: 'everything else',
   // Forms of a body.
   Text: 'Text', Hex: 'Hex',

@@ -222,7 +222,7 @@ export function Queue({ vhost, name, view, query }) {
     return { queue: await get(path('queues', vhost, name), ofBroker), seconds: wanted };
   }, [vhost, name, wanted], { keeps: true });
   const { data, reload } = live;
-  // What was read before stays while another time is read, but not another queue.
+  // Earlier data stays visible while another period loads, but not another queue.
   const queue = data?.queue.name === name && data.queue.vhost === vhost ? data.queue : undefined;
   const tab = (/** @type {string} */ at, /** @type {any} */ text) => (
     { to: queueAddress(vhost, name, ...(at ? [at] : [])), text, isCurrent: view === at });

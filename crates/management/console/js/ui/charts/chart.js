@@ -142,7 +142,7 @@ export function Chart({ title, lines, data, unit = 'count', height = 140, none =
       plot.current = new uPlot(options(lines, unit, height, hasClock, setAt), [times, ...values], node);
       fit.observe(node);
     };
-    // What can be read is shown first. A page without charts is better than none.
+    // The text is shown first. A page without charts is better than none.
     import('../../../vendor/uplot.js').then(draw, () => {});
     return () => {
       isOver = true;

@@ -70,7 +70,7 @@ export function series(object, numbers, seconds = KEPT_SECONDS) {
   read.delete(id);
   read.set(id, new Map(kept));
   if (read.size > OBJECTS_MAX) read.delete(/** @type {string} */ (read.keys().next().value));
-  // What comes in a second needs the point before.
+  // A rate needs the previous point.
   const hasRates = numbers.some(([, , kind]) => kind === 'rate');
   const shown = hasRates ? kept.slice(1) : kept;
   const values = numbers.map(([, , kind], at) => shown.map(([time, counts], place) => {

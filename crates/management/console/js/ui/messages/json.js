@@ -35,7 +35,7 @@ export function JsonField({ label, value, onInput, known, ...field }) {
     try {
       onInput(JSON.stringify({ ...parseObject(value, label), [name]: example }, null, 2));
     } catch {
-      // What is there is no JSON yet; the form says so when it is sent.
+      // The text is not JSON yet; the form reports that when it is sent.
     }
   };
   return html`

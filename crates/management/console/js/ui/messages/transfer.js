@@ -28,7 +28,7 @@ const CALL_SECONDS = 2;
  */
 async function transfer(vhost, queue, verb, body, isOver) {
   const all = { messages: 0, stayed: 0 };
-  // What is done has left the queue, so the next call may begin at its front again; copies would be made twice.
+  // Moved messages are removed, so each call may begin at the front; copies would be made twice.
   const most = body.rate && verb !== 'copy' ? Number(body.rate) * CALL_SECONDS : Infinity;
   let progress = null;
   let left = Number(body.count) || Infinity;

@@ -101,7 +101,7 @@ export function Choice({ title, kind = '', children }) {
     const close = (/** @type {MouseEvent | KeyboardEvent} */ event) => {
       const details = place.current;
       if (!details?.open) return;
-      // What was clicked may be gone already.
+      // The clicked element may be removed already.
       const isInside = event.composedPath().includes(details);
       const isLink = /** @type {HTMLElement} */ (event.target).closest('a');
       if ('key' in event ? event.key === 'Escape' : !isInside || isLink) details.open = false;

@@ -301,3 +301,18 @@ fn beside_the_api_metrics_need_a_login() {
     assert_eq!((status, value(&text, "rabbitmq_queues")), (200, 0.0));
     assert_eq!(HttpClient::stranger(broker.metrics_address()).text("api/overview").0, 404);
 }
+
+#[test]
+fn log_reports_its_syncs_batches_and_files() {
+    let broker = Broker::start(Options::log().http());
+    let http = broker.http();
+    http.send("PUT", "queues/%2F/work", &json!({"durable": true}));
+    let path = "exchanges/%2F/amq.default/messages?routing_key=work";
+    assert_eq!(http.call("POST", path, Some(("text/plain", &"x".repeat(100_000)))).status, 200);
+    let (_, text) = HttpClient::stranger(broker.metrics_address()).text("metrics");
+    let batches = |bound: &str| value(&text, &format!("posthouse_log_batch_bytes_bucket{{le=\"{bound}\"}}"));
+    assert_eq!((batches("262144") - batches("65536"), batches("+Inf") - batches("262144")), (1.0, 0.0));
+    assert!(value(&text, "posthouse_log_sync_seconds_bucket{le=\"+Inf\"}") >= 1.0);
+    assert!(value(&text, "posthouse_log_sync_seconds_sum") > 0.0);
+    assert!(value(&text, "posthouse_log_bytes{state=\"live\"}") > 100_000.0);
+}

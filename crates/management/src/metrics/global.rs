@@ -200,13 +200,6 @@ fn write_sizes(text: &mut Text, view: &View) {
             all.messages.iter_mut().zip(sizes.messages).for_each(|(all, more)| *all += more);
             all.bytes += sizes.bytes;
         }
-        let mut count = 0;
-        for (class, messages) in all.messages.into_iter().enumerate() {
-            count += messages;
-            let limit = SIZE_LIMITS.get(class).map_or_else(|| "+Inf".to_owned(), u64::to_string);
-            text.value("message_size_bytes_bucket", &[label_of(protocol), ("le", &limit)], count);
-        }
-        text.value("message_size_bytes_count", &[label_of(protocol)], count);
-        text.value("message_size_bytes_sum", &[label_of(protocol)], all.bytes);
+        text.histogram("message_size_bytes", &[label_of(protocol)], SIZE_LIMITS, (&all.messages, all.bytes));
     }
 }

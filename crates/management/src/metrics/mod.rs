@@ -27,6 +27,7 @@ mod objects;
 mod queue_details;
 mod queue_lines;
 mod queues;
+mod storage;
 mod text;
 
 use queue_lines::{Chosen, Lines};

@@ -8,10 +8,10 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use posthouse_node::monitoring::statistics::VhostStats;
 use posthouse_node::session::logins::LoginCounts;
 use posthouse_node::vhost::activity::Counted;
-use posthouse_storage::segment::Class;
 use sha2::{Digest, Sha256};
 
 use super::View;
+use super::storage::write_storage;
 use super::text::{Family, Kind, Text};
 use crate::process;
 
@@ -177,34 +177,6 @@ fn write_logins(text: &mut Text, view: &View) {
     put("auth_attempts_total", "Logins", |counts| counts.succeeded + counts.failed);
     put("auth_attempts_succeeded_total", "Accepted logins", |counts| counts.succeeded);
     put("auth_attempts_failed_total", "Refused logins", |counts| counts.failed);
-}
-
-/// Writes the activity and size of the log and the segments. Writes nothing with in-memory storage.
-fn write_storage(text: &mut Text, view: &View) {
-    let broker = &view.shared.broker;
-    let (Some(wal), Some(segments)) = (broker.wal(), broker.segments()) else { return };
-    let log = wal.counts();
-    let counter = |name, help| Family { name, kind: Kind::Counter, help };
-    text.single(counter("io_write_ops_total", "Writes to the log"), &[], log.writes);
-    text.single(counter("io_write_bytes_total", "Bytes written to the log"), &[], log.written_bytes);
-    text.single(counter("io_sync_ops_total", "Syncs of the log"), &[], log.syncs);
-    let seconds = log.sync_us as f64 / 1e6;
-    text.single(counter("io_sync_time_seconds_total", "Time of all syncs of the log"), &[], seconds);
-    let prefix = text.set_prefix("posthouse_");
-    let help = "Records written to the log: divided by its syncs, how many share one";
-    text.single(counter("log_records_total", help), &[], log.records);
-    let (name, help) = ("log_unsynced_bytes", "Bytes that wait to be synced");
-    let unsynced = wal.appended().saturating_sub(wal.durable());
-    text.single(Family { name, kind: Kind::Gauge, help }, &[], unsynced);
-    let (name, help) = ("segment_bytes", "Bytes of segment files: live ones are of messages in queues");
-    text.family(Family { name, kind: Kind::Gauge, help });
-    for (class, label) in [(Class::Durable, "durable"), (Class::Spill, "transient")] {
-        let usage = segments.usage(class);
-        let dead = usage.bytes.saturating_sub(usage.live_bytes);
-        text.value(name, &[("messages", label), ("state", "live")], usage.live_bytes);
-        text.value(name, &[("messages", label), ("state", "dead")], dead);
-    }
-    text.set_prefix(prefix);
 }
 
 /// Writes the memory of the process by use.

@@ -125,6 +125,24 @@ impl Text {
         self.text.push_str(text);
     }
 
+    /// Writes the values of a histogram. `counts` has a class for each bound, and one more for larger values.
+    pub(super) fn histogram(
+        &mut self,
+        name: &str,
+        labels: &[(&str, &str)],
+        bounds: impl IntoIterator<Item = impl Display>,
+        (counts, sum): (&[u64], impl Display),
+    ) {
+        let bounds = bounds.into_iter().map(|bound| bound.to_string()).chain(["+Inf".to_owned()]);
+        let (bucket, mut count) = (format!("{name}_bucket"), 0);
+        for (bound, in_class) in bounds.zip(counts) {
+            count += in_class;
+            self.value(&bucket, &[labels, &[("le", bound.as_str())]].concat(), count);
+        }
+        self.value(&format!("{name}_count"), labels, count);
+        self.value(&format!("{name}_sum"), labels, sum);
+    }
+
     /// Writes a metric with one value.
     pub(super) fn single(&mut self, family: Family, labels: &[(&str, &str)], value: impl Display) {
         self.family(family);

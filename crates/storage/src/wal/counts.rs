@@ -18,32 +18,57 @@ pub struct LogCounts {
     pub sync_us: u64,
 }
 
+/// Upper bounds in microseconds of the classes of [`LogHistograms::syncs`].
+pub const SYNC_US_BOUNDS: [u64; 10] =
+    [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 100_000, 1_000_000];
+
+/// Upper bounds in bytes of the classes of [`LogHistograms::writes`].
+pub const WRITE_BYTES_BOUNDS: [u64; 6] = [4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20, 4 << 20];
+
+/// [`LogCounts`] by class. The last class of each has the values above all bounds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LogHistograms {
+    /// Syncs by duration.
+    pub syncs: [u64; SYNC_US_BOUNDS.len() + 1],
+    /// Batches by size.
+    pub writes: [u64; WRITE_BYTES_BOUNDS.len() + 1],
+}
+
 /// Updated by the writing thread only.
 #[derive(Debug, Default)]
 pub(super) struct Counter {
-    writes: AtomicU64,
+    writes: [AtomicU64; WRITE_BYTES_BOUNDS.len() + 1],
     written_bytes: AtomicU64,
     records: AtomicU64,
-    syncs: AtomicU64,
+    syncs: [AtomicU64; SYNC_US_BOUNDS.len() + 1],
     sync_us: AtomicU64,
 }
 
 impl Counter {
     pub(super) fn wrote(&self, bytes: u64, records: u64) {
-        self.writes.fetch_add(1, Ordering::Relaxed);
+        self.writes[WRITE_BYTES_BOUNDS.partition_point(|&bound| bound < bytes)]
+            .fetch_add(1, Ordering::Relaxed);
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.records.fetch_add(records, Ordering::Relaxed);
     }
 
     pub(super) fn synced(&self, took: Duration) {
-        self.syncs.fetch_add(1, Ordering::Relaxed);
-        self.sync_us.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        self.syncs[SYNC_US_BOUNDS.partition_point(|&bound| bound < us)].fetch_add(1, Ordering::Relaxed);
+        self.sync_us.fetch_add(us, Ordering::Relaxed);
     }
 
     pub(super) fn counts(&self) -> LogCounts {
-        let [writes, written_bytes, records, syncs, sync_us] =
-            [&self.writes, &self.written_bytes, &self.records, &self.syncs, &self.sync_us]
-                .map(|count| count.load(Ordering::Relaxed));
-        LogCounts { writes, written_bytes, records, syncs, sync_us }
+        let LogHistograms { syncs, writes } = self.histograms();
+        let [written_bytes, records, sync_us] = [&self.written_bytes, &self.records, &self.sync_us].map(load);
+        LogCounts { writes: writes.iter().sum(), written_bytes, records, syncs: syncs.iter().sum(), sync_us }
     }
+
+    pub(super) fn histograms(&self) -> LogHistograms {
+        LogHistograms { syncs: self.syncs.each_ref().map(load), writes: self.writes.each_ref().map(load) }
+    }
+}
+
+fn load(count: &AtomicU64) -> u64 {
+    count.load(Ordering::Relaxed)
 }

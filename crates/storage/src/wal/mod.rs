@@ -27,7 +27,7 @@ use std::thread::JoinHandle;
 use posthouse_model::ids::Lsn;
 use posthouse_model::sync::{Condvar, Mutex};
 
-pub use counts::LogCounts;
+pub use counts::{LogCounts, LogHistograms, SYNC_US_BOUNDS, WRITE_BYTES_BOUNDS};
 pub use files::shortage::Shortage;
 pub use log_format::{Enqueue, Group, LogRecord, RaftHead, RaftKind};
 pub use options::WalOptions;
@@ -151,6 +151,11 @@ impl Wal {
         self.inner.counter.counts()
     }
 
+    /// Returns the durations of those syncs and the sizes of those writes.
+    pub fn histograms(&self) -> LogHistograms {
+        self.inner.counter.histograms()
+    }
+
     /// Starts making files ahead of need. Not done at opening, because writing the first ones takes as much disk and
     /// processor time as the rest of a start.
     pub fn start_preallocating(&self) {
@@ -248,6 +253,12 @@ impl Wal {
     /// Returns the bytes of all log files.
     pub fn total_bytes(&self) -> u64 {
         self.inner.ring.lock().total_bytes
+    }
+
+    /// Returns the bytes of the files that are in use: no checkpoint has released them.
+    pub fn live_bytes(&self) -> u64 {
+        let ring = self.inner.ring.lock();
+        ring.sealed.iter().map(|sealed| &sealed.file).chain(&ring.current).map(|file| file.bytes).sum()
     }
 
     /// Prepares for [`Self::close`]. On a disk that stays full the log now stops after a few attempts,

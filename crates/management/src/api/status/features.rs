@@ -25,6 +25,10 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "shovels/:vhost", Monitoring, none_in_vhost).about("The same").gives(List),
     Route::new(Get, "federation-links", Monitoring, none).about("Lists federation links: none").gives(List),
     Route::new(Get, "federation-links/:vhost", Monitoring, none_in_vhost).about("The same").gives(List),
+    Route::new(Get, "federation-links/state/down", Monitoring, none).about("The same").gives(List),
+    Route::new(Get, "federation-links/:vhost/state/down", Monitoring, none_in_vhost)
+        .about("The same")
+        .gives(List),
     Route::new(Get, "stream/connections", Management, none)
         .about("Lists connections of the stream protocol: none")
         .gives(List),

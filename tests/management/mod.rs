@@ -12,6 +12,7 @@ mod metrics;
 mod mqtt;
 mod programs;
 mod refusals;
+mod safety;
 mod schemas;
 mod slow_calls;
 mod spans;

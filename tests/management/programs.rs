@@ -1,6 +1,6 @@
 //! Programs without a client library publish and consume, and operators look into queues and move messages.
 
-use posthouse_testkit::{Broker, HttpClient, Queue, repeat_if_slow};
+use posthouse_testkit::{Broker, Consume, HttpClient, Queue, repeat_if_slow};
 use serde_json::{Value, json};
 
 use super::{broker, eventually};
@@ -208,4 +208,29 @@ fn routes_and_policies_are_previewed() {
     let (_, matches) = http.send("POST", "policy-preview/%2F", &policy);
     assert_eq!(matches, json!([{"name": "orders", "type": "classic", "applies": true, "policy": null}]));
     assert_eq!(http.get("policies"), json!([]));
+}
+
+#[test]
+fn one_call_publishes_ten_thousand_messages_and_no_more() {
+    let broker = broker();
+    let http = declare(&broker, &["work"]);
+    publish(&http, &vec![json!("x"); 10_000]);
+    let too_many = json!({"messages": vec![json!({"routing_key": "work", "payload": "x"}); 10_001]});
+    let (status, refusal) = http.send("POST", "exchanges/%2F/amq.default/messages", &too_many);
+    let reason = "expected messages to be a list of at most 10000 messages";
+    assert_eq!((status, &refusal["reason"]), (400, &json!(reason)));
+    assert_eq!(broker.ctl(&["list_queues", "messages"]), "10000\n");
+}
+
+#[test]
+fn paused_queue_accepts_messages_and_delivers_them_once_resumed() {
+    let broker = broker();
+    let http = declare(&broker, &["work"]);
+    assert_eq!(http.ask("POST", "queues/%2F/work/pause").0, 204);
+    publish(&http, &[json!("a")]);
+    let mut peer = broker.peer();
+    peer.consume(1, &Consume::from("work"));
+    assert_eq!(broker.ctl(&["list_queues", "messages_ready"]), "1\n");
+    assert_eq!(http.ask("POST", "queues/%2F/work/resume").0, 204);
+    assert_eq!(peer.message(1).body, b"a");
 }

@@ -1,7 +1,7 @@
 //! QoS 2 messages that expire or are delivered later are published once, wherever a crash ends the log.
 
 use std::os::unix::fs::FileExt;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use posthouse_mqtt::packet::{Connect, Kind, PublishHead, Qos, Version};
 use posthouse_mqtt::property::{Properties, Property, PropertyWriter};
@@ -131,5 +131,23 @@ fn mark_outlives_its_expired_message() {
         broker.start_again();
         send(&broker, "t", 1, &|_| {});
         assert_eq!(queued(&broker), 0);
+    }
+}
+
+#[test]
+fn first_message_of_a_session_is_published_once_although_its_queue_of_marks_is_new() {
+    let mut broker = start(Options::log());
+    for (round, pause_us) in [0, 100, 300, 600, 1_000, 2_000, 4_000].into_iter().enumerate() {
+        let id = format!("writer-{round}");
+        let mut writer = durable(&broker, &id);
+        writer.publish("t", b"once", Qos::ExactlyOnce, 1);
+        // Varies the moment of the crash; the result is the same for each.
+        std::thread::sleep(Duration::from_micros(pause_us));
+        broker.kill();
+        broker.start_again();
+        let mut writer = durable(&broker, &id);
+        writer.publish("t", b"once", Qos::ExactlyOnce, 1);
+        assert_eq!(writer.acknowledged(Kind::PubRec, 1), Reason::SUCCESS);
+        assert_eq!(queued(&broker), round + 1);
     }
 }

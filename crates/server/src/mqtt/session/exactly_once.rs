@@ -23,6 +23,7 @@ use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::consuming::Got;
 use posthouse_node::session::consuming::deliveries::Deliveries;
 use posthouse_node::session::consuming::settling::Verdict;
+use posthouse_node::session::positions::Positions;
 use posthouse_queue::delivery::run::Run;
 
 use crate::mqtt::failure::Failure;
@@ -61,6 +62,10 @@ struct Marks {
     expected: u64,
     /// Whether older marks may remain: the queue's leader has not yet reported it empty.
     is_reading: bool,
+    /// The position from which on the queue's definition is durable; none before the first message with QoS 2.
+    defined_at: Option<u64>,
+    /// Whether a message waits for that position.
+    is_defining: bool,
 }
 
 impl Default for Marks {
@@ -72,6 +77,8 @@ impl Default for Marks {
             released: HashMap::default(),
             expected: 0,
             is_reading: false,
+            defined_at: None,
+            is_defining: false,
         }
     }
 }
@@ -133,6 +140,11 @@ impl ExactlyOnce {
         self.0.as_ref().is_some_and(|marks| marks.expected > 0 || marks.is_reading)
     }
 
+    /// Whether input waits until the queue of marks is durable.
+    pub(in crate::mqtt) fn is_defining(&self) -> bool {
+        self.0.as_ref().is_some_and(|marks| marks.is_defining)
+    }
+
     /// Forgets a released or refused message. Returns the tag of its mark.
     fn forget_received(&mut self, id: u16) -> Option<u64> {
         self.0.as_mut()?.received.remove(&id)
@@ -147,6 +159,23 @@ impl Session {
         }
         let queue = self.declare_queue(MARKS)?;
         self.consume_marks(queue)
+    }
+
+    /// Returns whether a message with QoS 2 can be published now; if not, the session is woken when it can. The queue of
+    /// marks must be durable first: recovery drops the marks of an unknown queue, and would keep their messages.
+    pub(in crate::mqtt) fn prepare_marks(&mut self) -> Result<bool, Failure> {
+        let meta = match self.exactly_once.marks().defined_at {
+            Some(_) if !self.exactly_once.is_defining() => return Ok(true),
+            Some(meta) => meta,
+            None => {
+                self.marks_queue()?;
+                self.client.broker.store().applied()
+            }
+        };
+        let is_durable = self.client.has_passed(Positions { meta, ..Positions::default() });
+        let marks = self.exactly_once.marks();
+        (marks.defined_at, marks.is_defining) = (Some(meta), !is_durable);
+        Ok(is_durable)
     }
 
     /// Begins to consume marks, those of earlier connections first.

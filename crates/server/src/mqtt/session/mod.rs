@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 use posthouse_model::support::rare::Rare;
 use posthouse_mqtt::errors::PacketError;
 use posthouse_mqtt::packet::{
-    Ack, Disconnect, Kind, Packet, Version, next_frame, write_conn_ack, write_disconnect, write_pong,
+    Ack, Disconnect, Kind, Packet, Qos, Version, next_frame, write_conn_ack, write_disconnect, write_pong,
 };
 use posthouse_mqtt::property::Property;
 use posthouse_mqtt::reason::Reason;
@@ -309,6 +309,7 @@ impl protocol::Session for Session {
             || self.out.pending() >= STOP_READING_BYTES
             || self.answers.are_too_many()
             || self.exactly_once.is_behind()
+            || self.exactly_once.is_defining()
     }
 
     fn input(&mut self, input: &[u8], now_ms: u64) -> Result<usize, Failure> {
@@ -317,9 +318,14 @@ impl protocol::Session for Session {
         let mut at = 0;
         while self.stage == Stage::Open {
             let Some((frame, bytes)) = next_frame(&input[at..], max)? else { break };
+            let packet = frame.read(self.version)?;
+            let is_marked =
+                matches!(&packet, Packet::Publish(publish) if publish.head.qos == Qos::ExactlyOnce);
+            if is_marked && self.is_durable && !self.prepare_marks()? {
+                break;
+            }
             at += bytes;
             self.delivering.counts.received += 1;
-            let packet = frame.read(self.version)?;
             trace::log(&self.client.info, "received", Shown(&packet));
             self.on_packet(packet)?;
         }
@@ -368,6 +374,9 @@ impl protocol::Session for Session {
         }
         if inbox.positions_passed {
             self.send_answers();
+        }
+        if self.exactly_once.is_defining() {
+            self.prepare_marks()?;
         }
         match self.stage {
             Stage::Waiting if inbox.resumed || inbox.positions_passed => self.start()?,

@@ -48,7 +48,7 @@ impl fmt::Display for BrokerId {
 /// Why a message is not forwarded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stop {
-    /// The next broker has had it.
+    /// The next broker has had it, or this one has forwarded it before.
     Loop,
     /// Its path would exceed [`HOPS_MAX`].
     TooFar,
@@ -63,7 +63,8 @@ pub(super) fn extend(
     to: Option<BrokerId>,
     out: &mut String,
 ) -> Result<(), Stop> {
-    if to.is_some() && path.split(',').any(|passed| BrokerId::read(passed) == to) {
+    // A message that leaves `from` for the second time has returned to it through a broker without an identity.
+    if path.split(',').filter_map(BrokerId::read).any(|passed| [from, to].contains(&Some(passed))) {
         return Err(Stop::Loop);
     }
     out.clear();
@@ -88,6 +89,7 @@ mod tests {
             path.clone_from(&next);
         }
         assert_eq!(extend(&path, id(HOPS_MAX), id(3), &mut next), Err(Stop::Loop));
+        assert_eq!(extend(&path, id(3), None, &mut next), Err(Stop::Loop));
         assert_eq!(extend(&path, id(HOPS_MAX), None, &mut next), Err(Stop::TooFar));
     }
 

@@ -1,5 +1,6 @@
 //! Three brokers that are one cluster.
 
+mod bridges;
 mod consuming;
 mod copying;
 mod first_member;

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use posthouse_mqtt::bridge::forwarding::{Counts, Forwarding, Outputs};
+use posthouse_mqtt::bridge::forwarding::{Counts, Forwarding, LinkError, Outputs};
 use posthouse_mqtt::bridge::path::BrokerId;
 use posthouse_mqtt::packet::{Kind, Version, write_ack, write_ping};
 use posthouse_mqtt::reason::Reason;
@@ -54,8 +54,9 @@ impl Bridge {
             let taken = forwarding.on_remote(&from_remote, &mut out).map_err(|end| end.to_string())?;
             consume(&mut from_remote, taken);
             self.is_subscribed |= forwarding.is_subscribed();
-            let taken = forwarding.on_local(&from_local, &mut out).map_err(|end| end.to_string())?;
-            consume(&mut from_local, taken);
+            let taken = forwarding.on_local(&from_local, &mut out);
+            self.is_taken_over = taken == Err(LinkError::Local(Reason::SESSION_TAKEN_OVER));
+            consume(&mut from_local, taken.map_err(|end| end.to_string())?);
             self.note(&mut forwarding, &mut counted);
             if counted.looped > 0 && !std::mem::replace(&mut self.has_logged_loop, true) {
                 let bridge = &*self.settings.name;

@@ -20,7 +20,7 @@ use posthouse_mqtt::packet::{Qos, RetainHandling, SubscribeOptions, Version};
 use posthouse_node::session::connections::bridges::BridgeInfo;
 use posthouse_tls::outgoing::OutgoingTls;
 use tokio::time::{Instant, sleep};
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 
 use crate::mqtt::shared::{Mqtt, SessionLimits};
 use crate::net::listen::{Inside, Server};
@@ -86,6 +86,8 @@ struct Bridge {
     is_subscribed: bool,
     /// Whether a message that was dropped to prevent a loop has been logged.
     has_logged_loop: bool,
+    /// Whether another connection has taken the session here over.
+    is_taken_over: bool,
 }
 
 impl Server {
@@ -108,6 +110,7 @@ impl Server {
             knows_bridges,
             is_subscribed,
             has_logged_loop: false,
+            is_taken_over: false,
         };
         self.run(bridge.run());
     }
@@ -120,6 +123,9 @@ impl Bridge {
             let began = Instant::now();
             // Boxed, so that a disconnected bridge uses little memory.
             let Err(problem) = Box::pin(self.link()).await;
+            if std::mem::take(&mut self.is_taken_over) && self.mqtt.broker.is_in_cluster() {
+                return self.yield_to_other_node();
+            }
             let lasted = if self.info.link().is_up { began.elapsed() } else { Duration::ZERO };
             let next = back_off(&self.settings.retry, wait, lasted);
             wait = Some(next);
@@ -132,6 +138,15 @@ impl Bridge {
             self.mqtt.show_bridge(bridge, false);
             sleep(retry_in).await;
         }
+    }
+
+    /// Stops for good. All nodes share the session, so taking it back would mix the QoS 2 states of two remote sessions,
+    /// and lose messages.
+    fn yield_to_other_node(&self) {
+        let problem = "another node has a bridge of this name: configure each bridge on one node only";
+        error!(bridge = self.settings.name, problem, "bridge stopped");
+        self.info.set_down(problem);
+        self.mqtt.show_bridge(&self.settings.name, false);
     }
 
     /// Connects and runs a link until it ends. Returns the reason.

@@ -28,8 +28,12 @@ pub(super) fn read(file: &[u8]) -> Vec<Key> {
             Some(keys) => keys.iter().filter_map(from_jwk).collect(),
             None => Vec::from_iter(from_jwk(&json)),
         },
-        // Only the first block: the others of a chain are authorities, which do not sign tokens.
-        Err(_) => Vec::from_iter(Pem::iter_from_buffer(file).next().and_then(|pem| from_pem(&pem.ok()?))),
+        Err(_) => {
+            let blocks = Pem::iter_from_buffer(file).map_while(Result::ok).enumerate();
+            // Later certificates of a chain are authorities, which do not sign tokens.
+            let signing = blocks.filter(|(index, pem)| *index == 0 || pem.label != "CERTIFICATE");
+            signing.filter_map(|(_, pem)| from_pem(&pem)).collect()
+        }
     }
 }
 
@@ -56,6 +60,11 @@ fn from_jwk(jwk: &Value) -> Option<Key> {
 fn from_pem(pem: &Pem) -> Option<Key> {
     match pem.label.as_str() {
         "PUBLIC KEY" => from_key_info(&SubjectPublicKeyInfo::from_der(&pem.contents).ok()?.1),
+        "RSA PUBLIC KEY" => Some(Key {
+            id: None,
+            algorithm: Algorithm::RS256,
+            public: DecodingKey::from_rsa_der(&pem.contents),
+        }),
         "CERTIFICATE" => from_key_info(X509Certificate::from_der(&pem.contents).ok()?.1.public_key()),
         _ => None,
     }

@@ -166,6 +166,19 @@ fn rsa_key_verifies_tokens_as_pem_and_as_jwk() {
 }
 
 #[test]
+fn every_public_key_of_a_file_is_read_also_as_pkcs_1() {
+    let example: Value = serde_json::from_str(include_str!("rsa_example.json")).unwrap();
+    let (_, pem) = x509_parser::pem::parse_x509_pem(example["pem"].as_str().unwrap().as_bytes()).unwrap();
+    // The key follows 24 bytes that name its algorithm.
+    let rsa = base64::engine::general_purpose::STANDARD.encode(&pem.contents[24..]);
+    let first = new_key();
+    let second = format!("-----BEGIN RSA PUBLIC KEY-----\n{rsa}\n-----END RSA PUBLIC KEY-----\n");
+    let verifier = trusting(&(first.public_key_pem() + &second), settings());
+    assert!(verifier.verify(&sign(&first, json!({}))).is_ok());
+    assert!(verifier.verify(example["token"].as_str().unwrap().as_bytes()).is_ok());
+}
+
+#[test]
 fn file_without_a_public_key_is_refused() {
     let private = new_key().serialize_pem();
     for file in ["", "[]", r#"{"kty": "oct", "k": "c2VjcmV0"}"#, &private] {

@@ -26,8 +26,9 @@ const RECORD_BYTES_MAX: usize = 18 << 10;
 /// Encrypted bytes that are read from the socket at a time, so that they are still in the cache when decrypted.
 const ENCRYPTED_BYTES_MAX: usize = 64 << 10;
 
-/// Full reads that a TLS connection makes before it yields.
-const READS_PER_TURN: u8 = 8;
+/// Full reads that a TLS connection makes before it yields: a few milliseconds, for which other connections wait only
+/// if all threads are busy.
+const READS_PER_TURN: u8 = 16;
 
 #[derive(Debug)]
 pub(crate) struct Transport {

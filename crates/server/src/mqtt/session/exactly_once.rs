@@ -164,8 +164,9 @@ impl Session {
     /// Returns whether a message with QoS 2 can be published now; if not, the session is woken when it can. The queue of
     /// marks must be durable first: recovery drops the marks of an unknown queue, and would keep their messages.
     pub(in crate::mqtt) fn prepare_marks(&mut self) -> Result<bool, Failure> {
-        let meta = match self.exactly_once.marks().defined_at {
-            Some(_) if !self.exactly_once.is_defining() => return Ok(true),
+        let marks = self.exactly_once.marks();
+        let meta = match marks.defined_at {
+            Some(_) if !marks.is_defining => return Ok(true),
             Some(meta) => meta,
             None => {
                 self.marks_queue()?;

@@ -140,8 +140,8 @@ impl Bridge {
         }
     }
 
-    /// Stops for good. All nodes share the session, so taking it back would mix the QoS 2 states of two remote sessions,
-    /// and lose messages.
+    /// Stops for good. All nodes share the session, so taking it back would mix the QoS 2 states of two remote
+    /// sessions, and lose messages.
     fn yield_to_other_node(&self) {
         let problem = "another node has a bridge of this name: configure each bridge on one node only";
         error!(bridge = self.settings.name, problem, "bridge stopped");

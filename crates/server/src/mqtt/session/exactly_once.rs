@@ -161,8 +161,8 @@ impl Session {
         self.consume_marks(queue)
     }
 
-    /// Returns whether a message with QoS 2 can be published now; if not, the session is woken when it can. The queue of
-    /// marks must be durable first: recovery drops the marks of an unknown queue, and would keep their messages.
+    /// Returns whether a message with QoS 2 can be published now; if not, the session is woken when it can. The queue
+    /// of marks must be durable first: recovery drops the marks of an unknown queue, and would keep their messages.
     pub(in crate::mqtt) fn prepare_marks(&mut self) -> Result<bool, Failure> {
         let marks = self.exactly_once.marks();
         let meta = match marks.defined_at {

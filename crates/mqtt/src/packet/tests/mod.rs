@@ -1,3 +1,5 @@
+mod mutations;
+
 use proptest::prelude::*;
 
 use super::*;

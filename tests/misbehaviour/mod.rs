@@ -5,6 +5,7 @@ mod frames;
 mod garbage;
 mod hoarding;
 mod log_lines;
+mod mqtt_floods;
 mod silence;
 
 use posthouse_testkit::{Broker, Queue};

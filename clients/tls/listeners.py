@@ -59,6 +59,7 @@ def main() -> None:
         files = f"{directory}/tls"
         subprocess.run([binary, "ctl", "make_certificates", files], check=True, stdout=subprocess.DEVNULL)
         settings = {f"POSTHOUSE__{part}__PROXY_PROTOCOL": "true" for part in ("AMQP", "MQTT", "HTTP", "METRICS")}
+        settings["POSTHOUSE__MQTT__WEB_PROXY_PROTOCOL"] = "true"
         settings["POSTHOUSE__TLS__CERTFILE"] = f"{files}/server_certificate.pem"
         settings["POSTHOUSE__TLS__KEYFILE"] = f"{files}/server_key.pem"
         options = [word for flag in PLAIN | SECURE for word in (f"--{flag}", f"unix:{directory}/{flag}")]

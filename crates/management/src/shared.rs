@@ -55,6 +55,8 @@ pub struct Proxies {
     pub api: bool,
     /// Connections to the metrics listeners.
     pub metrics: bool,
+    /// Connections to the listeners for WebSocket alone.
+    pub web_sockets: bool,
 }
 
 /// A listener.

@@ -179,8 +179,12 @@ async fn greet(
 ) {
     // Without this timeout a client that never reads could hold its connection slot. Unix sockets do not support it.
     let _ = SockRef::from(&socket).set_tcp_user_timeout(Some(PATIENCE));
-    let (proxies, is_metrics) = (shared.facts.proxies, service == Service::Metrics);
-    if (service == Service::Api && proxies.api) || (is_metrics && proxies.metrics) {
+    let is_proxied = match service {
+        Service::Api => shared.facts.proxies.api,
+        Service::Metrics => shared.facts.proxies.metrics,
+        Service::WebSocket => shared.facts.proxies.web_sockets,
+    };
+    if is_proxied {
         let header = timeout(PATIENCE, proxy::read_header(&mut socket)).await;
         match header.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
             Ok(told) => peer = told.map_or(peer, |(client, _)| Source::Tcp(client)),
@@ -191,7 +195,7 @@ async fn greet(
         }
     }
     // Metrics listeners have no login.
-    let pending = if is_metrics {
+    let pending = if service == Service::Metrics {
         None
     } else {
         // This connection already holds a slot.

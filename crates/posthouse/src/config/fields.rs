@@ -237,6 +237,7 @@ pub(super) const FIELDS: &[Field] = &[
     }),
     field!(mqtt.proxy_protocol, "connections begin with a PROXY protocol header", |g| word(g, FLAG), |v| v
         .to_string()),
+    field!(mqtt.web_proxy_protocol, "the same for mqtt.web_listeners", |g| word(g, FLAG), |v| v.to_string()),
     field!(
         http.listeners,
         "addresses of the HTTP API, \"off\" for none",

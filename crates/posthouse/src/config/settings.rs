@@ -173,6 +173,8 @@ pub(crate) struct Mqtt {
     pub(crate) max_retained_bytes: u64,
     /// Whether connections begin with a PROXY protocol header.
     pub(crate) proxy_protocol: bool,
+    /// The same for [`Self::web_listeners`].
+    pub(crate) web_proxy_protocol: bool,
 }
 
 /// `[http]`
@@ -414,6 +416,7 @@ impl Default for Mqtt {
             max_retained_messages: 1_000_000,
             max_retained_bytes: 10 << 30,
             proxy_protocol: false,
+            web_proxy_protocol: false,
         }
     }
 }

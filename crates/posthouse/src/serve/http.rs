@@ -134,6 +134,7 @@ pub(crate) fn serve(
         proxies: Proxies {
             api: loaded.settings.http.proxy_protocol,
             metrics: loaded.settings.metrics.proxy_protocol,
+            web_sockets: loaded.settings.mqtt.web_proxy_protocol,
         },
         tls,
         web_sockets,

@@ -1,7 +1,7 @@
 //! Moves a group towards its target membership. The leader makes one change at a time.
 //!
-//! A new replica first catches up as a learner. The change that promotes it also demotes the departing replicas, so a
-//! node and its replacement are never voters at the same time.
+//! A new replica first catches up as a learner. Departing voters are replaced in one change, once all new replicas are
+//! ready. So a node and its replacement are never voters at the same time, and a group that moves keeps its size.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftMetrics;
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::LogIdOf;
-use openraft::{ChangeMembers, Raft, ServerState};
+use openraft::{ChangeMembers, Instant, Raft, ServerState};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::lost::Lost;
-use crate::group::Types;
+use crate::group::{Timing, Types};
 
 /// The ids of the nodes that should have replicas; `None` keeps the current membership.
 pub type Wanted = watch::Receiver<Option<BTreeSet<u64>>>;
@@ -48,7 +48,7 @@ where
                 (members.nodes().map(|(node, ())| *node).collect(), members.voter_ids().collect());
             let wanted = lost.wanted(metrics.current_term, wanted.borrow().as_ref(), &voters);
             wanted.as_ref().filter(|_| metrics.state == ServerState::Leader).and_then(|wanted| {
-                next(members.get_joint_config(), &all, wanted, |node| is_caught_up(&metrics, node))
+                next(members.get_joint_config(), &all, wanted, |node| is_ready(&metrics, node))
             })
         };
         let Some(change) = change else { continue };
@@ -80,11 +80,13 @@ pub(crate) fn is_of<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>, nodes: &B
     is_committed && members.get_joint_config() == std::slice::from_ref(nodes) && all.eq(nodes)
 }
 
-/// Whether a replica lacks only a few entries.
-fn is_caught_up(metrics: &RaftMetrics<Types>, node: u64) -> bool {
+/// Whether a replica is responsive and lacks only a few entries.
+fn is_ready(metrics: &RaftMetrics<Types>, node: u64) -> bool {
+    let answered = metrics.heartbeat.as_ref().and_then(|all| all.get(&node)?.as_ref());
+    let is_responsive = answered.is_some_and(|at| at.elapsed() < Timing::default().election.end);
     let matched = metrics.replication.as_ref().and_then(|all| all.get(&node).copied().flatten());
     let last = metrics.last_log_index.unwrap_or_default();
-    matched.is_some_and(|id: LogIdOf<Types>| id.index + LAG > last)
+    node == metrics.id || is_responsive && matched.is_some_and(|id: LogIdOf<Types>| id.index + LAG > last)
 }
 
 /// Returns the next membership change, given the sets of voters and all replicas.
@@ -92,7 +94,7 @@ fn next(
     voters: &[BTreeSet<u64>],
     all: &BTreeSet<u64>,
     wanted: &BTreeSet<u64>,
-    is_caught_up: impl Fn(u64) -> bool,
+    is_ready: impl Fn(u64) -> bool,
 ) -> Option<Change> {
     let [voters] = voters else {
         // Complete the joint configuration that an earlier leader began.
@@ -106,13 +108,16 @@ fn next(
     if let Some(new) = coming.clone().find(|node| !all.contains(node)) {
         return Some(Change::AddNodes([(*new, ())].into()));
     }
-    let waits = coming.clone().next().is_some();
-    let ready = coming.find(|node| is_caught_up(**node));
-    if waits && ready.is_none() {
+    let next: BTreeSet<u64> = if voters.is_subset(wanted) {
+        voters.iter().chain(coming.find(|node| is_ready(**node))).copied().collect()
+    } else if coming.all(|node| is_ready(*node)) {
+        wanted.clone()
+    } else {
         return None;
-    }
-    let next: BTreeSet<u64> = voters.intersection(wanted).chain(ready).copied().collect();
-    (next != *voters && !next.is_empty()).then_some(Change::ReplaceAllVoters(next))
+    };
+    // From the start of the change, nothing is committed without a majority of the next voters.
+    let has_majority = 2 * next.iter().filter(|node| is_ready(**node)).count() > next.len();
+    (next != *voters && has_majority).then_some(Change::ReplaceAllVoters(next))
 }
 
 #[cfg(test)]
@@ -167,9 +172,17 @@ mod tests {
         assert_eq!(end, Some(Change::AddVoterIds(BTreeSet::new())), "an earlier leader began the change");
     }
 
+    #[test]
+    fn group_keeps_its_voters_while_most_of_the_remaining_ones_are_offline() {
+        let (all, wanted) = (BTreeSet::from([1, 2, 3, 4, 5]), BTreeSet::from([1, 2, 3]));
+        assert_eq!(next(from_ref(&all), &all, &wanted, |node| node > 2), None);
+        let change = next(from_ref(&all), &all, &wanted, |node| node > 1);
+        assert_eq!(change, Some(Change::ReplaceAllVoters(wanted)));
+    }
+
     proptest! {
         #[test]
-        fn group_reaches_target_membership_one_new_voter_at_a_time(
+        fn group_reaches_target_membership_without_shrinking_on_the_way(
             first in prop::collection::btree_set(0u64..9, 1..6),
             wishes in prop::collection::vec((prop::collection::btree_set(0u64..9, 1..6), any::<u16>()), 1..6),
         ) {
@@ -180,10 +193,10 @@ mod tests {
                     let before = group.voters.clone();
                     let change = next(from_ref(&before), &group.all, &wanted, |node| ready >> node & 1 == 1);
                     change.into_iter().for_each(|change| group.change(change));
-                    prop_assert!(group.voters.difference(&before).count() <= 1);
+                    prop_assert!(group.voters == wanted || group.voters.is_superset(&before));
                 }
             }
-            // Eventually all learners catch up. A group that would lose all of its voters waits for a new one.
+            // Eventually all learners catch up.
             for _ in 0..40 {
                 let change = next(from_ref(&group.voters), &group.all, &last, |_| true);
                 change.into_iter().for_each(|change| group.change(change));

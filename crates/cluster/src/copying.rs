@@ -6,11 +6,12 @@
 //! Checkpoints then record the snapshot's last entry in a note: the log may still contain older entries, and must
 //! continue after that one.
 //!
-//! A replica that has lost records restarts with empty state. A second note records the log position of the restart;
-//! the group's earlier records are void.
+//! A replica that has lost or discarded records restarts with empty state. A second note records the log position of
+//! the restart; the group's earlier records are void. A third has its fence: an entry that was committed after the
+//! group had removed the replica.
 //!
 //! ```text
-//! key:   "copied" | group u16 |
+//! key:   "copied" or "fence" | group u16 |
 //! value: version u8 (1) | term u32 | index u64 |
 //!
 //! key:   "anew" | group u16 |
@@ -27,6 +28,7 @@ use crate::log::entry::EntryId;
 
 const KEY: &[u8] = b"copied";
 const KEY_ANEW: &[u8] = b"anew";
+const KEY_FENCE: &[u8] = b"fence";
 const VERSION: u8 = 1;
 
 /// A snapshot being sent to another node.
@@ -63,16 +65,34 @@ pub trait Incoming: Send + 'static {
 
 /// Returns the key and value of the note that records the last entry of an installed snapshot.
 pub fn to_note(group: u16, last: EntryId) -> (Vec<u8>, Vec<u8>) {
-    let (mut key, mut value) = (KEY.to_vec(), vec![VERSION]);
-    key.put_u16_le(group);
-    value.put_u32_le(last.term);
-    value.put_u64_le(last.index);
-    (key, value)
+    encode_entry(KEY, group, last)
 }
 
 /// Decodes a snapshot note; `None` for any other note.
-pub fn of_note(key: &[u8], mut value: &[u8]) -> Option<(u16, EntryId)> {
-    let group = key.strip_prefix(KEY)?.try_into().ok().map(u16::from_le_bytes)?;
+pub fn of_note(key: &[u8], value: &[u8]) -> Option<(u16, EntryId)> {
+    decode_entry(KEY, key, value)
+}
+
+/// Returns the key and value of the note that records a replica's fence.
+pub fn to_note_fence(group: u16, fence: EntryId) -> (Vec<u8>, Vec<u8>) {
+    encode_entry(KEY_FENCE, group, fence)
+}
+
+/// Decodes a fence note; `None` for any other note.
+pub fn of_note_fence(key: &[u8], value: &[u8]) -> Option<(u16, EntryId)> {
+    decode_entry(KEY_FENCE, key, value)
+}
+
+fn encode_entry(prefix: &[u8], group: u16, id: EntryId) -> (Vec<u8>, Vec<u8>) {
+    let (mut key, mut value) = (prefix.to_vec(), vec![VERSION]);
+    key.put_u16_le(group);
+    value.put_u32_le(id.term);
+    value.put_u64_le(id.index);
+    (key, value)
+}
+
+fn decode_entry(prefix: &[u8], key: &[u8], mut value: &[u8]) -> Option<(u16, EntryId)> {
+    let group = key.strip_prefix(prefix)?.try_into().ok().map(u16::from_le_bytes)?;
     if value.try_get_u8().ok()? != VERSION {
         return None;
     }
@@ -111,6 +131,9 @@ mod tests {
         assert_eq!(of_note(&key, &value[..12]), None);
         assert_eq!(of_note(&key, b"\x02\x03\0\0\0\x06\0\0\0\0\0\0\0"), None);
         assert_eq!(of_note_anew(&key, &value), None);
+        assert_eq!(to_note_fence(0x0102, id), (b"fence\x02\x01".to_vec(), value.clone()));
+        assert_eq!(of_note_fence(b"fence\x02\x01", &value), Some((0x0102, id)));
+        assert_eq!(of_note_fence(&key, &value), None);
         let (key, value) = to_note_anew(0x0102, 7);
         assert_eq!((&key[..], &value[..]), (&b"anew\x02\x01"[..], &b"\x01\x07\0\0\0\0\0\0\0"[..]));
         assert_eq!((of_note_anew(&key, &value), of_note(&key, &value)), (Some((0x0102, 7)), None));

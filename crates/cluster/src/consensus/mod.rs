@@ -1,6 +1,7 @@
 //! Raft between nodes: carries openraft's requests and responses as frames over the links.
 
 mod copies;
+mod fence;
 mod lost;
 mod members;
 mod messages;
@@ -10,6 +11,7 @@ mod service;
 mod tests;
 
 pub(crate) use copies::{Arrivals, QueuesCopy};
+pub(crate) use fence::Fence;
 pub(crate) use lost::{Lost, wait_until_removed};
 pub use members::Wanted;
 pub(crate) use members::{follow, is_of};

@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::{LogIdOf, VoteOf};
 use openraft::{Raft, ReadPolicy, Snapshot};
 use posthouse_model::sync::RwLock;
 
 use super::copies::StateCopy;
+use super::fence::Fence;
 use super::lost::Lost;
 use super::messages::{Copy, Message};
 use crate::group::Types;
@@ -40,18 +42,15 @@ pub(crate) const KINDS: [u8; 9] = [
 impl Groups {
     /// Registers a replica, so that it receives requests from the rest of its group. `lost` tracks the replicas that
     /// have lost records.
-    pub(crate) fn add<M, A>(&self, group: u16, raft: Raft<Types, M>, arrivals: A, lost: Lost)
+    pub(crate) fn add<M, A>(&self, group: u16, raft: Raft<Types, M>, arrivals: A, lost: Lost, fence: Fence)
     where
         M: RaftStateMachine<Types, SnapshotData: StateCopy<Arrivals = A>>,
         A: Clone + Send + Sync + 'static,
     {
         let answer = move |from, question: Frame| -> Answer {
             match question.kind {
-                kind::LOST => {
-                    let is_out = lost.ask(from, &raft).then(Bytes::new);
-                    Box::pin(std::future::ready(is_out))
-                }
-                _ => Box::pin(answer(raft.clone(), arrivals.clone(), question)),
+                kind::LOST => Box::pin(lost.clone().ask(from, raft.clone())),
+                _ => Box::pin(answer(raft.clone(), arrivals.clone(), fence, question)),
             }
         };
         self.0.write().insert(group, Arc::new(answer));
@@ -82,18 +81,30 @@ pub(crate) async fn committed<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>)
     Some(read.index())
 }
 
-/// Serves a request; `None` if the replica has stopped or the request is malformed.
-async fn answer<M, A>(raft: Raft<Types, M>, arrivals: A, Frame { kind, body, .. }: Frame) -> Option<Bytes>
+/// Serves a request; `None` if the replica has stopped, or the request is malformed or behind its fence.
+async fn answer<M, A>(
+    raft: Raft<Types, M>,
+    arrivals: A,
+    fence: Fence,
+    Frame { kind, body, .. }: Frame,
+) -> Option<Bytes>
 where
     M: RaftStateMachine<Types, SnapshotData: StateCopy<Arrivals = A>>,
 {
+    let candidate = |body| {
+        VoteRequest::<Types>::decode(body).filter(|request| fence.allows_candidate(request.last_log_id))
+    };
+    let entries = |body| {
+        AppendEntriesRequest::<Types>::decode(body).filter(|request| fence.allows_leader(&request.vote))
+    };
     let answer = match kind {
-        kind::PRE_VOTE => raft.pre_vote(Message::decode(body)?).await.ok()?.encode(),
-        kind::VOTE => raft.vote(Message::decode(body)?).await.ok()?.encode(),
-        kind::APPEND => raft.append_entries(Message::decode(body)?).await.ok()?.encode(),
+        kind::PRE_VOTE => raft.pre_vote(candidate(body)?).await.ok()?.encode(),
+        kind::VOTE => raft.vote(candidate(body)?).await.ok()?.encode(),
+        kind::APPEND => raft.append_entries(entries(body)?).await.ok()?.encode(),
         kind::TRANSFER => raft.handle_transfer_leader(Message::decode(body)?).await.ok()?.encode(),
         kind::COPY => {
-            let Copy { vote, meta, state } = Copy::decode(body)?;
+            let Copy { vote, meta, state } =
+                Copy::decode(body).filter(|copy| fence.allows_leader(&copy.vote))?;
             let snapshot = Snapshot { meta, snapshot: M::SnapshotData::complete(arrivals, state).await? };
             let vote: VoteOf<Types> = raft.install_full_snapshot(vote, snapshot).await.ok()?.vote;
             vote.encode()

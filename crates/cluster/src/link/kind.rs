@@ -20,8 +20,8 @@ pub const FORWARD: u8 = 0x17;
 pub const FLOOR: u8 = 0x19;
 /// A part of a snapshot that is too large for one request.
 pub const PART: u8 = 0x1a;
-/// Reports a replica that has lost records. Only the leader responds, once the replica is no longer a voter and can
-/// restart.
+/// Asks a group to remove a replica that has lost records or will discard them. Only the leader responds, once the
+/// replica is removed.
 pub const LOST: u8 = 0x1c;
 /// Up to which entry has the group committed its log? Only its leader answers.
 pub const READ: u8 = 0x1d;

@@ -46,6 +46,8 @@ pub struct Replay {
     copied: BTreeMap<u16, EntryId>,
     /// The log position at which each lost replica restarted.
     anew: BTreeMap<u16, Lsn>,
+    /// The fences of those replicas.
+    fences: BTreeMap<u16, EntryId>,
     /// The last positions that could not be read.
     damage: Option<Range<Lsn>>,
 }
@@ -55,6 +57,7 @@ impl GroupRecovery for Replay {
         let notes = || state.notes.iter().map(|note| (&note.key[..], &note.value[..]));
         self.copied.extend(notes().filter_map(|(key, value)| copying::of_note(key, value)));
         self.anew.extend(notes().filter_map(|(key, value)| copying::of_note_anew(key, value)));
+        self.fences.extend(notes().filter_map(|(key, value)| copying::of_note_fence(key, value)));
     }
 
     fn begin(&mut self, start: Lsn) {
@@ -102,8 +105,8 @@ impl GroupRecovery for Replay {
 impl Replay {
     /// Creates an empty replay for startup.
     pub fn new(options: LogOptions) -> Self {
-        let (groups, copied, anew) = Default::default();
-        Self { start: 0, options, groups, copied, anew, damage: None }
+        let (groups, copied, anew, fences) = Default::default();
+        Self { start: 0, options, groups, copied, anew, fences, damage: None }
     }
 
     /// Returns the groups' logs, which continue in `wal`. `wal` must have been opened with this replay.
@@ -123,7 +126,9 @@ impl Replay {
             }
         };
         let groups = self.groups.into_iter().map(|(group, log)| (group, log.and_then(check))).collect();
-        let anew = Mutex::new(self.anew.into_keys().collect());
+        let anew = Mutex::new(
+            self.anew.into_keys().map(|group| (group, self.fences.get(&group).copied())).collect(),
+        );
         // On a standalone node, no other replica can have relied on the lost records.
         let lost = self.damage.filter(|_| !self.options.is_alone);
         let new = Mutex::default();
@@ -140,8 +145,8 @@ pub struct Logs {
     /// Where the log was read from.
     start: Lsn,
     groups: Mutex<BTreeMap<u16, Result<SharedLog, ReplicaLost>>>,
-    /// Groups whose replicas have ever restarted with empty state.
-    anew: Mutex<BTreeSet<u16>>,
+    /// Groups whose replicas have ever restarted with empty state, with their fences.
+    anew: Mutex<BTreeMap<u16, Option<EntryId>>>,
     /// The damaged range of the log, which may have contained all records of a group.
     lost: Option<Range<Lsn>>,
     /// Groups whose next log starts empty despite any damage.
@@ -184,22 +189,38 @@ impl Logs {
         self.wal.sync()
     }
 
-    /// Returns the position at which a lost replica restarts with empty state. The checkpoint must record it: see
-    /// [`copying`].
+    /// Returns the position of the next record.
     pub fn end(&self) -> Lsn {
         self.wal.appended()
     }
 
-    /// Discards a lost replica's log. Its next log starts empty.
-    pub(crate) fn begin_anew(&self, group: u16) {
+    /// Closes the log of a replica that does not run, and returns the position at which it restarts with empty state.
+    /// The checkpoint must record that: see [`copying`]. Blocks.
+    pub(crate) fn close(&self, group: u16) -> Result<Lsn, StorageError> {
+        if let Ok(log) = self.log(group) {
+            log.with(GroupLog::close);
+        }
+        let end = self.end();
+        // Otherwise the log could continue below that position after a crash, with records that count as void.
+        self.wal.sync()?;
+        Ok(end)
+    }
+
+    /// Discards a closed log. The group's next log starts empty.
+    pub(crate) fn begin_anew(&self, group: u16, fence: Option<EntryId>) {
         self.new.lock().insert(group);
         self.groups.lock().remove(&group);
-        self.anew.lock().insert(group);
+        self.anew.lock().insert(group, fence);
+    }
+
+    /// The fence of a replica that has restarted with empty state.
+    pub(crate) fn fence(&self, group: u16) -> Option<EntryId> {
+        self.anew.lock().get(&group).copied().flatten()
     }
 
     /// Whether a replica has restarted with empty state. If so, the group already exists, whatever the log contains.
     pub(crate) fn has_begun_anew(&self, group: u16) -> bool {
-        self.anew.lock().contains(&group)
+        self.anew.lock().contains_key(&group)
     }
 
     /// Removes a group's replica, which must have ended, with its log: the group's next one begins empty. Blocks until
@@ -247,6 +268,11 @@ impl Log {
     /// Looks at the log, or changes it without writing.
     pub(crate) fn with<T>(&self, act: impl FnOnce(&mut GroupLog) -> T) -> T {
         act(&mut self.log.lock())
+    }
+
+    /// Whether the log has no record, not even a vote.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.log.lock().last_record().is_none()
     }
 
     /// Appends entries and returns the position after them. They are stored when the log is durable up to there.

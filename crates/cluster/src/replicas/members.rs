@@ -72,6 +72,12 @@ impl Stored {
         }
     }
 
+    /// Deletes the membership. Returns once that is durable.
+    pub(super) async fn clear(&self) -> io::Result<()> {
+        store_and_wait(&self.store, vec![MetaOp::Delete { table: MetaTable::SharedLog, key: self.key() }])
+            .await
+    }
+
     fn put(&self, members: &Members) -> io::Result<Option<MetaOp>> {
         let Some(id) = members.log_id() else { return Ok(None) };
         let mut value = Vec::new();

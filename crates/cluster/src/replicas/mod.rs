@@ -21,9 +21,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::{join_all, try_join_all};
-use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::{RaftMetrics, WaitError};
+use openraft::{Config, Raft};
 use posthouse_model::ids::Lsn;
 use posthouse_model::sync::Mutex;
 use posthouse_storage::StorageError;
@@ -36,12 +36,13 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use crate::consensus::{
-    Arrivals, Lost, Network, QueuesCopy, Wanted, floor, follow, is_of, wait_until_removed,
+    Arrivals, Fence, Lost, Network, QueuesCopy, Wanted, floor, follow, is_of, wait_until_removed,
 };
 use crate::copying::{Incoming, Outgoing};
 use crate::group::{Change, Timing, Types, config};
 use crate::link::kind::{DRAINED, FLOOR};
 use crate::link::{Frame, Purpose};
+use crate::log::entry::EntryId;
 use crate::log::group_log::ReplicaLost;
 use crate::log::logs::{Log, Logs};
 use crate::peers::Peers;
@@ -92,12 +93,12 @@ pub trait Apply: Send + Sync + 'static {
     /// This node is stopping.
     fn receive(&self, group: u16) -> io::Result<Box<dyn Incoming>>;
 
-    /// Discards the group's state on this node, whose log has lost records: the replica restarts at log position
-    /// `from`. May block, and returns once that is durable.
+    /// Discards the group's state on this node, which the group has removed: a replica restarts at log position
+    /// `from`, behind `fence`. May block, and returns once all of that is durable.
     ///
     /// # Errors
     /// The disk failed.
-    fn begin_anew(&self, group: u16, from: Lsn) -> io::Result<()>;
+    fn begin_anew(&self, group: u16, from: Lsn, fence: Option<EntryId>) -> io::Result<()>;
 }
 
 /// Why replicas cannot start.
@@ -334,16 +335,22 @@ impl Replica {
         if let (Err(lost), Some(members)) = (logs.log(group), members) {
             warn!(%lost, "replica cannot vote until it has a snapshot from another node: waiting for the group to \
                           remove it");
-            wait_until_removed(&members.peers, group).await;
-            let (apply, from) = (Arc::clone(&apply), logs.end());
-            let begun = spawn_blocking(move || apply.begin_anew(group, from)).await;
+            let fence = wait_until_removed(&members.peers, group).await.or(logs.fence(group));
+            let (apply, from) = (Arc::clone(&apply), logs.close(group)?);
+            let begun = spawn_blocking(move || apply.begin_anew(group, from, fence)).await;
             begun.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
-            logs.begin_anew(group);
+            logs.begin_anew(group, fence);
         }
+        let fence = Fence(logs.fence(group));
+        let config = Arc::new(Config { enable_elect: fence.0.is_none(), ..(*config).clone() });
         let (log, store, progress) = (logs.log(group)?, logs.open(group)?, Arc::<Progress>::default());
         let lost = Lost::default();
         let founders = members.map_or_else(|| BTreeSet::from([ALONE]), |members| members.founders.clone());
         let stored = members.map(|members| Stored::new(members.store.clone(), group));
+        if let Some(stored) = stored.as_ref().filter(|_| logs.has_begun_anew(group) && log.is_empty()) {
+            // It belongs to the discarded log, and would hide the memberships in the new one.
+            stored.clear().await.map_err(|error| failed(&error))?;
+        }
         let machine = Machine::new(
             (group, log.clone()),
             (founders.clone(), stored),
@@ -357,7 +364,8 @@ impl Replica {
                 let raft = raft.map_err(|error| failed(&error))?;
                 let receiver = Arc::clone(&apply);
                 let arrivals = Arrivals::new(group, move || receiver.receive(group));
-                peers.groups().add(group, raft.clone(), arrivals, lost.clone());
+                peers.groups().add(group, raft.clone(), arrivals, lost.clone(), fence);
+                tokio::spawn(fence.enable_elections(raft.clone()));
                 raft
             }
             None => Raft::new(ALONE, config, Alone, store, machine).await.map_err(|error| failed(&error))?,

@@ -23,7 +23,7 @@ use posthouse_storage::meta::{MetaError, MetaOp, MetaPos, MetaStore, MetaTable};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
-use crate::consensus::{Lost, Network, Wanted, follow, is_of};
+use crate::consensus::{Fence, Lost, Network, Wanted, follow, is_of};
 use crate::group::{Timing, Types, config};
 use crate::membership::first_member;
 use crate::peers::Peers;
@@ -121,7 +121,7 @@ impl Shared {
         let network = Network::<Bytes>::new(peers.clone(), GROUP);
         let raft = Raft::new(identity.node, Arc::new(config), network, log.clone(), machine).await;
         let raft = raft.map_err(|error| failed(&error))?;
-        peers.groups().add(GROUP, raft.clone(), (), Lost::default());
+        peers.groups().add(GROUP, raft.clone(), (), Lost::default(), Fence::default());
         proposals::serve(peers, raft.clone());
         tokio::spawn(bound(raft.clone(), log));
         tokio::spawn(follow(raft.clone(), wanted.clone(), Lost::default(), "definitions".to_owned()));

@@ -44,6 +44,7 @@ struct Queue {
     copied: Mutex<BTreeMap<u16, EntryId>>,
     /// The log position at which each lost replica restarted.
     anew: Mutex<BTreeMap<u16, Lsn>>,
+    fences: Mutex<BTreeMap<u16, EntryId>>,
     applied: Mutex<Sender<(u16, Lsn, Vec<u8>)>>,
     roles: Mutex<BTreeMap<u16, Role>>,
     store: MessageStore,
@@ -68,8 +69,11 @@ impl Apply for Queue {
         Ok(Box::new(Copy { queue: Some((self.own.clone(), group)), parts: Vec::new() }))
     }
 
-    fn begin_anew(&self, group: u16, from: Lsn) -> io::Result<()> {
-        let change = || _ = self.anew.lock().insert(group, from);
+    fn begin_anew(&self, group: u16, from: Lsn, fence: Option<EntryId>) -> io::Result<()> {
+        let change = || {
+            self.anew.lock().insert(group, from);
+            self.fences.lock().extend(fence.map(|fence| (group, fence)));
+        };
         self.store.replace(self, change).map_err(io::Error::other)
     }
 }
@@ -129,6 +133,8 @@ impl QueueOwner for Queue {
         let copied = copied.iter().map(|(&group, &last)| note(copying::to_note(group, last)));
         let anew = self.anew.lock();
         let anew = anew.iter().map(|(&group, &from)| note(copying::to_note_anew(group, from)));
+        let fences = self.fences.lock();
+        let fences = fences.iter().map(|(&group, &fence)| note(copying::to_note_fence(group, fence)));
         let value = self.note.lock().clone();
         sink(QueueState {
             id: QUEUE,
@@ -137,7 +143,7 @@ impl QueueOwner for Queue {
             covered: 0,
             delivered_below: 0,
             blocks: Vec::new(),
-            notes: copied.chain(anew).chain([note((b"k".to_vec(), value))]).collect(),
+            notes: copied.chain(anew).chain(fences).chain([note((b"k".to_vec(), value))]).collect(),
             attempts: Vec::new(),
             delays: Vec::new(),
             delivery_times: Vec::new(),
@@ -191,10 +197,12 @@ fn start_with(disk: &SimDisk, members: Option<&Members>) -> (Node, Recovered) {
     let notes = || recovered.queues.iter().flat_map(|queue| queue.state.notes());
     let copied = notes().filter_map(|(key, value)| copying::of_note(key, value)).collect();
     let anew = notes().filter_map(|(key, value)| copying::of_note_anew(key, value)).collect();
+    let fences = notes().filter_map(|(key, value)| copying::of_note_fence(key, value)).collect();
     let queue = Arc::new_cyclic(|own: &Weak<Queue>| Queue {
         note: Mutex::new(note),
         copied: Mutex::new(copied),
         anew: Mutex::new(anew),
+        fences: Mutex::new(fences),
         applied: Mutex::new(sender),
         roles: Mutex::default(),
         store,

@@ -17,6 +17,8 @@ pub(super) struct Need {
     from: Option<Lsn>,
     /// The next value of `from`, and the position up to which the log must be durable first.
     next: Option<(Lsn, Lsn)>,
+    /// The log is about to be discarded: its records stay where they are.
+    is_closed: bool,
 }
 
 impl Need {
@@ -35,9 +37,14 @@ impl GroupLog {
         self.need.from
     }
 
+    /// Stops rewriting records. A record after the position at which the replica restarts would survive the restart.
+    pub(crate) fn close(&mut self) {
+        self.need.is_closed = true;
+    }
+
     /// Rewrites the records that the group needs below `target`, if that frees enough space.
     pub(crate) fn write_again(&mut self, target: Lsn, sink: &mut dyn Sink) {
-        if self.need.from.is_none_or(|from| from >= target) {
+        if self.need.is_closed || self.need.from.is_none_or(|from| from >= target) {
             return;
         }
         let state_at = sink.position();

@@ -182,12 +182,12 @@ impl Apply for Applier {
         Ok(Box::new(IncomingSnapshot::new(self.own.clone(), segments.clone(), group)))
     }
 
-    fn begin_anew(&self, group: u16, from: Lsn) -> io::Result<()> {
+    fn begin_anew(&self, group: u16, from: Lsn, fence: Option<EntryId>) -> io::Result<()> {
         let broker = self.broker.upgrade().ok_or_else(ended)?;
         let groups = broker.services().groups().ok_or_else(ended)?;
         replace(&broker, |segments| {
             broker.queues_of(group).for_each(|queue| replace_queue(Some(&queue), Vec::new(), segments));
-            groups.lanes().begin_anew(group, from);
+            groups.lanes().begin_anew(group, from, fence);
         })
     }
 }

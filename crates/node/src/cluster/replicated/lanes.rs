@@ -25,6 +25,8 @@ pub(crate) struct Lanes {
     copied: Mutex<BTreeMap<u16, EntryId>>,
     /// The log position at which each lost replica restarted.
     anew: Mutex<BTreeMap<u16, Lsn>>,
+    /// The fences of those replicas.
+    fences: Mutex<BTreeMap<u16, EntryId>>,
 }
 
 /// No node has this number.
@@ -68,6 +70,8 @@ impl Lanes {
                 self.note_copy(group, last);
             } else if let Some((group, from)) = copying::of_note_anew(key, value) {
                 self.anew.lock().insert(group, from);
+            } else if let Some((group, fence)) = copying::of_note_fence(key, value) {
+                self.fences.lock().insert(group, fence);
             } else {
                 marks.extend(Mark::of_note(key, value));
             }
@@ -78,12 +82,13 @@ impl Lanes {
     }
 
     /// Clears the lane state of a group whose replica restarts at this log position.
-    pub(super) fn begin_anew(&self, group: u16, from: Lsn) {
+    pub(super) fn begin_anew(&self, group: u16, from: Lsn, fence: Option<EntryId>) {
         if let Some(mut receiver) = self.lock(group) {
             *receiver = Receiver::default();
         }
         self.copied.lock().remove(&group);
         self.anew.lock().insert(group, from);
+        self.fences.lock().extend(fence.map(|fence| (group, fence)));
     }
 
     /// Records that a group's queues and lane state come from a snapshot of all entries up to `last`.
@@ -121,6 +126,8 @@ impl Lanes {
                 (self.copied.lock().get(&group).copied(), self.anew.lock().get(&group).copied());
             state.notes.extend(copied.map(|last| note(copying::to_note(group, last))));
             state.notes.extend(anew.map(|from| note(copying::to_note_anew(group, from))));
+            let fence = self.fences.lock().get(&group).copied();
+            state.notes.extend(fence.map(|fence| note(copying::to_note_fence(group, fence))));
             (!state.notes.is_empty()).then_some(state)
         })
     }

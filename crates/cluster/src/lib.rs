@@ -2,8 +2,8 @@
 //! consensus; this crate provides its log, as part of the data directory's single log.
 //!
 //! `log` has the groups' logs, and `replicas` runs openraft on them. `link` and `peers` have the connections between
-//! nodes, `membership` the list of nodes, `shared` the group for definitions. `lanes` and `consuming` are the protocols
-//! for publishing to and consuming from queues led by another node.
+//! nodes, `membership` the list of nodes, `placement` the nodes of each group, `shared` the group for definitions.
+//! `lanes` and `consuming` are the protocols for publishing to and consuming from queues led by another node.
 
 mod consensus;
 pub mod consuming;
@@ -14,6 +14,7 @@ pub mod link;
 pub mod log;
 pub mod membership;
 pub mod peers;
+pub mod placement;
 mod replicas;
 pub mod shared;
 #[cfg(test)]

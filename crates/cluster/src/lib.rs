@@ -25,4 +25,4 @@ pub use link::body::Malformed;
 pub use log::group_log::ReplicaLost;
 pub use log::log_store::LogStore;
 pub use log::logs::{LogOptions, Logs, Replay};
-pub use replicas::{Apply, Members, ReplicaStatus, Replicas, ReplicasError, Role};
+pub use replicas::{Apply, GroupMembers, Members, Placed, ReplicaStatus, Replicas, ReplicasError, Role};

@@ -28,10 +28,14 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// How many entries a learner may lag when it is promoted.
 const LAG: u64 = 100;
 
-/// Applies membership changes for as long as this replica runs. `lost` replicas are removed, then added again. `what`
-/// names the group in log lines.
-pub(crate) async fn follow<M>(raft: Raft<Types, M>, wanted: Wanted, lost: Lost, what: String)
-where
+/// Applies membership changes for as long as this replica runs. `wanted` returns the target, as in [`Wanted`]. `lost`
+/// replicas are removed, then added again. `what` names the group in log lines.
+pub(crate) async fn follow<M>(
+    raft: Raft<Types, M>,
+    wanted: impl Fn() -> Option<BTreeSet<u64>>,
+    lost: Lost,
+    what: String,
+) where
     M: RaftStateMachine<Types>,
 {
     let metrics = raft.metrics();
@@ -46,7 +50,7 @@ where
             let members = metrics.membership_config.membership();
             let (all, voters) =
                 (members.nodes().map(|(node, ())| *node).collect(), members.voter_ids().collect());
-            let wanted = lost.wanted(metrics.current_term, wanted.borrow().as_ref(), &voters);
+            let wanted = lost.wanted(metrics.current_term, wanted().as_ref(), &voters);
             wanted.as_ref().filter(|_| metrics.state == ServerState::Leader).and_then(|wanted| {
                 next(members.get_joint_config(), &all, wanted, |node| is_ready(&metrics, node))
             })

@@ -55,6 +55,12 @@ impl Groups {
         };
         self.0.write().insert(group, Arc::new(answer));
     }
+
+    /// Leaves further requests for a group unanswered.
+    pub(crate) fn remove(&self, group: u16) {
+        // Dropped without the lock: it may have an incomplete snapshot.
+        let _removed = self.0.write().remove(&group);
+    }
 }
 
 impl Service for Groups {

@@ -27,6 +27,8 @@ pub const LOST: u8 = 0x1c;
 pub const READ: u8 = 0x1d;
 /// Is the node drained, so that it must not be made leader? Nodes that cannot be drained do not respond.
 pub const DRAINED: u8 = 0x1e;
+/// Which groups does the node lead, and who has their replicas? Since protocol 4.
+pub const LEADING: u8 = 0x1f;
 /// Asks for the node's state. Only nodes that serve clients answer.
 pub const DESCRIBE: u8 = 0x18;
 /// Adds or removes a cluster node: see `joining`. Since protocol 2.

@@ -30,7 +30,7 @@ pub use asking::AskError;
 use asking::Line;
 
 /// The supported inter-node protocol versions.
-const PROTOCOLS: Protocols = Protocols { lowest: 1, highest: 3 };
+const PROTOCOLS: Protocols = Protocols { lowest: 1, highest: 4 };
 
 /// The first version that supports membership changes.
 pub const CHANGING_MEMBERS: u16 = 2;
@@ -40,6 +40,9 @@ const COPIES: u16 = 2;
 
 /// The first version whose nodes can have replicas of streams.
 pub const STREAMS: u16 = 3;
+
+/// The first version whose nodes can lack a replica of a group.
+pub const PLACEMENT: u16 = 4;
 
 /// Maximum size of a request or response in bytes.
 const BODY_BYTES_MAX: u32 = 1 << 30;

@@ -7,7 +7,8 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftMetrics;
 use tokio::time::{sleep, timeout};
 
-use super::{Replica, Replicas};
+use super::Replicas;
+use super::replica::Replica;
 use crate::consensus::committed;
 use crate::group::Types;
 use crate::link::kind::READ;
@@ -21,12 +22,17 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 impl Replicas {
     /// Waits until this node has applied everything that a group had committed before the call. Returns false after
-    /// `patience`.
+    /// `patience`, which includes the wait for a replica.
     pub fn catch_up(&self, group: u16, patience: Duration) -> bool {
-        let Some((replica, runtime)) = self.replicas.get(&group).zip(self.runtime.as_ref()) else {
+        let Some((slot, runtime)) = self.slots.0.get(&group).zip(self.runtime.as_ref()) else {
             return false;
         };
-        runtime.block_on(async { timeout(patience, replica.catch_up()).await }).is_ok()
+        let caught_up = async {
+            if let Some(replica) = slot.wait_for_replica().await {
+                replica.catch_up().await;
+            }
+        };
+        runtime.block_on(async { timeout(patience, caught_up).await }).is_ok()
     }
 }
 

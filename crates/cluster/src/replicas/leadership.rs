@@ -16,7 +16,7 @@ use openraft::{Instant, Raft};
 use tokio::time::{Instant as TokioInstant, sleep, timeout};
 
 use super::machine::Machine;
-use super::{Replicas, TRANSFER_TIME};
+use super::{Placed, Replicas};
 use crate::group::{Timing, Types};
 use crate::link::kind::DRAINED;
 use crate::link::{Frame, Purpose};
@@ -26,6 +26,8 @@ use crate::peers::{Answer, AskError, Peers, Service};
 const INTERVAL: Duration = Duration::from_millis(200);
 /// How many entries a follower may lag and still be made leader.
 const LAG: u64 = 1000;
+/// Timeout for a leadership transfer.
+const TRANSFER_TIME: Duration = Duration::from_secs(2);
 
 /// Whether this node is drained. Answers the leaders that ask.
 #[derive(Default)]
@@ -41,15 +43,17 @@ impl Service for Drained {
 impl Replicas {
     /// Sets whether this node is drained: it then leads a group only while no other node can.
     pub fn set_drained(&self, is_drained: bool) {
-        self.drained.0.store(is_drained, Ordering::Release);
+        self.context.drained.0.store(is_drained, Ordering::Release);
     }
 
     /// Hands over the groups that this node leads and another one should, without waiting for the cluster to be calm.
     /// Blocks for a moment, and returns how many have another leader.
     pub fn rebalance(&self) -> usize {
         let Some(runtime) = &self.runtime else { return 0 };
-        let balancers = self.replicas.values().filter_map(|replica| replica.balancer.as_deref());
-        runtime.block_on(join_all(balancers.map(Balancer::hand_over))).into_iter().filter(|has| *has).count()
+        let balancers: Vec<_> =
+            self.slots.replicas().filter_map(|replica| replica.balancer.clone()).collect();
+        let handed_over = runtime.block_on(join_all(balancers.iter().map(|balancer| balancer.hand_over())));
+        handed_over.into_iter().filter(|has| *has).count()
     }
 }
 
@@ -58,6 +62,7 @@ pub(super) struct Balancer {
     pub(super) group: u16,
     pub(super) raft: Raft<Types, Machine>,
     pub(super) peers: Peers,
+    pub(super) placed: Placed,
     pub(super) drained: Arc<Drained>,
     pub(super) timing: Timing,
 }
@@ -149,7 +154,10 @@ impl Balancer {
     }
 
     fn preferred(&self) -> Option<u64> {
-        in_turn(self.raft.voter_ids().collect(), self.group)
+        let voters: BTreeSet<u64> = self.raft.voter_ids().collect();
+        let placement = self.placed.borrow().clone();
+        let placed = placement.and_then(|placement| placement.groups.get(&self.group)?.first().copied());
+        placed.filter(|node| voters.contains(node)).or_else(|| in_turn(voters, self.group))
     }
 }
 

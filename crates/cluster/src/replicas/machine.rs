@@ -13,8 +13,9 @@ use openraft::{EntryPayload, Membership, OptionalSend, Snapshot, StoredMembershi
 use posthouse_storage::meta::MetaError;
 use tokio::task::spawn_blocking;
 
+use super::Apply;
 use super::members::Stored;
-use super::{Apply, Progress};
+use super::progress::Progress;
 use crate::consensus::QueuesCopy;
 use crate::group::{Change, Types};
 use crate::log::entry::EntryId;
@@ -71,7 +72,7 @@ impl RaftStateMachine<Types> for Machine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let _turn = self.progress.turn.lock().await;
+        let _turn = self.progress.take_turn().await?;
         while let Some((entry, responder)) = entries.try_next().await? {
             match entry.payload {
                 EntryPayload::Blank => {}
@@ -103,11 +104,11 @@ impl RaftStateMachine<Types> for Machine {
         };
         let id = EntryId { term: to_term(last.leader_id.term)?, index: last.index };
         let _installing = self.progress.install();
+        let _turn = self.progress.take_turn().await?;
         if let Some(stored) = &self.stored {
             // The membership entry itself will not be received.
             stored.store(&meta.last_membership).await?;
         }
-        let _turn = self.progress.turn.lock().await;
         spawn_blocking(move || copy.install(id)).await??;
         (self.applied, self.members) = (Some(last), meta.last_membership.clone());
         self.progress.applied.store(id.index + 1, Ordering::Release);
@@ -121,7 +122,7 @@ impl RaftStateMachine<Types> for Machine {
             return Ok(None);
         };
         let kept = Box::new(self.progress.keep_after(last.index));
-        let _turn = self.progress.turn.lock().await;
+        let _turn = self.progress.take_turn().await?;
         let (apply, group) = (Arc::clone(&self.apply), self.group);
         let copy = spawn_blocking(move || apply.copy(group)).await?;
         Ok(Some(Snapshot { meta: self.meta(), snapshot: QueuesCopy::Outgoing(copy, kept) }))

@@ -1,16 +1,17 @@
 //! Progress shared between the components of a replica.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use posthouse_model::sync::Mutex;
-use tokio::sync::{Mutex as Turn, watch};
+use tokio::sync::{Mutex as Turn, MutexGuard, watch};
 
 #[derive(Default)]
 pub(super) struct Progress {
-    /// Held while the state or the role changes.
-    pub(super) turn: Turn<()>,
+    /// Whether the replica is retired. Held while the state or the role changes.
+    is_retired: Turn<bool>,
     /// Entries that were applied, counted from index 0.
     pub(super) applied: AtomicU64,
     /// The replica is running and can serve snapshots.
@@ -23,6 +24,20 @@ pub(super) struct Progress {
 }
 
 impl Progress {
+    /// Waits for the right to change the state or the role.
+    ///
+    /// # Errors
+    /// The replica is retired.
+    pub(super) async fn take_turn(&self) -> io::Result<MutexGuard<'_, bool>> {
+        let is_retired = self.is_retired.lock().await;
+        if *is_retired { Err(io::Error::other("the replica was removed")) } else { Ok(is_retired) }
+    }
+
+    /// Waits for the change in progress, and refuses later ones: openraft's tasks outlive its shutdown.
+    pub(super) async fn retire(&self) {
+        *self.is_retired.lock().await = true;
+    }
+
     /// Marks a snapshot as being installed until the result is dropped.
     pub(super) fn install(self: &Arc<Self>) -> impl Send + use<> {
         self.installing.send_modify(|installing| *installing += 1);

@@ -62,25 +62,17 @@ impl Watch {
                 if was_refused { Role::Follows { leader: None } } else { self.role(&metrics, role) }
             };
             if next != role {
-                let _turn = self.progress.turn.lock().await;
+                let Ok(_turn) = self.progress.take_turn().await else { return };
                 self.apply.change_role(self.group, next);
                 role = next;
             }
         }
     }
 
-    /// How long a leader can rely on the last answers.
-    fn lease(&self) -> Duration {
-        self.timing.election.end
-    }
-
     fn role(&self, metrics: &RaftMetrics<Types>, before: Role) -> Role {
         let other = metrics.current_leader.filter(|leader| *leader != metrics.id);
         let follows = Role::Follows { leader: other };
-        let voters = metrics.membership_config.membership().voter_ids().count();
-        let is_answered =
-            voters == 1 || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < self.lease());
-        if metrics.state != ServerState::Leader || !is_answered {
+        if metrics.state != ServerState::Leader || !has_lease(metrics, &self.timing) {
             return follows;
         }
         let Ok(term) = u32::try_from(metrics.current_term) else { return follows };
@@ -91,4 +83,10 @@ impl Watch {
         });
         if before == leads || has_applied_all { leads } else { follows }
     }
+}
+
+/// Whether a majority has answered a leader so recently that no other can have been elected.
+pub(super) fn has_lease(metrics: &RaftMetrics<Types>, timing: &Timing) -> bool {
+    let voters = metrics.membership_config.membership().voter_ids().count();
+    voters == 1 || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < timing.election.end)
 }

@@ -3,7 +3,8 @@
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 
-use super::{Replica, Replicas};
+use super::Replicas;
+use super::replica::Replica;
 
 /// The state of one replica. Indexes count the entries of its group's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,7 +28,7 @@ pub struct ReplicaStatus {
 impl Replicas {
     /// Returns the state of each replica, by group.
     pub fn status(&self) -> Vec<ReplicaStatus> {
-        self.replicas.values().map(Replica::status).collect()
+        self.slots.replicas().map(|replica| replica.status()).collect()
     }
 }
 

@@ -124,7 +124,13 @@ impl Shared {
         peers.groups().add(GROUP, raft.clone(), (), Lost::default(), Fence::default());
         proposals::serve(peers, raft.clone());
         tokio::spawn(bound(raft.clone(), log));
-        tokio::spawn(follow(raft.clone(), wanted.clone(), Lost::default(), "definitions".to_owned()));
+        let wanted = wanted.clone();
+        tokio::spawn(follow(
+            raft.clone(),
+            move || wanted.borrow().clone(),
+            Lost::default(),
+            "definitions".to_owned(),
+        ));
         let (changes, receiver) = unbounded_channel();
         tokio::spawn(proposals::propose_all(raft.clone(), peers.clone(), receiver));
         Ok(Self { raft, changes })

@@ -235,7 +235,8 @@ impl Prepared {
         node.wait_for_first_definitions();
         node.definitions.share_formerly_own();
         let (peers, timing) = (node.peers.clone(), Timing::default());
-        let members = Members { peers, founders, wanted, store, timing, log_keep };
+        let members =
+            Members { peers, founders, wanted, placed: watch::channel(None).1, store, timing, log_keep };
         broker.join_groups(&members, directory.clone()).map_err(text)?;
         if is_new && cluster.is_as_made {
             wait_for_groups(broker);

@@ -1,5 +1,7 @@
 //! Committed changes survive and do not pin the log for long, on a standalone node and on three nodes.
 
+mod placed;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
@@ -33,7 +35,7 @@ use crate::link::{Identity, Secret};
 use crate::log::entry::EntryId;
 use crate::log::logs::{LogOptions, Replay};
 use crate::peers::{Options, Peers};
-use crate::replicas::{Apply, Members, Replicas, Role};
+use crate::replicas::{Apply, Members, Placed, Replicas, Role};
 
 const GROUPS: [u16; 2] = [0, 7];
 
@@ -336,6 +338,7 @@ struct Linked {
     addresses: Vec<String>,
     founders: BTreeSet<u64>,
     wanted: Wanted,
+    placed: Placed,
     running: Option<(Runtime, Node)>,
     boot: u32,
     calm: Duration,
@@ -366,7 +369,8 @@ impl Linked {
         let election = Duration::from_millis(200)..Duration::from_millis(400);
         let timing = Timing { heartbeat: Duration::from_millis(50), election, calm: self.calm };
         let (founders, wanted, store) = (self.founders.clone(), self.wanted.clone(), self.store.clone());
-        let members = Members { peers, founders, wanted, store, timing, log_keep: LOG_KEEP };
+        let placed = self.placed.clone();
+        let members = Members { peers, founders, wanted, placed, store, timing, log_keep: LOG_KEEP };
         let (node, _) = start_with(&self.disk, Some(&members));
         self.running = Some((links, node));
     }
@@ -444,6 +448,7 @@ fn stopped(calm: Duration) -> (Vec<Linked>, Linked, watch::Sender<Option<BTreeSe
         addresses: addresses[..3].to_vec(),
         founders: if id < 4 { [1, 2, 3].into() } else { BTreeSet::new() },
         wanted: wanted.clone(),
+        placed: watch::channel(None).1,
         running: None,
         boot: 0,
         calm,

@@ -1,0 +1,185 @@
+//! A node's part in one group. It runs a replica while the group is placed on it, and otherwise only follows the
+//! group's leaders, so that its clients can reach the queues.
+//!
+//! The placement alone never ends a replica: the group must have removed it first.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::{error, info, warn};
+
+use super::replica::Replica;
+use super::reports::Report;
+use super::role::Role;
+use super::{Context, Members, ReplicasError};
+use crate::consensus::wait_until_removed;
+
+/// How often the placement and the leaders' reports are checked.
+const INTERVAL: Duration = Duration::from_millis(50);
+
+/// The slots of all groups.
+pub(super) struct Slots(pub(super) BTreeMap<u16, Arc<Slot>>);
+
+impl Slots {
+    /// The replicas that run.
+    pub(super) fn replicas(&self) -> impl Iterator<Item = Arc<Replica>> {
+        self.0.values().filter_map(|slot| slot.replica())
+    }
+}
+
+/// The place for a node's replica of a group.
+pub(super) struct Slot {
+    group: u16,
+    context: Arc<Context>,
+    replica: watch::Sender<Option<Arc<Replica>>>,
+    /// Whether the node is stopping. Held while a replica starts or stops.
+    has_ended: Mutex<bool>,
+}
+
+impl Slot {
+    pub(super) fn new(context: &Arc<Context>, group: u16) -> Arc<Self> {
+        let (context, replica) = (Arc::clone(context), watch::Sender::new(None));
+        Arc::new(Self { group, context, replica, has_ended: Mutex::new(false) })
+    }
+
+    pub(super) fn replica(&self) -> Option<Arc<Replica>> {
+        self.replica.borrow().clone()
+    }
+
+    /// Waits until the node has a replica.
+    pub(super) async fn wait_for_replica(&self) -> Option<Arc<Replica>> {
+        let mut replica = self.replica.subscribe();
+        replica.wait_for(Option::is_some).await.ok()?.clone()
+    }
+
+    /// Starts the replica if the node has one or should have one, and follows the placement from then on.
+    pub(super) async fn start(self: &Arc<Self>) -> Result<(), ReplicasError> {
+        let Context { logs, members, .. } = &*self.context;
+        let Some(members) = members else { return self.start_replica().await };
+        if let Err(lost) = logs.log(self.group) {
+            warn!(%lost, "replica cannot vote until it has a snapshot from another node: waiting for the group to \
+                          remove it");
+            self.discard(members).await?;
+        }
+        if self.is_placed_here(members) || !logs.log(self.group)?.is_empty() {
+            self.start_replica().await?;
+        }
+        let (slot, members) = (Arc::clone(self), members.clone());
+        tokio::spawn(async move {
+            if let Err(problem) = slot.follow_placement(&members).await
+                && !*slot.has_ended.lock().await
+            {
+                error!(%problem, "replica cannot be added or removed until the next restart");
+            }
+        });
+        Ok(())
+    }
+
+    /// Ends the replica, and starts no other.
+    pub(super) async fn end(&self) {
+        *self.has_ended.lock().await = true;
+        if let Some(replica) = self.replica() {
+            replica.end().await;
+        }
+    }
+
+    async fn start_replica(&self) -> Result<(), ReplicasError> {
+        let has_ended = self.has_ended.lock().await;
+        if !*has_ended {
+            let replica = Box::pin(Replica::start(&self.context, self.group)).await?;
+            self.replica.send_replace(Some(Arc::new(replica)));
+        }
+        Ok(())
+    }
+
+    /// Retires the replica. Returns false if the node is stopping.
+    async fn retire_replica(&self) -> bool {
+        let has_ended = self.has_ended.lock().await;
+        if !*has_ended && let Some(replica) = self.replica.send_replace(None) {
+            replica.retire().await;
+        }
+        !*has_ended
+    }
+
+    /// Discards and starts replicas until the node stops.
+    async fn follow_placement(&self, members: &Members) -> Result<(), ReplicasError> {
+        loop {
+            let had_replica = self.replica().is_some();
+            if had_replica {
+                // A cluster without a placement has nothing to poll for.
+                let mut placed = members.placed.clone();
+                if placed.wait_for(Option::is_some).await.is_err() {
+                    return Ok(());
+                }
+                wait_until(|| !self.is_placed_here(members) && self.is_removed(members)).await;
+            }
+            if !self.retire_replica().await {
+                return Ok(());
+            }
+            let absence = async {
+                if had_replica {
+                    self.discard(members).await?;
+                    info!(group = self.group, "replica removed: its messages are on other nodes");
+                }
+                wait_until(|| self.is_placed_here(members)).await;
+                Ok::<_, ReplicasError>(())
+            };
+            tokio::select! {
+                // The queues must be followers before they are discarded.
+                biased;
+                () = self.follow_leaders(members) => {}
+                ended = absence => ended?,
+            }
+            self.start_replica().await?;
+        }
+    }
+
+    fn is_placed_here(&self, members: &Members) -> bool {
+        members.placed_in(self.group).is_none_or(|nodes| nodes.contains(&members.peers.identity().node))
+    }
+
+    /// Whether another node leads the group, and has no replica on this one.
+    fn is_removed(&self, members: &Members) -> bool {
+        let (own, report) = (members.peers.identity().node, self.context.reports.current(self.group));
+        report.is_some_and(|Report { leader, is_settled, members, .. }| {
+            is_settled && leader != own && !members.voters.contains(&own) && !members.learners.contains(&own)
+        })
+    }
+
+    /// Reports the group's leader to the node, at once and after each change. Never returns.
+    async fn follow_leaders(&self, members: &Members) {
+        let (own, mut role) = (members.peers.identity().node, None);
+        loop {
+            let leader = self.context.reports.current(self.group).map(|report| report.leader);
+            let next = Role::Follows { leader: leader.filter(|leader| *leader != own) };
+            if role.replace(next) != Some(next) {
+                self.context.apply.change_role(self.group, next);
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Discards the log and the queues of a replica that does not run, once its group has released it. A crash leaves
+    /// all of them or none.
+    async fn discard(&self, members: &Members) -> Result<(), ReplicasError> {
+        let (context, group) = (Arc::clone(&self.context), self.group);
+        let fence = wait_until_removed(&members.peers, group).await.or_else(|| context.logs.fence(group));
+        let discard = move || {
+            let from = context.logs.close(group)?;
+            context.apply.begin_anew(group, from, fence).map_err(ReplicasError::of(group))?;
+            context.logs.begin_anew(group, fence);
+            Ok::<_, ReplicasError>(())
+        };
+        spawn_blocking(discard).await.map_err(ReplicasError::of(group))?
+    }
+}
+
+async fn wait_until(condition: impl Fn() -> bool) {
+    while !condition() {
+        sleep(INTERVAL).await;
+    }
+}

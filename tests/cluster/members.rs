@@ -15,13 +15,13 @@ use crate::management::eventually;
 
 /// Publishes to the queue `orders` until it is stopped, but more than ten messages, each when the one before is
 /// confirmed.
-struct Load {
+pub(super) struct Load {
     must_stop: Arc<AtomicBool>,
     publishing: JoinHandle<BTreeSet<String>>,
 }
 
 impl Load {
-    fn start(node: &Broker) -> Self {
+    pub(super) fn start(node: &Broker) -> Self {
         let (mut peer, must_stop) = (node.peer(), Arc::<AtomicBool>::default());
         let stopping = must_stop.clone();
         let publishing = thread::spawn(move || {
@@ -40,7 +40,7 @@ impl Load {
     }
 
     /// Stops the publisher, and checks that this node delivers everything that was confirmed.
-    fn check(self, node: &Broker) {
+    pub(super) fn check(self, node: &Broker) {
         self.must_stop.store(true, Ordering::Relaxed);
         let confirmed = self.publishing.join().unwrap();
         let (mut peer, mut found) = (node.peer(), BTreeSet::new());
@@ -53,7 +53,7 @@ impl Load {
 
 impl Cluster {
     /// The settings of a node that knows only this one.
-    fn options_of(&self, name: &str, known: usize) -> Options {
+    pub(super) fn options_of(&self, name: &str, known: usize) -> Options {
         let mut options = self.options[known].clone();
         let known = flag(&options, "--cluster").to_owned();
         let own = free_address();

@@ -1,4 +1,4 @@
-//! Three brokers that are one cluster.
+//! Brokers that are one cluster.
 
 mod bridges;
 mod consuming;
@@ -8,6 +8,7 @@ mod health;
 mod maintenance;
 mod members;
 mod mqtt;
+mod placement;
 mod replicated;
 mod streams;
 mod transient;
@@ -49,10 +50,15 @@ impl Cluster {
     }
 
     fn start_with(change: fn(Options) -> Options) -> Self {
+        Self::start_nodes(3, |_, options| change(options))
+    }
+
+    /// Starts so many nodes. `change` gets the index of each.
+    fn start_nodes(count: usize, change: impl Fn(usize, Options) -> Options) -> Self {
         let secret = tempfile::tempdir().unwrap();
         let file = secret.path().join("secret");
         std::fs::write(&file, "a secret that all nodes have\n").unwrap();
-        let addresses = [(); 3].map(|()| free_address());
+        let addresses: Vec<_> = (0..count).map(|_| free_address()).collect();
         let options = |(number, address): (usize, &String)| {
             Options::log()
                 .http()
@@ -61,7 +67,8 @@ impl Cluster {
                 .flag("--cluster-secret-file", file.display())
                 .flag("--node-name", format!("rabbit-{number}@test"))
         };
-        let options: Vec<_> = (1..).zip(&addresses).map(options).map(change).collect();
+        let options = (1..).zip(&addresses).map(options).enumerate();
+        let options: Vec<_> = options.map(|(node, options)| change(node, options)).collect();
         Self { nodes: start_all(&options), options, _secret: secret }
     }
 

@@ -18,6 +18,8 @@
 //! former 2 4                                          node 4 has taken the place of node 2
 //! ```
 //!
+//! Format 3 has the lines of either format. It marks a node that may lack replicas, which older versions cannot run.
+//!
 //! Numbers begin at 1 and belong to a node for the life of the cluster. `former 0 1` says that node 1 has run alone
 //! before: see [`first_member`](super::first_member).
 
@@ -34,7 +36,9 @@ use crate::link::Identity;
 /// The first line of the file.
 const HEADING: &str = "posthouse node, format ";
 /// The newest format that is read.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
+/// The format with nodes that have joined or left.
+const FORMAT_CHANGED: u32 = 2;
 /// The format without nodes that have joined or left.
 const FORMAT_AS_MADE: u32 = 1;
 /// The file's name.
@@ -157,6 +161,7 @@ pub struct NodeFile {
     id: u64,
     boot: u32,
     cluster: Option<Cluster>,
+    is_placed: bool,
 }
 
 impl NodeFile {
@@ -171,7 +176,7 @@ impl NodeFile {
             Ok(text) => read(&path, &text)?,
             Err(problem) if problem.kind() == io::ErrorKind::NotFound => {
                 let id = random_id().map_err(failed)?;
-                Self { path: path.clone(), id, boot: 0, cluster: None }
+                Self { path: path.clone(), id, boot: 0, cluster: None, is_placed: false }
             }
             Err(problem) => return Err(failed(problem)),
         };
@@ -185,7 +190,14 @@ impl NodeFile {
     /// # Errors
     /// The file cannot be written.
     pub fn create(dir: &Path, identity: &Identity, cluster: Cluster) -> Result<(), NodeFileError> {
-        Self { path: dir.join(FILE), id: identity.node, boot: identity.boot, cluster: Some(cluster) }.store()
+        Self {
+            path: dir.join(FILE),
+            id: identity.node,
+            boot: identity.boot,
+            cluster: Some(cluster),
+            is_placed: false,
+        }
+        .store()
     }
 
     /// The cluster of the node whose data are in `dir`, if there is such a node, without starting it.
@@ -229,6 +241,14 @@ impl NodeFile {
         self.store()
     }
 
+    /// Makes versions without placement refuse the data directory. Returns once that is durable.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn require_placement(&mut self) -> Result<(), NodeFileError> {
+        if std::mem::replace(&mut self.is_placed, true) { Ok(()) } else { self.store() }
+    }
+
     pub(crate) fn failed(&self, problem: io::Error) -> NodeFileError {
         NodeFileError::File { path: self.path.display().to_string(), problem }
     }
@@ -249,7 +269,11 @@ impl NodeFile {
     fn text(&self) -> String {
         let cluster = self.cluster.as_ref().map(Cluster::text).unwrap_or_default();
         let is_as_made = self.cluster.as_ref().is_none_or(|cluster| cluster.is_as_made);
-        let format = if is_as_made { FORMAT_AS_MADE } else { FORMAT };
+        let format = match (self.is_placed, is_as_made) {
+            (true, _) => FORMAT,
+            (false, true) => FORMAT_AS_MADE,
+            (false, false) => FORMAT_CHANGED,
+        };
         format!("{HEADING}{format}\nid {:016x}\nboot {}\n{cluster}", self.id, self.boot)
     }
 }
@@ -284,19 +308,20 @@ fn read(path: &Path, text: &str) -> Result<NodeFile, NodeFileError> {
         got: cut(got),
     };
     let format = field(HEADING, "a heading with the format")?;
-    match u32::from_str(&format) {
-        Ok(FORMAT_AS_MADE | FORMAT) => {}
+    let is_placed = match u32::from_str(&format) {
+        Ok(FORMAT_AS_MADE | FORMAT_CHANGED) => false,
+        Ok(FORMAT) => true,
         Ok(got) if got > FORMAT => {
             return Err(NodeFileError::Newer { path: path.display().to_string(), got });
         }
         _ => return Err(damaged("format 1", &format)),
-    }
+    };
     let id = field("id ", "the node's id")?;
     let id = u64::from_str_radix(&id, 16).map_err(|_| damaged("an id in hexadecimal digits", &id))?;
     let boot = field("boot ", "the number of starts")?;
     let boot = u32::from_str(&boot).map_err(|_| damaged("a number of starts", &boot))?;
     let cluster = Cluster::read(lines).map_err(|(expected, line)| damaged(expected, line))?;
-    Ok(NodeFile { path: path.to_owned(), id, boot, cluster })
+    Ok(NodeFile { path: path.to_owned(), id, boot, cluster, is_placed })
 }
 
 fn member(line: &str) -> Option<Member> {
@@ -359,6 +384,7 @@ mod tests {
             id: 0xab,
             boot: 3,
             cluster: Some(cluster.clone()),
+            is_placed: false,
         };
         let text = "posthouse node, format 1\nid 00000000000000ab\nboot 3\n\
                     cluster 01010101010101010101010101010101\nmember 1 00000000000000ab rabbit@a\n";
@@ -368,6 +394,9 @@ mod tests {
                     cluster 01010101010101010101010101010101\nnode 1 00000000000000ab 10.0.0.1:25672 rabbit@a\n\
                     former 2 1\n";
         assert_eq!(file(&cluster).text(), text);
+        let text = text.replace("format 2", "format 3");
+        assert_eq!(NodeFile { is_placed: true, ..file(&cluster) }.text(), text);
+        assert_eq!(read(Path::new("NODE"), &text).unwrap().text(), text);
     }
 
     #[test]
@@ -382,8 +411,8 @@ mod tests {
         let good = "posthouse node, format 1\nid ab\nboot 3\n";
         assert_eq!(error(""), "NODE is damaged: expected a heading with the format, got \"\"");
         assert_eq!(
-            error("posthouse node, format 3\n"),
-            "NODE has format 3, this version reads formats up to 2"
+            error("posthouse node, format 4\n"),
+            "NODE has format 4, this version reads formats up to 3"
         );
         assert_eq!(
             error(&good.replace("ab", "x")),

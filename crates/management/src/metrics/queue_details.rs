@@ -1,6 +1,7 @@
 //! Metrics of single queues that have no total, or are too costly for every scrape.
 
 use posthouse_node::admin::listings::SizeColumns;
+use posthouse_node::broker::Broker;
 use posthouse_node::monitoring::statistics::counts::{Counts, Stored};
 use posthouse_node::monitoring::statistics::{QueueStats, VhostStats};
 
@@ -10,6 +11,7 @@ use super::{View, global};
 
 /// The place of one metric of one queue in the output.
 pub(super) struct Line<'a> {
+    pub(super) broker: &'a Broker,
     pub(super) text: &'a mut Text,
     pub(super) name: &'static str,
     /// The queue's labels, with their braces.
@@ -48,7 +50,7 @@ impl Line<'_> {
         let queue = &self.queue.queue;
         let membership = match self.vhost.vhost.home_elsewhere(queue.id) {
             None => "leader",
-            Some(_) if queue.definition.group.is_some() => "follower",
+            Some(_) if queue.definition.group.is_some() && !self.broker.lacks_replica(queue) => "follower",
             Some(_) => return,
         };
         let more = [("queue_type", global::label(self.queue.kind)), ("membership", membership)];

@@ -149,8 +149,9 @@ impl Iterator for Lines {
             let labels = self.labels.next(|| {
                 [("vhost", stats.vhost.name().as_str()), ("queue", one.queue.definition.name.as_str())]
             });
+            let broker = &self.view.shared.broker;
             let mut line =
-                Line { text: &mut text, name: metric.family.name, labels, queue: one, vhost: stats };
+                Line { broker, text: &mut text, name: metric.family.name, labels, queue: one, vhost: stats };
             match metric.writer {
                 Writer::Source(source) => line.put(source.of_queue(one, &self.view)),
                 Writer::Detail(write) => write(&mut line),

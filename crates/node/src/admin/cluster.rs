@@ -11,6 +11,7 @@ use tracing::info;
 use crate::broker::Broker;
 use crate::cluster::nodes::About;
 use crate::cluster::replicated::GroupId;
+use crate::cluster::replicated::placement::ReplicaNodes;
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
 
@@ -19,13 +20,15 @@ const DRAIN_TIME: Duration = Duration::from_secs(30);
 /// The delay between two checks meanwhile.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A replica of a replication group. Only group, node and state are known of one that cannot be reached.
+/// A replica of a replication group. Only group, node, zone and state are known of one that cannot be reached.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ReplicaRow {
     /// Its group.
     pub group: u16,
     /// Its node.
     pub node: String,
+    /// The zone of its node.
+    pub zone: Option<String>,
     /// As in [`ReplicaStatus::state`]; `noproc` if its node does not run, `unknown` if that has an older version.
     pub state: String,
     /// Rises with each election.
@@ -51,11 +54,28 @@ fn shared_replicas(services: &Services) -> Option<&Replicas> {
     services.groups()?.shared_replicas()
 }
 
+/// The zone of a node, if it has one.
+pub fn zone_of(broker: &Broker, node: &str) -> Option<String> {
+    broker.membership()?.zone_of(node)
+}
+
+/// Lists the groups of which a node has a replica, as this node knows without asking it.
+pub fn groups_on(broker: &Broker, node: &str) -> Vec<u16> {
+    let Some(groups) = broker.services().groups() else { return Vec::new() };
+    let has_replica = |group: &u16| {
+        let ReplicaNodes { voters, learners, .. } = groups.nodes_of(*group);
+        voters.iter().chain(&learners).any(|member| member == node)
+    };
+    groups.all().iter().copied().filter(has_replica).collect()
+}
+
 /// Lists this node's replicas by group; a broker without a cluster has none.
 pub fn own_replicas(broker: &Broker) -> Vec<ReplicaRow> {
+    let zone = zone_of(broker, &broker.settings().node_name);
     let row = |status: ReplicaStatus| ReplicaRow {
         group: status.group,
         node: broker.settings().node_name.clone(),
+        zone: zone.clone(),
         state: status.state.to_owned(),
         term: Some(status.term),
         last_index: Some(status.last_index),
@@ -69,15 +89,17 @@ pub fn own_replicas(broker: &Broker) -> Vec<ReplicaRow> {
 /// Lists the replicas of all nodes, by group and node. Blocks while the other nodes are asked.
 pub fn replicas(broker: &Broker) -> Vec<ReplicaRow> {
     let mut rows = own_replicas(broker);
-    let groups: Vec<u16> = rows.iter().map(|row| row.group).collect();
     for (_, node) in broker.nodes().others() {
         let answer = broker.ask_node(node, &About::Replicas);
         rows.extend(answer.and_then(|rows| serde_json::from_value::<Vec<_>>(rows).ok()).unwrap_or_else(
             || {
                 let state = if broker.is_online(node) { "unknown" } else { "noproc" };
-                let (node, state) = (node.to_string(), state.to_owned());
-                let silent = ReplicaRow { node, state, ..ReplicaRow::default() };
-                groups.iter().map(|&group| ReplicaRow { group, ..silent.clone() }).collect()
+                let (zone, state) = (zone_of(broker, node), state.to_owned());
+                let silent = ReplicaRow { node: node.to_string(), zone, state, ..ReplicaRow::default() };
+                groups_on(broker, node)
+                    .into_iter()
+                    .map(|group| ReplicaRow { group, ..silent.clone() })
+                    .collect()
             },
         ));
     }
@@ -102,14 +124,16 @@ pub fn replicas_of(broker: &Broker, queue: &QueueHandle) -> QueueReplicas {
     let own = &broker.settings().node_name;
     let home = broker.vhost(&queue.definition.vhost).ok().and_then(|vhost| vhost.home_elsewhere(queue.id));
     let leader = home.map_or_else(|| own.clone(), |home| home.to_string());
-    let Some(shard) = broker.replicated_shard_of(queue) else {
+    let group = queue.definition.group.zip(broker.services().groups());
+    let Some((shard, (group, groups))) = broker.replicated_shard_of(queue).zip(group) else {
         let members = vec![leader.clone()];
         return QueueReplicas { leader, online: members.clone(), members, group: None };
     };
-    let members: Vec<_> = broker.nodes().names.iter().map(|(_, name)| name.to_string()).collect();
+    let ReplicaNodes { voters: mut members, learners, .. } = groups.nodes_of(group.get());
+    members.extend(learners);
     let connected = shard.connected();
     let online = members.iter().filter(|node| *node == own || connected.contains(node)).cloned().collect();
-    QueueReplicas { leader, members, online, group: queue.definition.group }
+    QueueReplicas { leader, members, online, group: Some(group) }
 }
 
 impl QueueReplicas {

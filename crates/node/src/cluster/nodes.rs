@@ -124,6 +124,13 @@ pub enum About {
         /// The consumer's name.
         reference: String,
     },
+    /// Counts the ready messages and the consumers of a queue, which counts as a declaration.
+    Counts {
+        /// Its virtual host.
+        vhost: String,
+        /// Its name.
+        queue: String,
+    },
     /// Disconnects MQTT clients that have connected to another node.
     TakeMqttClients {
         /// Their virtual hosts and identifiers.
@@ -135,7 +142,7 @@ pub enum About {
 
 /// Changes the nodes of the cluster.
 pub trait Membership: Send + Sync + 'static {
-    /// Reports a committed membership change: see [`members`](crate::cluster::shared::members).
+    /// Reports a committed change of members or placement: see [`members`](crate::cluster::shared::members).
     fn changed(&self);
 
     /// Whether all nodes can have replicas of streams. If so, older ones are refused from now on.
@@ -143,6 +150,9 @@ pub trait Membership: Send + Sync + 'static {
 
     /// Whether the named node is still receiving its replicas.
     fn is_joining(&self, node: &str) -> bool;
+
+    /// The zone of the named node, if it has one.
+    fn zone_of(&self, node: &str) -> Option<String>;
 
     /// Removes a stopped node from the cluster. Blocks until that is done.
     ///

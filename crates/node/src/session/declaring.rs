@@ -37,7 +37,15 @@ impl Client {
             self.check_access(Permission::Configure, ResourceKind::Queue, &like)?;
         }
         self.check_dead_letters(&declaration)?;
-        self.broker.declare_queue(&self.vhost, declaration, self.info.id)
+        Ok(self.with_leader_counts(self.broker.declare_queue(&self.vhost, declaration, self.info.id)?))
+    }
+
+    /// Takes the counts of a queue from its leader if this node has no replica.
+    fn with_leader_counts(&self, declared: Declared) -> Declared {
+        match self.broker.counts_of_leader(&declared.queue) {
+            Some((messages, consumers)) => Declared { messages, consumers, ..declared },
+            None => declared,
+        }
     }
 
     /// Refuses (403) a new queue with a dead-letter exchange unless the user may read the queue and write to that
@@ -61,7 +69,7 @@ impl Client {
     /// Returns an existing queue and its counts, which counts as a declaration.
     pub fn look_up_queue(&mut self, name: &str) -> Result<Declared, BrokerError> {
         self.check_any_access(ResourceKind::Queue, name)?;
-        Ok(Declared::of(self.vhost.queue_as_defined(name, self.info.id)?))
+        Ok(self.with_leader_counts(Declared::of(self.vhost.queue_as_defined(name, self.info.id)?)))
     }
 
     /// Removes the ready messages of a queue. Returns their number.

@@ -10,7 +10,8 @@ use posthouse_cluster::link::{Frame, Purpose};
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::membership::joining::{self, Newcomer, Reply, Request};
 use posthouse_cluster::membership::node_file::{self, Cluster, NodeFile};
-use posthouse_cluster::peers::{Answer, CHANGING_MEMBERS, Peers, STREAMS, Service};
+use posthouse_cluster::peers::{Answer, CHANGING_MEMBERS, PLACEMENT, Peers, STREAMS, Service};
+use posthouse_cluster::placement::Placement;
 use posthouse_cluster::shared::Shared;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
@@ -42,14 +43,16 @@ pub(super) struct MembershipManager {
     pub(super) runtime: Handle,
     pub(super) nodes: Directory,
     pub(super) file: Mutex<NodeFile>,
-    /// The nodes that are to have replicas of all groups.
+    /// The nodes that are to have replicas of the definitions, and of all groups that are not placed.
     pub(super) want: watch::Sender<Option<BTreeSet<u64>>>,
+    /// The committed placement.
+    pub(super) place: watch::Sender<Option<Arc<Placement>>>,
     /// Held while this node decides.
     pub(super) turn: Mutex<()>,
 }
 
 impl MembershipManager {
-    fn own(&self) -> u64 {
+    pub(super) fn own(&self) -> u64 {
         self.peers.identity().node
     }
 
@@ -173,6 +176,9 @@ impl MembershipManager {
             ));
         }
         self.check_versions(&members)?;
+        if !self.peers.may_speak(*id, PLACEMENT) && !self.definitions.node_settings().is_empty() {
+            return Err(format!("node {name} has an older version: upgrade it first"));
+        }
         let ids: BTreeSet<u64> = live().map(|member| member.id).collect();
         let is_settled = live().any(|member| member.state == MemberState::Joining) || self.are_of(&ids);
         if !is_settled {
@@ -251,9 +257,27 @@ impl MembershipManager {
         }
     }
 
-    /// Whether exactly these nodes are the voters of all groups.
+    /// Whether all groups have the voters that they should have in a cluster of these nodes.
     fn are_of(&self, nodes: &BTreeSet<u64>) -> bool {
         self.group.is_of(nodes) && self.broker.upgrade().is_some_and(|broker| broker.groups_are_of(nodes))
+    }
+
+    /// Passes the committed placement to the replicas, and excludes versions that cannot follow one.
+    fn adopt_placement(&self) {
+        if self.definitions.node_settings().is_empty() {
+            return;
+        }
+        self.peers.require(PLACEMENT);
+        if let Err(problem) = self.file.lock().require_placement() {
+            tracing::error!(%problem, "cannot persist cluster membership");
+        }
+        self.place.send_modify(|placement| *placement = self.definitions.placement().map(Arc::new));
+    }
+
+    /// Whether replicas may have been placed on a node that is offline, so that their groups cannot move yet.
+    fn waits_for_offline_node(&self, nodes: &BTreeSet<u64>) -> bool {
+        let (all, online) = self.count();
+        online < all && self.place.borrow().as_ref().is_some_and(|placement| placement.is_for(nodes))
     }
 
     /// Marks this node as a full member once its replicas are voters.
@@ -270,7 +294,7 @@ impl MembershipManager {
                 let joined = Member { state: MemberState::Member, ..member.clone() }.put(number);
                 // Without a majority it is tried again.
                 let _ = spawn_blocking(move || deciding.definitions.change_members(vec![joined])).await;
-                tracing::info!("this node is a voter in all groups");
+                tracing::info!("this node is a voter in all of its groups");
             }
             sleep(PAUSE).await;
         }
@@ -279,6 +303,7 @@ impl MembershipManager {
 
 impl Membership for MembershipManager {
     fn changed(&self) {
+        self.adopt_placement();
         let members = self.definitions.members();
         let cluster = self.cluster(&members);
         // A removed node learns of its removal from the other nodes.
@@ -326,13 +351,17 @@ impl Membership for MembershipManager {
         members.values().any(|member| member.name == node && member.state == MemberState::Joining)
     }
 
+    fn zone_of(&self, node: &str) -> Option<String> {
+        self.definitions.node_settings().remove(&self.nodes.id_of(node)?)?.zone
+    }
+
     fn forget(&self, node: &str) -> Result<(), String> {
         let deciding = self.itself.upgrade().ok_or("the node is stopping")?;
         let request = Request::Forget { name: node.to_owned() };
         let cluster = self.runtime.block_on(deciding.decide(request))?;
         let ids = cluster.members.iter().map(|member| member.id).collect();
         let begun = Instant::now();
-        while !self.are_of(&ids) {
+        while !self.are_of(&ids) && !self.waits_for_offline_node(&ids) {
             if begun.elapsed() > CHANGE_TIME {
                 return Err(format!(
                     "{node} is out of the list of nodes, but not of all groups yet: that goes on by itself while most \

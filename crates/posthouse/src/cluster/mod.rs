@@ -3,6 +3,7 @@
 
 mod first_member;
 mod members;
+mod placement;
 mod remote;
 
 use std::collections::BTreeSet;
@@ -29,6 +30,7 @@ use posthouse_node::admin::listings;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::nodes::{About, Carrier, Membership, NodeNumber, Nodes};
 use posthouse_node::cluster::shared::Definitions;
+use posthouse_node::cluster::shared::placement::NodeSettings;
 use posthouse_node::lifecycle::start::{self, StartOptions};
 use posthouse_storage::datadir::{GROUP_FORMAT, format_of};
 use posthouse_tls::nodes::NodeTls;
@@ -41,6 +43,7 @@ use tokio::time::timeout;
 use crate::config::{self, Settings, Storage};
 use crate::output::terminal::{self, absolute};
 use members::MembershipManager;
+use placement::Placer;
 
 /// The minimum length of a secret, in characters.
 const SECRET_MIN: usize = 16;
@@ -188,7 +191,7 @@ impl Prepared {
             return Err(format!("data directory {} has groups, but no cluster", self.data_dir.display()));
         }
         let own_name = broker.settings().node_name.clone();
-        let log_keep = self.settings.log_keep;
+        let config::Cluster { log_keep, replicas, zone, .. } = self.settings.clone();
         let (peers, cluster) = runtime.block_on(self.find_others(&mut file, &own_name, tls))?;
         broker.join(nodes(&cluster, &own_name)?);
         if cluster.has_only_first_member() {
@@ -222,6 +225,7 @@ impl Prepared {
             nodes: directory.clone(),
             file: Mutex::new(file),
             want,
+            place: watch::Sender::new(None),
             turn: Mutex::default(),
         });
         broker.set_membership(members.clone());
@@ -234,14 +238,13 @@ impl Prepared {
         }
         node.wait_for_first_definitions();
         node.definitions.share_formerly_own();
-        let (peers, timing) = (node.peers.clone(), Timing::default());
-        let members =
-            Members { peers, founders, wanted, placed: watch::channel(None).1, store, timing, log_keep };
+        let (peers, placed, timing) = (node.peers.clone(), node.members.place.subscribe(), Timing::default());
+        let members = Members { peers, founders, wanted, placed, store, timing, log_keep };
         broker.join_groups(&members, directory.clone()).map_err(text)?;
         if is_new && cluster.is_as_made {
             wait_for_groups(broker);
         }
-        node.serve_nodes(Arriving { broker: broker.clone(), arrivals: node.arrivals.clone() });
+        node.serve_nodes(broker, NodeSettings { zone, replicas });
         tracing::info!(node = own_name, nodes = directory.ids().len(), "joined the cluster");
         Ok(node)
     }
@@ -322,12 +325,14 @@ fn text(error: impl std::fmt::Display) -> String {
 }
 
 impl Node {
-    /// Accepts forwarded messages and joining nodes. Before its groups have started, this node might not know the
-    /// queues that messages are for, and would have nothing to copy.
-    fn serve_nodes(&self, arriving: Arriving) {
+    /// Accepts forwarded messages and joining nodes, and takes part in the placement. Before its groups have started,
+    /// this node might not know the queues that messages are for, and would have nothing to copy.
+    fn serve_nodes(&self, broker: &Arc<Broker>, settings: NodeSettings) {
+        let arriving = Arriving { broker: broker.clone(), arrivals: self.arrivals.clone() };
         self.peers.serve(kind::FORWARD, Arc::new(arriving));
         self.peers.serve(kind::JOIN, self.members.clone());
         self.runtime.spawn(self.members.clone().settle());
+        self.runtime.spawn(Placer { members: self.members.clone(), settings }.run());
     }
 
     /// Waits until a new cluster has its first virtual host and user.

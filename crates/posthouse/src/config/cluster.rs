@@ -22,11 +22,23 @@ pub(crate) struct Cluster {
     pub(crate) expect: usize,
     /// Bytes of the log retained for offline nodes.
     pub(crate) log_keep: u64,
+    /// Replicas of each replication group; `None` for one on every node.
+    pub(crate) replicas: Option<usize>,
+    /// The nodes of a zone may fail together.
+    pub(crate) zone: Option<String>,
 }
 
 impl Default for Cluster {
     fn default() -> Self {
-        Self { listen: None, peers: Vec::new(), secret_file: None, expect: 0, log_keep: 2 << 30 }
+        Self {
+            listen: None,
+            peers: Vec::new(),
+            secret_file: None,
+            expect: 0,
+            log_keep: 2 << 30,
+            replicas: None,
+            zone: None,
+        }
     }
 }
 
@@ -76,9 +88,37 @@ pub(super) fn peers(given: &Given) -> Result<Vec<String>, String> {
     given.list()?.into_iter().flat_map(|text| text.split(',')).map(str::trim).map(read).collect()
 }
 
+pub(super) fn replicas(given: &Given) -> Result<Option<usize>, String> {
+    // An even number tolerates no more failures than the odd one below it.
+    const EXPECTED: &str = "3, 5, 7 or \"all\"";
+    match given.text(EXPECTED)? {
+        "all" => Ok(None),
+        text @ ("3" | "5" | "7") => Ok(text.parse().ok()),
+        _ => Err(EXPECTED.to_owned()),
+    }
+}
+
+pub(super) fn zone(given: &Given) -> Result<Option<String>, String> {
+    const EXPECTED: &str = "a name of 1 to 255 bytes, or \"none\"";
+    match given.text(EXPECTED)? {
+        "none" => Ok(None),
+        name if (1..=255).contains(&name.len()) && !name.contains(char::is_control) => {
+            Ok(Some(name.to_owned()))
+        }
+        _ => Err(EXPECTED.to_owned()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn replicas_are_an_odd_number_or_all() {
+        let read = |text: &str| replicas(&Given::One(text.to_owned()));
+        assert_eq!((read("3"), read("all")), (Ok(Some(3)), Ok(None)));
+        assert!(["0", "1", "4", "many"].into_iter().all(|wrong| read(wrong).is_err()));
+    }
 
     #[test]
     fn port_may_be_left_out() {

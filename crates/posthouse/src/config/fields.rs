@@ -134,6 +134,15 @@ pub(super) const FIELDS: &[Field] = &[
         |v| v.to_string()
     ),
     field!(cluster.log_keep, "log retained for offline nodes", |g| g.size(1 << 20..=1 << 40), |v| size(*v)),
+    field!(
+        cluster.replicas,
+        "of each quorum queue and stream, \"all\" for one on every node",
+        |g| cluster::replicas(g),
+        |v| v.map_or_else(|| quoted("all"), |count| count.to_string())
+    ),
+    field!(cluster.zone, "this node's zone or rack, \"none\" for none", |g| cluster::zone(g), |v| quoted(
+        v.as_deref().unwrap_or("none")
+    )),
     field!(amqp.listeners, "addresses for AMQP, \"off\" for none", |g| optional_listeners(g, 5672), |v| {
         listeners_or_off(v)
     }),

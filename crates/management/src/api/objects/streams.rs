@@ -42,14 +42,14 @@ fn check_readable(call: &Call<'_>) -> Result<(), Refusal> {
 
 fn show(call: &Call<'_>) -> Answer {
     check_readable(call)?;
-    let rows = tracking::stream_tracking(call.broker().vhosts(), call.part(0), call.part(1), Tracked::All)?;
-    let offsets = tracking::offsets(call.broker().vhosts(), call.part(0), call.part(1))?;
+    let rows = tracking::stream_tracking(call.broker(), call.part(0), call.part(1), Tracked::All)?;
+    let offsets = tracking::offsets(call.broker(), call.part(0), call.part(1))?;
     Ok(Reply::Json(json!({"first_offset": offsets.start, "next_offset": offsets.end, "tracking": rows})))
 }
 
 fn show_by_name(call: &Call<'_>) -> Answer {
     check_readable(call)?;
-    let rows = tracking::stream_tracking(call.broker().vhosts(), call.part(0), call.part(1), Tracked::All)?;
+    let rows = tracking::stream_tracking(call.broker(), call.part(0), call.part(1), Tracked::All)?;
     let of = |kind: &str| -> Value {
         rows.iter()
             .filter(|row| row.kind == kind)

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::name::Name;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::admin::queues::tracking;
 use crate::admin::{AdminError, cluster};
 use crate::broker::Broker;
-use crate::broker::declare::DeleteIf;
+use crate::broker::declare::{Declared, DeleteIf};
 use crate::cluster::nodes::About;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations;
@@ -20,6 +21,9 @@ use crate::vhost::VirtualHost;
 
 /// How long the nodes may take to agree on a new leader.
 const ELECTION_TIME: Duration = Duration::from_secs(10);
+
+/// How long a client waits for the counts of a queue, which are only informative.
+const COUNT_TIME: Duration = Duration::from_secs(3);
 
 /// The pause before a leader is looked for again.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -59,6 +63,12 @@ impl Broker {
                 let queue = vhost.find_queue(queue)?;
                 vhost.check_is_here(&queue).ok()?;
                 Ok(tracking::forget_own_offset(self.services(), &queue, reference).ok()?.into())
+            }
+            About::Counts { vhost, queue } => {
+                let vhost = self.vhost(vhost).ok()?;
+                let queue = vhost.find_queue(queue).filter(|queue| vhost.check_is_here(queue).is_ok())?;
+                let Declared { messages, consumers, .. } = Declared::of(queue);
+                return Some(json!([messages, consumers]));
             }
             About::TakeMqttClients { clients, to } => {
                 self.give_up_mqtt_clients(clients, to);
@@ -118,7 +128,35 @@ impl Broker {
         Ok(self.order(queue, &order)? > 0)
     }
 
+    /// Asks the leader for the ready messages and the consumers of a queue that has no replica on this node; `None`
+    /// for other queues, and without a leader.
+    pub(crate) fn counts_of_leader(&self, queue: &QueueHandle) -> Option<(u64, usize)> {
+        let shard = self.replicated_shard_of(queue).filter(|_| self.lacks_replica(queue))?;
+        // The leader does not know a queue that is being declared.
+        let is_new = queue.defined_at() > self.store().meta().committed().0;
+        if is_new || !tokio::task::block_in_place(|| shard.wait_for_leader()) {
+            return None;
+        }
+        let (vhost, name) = (queue.definition.vhost.to_string(), queue.definition.name.to_string());
+        self.ask_leader(queue, &About::Counts { vhost, queue: name }, COUNT_TIME).ok()
+    }
+
     fn order(&self, queue: &QueueHandle, order: &About) -> Result<u64, BrokerError> {
+        let resource = Resource::queue(&queue.definition.vhost, &queue.definition.name);
+        match self.ask_leader(queue, order, ELECTION_TIME)? {
+            Outcome::Messages(messages) => Ok(messages),
+            Outcome::InUse => Err(BrokerError::InUse(resource.into())),
+            Outcome::NotEmpty => Err(BrokerError::NotEmpty(resource.into())),
+        }
+    }
+
+    /// Sends a request to a queue's leader. For a replicated queue, retries until `patience` is over.
+    fn ask_leader<T: DeserializeOwned>(
+        &self,
+        queue: &QueueHandle,
+        order: &About,
+        patience: Duration,
+    ) -> Result<T, BrokerError> {
         let resource = Resource::queue(&queue.definition.vhost, &queue.definition.name);
         let begun = Instant::now();
         loop {
@@ -131,10 +169,8 @@ impl Broker {
                 false => self.ask_node(&leader, order),
             });
             match answer.and_then(|answer| serde_json::from_value(answer).ok()) {
-                Some(Outcome::Messages(messages)) => return Ok(messages),
-                Some(Outcome::InUse) => return Err(BrokerError::InUse(resource.into())),
-                Some(Outcome::NotEmpty) => return Err(BrokerError::NotEmpty(resource.into())),
-                None if self.replicated_shard_of(queue).is_none() || begun.elapsed() > ELECTION_TIME => {
+                Some(answer) => return Ok(answer),
+                None if self.replicated_shard_of(queue).is_none() || begun.elapsed() > patience => {
                     let (queue, node) = (resource.into(), leader.to_string());
                     return Err(match leader.is_empty() {
                         true => BrokerError::QueueLeaderless(queue),

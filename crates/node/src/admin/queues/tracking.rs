@@ -44,13 +44,8 @@ pub enum Tracked {
 ///
 /// # Errors
 /// When there is no such stream.
-pub fn stream_tracking(
-    vhosts: &VirtualHosts,
-    vhost: &str,
-    name: &str,
-    which: Tracked,
-) -> Result<Vec<TrackingRow>> {
-    let queue = find_replica(vhosts, vhost, name)?;
+pub fn stream_tracking(broker: &Broker, vhost: &str, name: &str, which: Tracked) -> Result<Vec<TrackingRow>> {
+    let queue = find_replica(broker, vhost, name)?;
     let mut state = queue.lock();
     let (mut offsets, mut publishers) = (Vec::new(), Vec::new());
     if let Some(stream) = state.machine.stream() {
@@ -75,8 +70,8 @@ pub fn stream_tracking(
 ///
 /// # Errors
 /// When there is no such stream.
-pub fn offsets(vhosts: &VirtualHosts, vhost: &str, name: &str) -> Result<Range<Seq>> {
-    let queue = find_replica(vhosts, vhost, name)?;
+pub fn offsets(broker: &Broker, vhost: &str, name: &str) -> Result<Range<Seq>> {
+    let queue = find_replica(broker, vhost, name)?;
     let mut state = queue.lock();
     Ok(state.machine.stream().map_or(0..0, |stream| stream.floor()..stream.next_seq()))
 }
@@ -124,9 +119,9 @@ fn find_stream(
 }
 
 /// Finds a stream whose messages are on this node, as leader or follower.
-fn find_replica(vhosts: &VirtualHosts, vhost: &str, name: &str) -> Result<Arc<QueueHandle>> {
-    let (host, queue) = find_stream(vhosts, vhost, name)?;
-    if !queue.has_stream_here {
+fn find_replica(broker: &Broker, vhost: &str, name: &str) -> Result<Arc<QueueHandle>> {
+    let (host, queue) = find_stream(broker.vhosts(), vhost, name)?;
+    if !queue.has_stream_here || broker.lacks_replica(&queue) {
         host.check_is_here(&queue)?;
     }
     Ok(queue)

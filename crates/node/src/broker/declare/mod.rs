@@ -275,6 +275,7 @@ impl Broker {
         };
         let groups = self.services().groups().filter(|_| is_replicated);
         definition.group = groups.map(|groups| groups.of_new_queue(&definition.vhost, &definition.name));
+        groups.inspect(|groups| groups.placing.note_queue(&definition));
         let led = definition.group.zip(groups).filter(|(group, groups)| !groups.leads(*group));
         if let Some((group, groups)) = led {
             machine.follow(now_ms());

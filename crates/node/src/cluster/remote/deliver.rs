@@ -135,7 +135,8 @@ pub(crate) fn block(broker: &Broker, queue: &Arc<QueueHandle>, consumer: Consume
     }
 }
 
-/// Takes one message for `basic.get`, as [`operations::get`]. The remaining count is the one known to this node.
+/// Takes one message for `basic.get`, as [`operations::get`]. The remaining count is that of this node's replica, or
+/// else the leader's.
 pub(crate) fn get(
     broker: &Broker,
     queue: &Arc<QueueHandle>,
@@ -146,7 +147,10 @@ pub(crate) fn get(
         return operations::get(broker.services(), queue, no_ack, session);
     };
     let (end, run) = shard.get(broker, queue, no_ack, session);
-    let left = queue.lock().machine.ready().saturating_sub(run.iter().len() as u64);
+    let left = match run.as_ref().and_then(|_| broker.counts_of_leader(queue)) {
+        Some((ready, _)) => ready,
+        None => queue.lock().machine.ready().saturating_sub(run.iter().len() as u64),
+    };
     (end, run, left)
 }
 

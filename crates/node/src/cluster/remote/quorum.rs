@@ -1,31 +1,48 @@
-//! Whether the quorum queues of the cluster have a leader, and would have one without this node.
+//! Whether the quorum queues of the cluster have a leader and a replica here, and would have a leader without this
+//! node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::broker::Broker;
 use crate::cluster::replicated::GroupId;
+use crate::cluster::replicated::groups::Groups;
+use crate::cluster::replicated::placement::ReplicaNodes;
 use crate::queue::handle::QueueHandle;
 
 impl Broker {
     /// The quorum queues that have no leader: they neither confirm nor deliver.
     pub fn queues_without_leader(&self) -> Vec<Arc<QueueHandle>> {
-        let Some(groups) = self.services().groups() else { return Vec::new() };
-        let has_majority = self.has_majority(self.online());
-        self.replicated_queues(|group| {
-            !has_majority || !groups.leads(group) && groups.leader(group).is_empty()
+        self.replicated_queues(|groups, group| {
+            let nodes = groups.nodes_of(group.get());
+            self.count_online(&nodes) < nodes.majority
+                || !groups.leads(group) && groups.leader(group).is_empty()
         })
     }
 
     /// The quorum queues that would have no leader without this node.
     pub fn queues_that_need_this_node(&self) -> Vec<Arc<QueueHandle>> {
-        let is_needed = !self.has_majority(self.online() - 1);
-        self.replicated_queues(|_| is_needed)
+        self.replicated_queues(|groups, group| {
+            let nodes = groups.nodes_of(group.get());
+            nodes.voters.contains(&self.settings().node_name) && self.count_online(&nodes) <= nodes.majority
+        })
     }
 
-    /// Whether exactly these nodes, by id, are the voters of all queue replication groups.
+    /// Whether all queue replication groups have the voters that they should have in a cluster of these nodes, by id.
     pub fn groups_are_of(&self, nodes: &BTreeSet<u64>) -> bool {
         self.services().groups().is_none_or(|groups| groups.are_of(nodes))
+    }
+
+    /// Returns all queue replication groups, and those among them that must be on all nodes.
+    pub fn groups_to_place(&self) -> (BTreeSet<u16>, BTreeSet<u16>) {
+        let groups = self.services().groups();
+        groups.map(|groups| (groups.all().clone(), groups.placing.everywhere())).unwrap_or_default()
+    }
+
+    /// Whether a replicated queue has its messages only on other nodes.
+    pub fn lacks_replica(&self, queue: &QueueHandle) -> bool {
+        let replicated = queue.definition.group.zip(self.services().groups());
+        replicated.is_some_and(|(group, groups)| !groups.has_replica(group))
     }
 
     /// Waits until this node has applied everything that a quorum queue had committed before the call. Returns false
@@ -48,20 +65,19 @@ impl Broker {
             .is_some_and(|shards| shards.wire.connected().iter().any(|connected| connected == node))
     }
 
-    /// The nodes that this one can reach, and itself.
-    fn online(&self) -> usize {
-        1 + self.shards.get().map_or(0, |shards| shards.wire.connected().len())
+    /// Counts the voters that this node can reach, itself included.
+    fn count_online(&self, nodes: &ReplicaNodes) -> usize {
+        nodes.voters.iter().filter(|node| **node == self.settings().node_name || self.is_online(node)).count()
     }
 
-    fn has_majority(&self, nodes: usize) -> bool {
-        nodes > self.nodes().names.len() / 2
-    }
-
-    fn replicated_queues(&self, is_wanted: impl Fn(GroupId) -> bool) -> Vec<Arc<QueueHandle>> {
-        let is_wanted = |queue: &Arc<QueueHandle>| {
-            let group = queue.definition.group.filter(|_| self.replicated_shard_of(queue).is_some());
-            group.is_some_and(&is_wanted)
+    /// The queues of the groups that `is_wanted`; none unless other nodes share the groups.
+    fn replicated_queues(&self, is_wanted: impl Fn(&Groups, GroupId) -> bool) -> Vec<Arc<QueueHandle>> {
+        let Some(groups) = self.services().groups().filter(|groups| groups.are_shared()) else {
+            return Vec::new();
         };
-        self.vhosts().all_queues().filter(is_wanted).collect()
+        let all = groups.all().iter().copied().filter_map(GroupId::new);
+        let wanted: Vec<_> = all.filter(|group| is_wanted(groups, *group)).collect();
+        let queues = self.vhosts().all_queues();
+        queues.filter(|queue| queue.definition.group.is_some_and(|group| wanted.contains(&group))).collect()
     }
 }

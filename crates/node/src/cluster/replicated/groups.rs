@@ -22,6 +22,7 @@ use posthouse_storage::wal::{EntryBuffer, Stage};
 use super::GroupId;
 use super::joining::Joining;
 use super::lanes::Lanes;
+use super::placement::{Placing, ReplicaNodes};
 use crate::cluster::of_cluster::OfCluster;
 use crate::queue::mqtt_names;
 use crate::session::waker::SessionWaker;
@@ -46,6 +47,7 @@ pub(crate) struct Groups {
     all: BTreeSet<u16>,
     /// The state needed to start the groups in a cluster.
     pub(crate) joining: Joining,
+    pub(crate) placing: Placing,
     /// The batches that groups have taken from each node.
     lanes: Lanes,
     /// The names of the other nodes that lead groups, as far as they are known.
@@ -159,6 +161,7 @@ impl Groups {
             last,
             all,
             joining: Joining::default(),
+            placing: Placing::default(),
             lanes,
             leaders: Mutex::default(),
             replicas: OfCluster::new(),
@@ -187,9 +190,19 @@ impl Groups {
         self.replicas.get().is_some()
     }
 
-    /// Whether exactly these nodes are the voters of all groups, as far as this node knows.
+    /// See [`Replicas::are_of`].
     pub(crate) fn are_of(&self, nodes: &BTreeSet<u64>) -> bool {
         self.replicas.get().is_some_and(|replicas| replicas.are_of(nodes))
+    }
+
+    /// The nodes that have replicas of a group, as far as this node knows.
+    pub(crate) fn nodes_of(&self, group: u16) -> ReplicaNodes {
+        self.placing.name(self.replicas.get().and_then(|replicas| replicas.members(group)))
+    }
+
+    /// Whether this node has a complete replica of a group, or the groups are not placed.
+    pub(crate) fn has_replica(&self, group: GroupId) -> bool {
+        self.replicas.get().is_none_or(|replicas| replicas.has_vote(group.get()))
     }
 
     /// The term of a group, which rises with each change of its leader.
@@ -203,7 +216,7 @@ impl Groups {
         self.replicas.get().is_some_and(|replicas| replicas.catch_up(group.get(), CATCH_UP_TIME))
     }
 
-    /// All groups that must have a replica.
+    /// All groups.
     pub(crate) fn all(&self) -> &BTreeSet<u16> {
         &self.all
     }

@@ -6,7 +6,7 @@
 //!
 //! A standalone node is the only member and leader of its groups. In a cluster, all nodes share the groups, and `roles`
 //! switches queues between leading and following. A node that was away for too long gets a snapshot of the queues
-//! (`copying`).
+//! (`copying`). A node without a replica of a group (`placement`) has its queues as followers that stay empty.
 
 use std::num::NonZeroU16;
 
@@ -15,6 +15,7 @@ mod copying;
 pub(crate) mod groups;
 pub(crate) mod joining;
 pub(crate) mod lanes;
+pub(crate) mod placement;
 pub(crate) mod recorder;
 pub(crate) mod roles;
 

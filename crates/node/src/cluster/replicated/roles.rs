@@ -36,6 +36,8 @@ impl Broker {
         if is_first_member {
             Replicas::begin_with_data(&logs, groups.all().iter().copied(), members)?;
         }
+        // The groups are started once.
+        let _ = groups.placing.nodes.set(nodes.clone());
         let apply: Arc<dyn Apply> = Applier::new(self, Some(nodes));
         groups.start(Replicas::join(logs, groups.all().iter().copied(), &apply, members)?);
         if is_first_member && let Some(storage) = self.store().storage() {

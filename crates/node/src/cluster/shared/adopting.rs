@@ -90,7 +90,7 @@ fn put(broker: &Arc<Broker>, table: MetaTable, key: &[u8], value: &[u8]) -> Resu
             let (name, value) = records::read_global_parameter(key, value)?;
             broker.parameters().restore(name, value);
         }
-        // Only cluster membership is shared from this table.
+        // Only cluster membership and placement are shared from this table.
         MetaTable::System => broker.members_changed(),
         MetaTable::SharedLog => {}
     }

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! * The key contains the node's number, which is never reused.
-//! * A node is joining until its replicas are voters in all groups. Then it is a member, and the next node can join.
+//! * A node is joining until all groups have their voters. Then it is a member, and the next node can join.
 //! * A removed node stays on the list, so that it learns of its removal when it connects, and never votes again. A new
 //!   node with the same name replaces it: `heir` is the replacement's number.
 
@@ -30,9 +30,9 @@ const VERSION: u32 = 1;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberState {
-    /// The node is receiving replicas of all groups.
+    /// The node is receiving its replicas.
     Joining,
-    /// The node is a voter in all groups.
+    /// The node is a voter in all of its groups.
     Member,
     /// The node was removed or replaced.
     Gone,

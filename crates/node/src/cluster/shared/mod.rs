@@ -12,6 +12,7 @@ pub(crate) mod forwarding;
 pub(crate) mod listeners;
 pub mod members;
 mod ops;
+pub mod placement;
 mod progress;
 pub(crate) mod replies;
 mod tables;

@@ -16,6 +16,7 @@ use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable};
 
 use super::members::{self, Member, MemberState, Members};
 use super::ops::{self, Key};
+use super::placement;
 use crate::cluster::nodes::NodeNumber;
 use crate::definitions::records;
 use crate::queue::handle::QueueDefinition;
@@ -48,7 +49,7 @@ pub(super) fn is_shared(table: MetaTable, key: &[u8]) -> bool {
         MetaTable::Bindings => {
             names::<6>(key).is_some_and(|[_, _, kind, to, ..]| kind == "queue" && mqtt_names::is_own(&to))
         }
-        MetaTable::System => members::number_in(key).is_none(),
+        MetaTable::System => members::number_in(key).is_none() && !placement::is_key(key),
         _ => false,
     };
     SHARED.contains(&table) && !is_own
@@ -130,14 +131,18 @@ impl Tables {
         }
     }
 
+    /// The shared entries of the table `system`.
+    pub(super) fn system(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let from = self.all.range((MetaTable::System, Vec::new())..);
+        from.take_while(|((table, _), _)| *table == MetaTable::System)
+            .map(|((_, key), value)| (&key[..], &value[..]))
+    }
+
     /// The nodes of the cluster, and those that are gone.
     pub(super) fn members(&self) -> Members {
-        let keys = self.of_table(MetaTable::System).map(<[u8]>::to_vec);
-        let member = |key: Vec<u8>| {
-            let number = members::number_in(&key)?;
-            Some((number, Member::read(self.all.get(&(MetaTable::System, key))?)?))
-        };
-        keys.filter_map(member).collect()
+        self.system()
+            .filter_map(|(key, value)| Some((members::number_in(key)?, Member::read(value)?)))
+            .collect()
     }
 
     /// Applies the consequences of a membership change, and returns them.
@@ -261,7 +266,7 @@ impl Tables {
                 has_vhost(&vhost) && has_exchange(&vhost, &from) && has_destination
             }),
             MetaTable::Parameters => names::<3>(key).is_some_and(|[vhost, ..]| has_vhost(&vhost)),
-            MetaTable::System => self.allows_member(key, value),
+            MetaTable::System => placement::is_key(key) || self.allows_member(key, value),
             _ => true,
         }
     }

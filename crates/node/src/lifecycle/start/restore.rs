@@ -227,7 +227,8 @@ fn restore_queue(
     }
     let groups = broker.services().groups().filter(|groups| groups.are_shared());
     let group = definition.group.zip(groups);
-    // The queues of replication groups are on every node.
+    groups.inspect(|groups| groups.placing.note_queue(&definition));
+    // The queues of replication groups are on every node, if only as empty followers.
     let home = broker.nodes().home_of(id).filter(|_| group.is_none());
     let (kind, applied, settings) = match home {
         // A proxy for a queue on another node.

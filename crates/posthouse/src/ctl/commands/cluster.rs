@@ -4,6 +4,17 @@ use super::{Answer, Command, DONE, Rest};
 
 const REPLICA_COLUMNS: &[&str] =
     &["group", "node", "state", "term", "last_index", "commit_index", "applied_index", "snapshot_index"];
+const ALL_REPLICA_COLUMNS: &[&str] = &[
+    "group",
+    "node",
+    "zone",
+    "state",
+    "term",
+    "last_index",
+    "commit_index",
+    "applied_index",
+    "snapshot_index",
+];
 
 /// In the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[
@@ -13,10 +24,10 @@ pub(super) const COMMANDS: &[Command] = &[
         answer: Answer::Rows {
             title: "Nodes of the cluster:",
             shown: &["name", "running", "state"],
-            columns: &["name", "running", "state"],
+            columns: &["name", "running", "state", "zone"],
         },
         about: "the nodes of the cluster, and whether they serve clients",
-        details: "STATE is joining until a new node has all replicas, drained during maintenance, and else member.",
+        details: "STATE is joining until a new node has its replicas, drained during maintenance, and else member.",
         ..DONE
     },
     Command {
@@ -70,7 +81,7 @@ pub(super) const COMMANDS: &[Command] = &[
         answer: Answer::Rows {
             title: "Replicas of all groups:",
             shown: REPLICA_COLUMNS,
-            columns: REPLICA_COLUMNS,
+            columns: ALL_REPLICA_COLUMNS,
         },
         about: "the replicas of all replication groups, with their leaders and progress",
         details: "Each quorum queue and stream belongs to one group. A replica whose APPLIED_INDEX is well below the \
@@ -85,7 +96,7 @@ pub(super) const COMMANDS: &[Command] = &[
         answer: Answer::Rows {
             title: "Replicas of the queue:",
             shown: REPLICA_COLUMNS,
-            columns: REPLICA_COLUMNS,
+            columns: ALL_REPLICA_COLUMNS,
         },
         about: "the replicas of a quorum queue or stream",
         details: "The indexes are those of the queue's replication group, which it shares with other queues.",

@@ -98,7 +98,7 @@ fn cluster_status(shared: &Shared) -> Value {
             (false, true) => "drained",
             (false, false) => "member",
         };
-        json!({"name": name, "running": running, "state": state})
+        json!({"name": name, "running": running, "state": state, "zone": cluster::zone_of(&shared.broker, &name)})
     };
     nodes.into_iter().map(row).collect()
 }

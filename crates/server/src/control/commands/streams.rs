@@ -55,7 +55,7 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
                 (false, true) if !all => Tracked::Writers,
                 _ => Tracked::All,
             };
-            Ok(rows(tracking::stream_tracking(broker.vhosts(), &vhost, &name, which)?))
+            Ok(rows(tracking::stream_tracking(broker, &vhost, &name, which)?))
         }
         Command::ResetOffset { vhost, stream, reference } => {
             tracking::reset_offset(broker, &vhost, &stream, &reference)?;

@@ -1,0 +1,57 @@
+//! Which nodes have the replicas of a replication group, and which groups every node needs.
+
+use std::collections::BTreeSet;
+
+use posthouse_cluster::GroupMembers;
+use posthouse_cluster::membership::directory::Directory;
+use posthouse_model::sync::Mutex;
+
+use super::GroupId;
+use crate::cluster::of_cluster::OfCluster;
+use crate::queue::handle::QueueDefinition;
+use crate::queue::mqtt_names;
+
+/// The nodes that have replicas of a group, by name.
+#[derive(Debug, Default)]
+pub(crate) struct ReplicaNodes {
+    pub(crate) voters: Vec<String>,
+    /// The nodes whose replicas are still catching up.
+    pub(crate) learners: Vec<String>,
+    /// The voters that the group needs. Removed nodes have no name, but count until they are replaced.
+    pub(crate) majority: usize,
+}
+
+/// The node's knowledge for placing groups.
+#[derive(Default)]
+pub(crate) struct Placing {
+    /// Absent until the groups start in a cluster.
+    pub(super) nodes: OfCluster<Directory>,
+    everywhere: Mutex<BTreeSet<u16>>,
+}
+
+impl Placing {
+    /// Notes a new queue. Every node reads retained messages, wills and the state of MQTT sessions from its own
+    /// replica, so their group must be on all nodes.
+    pub(crate) fn note_queue(&self, queue: &QueueDefinition) {
+        if mqtt_names::is_of_cluster(&queue.name) {
+            self.everywhere.lock().extend(queue.group.map(GroupId::get));
+        }
+    }
+
+    /// The groups that must be on all nodes.
+    pub(crate) fn everywhere(&self) -> BTreeSet<u16> {
+        self.everywhere.lock().clone()
+    }
+
+    /// Names the members of a placed group. Any other group is on all nodes.
+    pub(super) fn name(&self, members: Option<GroupMembers>) -> ReplicaNodes {
+        let Some(nodes) = self.nodes.get() else { return ReplicaNodes::default() };
+        let all = || GroupMembers { voters: nodes.ids(), learners: BTreeSet::new() };
+        let (GroupMembers { voters, learners }, cluster) = (members.unwrap_or_else(all), nodes.cluster());
+        let names = |ids: &BTreeSet<u64>| -> Vec<String> {
+            let members = cluster.members.iter().filter(|member| ids.contains(&member.id));
+            members.map(|member| member.name.clone()).collect()
+        };
+        ReplicaNodes { voters: names(&voters), learners: names(&learners), majority: voters.len() / 2 + 1 }
+    }
+}

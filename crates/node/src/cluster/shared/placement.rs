@@ -1,0 +1,138 @@
+//! The placement of replicas and the settings that it is computed from, stored like other definitions. A cluster in
+//! which no node has `cluster.replicas` or `cluster.zone` has no such records.
+//!
+//! ```text
+//! system   ["node_settings", "7"]   {"v":1, "zone":"a", "replicas":3}
+//! system   ["placement"]            {"v":1, "zones":{"7":"a", "8":null}, "replicas":3, "everywhere":[6],
+//!                                    "groups":{"1":[8, 7], "6":[7, 8]}}
+//! ```
+//!
+//! Nodes are named by their ids. Only nodes of protocol 4 know these records; older ones would ignore them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use posthouse_cluster::placement::{Layout, Placement};
+use posthouse_storage::meta::{MetaError, MetaOp, MetaTable};
+use serde::{Deserialize, Serialize};
+
+use super::Definitions;
+use super::tables::names;
+use crate::definitions::records;
+
+/// Prefixes of the keys.
+const SETTINGS: &str = "node_settings";
+const PLACEMENT: &str = "placement";
+const VERSION: u32 = 1;
+
+/// The settings of a node that concern the placement.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct NodeSettings {
+    /// Its zone.
+    pub zone: Option<String>,
+    /// Replicas per group; `None` for one on every node.
+    pub replicas: Option<usize>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct PlacementValue {
+    v: u32,
+    zones: BTreeMap<u64, Option<String>>,
+    replicas: Option<usize>,
+    everywhere: BTreeSet<u16>,
+    groups: BTreeMap<u16, Vec<u64>>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SettingsValue {
+    v: u32,
+    #[serde(flatten)]
+    settings: NodeSettings,
+}
+
+/// Whether an entry of the table `system` is one of these records.
+pub(super) fn is_key(key: &[u8]) -> bool {
+    node_in(key).is_some() || names::<1>(key).is_some_and(|[kind]| kind == PLACEMENT)
+}
+
+fn node_in(key: &[u8]) -> Option<u64> {
+    let [kind, node] = names::<2>(key)?;
+    node.parse().ok().filter(|_| kind == SETTINGS)
+}
+
+impl Definitions {
+    /// Returns the settings that nodes have recorded, by id, including those of removed nodes.
+    pub fn node_settings(&self) -> BTreeMap<u64, NodeSettings> {
+        let read = |(key, value): (&[u8], &[u8])| {
+            let node = node_in(key)?;
+            let SettingsValue { v, settings } = serde_json::from_slice(value).ok()?;
+            (v == VERSION).then_some((node, settings))
+        };
+        self.tables.lock().system().filter_map(read).collect()
+    }
+
+    /// Records a node's settings. Returns once that is committed.
+    ///
+    /// # Errors
+    /// No majority of the nodes has answered in time.
+    pub fn put_node_settings(&self, node: u64, settings: NodeSettings) -> Result<(), MetaError> {
+        self.change_members(vec![put_settings(node, settings)])
+    }
+
+    /// Returns the placement, if the cluster has one.
+    pub fn placement(&self) -> Option<Placement> {
+        read_placement(self.tables.lock().get(&(MetaTable::System, records::key(&[PLACEMENT])))?)
+    }
+
+    /// Replaces the placement. Returns once that is committed.
+    ///
+    /// # Errors
+    /// No majority of the nodes has answered in time.
+    pub fn put_placement(&self, placement: Placement) -> Result<(), MetaError> {
+        self.change_members(vec![put_placement(placement)])
+    }
+}
+
+fn put_settings(node: u64, settings: NodeSettings) -> MetaOp {
+    put(&[SETTINGS, &node.to_string()], &SettingsValue { v: VERSION, settings })
+}
+
+fn put_placement(Placement { layout, groups }: Placement) -> MetaOp {
+    let Layout { zones, replicas, everywhere, .. } = layout;
+    put(&[PLACEMENT], &PlacementValue { v: VERSION, zones, replicas, everywhere, groups })
+}
+
+fn read_placement(value: &[u8]) -> Option<Placement> {
+    let PlacementValue { v, zones, replicas, everywhere, groups } = serde_json::from_slice(value).ok()?;
+    let layout = Layout { zones, groups: groups.keys().copied().collect(), replicas, everywhere };
+    (v == VERSION).then_some(Placement { layout, groups })
+}
+
+fn put(key: &[&str], value: &impl Serialize) -> MetaOp {
+    // Cannot fail: every field is representable in JSON.
+    let value = serde_json::to_vec(value).unwrap_or_default();
+    MetaOp::Put { table: MetaTable::System, key: records::key(key), value }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_fixed_and_read_back() {
+        let settings = NodeSettings { zone: Some("a".to_owned()), replicas: Some(3) };
+        let MetaOp::Put { key, value, .. } = put_settings(u64::MAX, settings) else { panic!() };
+        assert_eq!(key, br#"["node_settings","18446744073709551615"]"#);
+        assert_eq!((node_in(&key), &value[..]), (Some(u64::MAX), &br#"{"v":1,"zone":"a","replicas":3}"#[..]));
+
+        let text = concat!(
+            r#"{"v":1,"zones":{"7":"a","18446744073709551615":null},"replicas":3,"everywhere":[6],"#,
+            r#""groups":{"6":[18446744073709551615,7]}}"#
+        );
+        let MetaOp::Put { key, value, .. } = put_placement(read_placement(text.as_bytes()).unwrap()) else {
+            panic!()
+        };
+        assert_eq!((&key[..], &value[..]), (&br#"["placement"]"#[..], text.as_bytes()));
+        assert!(is_key(&key) && !is_key(br#"["schedule","4"]"#));
+        assert_eq!(read_placement(text.replace(r#""v":1"#, r#""v":2"#).as_bytes()), None);
+    }
+}

@@ -237,6 +237,14 @@ impl Logs {
         Ok(())
     }
 
+    /// Marks all applied entries as committed in the log. A checkpoint must do so after it has taken the states of the
+    /// queues, and sync the log before it counts: a state reserves the numbers of applied messages that only the log
+    /// has, so a replica would skip them if recovery left their entries to it.
+    pub fn record_committed(&self) {
+        let groups: Vec<_> = self.groups.lock().values().cloned().collect();
+        groups.iter().flatten().for_each(|log| log.lock().record_committed(&mut self.wal.stage()));
+    }
+
     /// The position up to which a checkpoint at `target` may release the log. The few records that groups need below it
     /// are rewritten. Blocks until that is durable.
     ///

@@ -154,7 +154,7 @@ pub struct Replicas {
 
 /// The state that all replicas of a node share.
 struct Context {
-    logs: Logs,
+    logs: Arc<Logs>,
     apply: Arc<dyn Apply>,
     /// Absent on a standalone node.
     members: Option<Members>,
@@ -173,7 +173,7 @@ impl Replicas {
         groups: impl IntoIterator<Item = u16>,
         apply: &Arc<dyn Apply>,
     ) -> Result<Self, ReplicasError> {
-        Self::start_with(logs, groups, apply, None)
+        Self::start_with(Arc::new(logs), groups, apply, None)
     }
 
     /// Starts replicas of groups shared by these nodes. A group starts once a majority of its founders has done so.
@@ -181,7 +181,7 @@ impl Replicas {
     /// # Errors
     /// As [`Self::start`].
     pub fn join(
-        logs: Logs,
+        logs: Arc<Logs>,
         groups: impl IntoIterator<Item = u16>,
         apply: &Arc<dyn Apply>,
         members: &Members,
@@ -190,7 +190,7 @@ impl Replicas {
     }
 
     fn start_with(
-        logs: Logs,
+        logs: Arc<Logs>,
         groups: impl IntoIterator<Item = u16>,
         apply: &Arc<dyn Apply>,
         members: Option<&Members>,

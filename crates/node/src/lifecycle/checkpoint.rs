@@ -69,6 +69,9 @@ impl QueueOwner for Broker {
             let states = vhost.windows().states(durable, now_ms);
             states.into_iter().for_each(&mut *sink);
         }
+        if let Some(groups) = self.services().groups() {
+            groups.joining.record_committed();
+        }
     }
 
     fn release_point(&self, target: Lsn) -> Result<Lsn, StorageError> {

@@ -42,6 +42,13 @@ impl GroupLog {
         self.need.is_closed = true;
     }
 
+    /// Writes down which entries are committed, unless the last record says so.
+    pub(crate) fn record_committed(&mut self, sink: &mut dyn Sink) {
+        if self.recorded_committed < self.committed && !self.need.is_closed {
+            self.put_state(false, sink);
+        }
+    }
+
     /// Rewrites the records that the group needs below `target`, if that frees enough space.
     pub(crate) fn write_again(&mut self, target: Lsn, sink: &mut dyn Sink) {
         if self.need.is_closed || self.need.from.is_none_or(|from| from >= target) {

@@ -59,6 +59,8 @@ pub(crate) struct GroupLog {
     purged: Option<EntryId>,
     /// Entries that are known to be committed, counted from index 0.
     committed: u64,
+    /// The value of `committed` in the last record.
+    recorded_committed: u64,
     /// Indexes of the entries.
     entries: Range<u64>,
     /// The first entry of each term, from the one that the first entry is in.
@@ -100,6 +102,7 @@ impl GroupLog {
             vote: None,
             purged: None,
             committed: 0,
+            recorded_committed: 0,
             entries: 0..0,
             terms: VecDeque::new(),
             recent: VecDeque::new(),
@@ -379,6 +382,7 @@ impl GroupLog {
 
     fn next_record(&mut self, lsn: Lsn) -> Common {
         self.need.begin(lsn);
+        self.recorded_committed = self.committed;
         let back = self.last_record.replace(lsn).map_or(0, |last| lsn - last);
         Common { back, committed: self.committed }
     }

@@ -56,6 +56,7 @@ impl GroupLog {
             }
         }
         self.committed = self.committed.max(common.committed);
+        self.recorded_committed = self.committed;
         Ok(())
     }
 

@@ -212,7 +212,7 @@ fn start_with(disk: &SimDisk, members: Option<&Members>) -> (Node, Recovered) {
     });
     let apply: Arc<dyn Apply> = queue.clone();
     let replicas = match members {
-        Some(members) => Replicas::join(logs, GROUPS, &apply, members),
+        Some(members) => Replicas::join(Arc::new(logs), GROUPS, &apply, members),
         None => Replicas::start(logs, GROUPS, &apply),
     };
     let replicas = replicas.unwrap();

@@ -1,15 +1,20 @@
 //! Recovered state of the replication groups, held until the cluster's nodes have found each other.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use posthouse_cluster::Logs;
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
 use posthouse_storage::engine::RecoveredQueue;
 
+use crate::cluster::of_cluster::OfCluster;
+
 #[derive(Default)]
 pub(crate) struct Joining {
     logs: Mutex<Option<Logs>>,
+    /// The logs once they are taken. Some replicas run, and write checkpoints, before all have started.
+    running: OfCluster<Arc<Logs>>,
     /// Messages of queues that are not defined on this node, which may have missed the declaration.
     undefined: Mutex<HashMap<QueueId, Vec<RecoveredQueue>>>,
 }
@@ -21,8 +26,16 @@ impl Joining {
     }
 
     /// Takes the groups' logs.
-    pub(super) fn take_logs(&self) -> Option<Logs> {
-        self.logs.lock().take()
+    pub(super) fn take_logs(&self) -> Option<Arc<Logs>> {
+        let logs = Arc::new(self.logs.lock().take()?);
+        // They are taken once.
+        let _ = self.running.set(logs.clone());
+        Some(logs)
+    }
+
+    /// See [`Logs::record_committed`].
+    pub(crate) fn record_committed(&self) {
+        self.running.get().inspect(|logs| logs.record_committed());
     }
 
     /// Keeps messages of undefined queues.

@@ -381,9 +381,10 @@ impl Linked {
 
     /// Ends at once, with what was synced on its disk.
     fn kill(&mut self) {
-        self.disk = self.disk.crash();
         let (links, node) = self.running.take().unwrap();
+        // First the links, or the node could acknowledge entries that it syncs after the crash.
         links.shutdown_timeout(PATIENCE);
+        self.disk = self.disk.crash();
         drop(node);
     }
 }

@@ -288,7 +288,7 @@ impl QueueHandle {
     }
 
     /// The metadata store position that persists the queue's definition: its messages are not safe before that.
-    pub(crate) fn defined_at(&self) -> u64 {
+    pub fn defined_at(&self) -> u64 {
         self.defined_at.load(Ordering::Acquire)
     }
 

@@ -62,9 +62,7 @@ struct Marks {
     expected: u64,
     /// Whether older marks may remain: the queue's leader has not yet reported it empty.
     is_reading: bool,
-    /// The position from which on the queue's definition is durable; none before the first message with QoS 2.
-    defined_at: Option<u64>,
-    /// Whether a message waits for that position.
+    /// Whether a message waits until the queue's definition is durable.
     is_defining: bool,
 }
 
@@ -77,7 +75,6 @@ impl Default for Marks {
             released: HashMap::default(),
             expected: 0,
             is_reading: false,
-            defined_at: None,
             is_defining: false,
         }
     }
@@ -164,18 +161,9 @@ impl Session {
     /// Returns whether a message with QoS 2 can be published now; if not, the session is woken when it can. The queue
     /// of marks must be durable first: recovery drops the marks of an unknown queue, and would keep their messages.
     pub(in crate::mqtt) fn prepare_marks(&mut self) -> Result<bool, Failure> {
-        let marks = self.exactly_once.marks();
-        let meta = match marks.defined_at {
-            Some(_) if !marks.is_defining => return Ok(true),
-            Some(meta) => meta,
-            None => {
-                self.marks_queue()?;
-                self.client.broker.store().applied()
-            }
-        };
+        let meta = self.marks_queue()?.defined_at();
         let is_durable = self.client.has_passed(Positions { meta, ..Positions::default() });
-        let marks = self.exactly_once.marks();
-        (marks.defined_at, marks.is_defining) = (Some(meta), !is_durable);
+        self.exactly_once.marks().is_defining = !is_durable;
         Ok(is_durable)
     }
 

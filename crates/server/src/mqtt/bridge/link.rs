@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use posthouse_mqtt::bridge::forwarding::{Counts, Forwarding, LinkError, Outputs};
+use posthouse_mqtt::bridge::forwarding::{Counts, Forwarding, Outputs};
 use posthouse_mqtt::bridge::path::BrokerId;
 use posthouse_mqtt::packet::{Kind, Version, write_ack, write_ping};
 use posthouse_mqtt::reason::Reason;
@@ -14,8 +14,8 @@ use tokio::net::UnixStream;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 
-use super::Bridge;
 use super::remote::Remote;
+use super::{Bridge, LinkEnd};
 
 /// Bytes per read.
 const READ_BYTES: usize = 32 << 10;
@@ -33,7 +33,7 @@ impl Bridge {
         (local, own_id): (UnixStream, Option<BrokerId>),
         remote: Remote,
         is_new: bool,
-    ) -> Result<Infallible, String> {
+    ) -> Result<Infallible, LinkEnd> {
         let Remote { socket, terms, input, out } = remote;
         let payload_bytes_max = self.mqtt.broker.settings().max_message_bytes as usize;
         let mut forwarding =
@@ -51,12 +51,11 @@ impl Bridge {
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut silence, mut is_flushed, mut counted) = (0, false, Counts::default());
         loop {
-            let taken = forwarding.on_remote(&from_remote, &mut out).map_err(|end| end.to_string())?;
+            let taken = forwarding.on_remote(&from_remote, &mut out)?;
             consume(&mut from_remote, taken);
             self.is_subscribed |= forwarding.is_subscribed();
-            let taken = forwarding.on_local(&from_local, &mut out);
-            self.is_taken_over = taken == Err(LinkError::Local(Reason::SESSION_TAKEN_OVER));
-            consume(&mut from_local, taken.map_err(|end| end.to_string())?);
+            let taken = forwarding.on_local(&from_local, &mut out)?;
+            consume(&mut from_local, taken);
             self.note(&mut forwarding, &mut counted);
             if counted.looped > 0 && !std::mem::replace(&mut self.has_logged_loop, true) {
                 let bridge = &*self.settings.name;
@@ -82,7 +81,7 @@ impl Bridge {
                 }
                 _ = beat.tick() => {
                     if silence > SILENCE_MAX {
-                        return Err("the link was lost: keep-alive timeout".to_owned());
+                        return Err("the link was lost: keep-alive timeout".to_owned().into());
                     }
                     // Silence does not count while backpressure from this broker stops reads from the remote one.
                     silence += u32::from(out.local.len() < FULL_BYTES);

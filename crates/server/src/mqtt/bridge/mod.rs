@@ -15,8 +15,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_mqtt::bridge::forwarding::LinkError;
 use posthouse_mqtt::bridge::topics::Topics;
 use posthouse_mqtt::packet::{Qos, RetainHandling, SubscribeOptions, Version};
+use posthouse_mqtt::reason::Reason;
 use posthouse_node::session::connections::bridges::BridgeInfo;
 use posthouse_tls::outgoing::OutgoingTls;
 use tokio::time::{Instant, sleep};
@@ -86,8 +88,26 @@ struct Bridge {
     is_subscribed: bool,
     /// Whether a message that was dropped to prevent a loop has been logged.
     has_logged_loop: bool,
+}
+
+/// Why a link ended, or could not be made.
+struct LinkEnd {
+    problem: String,
     /// Whether another connection has taken the session here over.
     is_taken_over: bool,
+}
+
+impl From<String> for LinkEnd {
+    fn from(problem: String) -> Self {
+        Self { problem, is_taken_over: false }
+    }
+}
+
+impl From<LinkError> for LinkEnd {
+    fn from(error: LinkError) -> Self {
+        let is_taken_over = error == LinkError::Local(Reason::SESSION_TAKEN_OVER);
+        Self { problem: error.to_string(), is_taken_over }
+    }
 }
 
 impl Server {
@@ -110,7 +130,6 @@ impl Server {
             knows_bridges,
             is_subscribed,
             has_logged_loop: false,
-            is_taken_over: false,
         };
         self.run(bridge.run());
     }
@@ -122,8 +141,8 @@ impl Bridge {
         loop {
             let began = Instant::now();
             // Boxed, so that a disconnected bridge uses little memory.
-            let Err(problem) = Box::pin(self.link()).await;
-            if std::mem::take(&mut self.is_taken_over) && self.mqtt.broker.is_in_cluster() {
+            let Err(LinkEnd { problem, is_taken_over }) = Box::pin(self.link()).await;
+            if is_taken_over && self.mqtt.broker.is_in_cluster() {
                 return self.yield_to_other_node();
             }
             let lasted = if self.info.link().is_up { began.elapsed() } else { Duration::ZERO };
@@ -150,7 +169,7 @@ impl Bridge {
     }
 
     /// Connects and runs a link until it ends. Returns the reason.
-    async fn link(&mut self) -> Result<std::convert::Infallible, String> {
+    async fn link(&mut self) -> Result<std::convert::Infallible, LinkEnd> {
         if !self.is_prepared {
             self.is_new |= !self.prepare().await?;
             self.is_prepared = true;

@@ -27,6 +27,7 @@ from work import KEPT, QUEUE, Clients, declare  # noqa: E402
 
 COUNT = 3
 PAUSE_SECONDS = 3
+LEADER_SECONDS = 60
 
 
 def killed(node, others, choose):
@@ -158,24 +159,31 @@ def disturb(nodes, clients, choose, fault):
     print(f"{time.strftime('%H:%M:%S')} {node.name} {name}{again}: longest pause {pause:.1f} s", flush=True)
 
 
+def kept_by(node, nodes):
+    """The messages in a node's own replica. It leads while the others are drained, and only a leader shows them."""
+    others = [other for other in nodes if other is not node]
+    for other in others:
+        other.ctl("drain")
+    deadline = time.monotonic() + LEADER_SECONDS
+    while True:
+        with contextlib.suppress(subprocess.CalledProcessError):  # Elected, but not serving yet.
+            if leader(nodes, KEPT) is node:
+                messages = node.ctl("get", "--count", "1000", KEPT, "payload")
+                break
+        true(time.monotonic() < deadline, f"expected {node.name} to lead while the others are drained")
+        time.sleep(0.1)
+    for other in others:
+        other.ctl("revive")
+    return messages
+
+
 def check_replicas(nodes):
-    """Every node that leads has the same messages in the same order."""
-    seen = {}
-    for _ in range(COUNT * 5):
-        first = leader(nodes, KEPT)
-        try:
-            seen[first.name] = first.ctl("get", "--count", "1000", KEPT, "payload")
-        except subprocess.CalledProcessError:  # It has just been deposed.
-            time.sleep(0.1)
-            continue
-        if len(seen) == COUNT:
-            break
-        first.end(signal.SIGKILL)
-        first.start()
-        first.ctl("await_online_nodes", str(COUNT))
-    print(f"{len(seen)} nodes have led, with {[text.count(chr(10)) for text in seen.values()]} messages")
-    true(len(seen) > 1, "expected several nodes to lead in turn")
-    equal(len(set(seen.values())), 1, "different contents of replicas")
+    """Every replica has the same messages in the same order."""
+    nodes[0].ctl("await_online_nodes", str(COUNT))
+    replicas = [kept_by(node, nodes) for node in nodes]
+    print(f"the replicas have {[len(messages.splitlines()) for messages in replicas]} messages")
+    true(replicas[0], "expected messages in the replicas")
+    equal(len(set(replicas)), 1, "different contents of replicas")
 
 
 def main():

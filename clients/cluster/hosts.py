@@ -5,6 +5,7 @@ left of the hosts when the process has ended, however it does.
 """
 
 import contextlib
+import errno
 import os
 import pathlib
 import subprocess
@@ -99,8 +100,12 @@ class Host:
         """Meanwhile nothing more fits on the host's disk."""
         filler = self.disk / "filler"
         with open(filler, "wb") as file:
-            state = os.statvfs(self.disk)
-            os.posix_fallocate(file.fileno(), 0, state.f_bavail * state.f_frsize)
+            while (state := os.statvfs(self.disk)).f_bavail:
+                try:
+                    os.posix_fallocate(file.fileno(), file.seek(0, os.SEEK_END), state.f_bavail * state.f_frsize)
+                except OSError as error:
+                    if error.errno != errno.ENOSPC:  # Otherwise the broker has taken some of the space meanwhile.
+                        raise
         try:
             yield
         finally:

@@ -83,6 +83,10 @@ impl QueueOwner for Broker {
         groups.release_point(target)
     }
 
+    fn needs_durable_log(&self) -> bool {
+        self.is_in_cluster()
+    }
+
     fn checkpoint_written(&self) {
         if let Some(groups) = self.services().groups() {
             groups.checkpoint_written();

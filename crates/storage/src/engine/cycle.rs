@@ -2,6 +2,7 @@
 //! reuse, and then rewrites segments that are mostly dead.
 
 use std::collections::HashMap;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -66,6 +67,12 @@ pub trait QueueOwner {
     /// The log stopped.
     fn release_point(&self, target: Lsn) -> Result<Lsn, StorageError> {
         Ok(target)
+    }
+
+    /// Whether a checkpoint must fail while the log is stuck, because it would be ahead of the log after a crash. That
+    /// repeats messages at most, unless the owner gets the lost records again from elsewhere, and skips them as known.
+    fn needs_durable_log(&self) -> bool {
+        false
     }
 
     /// Reports that the checkpoint of the last [`Self::release_point`] call is durable. Not called when the broker
@@ -254,7 +261,11 @@ impl MessageStore {
         let known = self.wal.stage().position();
         let bytes = writer.finish(|| {
             self.segments.sync()?;
-            self.wal.sync_unless_stuck(known)
+            self.wal.sync_unless_stuck(known)?;
+            if self.wal.durable() < known && owner.needs_durable_log() {
+                return Err(StorageError::io("sync the log in", &self.dir, ErrorKind::StorageFull.into()));
+            }
+            Ok(())
         })?;
         Ok((live.by_file(), bytes))
     }

@@ -102,6 +102,10 @@ impl Lost {
         let is_idle = lost.there.is_empty() && lost.out.is_subset(voters);
         let stay = || (!is_idle).then(|| voters | &lost.out);
         let mut wanted = wanted.cloned().or_else(stay)?;
+        if lost.there.keys().any(|node| wanted.contains(node)) {
+            // Departing voters stay until their replacement is back and complete.
+            wanted.extend(voters);
+        }
         wanted.retain(|node| !lost.there.contains_key(node));
         Some(wanted)
     }
@@ -133,10 +137,18 @@ mod tests {
         assert_eq!(lost.wanted(1, None, &all), None);
         lost.0.lock().there.insert(2, Instant::now());
         assert_eq!(lost.wanted(1, None, &all), Some([1, 3].into()));
-        assert_eq!(lost.wanted(1, Some(&[1, 2, 4].into()), &all), Some([1, 4].into()));
+        assert_eq!(lost.wanted(1, Some(&[1, 2, 4].into()), &all), Some([1, 3, 4].into()));
         *lost.0.lock() = Nodes { term: 1, out: [2].into(), ..Nodes::default() };
         assert_eq!(lost.wanted(1, None, &[1, 3].into()), Some(all.clone()));
         assert_eq!(lost.wanted(1, Some(&[1, 3].into()), &all), Some([1, 3].into()));
+    }
+
+    #[test]
+    fn voter_is_not_removed_for_a_learner_that_is_lost() {
+        let (lost, voters) = (Lost::default(), BTreeSet::from([1, 2, 3]));
+        *lost.0.lock() = Nodes { term: 1, there: [(4, Instant::now())].into(), ..Nodes::default() };
+        assert_eq!(lost.wanted(1, Some(&[1, 2, 4].into()), &voters), Some(voters.clone()));
+        assert_eq!(lost.wanted(1, Some(&[1, 2, 5].into()), &voters), Some([1, 2, 5].into()));
     }
 
     #[test]

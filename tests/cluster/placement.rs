@@ -165,6 +165,33 @@ fn replicas_move_to_a_new_node_and_back_when_it_is_forgotten() {
 }
 
 #[test]
+fn node_is_not_forgotten_while_a_group_needs_it_for_a_majority() {
+    let mut cluster = Cluster::start_nodes(5, |_, options| three_replicas(options));
+    let replicas = &await_three_replicas(&cluster.nodes[0])[&1];
+    let [stays, one, two] = [0, 1, 2].map(|replica| index(&replicas[replica]["node"]));
+    (0..5).for_each(|node| _ = await_three_replicas(&cluster.nodes[node]));
+    let name = |node: usize| format!("rabbit-{}@test", node + 1);
+    let running: Vec<_> = (0..5).filter(|node| ![one, two].contains(node)).collect();
+    for node in [one, two] {
+        cluster.nodes[node].kill();
+        cluster.all_print(&running, &["cluster_status"], &format!("{}\tfalse", name(node)));
+    }
+    let refusal = cluster.nodes[stays].ctl_refused(&["forget_cluster_node", &name(one)]);
+    assert!(refusal.contains("replication groups have no majority without"), "{refusal}");
+    assert!(refusal.contains(&name(two)), "{refusal}");
+
+    cluster.nodes[two].start_again();
+    cluster.all_print(&running, &["cluster_status"], &format!("{}\ttrue", name(two)));
+    cluster.nodes[stays].ctl(&["forget_cluster_node", &name(one)]);
+    assert!(
+        await_three_replicas(&cluster.nodes[stays])
+            .values()
+            .flatten()
+            .all(|replica| index(&replica["node"]) != one)
+    );
+}
+
+#[test]
 fn group_with_mqtt_queues_spreads_to_all_nodes() {
     let cluster = Cluster::start_nodes(4, |_, options| three_replicas(options));
     // The group of the default virtual host's MQTT queues.

@@ -180,7 +180,13 @@ impl MembershipManager {
             return Err(format!("node {name} has an older version: upgrade it first"));
         }
         let ids: BTreeSet<u64> = live().map(|member| member.id).collect();
-        let is_settled = live().any(|member| member.state == MemberState::Joining) || self.are_of(&ids);
+        // A replica that was placed on a lost node never becomes complete, so its replacement cannot wait for that.
+        let replaces_placed = self.place.borrow().is_some() && live().any(|member| member.name == *name);
+        if replaces_placed {
+            self.check_placed_majorities()?;
+        }
+        let is_settled = live().any(|member| member.state == MemberState::Joining)
+            || if replaces_placed { self.group.is_of(&ids) } else { self.are_of(&ids) };
         if !is_settled {
             return Err("the previous membership change is still in progress: this node is next".to_owned());
         }
@@ -203,7 +209,22 @@ impl MembershipManager {
             return Err(format!("node {name} runs: stop it first"));
         }
         self.check_versions(&members)?;
+        self.check_placed_majorities()?;
         self.change(&members, *number, &Member { state: MemberState::Gone, ..member.clone() })
+    }
+
+    /// Checks that every placed group has a majority, before a node is refused for good. That of the cluster does not
+    /// imply it, and the node may be the last that can restore it.
+    fn check_placed_majorities(&self) -> Result<(), String> {
+        let broker = self.broker.upgrade().filter(|_| self.place.borrow().is_some());
+        let needed = Vec::from_iter(broker.iter().flat_map(|broker| broker.voters_needed()));
+        match needed.is_empty() {
+            true => Ok(()),
+            false => Err(format!(
+                "replication groups have no majority without {}: start these nodes, then remove or replace one at a time",
+                needed.join(", ")
+            )),
+        }
     }
 
     fn not_in_cluster(&self, name: &str) -> String {

@@ -33,6 +33,15 @@ impl Broker {
         self.services().groups().is_none_or(|groups| groups.are_of(nodes))
     }
 
+    /// The offline voters of the queue replication groups that lack a majority.
+    pub fn voters_needed(&self) -> BTreeSet<String> {
+        let Some(groups) = self.services().groups() else { return BTreeSet::new() };
+        let all = groups.all().iter().map(|group| groups.nodes_of(*group));
+        let voters =
+            all.filter(|nodes| self.count_online(nodes) < nodes.majority).flat_map(|nodes| nodes.voters);
+        voters.filter(|node| *node != self.settings().node_name && !self.is_online(node)).collect()
+    }
+
     /// Returns all queue replication groups, and those among them that must be on all nodes.
     pub fn groups_to_place(&self) -> (BTreeSet<u16>, BTreeSet<u16>) {
         let groups = self.services().groups();

@@ -1,7 +1,7 @@
 //! Nodes that join a cluster, return without their data, and are removed, while clients publish.
 
 use std::collections::BTreeSet;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
@@ -210,4 +210,49 @@ fn assert_refused(node: &Broker, options: &Options) {
         last.starts_with("posthouse: this node was removed from the cluster: start it with an empty"),
         "{said}"
     );
+}
+
+#[test]
+fn node_with_a_restored_data_directory_is_refused_however_often_it_starts() {
+    let mut cluster = Cluster::start();
+    cluster.nodes[2].stop();
+    let backup = tempfile::tempdir().unwrap();
+    let mut copy = Command::new("cp");
+    assert!(
+        copy.arg("-a")
+            .arg(cluster.nodes[2].data_dir().join("."))
+            .arg(backup.path())
+            .status()
+            .unwrap()
+            .success()
+    );
+    cluster.nodes[2].start_again();
+    // Each node that answers it has met this start.
+    cluster.nodes[2].ctl(&["await_online_nodes", "3"]);
+    cluster.nodes[2].stop();
+
+    let reason = "data directory is an older copy";
+    for _ in 0..3 {
+        let mut command = program();
+        command.args([
+            "serve",
+            "--amqp",
+            "127.0.0.1:0",
+            "--http",
+            "off",
+            "--mqtt",
+            "off",
+            "--metrics",
+            "off",
+        ]);
+        command.args(cluster.options[2].listeners.iter().flat_map(|(flag, value)| [flag, value.as_str()]));
+        let mut restored = Process::spawn(command.arg("--data-dir").arg(backup.path()).stdin(Stdio::null()));
+        assert!(!restored.wait(TIMEOUT).success());
+        assert!(restored.stderr().contains(reason), "{}", restored.stderr());
+    }
+    eventually(|| {
+        cluster.nodes[..2].iter_mut().any(|node| node.process().stderr().contains(reason)).then_some(())
+    });
+    cluster.nodes[2].start_again();
+    cluster.nodes[2].ctl(&["await_online_nodes", "3"]);
 }

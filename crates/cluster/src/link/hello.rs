@@ -10,7 +10,7 @@
 //! hello:   magic "PHLK" u32 | lowest and highest protocol u16 x 2 | purpose u8 | zero u8 | port u16 |
 //!          cluster 16 bytes | node u64 | boot u32 | nonce 32 bytes | name |
 //! proof:   32 bytes
-//! refusal: reason u8 | proof, if the reason is that the caller was taken out of the cluster
+//! refusal: reason u8 | proof, if the caller must exit
 //! ```
 //!
 //! The caller authenticates first, so that a stranger who finds the port gets no material for guessing the secret. The
@@ -122,6 +122,12 @@ pub enum Refusal {
          one and start it with an empty one"
     )]
     Twin,
+    /// The node has had a later start than its data directory knows.
+    #[error(
+        "the node's data directory is an older copy, which lacks what the node has promised since: start it with an \
+         empty one"
+    )]
+    Outdated,
     /// Only one of the nodes uses TLS.
     #[error(
         "one of the nodes encrypts its links and the other does not: set tls.certfile and tls.keyfile for both"
@@ -216,6 +222,11 @@ impl Purpose {
 }
 
 impl Refusal {
+    /// Whether the refused node exits. Such a refusal is authenticated.
+    pub(crate) fn is_final(self) -> bool {
+        matches!(self, Self::Forgotten | Self::Outdated)
+    }
+
     pub(super) fn code(self) -> u8 {
         match self {
             Self::Secret => 1,
@@ -226,13 +237,14 @@ impl Refusal {
             Self::Twin => 6,
             Self::Encryption => 7,
             Self::Forgotten => 8,
+            Self::Outdated => 9,
         }
     }
 
     pub(super) fn of_code(code: u8) -> Option<Self> {
         let all = [Self::Secret, Self::Cluster, Self::Protocol, Self::Identity];
         all.into_iter()
-            .chain([Self::Itself, Self::Twin, Self::Encryption, Self::Forgotten])
+            .chain([Self::Itself, Self::Twin, Self::Encryption, Self::Forgotten, Self::Outdated])
             .find(|refusal| refusal.code() == code)
     }
 }

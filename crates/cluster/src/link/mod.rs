@@ -135,9 +135,8 @@ impl Host {
         let proof = |side| Proof::new(&self.secret, side, (&caller, &answerer), binding);
         link.send_body(PROOF, proof(Side::Caller).bytes()).await?;
         let given = link.next_before_made().await?;
-        // A node exits on this refusal, so it must be authenticated.
-        let is_forgotten = refusal_in(&given) == Some(Refusal::Forgotten);
-        if is_forgotten && !proof(Side::Answerer).is(&given.body[1..]) {
+        // A node exits on a final refusal, so it must be authenticated.
+        if refusal_in(&given).is_some_and(Refusal::is_final) && !proof(Side::Answerer).is(&given.body[1..]) {
             return Err(Refusal::Secret.into());
         }
         if !proof(Side::Answerer).is(&expected(given, PROOF, "a proof")?) {
@@ -182,10 +181,7 @@ impl Host {
                 Ok((Link { body_bytes_max: self.body_bytes_max, ..link }, peer))
             }
             Err(refusal) => {
-                let proof = match refusal {
-                    Refusal::Forgotten => proof(Side::Answerer).bytes(),
-                    _ => Bytes::new(),
-                };
+                let proof = if refusal.is_final() { proof(Side::Answerer).bytes() } else { Bytes::new() };
                 link.refuse(refusal, &proof).await?;
                 Err(refusal.into())
             }

@@ -185,6 +185,19 @@ impl NodeFile {
         Ok(file)
     }
 
+    /// Takes back the start that [`Self::open`] has recorded, so that an outdated directory does not come to look
+    /// current by being started often.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn take_back_start(dir: &Path) -> Result<(), NodeFileError> {
+        let path = dir.join(FILE);
+        let failed = |problem| NodeFileError::File { path: path.display().to_string(), problem };
+        let mut file = read(&path, &fs::read_to_string(&path).map_err(failed)?)?;
+        file.boot = file.boot.saturating_sub(1);
+        file.store()
+    }
+
     /// Makes `dir` the directory of a node of `cluster`, in one step. Returns when that is on the disk.
     ///
     /// # Errors

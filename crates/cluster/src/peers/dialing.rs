@@ -125,9 +125,11 @@ impl Shared {
     }
 
     fn report(&self, address: SocketAddr, purpose: Purpose, problem: &LinkError) {
-        if matches!(problem, LinkError::Refused(Refusal::Forgotten)) {
+        if let LinkError::Refused(refusal) = problem
+            && refusal.is_final()
+        {
             // The task waiting for this reports it once.
-            self.is_forgotten.send_replace(true);
+            self.final_refusal.send_replace(Some(*refusal));
             return;
         }
         let (shown, problem) = (address.to_string(), problem.to_string());
@@ -161,6 +163,10 @@ impl Shared {
     /// Registers and serves a connection until it is lost. Returns false when the node is already connected: a node may
     /// have several addresses.
     pub(super) async fn hold(&self, link: Link<Box<dyn Socket>>, peer: Peer, at: SocketAddr) -> bool {
+        // It learns the reason when it connects to this node.
+        if self.is_outdated(&peer) {
+            return false;
+        }
         let (key, name) = ((peer.identity.node, peer.purpose), peer.identity.name.clone());
         self.spoken.lock().insert(peer.identity.node, peer.protocol);
         let (line, questions) = Line::new(peer, at);

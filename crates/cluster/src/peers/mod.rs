@@ -99,8 +99,10 @@ struct Shared {
     known: Mutex<BTreeMap<u64, SocketAddr>>,
     /// Nodes that were removed from the cluster.
     forgotten: Mutex<BTreeSet<u64>>,
-    /// Whether this node has learned that it was removed.
-    is_forgotten: watch::Sender<bool>,
+    /// The boot number and the process of each node's latest start that this process has met.
+    starts: Mutex<BTreeMap<u64, (u32, [u8; 8])>>,
+    /// Why this node must exit, once another has told it.
+    final_refusal: watch::Sender<Option<Refusal>>,
     /// Runs the connection tasks.
     runtime: Handle,
     /// Counts changes of `lines`.
@@ -133,7 +135,8 @@ impl Peers {
             reached: Mutex::default(),
             known: Mutex::default(),
             forgotten: Mutex::default(),
-            is_forgotten: watch::Sender::new(false),
+            starts: Mutex::default(),
+            final_refusal: watch::Sender::new(None),
             runtime: Handle::current(),
             changes: watch::Sender::new(0),
             told: Mutex::default(),
@@ -262,12 +265,14 @@ impl Peers {
         self.0.known.lock().remove(&node);
     }
 
-    /// Returns when another node reports that this node was removed from the cluster.
-    pub async fn forgotten(&self) {
-        let mut is_forgotten = self.0.is_forgotten.subscribe();
-        if is_forgotten.wait_for(|is| *is).await.is_err() {
+    /// Returns when another node refuses this one for good: it was removed, or its data directory is outdated.
+    pub async fn refused_for_good(&self) -> Refusal {
+        let mut refusals = self.0.final_refusal.subscribe();
+        let refusal = refusals.wait_for(Option::is_some).await.ok().and_then(|refusal| *refusal);
+        match refusal {
+            Some(refusal) => refusal,
             // Unreachable: `self` owns the sender.
-            std::future::pending::<()>().await;
+            None => std::future::pending().await,
         }
     }
 }
@@ -297,17 +302,27 @@ impl Shared {
         Ok(End { nonce: self.nonce()?, binding })
     }
 
-    /// Counts an incoming connection, unless the peer was removed or another process with its identity is connected.
+    /// Whether a peer's data directory is older than a start of it that this process has met. It would vote without
+    /// the entries and votes that others rely on.
+    fn is_outdated(&self, Peer { identity, process, .. }: &Peer) -> bool {
+        let latest = self.starts.lock().get(&identity.node).copied();
+        latest.is_some_and(|(boot, latest)| identity.boot <= boot && *process != latest)
+    }
+
+    /// Counts an incoming connection, unless the peer was removed or is a copy.
     fn admit(self: &Arc<Self>, peer: &Peer) -> Result<Caller, Refusal> {
         if self.forgotten.lock().contains(&peer.identity.node) {
             return Err(Refusal::Forgotten);
         }
         let mut callers = self.callers.lock();
-        let (process, count) = callers.entry(peer.identity.node).or_insert((peer.process, 0));
-        if *process != peer.process {
+        if callers.get(&peer.identity.node).is_some_and(|(process, _)| *process != peer.process) {
             return Err(Refusal::Twin);
         }
-        *count += 1;
+        if self.is_outdated(peer) {
+            return Err(Refusal::Outdated);
+        }
+        self.starts.lock().insert(peer.identity.node, (peer.identity.boot, peer.process));
+        callers.entry(peer.identity.node).or_insert((peer.process, 0)).1 += 1;
         Ok(Caller { node: peer.identity.node, of: Arc::clone(self) })
     }
 

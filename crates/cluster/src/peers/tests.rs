@@ -195,8 +195,8 @@ fn node_that_is_called_calls_back_until_it_is_forgotten() {
     one.wait_for(&[]);
     let again = Identity { boot: 2, ..identity(2) };
     let again = start(again, "secret", (listener(), std::slice::from_ref(&addresses[0])), None);
-    let forgotten = async { tokio::time::timeout(PATIENCE, again.peers.forgotten()).await };
-    again.runtime.block_on(forgotten).unwrap();
+    let forgotten = async { tokio::time::timeout(PATIENCE, again.peers.refused_for_good()).await };
+    assert_eq!(again.runtime.block_on(forgotten).unwrap(), Refusal::Forgotten);
     assert_eq!((one.peers.connected(), again.peers.connected()), (Vec::new(), Vec::new()));
 }
 

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use posthouse_cluster::Members;
 use posthouse_cluster::group::Timing;
 use posthouse_cluster::link::kind;
-use posthouse_cluster::link::{Frame, Identity, Purpose, Secret};
+use posthouse_cluster::link::{Frame, Identity, Purpose, Refusal, Secret};
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::membership::forming::{self, Expected};
 use posthouse_cluster::membership::node_file::{Cluster, NodeFile};
@@ -268,7 +268,7 @@ impl Prepared {
             name: own_name.to_owned(),
         };
         let peers = self.link(identity, tls)?;
-        tokio::spawn(end_when_forgotten(peers.clone()));
+        tokio::spawn(exit_when_refused(peers.clone(), self.data_dir.clone()));
         // Also connect to members that are not in the settings.
         for member in file.cluster().into_iter().flat_map(|cluster| &cluster.members) {
             member.address.into_iter().for_each(|address| peers.know(member.id, address));
@@ -297,13 +297,20 @@ fn say_waiting(reason: &str) {
     tracing::info!("waiting for the cluster: {reason}");
 }
 
-/// Exits the process when the other nodes report that this one was removed. It has nothing left to decide, and
-/// everything it confirmed is on its disk.
-async fn end_when_forgotten(peers: Peers) {
-    peers.forgotten().await;
-    terminal::warn(format_args!(
-        "this node was removed from the cluster: start it with an empty data directory to rejoin as a new node"
-    ));
+/// Exits the process when another node refuses this one for good. It has nothing left to decide, and everything it
+/// confirmed is on its disk.
+async fn exit_when_refused(peers: Peers, data_dir: PathBuf) {
+    match peers.refused_for_good().await {
+        Refusal::Forgotten => terminal::warn(format_args!(
+            "this node was removed from the cluster: start it with an empty data directory to rejoin as a new node"
+        )),
+        outdated => {
+            if let Err(problem) = NodeFile::take_back_start(&data_dir) {
+                terminal::warn(format_args!("{problem}"));
+            }
+            terminal::warn(format_args!("{outdated}"));
+        }
+    }
     std::process::exit(terminal::STATE.into());
 }
 

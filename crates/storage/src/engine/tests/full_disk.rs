@@ -1,6 +1,10 @@
 //! A full disk: nothing is lost, dead segments free space, and a directory can still be opened.
 
+use posthouse_model::ids::{Lsn, QueueId, Seq};
+
 use super::*;
+use crate::checkpoint::{BlockRef, QueueState};
+use crate::segment::Location;
 
 #[test]
 fn store_recovers_from_a_full_disk() {
@@ -161,5 +165,44 @@ fn a_log_that_is_stuck_does_not_hold_up_the_checkpoint() {
     assert!(owner.store.wal().durable() < owner.store.wal().appended());
     disk.set_capacity(u64::MAX);
     owner.store.wal().sync().unwrap();
+    crash(&mut disk, owner);
+}
+
+/// An owner whose queues are replicas.
+struct Replicated<'a>(&'a Owner);
+
+impl QueueOwner for Replicated<'_> {
+    fn collect(&self, below: Lsn, sink: ChunkSink<'_>) -> Result<(), StorageError> {
+        self.0.collect(below, sink)
+    }
+
+    fn relocated(&self, queue: QueueId, first_seq: Seq, location: Location) {
+        self.0.relocated(queue, first_seq, location);
+    }
+
+    fn states(&self, sink: &mut dyn FnMut(QueueState)) {
+        self.0.states(sink);
+    }
+
+    fn needs_durable_log(&self) -> bool {
+        true
+    }
+
+    fn blocks_in_spill_files(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
+}
+
+#[test]
+fn checkpoint_of_replicas_waits_for_a_log_that_is_stuck() {
+    let mut disk = new_disk(1);
+    let (owner, _) = start(&disk, None);
+    dead_and_live(&owner);
+    disk.set_capacity(0);
+    (0..20).for_each(|_| owner.enqueue(&[2], 20, 300, 0));
+    assert!(owner.store.replace(&Replicated(&owner), || {}).unwrap_err().is_transient());
+    assert!(owner.store.checkpoint(&Replicated(&owner), false).unwrap_err().is_transient());
+    assert!(!owner.store.segments().retired().is_empty(), "no checkpoint counted");
+    disk.set_capacity(u64::MAX);
+    owner.store.wal().sync().unwrap();
+    owner.store.checkpoint(&Replicated(&owner), false).unwrap();
     crash(&mut disk, owner);
 }

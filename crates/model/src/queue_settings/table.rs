@@ -574,14 +574,14 @@ pub(crate) const SETTINGS: &[Setting] = &[
             skips: &[Classic, Quorum],
             called: "cluster size",
         }),
-        about: "Without effect: a stream is on one node.",
+        about: "Without effect: `cluster.replicas` is the number of replicas.",
         ..ROW
     },
     Setting {
         argument: Some("x-quorum-initial-group-size"),
         queues: Queues::quorum(First),
         values: Numbers::from(1).number(),
-        about: "Without effect: every node of a cluster has a replica.",
+        about: "Without effect: `cluster.replicas` and `cluster.zone` place the replicas.",
         ..ROW
     },
     Setting {
@@ -592,7 +592,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
             skips: &[Classic, Stream],
             called: "qq target count value",
         }),
-        about: "Without effect: every node of a cluster has a replica.",
+        about: "Without effect: `cluster.replicas` and `cluster.zone` place the replicas.",
         ..ROW
     },
     Setting {
@@ -605,7 +605,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
             called: "member placement tag",
         }),
         is_own_key: true,
-        about: "Without effect: every node of a cluster has a replica.",
+        about: "Without effect: `cluster.replicas` and `cluster.zone` place the replicas.",
         ..ROW
     },
     Setting {

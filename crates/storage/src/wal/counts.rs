@@ -1,7 +1,9 @@
 //! Counts of the log's writes and syncs.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+use posthouse_model::sync::Mutex;
 
 /// Writes and syncs since the log was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -42,6 +44,8 @@ pub(super) struct Counter {
     records: AtomicU64,
     syncs: [AtomicU64; SYNC_US_BOUNDS.len() + 1],
     sync_us: AtomicU64,
+    /// When the sync that is under way began.
+    sync_began: Mutex<Option<Instant>>,
 }
 
 impl Counter {
@@ -52,7 +56,20 @@ impl Counter {
         self.records.fetch_add(records, Ordering::Relaxed);
     }
 
-    pub(super) fn synced(&self, took: Duration) {
+    /// Runs a sync, and counts it with its duration.
+    pub(super) fn time_sync<E>(&self, sync: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+        let began = Instant::now();
+        *self.sync_began.lock() = Some(began);
+        let synced = sync();
+        *self.sync_began.lock() = None;
+        synced.inspect(|()| self.synced(began.elapsed()))
+    }
+
+    pub(super) fn current_sync(&self) -> Option<Duration> {
+        self.sync_began.lock().as_ref().map(Instant::elapsed)
+    }
+
+    fn synced(&self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.syncs[SYNC_US_BOUNDS.partition_point(|&bound| bound < us)].fetch_add(1, Ordering::Relaxed);
         self.sync_us.fetch_add(us, Ordering::Relaxed);
@@ -71,4 +88,16 @@ impl Counter {
 
 fn load(count: &AtomicU64) -> u64 {
     count.load(Ordering::Relaxed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sync_is_visible_while_it_lasts() {
+        let counter = Counter::default();
+        assert_eq!(counter.time_sync(|| counter.current_sync().map(drop).ok_or(())), Ok(()));
+        assert_eq!((counter.current_sync(), counter.counts().syncs), (None, 1));
+    }
 }

@@ -226,9 +226,7 @@ impl LogWriter {
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
-        let began = Instant::now();
-        self.file.sync()?;
-        self.inner.counter.synced(began.elapsed());
+        self.inner.counter.time_sync(|| self.file.sync())?;
         self.sync_at = None;
         self.inner.advance_durable(self.written, &mut self.due);
         Ok(())

@@ -23,6 +23,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use posthouse_model::ids::Lsn;
 use posthouse_model::sync::{Condvar, Mutex};
@@ -154,6 +155,11 @@ impl Wal {
     /// Returns the durations of those syncs and the sizes of those writes.
     pub fn histograms(&self) -> LogHistograms {
         self.inner.counter.histograms()
+    }
+
+    /// Returns how long the sync that is under way has taken so far.
+    pub fn current_sync(&self) -> Option<Duration> {
+        self.inner.counter.current_sync()
     }
 
     /// Starts making files ahead of need. Not done at opening, because writing the first ones takes as much disk and

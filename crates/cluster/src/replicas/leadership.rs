@@ -1,7 +1,7 @@
-//! Moves the leadership of groups between nodes: away from a drained node at once, and in a healthy cluster to each
-//! group's preferred leader, which spreads the load evenly.
+//! Moves the leadership of groups between nodes: away from a drained or troubled node at once, and in a healthy cluster
+//! to each group's preferred leader, which spreads the load evenly.
 //!
-//! Only a node itself knows that it is drained, so a leader asks before it hands over. A drained node still votes and
+//! Only a node itself knows its state, so a leader asks before it hands over. A drained or troubled node still votes and
 //! stands for election, because its log may be the only one that can win; it then hands over again.
 
 use std::collections::BTreeSet;
@@ -29,21 +29,63 @@ const LAG: u64 = 1000;
 /// Timeout for a leadership transfer.
 const TRANSFER_TIME: Duration = Duration::from_secs(2);
 
-/// Whether this node is drained. Answers the leaders that ask.
-#[derive(Default)]
-pub(super) struct Drained(AtomicBool);
+/// How unwilling a node is to lead, as it answers other nodes. Versions without `Troubled` take it for `Drained`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Reluctance {
+    None,
+    Troubled,
+    Drained,
+}
 
-impl Service for Drained {
+impl Reluctance {
+    fn code(self) -> u8 {
+        match self {
+            Self::None => 0,
+            Self::Drained => 1,
+            Self::Troubled => 2,
+        }
+    }
+
+    fn of_answer(answer: &[u8]) -> Self {
+        [Self::None, Self::Troubled]
+            .into_iter()
+            .find(|known| answer == [known.code()])
+            .unwrap_or(Self::Drained)
+    }
+}
+
+/// Why this node should not lead. Answers the leaders that ask.
+#[derive(Default)]
+pub(super) struct Fitness {
+    is_drained: AtomicBool,
+    is_troubled: AtomicBool,
+}
+
+impl Fitness {
+    fn reluctance(&self) -> Reluctance {
+        match (self.is_drained.load(Ordering::Acquire), self.is_troubled.load(Ordering::Acquire)) {
+            (true, _) => Reluctance::Drained,
+            (false, true) => Reluctance::Troubled,
+            (false, false) => Reluctance::None,
+        }
+    }
+}
+
+impl Service for Fitness {
     fn answer(&self, _: u64, _: Frame) -> Answer {
-        let body = Bytes::from(vec![u8::from(self.0.load(Ordering::Acquire))]);
-        Box::pin(std::future::ready(Some(body)))
+        Box::pin(std::future::ready(Some(Bytes::from(vec![self.reluctance().code()]))))
     }
 }
 
 impl Replicas {
     /// Sets whether this node is drained: it then leads a group only while no other node can.
     pub fn set_drained(&self, is_drained: bool) {
-        self.context.drained.0.store(is_drained, Ordering::Release);
+        self.context.fitness.is_drained.store(is_drained, Ordering::Release);
+    }
+
+    /// Sets whether this node is short of a resource: it then leads a group only while no healthy node can.
+    pub fn set_troubled(&self, is_troubled: bool) {
+        self.context.fitness.is_troubled.store(is_troubled, Ordering::Release);
     }
 
     /// Hands over the groups that this node leads and another one should, without waiting for the cluster to be calm.
@@ -63,7 +105,7 @@ pub(super) struct Balancer {
     pub(super) raft: Raft<Types, Machine>,
     pub(super) peers: Peers,
     pub(super) placed: Placed,
-    pub(super) drained: Arc<Drained>,
+    pub(super) fitness: Arc<Fitness>,
     pub(super) timing: Timing,
 }
 
@@ -77,7 +119,7 @@ impl Balancer {
             if self.leader() == self.preferred() {
                 patience = self.timing.calm;
             }
-            if self.is_drained() {
+            if self.fitness.reluctance() > Reluctance::None {
                 self.hand_over().await;
             } else if !ready.is_some_and(|ready| self.raft.voter_ids().all(|voter| ready.contains(&voter))) {
                 calm_since = TokioInstant::now();
@@ -110,24 +152,27 @@ impl Balancer {
     /// Returns the node that should lead instead of this one, if this one leads.
     async fn successor(&self) -> Option<u64> {
         let (own, preferred, ready) = (*self.raft.node_id(), self.preferred()?, self.ready_replicas()?);
-        let is_wanted = |node: &u64| *node != own && (*node == preferred || self.is_drained());
+        let reluctance = self.fitness.reluctance();
+        let is_wanted = |node: &u64| *node != own && (*node == preferred || reluctance > Reluctance::None);
+        // Equally reluctant nodes would pass the group around for ever.
+        let is_too_reluctant = |other| other >= reluctance.max(Reluctance::Troubled);
         let wanted: Vec<u64> = self.raft.voter_ids().filter(is_wanted).collect();
         let mut candidates = BTreeSet::new();
         for node in wanted {
-            if ready.contains(&node) && self.may_lead(node).await {
+            if ready.contains(&node) && !is_too_reluctant(self.reluctance_of(node).await) {
                 candidates.insert(node);
             }
         }
         if candidates.contains(&preferred) { Some(preferred) } else { in_turn(candidates, self.group) }
     }
 
-    /// Whether another node is not drained.
-    async fn may_lead(&self, node: u64) -> bool {
+    /// Asks another node. One that cannot be reached counts as drained.
+    async fn reluctance_of(&self, node: u64) -> Reluctance {
         let asked = self.peers.ask(node, Purpose::Control, Frame { kind: DRAINED, ..Frame::default() });
         match timeout(self.timing.election.start, asked).await {
-            Ok(Ok(answer)) => answer[..] == [0],
-            Ok(Err(AskError::Unanswered)) => true,
-            Ok(Err(_)) | Err(_) => false,
+            Ok(Ok(answer)) => Reluctance::of_answer(&answer),
+            Ok(Err(AskError::Unanswered)) => Reluctance::None,
+            Ok(Err(_)) | Err(_) => Reluctance::Drained,
         }
     }
 
@@ -143,10 +188,6 @@ impl Balancer {
         };
         let caught_up = replicated.iter().filter(|(_, id)| id.is_some_and(|id| id.index + LAG > last));
         Some(caught_up.map(|(node, _)| *node).filter(is_responsive).chain([metrics.id]).collect())
-    }
-
-    fn is_drained(&self) -> bool {
-        self.drained.0.load(Ordering::Acquire)
     }
 
     fn leader(&self) -> Option<u64> {

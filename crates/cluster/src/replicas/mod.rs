@@ -40,7 +40,7 @@ use crate::log::group_log::ReplicaLost;
 use crate::log::logs::Logs;
 use crate::peers::Peers;
 use crate::placement::Placement;
-use leadership::Drained;
+use leadership::Fitness;
 use replica::Replica;
 pub use reports::GroupMembers;
 use reports::Reports;
@@ -158,7 +158,7 @@ struct Context {
     apply: Arc<dyn Apply>,
     /// Absent on a standalone node.
     members: Option<Members>,
-    drained: Arc<Drained>,
+    fitness: Arc<Fitness>,
     reports: Reports,
 }
 
@@ -202,13 +202,13 @@ impl Replicas {
             .thread_name("replication")
             .enable_time()
             .build()?;
-        let (apply, drained, reports) = (Arc::clone(apply), Arc::default(), Reports::default());
-        let context = Arc::new(Context { logs, apply, members: members.cloned(), drained, reports });
+        let (apply, fitness, reports) = (Arc::clone(apply), Arc::default(), Reports::default());
+        let context = Arc::new(Context { logs, apply, members: members.cloned(), fitness, reports });
         let slots: BTreeMap<_, _> =
             groups.into_iter().map(|group| (group, Slot::new(&context, group))).collect();
         let slots = Arc::new(Slots(slots));
         if let Some(members) = members {
-            members.peers.serve(DRAINED, context.drained.clone());
+            members.peers.serve(DRAINED, context.fitness.clone());
             members.peers.serve(LEADING, slots.clone());
             runtime.spawn(reports::collect(Arc::clone(&context), members.clone(), slots.clone()));
         }

@@ -63,7 +63,7 @@ pub(super) struct Replica {
 impl Replica {
     /// Starts a replica with the recovered log of its group, or with an empty one.
     pub(super) async fn start(context: &Context, group: u16) -> Result<Self, ReplicasError> {
-        let (Context { logs, apply, drained, .. }, members) = (context, context.members.as_ref());
+        let (Context { logs, apply, fitness, .. }, members) = (context, context.members.as_ref());
         let (log, progress, lost) = (logs.log(group)?, Arc::<Progress>::default(), Lost::default());
         let founders = members.map_or_else(|| BTreeSet::from([ALONE]), |members| members.founders.clone());
         let stored = members.map(|members| Stored::new(members.store.clone(), group));
@@ -106,8 +106,8 @@ impl Replica {
             tokio::spawn(
                 Watch { group, raft: raft.clone(), apply, progress, refused, timing: timing.clone() }.run(),
             );
-            let (raft, drained) = (raft.clone(), Arc::clone(drained));
-            let balancer = Arc::new(Balancer { group, raft, peers, placed, drained, timing });
+            let (raft, fitness) = (raft.clone(), Arc::clone(fitness));
+            let balancer = Arc::new(Balancer { group, raft, peers, placed, fitness, timing });
             tokio::spawn(balancer.clone().run());
             balancer
         });

@@ -541,6 +541,19 @@ fn stopping_leader_hands_over_to_a_node_that_is_not_drained() {
 }
 
 #[test]
+fn stopping_leader_hands_over_to_a_troubled_node_if_there_is_no_other() {
+    let nodes = three(Timing::default().calm);
+    commit_on_all(&nodes, GROUPS[0], 0..5);
+    let stopping = leader(&nodes, GROUPS[0]);
+    let others: Vec<_> = nodes.iter().filter(|node| node.id != nodes[stopping].id).collect();
+    others[0].node().replicas.set_troubled(true);
+    others[1].node().replicas.set_drained(true);
+    let replicas = &nodes[stopping].node().replicas;
+    replicas.end();
+    assert_eq!(replicas.leader(GROUPS[0]), Some(others[0].id));
+}
+
+#[test]
 fn three_nodes_commit_while_two_of_them_run() {
     let mut nodes = three(Timing::default().calm);
     commit_on_all(&nodes, GROUPS[0], 0..20);

@@ -1,9 +1,9 @@
-//! Health checks when cluster nodes are down.
+//! Health checks and notices when cluster nodes are down or short of resources.
 
-use posthouse_testkit::{Broker, HttpClient};
+use posthouse_testkit::{Broker, HttpClient, Method, Queue, expect_method};
 
 use super::Cluster;
-use super::replicated::quorum;
+use super::replicated::{await_confirm, publish, quorum};
 use crate::management::eventually;
 
 const ELECTED: &str = "quorum-queues-without-elected-leaders/all-vhosts";
@@ -54,4 +54,50 @@ fn health_checks_report_lost_and_endangered_quorum() {
     let (_, answer) = cluster.nodes[last].http().ask("GET", &format!("health/checks/{ELECTED}/pattern/ord"));
     assert_eq!(answer["queues"][0]["name"], "orders", "{answer}");
     await_status(&cluster.nodes[last], &format!("{ELECTED}/pattern/bills"), 200);
+}
+
+#[test]
+fn minority_tells_publishers_operators_and_load_balancers() {
+    const REASON: &str = "this node cannot reach a majority of the cluster";
+    let mut cluster = Cluster::start();
+    let (mut waiting, mut local) = (cluster.nodes[0].peer(), cluster.nodes[0].peer());
+    waiting.declare(1, &quorum("orders"));
+    local.declare(1, &Queue::durable("classic"));
+    waiting.select_confirms(1);
+    local.select_confirms(1);
+    cluster.nodes[1].kill();
+    cluster.nodes[2].kill();
+    await_status(&cluster.nodes[0], "ready-to-serve-clients", 503);
+    assert_eq!(cluster.nodes[0].http().ask("GET", "health/checks/is-in-service").1["reason"], REASON);
+    eventually(|| cluster.nodes[0].process().stderr().contains(REASON).then_some(()));
+    publish(&mut waiting, "patient");
+    expect_method!(waiting, 0, Method::ConnectionBlocked { reason: REASON });
+    super::publish(&mut local, "", "classic", "needs no majority");
+    await_confirm(&mut local, 1);
+
+    cluster.nodes[1].start_again();
+    await_status(&cluster.nodes[0], "ready-to-serve-clients", 200);
+    expect_method!(waiting, 0, Method::ConnectionUnblocked {});
+    await_confirm(&mut waiting, 1);
+}
+
+#[test]
+fn node_that_is_low_on_disk_leads_nothing_and_the_others_say_so() {
+    let mut cluster = Cluster::start_nodes(3, |node, options| match node {
+        0 => options.set("POSTHOUSE__DISK__FREE_LIMIT", 1_u64 << 50),
+        _ => options,
+    });
+    let mut peer = cluster.nodes[1].peer();
+    peer.declare(1, &quorum("orders"));
+    eventually(|| {
+        cluster.nodes[1].ctl(&["rebalance"]);
+        let replicas = cluster.nodes[1].ctl(&["list_replicas", "node", "state"]);
+        (replicas.matches("leader").count() == 6 && !replicas.contains("rabbit-1@test\tleader")).then_some(())
+    });
+    peer.select_confirms(1);
+    publish(&mut peer, "safe");
+    await_confirm(&mut peer, 1);
+    for (node, line) in [(0, "this node is low on disk"), (1, "another node is low on disk")] {
+        eventually(|| cluster.nodes[node].process().stderr().contains(line).then_some(()));
+    }
 }

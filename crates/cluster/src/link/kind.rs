@@ -25,7 +25,7 @@ pub const PART: u8 = 0x1a;
 pub const LOST: u8 = 0x1c;
 /// Up to which entry has the group committed its log? Only its leader answers.
 pub const READ: u8 = 0x1d;
-/// Is the node drained, so that it must not be made leader? Nodes that cannot be drained do not respond.
+/// Is the node drained or troubled, so that it should not lead? Nodes that cannot be drained do not respond.
 pub const DRAINED: u8 = 0x1e;
 /// Which groups does the node lead, and who has their replicas? Since protocol 4.
 pub const LEADING: u8 = 0x1f;
@@ -33,6 +33,8 @@ pub const LEADING: u8 = 0x1f;
 pub const DESCRIBE: u8 = 0x18;
 /// Adds or removes a cluster node: see `joining`. Since protocol 2.
 pub const JOIN: u8 = 0x1b;
+/// What does the node's clock say, and what is it short of? Older nodes do not respond.
+pub const CONDITION: u8 = 0x40;
 
 /// Messages for the leader of their queues; these and the next ones need no response.
 pub const BATCH: u8 = 0x20;

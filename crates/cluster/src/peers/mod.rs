@@ -5,6 +5,7 @@
 
 mod answering;
 mod asking;
+pub mod conditions;
 mod dialing;
 #[cfg(test)]
 mod tests;

@@ -43,6 +43,7 @@ use crate::workers::Workers;
 pub mod accounts;
 pub mod alarms;
 mod cluster_nodes;
+pub mod condition;
 pub mod declare;
 pub mod global_parameters;
 pub mod retained_topics;
@@ -82,6 +83,7 @@ pub struct Broker {
     logins: Logins,
     statistics: Statistics,
     alarms: Alarms,
+    condition: condition::Condition,
     deadlines: Deadlines,
     consumer_ids: AtomicU64,
     parameters: GlobalParameters,
@@ -147,6 +149,7 @@ impl Broker {
             logins: Logins::default(),
             statistics: Statistics::default(),
             alarms: Alarms::default(),
+            condition: condition::Condition::default(),
             deadlines: Deadlines::default(),
             consumer_ids: AtomicU64::new(0),
             parameters: GlobalParameters::default(),

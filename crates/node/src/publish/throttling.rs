@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::broker::condition::NO_MAJORITY;
 use crate::clock::{monotonic_us, now_ms};
 use crate::publish::publishing::{Publishing, Unroutable};
 use crate::publish::quotas::Quota;
@@ -26,7 +27,7 @@ pub struct Pause {
     pub wait: Duration,
 }
 
-/// The start or end of blocking by a memory or disk alarm.
+/// The start or end of blocking by a memory or disk alarm, or by the lack of a majority.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Alarm {
     /// An alarm blocks the client, for this reason.
@@ -178,7 +179,8 @@ impl Publishing {
     /// Returns the alarm that begins or ceases to block the client.
     pub fn check_alarms(&mut self, client: &Client) -> Option<Alarm> {
         let throttle = &mut self.throttle;
-        match client.broker.alarms().reason() {
+        let is_stalled = || client.broker.is_in_minority() && client.waker().waits_for_leader();
+        match client.broker.alarms().reason().or_else(|| is_stalled().then_some(NO_MAJORITY)) {
             Some(reason) if throttle.publishes && !throttle.is_blocked => {
                 throttle.is_blocked = true;
                 Some(Alarm::Raised(reason))

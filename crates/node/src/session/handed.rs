@@ -46,6 +46,11 @@ impl InFlightBatches {
         self.answered.load(Ordering::Acquire)
     }
 
+    /// Whether a batch is not answered yet.
+    pub(crate) fn has_open(&self) -> bool {
+        !self.state.lock().open.is_empty()
+    }
+
     /// The publishes that were refused since the last call.
     pub(crate) fn take_refused(&self) -> Vec<Origin> {
         std::mem::take(&mut self.state.lock().refused)

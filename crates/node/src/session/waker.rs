@@ -113,6 +113,11 @@ impl SessionWaker {
         self.handed.get_or_init(Box::default)
     }
 
+    /// Whether the session waits for the answer of a leader.
+    pub(crate) fn waits_for_leader(&self) -> bool {
+        self.handed.get().is_some_and(|handed| handed.has_open())
+    }
+
     /// How many batches of these messages are answered.
     pub(crate) fn answered(&self) -> u64 {
         self.handed.get().map_or(0, |handed| handed.answered())

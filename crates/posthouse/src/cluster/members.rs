@@ -106,6 +106,19 @@ impl MembershipManager {
         2 * online > all
     }
 
+    /// Names the members that are out of reach, if the rest is no majority. Joining nodes have no vote yet.
+    pub(super) fn missing_for_majority(&self) -> Option<Vec<String>> {
+        let (all, online) = self.count();
+        if online == all {
+            return None;
+        }
+        let online: BTreeSet<u64> =
+            self.peers.connected().iter().map(|node| node.node).chain([self.own()]).collect();
+        let voters = self.members().into_values().filter(|member| member.state == MemberState::Member);
+        let (here, missing): (Vec<_>, Vec<_>) = voters.partition(|member| online.contains(&member.id));
+        (here.len() <= missing.len()).then(|| missing.into_iter().map(|member| member.name).collect())
+    }
+
     /// Waits until this node has connected back to a joining node, and returns its details.
     async fn newcomer(&self, id: u64) -> Option<Newcomer> {
         let mut changes = self.peers.changes();

@@ -1,6 +1,7 @@
 //! Makes the broker a node of a cluster: it finds the others, shares definitions with them, and only then serves
 //! clients.
 
+mod condition;
 mod first_member;
 mod members;
 mod placement;
@@ -332,14 +333,15 @@ fn text(error: impl std::fmt::Display) -> String {
 }
 
 impl Node {
-    /// Accepts forwarded messages and joining nodes, and takes part in the placement. Before its groups have started,
-    /// this node might not know the queues that messages are for, and would have nothing to copy.
+    /// Accepts forwarded messages and joining nodes, takes part in the placement, and reports its condition. Before its
+    /// groups have started, this node might not know the queues that messages are for, and would have nothing to copy.
     fn serve_nodes(&self, broker: &Arc<Broker>, settings: NodeSettings) {
         let arriving = Arriving { broker: broker.clone(), arrivals: self.arrivals.clone() };
         self.peers.serve(kind::FORWARD, Arc::new(arriving));
         self.peers.serve(kind::JOIN, self.members.clone());
         self.runtime.spawn(self.members.clone().settle());
         self.runtime.spawn(Placer { members: self.members.clone(), settings }.run());
+        condition::start(&self.members);
     }
 
     /// Waits until a new cluster has its first virtual host and user.

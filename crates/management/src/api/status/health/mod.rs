@@ -2,6 +2,7 @@
 
 mod quorum;
 
+use posthouse_node::broker::condition::NO_MAJORITY;
 use serde_json::{Value, json};
 
 use super::nodes;
@@ -28,7 +29,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Fails when there are as many connections as there may be"),
     // These checks hold whenever the API responds, because the broker has started by then.
     Route::new(Get, "health/checks/is-in-service", Nothing, in_service)
-        .about("Passes once the broker has started, unless the node is drained"),
+        .about("Passes once the broker has started, unless the node is drained or in a minority"),
     Route::new(Get, "health/checks/reached-target-cluster-size", Nothing, all_nodes_run)
         .about("Fails while a node of the cluster does not serve clients"),
     Route::new(Get, "health/checks/virtual-hosts", Management, healthy)
@@ -84,9 +85,10 @@ fn failed(reason: &str, mut more: Value) -> Answer {
 }
 
 fn in_service(call: &Call<'_>) -> Answer {
-    match call.broker().connections().is_drained() {
-        true => failed("this node is drained for maintenance", json!({})),
-        false => healthy(call),
+    match (call.broker().connections().is_drained(), call.broker().is_in_minority()) {
+        (true, _) => failed("this node is drained for maintenance", json!({})),
+        (false, true) => failed(NO_MAJORITY, json!({})),
+        (false, false) => healthy(call),
     }
 }
 

@@ -1,0 +1,101 @@
+//! Whether a node can do its part in its cluster: it may be short of a resource, or cut off from the majority.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use posthouse_model::sync::Mutex;
+use tracing::{info, warn};
+
+use super::Broker;
+use crate::cluster::replicated::groups::Groups;
+
+/// A disk is slow if one sync takes longer.
+const SLOW_SYNC: Duration = Duration::from_secs(2);
+
+/// How long a disk counts as slow after such a sync.
+const SLOW_FOR: Duration = Duration::from_secs(10);
+
+/// The reason that `connection.blocked` and health checks give in a minority.
+pub const NO_MAJORITY: &str = "this node cannot reach a majority of the cluster";
+
+#[derive(Debug, Default)]
+pub(super) struct Condition {
+    trouble: Mutex<Trouble>,
+    is_in_minority: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Trouble {
+    slow_until: Option<Instant>,
+    reason: Option<&'static str>,
+}
+
+impl Trouble {
+    /// Returns whether the reason has changed. `sync` is how long the present sync has taken so far.
+    fn update(&mut self, now: Instant, alarm: Option<&'static str>, sync: Option<Duration>) -> bool {
+        if sync > Some(SLOW_SYNC) {
+            self.slow_until = Some(now + SLOW_FOR);
+        }
+        let reason = alarm.or((self.slow_until > Some(now)).then_some("slow to sync its disk"));
+        std::mem::replace(&mut self.reason, reason) != reason
+    }
+}
+
+impl Broker {
+    /// Why this node should not lead replication groups, as of the last [`Self::watch_trouble`].
+    pub fn trouble(&self) -> Option<&'static str> {
+        self.condition.trouble.lock().reason
+    }
+
+    /// Checks the alarms and the speed of the disk. While either is a problem, healthy nodes take over this one's
+    /// groups.
+    pub fn watch_trouble(&self) {
+        let (alarm, sync) = (self.alarms.reason(), self.wal().and_then(|wal| wal.current_sync()));
+        let mut trouble = self.condition.trouble.lock();
+        if !trouble.update(Instant::now(), alarm, sync) {
+            return;
+        }
+        match trouble.reason {
+            Some(reason) => warn!("this node is {reason}: it leads no group that a healthy node can"),
+            None => info!("this node has recovered, and may lead groups again"),
+        }
+        if let Some(replicas) = self.services().groups().and_then(Groups::shared_replicas) {
+            replicas.set_troubled(trouble.reason.is_some());
+        }
+    }
+
+    /// Whether this node cannot reach a majority of its cluster.
+    pub fn is_in_minority(&self) -> bool {
+        self.condition.is_in_minority.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Self::is_in_minority`], and returns whether it has changed. Each call in a minority blocks the publishers
+    /// that have begun to wait for a replication group.
+    pub fn set_in_minority(&self, is_in_minority: bool) -> bool {
+        let has_changed =
+            self.condition.is_in_minority.swap(is_in_minority, Ordering::Relaxed) != is_in_minority;
+        if has_changed || is_in_minority {
+            let connections = self.connections.list();
+            let concerned = connections.iter().filter(|info| has_changed || info.waker.waits_for_leader());
+            concerned.for_each(|info| info.waker.alarms_changed());
+        }
+        has_changed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disk_counts_as_slow_for_a_while_after_a_long_sync() {
+        let (mut trouble, now) = (Trouble::default(), Instant::now());
+        assert!(!trouble.update(now, None, Some(SLOW_SYNC)));
+        assert!(trouble.update(now, None, Some(SLOW_SYNC * 2)));
+        assert!(!trouble.update(now + SLOW_FOR / 2, None, None));
+        assert_eq!(trouble.reason, Some("slow to sync its disk"));
+        assert!(trouble.update(now + SLOW_FOR, None, None));
+        assert_eq!(trouble.reason, None);
+        assert!(trouble.update(now + SLOW_FOR, Some("low on disk"), None));
+    }
+}

@@ -1,8 +1,8 @@
 //! Moves the leadership of groups between nodes: away from a drained or troubled node at once, and in a healthy cluster
 //! to each group's preferred leader, which spreads the load evenly.
 //!
-//! Only a node itself knows its state, so a leader asks before it hands over. A drained or troubled node still votes and
-//! stands for election, because its log may be the only one that can win; it then hands over again.
+//! Only a node itself knows its state, so a leader asks before it hands over. A drained or troubled node still votes
+//! and stands for election, because its log may be the only one that can win; it then hands over again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

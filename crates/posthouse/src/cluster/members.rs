@@ -234,7 +234,7 @@ impl MembershipManager {
         match needed.is_empty() {
             true => Ok(()),
             false => Err(format!(
-                "replication groups have no majority without {}: start these nodes, then remove or replace one at a time",
+                "replication groups have no majority without {}: start these nodes first, or enough of them",
                 needed.join(", ")
             )),
         }

@@ -12,7 +12,7 @@ pub struct WalOptions {
     pub file_bytes: u64,
     /// Bytes per file until the log is busy, at least 16 KiB, a multiple of 4096; at most `file_bytes` are used.
     pub small_file_bytes: u64,
-    /// The log is busy from when it fills a file in less time.
+    /// When the log fills a file in less time, its next files are large enough to last so long.
     pub busy_fill: Duration,
     /// Files in the ring, at least 4. A checkpoint is wanted when more than half of them wait for one.
     pub ring_files: usize,
@@ -55,6 +55,20 @@ impl Default for WalOptions {
 }
 
 impl WalOptions {
+    /// The sizes that ordinary files can have, ascending.
+    pub(super) fn file_sizes(&self) -> impl Iterator<Item = u64> + use<> {
+        let largest = self.file_bytes;
+        let next = move |&bytes: &u64| (bytes < largest).then(|| largest.min(2 * bytes));
+        std::iter::successors(Some(self.small_file_bytes.min(largest)), next)
+    }
+
+    /// The size of files for a log that has filled one of `bytes` bytes in this time.
+    pub(super) fn file_bytes_after(&self, bytes: u64, time: Duration) -> u64 {
+        let lasts =
+            |size: &u64| time.as_nanos() * u128::from(*size) >= self.busy_fill.as_nanos() * u128::from(bytes);
+        self.file_sizes().find(lasts).unwrap_or(self.file_bytes)
+    }
+
     /// Checks the settings.
     ///
     /// # Errors
@@ -94,5 +108,18 @@ impl WalOptions {
                 Err(StorageError::Setting { name, expected: expected.to_owned(), got })
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_grow_until_they_last_long_enough() {
+        let options = WalOptions { file_bytes: 48 << 20, ..WalOptions::default() };
+        assert!(options.file_sizes().map(|bytes| bytes >> 20).eq([1, 2, 4, 8, 16, 32, 48]));
+        let mib_after = |ms| options.file_bytes_after(1 << 20, Duration::from_millis(ms)) >> 20;
+        assert_eq!([10_000, 9_999, 700, 10, 0].map(mib_after), [1, 2, 16, 48, 48]);
     }
 }

@@ -3,9 +3,9 @@
 //! One thread, the keeper, makes and removes files so that the writer thread only takes them. Only it assigns file
 //! numbers, so that their order is the order of use.
 //!
-//! Files are small until the log fills one quickly, so that an idle broker uses little disk space. From then on they
-//! have their full size, with which a busy log changes files less often and needs fewer checkpoints. The small ones are
-//! removed when they are released.
+//! Files grow with the speed at which the log fills them. So an idle broker uses little disk space, a moderate load is
+//! not disturbed by the zeroing of large files, and a busy log seldom changes files or needs a checkpoint. Files of an
+//! earlier size are removed when they are released.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -38,8 +38,8 @@ pub(in crate::wal) struct Ring {
     pub(in crate::wal) next_number: u64,
     /// Length of an ordinary file.
     pub(in crate::wal) file_bytes: u64,
-    /// The log has filled a file quickly: files of the full size are wanted.
-    busy: bool,
+    /// The length that the speed of the log asks for, if that is more.
+    wanted_bytes: u64,
     /// When the file being written was taken.
     taken: Option<Instant>,
     /// Length of all files, the one being written included.
@@ -96,7 +96,7 @@ impl Ring {
         while self.ready.front().is_some_and(|file| file.bytes < need) {
             self.free.extend(self.ready.pop_front());
         }
-        let ordinary = if self.busy { inner.options.file_bytes } else { self.file_bytes };
+        let ordinary = self.file_bytes.max(self.wanted_bytes);
         let ahead = if self.ahead && !self.closing { inner.options.reserve_files } else { 0 };
         if self.ready.len() < ahead.max(usize::from(self.need.is_some())) {
             let number = self.take_number();
@@ -152,7 +152,11 @@ impl Inner {
     pub(in crate::wal) fn seal_file(&self, file: LogFile, first: Lsn, end: Lsn) {
         let wanted = {
             let mut ring = self.ring.lock();
-            ring.busy |= ring.taken.is_some_and(|taken| taken.elapsed() < self.options.busy_fill);
+            if let Some(time) =
+                ring.taken.map(|taken| taken.elapsed()).filter(|time| *time < self.options.busy_fill)
+            {
+                ring.wanted_bytes = ring.wanted_bytes.max(self.options.file_bytes_after(file.bytes, time));
+            }
             ring.sealed.push_back(Sealed { file, first, end });
             ring.checkpoint_wanted(self.options.ring_files)
         };
@@ -269,17 +273,17 @@ impl Inner {
         }
     }
 
-    /// Records the result of making the first file of the full size: from then on all files have it, or stay small if
+    /// Records the result of making the first file of a larger size: from then on all files have it, or stay small if
     /// the disk has no space.
     fn stays_small(&self, bytes: u64, error: Option<&StorageError>) -> bool {
         let mut ring = self.ring.lock();
-        if bytes != self.options.file_bytes || ring.file_bytes == bytes {
+        if bytes <= ring.file_bytes || !self.options.file_sizes().any(|size| size == bytes) {
             return false;
         }
         match error {
             None => ring.file_bytes = bytes,
-            Some(error) if error.is_disk_full() && ring.busy => {
-                ring.busy = false;
+            Some(error) if error.is_disk_full() && ring.wanted_bytes > ring.file_bytes => {
+                ring.wanted_bytes = 0;
                 return true;
             }
             Some(_) => {}

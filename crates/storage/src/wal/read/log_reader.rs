@@ -70,8 +70,8 @@ pub(in crate::wal) fn recover(
     let survey = Survey::of(disk, dir, Access::ReadWrite)?;
     let mut next_number = survey.next_number;
     // A log that was busy keeps its file size.
-    let was_busy = survey.sources.iter().any(|source| source.log_file.bytes == options.file_bytes);
-    let file_bytes = if was_busy { options.file_bytes } else { options.small_file_bytes };
+    let is_found = |bytes: &u64| survey.sources.iter().any(|source| source.log_file.bytes == *bytes);
+    let file_bytes = options.file_sizes().filter(is_found).last().unwrap_or(options.small_file_bytes);
     let unused = |source: &Source| source.untouched && source.log_file.bytes == file_bytes;
     let starter = if survey.sources.iter().any(unused) {
         None

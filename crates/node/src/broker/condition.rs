@@ -69,14 +69,14 @@ impl Broker {
         self.condition.is_in_minority.load(Ordering::Relaxed)
     }
 
-    /// Sets [`Self::is_in_minority`], and returns whether it has changed. Each call in a minority blocks the publishers
-    /// that have begun to wait for a replication group.
+    /// Sets [`Self::is_in_minority`], and returns whether it has changed. In a minority, publishers are blocked while
+    /// their messages go unanswered from one call to the next: groups with fewer replicas than nodes may still work.
     pub fn set_in_minority(&self, is_in_minority: bool) -> bool {
         let has_changed =
             self.condition.is_in_minority.swap(is_in_minority, Ordering::Relaxed) != is_in_minority;
         if has_changed || is_in_minority {
             let connections = self.connections.list();
-            let concerned = connections.iter().filter(|info| has_changed || info.waker.waits_for_leader());
+            let concerned = connections.iter().filter(|info| info.waker.check_stall() || has_changed);
             concerned.for_each(|info| info.waker.alarms_changed());
         }
         has_changed

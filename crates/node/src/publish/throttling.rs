@@ -179,7 +179,7 @@ impl Publishing {
     /// Returns the alarm that begins or ceases to block the client.
     pub fn check_alarms(&mut self, client: &Client) -> Option<Alarm> {
         let throttle = &mut self.throttle;
-        let is_stalled = || client.broker.is_in_minority() && client.waker().waits_for_leader();
+        let is_stalled = || client.broker.is_in_minority() && client.waker().is_stalled();
         match client.broker.alarms().reason().or_else(|| is_stalled().then_some(NO_MAJORITY)) {
             Some(reason) if throttle.publishes && !throttle.is_blocked => {
                 throttle.is_blocked = true;

@@ -20,6 +20,8 @@ struct State {
     last: u64,
     open: BTreeSet<u64>,
     refused: Vec<Origin>,
+    oldest_at_check: Option<u64>,
+    is_stalled: bool,
 }
 
 impl InFlightBatches {
@@ -46,9 +48,17 @@ impl InFlightBatches {
         self.answered.load(Ordering::Acquire)
     }
 
-    /// Whether a batch is not answered yet.
-    pub(crate) fn has_open(&self) -> bool {
-        !self.state.lock().open.is_empty()
+    /// Checks whether the oldest open batch was open at the previous check already. Returns whether that has changed.
+    pub(crate) fn check_stall(&self) -> bool {
+        let mut state = self.state.lock();
+        let oldest = state.open.first().copied();
+        let is_stalled = std::mem::replace(&mut state.oldest_at_check, oldest) == oldest && oldest.is_some();
+        std::mem::replace(&mut state.is_stalled, is_stalled) != is_stalled
+    }
+
+    /// The result of the last [`Self::check_stall`].
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.state.lock().is_stalled
     }
 
     /// The publishes that were refused since the last call.
@@ -60,6 +70,17 @@ impl InFlightBatches {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stall_lasts_from_the_second_check_of_a_batch_until_its_answer() {
+        let handed = InFlightBatches::default();
+        let check = || (handed.check_stall(), handed.is_stalled());
+        assert_eq!([check(), check()], [(false, false); 2]);
+        let (first, _second) = (handed.begin(), handed.begin());
+        assert_eq!([check(), check(), check()], [(false, false), (true, true), (false, true)]);
+        handed.end(first, []);
+        assert_eq!(check(), (true, false));
+    }
 
     #[test]
     fn batches_count_as_answered_in_their_order() {

@@ -113,9 +113,14 @@ impl SessionWaker {
         self.handed.get_or_init(Box::default)
     }
 
-    /// Whether the session waits for the answer of a leader.
-    pub(crate) fn waits_for_leader(&self) -> bool {
-        self.handed.get().is_some_and(|handed| handed.has_open())
+    /// See [`InFlightBatches::check_stall`].
+    pub(crate) fn check_stall(&self) -> bool {
+        self.handed.get().is_some_and(|handed| handed.check_stall())
+    }
+
+    /// See [`InFlightBatches::is_stalled`].
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.handed.get().is_some_and(|handed| handed.is_stalled())
     }
 
     /// How many batches of these messages are answered.

@@ -38,7 +38,7 @@ async fn watch(members: Arc<MembershipManager>) {
             match missing {
                 Some(missing) => warn!(
                     ?missing,
-                    "{NO_MAJORITY}, so replicated queues neither confirm nor deliver: start the missing nodes, or \
+                    "{NO_MAJORITY}, so queues that need one neither confirm nor deliver: start the missing nodes, or \
                      repair the network"
                 ),
                 None => info!("this node reaches a majority of the cluster again"),

@@ -12,8 +12,9 @@ use crate::cluster::replicated::groups::Groups;
 /// A disk is slow if one sync takes longer.
 const SLOW_SYNC: Duration = Duration::from_secs(2);
 
-/// How long a disk counts as slow after such a sync.
-const SLOW_FOR: Duration = Duration::from_secs(10);
+/// How long a node counts as troubled after the cause has gone. Alarms come and go as publishers are blocked and
+/// resumed, and leadership must not follow each time.
+const AFTERMATH: Duration = Duration::from_secs(10);
 
 /// The reason that `connection.blocked` and health checks give in a minority.
 pub const NO_MAJORITY: &str = "this node cannot reach a majority of the cluster";
@@ -26,17 +27,18 @@ pub(super) struct Condition {
 
 #[derive(Debug, Default)]
 struct Trouble {
-    slow_until: Option<Instant>,
+    until: Option<Instant>,
     reason: Option<&'static str>,
 }
 
 impl Trouble {
     /// Returns whether the reason has changed. `sync` is how long the present sync has taken so far.
     fn update(&mut self, now: Instant, alarm: Option<&'static str>, sync: Option<Duration>) -> bool {
-        if sync > Some(SLOW_SYNC) {
-            self.slow_until = Some(now + SLOW_FOR);
+        let cause = alarm.or((sync > Some(SLOW_SYNC)).then_some("slow to sync its disk"));
+        if cause.is_some() {
+            self.until = Some(now + AFTERMATH);
         }
-        let reason = alarm.or((self.slow_until > Some(now)).then_some("slow to sync its disk"));
+        let reason = cause.or(self.reason).filter(|_| self.until > Some(now));
         std::mem::replace(&mut self.reason, reason) != reason
     }
 }
@@ -88,14 +90,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disk_counts_as_slow_for_a_while_after_a_long_sync() {
+    fn trouble_outlasts_a_long_sync_or_an_alarm() {
         let (mut trouble, now) = (Trouble::default(), Instant::now());
         assert!(!trouble.update(now, None, Some(SLOW_SYNC)));
         assert!(trouble.update(now, None, Some(SLOW_SYNC * 2)));
-        assert!(!trouble.update(now + SLOW_FOR / 2, None, None));
+        assert!(!trouble.update(now + AFTERMATH / 2, None, None));
         assert_eq!(trouble.reason, Some("slow to sync its disk"));
-        assert!(trouble.update(now + SLOW_FOR, None, None));
+        assert!(trouble.update(now + AFTERMATH, None, None));
         assert_eq!(trouble.reason, None);
-        assert!(trouble.update(now + SLOW_FOR, Some("low on disk"), None));
+        assert!(trouble.update(now + AFTERMATH, Some("low on disk"), None));
+        assert!(!trouble.update(now + AFTERMATH, None, None));
     }
 }

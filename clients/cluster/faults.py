@@ -2,10 +2,11 @@
 and consume from both. Checks that nothing confirmed is lost, that whatever comes twice says so, that a reader gets each
 offset of the stream once and in order, and that nobody has to help.
 
-    clients/cluster/faults.py [--rounds N] [--seed N]     with the broker's binary in POSTHOUSE,
-                                                          and another release in POSTHOUSE_EARLIER, if there is one
+    clients/cluster/faults.py [--rounds N] [--seed N] [--timed]
 
-Prints the seed, and after each fault the longest time in which no publisher got a confirm.
+The broker's binary is in POSTHOUSE, and another release in POSTHOUSE_EARLIER, if there is one. Prints the seed, and
+after each fault the longest time in which a publisher at one of the other nodes got no confirm. With `--timed`, for a
+release build on a quiet machine, a failover must keep its promise.
 """
 
 import argparse
@@ -23,10 +24,13 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
 import hosts  # noqa: E402
 from checks import equal, true  # noqa: E402
 from nodes import Node  # noqa: E402
-from work import KEPT, QUEUE, Clients, declare  # noqa: E402
+from work import KEPT, PERSISTENT, QUEUE, QUORUM, Clients, declare, take_all  # noqa: E402
 
 COUNT = 3
 PAUSE_SECONDS = 3
+# Nodes give up a link after five seconds of silence.
+LONG_CUT_SECONDS = 8
+FAILOVER_SECONDS = 3
 LEADER_SECONDS = 60
 
 
@@ -34,6 +38,16 @@ def killed(node, others, choose):
     node.end(signal.SIGKILL)
     time.sleep(choose.uniform(0, PAUSE_SECONDS))
     node.start()
+
+
+def killed_with_another(node, others, choose):
+    """The third node is left without a majority."""
+    both = [node, choose.choice(others)]
+    for each in both:
+        each.end(signal.SIGKILL)
+    for each in both:
+        time.sleep(choose.uniform(0, PAUSE_SECONDS))
+        each.start()
 
 
 def power_cut(node, others, choose):
@@ -58,15 +72,63 @@ def paused(node, others, choose):
 
 def loses_its_data(node, others, choose):
     node.begin_anew()
+    node.await_replicas()
 
 
-def cut_off(node, others, choose):
+def killed_while_copying(node, others, choose):
+    node.begin_anew()
+    for _ in range(3):
+        time.sleep(choose.uniform(0.1, 1))
+        node.end(signal.SIGKILL)
+        node.start()
+    node.await_replicas()
+
+
+@contextlib.contextmanager
+def isolated(node, others):
     """Clients still reach it."""
     with contextlib.ExitStack() as cuts:
         cuts.enter_context(node.host.silent_towards([other.host for other in others]))
         for other in others:
             cuts.enter_context(other.host.silent_towards([node.host]))
+        yield
+
+
+def cut_off(node, others, choose):
+    with isolated(node, others):
         time.sleep(PAUSE_SECONDS)
+
+
+def cut_off_for_long(node, others, choose):
+    with isolated(node, others):
+        time.sleep(LONG_CUT_SECONDS)
+
+
+def misses_a_redeclaration(node, others, choose):
+    """The new queue gets no message of the old one, not even one that waited at the node."""
+    queue = "renewed"
+    behind, ahead = (each.connect(heartbeat=0).channel() for each in (node, choose.choice(others)))
+    behind.confirm_delivery()
+    behind.queue_declare(queue, durable=True, arguments=QUORUM)
+    behind.basic_publish("", queue, "old", PERSISTENT)
+    ahead.confirm_delivery()
+    ahead.queue_declare(queue, durable=True, arguments=QUORUM)
+    with isolated(node, others):
+        behind.connection.channel().basic_publish("", queue, "waiting", PERSISTENT)
+        ahead.queue_delete(queue)
+        ahead.queue_declare(queue, durable=True, arguments=QUORUM)
+        ahead.basic_publish("", queue, "new", PERSISTENT)
+    # Once the node knows a later definition, it knows the new queue.
+    later = f"later-{choose.random()}"
+    ahead.exchange_declare(later, durable=True)
+    while later not in node.ctl("list_exchanges"):
+        time.sleep(0.1)
+    behind.basic_publish("", queue, "last", PERSISTENT)
+    equal(take_all(behind, queue, last="last"), ["new", "last"], "messages of a queue that was declared again")
+    ahead.exchange_delete(later)
+    ahead.queue_delete(queue)
+    for channel in (behind, ahead):
+        channel.connection.close()
 
 
 def not_heard(node, others, choose):
@@ -121,11 +183,15 @@ def other_release(node, others, choose):
 
 FAULTS = [
     killed,
+    killed_with_another,
     power_cut,
     stopped,
     paused,
     loses_its_data,
+    killed_while_copying,
     cut_off,
+    cut_off_for_long,
+    misses_a_redeclaration,
     not_heard,
     deaf,
     cut_from_one,
@@ -136,6 +202,7 @@ FAULTS = [
 ]
 if "POSTHOUSE_EARLIER" in os.environ:
     FAULTS.append(other_release)
+FAILOVERS = {killed, stopped, paused, cut_off, cut_off_for_long, not_heard, deaf, other_release}
 
 
 def leader(nodes, queue):
@@ -150,13 +217,18 @@ def leader(nodes, queue):
 
 
 def disturb(nodes, clients, choose, fault):
+    """Returns the longest pause of the publishers at the other nodes."""
     node = choose.choice([leader(nodes, QUEUE), *nodes])
+    others = [other for other in nodes if other is not node]
+    clients.await_confirms()
     began = time.monotonic()
-    fault(node, [other for other in nodes if other is not node], choose)
+    fault(node, others, choose)
     again = ", and had to be started again" if node.start_if_ended() else ""
+    clients.await_confirms()
     time.sleep(choose.uniform(0, PAUSE_SECONDS))
-    name, pause = fault.__name__.replace("_", " "), clients.longest_pause(began, time.monotonic())
+    name, pause = fault.__name__.replace("_", " "), clients.longest_pause(others, began)
     print(f"{time.strftime('%H:%M:%S')} {node.name} {name}{again}: longest pause {pause:.1f} s", flush=True)
+    return pause
 
 
 def kept_by(node, nodes):
@@ -191,6 +263,7 @@ def main():
     parser.add_argument("--rounds", type=int, default=60 if os.environ.get("POSTHOUSE_LONG") else len(FAULTS))
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     parser.add_argument("--only", choices=[fault.__name__ for fault in FAULTS])
+    parser.add_argument("--timed", action="store_true")
     options = parser.parse_args()
     hosts.isolate()
     print(f"seed {options.seed}", flush=True)
@@ -222,15 +295,19 @@ def run(nodes, choose, options):
     clients.start()
     wanted = [fault for fault in FAULTS if options.only in (None, fault.__name__)]
     try:
-        faults = []
+        faults, failovers = [], []
         for _ in range(options.rounds):
             # Each once, in any order, before one comes again.
             faults = faults or choose.sample(wanted, len(wanted))
-            disturb(nodes, clients, choose, faults.pop())
+            fault = faults.pop()
+            pause = disturb(nodes, clients, choose, fault)
+            failovers += [pause] if fault in FAILOVERS else []
     finally:
         clients.end()
     clients.check()
     check_replicas(nodes)
+    if options.timed:
+        equal([pause for pause in failovers if pause > FAILOVER_SECONDS], [], "seconds of failovers that took too long")
 
 
 main()

@@ -44,10 +44,13 @@ class Node:
         return ended
 
     def begin_anew(self):
-        """Loses its data, and returns as a new node. The others must not lose theirs before it has everything."""
+        """Loses its data, and returns as a new node."""
         self.end(signal.SIGKILL)
         shutil.rmtree(self.data)
         self.start()
+
+    def await_replicas(self):
+        """The others must not lose their data before a new node has everything."""
         self.ctl("join_cluster", "rabbit@host1")
 
     def ctl(self, *words):
@@ -55,8 +58,8 @@ class Node:
         command = self.host.inside(os.environ["POSTHOUSE"], "ctl", "--silent", "--data-dir", self.data, *words)
         return subprocess.run(command, check=True, stdout=subprocess.PIPE, stderr=self.log, text=True).stdout
 
-    def connect(self):
+    def connect(self, heartbeat=5):
         parameters = pika.ConnectionParameters(
-            self.host.address, socket_timeout=2, stack_timeout=5, blocked_connection_timeout=30, heartbeat=5
+            self.host.address, socket_timeout=2, stack_timeout=5, blocked_connection_timeout=30, heartbeat=heartbeat
         )
         return pika.BlockingConnection(parameters)

@@ -87,8 +87,8 @@ struct Shared {
     tls: Option<NodeTls>,
     /// Outgoing connections.
     lines: Mutex<BTreeMap<(u64, Purpose), Line>>,
-    /// The process of each node with incoming connections, and their count.
-    callers: Mutex<BTreeMap<u64, ([u8; 8], usize)>>,
+    /// The latest start of each node that has called this process.
+    starts: Mutex<BTreeMap<u64, Start>>,
     /// The protocol that each node spoke when it was connected last.
     spoken: Mutex<BTreeMap<u64, u16>>,
     services: RwLock<BTreeMap<u8, Arc<dyn Service>>>,
@@ -100,8 +100,6 @@ struct Shared {
     known: Mutex<BTreeMap<u64, SocketAddr>>,
     /// Nodes that were removed from the cluster.
     forgotten: Mutex<BTreeSet<u64>>,
-    /// The boot number and the process of each node's latest start that this process has met.
-    starts: Mutex<BTreeMap<u64, (u32, [u8; 8])>>,
     /// Why this node must exit, once another has told it.
     final_refusal: watch::Sender<Option<Refusal>>,
     /// Runs the connection tasks.
@@ -128,7 +126,6 @@ impl Peers {
             process,
             tls,
             lines: Mutex::default(),
-            callers: Mutex::default(),
             spoken: Mutex::default(),
             services: RwLock::default(),
             groups: Groups::default(),
@@ -305,9 +302,8 @@ impl Shared {
 
     /// Whether a peer's data directory is older than a start of it that this process has met. It would vote without
     /// the entries and votes that others rely on.
-    fn is_outdated(&self, Peer { identity, process, .. }: &Peer) -> bool {
-        let latest = self.starts.lock().get(&identity.node).copied();
-        latest.is_some_and(|(boot, latest)| identity.boot <= boot && *process != latest)
+    fn is_outdated(&self, peer: &Peer) -> bool {
+        self.starts.lock().get(&peer.identity.node).is_some_and(|latest| latest.outdates(peer))
     }
 
     /// Counts an incoming connection, unless the peer was removed or is a copy.
@@ -315,26 +311,21 @@ impl Shared {
         if self.forgotten.lock().contains(&peer.identity.node) {
             return Err(Refusal::Forgotten);
         }
-        let mut callers = self.callers.lock();
-        if callers.get(&peer.identity.node).is_some_and(|(process, _)| *process != peer.process) {
-            return Err(Refusal::Twin);
-        }
-        if self.is_outdated(peer) {
-            return Err(Refusal::Outdated);
-        }
-        self.starts.lock().insert(peer.identity.node, (peer.identity.boot, peer.process));
-        callers.entry(peer.identity.node).or_insert((peer.process, 0)).1 += 1;
+        let mut starts = self.starts.lock();
+        let connections = match starts.get(&peer.identity.node) {
+            Some(latest) if latest.connections > 0 && latest.process != peer.process => {
+                return Err(Refusal::Twin);
+            }
+            Some(latest) if latest.outdates(peer) => return Err(Refusal::Outdated),
+            latest => latest.map_or(0, |latest| latest.connections) + 1,
+        };
+        let start = Start { boot: peer.identity.boot, process: peer.process, connections };
+        starts.insert(peer.identity.node, start);
         Ok(Caller { node: peer.identity.node, of: Arc::clone(self) })
     }
 
     fn dismiss(&self, node: u64) {
-        let mut callers = self.callers.lock();
-        if let Some((_, count)) = callers.get_mut(&node) {
-            *count -= 1;
-            if *count == 0 {
-                callers.remove(&node);
-            }
-        }
+        self.starts.lock().entry(node).and_modify(|latest| latest.connections -= 1);
     }
 
     /// Whether an error differs from the previous one for this address, and so should be logged.
@@ -348,5 +339,19 @@ impl Shared {
 
     fn clear_last_error(&self, address: &str) {
         self.told.lock().remove(address);
+    }
+}
+
+/// One run of another node.
+struct Start {
+    boot: u32,
+    process: [u8; 8],
+    /// Its incoming connections.
+    connections: usize,
+}
+
+impl Start {
+    fn outdates(&self, peer: &Peer) -> bool {
+        peer.identity.boot <= self.boot && peer.process != self.process
     }
 }

@@ -170,15 +170,13 @@ impl NodeFile {
     /// # Errors
     /// The file cannot be read or written, or is damaged.
     pub fn open(dir: &Path) -> Result<Self, NodeFileError> {
-        let path = dir.join(FILE);
-        let failed = |problem| NodeFileError::File { path: path.display().to_string(), problem };
-        let mut file = match fs::read_to_string(&path) {
-            Ok(text) => read(&path, &text)?,
-            Err(problem) if problem.kind() == io::ErrorKind::NotFound => {
-                let id = random_id().map_err(failed)?;
-                Self { path: path.clone(), id, boot: 0, cluster: None, is_placed: false }
+        let mut file = match Self::load(dir)? {
+            Some(file) => file,
+            None => {
+                let path = dir.join(FILE);
+                let failed = |problem| NodeFileError::File { path: path.display().to_string(), problem };
+                Self { id: random_id().map_err(failed)?, path, boot: 0, cluster: None, is_placed: false }
             }
-            Err(problem) => return Err(failed(problem)),
         };
         file.boot = file.boot.saturating_add(1);
         file.store()?;
@@ -191,9 +189,7 @@ impl NodeFile {
     /// # Errors
     /// As [`Self::open`].
     pub fn take_back_start(dir: &Path) -> Result<(), NodeFileError> {
-        let path = dir.join(FILE);
-        let failed = |problem| NodeFileError::File { path: path.display().to_string(), problem };
-        let mut file = read(&path, &fs::read_to_string(&path).map_err(failed)?)?;
+        let Some(mut file) = Self::load(dir)? else { return Ok(()) };
         file.boot = file.boot.saturating_sub(1);
         file.store()
     }
@@ -218,9 +214,13 @@ impl NodeFile {
     /// # Errors
     /// The file cannot be read, or is damaged.
     pub fn cluster_in(dir: &Path) -> Result<Option<Cluster>, NodeFileError> {
+        Ok(Self::load(dir)?.and_then(|file| file.cluster))
+    }
+
+    fn load(dir: &Path) -> Result<Option<Self>, NodeFileError> {
         let path = dir.join(FILE);
         match fs::read_to_string(&path) {
-            Ok(text) => Ok(read(&path, &text)?.cluster),
+            Ok(text) => read(&path, &text).map(Some),
             Err(problem)
                 if matches!(problem.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
             {

@@ -1,6 +1,7 @@
 //! Nodes that join a cluster, return without their data, and are removed, while clients publish.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -196,15 +197,20 @@ fn node_that_is_gone_is_forgotten() {
     assert!(refused.ends_with("start others until most of them do, and try again"), "{refused}");
 }
 
-/// Asserts that a removed node exits with a one-line error when it is started again.
-fn assert_refused(node: &Broker, options: &Options) {
+/// Starts a node on a data directory, and returns what it says before it exits with an error.
+fn failed_start(data_dir: &Path, options: &Options) -> String {
     let mut command = program();
     command.args(["serve", "--amqp", "127.0.0.1:0", "--http", "off", "--mqtt", "off", "--metrics", "off"]);
-    command.arg("--data-dir").arg(node.data_dir());
+    command.arg("--data-dir").arg(data_dir);
     command.args(options.listeners.iter().flat_map(|(flag, value)| [flag, value.as_str()]));
     let mut process = Process::spawn(command.stdin(Stdio::null()));
     assert!(!process.wait(TIMEOUT).success());
-    let said = process.stderr();
+    process.stderr()
+}
+
+/// Asserts that a removed node exits with a one-line error when it is started again.
+fn assert_refused(node: &Broker, options: &Options) {
+    let said = failed_start(node.data_dir(), options);
     let last = said.lines().last().unwrap_or_default();
     assert!(
         last.starts_with("posthouse: this node was removed from the cluster: start it with an empty"),
@@ -233,22 +239,8 @@ fn node_with_a_restored_data_directory_is_refused_however_often_it_starts() {
 
     let reason = "data directory is an older copy";
     for _ in 0..3 {
-        let mut command = program();
-        command.args([
-            "serve",
-            "--amqp",
-            "127.0.0.1:0",
-            "--http",
-            "off",
-            "--mqtt",
-            "off",
-            "--metrics",
-            "off",
-        ]);
-        command.args(cluster.options[2].listeners.iter().flat_map(|(flag, value)| [flag, value.as_str()]));
-        let mut restored = Process::spawn(command.arg("--data-dir").arg(backup.path()).stdin(Stdio::null()));
-        assert!(!restored.wait(TIMEOUT).success());
-        assert!(restored.stderr().contains(reason), "{}", restored.stderr());
+        let said = failed_start(backup.path(), &cluster.options[2]);
+        assert!(said.contains(reason), "{said}");
     }
     eventually(|| {
         cluster.nodes[..2].iter_mut().any(|node| node.process().stderr().contains(reason)).then_some(())

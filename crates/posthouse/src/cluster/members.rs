@@ -75,7 +75,7 @@ impl MembershipManager {
         // The leader may run an older version, which would not respond.
         self.check_versions(&self.members())?;
         let begun = Instant::now();
-        while self.has_majority() && begun.elapsed() < ELECTION_TIME {
+        while self.missing_for_majority().is_none() && begun.elapsed() < ELECTION_TIME {
             if let Some(reply) = self.ask_leader(&request).await {
                 return reply;
             }
@@ -99,11 +99,6 @@ impl MembershipManager {
     fn count(&self) -> (usize, usize) {
         let (ids, connected) = (self.nodes.ids(), self.peers.connected());
         (ids.len(), 1 + connected.iter().filter(|node| ids.contains(&node.node)).count())
-    }
-
-    fn has_majority(&self) -> bool {
-        let (all, online) = self.count();
-        2 * online > all
     }
 
     /// Names the members that are out of reach, if the rest is no majority. Joining nodes have no vote yet.

@@ -234,3 +234,26 @@ fn paused_queue_accepts_messages_and_delivers_them_once_resumed() {
     assert_eq!(http.ask("POST", "queues/%2F/work/resume").0, 204);
     assert_eq!(peer.message(1).body, b"a");
 }
+
+#[test]
+fn published_counts_only_the_messages_before_the_first_refusal() {
+    let broker = broker();
+    let http = declare(&broker, &["open"]);
+    let arguments =
+        json!({"arguments": {"x-max-length": 1, "x-overflow": "reject-publish"}, "durable": true});
+    for queue in ["full", "imported"] {
+        assert_eq!(http.send("PUT", &format!("queues/%2F/{queue}"), &arguments).0, 201);
+    }
+    let messages = ["full", "full", "open"].map(|key| json!({"routing_key": key, "payload": "x"}));
+    let (status, refusal) =
+        http.send("POST", "exchanges/%2F/amq.default/messages", &json!({"messages": messages}));
+    assert_eq!((status, &refusal["published"]), (400, &json!(1)), "{refusal}");
+    let reason =
+        "a queue is full and refused 1 of the messages, and 1 after the first of these were published";
+    assert_eq!(refusal["refused"], reason);
+
+    let lines = "{\"payload\": \"x\"}\n".repeat(5);
+    let refusal = http.call("POST", "queues/%2F/imported/messages/import", Some(("text/plain", &lines))).body;
+    assert_eq!(refusal["published"], 1, "{refusal}");
+    assert_eq!(refusal["refused"], "up to line 5: a queue is full and refused 4 of the messages");
+}

@@ -11,6 +11,7 @@ use posthouse_model::message::props::named::PropertyValue;
 use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_queue::delivery::run::Run;
 
+use crate::publish::own_messages::NO_ORIGIN;
 use crate::publish::publishing::{Message, Publishing};
 use crate::publish::routing::routes::{Route, route_bytes};
 use crate::queue::handle::QueueHandle;
@@ -92,7 +93,7 @@ impl Publishing {
         let properties = Properties { headers: Some(FieldTable(headers)), ..Properties::default() };
         let mut header = Vec::new();
         properties.encode(message.body.len() as u64, &mut header);
-        self.append_own(slot, false, &route_bytes(EXCHANGE, key), &header, message.body);
+        self.append_own(slot, false, &route_bytes(EXCHANGE, key), &header, message.body, NO_ORIGIN);
     }
 }
 

@@ -7,13 +7,16 @@ use posthouse_model::message::headers::delivery_time;
 use posthouse_model::message::props::HeaderView;
 use posthouse_queue::topology::DestinationName;
 
-use crate::publish::SlotId;
 use crate::publish::publishing::{Destination, Message, Publishing};
 use crate::publish::routing::routes::route_bytes;
 use crate::publish::routing::special::check_properties;
+use crate::publish::{Origin, SlotId};
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 use crate::vhost::recent_history::Kept;
+
+/// No client has this channel and number.
+pub(super) const NO_ORIGIN: Origin = (0, 0);
 
 impl Publishing {
     /// Publishes the history of a recent history exchange to a new binding's destination.
@@ -33,7 +36,7 @@ impl Publishing {
             };
             if let Some(slot) = slot {
                 let (route, header) = (record.route(), record.header());
-                self.append_own(slot, record.persistent(), route, header, record.body());
+                self.append_own(slot, record.persistent(), route, header, record.body(), NO_ORIGIN);
             }
         }
         self.publisher.flush();
@@ -54,6 +57,24 @@ impl Publishing {
         self.publish_into_all(client, &[queue.id], named, message)
     }
 
+    /// Like [`Self::publish_into`], for a publisher that must know which messages were refused: their origin has this
+    /// number.
+    ///
+    /// # Errors
+    /// As [`Self::publish_into`].
+    pub(crate) fn publish_numbered_into(
+        &mut self,
+        client: &Client,
+        queue: &QueueHandle,
+        named: Destination<'_>,
+        message: Message<'_>,
+        number: u64,
+    ) -> Result<(), BrokerError> {
+        self.put_into(client, &[queue.id], named, message, (0, number))?;
+        self.sizes.count(message.body.len() as u64);
+        Ok(())
+    }
+
     /// Like [`Self::publish_into`], for several queues, by their ids in ascending order.
     ///
     /// # Errors
@@ -65,7 +86,7 @@ impl Publishing {
         named: Destination<'_>,
         message: Message<'_>,
     ) -> Result<(), BrokerError> {
-        self.put_into(client, queues, named, message)?;
+        self.put_into(client, queues, named, message, NO_ORIGIN)?;
         self.sizes.count(message.body.len() as u64);
         Ok(())
     }
@@ -82,7 +103,7 @@ impl Publishing {
         named: Destination<'_>,
         message: Message<'_>,
     ) -> Result<(), BrokerError> {
-        self.put_into(client, &[queue.id], named, message)?;
+        self.put_into(client, &[queue.id], named, message, NO_ORIGIN)?;
         self.uncounted += 1;
         Ok(())
     }
@@ -93,12 +114,13 @@ impl Publishing {
         queues: &[QueueId],
         named: Destination<'_>,
         Message { header, body }: Message<'_>,
+        origin: Origin,
     ) -> Result<(), BrokerError> {
         check_properties(header, &client.identity)?;
         let slot = self.slot_for(client, queues);
         let slot = slot.ok_or_else(|| BrokerError::no_queue(client.vhost.name(), named.routing_key))?;
         let route = route_bytes(named.exchange, named.routing_key);
-        self.append_own(slot, header.is_persistent(), &route, header.payload(), body);
+        self.append_own(slot, header.is_persistent(), &route, header.payload(), body, origin);
         Ok(())
     }
 
@@ -110,15 +132,14 @@ impl Publishing {
         route: &[u8],
         header: &[u8],
         body: &[u8],
+        origin: Origin,
     ) {
-        /// No client has this channel and number.
-        const NO_ORIGIN: (u16, u64) = (0, 0);
         match HeaderView::parse(header).ok().and_then(delivery_time::in_header) {
             Some(_) => self.publisher.append_timed(slot, persistent, route, header, body),
             None => self.publisher.append(slot, persistent, route, header, body),
         }
         if self.publisher.may_refuse(slot) {
-            self.publisher.note_origin(slot, NO_ORIGIN);
+            self.publisher.note_origin(slot, origin);
         }
     }
 }

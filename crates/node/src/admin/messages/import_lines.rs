@@ -87,7 +87,8 @@ impl Sender {
         let header = HeaderView::parse(header).map_err(|problem| problem.to_string())?;
         let routing_key = routing_key.as_deref().unwrap_or(&queue.definition.name);
         let named = Destination { exchange, routing_key, mandatory: false };
-        let published = publishing.publish_into(client, queue, named, Message { header, body });
+        let published =
+            publishing.publish_numbered_into(client, queue, named, Message { header, body }, *sent);
         published.map_err(|refusal| refusal.to_string())?;
         *sent += 1;
         Ok(())

@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// Result of publishing messages.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Published {
-    /// Number of messages that are in their queues, and on disk where the queues promise that.
+    /// Number of messages before the first refusal. They are in their queues, and on disk where these promise that.
     pub messages: u64,
     /// Why the next message was refused; none after it was published.
     pub refused: Option<Refused>,
@@ -157,8 +157,8 @@ impl Sender {
         }
     }
 
-    /// Enqueues the messages sent so far, and waits until they are confirmed. Returns how many are, and sets `refused`
-    /// when a queue is full, or does not answer in time: it may have no leader.
+    /// Enqueues the messages sent so far, and waits until they are confirmed. Returns how many precede the first
+    /// refusal, and sets `refused` when a queue is full, or does not answer in time: it may have no leader.
     pub(crate) fn confirm(&mut self, refused: &mut Option<Refused>) -> u64 {
         self.publishing.flush();
         let (mut inbox, mut refusals, mut needs) = (Inbox::default(), Vec::new(), None);
@@ -186,15 +186,16 @@ impl Sender {
         // Several queues may have refused the same message.
         refusals.sort_unstable();
         refusals.dedup();
-        let refusals = refusals.len() as u64;
-        if refusals > 0 {
-            let reason = || format!("a queue is full and refused {refusals} of the messages");
-            refused.get_or_insert_with(|| Refused::TakesNoMore(reason()));
+        let (sent, count) = (std::mem::take(&mut self.sent), refusals.len() as u64);
+        self.client.count(Counted::ConfirmWanted, sent);
+        self.client.count(Counted::Confirmed, sent - count);
+        let Some(&(_, first)) = refusals.first() else { return sent };
+        let mut reason = format!("a queue is full and refused {count} of the messages");
+        if let later @ 1.. = sent - count - first {
+            reason += &format!(", and {later} after the first of these were published");
         }
-        let confirmed = std::mem::take(&mut self.sent) - refusals;
-        self.client.count(Counted::ConfirmWanted, confirmed + refusals);
-        self.client.count(Counted::Confirmed, confirmed);
-        confirmed
+        *refused = Some(Refused::TakesNoMore(reason));
+        first
     }
 
     /// Waits while queues, the disk or a quota throttle publishers. Returns the reason if that takes too long.

@@ -257,3 +257,11 @@ fn published_counts_only_the_messages_before_the_first_refusal() {
     assert_eq!(refusal["published"], 1, "{refusal}");
     assert_eq!(refusal["refused"], "up to line 5: a queue is full and refused 4 of the messages");
 }
+
+#[test]
+fn content_type_that_does_not_fit_is_refused() {
+    let broker = broker();
+    let (http, kind) = (declare(&broker, &["work"]), format!("text/{}", "x".repeat(300)));
+    let answer = http.call("POST", "exchanges/%2F/amq.default/messages?routing_key=work", Some((&kind, "x")));
+    assert_eq!(answer.status, 400, "{}", answer.body);
+}

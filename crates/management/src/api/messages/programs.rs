@@ -10,6 +10,7 @@ use hyper::header::CONTENT_TYPE;
 use posthouse_model::message::props::Properties;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_node::admin::messages::browse::COUNT_MAX;
+use posthouse_node::admin::messages::properties::check_short;
 use posthouse_node::admin::messages::send::{self, Outgoing};
 use posthouse_node::admin::messages::take::Lease;
 use posthouse_node::session::consuming::settling::Verdict;
@@ -94,6 +95,7 @@ fn publish(call: &Call<'_>) -> Answer {
         Some(list) => list.into_iter().map(|given| message(given, routing_key)).collect::<Result<_, _>>()?,
         None => {
             call.refuse_other_site()?;
+            check_short("content type", given).map_err(Refusal::bad_request)?;
             let content_type = Some(given).filter(|given| !given.is_empty()).map(str::to_owned);
             let properties = Properties { content_type, delivery_mode: Some(2), ..Properties::default() };
             vec![Message { routing_key: routing_key.to_owned(), properties, body: call.payload.to_vec() }]

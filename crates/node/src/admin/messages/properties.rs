@@ -65,7 +65,7 @@ fn number(name: &str, value: &Value, max: u64) -> Result<u64, String> {
 }
 
 /// Refuses a text that is longer than AMQP allows.
-pub(super) fn check_short(name: &str, text: &str) -> Result<(), String> {
+pub fn check_short(name: &str, text: &str) -> Result<(), String> {
     match text.len() {
         0..=SHORT_MAX => Ok(()),
         got => Err(format!("{name}: expected at most {SHORT_MAX} bytes, got {got}")),

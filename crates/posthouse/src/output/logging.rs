@@ -113,6 +113,9 @@ const LEVELS: [(&str, &str); 12] = [
     ("emergency", "error"),
 ];
 
+/// How the modules that log begin. A filter that names neither one of them nor a level would silence everything.
+const MODULES: [&str; 5] = ["posthouse", "openraft", "rustls", "hyper", "redb"];
+
 /// Reads a level or directives.
 pub(crate) fn parse(wanted: &str) -> Option<EnvFilter> {
     let read = |directive| {
@@ -127,7 +130,12 @@ pub(crate) fn parse(wanted: &str) -> Option<EnvFilter> {
         }
     };
     let directives: Vec<&str> = wanted.split(',').map(read).collect::<Option<_>>()?;
-    directives.join(",").parse().ok()
+    let is_known = |word: &str| {
+        word.contains('=')
+            || word.parse::<LevelFilter>().is_ok()
+            || MODULES.iter().any(|module| word.starts_with(module))
+    };
+    directives.iter().any(|word| is_known(word)).then(|| directives.join(",").parse().ok())?
 }
 
 /// Writes an event's message and then its fields as `name=value`.
@@ -154,6 +162,8 @@ mod tests {
             ("info,posthouse_node=debug", Some("posthouse_node=debug,info")),
             ("hyper=debug", Some("hyper=debug")),
             ("degub", None),
+            ("verbose", None),
+            ("posthouse_node", Some("posthouse_node=trace")),
             ("infoo,posthouse_node=debug", None),
         ] {
             assert_eq!(parse(wanted).map(|filter| filter.to_string()).as_deref(), expected, "{wanted}");

@@ -285,7 +285,9 @@ pub(crate) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
 
 pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     PrivateKeyDer::from_pem_slice(&read(path)?).map_err(|problem| match problem {
-        pem::Error::NoItemsFound => TlsError::Missing(path.to_owned(), "a private key in PEM form"),
+        pem::Error::NoItemsFound => {
+            TlsError::Missing(path.to_owned(), "a private key in PEM form, without a password")
+        }
         other => TlsError::Damaged(path.to_owned(), other.to_string()),
     })
 }
@@ -308,6 +310,9 @@ impl Shown {
             rustls::Error::InconsistentKeys(_) => {
                 damaged(format!("it does not belong to the key in {}", key.display()))
             }
+            rustls::Error::InvalidCertificate(problem) => damaged(format!(
+                "expected an X.509 version 3 certificate, such as one with a subjectAltName, got: {problem}"
+            )),
             other => TlsError::Damaged(key.to_owned(), other.to_string()),
         })?;
         Ok(Self { names, key: Arc::new(paired) })

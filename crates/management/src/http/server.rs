@@ -209,7 +209,10 @@ async fn greet(
     let Some(tls) = tls else { return serve(socket, client, shared, stop).await };
     match timeout(PATIENCE, tls.acceptor().accept(socket)).await {
         Ok(Ok(stream)) => serve(stream, client, shared, stop).await,
-        Ok(Err(problem)) => debug!(%peer, %problem, "HTTPS connection refused"),
+        Ok(Err(problem)) if problem.kind() == io::ErrorKind::InvalidData => {
+            info!(%peer, %problem, "HTTPS connection refused");
+        }
+        Ok(Err(problem)) => debug!(%peer, %problem, "HTTPS connection lost during handshake"),
         Err(_) => debug!(%peer, "HTTPS connection closed: TLS handshake timed out"),
     }
 }

@@ -55,6 +55,9 @@ pub(super) async fn open<O: Opening>(
     match opened {
         Ok(Ok(Some((opened, tls)))) => return Some(Box::new(Open { io, name, opened, tls })),
         Ok(Ok(None)) => {}
+        Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+            info!(%name, %error, "connection refused during handshake");
+        }
         Ok(Err(error)) => debug!(%name, %error, "connection lost during handshake"),
         Err(_) => info!(%name, "connection closed: handshake timeout"),
     }

@@ -258,8 +258,10 @@ impl Access {
     fn fill_topics(&mut self) {
         let (Some(topics), Some(device)) = (&self.topics, &self.device) else { return };
         let [user, vhost] = [&self.user, &self.vhost].map(|name| (device.translate)(name));
-        let client_id = (device.translate)(&device.client_id);
-        let names = Names { user: &user, vhost: &vhost, client_id: Some(&client_id) };
+        // A client chooses its identifier, and with a wildcard as one it could subscribe to the topics of all.
+        let has_wildcard = device.client_id.split('/').any(|level| matches!(level, "+" | "#"));
+        let client_id = (!has_wildcard).then(|| (device.translate)(&device.client_id));
+        let names = Names { user: &user, vhost: &vhost, client_id: client_id.as_deref() };
         let filled = topics.iter().map(|(exchange, patterns)| {
             let own = patterns.filled_with(names).map(Arc::new);
             (exchange.clone(), own.unwrap_or_else(|| patterns.clone()))
@@ -325,12 +327,19 @@ mod tests {
         let patterns = TopicPatterns::new(names, r"^{username}\.{client_id}\.", "^all$").unwrap();
         let topics = Some(Arc::new([(Name::truncated("e"), Arc::new(patterns))].into()));
         let mut access = Access::new(user, vhost, 0, Granted { permissions: None, topics });
+        let unfilled = access.topics.clone();
         let may_write = |access: &Access, key| access.check_topic(Permission::Write, "e", key).is_ok();
         assert!(!may_write(&access, "dev.ice.c.1.t"), "it has no identifier");
         access.set_client_id("c.1".into(), |name| name.replace('.', "/"));
         assert!(may_write(&access, "dev/ice.c/1.t"));
         assert!(!may_write(&access, "dev/ice.c/2.t") && !may_write(&access, "dev.ice.c/1.t"));
         assert!(access.check_topic(Permission::Read, "e", "all").is_ok());
+        for wildcard in ["+", "#", "a/+"] {
+            access.topics = unfilled.clone();
+            access.set_client_id(wildcard.into(), str::to_owned);
+            let key = format!("dev.ice.{wildcard}.t");
+            assert!(access.check_topic(Permission::Write, "e", &key).is_err(), "{wildcard}");
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use posthouse_mqtt::packet::{Ack, Connect, Kind, Packet, Publish, PublishHead, Qos, Version, Will};
+use posthouse_mqtt::packet::{Ack, Connect, Kind, Login, Packet, Publish, PublishHead, Qos, Version, Will};
 use posthouse_mqtt::property::{Properties, Property, PropertyWriter};
 use posthouse_mqtt::reason::Reason;
 use posthouse_testkit::mqtt::connect;
@@ -321,4 +321,18 @@ fn sent_message_does_not_expire_when_the_client_moves() {
         sent_messages::await_expiry(&cluster.nodes[home], 1);
         sent_messages::expect_repeated(&cluster.nodes[next], id);
     }
+}
+
+#[test]
+fn permissions_for_the_usual_names_of_sessions_hold_in_a_cluster() {
+    let cluster = start();
+    let (node, pattern) = (&cluster.nodes[0], r"^(mqtt-subscription-.*qos[012]|amq\.topic)$");
+    node.ctl(&["add_user", "ann", "secret"]);
+    node.ctl(&["set_permissions", "ann", pattern, pattern, pattern]);
+    let login = Login { user: Some("ann"), password: Some(b"secret") };
+    let ann = Connect { login, ..connect("lamp", Version::V311, false) };
+    let (mut peer, _) = MqttPeer::open(node.mqtt_address(), &ann);
+    assert_eq!(peer.subscribe("t", Qos::AtLeastOnce), Reason::GRANTED_QOS_1);
+    peer.disconnect();
+    assert!(MqttPeer::open(node.mqtt_address(), &ann).1);
 }

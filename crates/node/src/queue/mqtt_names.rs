@@ -55,8 +55,13 @@ pub(crate) fn is_own(queue: &str) -> bool {
 
 /// Whether it is a cluster-wide MQTT queue.
 pub(crate) fn is_of_cluster(queue: &str) -> bool {
+    without_cluster(queue).is_some()
+}
+
+/// Returns the name that a cluster-wide MQTT queue would have without a cluster.
+pub(crate) fn without_cluster(queue: &str) -> Option<&str> {
     let base = queue.strip_suffix(OF_CLUSTER);
-    base.is_some_and(|base| base.starts_with(QUEUE_PREFIX) || [RETAINED, WILLS].contains(&base))
+    base.filter(|base| base.starts_with(QUEUE_PREFIX) || [RETAINED, WILLS].contains(base))
 }
 
 /// Returns the name of one of a client's queues. 0 and 1 are for subscriptions with this QoS, 2 has marks for QoS 2.

@@ -88,7 +88,11 @@ impl Client {
             return Err(BrokerError::AccessRefused { permission, resource, user: self.info.user.clone() });
         }
         self.broker.authorities().refresh(access);
-        access.check(permission, kind, name)
+        access.check(permission, kind, name).or_else(|refusal| {
+            // Patterns that were written for a session's usual name also hold in a cluster.
+            let usual = mqtt_names::without_cluster(name).filter(|_| kind == ResourceKind::Queue);
+            usual.and_then(|usual| access.check(permission, kind, usual).ok()).ok_or(refusal)
+        })
     }
 
     /// Refuses to publish to an exchange with this key (write), or to bind to it (read), where the user may not.

@@ -171,3 +171,18 @@ fn bad_filters_are_refused_alone() {
     peer.publish_with(head, b"", |_| {});
     assert_eq!(peer.acknowledged(Kind::PubAck, 1), Reason::TOPIC_NAME_INVALID);
 }
+
+#[test]
+fn user_who_may_only_publish_gets_a_session_that_is_not_persistent() {
+    let (broker, user, id) = (broker(), unique("sensor"), unique("sensor"));
+    broker.ctl(&["add_user", &user, "secret"]);
+    broker.ctl(&["set_permissions", &user, "^$", "^amq\\.topic$", "^$"]);
+    let login = Connect { version: Version::V311, clean: false, ..log_in(&user, &id) };
+    for _ in 0..2 {
+        let (mut sensor, is_present) = MqttPeer::open(broker.mqtt_address(), &login);
+        assert!(!is_present);
+        sensor.publish(&id, b"21", Qos::AtLeastOnce, 1);
+        assert_eq!(sensor.acknowledged(Kind::PubAck, 1), Reason::SUCCESS);
+        sensor.disconnect();
+    }
+}

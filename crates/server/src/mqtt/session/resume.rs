@@ -71,6 +71,9 @@ impl Session {
         }
         let [at_most_once, acknowledged, marks] = self.find_queues(connect.clean)?;
         let is_present = acknowledged.is_some();
+        if !is_present && self.expiry_s > 0 && !self.may_store_session() {
+            self.expiry_s = 0;
+        }
         self.is_durable = is_present || self.expiry_s > 0;
         self.is_replicated &= self.is_durable;
         self.queues = [at_most_once, acknowledged];
@@ -90,6 +93,9 @@ impl Session {
         self.wait_for_definitions();
         trace::log(&self.client.info, "received", ShownConnect(connect));
         let greeting = self.greeting(connect, wanted_s, is_present);
+        if greeting.len() > connect.packet_bytes_max() {
+            return Err(Failure::too_large(greeting.len()));
+        }
         self.out.bytes.extend_from_slice(&greeting);
         self.signature = None;
         let what = if is_present { "session resumed" } else { "new session" };
@@ -103,6 +109,15 @@ impl Session {
             self.consume_marks(marks)?;
         }
         self.resume()
+    }
+
+    /// Whether the user may declare the queue of a persistent session. One who only publishes often may not, and
+    /// RabbitMQ accepts such clients.
+    fn may_store_session(&mut self) -> bool {
+        let name = self.queue_name(1);
+        let checked = self.client.check_access(Permission::Configure, ResourceKind::Queue, &name);
+        let client_id = &*self.key.1;
+        checked.inspect_err(|refusal| info!(client_id, %refusal, "session ends with its connection")).is_ok()
     }
 
     /// Asks the other nodes to close the client's earlier connections, and catches up on its session. Returns whether

@@ -4,10 +4,10 @@ use posthouse_mqtt::packet::{Connect, Kind, Login, Packet, PublishHead, Qos, Ver
 use posthouse_mqtt::property::{Properties, Property, PropertyWriter};
 use posthouse_mqtt::reason::Reason;
 use posthouse_testkit::mqtt::connect;
-use posthouse_testkit::{Broker, Exchange, MqttPeer, Options};
+use posthouse_testkit::{Broker, Exchange, MqttPeer, Options, Queue};
 
 use crate::management::eventually;
-use crate::mqtt::{VERSIONS, client};
+use crate::mqtt::{VERSIONS, client, expect};
 
 #[test]
 fn full_session_drops_its_oldest_messages() {
@@ -195,4 +195,19 @@ fn retained_message_for_a_topic_beyond_the_limit_is_refused() {
     payloads.sort();
     assert_eq!(payloads, [b"accepted", b"replaced"]);
     expect_no_delivery(&mut reader);
+}
+
+#[test]
+fn subscription_with_qos_0_that_was_defined_elsewhere_gets_messages() {
+    let broker = Broker::start(Options::memory());
+    let mut amqp = broker.peer();
+    for queue in ["mqtt-subscription-lampqos0", "mqtt-subscription-lampqos1"] {
+        amqp.declare(1, &Queue::durable(queue));
+    }
+    amqp.bind(1, "mqtt-subscription-lampqos0", "amq.topic", "light");
+    let (mut lamp, is_present) =
+        MqttPeer::open(broker.mqtt_address(), &connect("lamp", Version::V311, false));
+    assert!(is_present);
+    client(&broker, Version::V311).publish("light", b"on", Qos::AtLeastOnce, 1);
+    expect(&mut lamp, "light", "on");
 }

@@ -9,7 +9,7 @@ use posthouse_queue::topology::{BindingRecord, DestinationName};
 use serde::Serialize;
 
 use crate::queue::handle::QueueHandle;
-use crate::queue::mqtt_names::{QUEUE_PREFIX, client_id_in};
+use crate::queue::mqtt_names::{QUEUE_PREFIX, client_id_in, is_for_qos_0};
 use crate::vhost::VirtualHost;
 
 /// The argument of a subscription's binding with the client's options, as the byte that SUBSCRIBE has.
@@ -74,10 +74,11 @@ pub(super) fn of_queue(vhost: &VirtualHost, queue: &QueueHandle) -> impl Iterato
     })
 }
 
-/// A binding that was made by other means has QoS 1.
+/// A binding that was made by other means has the QoS of its queue.
 fn qos(binding: &BindingRecord) -> u8 {
     let options = binding.arguments.get(OPTIONS).and_then(FieldValue::as_int);
-    options.map_or(1, |options| (options & QOS) as u8)
+    let of_queue = u8::from(!is_for_qos_0(binding.destination.name()));
+    options.map_or(of_queue, |options| (options & QOS) as u8)
 }
 
 /// Whether a filter selects the topic with this key.

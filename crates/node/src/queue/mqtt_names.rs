@@ -87,6 +87,11 @@ pub fn session_in(name: &str) -> Option<(&str, usize)> {
     ["qos0", "qos1", "qos2"].iter().enumerate().find_map(|(i, ending)| Some((rest.strip_suffix(ending)?, i)))
 }
 
+/// Whether it is a session's queue for subscriptions with QoS 0.
+pub fn is_for_qos_0(queue: &str) -> bool {
+    session_in(queue).is_some_and(|(_, index)| index == 0)
+}
+
 /// Whether this names the one queue that every persistent session has.
 pub fn is_session(queue: &str) -> bool {
     session_in(queue).is_some_and(|(_, index)| index == 1)

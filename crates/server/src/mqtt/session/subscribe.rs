@@ -17,7 +17,7 @@ use posthouse_mqtt::session::subscriptions::Subscription;
 use posthouse_mqtt::topic::{self, Shared};
 use posthouse_node::admin::mqtt_subscriptions::OPTIONS;
 use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::mqtt_names::{QUEUE_PREFIX, SHARED};
+use posthouse_node::queue::mqtt_names::{QUEUE_PREFIX, SHARED, is_for_qos_0};
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 use tracing::info;
 
@@ -213,7 +213,7 @@ impl Session {
             let bindings = self.client.vhost.with_topology(|topology| topology.bindings_to(&destination));
             let is_new = |binding: &BindingRecord| {
                 new.is_some_and(|(of, subscription)| {
-                    of.id == queue.id && read(&binding.arguments) == subscription
+                    of.id == queue.id && read(&binding.arguments, queue) == subscription
                 })
             };
             for binding in bindings {
@@ -236,7 +236,7 @@ impl Session {
             let bindings = self.client.vhost.with_topology(|topology| topology.bindings_to(&destination));
             for binding in bindings.iter().filter(|binding| *binding.source == *self.mqtt.settings.exchange) {
                 let filter = topic_keys::translate(&binding.routing_key);
-                self.delivering.subscriptions.insert(&filter, read(&binding.arguments));
+                self.delivering.subscriptions.insert(&filter, read(&binding.arguments, queue));
             }
         }
     }
@@ -266,12 +266,13 @@ impl Session {
     }
 }
 
-/// Reads the arguments of a binding. A binding not created through MQTT has QoS 1.
-fn read(arguments: &FieldTable) -> Subscription {
+/// Reads the arguments of a binding. A binding not created through MQTT has the QoS of its queue.
+fn read(arguments: &FieldTable, queue: &QueueHandle) -> Subscription {
     let number = |name| arguments.get(name).and_then(FieldValue::as_int);
     let options = number(OPTIONS).and_then(|byte| u8::try_from(byte).ok());
     let options = options.and_then(|byte| SubscribeOptions::read(byte, Version::V5).ok());
-    let default = SubscribeOptions { qos: Qos::AtLeastOnce, ..SubscribeOptions::default() };
+    let qos = if is_for_qos_0(&queue.definition.name) { Qos::AtMostOnce } else { Qos::AtLeastOnce };
+    let default = SubscribeOptions { qos, ..SubscribeOptions::default() };
     let id = number(IDENTIFIER).and_then(|id| u32::try_from(id).ok());
     Subscription { options: options.unwrap_or(default), id }
 }

@@ -211,3 +211,16 @@ fn subscription_with_qos_0_that_was_defined_elsewhere_gets_messages() {
     client(&broker, Version::V311).publish("light", b"on", Qos::AtLeastOnce, 1);
     expect(&mut lamp, "light", "on");
 }
+
+#[test]
+fn expired_retained_message_frees_its_capacity() {
+    let broker = Broker::start(Options::memory().set("POSTHOUSE__MQTT__MAX_RETAINED_MESSAGES", 1));
+    let mut peer = client(&broker, Version::V5);
+    let mut retain = |topic| {
+        let head = PublishHead { topic, qos: Qos::AtLeastOnce, id: 1, retain: true, dup: false };
+        peer.publish_with(head, b"x", |properties| properties.number(Property::MessageExpiry, 1));
+        peer.acknowledged(Kind::PubAck, 1)
+    };
+    assert_eq!(retain("a"), Reason::SUCCESS);
+    eventually(|| (retain("b") == Reason::SUCCESS).then_some(()));
+}

@@ -30,6 +30,9 @@ use crate::mqtt::failure::Failure;
 use crate::mqtt::own_queue;
 pub(in crate::mqtt) use backlog::RetainedBacklog;
 
+/// One topic in so many may have lost its message before all are checked, which bounds the cost for each that expires.
+const STALE_SHARE: usize = 64;
+
 /// Retained messages by virtual host.
 #[derive(Debug)]
 pub(in crate::mqtt) struct Retained {
@@ -94,14 +97,27 @@ impl Retained {
     /// Locks the topics of a virtual host. The caller must hold no lock of a queue or a log.
     pub(in crate::mqtt) fn lock(topics: &Mutex<Topics>) -> MutexGuard<'_, Topics> {
         let mut topics = topics.lock();
-        if topics.queue.as_ref().is_some_and(|queue| queue.lock().deleted) {
-            *topics = Topics::default();
-        }
+        topics.forget_removed();
         topics
     }
 }
 
 impl Topics {
+    /// Forgets messages that have expired or were deleted with the queue, so that they take no capacity.
+    fn forget_removed(&mut self) {
+        let Some(queue) = self.queue.clone() else { return };
+        let mut state = queue.lock();
+        if state.deleted {
+            *self = Self::default();
+            return;
+        }
+        let removed = self.kept.len().saturating_sub(state.machine.ready() as usize);
+        let is_due = removed > self.kept.len() / STALE_SHARE;
+        let Some(messages) = state.machine.queue().filter(|_| is_due) else { return };
+        self.kept.retain(|_, kept| messages.locate(kept.number).is_some());
+        self.bytes = self.kept.values().map(|kept| u64::from(kept.payload_bytes)).sum();
+    }
+
     pub(in crate::mqtt) fn load(broker: &Broker, queue: Arc<QueueHandle>) -> Self {
         let (mut kept, mut replaced) = (BTreeMap::new(), Vec::new());
         let read = own_queue::read_all(broker, &queue, &mut |number, record| {

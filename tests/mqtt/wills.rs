@@ -110,3 +110,16 @@ fn will_of_5_0_has_its_properties_and_comes_with_each_reason_but_one() {
     Talk::open_as(&broker, Version::V311, &old);
     watcher.go("> c0[] < d0[]");
 }
+
+#[test]
+fn will_for_a_delayed_topic_is_scheduled() {
+    let (broker, topic, id) = (broker(), unique("will"), unique("mortal"));
+    let mut watcher = client(&broker, Version::V5);
+    watcher.subscribe(&topic, Qos::AtMostOnce);
+    let delayed = format!("$delayed/1/{topic}");
+    drop(MqttPeer::open(
+        broker.mqtt_address(),
+        &Connect { will: will(&delayed), ..connect(&id, Version::V5, true) },
+    ));
+    expect(&mut watcher, &topic, "gone");
+}

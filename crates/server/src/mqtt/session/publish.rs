@@ -314,7 +314,7 @@ fn is_due_later(publish: &Publish<'_>) -> bool {
 }
 
 /// Reads `$delayed/SECONDS/TOPIC`. Returns the topic, and the delay in milliseconds if there is one.
-fn read_delay(name: &str) -> Result<(&str, Option<i64>), Failure> {
+pub(in crate::mqtt) fn read_delay(name: &str) -> Result<(&str, Option<i64>), Failure> {
     let Some(rest) = name.strip_prefix(DELAYED) else { return Ok((name, None)) };
     let parts = rest.split_once('/').filter(|(_, topic)| !topic.is_empty());
     match parts.and_then(|(seconds, topic)| Some((seconds.parse::<u32>().ok()?, topic))) {

@@ -27,7 +27,7 @@ use crate::mqtt::clients::ClientKey;
 use crate::mqtt::failure::Failure;
 use crate::mqtt::headers::Headers;
 use crate::mqtt::session::Session;
-use crate::mqtt::session::publish::Publisher;
+use crate::mqtt::session::publish::{Publisher, read_delay};
 use crate::mqtt::shared::Mqtt;
 use crate::mqtt::wills::delayed::DelayedWill;
 use crate::mqtt::wills::stored::FoundWill;
@@ -186,5 +186,5 @@ impl Session {
 fn publish(will: &Will<'_>, mut publisher: Publisher<'_>) -> Result<(), Failure> {
     let &Will { topic: name, payload, qos, retain, properties } = will;
     let head = PublishHead { topic: name, qos, id: 0, retain, dup: false };
-    publisher.publish((name, None), &Publish { head, properties, payload }, None).map(drop)
+    publisher.publish(read_delay(name)?, &Publish { head, properties, payload }, None).map(drop)
 }

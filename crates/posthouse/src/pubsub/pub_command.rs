@@ -75,6 +75,9 @@ pub(super) fn run(args: &PubArgs) -> Result<(), Failure> {
     if args.place.topic.len() > 1 {
         return Err(Failure::Usage("expected one --topic to publish to, got more".to_owned()));
     }
+    if args.retain && !matches!(protocol, Protocol::Mqtt) {
+        return Err(Failure::Usage("--retain: expected an mqtt:// address".to_owned()));
+    }
     let properties = args.properties().map_err(Failure::Usage)?;
     let input: Box<dyn Read + '_> = match (&args.message, &args.file) {
         (Some(text), _) => Box::new(text.as_bytes()),

@@ -3,7 +3,7 @@
 use posthouse_mqtt::packet::{Connect, Kind, Packet, PublishHead, Qos, Version};
 use posthouse_mqtt::reason::Reason;
 use posthouse_testkit::mqtt::connect;
-use posthouse_testkit::{Broker, MqttPeer, Options, free_address, program};
+use posthouse_testkit::{Broker, MqttPeer, Options, Queue, free_address, program};
 use tempfile::TempDir;
 
 use super::relay::Relay;
@@ -327,4 +327,29 @@ fn bridge_without_a_link_is_a_problem() {
     let far = Broker::start(Options::memory());
     relay.lead_to(Some(far.mqtt_address()));
     eventually(|| (edge.http().get("problems").as_array()?.is_empty()).then_some(()));
+}
+
+#[test]
+fn full_remote_queue_delays_messages_without_repeating_or_reordering_them() {
+    for qos in [1, 2] {
+        let (relay, far) = (Relay::start(), Broker::start(Options::memory()));
+        far.ctl(&["set_policy", "one", "^full$", r#"{"max-length": 1, "overflow": "reject-publish"}"#]);
+        let mut amqp = far.peer();
+        for (queue, key) in [("full", "x.a"), ("all", "x.#")] {
+            amqp.declare(1, &Queue::durable(queue));
+            amqp.bind(1, queue, "amq.topic", key);
+        }
+        let (mut edge, _config) =
+            edge(&format!("mqtt://{}", relay.address), &format!("topics = \"x/# out {qos}\""));
+        let mut device = client(&edge, Version::V5);
+        for (id, topic) in (1..).zip(["x/b", "x/a", "x/a", "x/b"]) {
+            device.publish(topic, id.to_string().as_bytes(), Qos::ExactlyOnce, id);
+            device.acknowledged(Kind::PubRec, id);
+        }
+        relay.lead_to(Some(far.mqtt_address()));
+        eventually(|| (edge.process().stderr().matches("bridge link up").count() > 1).then_some(()));
+        assert_eq!(amqp.drain(1, "full"), ["2"]);
+        await_column(&edge, "messages", "0");
+        assert_eq!(amqp.drain(1, "all"), ["1", "2", "3", "4"], "QoS {qos}");
+    }
 }

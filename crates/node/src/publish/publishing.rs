@@ -261,6 +261,11 @@ impl Publishing {
         Ok(Outcome::Accepted)
     }
 
+    /// Whether a queue of the route is asked by [`Self::refuses_now`].
+    pub fn is_limited(&self, route: RouteId) -> bool {
+        self.routes.get(route).slot.is_some_and(|slot| self.publisher.is_limited(slot))
+    }
+
     /// Whether a queue of the route is full, so that a message which must not be duplicated by a retry can be refused
     /// before any other queue has it. A queue may still refuse the message after `false`.
     pub fn refuses_now(&self, route: RouteId, body_bytes: usize) -> bool {

@@ -78,6 +78,8 @@ pub struct Forwarding<'t> {
     /// Why something was refused, since the last [`Self::take_refusal`].
     refusal: Option<String>,
     is_subscribed: bool,
+    /// The first broker that had no capacity for a message.
+    full: Option<&'static str>,
     /// Reused buffers.
     name: String,
     properties: Vec<u8>,
@@ -97,6 +99,7 @@ impl<'t> Forwarding<'t> {
             counts: Counts::default(),
             refusal: None,
             is_subscribed: false,
+            full: None,
             name: String::new(),
             properties: Vec::new(),
             path: String::new(),
@@ -119,6 +122,12 @@ impl<'t> Forwarding<'t> {
         self.is_subscribed
     }
 
+    /// Returns why the link must end soon: a message that a full broker has refused is resent only by the next link.
+    /// Acknowledgements of earlier messages should arrive first, or these are resent too.
+    pub fn must_end(&self) -> Option<LinkError> {
+        self.full.map(LinkError::Full)
+    }
+
     /// Takes the latest reason for which something was refused.
     pub fn take_refusal(&mut self) -> Option<String> {
         self.refusal.take()
@@ -134,7 +143,7 @@ impl<'t> Forwarding<'t> {
             at += bytes;
             match frame.read(LOCAL).map_err(ClientError::Packet)? {
                 Packet::Publish(publish) => self.send(&publish, out),
-                Packet::Ack(ack) => self.answer_remote(ack, out)?,
+                Packet::Ack(ack) => self.answer_remote(ack, out),
                 Packet::Disconnect(disconnect) => return Err(LinkError::Local(disconnect.reason)),
                 // Responses to the session's setup.
                 _ => {}
@@ -153,7 +162,7 @@ impl<'t> Forwarding<'t> {
             at += bytes;
             match frame.read(self.version).map_err(ClientError::Packet)? {
                 Packet::Publish(publish) => self.receive(&publish, out),
-                Packet::Ack(ack) => self.answer_local(ack, out)?,
+                Packet::Ack(ack) => self.answer_local(ack, out),
                 Packet::SubAck(ack) => match ack.reasons.iter().find(|reason| reason.is_error()) {
                     Some(reason) => {
                         self.refusal = Some(format!("the other broker refuses a subscription: {reason}"))
@@ -276,40 +285,40 @@ impl<'t> Forwarding<'t> {
     }
 
     /// Forwards this broker's acknowledgement or PUBREL to the other broker.
-    fn answer_remote(&mut self, ack: Ack<'_>, out: &mut Outputs) -> Result<(), LinkError> {
+    fn answer_remote(&mut self, ack: Ack<'_>, out: &mut Outputs) {
         let Ack { kind, id, reason, .. } = ack;
         if kind == Kind::PubRel && self.terms.qos_max < Qos::ExactlyOnce {
             // The other broker does not support QoS 2.
             write_ack(&mut out.local, Kind::PubComp, id, LOCAL, Reason::SUCCESS);
-            return Ok(());
+        } else if self.is_final(ack, "this broker") {
+            write_ack(&mut out.remote, kind, id, self.version, reason);
         }
-        self.check(ack, "this broker")?;
-        write_ack(&mut out.remote, kind, id, self.version, reason);
-        Ok(())
     }
 
     /// Forwards the other broker's acknowledgement or PUBREL to this broker.
-    fn answer_local(&mut self, ack: Ack<'_>, out: &mut Outputs) -> Result<(), LinkError> {
+    fn answer_local(&mut self, ack: Ack<'_>, out: &mut Outputs) {
         let Ack { mut kind, id, reason, .. } = ack;
-        self.check(ack, "the other broker")?;
+        if !self.is_final(ack, "the other broker") {
+            return;
+        }
         self.counts.sent += u64::from(matches!(kind, Kind::PubAck | Kind::PubRec) && !reason.is_error());
         if kind == Kind::PubAck && self.lowered.remove(&id) {
             kind = Kind::PubRec;
         }
         write_ack(&mut out.local, kind, id, LOCAL, reason);
-        Ok(())
     }
 
-    /// Checks an acknowledgement: a message refused only temporarily must stay unacknowledged.
-    fn check(&mut self, Ack { kind, reason, .. }: Ack<'_>, who: &'static str) -> Result<(), LinkError> {
+    /// Records a refusal. Returns false for a temporary one, whose message must stay unacknowledged.
+    fn is_final(&mut self, Ack { kind, reason, .. }: Ack<'_>, who: &'static str) -> bool {
         if !reason.is_error() || !matches!(kind, Kind::PubAck | Kind::PubRec) {
-            return Ok(());
+            return true;
         }
         if reason == Reason::QUOTA_EXCEEDED {
-            return Err(LinkError::Full(who));
+            self.full.get_or_insert(who);
+            return false;
         }
         self.refuse(format!("{who} refuses a message: {reason}"));
-        Ok(())
+        true
     }
 
     fn refuse(&mut self, why: String) {

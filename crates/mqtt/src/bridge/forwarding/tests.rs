@@ -153,8 +153,14 @@ fn refusals_are_final_unless_a_queue_is_full() {
     assert_eq!(shown(&out.local, Version::V5), ["PUBACK 7 0x87"]);
     assert_eq!(link.take_refusal().unwrap(), "the other broker refuses a message: Not authorized (0x87)");
     let full = ack(Kind::PubRec, Version::V5, Reason::QUOTA_EXCEEDED);
-    assert_eq!(link.on_remote(&full, &mut out), Err(LinkError::Full("the other broker")));
-    assert_eq!(link.on_local(&full, &mut out), Err(LinkError::Full("this broker")));
+    assert_eq!(link.must_end(), None);
+    let mut out = Outputs::default();
+    link.on_remote(&full, &mut out).unwrap();
+    assert_eq!(link.must_end(), Some(LinkError::Full("the other broker")));
+    let mut link = Forwarding::new(&topics, Version::V5, TERMS, 100);
+    link.on_local(&full, &mut out).unwrap();
+    assert_eq!(link.must_end(), Some(LinkError::Full("this broker")));
+    assert!(out.local.is_empty() && out.remote.is_empty(), "the message stays unacknowledged");
 }
 
 #[test]

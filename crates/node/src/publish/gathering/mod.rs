@@ -234,6 +234,12 @@ impl Publisher {
         self.slots.get(id as usize).is_some_and(|slot| slot.tracked)
     }
 
+    /// Whether [`Self::refuses_now`] may ever be true for this slot.
+    pub(super) fn is_limited(&self, id: SlotId) -> bool {
+        let slot = self.slots.get(id as usize).filter(|slot| slot.tracked);
+        slot.is_some_and(|slot| slot.targets.iter().any(|target| !target.is_led))
+    }
+
     /// Whether a queue of this slot is too full for a body of this size, and counts that as its refusal. Replicated
     /// queues, and those that dead-letter what they refuse, are not asked.
     pub(super) fn refuses_now(&self, id: SlotId, body_bytes: u64) -> bool {

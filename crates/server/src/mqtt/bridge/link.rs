@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use posthouse_mqtt::bridge::forwarding::{Counts, Forwarding, Outputs};
+use posthouse_mqtt::bridge::forwarding::{Counts, Forwarding, LinkError, Outputs};
 use posthouse_mqtt::bridge::path::BrokerId;
 use posthouse_mqtt::packet::{Kind, Version, write_ack, write_ping};
 use posthouse_mqtt::reason::Reason;
@@ -11,7 +11,7 @@ use posthouse_mqtt::session::in_flight::OWN_MAX;
 use posthouse_node::session::connections::bridges::Forwarded;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::net::UnixStream;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::{info, warn};
 
 use super::remote::Remote;
@@ -25,6 +25,9 @@ const FULL_BYTES: usize = 64 << 10;
 
 /// Half keep-alive intervals without input, after which the remote broker counts as dead.
 const SILENCE_MAX: u32 = 3;
+
+/// How long a link goes on after a broker was full, for the acknowledgements that are under way.
+const GRACE: Duration = Duration::from_secs(1);
 
 impl Bridge {
     /// Forwards packets in both directions. Returns why the link ended.
@@ -50,6 +53,7 @@ impl Bridge {
         let mut beat = interval(Duration::from_millis(u64::from(keep_alive_s) * 500));
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut silence, mut is_flushed, mut counted) = (0, false, Counts::default());
+        let mut ending = None;
         loop {
             let taken = forwarding.on_remote(&from_remote, &mut out)?;
             consume(&mut from_remote, taken);
@@ -61,6 +65,7 @@ impl Bridge {
                 let bridge = &*self.settings.name;
                 info!(bridge, "bridge loop: message dropped; further drops are not logged");
             }
+            ending = ending.or_else(|| forwarding.must_end().map(|why| (Instant::now() + GRACE, why)));
             let lost = |problem: std::io::Error| format!("the link was lost: {problem}");
             let ended = |problem: std::io::Error| format!("this broker ended the session: {problem}");
             tokio::select! {
@@ -79,6 +84,7 @@ impl Bridge {
                     consume(&mut out.remote, written);
                     is_flushed = written == 0;
                 }
+                why = end_at(ending.clone()) => return Err(why.into()),
                 _ = beat.tick() => {
                     if silence > SILENCE_MAX {
                         return Err("the link was lost: keep-alive timeout".to_owned().into());
@@ -110,6 +116,13 @@ impl Bridge {
         });
         *counted = counts;
     }
+}
+
+/// Returns the reason for the end of a link when its time has come, and never without one.
+async fn end_at(ending: Option<(Instant, LinkError)>) -> LinkError {
+    let Some((at, why)) = ending else { return std::future::pending().await };
+    sleep_until(at).await;
+    why
 }
 
 /// Reads the available bytes, at least one.

@@ -72,6 +72,9 @@ pub(in crate::mqtt) struct Answers {
     count: usize,
     /// Whether an undecided acknowledgement waits for the whole log.
     needs_log: bool,
+    /// Whether a bridge's message was refused for lack of capacity. All later ones on its connection are refused too,
+    /// so that they stay in order.
+    pub(in crate::mqtt) is_stalled: bool,
     /// The bits of the [`Logged`] events so far.
     logged: u8,
     /// Positions that all later acknowledgements also wait for. Only PUBRELs of persistent sessions set it.
@@ -200,6 +203,7 @@ impl Session {
         // With QoS 0 there is no answer.
         for (_, id) in refused.into_iter().filter(|(_, id)| *id != 0) {
             self.answers.refuse(id as u16);
+            self.answers.is_stalled |= self.delivering.sends_paths;
             self.forget_received(id as u16);
             self.log_refusal();
         }

@@ -7,7 +7,7 @@ use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::Name;
 use posthouse_model::text::topic_keys;
 use posthouse_mqtt::errors::PacketError;
-use posthouse_mqtt::packet::{Kind, Publish, Qos, Version};
+use posthouse_mqtt::packet::{Kind, Publish, PublishHead, Qos, Version};
 use posthouse_mqtt::property::{Property, Value};
 use posthouse_mqtt::reason::Reason;
 use posthouse_mqtt::session::aliases::ReceivedAliases;
@@ -41,6 +41,8 @@ pub(in crate::mqtt) struct Publisher<'a> {
     pub(in crate::mqtt) publishing: &'a mut Publishing,
     pub(in crate::mqtt) headers: &'a mut Headers,
     pub(in crate::mqtt) mqtt: &'a Mqtt,
+    /// Whether the client is a Posthouse bridge, which resends a refused message until it is accepted.
+    pub(in crate::mqtt) insists: bool,
 }
 
 /// Where a message went.
@@ -50,7 +52,7 @@ pub(in crate::mqtt) enum Published {
     Routed,
     /// Also to the additional queue, which is left out if a crash could leave the message in that queue alone.
     WithAlso,
-    /// Nowhere: it has QoS 2, and one of its queues is full.
+    /// Nowhere: it has QoS 2 or comes from a bridge, and one of its queues is full.
     Refused,
 }
 
@@ -92,6 +94,10 @@ impl Session {
             self.answers.add(Kind::PubRec, id, Reason::SUCCESS);
             return Ok(());
         }
+        if self.answers.is_stalled && qos != Qos::AtMostOnce {
+            self.answers.add(answer_to(qos), id, Reason::QUOTA_EXCEEDED);
+            return Ok(());
+        }
         let also = match qos {
             // Without a queue for its mark, no message is accepted.
             Qos::ExactlyOnce if self.is_durable => Some(self.marks_queue()?),
@@ -109,6 +115,7 @@ impl Session {
             publishing,
             headers: self.headers.get_or_insert_with(|| Box::new(Headers::new(self.key.1.clone()))),
             mqtt: &self.mqtt,
+            insists: self.delivering.sends_paths,
         };
         let published = publisher.publish((name, delay_ms), publish, also);
         let is_marked = matches!(published, Ok(Published::WithAlso));
@@ -120,9 +127,16 @@ impl Session {
             Ok(_) => Reason::SUCCESS,
             Err(failure) => self.refuse_publish(failure, qos)?,
         };
-        if qos == Qos::AtMostOnce {
-            return Ok(());
+        if qos != Qos::AtMostOnce {
+            self.answer_publish(publish.head, reason, is_marked);
         }
+        Ok(())
+    }
+
+    /// Answers a new message with QoS 1 or 2. `is_marked` says that its mark is stored with it.
+    fn answer_publish(&mut self, head: PublishHead<'_>, reason: Reason, is_marked: bool) {
+        let PublishHead { id, qos, retain, .. } = head;
+        self.answers.is_stalled |= reason == Reason::QUOTA_EXCEEDED && self.delivering.sends_paths;
         if qos == Qos::ExactlyOnce && !reason.is_error() {
             self.exactly_once.note_received(id, is_marked);
         }
@@ -132,14 +146,13 @@ impl Session {
         if is_unmarked && !is_marked_later {
             self.mark_received(id);
         }
-        if publish.head.retain {
+        if retain {
             self.answers.wait_for_log();
         }
         self.answers.add_refusable(answer_to(qos), id, reason);
         if is_unmarked && is_marked_later {
             self.answers.mark_first();
         }
-        Ok(())
     }
 
     /// Returns the answer to a message that is refused.
@@ -246,7 +259,8 @@ impl Publisher<'_> {
             route = self.route(name, also)?;
         }
         // The client sends a refused message again, and the other queues would get it twice.
-        let is_checked = head.qos == Qos::ExactlyOnce && about.delay_ms.is_none();
+        let is_insisted_on = self.insists && head.qos != Qos::AtMostOnce;
+        let is_checked = (head.qos == Qos::ExactlyOnce || is_insisted_on) && about.delay_ms.is_none();
         if is_checked && self.publishing.refuses_now(route, payload.len()) {
             return Ok(Published::Refused);
         }
@@ -259,6 +273,10 @@ impl Publisher<'_> {
         let message = Message { header, body: payload };
         // Nothing is mandatory, so nothing is returned.
         self.publishing.publish(self.client, route, message, source).map(drop)?;
+        if is_insisted_on && self.publishing.is_limited(route) {
+            // The check of the next message must count this one.
+            self.publishing.flush();
+        }
         Ok(if also.is_some() { Published::WithAlso } else { Published::Routed })
     }
 

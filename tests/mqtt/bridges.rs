@@ -353,3 +353,21 @@ fn full_remote_queue_delays_messages_without_repeating_or_reordering_them() {
         assert_eq!(amqp.drain(1, "all"), ["1", "2", "3", "4"], "QoS {qos}");
     }
 }
+
+#[test]
+fn forbidden_message_does_not_block_the_bridge() {
+    for version in ["5.0", "3.1.1"] {
+        let far = Broker::start(Options::memory());
+        far.ctl(&["set_topic_permissions", "guest", "amq.topic", "^x\\.open", ".*"]);
+        let mut seen = client(&far, Version::V5);
+        seen.subscribe("x/#", Qos::AtMostOnce);
+        let settings = format!("version = \"{version}\"\ntopics = \"x/# out 1\"");
+        let (edge, _config) = edge(&format!("mqtt://{}", far.mqtt_address()), &settings);
+        let mut device = client(&edge, Version::V5);
+        for (id, topic) in (1..).zip(["x/closed", "x/open"]) {
+            device.publish(topic, b"x", Qos::AtLeastOnce, id);
+        }
+        assert_eq!(seen.message().topic, "x/open", "{version}");
+        await_column(&edge, "messages", "0");
+    }
+}

@@ -57,10 +57,12 @@ impl Session {
         Ok(())
     }
 
-    /// Whether a refusal ends the connection: a protocol error, or missing permission if so configured.
+    /// Whether a refusal ends the connection: a protocol error, or missing permission if so configured. A bridge
+    /// would resend the message after each disconnect, and forward nothing else.
     pub(in crate::mqtt) fn ends_with(&self, failure: &Failure) -> bool {
-        failure.reason == Reason::PROTOCOL_ERROR
-            || failure.reason == Reason::NOT_AUTHORIZED && self.mqtt.settings.disconnect_on_unauthorized
+        let is_bridge = self.is_bridge || self.delivering.sends_paths;
+        let is_strict = self.mqtt.settings.disconnect_on_unauthorized && !is_bridge;
+        failure.reason == Reason::PROTOCOL_ERROR || failure.reason == Reason::NOT_AUTHORIZED && is_strict
     }
 
     /// UNSUBSCRIBE

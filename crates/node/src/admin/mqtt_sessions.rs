@@ -275,6 +275,14 @@ pub fn show(broker: &Broker, vhost: &str, client_id: &str) -> Result<Option<Sess
     Ok(Some(SessionDetails { row: session.row(), topics, limits, last_disconnect }))
 }
 
+/// Returns the topic filters of a persistent session, or `None` if there is none. Never waits for other nodes.
+pub fn filters(vhost: &Arc<VirtualHost>, client_id: &str) -> Option<Vec<String>> {
+    let session = Session::of(vhost, client_id, None);
+    session.queues[1].as_ref()?;
+    let topics = session.queues().flat_map(|queue| mqtt_subscriptions::of_queue(vhost, queue));
+    Some(topics.map(|topic| topic.filter).collect())
+}
+
 /// Deletes the selected sessions with their messages and subscriptions, except those of connected clients and of the
 /// broker's bridges. If a client identifier matches exactly, only that session is deleted. Returns their number.
 ///
@@ -284,8 +292,7 @@ pub fn delete(broker: &Broker, vhost: &str, which: &Which) -> Result<usize, Admi
     let mut deleted = 0;
     let rows = list(broker, vhost, which)?;
     let is_named = rows.iter().any(|row| row.client_id == which.client);
-    let bridges = broker.connections().bridges().list();
-    let is_of_bridge = |row: &SessionRow| bridges.iter().any(|bridge| bridge.client_id == row.client_id);
+    let is_of_bridge = |row: &SessionRow| broker.connections().bridges().has_client(vhost, &row.client_id);
     let is_meant = |row: &&SessionRow| {
         !row.connected && !is_of_bridge(row) && (!is_named || row.client_id == which.client)
     };

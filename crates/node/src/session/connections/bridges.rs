@@ -114,6 +114,11 @@ impl Bridges {
         self.0.lock().push(bridge);
     }
 
+    /// Whether a bridge's session has this client identifier.
+    pub fn has_client(&self, vhost: &str, client_id: &str) -> bool {
+        self.0.lock().iter().any(|bridge| bridge.vhost == vhost && bridge.client_id == client_id)
+    }
+
     /// Lists the bridges by name.
     pub fn list(&self) -> Vec<Arc<BridgeInfo>> {
         self.0.lock().clone()

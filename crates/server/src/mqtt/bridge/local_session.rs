@@ -29,15 +29,21 @@ impl Bridge {
         self.try_to_prepare().await.map_err(|problem| format!("cannot prepare the session: {problem}"))
     }
 
+    /// Returns the topic filters of the session, or `None` if it does not exist.
+    pub(super) fn stored_filters(&self) -> Option<Vec<String>> {
+        mqtt_sessions::filters(&self.mqtt.broker.vhost(&self.settings.vhost).ok()?, &self.info.client_id)
+    }
+
     async fn try_to_prepare(&self) -> io::Result<bool> {
         let mut session =
             Connection::open(self, self.settings.window, Rules { delivers: false, ..self.rules() }).await?;
         let wanted = self.settings.topics.local_filters();
-        let before = mqtt_sessions::show(&self.mqtt.broker, &self.settings.vhost, &self.info.client_id);
-        let before = before.map_err(io::Error::other)?.map_or_else(Vec::new, |session| session.topics);
-        let old: Vec<&str> = before.iter().map(|topic| &*topic.filter).collect();
-        let old: Vec<&str> =
-            old.into_iter().filter(|old| !wanted.iter().any(|(filter, _)| filter == old)).collect();
+        let before = self.stored_filters().unwrap_or_default();
+        let old: Vec<&str> = before
+            .iter()
+            .map(|old| &**old)
+            .filter(|old| !wanted.iter().any(|(filter, _)| filter == old))
+            .collect();
         if !old.is_empty() {
             session.ask(|client, out| client.unsubscribe(old.iter().copied(), out)).await?;
         }

@@ -170,6 +170,13 @@ impl Bridge {
 
     /// Connects and runs a link until it ends. Returns the reason.
     async fn link(&mut self) -> Result<std::convert::Infallible, LinkEnd> {
+        if self.is_prepared && self.stored_filters().is_none() {
+            warn!(
+                bridge = self.settings.name,
+                "bridge session was deleted with its messages: it starts anew"
+            );
+            self.is_prepared = false;
+        }
         if !self.is_prepared {
             self.is_new |= !self.prepare().await?;
             self.is_prepared = true;

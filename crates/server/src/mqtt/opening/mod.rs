@@ -181,6 +181,10 @@ impl Login {
             let connect = connect.read()?;
             (client_id(&connect, self.certified_id.as_deref())?, connect.keep_alive_s)
         };
+        if !self.is_trusted && self.mqtt.broker.connections().bridges().has_client(&self.vhost, &client_id) {
+            let text = "expected a client identifier that no bridge of this broker has";
+            return Err(Failure::new(Reason::CLIENT_ID_NOT_VALID, text));
+        }
         let terms = Terms {
             mechanism: std::mem::take(&mut self.mechanism),
             channel_max: 0,

@@ -336,3 +336,18 @@ fn permissions_for_the_usual_names_of_sessions_hold_in_a_cluster() {
     peer.disconnect();
     assert!(MqttPeer::open(node.mqtt_address(), &ann).1);
 }
+
+#[test]
+fn every_node_knows_which_sessions_are_connected_and_which_are_abandoned() {
+    let cluster = start();
+    let (mut present, _) = durable(&cluster.nodes[0], "present");
+    present.subscribe("t", Qos::AtLeastOnce);
+    for (node, name) in ["gone-0", "gone-1", "gone-2"].into_iter().enumerate() {
+        durable(&cluster.nodes[1], name).0.disconnect();
+        cluster.all_print(&[node], &["list_mqtt_sessions", "client_id", "connected"], "present\ttrue");
+        cluster.all_print(&[node], &["list_mqtt_sessions", "--absent-for", "0", "client_id"], name);
+        cluster.nodes[node].ctl(&["delete_mqtt_sessions", "--absent-for", "0"]);
+        cluster.none_prints(&[0, 1, 2], &["list_mqtt_sessions", "client_id"], name);
+    }
+    cluster.all_print(&[0, 1, 2], &["list_mqtt_sessions", "client_id"], "present");
+}

@@ -3,13 +3,14 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::admin::mqtt_subscriptions::{self, SubscriptionRow};
 use crate::admin::queues::effective::{self, SettingRow};
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
+use crate::cluster::nodes::About;
 use crate::monitoring::statistics::Sample;
 use crate::publish::quotas::stored_bytes;
 use crate::queue::handle::QueueHandle;
@@ -19,7 +20,7 @@ use crate::session::connections::{ConnectionInfo, addresses};
 use crate::vhost::VirtualHost;
 
 /// A session.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SessionRow {
     /// The client identifier.
     pub client_id: String,
@@ -167,6 +168,8 @@ pub struct Session {
     connection: Option<Arc<ConnectionInfo>>,
     /// Indexed by the number at the end of their names.
     queues: [Option<Arc<QueueHandle>>; QUEUES],
+    /// The session as other nodes see it: the client's node knows its connection, and the leader its age and drops.
+    reports: Vec<SessionRow>,
 }
 
 impl Session {
@@ -177,7 +180,7 @@ impl Session {
             vhost.find_queue(&own).or_else(|| vhost.find_queue(&of_cluster(own)))
         };
         let queues = std::array::from_fn(find);
-        Self { vhost: vhost.clone(), connection: connection.cloned(), queues }
+        Self { vhost: vhost.clone(), connection: connection.cloned(), queues, reports: Vec::new() }
     }
 
     fn queues(&self) -> impl Iterator<Item = &Arc<QueueHandle>> {
@@ -207,26 +210,64 @@ impl Session {
             ..SessionRow::default()
         };
         self.queues().for_each(|queue| add_queue(&mut row, queue));
+        self.reports.iter().for_each(|report| add_report(&mut row, report));
         row
+    }
+
+    fn is_replicated(&self) -> bool {
+        self.queues().any(|queue| queue.definition.group.is_some())
     }
 }
 
-/// Finds the selected sessions of a virtual host, in no particular order.
+/// Finds the selected sessions of a virtual host, in no particular order. Blocks while other nodes are asked.
 ///
 /// # Errors
 /// The virtual host does not exist.
 pub fn find(broker: &Broker, vhost: &str, which: &Which) -> Result<Vec<Session>, AdminError> {
+    let mut sessions = find_here(broker, vhost, &which.client)?;
+    ask_other_nodes(broker, vhost, &which.client, &mut sessions);
+    sessions.retain(|session| which.has(session));
+    Ok(sessions)
+}
+
+/// Adds the other nodes' reports to the replicated sessions. A node that does not answer is left out.
+fn ask_other_nodes(broker: &Broker, vhost: &str, client: &str, sessions: &mut [Session]) {
+    if !sessions.iter().any(Session::is_replicated) {
+        return;
+    }
+    let about = About::MqttSessions { vhost: vhost.to_owned(), client: client.to_owned() };
+    let mut reports: HashMap<String, Vec<SessionRow>> = HashMap::new();
+    for answer in broker.nodes().others().filter_map(|(_, node)| broker.ask_node(node, &about)) {
+        for row in Vec::<SessionRow>::deserialize(answer).unwrap_or_default() {
+            reports.entry(row.client_id.clone()).or_default().push(row);
+        }
+    }
+    for session in sessions.iter_mut().filter(|session| session.is_replicated()) {
+        session.reports = reports.remove(session.client_id()).unwrap_or_default();
+    }
+}
+
+/// Lists the replicated sessions of which this node knows more than their replicas do.
+pub(super) fn own_reports(broker: &Broker, vhost: &str, client: &str) -> Result<Vec<SessionRow>, AdminError> {
+    let sessions = find_here(broker, vhost, client)?;
+    let rows = sessions.iter().filter(|session| session.is_replicated()).map(Session::state);
+    Ok(rows.filter(|row| row.connected || row.absent_seconds.is_some() || row.messages_dropped > 0).collect())
+}
+
+/// Finds the sessions with `client` in their identifier, as this node knows them.
+fn find_here(broker: &Broker, vhost: &str, client: &str) -> Result<Vec<Session>, AdminError> {
     let vhost = admin::find_vhost(broker.vhosts(), vhost)?;
     let (queues, connections) = (vhost.all_queues(), broker.connections().list());
     let mut places = HashMap::with_hasher(foldhash::fast::RandomState::default());
     let mut sessions: Vec<Session> = Vec::new();
     let mut place_of = |client_id, sessions: &mut Vec<Session>| {
         *places.entry(client_id).or_insert_with(|| {
-            sessions.push(Session { vhost: vhost.clone(), connection: None, queues: Default::default() });
+            let (connection, queues, reports) = Default::default();
+            sessions.push(Session { vhost: vhost.clone(), connection, queues, reports });
             sessions.len() - 1
         })
     };
-    let is_chosen = |client_id: &&str| client_id.contains(&which.client);
+    let is_chosen = |client_id: &&str| client_id.contains(client);
     for info in connections.iter().filter(|info| info.vhost == **vhost.name()) {
         if let Some(client_id) = info.client_id().filter(is_chosen) {
             let place = place_of(client_id, &mut sessions);
@@ -240,7 +281,6 @@ pub fn find(broker: &Broker, vhost: &str, which: &Which) -> Result<Vec<Session>,
             sessions[place].queues[index] = Some(queue.clone());
         }
     }
-    sessions.retain(|session| which.has(session));
     Ok(sessions)
 }
 
@@ -263,7 +303,8 @@ pub fn show(broker: &Broker, vhost: &str, client_id: &str) -> Result<Option<Sess
     let connections = broker.connections().list();
     let connection =
         connections.iter().find(|info| info.client_id() == Some(client_id) && info.vhost == **vhost.name());
-    let session = Session::of(&vhost, client_id, connection);
+    let mut session = Session::of(&vhost, client_id, connection);
+    ask_other_nodes(broker, vhost.name(), client_id, std::slice::from_mut(&mut session));
     if connection.is_none() && session.queues().next().is_none() {
         return Ok(None);
     }
@@ -375,6 +416,17 @@ fn add_queue(row: &mut SessionRow, queue: &QueueHandle) {
         row.absent_seconds = Some(row.absent_seconds.map_or(absent_s, |known| known.min(absent_s)));
         row.expires_in_seconds = Some(left_ms / 1_000);
     }
+}
+
+fn add_report(row: &mut SessionRow, report: &SessionRow) {
+    if report.connected && !row.connected {
+        row.connected = true;
+        row.connection.clone_from(&report.connection);
+    }
+    // A former leader has counted the drops of its own time.
+    row.messages_dropped += report.messages_dropped;
+    row.absent_seconds = row.absent_seconds.or(report.absent_seconds).filter(|_| !row.connected);
+    row.expires_in_seconds = row.expires_in_seconds.or(report.expires_in_seconds).filter(|_| !row.connected);
 }
 
 #[cfg(test)]

@@ -131,6 +131,13 @@ pub enum About {
         /// Its name.
         queue: String,
     },
+    /// The state of replicated MQTT sessions that only this node knows.
+    MqttSessions {
+        /// Their virtual host.
+        vhost: String,
+        /// Only clients with this in their identifier.
+        client: String,
+    },
     /// Disconnects MQTT clients that have connected to another node.
     TakeMqttClients {
         /// Their virtual hosts and identifiers.

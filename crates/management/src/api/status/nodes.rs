@@ -117,6 +117,7 @@ pub(crate) fn describe(shared: &Shared, about: &About) -> Option<Value> {
         | About::Purge { .. }
         | About::Delete { .. }
         | About::ForgetOffset { .. }
+        | About::MqttSessions { .. }
         | About::TakeMqttClients { .. } => None,
     }
 }

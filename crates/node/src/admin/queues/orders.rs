@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::admin::queues::tracking;
-use crate::admin::{AdminError, cluster};
+use crate::admin::{AdminError, cluster, mqtt_sessions};
 use crate::broker::Broker;
 use crate::broker::declare::{Declared, DeleteIf};
 use crate::cluster::nodes::About;
@@ -73,6 +73,9 @@ impl Broker {
             About::TakeMqttClients { clients, to } => {
                 self.give_up_mqtt_clients(clients, to);
                 return Some(Value::Bool(true));
+            }
+            About::MqttSessions { vhost, client } => {
+                return serde_json::to_value(mqtt_sessions::own_reports(self, vhost, client).ok()?).ok();
             }
             About::Replicas => return serde_json::to_value(cluster::own_replicas(self)).ok(),
             About::Rebalance => return Some(cluster::rebalance_here(self).into()),

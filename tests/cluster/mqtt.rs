@@ -9,6 +9,7 @@ use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{Broker, MqttPeer};
 
 use super::Cluster;
+use crate::management::eventually;
 use crate::mqtt::{client, expect, sent_messages};
 
 /// Opens a persistent session.
@@ -350,4 +351,15 @@ fn every_node_knows_which_sessions_are_connected_and_which_are_abandoned() {
         cluster.none_prints(&[0, 1, 2], &["list_mqtt_sessions", "client_id"], name);
     }
     cluster.all_print(&[0, 1, 2], &["list_mqtt_sessions", "client_id"], "present");
+}
+
+#[test]
+fn devices_with_one_identifier_on_two_nodes_are_logged() {
+    let mut cluster = start();
+    let (mut twins, mut turns) = (Vec::new(), [0, 1].into_iter().cycle());
+    eventually(|| {
+        let address = cluster.nodes[turns.next()?].mqtt_address();
+        twins.push(MqttPeer::open(address, &connect("twin", Version::V311, true)));
+        cluster.nodes[0].process().stderr().contains("duplicate client ID").then_some(())
+    });
 }

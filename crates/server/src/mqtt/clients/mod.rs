@@ -24,6 +24,11 @@ const TAKEOVERS_MAX: u32 = 3;
 /// The window in which takeovers are counted.
 const TAKEOVERS_WITHIN_MS: u64 = 60_000;
 
+/// Client identifiers whose moves to other nodes are counted. Beyond that the counts start anew.
+const MOVES_MAX: usize = 10_000;
+
+const DUPLICATE: &str = "duplicate client ID: clients keep disconnecting each other";
+
 /// How long a connection may take to end before the client is accepted at another node.
 const CLOSE_TIME: Duration = Duration::from_secs(1);
 
@@ -35,6 +40,8 @@ pub(in crate::mqtt) struct Clients {
     holders: Mutex<HashMap<ClientKey, Holder>>,
     /// Notifies of released identifiers.
     released: Condvar,
+    /// Takeovers by other nodes. They outlive the holder, which ends with each of them.
+    moves: Mutex<HashMap<ClientKey, Takeovers>>,
 }
 
 #[derive(Debug)]
@@ -93,10 +100,7 @@ impl Clients {
         if contest.takeovers.count(now_ms()) {
             let (client_id, vhost) = (&*key.1, &*key.0);
             let (earlier, later) = (&holder.current.name, &info.name);
-            warn!(
-                client_id,
-                vhost, earlier, later, "duplicate client ID: clients keep disconnecting each other"
-            );
+            warn!(client_id, vhost, earlier, later, "{DUPLICATE}");
         }
         for closed in passed_over.iter().chain([&holder.current]) {
             closed
@@ -159,6 +163,10 @@ impl Clients {
             return false;
         }
         let latest = contest.next.as_ref().unwrap_or(&holder.current);
+        if self.count_move(key) {
+            let (client_id, vhost, earlier) = (&*key.1, &*key.0, &latest.name);
+            warn!(client_id, vhost, earlier, later_node = to, "{DUPLICATE}");
+        }
         contest.lost_to = Some((to.to_owned(), latest.id));
         for closed in contest.next.iter().chain([&holder.current]) {
             closed
@@ -166,6 +174,15 @@ impl Clients {
                 .close(BrokerError::ClosedByOperator("the client connected to another node".to_owned()));
         }
         true
+    }
+
+    /// Counts a takeover by another node. Returns whether to log a warning.
+    fn count_move(&self, key: &ClientKey) -> bool {
+        let mut moves = self.moves.lock();
+        if moves.len() >= MOVES_MAX {
+            moves.clear();
+        }
+        moves.entry(key.clone()).or_default().count(now_ms())
     }
 
     /// Returns the name of the connection that has taken over this connection's identifier, or is about to.

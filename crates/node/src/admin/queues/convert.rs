@@ -83,6 +83,12 @@ fn begin(queue: &QueueHandle, to: QueueKind) -> Result<(QueueKind, QueueSetup), 
     };
     let former_priorities = state.setup.former_priorities.then(priorities, next_priorities, is_empty);
     let Some(former_priorities) = former_priorities else {
+        if state.setup.former_priorities.is_empty() {
+            return refused(
+                "expected an x-max-priority of at most 127; declare a new queue of that type and move all messages \
+                 there, with `posthouse ctl move_messages`",
+            );
+        }
         return refused(
             "messages from before earlier conversions take up the backlogs that it needs; consume these first, or \
              declare a new queue of that type and move all messages there, with `posthouse ctl move_messages`",
@@ -188,6 +194,7 @@ impl Broker {
 
 #[cfg(test)]
 mod tests {
+    use posthouse_model::field::{FieldTable, FieldValue};
     use posthouse_model::policy::{Policy, PolicyKind};
     use serde_json::json;
 
@@ -196,6 +203,17 @@ mod tests {
     use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::Keep;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
+
+    #[test]
+    fn queue_with_too_many_priorities_is_refused_for_that_reason() {
+        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let arguments = FieldTable(vec![("x-max-priority".to_owned(), FieldValue::I32(128))]);
+        let declaration =
+            QueueDeclaration { name: "q".into(), durable: true, arguments, ..QueueDeclaration::default() };
+        broker.declare_queue(&broker.vhost("/").unwrap(), declaration, 1).unwrap();
+        let refusal = convert(&broker, "/", "q", QueueKind::Quorum).unwrap_err().to_string();
+        assert!(refusal.contains("x-max-priority of at most 127"), "{refusal}");
+    }
 
     #[test]
     fn policy_set_during_a_conversion_stays_in_force() {

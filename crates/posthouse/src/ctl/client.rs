@@ -71,51 +71,88 @@ fn ask_while(
     patience: Duration,
     goes_on: &mut dyn FnMut() -> bool,
 ) -> Result<Value, CtlError> {
-    let mut request = json!({"v": VERSION, "command": command, "args": args}).to_string();
-    request.push('\n');
-    if request.len() as u64 > MAX_REQUEST_BYTES {
-        let got = request.len();
-        return Err(CtlError::Usage(format!(
-            "expected at most {MAX_REQUEST_BYTES} bytes of arguments, got {got}"
-        )));
-    }
-    let shown = cli::absolute(path);
-    let shown = shown.display();
-    let socket = UnixStream::connect(path).map_err(|error| {
-        let cure = match error.kind() {
-            ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
-                "; start the broker, or specify its data directory: --data-dir DIR"
-            }
-            ErrorKind::PermissionDenied => "; run this as the broker's user",
-            _ => "",
-        };
-        CtlError::State(format!("no broker answers on {shown}: {error}{cure}"))
-    })?;
-    let failed = |error: std::io::Error| {
-        let why = match is_timeout(&error) {
-            true => format!("no response within {} s", patience.as_secs_f32()),
-            false => error.to_string(),
-        };
-        CtlError::State(format!("the broker did not answer on {shown}: {why}"))
-    };
-    socket.set_read_timeout(Some(patience)).map_err(failed)?;
-    (&socket).write_all(request.as_bytes()).and_then(|()| (&socket).write_all(payload)).map_err(failed)?;
-    let mut input = BufReader::new(socket).take(MAX_ANSWER_BYTES);
-    let mut line = Vec::new();
-    loop {
-        match input.read_until(b'\n', &mut line) {
-            Ok(_) => break,
-            // The bytes received so far are in `line`.
-            Err(error) if is_timeout(&error) && goes_on() => {}
-            Err(error) => return Err(failed(error)),
-        }
-    }
-    let answer = read_answer(&line)?;
+    let request = encode(command, args)?;
+    let mut connection = Connection::open(path, patience)?;
+    let answer = connection.exchange(&request, payload, goes_on)?;
     if command == "stop" {
         // The broker closes the connection after its answer.
-        input.read_to_end(&mut line).map_err(failed)?;
+        connection.input.read_to_end(&mut Vec::new()).map_err(|error| connection.failed(&error))?;
     }
     Ok(answer)
+}
+
+fn encode(command: &str, args: Value) -> Result<String, CtlError> {
+    let request = format!("{}\n", json!({"v": VERSION, "command": command, "args": args}));
+    match request.len() as u64 {
+        ..=MAX_REQUEST_BYTES => Ok(request),
+        got => Err(CtlError::Usage(format!(
+            "expected at most {MAX_REQUEST_BYTES} bytes of arguments, got {got}"
+        ))),
+    }
+}
+
+/// A connection to the broker, for requests that belong together.
+pub(crate) struct Connection {
+    input: BufReader<UnixStream>,
+    path: PathBuf,
+    patience: Duration,
+}
+
+impl Connection {
+    /// Connects to a broker.
+    pub(crate) fn to(broker: &Target) -> Result<Self, CtlError> {
+        Self::open(&broker.socket, broker.timeout.unwrap_or(PATIENCE))
+    }
+
+    fn open(path: &Path, patience: Duration) -> Result<Self, CtlError> {
+        let shown = cli::absolute(path);
+        let socket = UnixStream::connect(path).map_err(|error| {
+            let cure = match error.kind() {
+                ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
+                    "; start the broker, or specify its data directory: --data-dir DIR"
+                }
+                ErrorKind::PermissionDenied => "; run this as the broker's user",
+                _ => "",
+            };
+            CtlError::State(format!("no broker answers on {}: {error}{cure}", shown.display()))
+        })?;
+        Ok(Self { input: BufReader::new(socket), path: shown, patience })
+    }
+
+    /// Sends a request and returns the answer.
+    pub(crate) fn ask(&mut self, command: &str, args: Value) -> Result<Value, CtlError> {
+        self.exchange(&encode(command, args)?, &[], &mut || false)
+    }
+
+    fn exchange(
+        &mut self,
+        request: &str,
+        payload: &[u8],
+        goes_on: &mut dyn FnMut() -> bool,
+    ) -> Result<Value, CtlError> {
+        let mut socket = self.input.get_ref();
+        let sent = socket.set_read_timeout(Some(self.patience));
+        let sent = sent.and_then(|()| socket.write_all(request.as_bytes()));
+        sent.and_then(|()| socket.write_all(payload)).map_err(|error| self.failed(&error))?;
+        let mut line = Vec::new();
+        loop {
+            let left = MAX_ANSWER_BYTES - line.len() as u64;
+            match (&mut self.input).take(left).read_until(b'\n', &mut line) {
+                Ok(_) => return read_answer(&line),
+                // The bytes received so far are in `line`.
+                Err(error) if is_timeout(&error) && goes_on() => {}
+                Err(error) => return Err(self.failed(&error)),
+            }
+        }
+    }
+
+    fn failed(&self, error: &std::io::Error) -> CtlError {
+        let why = match is_timeout(error) {
+            true => format!("no response within {} s", self.patience.as_secs_f32()),
+            false => error.to_string(),
+        };
+        CtlError::State(format!("the broker did not answer on {}: {why}", self.path.display()))
+    }
 }
 
 fn is_timeout(error: &std::io::Error) -> bool {

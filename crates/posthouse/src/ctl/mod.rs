@@ -8,6 +8,7 @@ mod client;
 mod command_line;
 mod commands;
 mod definition_files;
+mod get;
 mod help;
 mod message_files;
 mod password;
@@ -76,6 +77,7 @@ fn carry_out(mut request: Request) -> Result<String, CtlError> {
         Answer::MessagesExported => message_files::export(&request, &broker),
         Answer::MessagesImported => message_files::import(&request, &broker),
         Answer::Steps(said) => steps::run(&request, &broker, said),
+        _ if request.command.name == "get" => get::run(&request, &broker),
         _ => {
             let args = Value::Object(request.args.clone());
             let answer = match request.command.name {

@@ -113,6 +113,23 @@ fn getting_changes_nothing_until_it_acknowledges() {
 }
 
 #[test]
+fn messages_that_cannot_be_printed_are_not_acknowledged() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = Broker::start(&dir.path().join("data"));
+    broker.declare("q", &[]);
+    broker.ok(&["publish", "q", "precious"]);
+    let full = std::fs::File::create("/dev/full").unwrap();
+    let failed = broker.command().args(["get", "--ack", "q"]).stdout(full).output().unwrap();
+    assert_eq!(failed.status.code(), Some(1));
+    let mut client = broker.connect(&Handshake::default());
+    client.open_channel(1);
+    client.await_counts(1, "q", (1, 0));
+    assert_eq!(broker.got(&["--ack", "q"], "payload"), [json!({"payload": "precious"})]);
+    assert_eq!(client.counts(1, "q"), (0, 0));
+    broker.stop();
+}
+
+#[test]
 fn failed_publishes_report_a_reason() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::start(&dir.path().join("data"));

@@ -34,7 +34,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Notify, Semaphore};
 use tracing::{debug, error, warn};
 
-use commands::{Command, Failure, Outcome};
+use commands::{Command, Failure, Held, Outcome};
 
 /// The file in the data directory.
 pub const FILE_NAME: &str = "control.sock";
@@ -154,7 +154,7 @@ async fn accept(listener: UnixListener, shared: Arc<Shared>) {
 async fn serve(socket: UnixStream, shared: &Arc<Shared>) -> io::Result<()> {
     let (input, mut output) = socket.into_split();
     let mut input = BufReader::new(input);
-    let mut line = Vec::new();
+    let (mut line, held) = (Vec::new(), Arc::<Held>::default());
     loop {
         line.clear();
         let mut limited = (&mut input).take(MAX_REQUEST_BYTES);
@@ -170,7 +170,7 @@ async fn serve(socket: UnixStream, shared: &Arc<Shared>) -> io::Result<()> {
             Ok(command) if !fits => Err(command.refuse_payload(payload_bytes)),
             Ok(command) => {
                 let payload = read_payload(&mut input, payload_bytes).await?;
-                answer(command, payload, shared).await
+                answer(command, payload, shared, held.clone()).await
             }
             Err(failure) => Err(failure),
         };
@@ -208,13 +208,18 @@ async fn read_payload(input: &mut (impl AsyncRead + Unpin), bytes: usize) -> io:
     Ok(payload)
 }
 
-async fn answer(command: Command, payload: Vec<u8>, shared: &Arc<Shared>) -> Result<Outcome, Failure> {
+async fn answer(
+    command: Command,
+    payload: Vec<u8>,
+    shared: &Arc<Shared>,
+    held: Arc<Held>,
+) -> Result<Outcome, Failure> {
     let Ok(_running) = shared.running.acquire().await else {
         return Err(Failure::state("the broker is stopping"));
     };
     let shared = shared.clone();
     // Commands may block, to hash passwords or persist definitions.
-    let done = tokio::task::spawn_blocking(move || commands::run(&shared, command, &payload)).await;
+    let done = tokio::task::spawn_blocking(move || commands::run(&shared, command, &payload, &held)).await;
     done.unwrap_or_else(|_| {
         Err(Failure::state("the command failed with an internal error, see the broker's log"))
     })

@@ -228,7 +228,7 @@ pub(super) const COMMANDS: &[Command] = &[
             ],
         },
         about: "show the next message and leave it as it is, or take it with --ack",
-        details: "message_count is how many are ready after it.",
+        details: "message_count is how many are ready after it. One call gets at most 1,000 messages and 64 MiB.",
         ..DONE
     },
     Command {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use posthouse_model::sync::Mutex;
 use posthouse_node::admin;
 use posthouse_node::admin::messages::browse::COUNT_MAX;
 use posthouse_node::admin::messages::export_lines::Export;
@@ -10,8 +11,9 @@ use posthouse_node::admin::messages::filter::MessageFilter;
 use posthouse_node::admin::messages::import_lines::{self, Imported};
 use posthouse_node::admin::messages::properties::read_properties;
 use posthouse_node::admin::messages::relocate::{self, Action, Progress, Request};
+use posthouse_node::admin::messages::scheduled;
 use posthouse_node::admin::messages::send::{self, Outgoing};
-use posthouse_node::admin::messages::{scheduled, take};
+use posthouse_node::admin::messages::take::{self, Lease};
 use posthouse_node::broker::Broker;
 use posthouse_node::session::consuming::settling::Verdict;
 use serde::Deserialize;
@@ -25,6 +27,7 @@ use super::{Failure, root, rows};
 pub(super) enum Command {
     Publish(Publish),
     Get(Get),
+    Acknowledge {},
     PurgeMessages(Step),
     RedriveQueue(Step),
     MoveMessages(StepTo),
@@ -82,7 +85,13 @@ pub(super) struct Get {
     count: usize,
     #[serde(default)]
     ack: bool,
+    /// Takes the messages until `acknowledge`; the end of the connection requeues them.
+    #[serde(default)]
+    hold: bool,
 }
+
+/// The messages that a connection holds.
+pub(crate) type Held = Mutex<Option<Lease>>;
 
 fn once() -> usize {
     1
@@ -177,10 +186,22 @@ fn publish(broker: &Arc<Broker>, publish: Publish, payload: &[u8]) -> Result<Val
     Ok(rows(send::publish(admin::operator(broker, &vhost)?, &exchange, outgoing)?))
 }
 
-fn get(broker: &Arc<Broker>, get: &Get) -> Result<Value, Failure> {
-    let Get { vhost, name, count, ack } = get;
+fn get(broker: &Arc<Broker>, get: &Get, held: &Held) -> Result<Value, Failure> {
+    let Get { vhost, name, count, ack, hold } = get;
     check_count(*count, COUNT_MAX)?;
-    Ok(rows(take::get(broker, vhost, name, *count, ack.then_some(Verdict::Acknowledge))?))
+    if !hold {
+        return Ok(rows(take::get(broker, vhost, name, *count, ack.then_some(Verdict::Acknowledge))?));
+    }
+    let mut lease = Lease::new(admin::operator(broker, vhost)?);
+    let (_, taken): (Vec<u64>, Vec<_>) = lease.take(name, *count)?.into_iter().unzip();
+    *held.lock() = Some(lease);
+    Ok(rows(taken))
+}
+
+fn acknowledge(held: &Held) -> Result<Value, Failure> {
+    let lease = held.lock().take();
+    let mut lease = lease.ok_or_else(|| Failure::usage("expected a get that holds messages first"))?;
+    Ok(json!({"messages": lease.settle(None, Verdict::Acknowledge)?}))
 }
 
 /// The next lines of an export.
@@ -200,10 +221,16 @@ fn import(broker: &Arc<Broker>, import: Import, lines: &[u8]) -> Result<Value, F
 }
 
 /// Runs the command.
-pub(super) fn run(broker: &Arc<Broker>, command: Command, payload: &[u8]) -> Result<Value, Failure> {
+pub(super) fn run(
+    broker: &Arc<Broker>,
+    command: Command,
+    payload: &[u8],
+    held: &Held,
+) -> Result<Value, Failure> {
     let (step, action) = match command {
         Command::Publish(message) => return publish(broker, message, payload),
-        Command::Get(which) => return get(broker, &which),
+        Command::Get(which) => return get(broker, &which, held),
+        Command::Acknowledge {} => return acknowledge(held),
         Command::CancelScheduled(scheduled) => return cancel(broker, &scheduled),
         Command::ExportMessages(step) => return export(broker, step),
         Command::ImportMessages(lines) => return import(broker, lines, payload),

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::Shared;
+pub(crate) use messages::Held;
 
 /// The version of requests and answers.
 pub const VERSION: u64 = 1;
@@ -183,7 +184,12 @@ pub(crate) fn parse(line: &[u8]) -> Result<Command, Failure> {
 }
 
 /// Runs a command with the payload that followed it. May block on the disk.
-pub(crate) fn run(shared: &Shared, command: Command, payload: &[u8]) -> Result<Outcome, Failure> {
+pub(crate) fn run(
+    shared: &Shared,
+    command: Command,
+    payload: &[u8],
+    held: &Held,
+) -> Result<Outcome, Failure> {
     match command.0 {
         Subject::Broker(command) => broker::run(shared, &command),
         Subject::Cluster(command) => cluster::run(shared, &command).map(Outcome::Done),
@@ -191,7 +197,9 @@ pub(crate) fn run(shared: &Shared, command: Command, payload: &[u8]) -> Result<O
             Ok(Outcome::Done(definitions::export(shared)))
         }
         Subject::Reading(command) => reading::run(&shared.broker, command).map(Outcome::Done),
-        Subject::Messages(command) => messages::run(&shared.broker, command, payload).map(Outcome::Done),
+        Subject::Messages(command) => {
+            messages::run(&shared.broker, command, payload, held).map(Outcome::Done)
+        }
         changing => {
             let operator = Name::truncated(events::OPERATOR);
             let changed =

@@ -54,7 +54,7 @@ fn messages_are_the_same_after_export_and_import() {
     assert_eq!(peer.get(1, "again", true).unwrap().properties(), properties);
     std::fs::write(file, "{\"payload\": \"a\"}\n{}\n").unwrap();
     let refused = broker.ctl_refused(&["import_messages", "again", file]);
-    assert_eq!(refused, "line 2: expected a payload, got none; 1 messages were done before that");
+    assert_eq!(refused, "line 2: expected a payload, got none; 1 messages were processed before that");
 }
 
 #[test]

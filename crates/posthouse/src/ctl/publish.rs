@@ -73,7 +73,11 @@ fn arguments(request: &Request) -> Result<Arguments, CtlError> {
     };
     let body = words.next().filter(|&body| body != STANDARD);
     if words.next().is_some() {
-        return Err(CtlError::Usage("expected one message, got more: quote one that has spaces".into()));
+        let cure = match is_set("exchange") && !is_set("routing_key") {
+            true => "give the key as --routing-key, and quote a message that has spaces",
+            false => "quote one that has spaces",
+        };
+        return Err(CtlError::Usage(format!("expected one message, got more: {cure}")));
     }
     let mut args = Map::new();
     for name in ["vhost", "exchange", "lines"] {

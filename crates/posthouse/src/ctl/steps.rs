@@ -43,7 +43,7 @@ pub(super) fn run(request: &Request, broker: &Target, said: &str) -> Result<Stri
             let answer = json!({"messages": done});
             let mut text = super::fill_sentence(said, request, &answer);
             if stayed > 0 {
-                text += &format!("{stayed} stayed: they have nowhere to go, or there is no room\n");
+                text += &format!("{stayed} stayed: their target queue is missing or full\n");
             }
             text
         }
@@ -54,7 +54,7 @@ pub(super) fn run(request: &Request, broker: &Target, said: &str) -> Result<Stri
 pub(super) fn interrupted(error: CtlError, done: u64) -> CtlError {
     match error {
         CtlError::State(text) if done > 0 => {
-            CtlError::State(format!("{text}; {done} messages were done before that"))
+            CtlError::State(format!("{text}; {done} messages were processed before that"))
         }
         error => error,
     }
@@ -78,6 +78,6 @@ mod tests {
             CtlError::State(text) => text,
             other => panic!("{other:?}"),
         };
-        assert_eq!((said(0), said(7)), ("gone".into(), "gone; 7 messages were done before that".into()));
+        assert_eq!((said(0), said(7)), ("gone".into(), "gone; 7 messages were processed before that".into()));
     }
 }

@@ -145,7 +145,7 @@ fn failed_publishes_report_a_reason() {
         (&["-p", "v", "q", "m"], (1, "virtual host 'v' does not exist")),
         (
             &["full", "m", "--count", "3"],
-            (1, "a queue is full and refused 2 of the messages; 1 messages were done before that"),
+            (1, "a queue is full and refused 2 of the messages; 1 messages were processed before that"),
         ),
         (
             &["full", "m", "--property", "priority=high"],

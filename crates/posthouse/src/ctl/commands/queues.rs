@@ -74,7 +74,7 @@ pub(super) const COMMANDS: &[Command] = &[
         vhost: true,
         options: DECLARE_OPTIONS,
         flags: &["transient", "auto_delete"],
-        answer: Answer::Done("Queue '{queue}' is there on vhost '{vhost}'"),
+        answer: Answer::Done("Declared queue '{queue}' on vhost '{vhost}'"),
         about: "declare a queue, durable by default",
         details: "Types are classic, quorum and stream. Arguments are JSON, such as '{\"x-max-length\": 1000}'",
         ..DONE

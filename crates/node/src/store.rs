@@ -14,7 +14,7 @@ use posthouse_storage::meta::{MetaOp, MetaPos, MetaStore, MetaTable};
 
 use crate::cluster::nodes::NodeNumber;
 use crate::definitions::records;
-use crate::draws::Draws;
+use crate::random::Draws;
 
 /// Queue ids are reserved in the metadata store in steps of this size.
 const QUEUE_ID_STEP: u64 = 1024;

@@ -14,8 +14,8 @@ use posthouse_storage::meta::MetaError;
 use tokio::task::spawn_blocking;
 
 use super::Apply;
-use super::members::Stored;
 use super::progress::Progress;
+use super::stored_members::Stored;
 use crate::consensus::QueuesCopy;
 use crate::group::{Change, Types};
 use crate::log::entry::EntryId;

@@ -7,13 +7,13 @@ mod alone;
 mod catch_up;
 mod leadership;
 mod machine;
-mod members;
 mod progress;
 mod replica;
 mod reports;
 mod role;
 mod slot;
 mod status;
+mod stored_members;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -15,7 +15,7 @@ use crate::monitoring::statistics::Sample;
 use crate::publish::quotas::stored_bytes;
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names::{QUEUE_PREFIX, client_id_in, of_cluster, queue_name, session_in};
-use crate::session::connections::departures::LastDisconnect;
+use crate::session::connections::disconnects::LastDisconnect;
 use crate::session::connections::{ConnectionInfo, addresses};
 use crate::vhost::VirtualHost;
 

@@ -19,13 +19,13 @@ use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::strip_cr_lf;
 use smallvec::SmallVec;
 
-use crate::draws::Draws;
 use crate::publish::duplicate_answers::{Duplicates, Wait};
 use crate::publish::routing::by_exchange::ByExchange;
 use crate::publish::routing::routes::{Route, Routes, route_bytes};
 use crate::publish::routing::special::{HeaderCheck, check_numbered};
 use crate::publish::throttling::Throttle;
 use crate::publish::{Origin, Publisher, SlotId};
+use crate::random::Draws;
 use crate::session::client::Client;
 use crate::session::positions::Positions;
 use crate::vhost::activity::Sizes;

@@ -14,7 +14,7 @@ use crate::monitoring::events::{self, Fields, OPERATOR};
 use crate::publish::Origin;
 use crate::queue::mqtt_names;
 use crate::session::connections::ConnectionInfo;
-use crate::session::logins::expiry::ExpiryTimer;
+use crate::session::logins::token_expiry::ExpiryTimer;
 use crate::session::positions::{Awaited, Positions};
 use crate::session::protocol::Protocol;
 use crate::session::waker::SessionWaker;

@@ -8,7 +8,7 @@ pub mod client;
 pub mod connections;
 pub mod consuming;
 mod declaring;
-mod handed;
+mod in_flight_batches;
 pub mod logins;
 pub mod positions;
 pub mod protocol;

@@ -14,7 +14,7 @@ use posthouse_model::support::rare::Rare;
 use posthouse_model::sync::Mutex;
 
 use crate::publish::Origin;
-use crate::session::handed::InFlightBatches;
+use crate::session::in_flight_batches::InFlightBatches;
 use crate::session::positions::Positions;
 use crate::session::survey::ReportRequest;
 

@@ -8,7 +8,7 @@ use posthouse_model::message::chunk::{Chunk, Records};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::{FLAG_EXPIRES, Record};
 
-use crate::chunks::looks::Looks;
+use crate::chunks::expiry_checks::Looks;
 use crate::chunks::times::{GRACE_MS, Time, Times};
 
 /// The details that are wanted.

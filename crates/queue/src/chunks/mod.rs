@@ -4,8 +4,8 @@
 //! not settled on disk and its chunk stays. See [`Chunks::leave`] and [`Chunks::left`].
 
 pub mod details;
+pub(crate) mod expiry_checks;
 pub(crate) mod held;
-pub(crate) mod looks;
 pub mod ranges;
 pub mod times;
 
@@ -15,8 +15,8 @@ use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Received;
 
 use crate::chunks::details::{Details, Wanted};
+use crate::chunks::expiry_checks::Looks;
 pub use crate::chunks::held::{Held, PageState, Persistence};
-use crate::chunks::looks::Looks;
 use crate::chunks::ranges::SeqRanges;
 use crate::chunks::times::NEVER_MS;
 

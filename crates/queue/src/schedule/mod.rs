@@ -7,7 +7,7 @@
 //! target has no capacity wait in lines until it has.
 
 mod agenda;
-mod lines;
+mod stalled;
 pub mod wheel;
 
 pub use agenda::{Agenda, Fate, Pass, Step, Waiting};

@@ -15,7 +15,7 @@ use crate::mqtt::counts::Packets;
 use crate::mqtt::retained::{Limits, Retained};
 use crate::mqtt::sys_topics::SysTopics;
 use crate::mqtt::wills::delayed::DelayedWills;
-use crate::mqtt::wills::of_all::ClusterWills;
+use crate::mqtt::wills::replicated::ClusterWills;
 
 /// The MQTT settings.
 #[derive(Clone, Debug)]

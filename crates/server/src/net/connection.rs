@@ -12,7 +12,7 @@ use posthouse_model::field::StoredTable;
 use posthouse_node::clock::now_ms;
 use posthouse_node::publish::throttling::Pause;
 use posthouse_node::session::client::Client;
-use posthouse_node::session::connections::{ConnectionInfo, ConnectionState, departures};
+use posthouse_node::session::connections::{ConnectionInfo, ConnectionState, disconnects};
 use posthouse_node::session::logins::admission::Admitted;
 use posthouse_node::session::waker::Inbox;
 use posthouse_sockets::Stream;
@@ -137,7 +137,7 @@ async fn finish<S: Session>(
 /// Describes why a connection ended.
 fn describe<F: Display>(outcome: &Result<(), End<F>>) -> String {
     match outcome {
-        Ok(()) => departures::CLEAN_DISCONNECT.to_owned(),
+        Ok(()) => disconnects::CLEAN_DISCONNECT.to_owned(),
         Err(End::Failed(failure)) => failure.to_string(),
         Err(End::Lost(problem)) if problem.kind() == io::ErrorKind::UnexpectedEof => {
             "the client closed its socket unexpectedly".to_owned()

@@ -9,7 +9,7 @@
 //!  ------------------------> [queue] --take all--> one transaction --> committed = pos --> each woken once
 //! ```
 //!
-//! On a full disk a commit waits for free space, and so does everything that waits for it: `patient.rs`. Any other
+//! On a full disk a commit waits for free space, and so does everything that waits for it: `retrying_file.rs`. Any other
 //! failed commit is fatal: the handler given at opening is called once, nothing is retried, and the committed position
 //! never moves again.
 //!
@@ -19,8 +19,8 @@
 //! `system` table holds the format version as decimal text: 1, or 2 when the nodes of a cluster share definitions.
 
 mod committer;
-mod patient;
 mod redb_store;
+mod retrying_file;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -12,7 +12,7 @@ use redb::{
     Database, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, TableError,
 };
 
-use super::patient::{RetryingFile, Room};
+use super::retrying_file::{RetryingFile, Room};
 use super::{FORMAT_KEY, META_FORMAT, MetaEntries, MetaError, MetaOp, MetaTable, SHARED_FORMAT, format_op};
 use crate::disk::real::private;
 

@@ -5,7 +5,7 @@ use posthouse_node::admin::mqtt_sessions::{self, Session, Which};
 use posthouse_node::admin::{mqtt_bridges, mqtt_subscriptions};
 use posthouse_node::clock::now_ms;
 use posthouse_node::queue::mqtt_names;
-use posthouse_node::session::connections::departures;
+use posthouse_node::session::connections::disconnects;
 use serde_json::{Value, json};
 
 use crate::api::messages::contents;
@@ -171,7 +171,7 @@ fn disconnects(call: &Call<'_>) -> Answer {
     let mut all = call.broker().connections().departures().list(now_ms());
     all.retain(|gone| {
         gone.client_id.contains(wanted)
-            && (is_any || gone.reason != departures::CLEAN_DISCONNECT)
+            && (is_any || gone.reason != disconnects::CLEAN_DISCONNECT)
             && (call.sees_all() || gone.user == call.user())
     });
     listed(call.request, all.into_iter().map(|row| json!(row)).collect())

@@ -2,7 +2,7 @@
 
 pub mod convert;
 pub mod effective;
-mod orders;
+mod on_leader;
 pub mod pause;
 pub mod super_streams;
 pub mod tracking;

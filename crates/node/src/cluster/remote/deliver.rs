@@ -9,7 +9,7 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_queue::removal::removed::Reason;
 
-use super::seats::Arguments;
+use super::remote_consumers::Arguments;
 use super::{Shard, Shards};
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;

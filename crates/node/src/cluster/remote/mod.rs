@@ -2,7 +2,7 @@
 //! publishing, `consuming`); here they are connected with sessions on one side and with queues on the other.
 //!
 //! A *shard* is the set of queues that one node leads: those declared on it, or those of a replication group, whose
-//! leader can change. Every node has a client side for its sessions' requests to a shard (`wants.rs`). The leader also
+//! leader can change. Every node has a client side for its sessions' requests to a shard (`shard_client.rs`). The leader also
 //! has a server side for all nodes (`serving.rs`). One thread per shard connects both (`threads.rs`); a node talks to
 //! itself as it does to other nodes.
 
@@ -11,10 +11,10 @@ mod entering;
 pub mod mqtt_clients;
 mod quorum;
 pub(crate) mod reading;
-mod seats;
+mod remote_consumers;
 mod serving;
+mod shard_client;
 mod threads;
-mod wants;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -36,8 +36,8 @@ use crate::cluster::nodes::NodeNumber;
 use crate::queue::handle::QueueHandle;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use mqtt_clients::MqttClients;
-pub(crate) use wants::Outgoing;
-use wants::ShardClient;
+pub(crate) use shard_client::Outgoing;
+use shard_client::ShardClient;
 
 /// Deliveries to a node pause once this many bytes are in flight to it.
 const CONGESTED_BYTES: usize = 8 << 20;

@@ -6,7 +6,7 @@
 //!
 //! The virtual host and the name under which the offset is stored follow their lengths, u8; an empty name is none. The
 //! arguments are a table as in AMQP. [`read_progress`] has the rest. Other consumers begin with their priority and
-//! other flags: `seats.rs`.
+//! other flags: `remote_consumers.rs`.
 
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@ use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::run::{Limits, TakeEnd};
 
 use super::entering::BatchPublisher;
-use super::seats::{Changing, RemoteConsumer, RemoteConsumers};
+use super::remote_consumers::{Changing, RemoteConsumer, RemoteConsumers};
 use super::{Arrived, Done, PeerMessage, Shard, answer};
 use crate::broker::Broker;
 use crate::cluster::nodes::NodeNumber;

@@ -7,13 +7,13 @@
 //! change is left alone until that is decided.
 
 mod adopting;
-mod elsewhere;
 pub(crate) mod forwarding;
 pub(crate) mod listeners;
 pub mod members;
 mod ops;
 pub mod placement;
 mod progress;
+mod proxy_queues;
 pub(crate) mod replies;
 mod tables;
 

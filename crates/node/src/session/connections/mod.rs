@@ -1,9 +1,9 @@
 //! Open connections, for listings and commands.
 
 pub mod bridges;
-pub mod departures;
+pub mod disconnects;
 mod info;
-mod places;
+mod limited_counts;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,14 +16,14 @@ use tokio::sync::watch;
 
 use crate::clock::now_ms;
 use crate::session::connections::bridges::Bridges;
-use crate::session::connections::departures::Disconnects;
+use crate::session::connections::disconnects::Disconnects;
 use crate::session::survey::LeaseHolder;
 
 pub use info::{
     ConnectionInfo, ConnectionState, StateCell, Terms, TlsTerms, Traffic, TrafficCounts, addresses,
 };
-use places::Counts;
-pub use places::Place;
+use limited_counts::Counts;
+pub use limited_counts::Place;
 
 /// All open connections.
 #[derive(Debug, Default)]

@@ -3,8 +3,8 @@
 //! out a user.
 
 pub mod admission;
-pub(super) mod expiry;
 pub mod pending;
+pub(super) mod token_expiry;
 
 use std::collections::HashMap;
 use std::net::IpAddr;

@@ -19,11 +19,11 @@ use posthouse_storage::segment::Location;
 use smallvec::SmallVec;
 
 use crate::clock::now_ms;
-use crate::draws::Draws;
 use crate::monitoring::tail::{Passing, Tails};
 use crate::queue::handle::{DroppedLetters, QueueHandle};
 use crate::queue::paging;
 use crate::queue::update::resume_publishers;
+use crate::random::Draws;
 use crate::transfer::dead_letters::chunks::Reading;
 use crate::transfer::{Done, Mode, Mover, Moving, Outcome, Target, Targets, Transfer, extra_keys};
 use crate::vhost::VirtualHost;

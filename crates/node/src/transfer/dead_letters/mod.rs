@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 use posthouse_model::ids::QueueId;
 use posthouse_queue::removal::leaving::stalled::Line;
 
-use crate::draws::Draws;
 use crate::queue::dead_letter_requests::Request;
 use crate::queue::handle::QueueHandle;
+use crate::random::Draws;
 use crate::transfer::losses::{Destination, Losses};
 use crate::transfer::unfinished::Unfinished;
 use crate::transfer::{self, Mover};

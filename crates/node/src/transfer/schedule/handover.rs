@@ -16,10 +16,10 @@ use posthouse_queue::schedule::wheel::place;
 use posthouse_queue::topology::Routed;
 use smallvec::SmallVec;
 
-use crate::draws::Draws;
 use crate::queue::handle::DroppedLetters;
 use crate::queue::operations;
 use crate::queue::paging::{READ_AGAIN_AFTER, Unread};
+use crate::random::Draws;
 use crate::transfer::losses::{Destination, Losses};
 use crate::transfer::schedule::due::{Cache, KEPT_FLAGS, add_move, commit, read_chunk};
 use crate::transfer::schedule::{Schedule, WaitingMessages, route_of};

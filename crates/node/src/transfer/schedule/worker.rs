@@ -10,8 +10,8 @@ use posthouse_queue::removal::leaving::stalled::Line;
 use posthouse_queue::schedule::{Step, Waiting};
 
 use crate::clock::now_ms;
-use crate::draws::Draws;
 use crate::queue::services::Services;
+use crate::random::Draws;
 use crate::transfer::Mover;
 use crate::transfer::losses::Losses;
 use crate::transfer::schedule::due::{self, Cache};

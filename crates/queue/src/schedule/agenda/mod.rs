@@ -11,7 +11,7 @@ use std::collections::BinaryHeap;
 
 use posthouse_model::ids::{QueueId, Seq, backlog_of, first_of_backlog};
 
-use super::lines::Lines;
+use super::stalled::Lines;
 use super::wheel::{Place, lead_ms, on_wheel_of, place, width_ms};
 use crate::chunks::times::NEVER_MS;
 use crate::queue::lookup::Extent;

@@ -11,7 +11,7 @@ use tracing::warn;
 use crate::mqtt::clients::ClientKey;
 use crate::mqtt::opening::connect_bytes::ConnectBytes;
 use crate::mqtt::shared::Mqtt;
-use crate::mqtt::wills::of_all::Latest;
+use crate::mqtt::wills::replicated::Latest;
 use crate::mqtt::wills::stored::{FoundWill, StoredWill};
 
 impl Mqtt {

@@ -6,7 +6,7 @@
 
 pub(super) mod delayed;
 mod lost;
-pub(super) mod of_all;
+pub(super) mod replicated;
 pub(super) mod stored;
 
 use std::sync::Arc;

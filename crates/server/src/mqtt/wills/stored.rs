@@ -26,7 +26,7 @@ use crate::mqtt::clients::ClientKey;
 use crate::mqtt::failure::Failure;
 use crate::mqtt::opening::connect_bytes::ConnectBytes;
 use crate::mqtt::own_queue;
-use crate::mqtt::wills::of_all::{self, ClusterWills};
+use crate::mqtt::wills::replicated::{self, ClusterWills};
 
 /// Held while a will is stored, so that the queue's last message is that will.
 static STORING: Mutex<()> = Mutex::new(());
@@ -105,7 +105,7 @@ impl StoredWill {
             Place::Number(number) => {
                 operations::remove(broker.services(), &self.queue, &[(number, number)]);
             }
-            Place::OfAll(of) => of_all::end(broker, &self.queue, &of.0, &of.1),
+            Place::OfAll(of) => replicated::end(broker, &self.queue, &of.0, &of.1),
         }
     }
 }

@@ -11,7 +11,7 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use tracing::debug;
 
-use super::seats::Arguments;
+use super::remote_consumers::Arguments;
 use super::{PeerMessage, Shard};
 use crate::broker::Broker;
 use crate::publish::Origin;

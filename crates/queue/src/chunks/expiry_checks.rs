@@ -49,7 +49,7 @@ impl Looks {
 
 #[cfg(test)]
 mod tests {
-    use crate::chunks::looks::*;
+    use crate::chunks::expiry_checks::*;
 
     #[test]
     fn only_due_parts_are_checked() {

@@ -1,6 +1,6 @@
 //! Metrics of bridges to other MQTT brokers.
 
-use posthouse_node::admin::mqtt_bridges::{self, BridgeRow};
+use posthouse_node::admin::mqtt::bridges::{self, BridgeRow};
 
 use super::View;
 use super::text::{Family, Kind, Text};
@@ -43,7 +43,7 @@ const fn family(name: &'static str, kind: Kind, help: &'static str) -> Family {
 
 /// Writes the bridge metrics, if any bridge is configured.
 pub(super) fn write(text: &mut Text, view: &View) {
-    let bridges = mqtt_bridges::list(&view.shared.broker);
+    let bridges = bridges::list(&view.shared.broker);
     if bridges.is_empty() {
         return;
     }

@@ -409,13 +409,10 @@ pub mod cluster;
 pub mod forwarded;
 pub mod listings;
 pub mod messages;
-pub mod mqtt_bridges;
-pub mod mqtt_sessions;
-pub mod mqtt_subscriptions;
+pub mod mqtt;
 mod parameters;
 pub mod preview;
 pub mod queues;
-pub mod retained;
 mod set_policy;
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::admin::retained::RetainedTopics;
+use posthouse_node::admin::mqtt::retained::RetainedTopics;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::remote::mqtt_clients::MqttClients;
 

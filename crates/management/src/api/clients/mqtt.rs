@@ -1,8 +1,8 @@
 //! `mqtt`: connections, sessions and subscriptions of MQTT clients, and why they were disconnected.
 
 use posthouse_model::errors::{Permission, ResourceKind};
-use posthouse_node::admin::mqtt_sessions::{self, Session, Which};
-use posthouse_node::admin::{mqtt_bridges, mqtt_subscriptions};
+use posthouse_node::admin::mqtt::sessions::{self, Session, Which};
+use posthouse_node::admin::mqtt::{bridges, subscriptions};
 use posthouse_node::clock::now_ms;
 use posthouse_node::queue::mqtt_names;
 use posthouse_node::session::connections::disconnects;
@@ -98,7 +98,7 @@ fn number(request: &Request, name: &str) -> Result<u64, Refusal> {
 }
 
 fn bridges(call: &Call<'_>) -> Answer {
-    let rows = mqtt_bridges::list(call.broker());
+    let rows = bridges::list(call.broker());
     listed(call.request, rows.into_iter().map(|row| json!(row)).collect())
 }
 
@@ -112,14 +112,14 @@ fn which(request: &Request) -> Result<Which, Refusal> {
 }
 
 fn connections(call: &Call<'_>) -> Answer {
-    let mut rows = mqtt_sessions::connections(call.broker());
+    let mut rows = sessions::connections(call.broker());
     rows.retain(|row| call.sees_all() || row.user == call.user());
     listed(call.request, rows.into_iter().map(|row| json!(row)).collect())
 }
 
 fn list(call: &Call<'_>) -> Answer {
     let vhost = call.vhost()?;
-    listed(call.request, mqtt_sessions::find(call.broker(), vhost.name(), &which(call.request)?)?)
+    listed(call.request, sessions::find(call.broker(), vhost.name(), &which(call.request)?)?)
 }
 
 fn delete_chosen(call: &Call<'_>) -> Answer {
@@ -129,27 +129,27 @@ fn delete_chosen(call: &Call<'_>) -> Answer {
         return Err(Refusal::bad_request(expected));
     }
     let mut access = call.access(&vhost)?;
-    for session in mqtt_sessions::find(call.broker(), vhost.name(), &which)? {
+    for session in sessions::find(call.broker(), vhost.name(), &which)? {
         let queue = mqtt_names::queue_name(session.client_id(), 1);
         access.check(Permission::Configure, ResourceKind::Queue, &queue)?;
     }
-    Ok(Reply::Json(json!({"sessions": mqtt_sessions::delete(call.broker(), vhost.name(), &which)?})))
+    Ok(Reply::Json(json!({"sessions": sessions::delete(call.broker(), vhost.name(), &which)?})))
 }
 
 fn subscriptions(call: &Call<'_>) -> Answer {
     let (vhost, request) = (call.vhost()?, call.request);
     let text = |name| request.query(name).unwrap_or_default().to_owned();
-    let which = mqtt_subscriptions::Which { client: text("client"), topic: text("topic") };
+    let which = subscriptions::Which { client: text("client"), topic: text("topic") };
     let count = contents::number(call, "count", SUBSCRIPTIONS)?.min(SUBSCRIPTIONS_MAX) as usize;
     // The list is empty when MQTT is disabled.
     let rows =
-        call.broker().retained().map(|mqtt| mqtt_subscriptions::list(&vhost, mqtt.exchange(), &which, count));
+        call.broker().retained().map(|mqtt| subscriptions::list(&vhost, mqtt.exchange(), &which, count));
     Ok(Reply::Json(json!(rows.unwrap_or_default())))
 }
 
 fn show(call: &Call<'_>) -> Answer {
     let vhost = call.vhost()?;
-    let session = mqtt_sessions::show(call.broker(), vhost.name(), call.part(1))?;
+    let session = sessions::show(call.broker(), vhost.name(), call.part(1))?;
     let session = session.ok_or_else(Refusal::not_found)?;
     shown(call.request, json!(session))
 }
@@ -158,7 +158,7 @@ fn delete(call: &Call<'_>) -> Answer {
     let vhost = call.vhost()?;
     let queue = mqtt_names::queue_name(call.part(1), 1);
     call.access(&vhost)?.check(Permission::Configure, ResourceKind::Queue, &queue)?;
-    match mqtt_sessions::delete_one(call.broker(), vhost.name(), call.part(1))? {
+    match sessions::delete_one(call.broker(), vhost.name(), call.part(1))? {
         true => Ok(Reply::Done),
         false => Err(Refusal::not_found()),
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::admin::listings;
 use posthouse_node::admin::messages::browse;
-use posthouse_node::admin::mqtt_bridges::{self, BridgeRow};
+use posthouse_node::admin::mqtt::bridges::{self, BridgeRow};
 use posthouse_node::clock::now_ms;
 use posthouse_node::monitoring::statistics::counts::Counts;
 use posthouse_node::monitoring::statistics::{QueueStats, Sample, VhostStats};
@@ -79,7 +79,7 @@ fn publishers(call: &Call<'_>) -> Vec<Value> {
 
 /// Reports MQTT bridges that are disconnected. Brief interruptions are ignored.
 fn bridges(call: &Call<'_>) -> Vec<Value> {
-    let rows = if call.sees_all() { mqtt_bridges::list(call.broker()) } else { Vec::new() };
+    let rows = if call.sees_all() { bridges::list(call.broker()) } else { Vec::new() };
     let is_down = |row: &BridgeRow| row.state == "down" && now_ms().saturating_sub(row.since) >= LINK_MS;
     let problem = |row: BridgeRow| {
         json!({

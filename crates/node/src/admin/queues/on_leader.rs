@@ -10,8 +10,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::admin::mqtt::sessions;
 use crate::admin::queues::tracking;
-use crate::admin::{AdminError, cluster, mqtt_sessions};
+use crate::admin::{AdminError, cluster};
 use crate::broker::Broker;
 use crate::broker::declare::{Declared, DeleteIf};
 use crate::cluster::nodes::About;
@@ -75,7 +76,7 @@ impl Broker {
                 return Some(Value::Bool(true));
             }
             About::MqttSessions { vhost, client } => {
-                return serde_json::to_value(mqtt_sessions::own_reports(self, vhost, client).ok()?).ok();
+                return serde_json::to_value(sessions::own_reports(self, vhost, client).ok()?).ok();
             }
             About::Replicas => return serde_json::to_value(cluster::own_replicas(self)).ok(),
             About::Rebalance => return Some(cluster::rebalance_here(self).into()),

@@ -1,6 +1,6 @@
 //! Closing connections, and deleting sessions of absent clients.
 
-use posthouse_node::admin::mqtt_sessions::{self, Which};
+use posthouse_node::admin::mqtt::sessions::{self, Which};
 use posthouse_node::admin::{self, AdminError};
 use posthouse_node::broker::Broker;
 use posthouse_node::clock::now_ms;
@@ -46,7 +46,7 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
                 let text = "expected --client, --absent-for, --min-messages or --min-bytes, got none of them";
                 return Err(AdminError::Invalid(text.to_owned()));
             }
-            return Ok(json!({"sessions": mqtt_sessions::delete(broker, &chosen.vhost, &which)?}));
+            return Ok(json!({"sessions": sessions::delete(broker, &chosen.vhost, &which)?}));
         }
     }
     Ok(Value::Null)

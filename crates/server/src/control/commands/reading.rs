@@ -5,8 +5,8 @@ use posthouse_node::admin;
 use posthouse_node::admin::listings;
 use posthouse_node::admin::messages::filter::MessageFilter;
 use posthouse_node::admin::messages::{browse, scheduled, unacknowledged};
-use posthouse_node::admin::mqtt_bridges;
-use posthouse_node::admin::mqtt_sessions;
+use posthouse_node::admin::mqtt::bridges;
+use posthouse_node::admin::mqtt::sessions;
 use posthouse_node::broker::Broker;
 use posthouse_node::clock::now_ms;
 use serde::Deserialize;
@@ -142,8 +142,8 @@ pub(super) struct ChosenSessions {
 }
 
 impl ChosenSessions {
-    pub(super) fn which(&self) -> mqtt_sessions::Which {
-        mqtt_sessions::Which {
+    pub(super) fn which(&self) -> sessions::Which {
+        sessions::Which {
             client: self.client.clone(),
             absent_seconds: self.absent_for,
             messages: self.min_messages,
@@ -182,11 +182,9 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
             rows(listings::consumers(broker.vhosts(), broker.connections(), &vhost)?)
         }
         Command::ListConnections {} => rows(listings::connections(broker.connections(), broker.alarms())),
-        Command::ListMqttBridges {} => rows(mqtt_bridges::list(broker)),
-        Command::ListMqttConnections {} => rows(mqtt_sessions::connections(broker)),
-        Command::ListMqttSessions(chosen) => {
-            rows(mqtt_sessions::list(broker, &chosen.vhost, &chosen.which())?)
-        }
+        Command::ListMqttBridges {} => rows(bridges::list(broker)),
+        Command::ListMqttConnections {} => rows(sessions::connections(broker)),
+        Command::ListMqttSessions(chosen) => rows(sessions::list(broker, &chosen.vhost, &chosen.which())?),
         Command::ListMqttDisconnects { client } => {
             let mut all = broker.connections().departures().list(now_ms());
             all.retain(|gone| gone.client_id.contains(&client));

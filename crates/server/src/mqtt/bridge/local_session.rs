@@ -7,7 +7,7 @@ use posthouse_mqtt::client::{Client, Event, Terms};
 use posthouse_mqtt::packet::{Connect, Kind, Login, Version, write_connect, write_disconnect};
 use posthouse_mqtt::property::{Properties, Property, PropertyWriter};
 use posthouse_mqtt::reason::Reason;
-use posthouse_node::admin::mqtt_sessions;
+use posthouse_node::admin::mqtt::sessions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
@@ -31,7 +31,7 @@ impl Bridge {
 
     /// Returns the topic filters of the session, or `None` if it does not exist.
     pub(super) fn stored_filters(&self) -> Option<Vec<String>> {
-        mqtt_sessions::filters(&self.mqtt.broker.vhost(&self.settings.vhost).ok()?, &self.info.client_id)
+        sessions::filters(&self.mqtt.broker.vhost(&self.settings.vhost).ok()?, &self.info.client_id)
     }
 
     async fn try_to_prepare(&self) -> io::Result<bool> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use posthouse_model::ids::Seq;
 use posthouse_mqtt::topic;
-use posthouse_node::admin::retained::{COUNTED_MAX, RetainedTopics, TopicRow, Which};
+use posthouse_node::admin::mqtt::retained::{COUNTED_MAX, RetainedTopics, TopicRow, Which};
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
 use posthouse_node::vhost::VirtualHost;

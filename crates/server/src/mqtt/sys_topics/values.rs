@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use posthouse_node::admin::mqtt_sessions::stored;
+use posthouse_node::admin::mqtt::sessions::stored;
 use posthouse_node::monitoring::statistics::{QueueStats, Sample};
 use posthouse_node::queue::mqtt_names::{QUEUE_PREFIX, SHARED, is_session};
 use posthouse_node::session::protocol::Protocol;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::admin::mqtt_sessions;
+use crate::admin::mqtt::sessions;
 use crate::broker::Broker;
 use crate::session::connections::bridges::{BridgeInfo, Forwarded};
 
@@ -46,7 +46,7 @@ pub fn list(broker: &Broker) -> Vec<BridgeRow> {
     let bridges = broker.connections().bridges().list();
     let row = |bridge: &Arc<BridgeInfo>| {
         let (link, Forwarded { sent, received, refused }) = (bridge.link(), bridge.forwarded());
-        let kept = broker.vhost(&bridge.vhost).map(|vhost| mqtt_sessions::row(&vhost, &bridge.client_id));
+        let kept = broker.vhost(&bridge.vhost).map(|vhost| sessions::row(&vhost, &bridge.client_id));
         let kept = kept.unwrap_or_default();
         BridgeRow {
             name: bridge.name.clone(),

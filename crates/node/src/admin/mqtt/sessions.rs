@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::admin::mqtt_subscriptions::{self, SubscriptionRow};
+use crate::admin::mqtt::subscriptions::{self, SubscriptionRow};
 use crate::admin::queues::effective::{self, SettingRow};
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
@@ -195,9 +195,8 @@ impl Session {
 
     /// Returns the session's row.
     pub fn row(&self) -> SessionRow {
-        let subscriptions =
-            self.queues().map(|queue| mqtt_subscriptions::of_queue(&self.vhost, queue).count());
-        SessionRow { subscriptions: subscriptions.sum(), ..self.state() }
+        let counts = self.queues().map(|queue| subscriptions::of_queue(&self.vhost, queue).count());
+        SessionRow { subscriptions: counts.sum(), ..self.state() }
     }
 
     /// Like [`Self::row`], without the subscription count, which is the slowest part.
@@ -248,7 +247,7 @@ fn ask_other_nodes(broker: &Broker, vhost: &str, client: &str, sessions: &mut [S
 }
 
 /// Lists the replicated sessions of which this node knows more than their replicas do.
-pub(super) fn own_reports(broker: &Broker, vhost: &str, client: &str) -> Result<Vec<SessionRow>, AdminError> {
+pub(crate) fn own_reports(broker: &Broker, vhost: &str, client: &str) -> Result<Vec<SessionRow>, AdminError> {
     let sessions = find_here(broker, vhost, client)?;
     let rows = sessions.iter().filter(|session| session.is_replicated()).map(Session::state);
     Ok(rows.filter(|row| row.connected || row.absent_seconds.is_some() || row.messages_dropped > 0).collect())
@@ -308,7 +307,7 @@ pub fn show(broker: &Broker, vhost: &str, client_id: &str) -> Result<Option<Sess
     if connection.is_none() && session.queues().next().is_none() {
         return Ok(None);
     }
-    let topics = session.queues().flat_map(|queue| mqtt_subscriptions::of_queue(&vhost, queue)).collect();
+    let topics = session.queues().flat_map(|queue| subscriptions::of_queue(&vhost, queue)).collect();
     let limits = session.queues().next().map(|queue| effective::settings(&vhost, queue)).unwrap_or_default();
     let limits = limits.into_iter().filter(|limit| LIMITS.contains(&limit.name)).collect();
     let last_disconnect =
@@ -320,7 +319,7 @@ pub fn show(broker: &Broker, vhost: &str, client_id: &str) -> Result<Option<Sess
 pub fn filters(vhost: &Arc<VirtualHost>, client_id: &str) -> Option<Vec<String>> {
     let session = Session::of(vhost, client_id, None);
     session.queues[1].as_ref()?;
-    let topics = session.queues().flat_map(|queue| mqtt_subscriptions::of_queue(vhost, queue));
+    let topics = session.queues().flat_map(|queue| subscriptions::of_queue(vhost, queue));
     Some(topics.map(|topic| topic.filter).collect())
 }
 

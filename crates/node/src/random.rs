@@ -3,9 +3,9 @@
 /// A sequence of random numbers, one for each message that is routed randomly. SplitMix64: quick, evenly spread, and
 /// not for secrets.
 #[derive(Debug)]
-pub struct Draws(u64);
+pub struct Random(u64);
 
-impl Draws {
+impl Random {
     /// Starts at a random seed.
     pub fn seeded() -> Self {
         let mut seed = [0; 8];
@@ -16,7 +16,7 @@ impl Draws {
 
     /// The next number.
     #[inline]
-    pub fn next_draw(&mut self) -> u64 {
+    pub fn next_number(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -30,8 +30,8 @@ mod tests {
 
     #[test]
     fn draws_differ() {
-        let mut draws = Draws::seeded();
-        let mut seen: Vec<u64> = (0..1000).map(|_| draws.next_draw()).collect();
+        let mut random = Random::seeded();
+        let mut seen: Vec<u64> = (0..1000).map(|_| random.next_number()).collect();
         seen.sort_unstable();
         seen.dedup();
         assert_eq!(seen.len(), 1000);

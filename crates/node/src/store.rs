@@ -14,7 +14,7 @@ use posthouse_storage::meta::{MetaOp, MetaPos, MetaStore, MetaTable};
 
 use crate::cluster::nodes::NodeNumber;
 use crate::definitions::records;
-use crate::random::Draws;
+use crate::random::Random;
 
 /// Queue ids are reserved in the metadata store in steps of this size.
 const QUEUE_ID_STEP: u64 = 1024;
@@ -58,7 +58,7 @@ impl Store {
     /// once [`Self::applied`] has passed.
     pub fn identity(&self) -> u64 {
         *self.identity.get_or_init(|| {
-            let identity = Draws::seeded().next_draw();
+            let identity = Random::seeded().next_number();
             // A stored identity that cannot be read now is not replaced.
             let Ok(system) = self.meta.scan(MetaTable::System) else { return identity };
             let stored = system.iter().find(|(key, _)| key == IDENTITY);

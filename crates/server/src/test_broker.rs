@@ -5,7 +5,7 @@ use std::sync::Arc;
 use posthouse_auth::authorities::AuthSettings;
 use posthouse_auth::password::HashCost;
 use posthouse_node::broker::{Broker, Settings};
-use posthouse_node::lifecycle::start::{Keep, StartOptions, start};
+use posthouse_node::lifecycle::start::{StartOptions, StorageMode, start};
 
 /// A broker in memory with the user `guest`, whose password takes no time to verify.
 pub(crate) fn broker() -> Arc<Broker> {
@@ -26,7 +26,7 @@ pub(crate) fn broker() -> Arc<Broker> {
         definitions: None,
         event_vhost: None,
         nodes: None,
-        keep: Keep::InMemory,
+        storage_mode: StorageMode::InMemory,
         on_fatal: |problem| panic!("{problem}"),
     })
     .unwrap()

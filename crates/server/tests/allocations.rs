@@ -24,7 +24,7 @@ use posthouse_amqp::method::{Method, write_method};
 use posthouse_amqp::tune::Tune;
 use posthouse_auth::authorities::AuthSettings;
 use posthouse_node::broker::Settings;
-use posthouse_node::lifecycle::start::{self, Keep, StartOptions, UndefinedQueues};
+use posthouse_node::lifecycle::start::{self, StartOptions, StorageMode, UndefinedQueues};
 use posthouse_server::amqp::AmqpSettings;
 use posthouse_server::net::listen::{Listener, ListenerSettings, Server};
 use posthouse_sockets::Address;
@@ -124,15 +124,15 @@ fn nothing_is_allocated_per_message() {
 /// Allocations while [`MEASURED`] messages went through, after [`WARM_UP`] others.
 fn measure(case: Case) -> u64 {
     let dir = tempfile::tempdir().unwrap();
-    let keep = if case.on_disk {
-        Keep::InDirectory {
+    let storage_mode = if case.on_disk {
+        StorageMode::InDirectory {
             path: dir.path().to_owned(),
             wal: WalOptions::default(),
             undefined_queues: UndefinedQueues::default(),
             groups: None,
         }
     } else {
-        Keep::InMemory
+        StorageMode::InMemory
     };
     let broker = start::start(StartOptions {
         settings: Settings {
@@ -149,7 +149,7 @@ fn measure(case: Case) -> u64 {
         definitions: None,
         event_vhost: None,
         nodes: None,
-        keep,
+        storage_mode,
         on_fatal: |problem| panic!("{problem}"),
     })
     .unwrap();

@@ -33,7 +33,7 @@ pub const LEADING: u8 = 0x1f;
 pub const DESCRIBE: u8 = 0x18;
 /// Adds or removes a cluster node: see `joining`. Since protocol 2.
 pub const JOIN: u8 = 0x1b;
-/// What does the node's clock say, and what is it short of? Older nodes do not respond.
+/// Asks for the node's clock and its shortages. Older nodes do not respond.
 pub const CONDITION: u8 = 0x40;
 
 /// Messages for the leader of their queues; these and the next ones need no response.

@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Clocks that differ by more are reported, until they differ by half of it.
 const APART_MS: u64 = 2_000;
 
-/// What a node says about itself.
+/// A node's report on itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Condition {
     /// Its clock, in milliseconds since the Unix epoch.
@@ -44,7 +44,7 @@ impl Condition {
     }
 }
 
-/// What was last logged about a node.
+/// A node's condition as it was last logged.
 #[derive(Default)]
 struct Logged {
     is_apart: bool,

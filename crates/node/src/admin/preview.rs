@@ -89,7 +89,7 @@ mod tests {
     use super::*;
     use crate::admin;
     use crate::broker::declare::QueueDeclaration;
-    use crate::lifecycle::start::Keep;
+    use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
 
     fn policy(name: &str, pattern: &str, priority: i64) -> Policy {
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn policy_preview_considers_existing_policies() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let vhost = broker.vhost("/").unwrap();
         for name in ["orders", "other", "more"] {
             let declaration = QueueDeclaration { name: name.into(), ..QueueDeclaration::default() };

@@ -15,18 +15,18 @@ use serde_json::json;
 use super::*;
 use crate::admin::listings;
 use crate::broker::declare::QueueDeclaration;
-use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, keep_in};
-use crate::lifecycle::start::{self, Keep};
+use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, storage_in};
+use crate::lifecycle::start::{self, StorageMode};
 use crate::session::connections::ConnectionInfo;
 use crate::session::protocol::Protocol;
 use crate::session::waker::Inbox;
 
 fn in_memory() -> Arc<Broker> {
-    broker(Keep::InMemory, PLENTY_BYTES)
+    broker(StorageMode::InMemory, PLENTY_BYTES)
 }
 
 fn in_directory(path: &Path) -> Arc<Broker> {
-    broker(keep_in(path, WalOptions::default()), PLENTY_BYTES)
+    broker(storage_in(path, WalOptions::default()), PLENTY_BYTES)
 }
 
 fn connect(broker: &Broker, user: &str, vhost: &str) -> Arc<ConnectionInfo> {

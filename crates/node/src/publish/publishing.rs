@@ -25,7 +25,7 @@ use crate::publish::routing::routes::{Route, Routes, route_bytes};
 use crate::publish::routing::special::{HeaderCheck, check_numbered};
 use crate::publish::throttling::Throttle;
 use crate::publish::{Origin, Publisher, SlotId};
-use crate::random::Draws;
+use crate::random::Random;
 use crate::session::client::Client;
 use crate::session::positions::Positions;
 use crate::vhost::activity::Sizes;
@@ -39,7 +39,7 @@ pub struct Publishing {
     pub(super) routes: Routes,
     pub(super) headers: HeaderCheck,
     /// Random numbers for exchanges that route randomly.
-    pub(super) draws: Draws,
+    pub(super) random: Random,
     /// Publishes to be answered that deduplication exchanges dropped.
     pub(super) duplicates: Duplicates,
     pub(super) throttle: Throttle,
@@ -116,7 +116,7 @@ impl Publishing {
             publisher,
             routes: Routes::default(),
             headers: HeaderCheck::new(client.broker.spans().is_some()),
-            draws: Draws::seeded(),
+            random: Random::seeded(),
             duplicates: Duplicates::default(),
             throttle: Throttle::new(client),
             unroutable: Unroutable::default(),

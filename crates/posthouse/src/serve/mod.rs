@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use posthouse_management::shared::SCRAPES_MAX;
 use posthouse_node::broker::Broker;
-use posthouse_node::lifecycle::start::{self, Keep};
+use posthouse_node::lifecycle::start::{self, StorageMode};
 use posthouse_storage::engine::StorageOptions;
 use tokio::runtime::{Builder, Runtime};
 
@@ -68,7 +68,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     });
     let settings = &loaded.settings;
     let mut options = start_options(settings)?;
-    let places = places(loaded, &options.keep, files);
+    let places = places(loaded, &options.storage_mode, files);
     // Before any file is written, because a port in use is the most frequent reason why a broker cannot start.
     let tls = tls::load(settings)?;
     let mut cluster = cluster::prepare(settings)?;
@@ -109,11 +109,11 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
 }
 
 /// Computes the connection limits.
-fn places(loaded: &Loaded, keep: &Keep, files: Option<u64>) -> Places {
+fn places(loaded: &Loaded, storage_mode: &StorageMode, files: Option<u64>) -> Places {
     let settings = &loaded.settings;
-    let storage_files = match keep {
-        Keep::InMemory => 0,
-        Keep::InDirectory { wal, .. } => {
+    let storage_files = match storage_mode {
+        StorageMode::InMemory => 0,
+        StorageMode::InDirectory { wal, .. } => {
             StorageOptions { wal: wal.clone(), ..StorageOptions::default() }.open_files()
         }
     };

@@ -9,7 +9,7 @@ use posthouse_auth::authorities::AuthSettings;
 use posthouse_node::broker;
 use posthouse_node::cluster::replicated::GroupId;
 use posthouse_node::definitions::MAX_BYTES;
-use posthouse_node::lifecycle::start::{Keep, StartOptions};
+use posthouse_node::lifecycle::start::{StartOptions, StorageMode};
 use posthouse_storage::wal::WalOptions;
 
 use crate::cli::absolute;
@@ -50,9 +50,9 @@ fn replication_groups(settings: &Settings) -> Result<Option<GroupId>, String> {
 /// Returns the options of a broker with these settings, except for the nodes of its cluster.
 pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String> {
     let groups = replication_groups(settings)?;
-    let keep = match settings.server.storage {
-        Storage::Memory => Keep::InMemory,
-        Storage::Log => Keep::InDirectory {
+    let storage_mode = match settings.server.storage {
+        Storage::Memory => StorageMode::InMemory,
+        Storage::Log => StorageMode::InDirectory {
             path: absolute(&settings.server.data_dir),
             wal: WalOptions {
                 file_bytes: settings.log.file_size,
@@ -89,7 +89,7 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
         nodes: None,
         event_vhost: settings.server.event_exchange.clone(),
         default_user: (default_user.clone(), default_pass),
-        keep,
+        storage_mode,
         on_fatal: die,
     })
 }

@@ -141,16 +141,16 @@ impl<L: Copy> Others<L> {
     }
 
     /// Returns the backlog whose turn it is among those with ready messages, and how many it may deliver. `first` is
-    /// backlog 0; those that are `barren` are left out.
+    /// backlog 0; those that are `skipped` are left out.
     pub(crate) fn next_turn(
         &mut self,
         first: &Backlog<L>,
         order: PriorityOrder,
-        barren: &[u8],
+        skipped: &[u8],
     ) -> Option<(u8, u32)> {
         let can_serve = |turn: &&Turn| {
             let backlog = self.get(turn.number).unwrap_or(first);
-            backlog.counts.ready.messages > 0 && !barren.contains(&turn.number)
+            backlog.counts.ready.messages > 0 && !skipped.contains(&turn.number)
         };
         if order == PriorityOrder::Strict {
             return self.turns.iter().find(can_serve).map(|turn| (turn.number, u32::MAX));

@@ -8,7 +8,7 @@ use posthouse_model::message::chunk::{Chunk, Records};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::{FLAG_EXPIRES, Record};
 
-use crate::chunks::expiry_checks::Looks;
+use crate::chunks::expiry_checks::ExpiryChecks;
 use crate::chunks::times::{GRACE_MS, Time, Times};
 
 /// The details that are wanted.
@@ -37,7 +37,7 @@ pub struct Details {
     deadlines: Times,
     received: Times,
     /// When each part of the chunk must be checked for expiry, if per-message times are known.
-    looks: Looks,
+    checks: ExpiryChecks,
 }
 
 impl Details {
@@ -94,7 +94,7 @@ impl Details {
             + bodies
             + self.deadlines.memory_bytes()
             + self.received.memory_bytes()
-            + self.looks.memory_bytes()
+            + self.checks.memory_bytes()
     }
 
     /// Returns the bytes of the bodies of `from..=to`.
@@ -128,8 +128,8 @@ impl Details {
     }
 
     /// Returns the schedule of expiry checks.
-    pub(crate) fn looks_mut(&mut self) -> &mut Looks {
-        &mut self.looks
+    pub(crate) fn checks_mut(&mut self) -> &mut ExpiryChecks {
+        &mut self.checks
     }
 
     /// Returns the earliest per-message expiry time in `from..=to`, or [`crate::chunks::times::NEVER_MS`].

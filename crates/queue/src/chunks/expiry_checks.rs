@@ -10,9 +10,9 @@ const PART: u32 = 64;
 
 /// The next check of each part. Initially every part is due.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Looks(Vec<u64>);
+pub(crate) struct ExpiryChecks(Vec<u64>);
 
-impl Looks {
+impl ExpiryChecks {
     /// Returns the schedule for a chunk that covers `span` numbers, reusing the times known for it.
     pub(crate) fn of(self, span: u32) -> Self {
         let parts = span.div_ceil(PART) as usize;
@@ -26,7 +26,7 @@ impl Looks {
 
     /// Calls `look` with the first and last delta of each part that is due, and stores the returned time as that part's
     /// next check. Returns the earliest next check of all parts.
-    pub(crate) fn look(&mut self, span: u32, now_ms: u64, mut look: impl FnMut(u32, u32) -> u64) -> u64 {
+    pub(crate) fn run_due(&mut self, span: u32, now_ms: u64, mut look: impl FnMut(u32, u32) -> u64) -> u64 {
         let mut next_ms = NEVER_MS;
         for (part, due_ms) in (0..).zip(&mut self.0) {
             if *due_ms <= now_ms {
@@ -54,32 +54,32 @@ mod tests {
     #[test]
     fn only_due_parts_are_checked() {
         let span = 2 * PART + 10;
-        let mut looks = Looks::default().of(span);
+        let mut checks = ExpiryChecks::default().of(span);
         let mut seen = Vec::new();
-        let next_ms = looks.look(span, 5, |from, to| {
+        let next_ms = checks.run_due(span, 5, |from, to| {
             seen.push((from, to));
             100 + u64::from(from)
         });
         let last = (2 * PART, 2 * PART + 9);
         assert_eq!((next_ms, seen), (100, vec![(0, PART - 1), (PART, 2 * PART - 1), last]));
-        let mut looks = looks.of(span);
-        assert_eq!(looks.look(span, 99, |_, _| panic!("nothing is due")), 100);
+        let mut checks = checks.of(span);
+        assert_eq!(checks.run_due(span, 99, |_, _| panic!("nothing is due")), 100);
         let mut seen = Vec::new();
-        let next_ms = looks.look(span, 100, |from, to| {
+        let next_ms = checks.run_due(span, 100, |from, to| {
             seen.push((from, to));
             NEVER_MS
         });
         assert_eq!((next_ms, seen), (100 + u64::from(PART), vec![(0, PART - 1)]));
-        looks.note(PART - 1, PART, 50);
+        checks.note(PART - 1, PART, 50);
         let mut seen = Vec::new();
         assert_eq!(
-            looks.look(span, 50, |from, _| {
+            checks.run_due(span, 50, |from, _| {
                 seen.push(from);
                 NEVER_MS
             }),
             100 + u64::from(2 * PART)
         );
         assert_eq!(seen, [0, PART]);
-        assert_eq!(Looks::default().of(PART).memory_bytes(), 8);
+        assert_eq!(ExpiryChecks::default().of(PART).memory_bytes(), 8);
     }
 }

@@ -15,7 +15,7 @@ use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Received;
 
 use crate::chunks::details::{Details, Wanted};
-use crate::chunks::expiry_checks::Looks;
+use crate::chunks::expiry_checks::ExpiryChecks;
 pub use crate::chunks::held::{Held, PageState, Persistence};
 use crate::chunks::ranges::SeqRanges;
 use crate::chunks::times::NEVER_MS;
@@ -210,18 +210,18 @@ impl<L: Copy> Chunks<L> {
     }
 
     /// Takes a chunk's schedule of expiry checks, if it has per-message times.
-    pub(crate) fn take_looks(&mut self, index: usize) -> Option<Looks> {
+    pub(crate) fn take_checks(&mut self, index: usize) -> Option<ExpiryChecks> {
         let details = self.held.get_mut(index)?.details.as_deref_mut().filter(|own| own.has_times())?;
-        let looks = std::mem::take(details.looks_mut());
-        self.details_bytes -= looks.memory_bytes();
-        Some(looks)
+        let checks = std::mem::take(details.checks_mut());
+        self.details_bytes -= checks.memory_bytes();
+        Some(checks)
     }
 
     /// Stores a chunk's schedule of expiry checks.
-    pub(crate) fn set_looks(&mut self, index: usize, looks: Looks) {
+    pub(crate) fn set_checks(&mut self, index: usize, checks: ExpiryChecks) {
         if let Some(details) = self.held.get_mut(index).and_then(|held| held.details.as_deref_mut()) {
-            self.details_bytes += looks.memory_bytes();
-            *details.looks_mut() = looks;
+            self.details_bytes += checks.memory_bytes();
+            *details.checks_mut() = checks;
         }
     }
 

@@ -101,15 +101,15 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             return self.first.take(&mut left, from, settle, runs, &mut self.common);
         }
         let order = self.settings().priority_order;
-        // In `barren` backlogs all ready messages are for other consumers.
-        let (mut settled, mut barren) = (Settled::default(), Vec::new());
+        // In `skipped` backlogs all ready messages are for other consumers.
+        let (mut settled, mut skipped) = (Settled::default(), Vec::new());
         while left.messages > 0 && (left.bytes > 0 || runs.len() == from) {
             // Consumers that keep up end here each time, without a look at every backlog.
             if self.ready() == 0 {
                 return (TakeEnd::Parked, settled);
             }
             let others = self.others.as_deref_mut();
-            let next = others.and_then(|others| others.next_turn(&self.first, order, &barren));
+            let next = others.and_then(|others| others.next_turn(&self.first, order, &skipped));
             let Some((number, most)) = next else { return (TakeEnd::Parked, settled) };
             let turn = left.messages.min(most);
             let mut part = Limits { messages: turn, ..left };
@@ -123,7 +123,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             left = Limits { messages: left.messages - took, bytes: part.bytes };
             match end {
                 TakeEnd::NeedsPageIn => return (end, settled),
-                TakeEnd::Parked if took == 0 => barren.push(number),
+                TakeEnd::Parked if took == 0 => skipped.push(number),
                 TakeEnd::Parked | TakeEnd::Limit => {}
             }
         }

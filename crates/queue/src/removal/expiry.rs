@@ -139,18 +139,18 @@ impl<L: Copy> Backlog<L> {
         let delivered_by_own = !common.settings.spares_delivered;
         let rule = Rule { now_ms, ttl_ms, grace_ms, by_own: true, delivered_by_own };
         self.learn_received(index, rule);
-        let looks = self.chunks.take_looks(index);
+        let checks = self.chunks.take_checks(index);
         let Some(held) = self.chunks.get(index) else { return };
         let has_deadlines = held.details.as_ref().is_some_and(|details| details.has_deadlines());
         common.spares |= grace_ms > 0 && (has_deadlines || ttl_ms.is_some_and(|ttl_ms| ttl_ms < GRACE_MS));
         let (first, last) = (held.first_seq, held.span - 1);
         let mut expired = Vec::new();
-        let next_ms = match looks.map(|looks| looks.of(held.span)) {
+        let next_ms = match checks.map(|checks| checks.of(held.span)) {
             None => self.look_within(held, 0, last, rule, &mut expired),
-            Some(mut looks) => {
+            Some(mut checks) => {
                 let look = |from, to| self.look_within(held, from, to, rule, &mut expired);
-                let next_ms = looks.look(held.span, now_ms, look);
-                self.chunks.set_looks(index, looks);
+                let next_ms = checks.run_due(held.span, now_ms, look);
+                self.chunks.set_checks(index, checks);
                 next_ms
             }
         };
@@ -237,7 +237,7 @@ impl<L: Copy> Backlog<L> {
     pub(crate) fn note_chunk_due(&mut self, index: usize, ttl_ms: Option<u64>) {
         if let Some(held) = self.chunks.get(index) {
             let due_ms = held.first_due_ms(0, held.span - 1, ttl_ms);
-            self.chunks.take_looks(index);
+            self.chunks.take_checks(index);
             self.chunks.note_due(index, due_ms);
         }
     }
@@ -247,9 +247,9 @@ impl<L: Copy> Backlog<L> {
         let Some(held) = self.chunks.get(index) else { return };
         let (from, to) = ((first - held.first_seq) as u32, (last - held.first_seq) as u32);
         let due_ms = held.first_due_ms(from, to, ttl_ms);
-        if let Some(mut looks) = self.chunks.take_looks(index) {
-            looks.note(from, to, due_ms);
-            self.chunks.set_looks(index, looks);
+        if let Some(mut checks) = self.chunks.take_checks(index) {
+            checks.note(from, to, due_ms);
+            self.chunks.set_checks(index, checks);
         }
         self.chunks.note_due(index, due_ms);
     }
@@ -259,7 +259,7 @@ impl<L: Copy> Backlog<L> {
         for index in 0..self.chunks.len() {
             let Some(held) = self.chunks.get(index) else { break };
             let due_ms = held.first_due_ms(0, held.span - 1, ttl_ms);
-            self.chunks.take_looks(index);
+            self.chunks.take_checks(index);
             self.chunks.set_due(index, due_ms);
         }
     }

@@ -74,7 +74,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         while let Some(&id) = self.waiting.get(at) {
             match self.read_for(id) {
                 Wanted::Nothing => self.resume(id, wakes),
-                Wanted::Room => at += 1,
+                Wanted::Capacity => at += 1,
                 Wanted::This(read) => return Some(read),
             }
         }
@@ -197,7 +197,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         let claimed = |seq| readers.values().any(|reader| reader.claim == Some(seq));
         match self.cache.evict_for(bytes, claimed) {
             true => Wanted::This(Read::Block(claim, location)),
-            false => Wanted::Room,
+            false => Wanted::Capacity,
         }
     }
 
@@ -232,7 +232,7 @@ enum Wanted<L> {
     /// Nothing any more.
     Nothing,
     /// A block that does not fit into the cache now.
-    Room,
+    Capacity,
     /// This read.
     This(Read<L>),
 }

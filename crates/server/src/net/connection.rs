@@ -109,7 +109,7 @@ async fn finish<S: Session>(
     let (broker, info) = (&shared.broker, session.client().info.clone());
     drop(session);
     events::connection_closed(broker, &info);
-    broker.connections().departures().note(&info, &describe(&outcome), now_ms());
+    broker.connections().disconnects().note(&info, &describe(&outcome), now_ms());
     match outcome {
         Ok(()) => {
             // Best effort: write the remaining output, which ends with the reply to the peer's close.

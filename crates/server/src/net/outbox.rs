@@ -66,7 +66,7 @@ fn full_bytes(held: usize) -> usize {
 
 impl Outbox {
     /// Returns the remaining capacity for deliveries, in bytes.
-    pub(crate) fn room(&self) -> usize {
+    pub(crate) fn capacity(&self) -> usize {
         full_bytes(HELD.load(Ordering::Relaxed)).saturating_sub(self.pending())
     }
 
@@ -240,7 +240,7 @@ mod tests {
     fn client_that_never_catches_up_takes_no_more_memory() {
         let mut outbox = Outbox::default();
         for _ in 0..10_000 {
-            outbox.bytes.resize(outbox.bytes.len() + outbox.room(), 0);
+            outbox.bytes.resize(outbox.bytes.len() + outbox.capacity(), 0);
             outbox.advance(20_000);
             outbox.forget_written();
         }

@@ -12,7 +12,7 @@ use redb::{
     Database, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, TableError,
 };
 
-use super::retrying_file::{RetryingFile, Room};
+use super::retrying_file::{DiskSpace, RetryingFile};
 use super::{FORMAT_KEY, META_FORMAT, MetaEntries, MetaError, MetaOp, MetaTable, SHARED_FORMAT, format_op};
 use crate::disk::real::private;
 
@@ -28,7 +28,7 @@ fn definition(table: MetaTable) -> Definition {
 pub(super) struct RedbStore {
     database: Database,
     path: String,
-    room: Arc<Room>,
+    space: Arc<DiskSpace>,
 }
 
 impl RedbStore {
@@ -55,27 +55,27 @@ impl RedbStore {
 
     /// Opens the store in a file, or makes one when the file is empty. From then on writes wait on a full disk.
     pub(super) fn on(file: impl StorageBackend, name: String) -> Result<Self, MetaError> {
-        let room = Arc::new(Room::default());
+        let space = Arc::new(DiskSpace::default());
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_BYTES);
-        let opened = builder.create_with_backend(RetryingFile::new(file, Arc::clone(&room)));
-        let store = Self { database: opened.map_err(|e| failed(&name, &e))?, path: name, room };
+        let opened = builder.create_with_backend(RetryingFile::new(file, Arc::clone(&space)));
+        let store = Self { database: opened.map_err(|e| failed(&name, &e))?, path: name, space };
         match store.format()? {
             Some(_) => {}
             None => store.commit(&[format_op(META_FORMAT)])?,
         }
-        store.room.set_waits(true);
+        store.space.set_waits(true);
         Ok(store)
     }
 
     /// Returns whether a write waits on a full disk, or failed after waiting.
     pub(super) fn is_disk_full(&self) -> bool {
-        self.room.is_full()
+        self.space.is_full()
     }
 
     /// From now on writes fail on a full disk, because the process is about to end.
     pub(super) fn stop_waiting(&self) {
-        self.room.set_waits(false);
+        self.space.set_waits(false);
     }
 
     /// Commits one durable transaction. Quick repair keeps the allocator's state in every commit, so that an unclean
@@ -184,7 +184,7 @@ fn try_inspect(path: &Path) -> Result<MetaCensus, MetaError> {
         }
         Err(e) => return Err(failed(&name, &e)),
     }
-    let store = RedbStore { database, path: name, room: Arc::default() };
+    let store = RedbStore { database, path: name, space: Arc::default() };
     store.format()?;
     let mut census = MetaCensus { file_bytes: bytes.len() as u64, ..MetaCensus::default() };
     for table in MetaTable::ALL {

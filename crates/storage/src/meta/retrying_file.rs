@@ -18,13 +18,13 @@ const RETRY: Duration = Duration::from_millis(20);
 
 /// Whether writes wait on a full disk, and whether one is waiting.
 #[derive(Debug, Default)]
-pub(super) struct Room {
+pub(super) struct DiskSpace {
     waits: Mutex<bool>,
     changed: Condvar,
     full: AtomicBool,
 }
 
-impl Room {
+impl DiskSpace {
     /// Sets whether writes wait on a full disk. When not, a waiting one fails.
     pub(super) fn set_waits(&self, waits: bool) {
         *self.waits.lock() = waits;
@@ -71,12 +71,12 @@ fn is_full(error: &io::Error) -> bool {
 #[derive(Debug)]
 pub(super) struct RetryingFile<F> {
     file: F,
-    room: Arc<Room>,
+    space: Arc<DiskSpace>,
 }
 
 impl<F: StorageBackend> RetryingFile<F> {
-    pub(super) fn new(file: F, room: Arc<Room>) -> Self {
-        Self { file, room }
+    pub(super) fn new(file: F, space: Arc<DiskSpace>) -> Self {
+        Self { file, space }
     }
 }
 
@@ -90,7 +90,7 @@ impl<F: StorageBackend> StorageBackend for RetryingFile<F> {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.room.retry(|| self.file.set_len(len))
+        self.space.retry(|| self.file.set_len(len))
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -98,7 +98,7 @@ impl<F: StorageBackend> StorageBackend for RetryingFile<F> {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.room.retry(|| self.file.write(offset, data))
+        self.space.retry(|| self.file.write(offset, data))
     }
 
     fn close(&self) -> io::Result<()> {

@@ -168,7 +168,7 @@ fn delete(call: &Call<'_>) -> Answer {
 fn disconnects(call: &Call<'_>) -> Answer {
     let wanted = call.request.query("client").unwrap_or_default();
     let is_any = !call.request.is_set("unexpected");
-    let mut all = call.broker().connections().departures().list(now_ms());
+    let mut all = call.broker().connections().disconnects().list(now_ms());
     all.retain(|gone| {
         gone.client_id.contains(wanted)
             && (is_any || gone.reason != disconnects::CLEAN_DISCONNECT)

@@ -326,7 +326,7 @@ mod tests {
 
     use crate::admin::messages::browse::*;
     use crate::broker::declare::QueueDeclaration;
-    use crate::lifecycle::start::Keep;
+    use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
     use crate::publish::Publisher;
     use crate::queue::operations;
@@ -361,7 +361,7 @@ mod tests {
 
     #[test]
     fn browse_applies_skip_filters_and_limits() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let queue = fill(&broker, 10, b"hello");
         operations::get(broker.services(), &queue, true, &Arc::default());
         let shown = |request: Request| browse(&broker, "/", "q", &request).unwrap();
@@ -408,7 +408,7 @@ mod tests {
 
     #[test]
     fn missing_queue_and_virtual_host_are_named() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let text = |vhost| browse(&broker, vhost, "nosuch", &Request::default()).unwrap_err().to_string();
         assert_eq!(text("/"), "no queue 'nosuch' in vhost '/'");
         assert_eq!(text("x"), "virtual host 'x' does not exist");

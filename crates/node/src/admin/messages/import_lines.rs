@@ -118,7 +118,7 @@ mod tests {
     use crate::admin::operator;
     use crate::broker::Broker;
     use crate::broker::declare::QueueDeclaration;
-    use crate::lifecycle::start::Keep;
+    use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
 
     fn declare(broker: &Arc<Broker>, queue: &str) {
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn exported_messages_are_the_same_after_their_import() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         ["q", "again"].iter().for_each(|queue| declare(&broker, queue));
         let line = |number: u32| {
             let payload = "x".repeat(number as usize % 1_000);
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn import_handles_line_endings_and_encodings() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         declare(&broker, "q");
         let saved = b"\xef\xbb\xbf{\"payload\":\"a\"}\r\n\r\n  {\"payload\":\"b\"}";
         assert_eq!(take(&broker, saved), Imported { lines: 3, messages: 2, refused: None });

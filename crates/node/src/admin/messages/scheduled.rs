@@ -194,13 +194,13 @@ fn row(waiting: &Waiting, record: &Record<'_>) -> ScheduledRow {
 #[cfg(test)]
 mod tests {
     use crate::admin::messages::scheduled::*;
-    use crate::lifecycle::start::Keep;
+    use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
     use crate::transfer::schedule::walk::testing::push;
 
     #[test]
     fn selecting_by_due_time_reads_no_other_chunk() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let schedule = broker.schedule_of(&broker.vhost("/").unwrap()).unwrap();
         for id in 1..=20 {
             push(&schedule, 100, id);

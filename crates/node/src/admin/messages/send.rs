@@ -224,7 +224,7 @@ pub(super) mod tests {
     use crate::admin::operator;
     use crate::broker::Broker;
     use crate::broker::declare::QueueDeclaration;
-    use crate::lifecycle::start::Keep;
+    use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
 
     pub(crate) fn send(
@@ -239,7 +239,7 @@ pub(super) mod tests {
 
     #[test]
     fn message_without_a_queue_ends_a_batch_after_those_before() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let to = |key: &str| send(&broker, ("", key), &[b"x"]).unwrap();
         let refused = Some(Refused::Unroutable("no queue 'nosuch' in vhost '/'".to_owned()));
         assert_eq!(to("nosuch"), Published { messages: 0, refused });
@@ -249,7 +249,7 @@ pub(super) mod tests {
 
     #[test]
     fn messages_before_a_refused_one_are_published_and_counted() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let vhost = broker.vhost("/").unwrap();
         let declaration = QueueDeclaration { name: "q".into(), ..QueueDeclaration::default() };
         let queue = broker.declare_queue(&vhost, declaration, 0).unwrap().queue;

@@ -171,7 +171,7 @@ mod tests {
     use crate::admin::messages::send::Published;
     use crate::admin::messages::send::tests::send;
     use crate::broker::declare::QueueDeclaration;
-    use crate::lifecycle::start::Keep;
+    use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
 
     fn bodies(rows: &[GotRow]) -> Vec<(&str, bool, u64)> {
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn messages_are_unchanged_until_they_are_acknowledged() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let vhost = broker.vhost("/").unwrap();
         let declaration = QueueDeclaration { name: "q".into(), ..QueueDeclaration::default() };
         let queue = broker.declare_queue(&vhost, declaration, 0).unwrap().queue;
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn lease_requeues_unsettled_messages() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let vhost = broker.vhost("/").unwrap();
         let declaration = QueueDeclaration { name: "q".into(), ..QueueDeclaration::default() };
         let queue = broker.declare_queue(&vhost, declaration, 0).unwrap().queue;

@@ -311,7 +311,7 @@ pub fn show(broker: &Broker, vhost: &str, client_id: &str) -> Result<Option<Sess
     let limits = session.queues().next().map(|queue| effective::settings(&vhost, queue)).unwrap_or_default();
     let limits = limits.into_iter().filter(|limit| LIMITS.contains(&limit.name)).collect();
     let last_disconnect =
-        broker.connections().departures().find(vhost.name(), client_id, crate::clock::now_ms());
+        broker.connections().disconnects().find(vhost.name(), client_id, crate::clock::now_ms());
     Ok(Some(SessionDetails { row: session.row(), topics, limits, last_disconnect }))
 }
 
@@ -434,12 +434,12 @@ mod tests {
 
     use super::*;
     use crate::broker::declare::QueueDeclaration;
-    use crate::lifecycle::start::Keep;
+    use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
 
     #[test]
     fn absent_sessions_are_found_and_deleted_by_filter() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let vhost = broker.vhost("/").unwrap();
         let expires = || FieldTable(vec![("x-expires".to_owned(), FieldValue::I64(600_000))]);
         for name in [queue_name("north-1", 0), queue_name("north-1", 1), queue_name("south-1", 1)] {

@@ -96,7 +96,7 @@ mod tests {
 
     use super::*;
     use crate::broker::declare::QueueDeclaration;
-    use crate::lifecycle::start::Keep;
+    use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
     use crate::queue::mqtt_names::{SHARED, queue_name};
 
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn subscriptions_are_found_by_client_and_topic() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let vhost = broker.vhost("/").unwrap();
         let subscribe = |queue: String, filter: &str, options: Option<i32>| {
             let declaration = QueueDeclaration { name: queue, ..QueueDeclaration::default() };

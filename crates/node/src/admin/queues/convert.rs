@@ -201,12 +201,12 @@ mod tests {
     use crate::admin;
     use crate::admin::queues::convert::*;
     use crate::broker::declare::QueueDeclaration;
-    use crate::lifecycle::start::Keep;
+    use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
 
     #[test]
     fn queue_with_too_many_priorities_is_refused_for_that_reason() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let arguments = FieldTable(vec![("x-max-priority".to_owned(), FieldValue::I32(128))]);
         let declaration =
             QueueDeclaration { name: "q".into(), durable: true, arguments, ..QueueDeclaration::default() };
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn policy_set_during_a_conversion_stays_in_force() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let vhost = broker.vhost("/").unwrap();
         let declaration = QueueDeclaration { name: "q".into(), durable: true, ..QueueDeclaration::default() };
         broker.declare_queue(&vhost, declaration, 1).unwrap();

@@ -80,12 +80,12 @@ mod tests {
     use super::*;
     use crate::admin;
     use crate::broker::declare::QueueDeclaration;
-    use crate::lifecycle::start::Keep;
+    use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
 
     #[test]
     fn each_setting_names_the_policy_or_the_argument_that_wins() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let vhost = broker.vhost("/").unwrap();
         let set = |kind, name, definition| {
             let policy = Policy::from_value(name, &json!({"pattern": ".*", "definition": definition}), kind);

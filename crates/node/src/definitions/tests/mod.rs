@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::definitions::remarks::NOTES_MAX;
 use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
-use crate::lifecycle::start::{self, Keep};
+use crate::lifecycle::start::{self, StorageMode};
 
 mod files;
 mod moving;
@@ -20,7 +20,7 @@ mod moving;
 const OF_RABBITMQ_4: &str = include_str!("rabbitmq-4.json");
 
 fn in_memory() -> Arc<Broker> {
-    broker(Keep::InMemory, PLENTY_BYTES)
+    broker(StorageMode::InMemory, PLENTY_BYTES)
 }
 
 fn imported(broker: &Broker, document: &Value) -> Imported {
@@ -67,7 +67,7 @@ fn document_of_rabbitmq_4_survives_import_and_export() {
 fn imported_definitions_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("data");
-    let keep = || Keep::InDirectory {
+    let keep = || StorageMode::InDirectory {
         path: path.clone(),
         wal: WalOptions::default(),
         undefined_queues: start::UndefinedQueues::default(),
@@ -279,7 +279,7 @@ fn broker_started_with_definitions_has_only_those() {
     });
     let options = |document: &Value| start::StartOptions {
         definitions: Some(document.to_string().into_bytes()),
-        ..start::testing::options(Keep::InMemory, PLENTY_BYTES)
+        ..start::testing::options(StorageMode::InMemory, PLENTY_BYTES)
     };
     let started = start::start(options(&document)).unwrap();
     let exported = export(&started, "4.3.0", "1");

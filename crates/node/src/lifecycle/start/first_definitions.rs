@@ -10,7 +10,7 @@ use tracing::{error, info};
 use crate::admin::AdminError;
 use crate::broker::Broker;
 use crate::definitions::{self, ImportOptions};
-use crate::lifecycle::start::{Keep, StartError, StartOptions};
+use crate::lifecycle::start::{StartError, StartOptions, StorageMode};
 use crate::vhost::metadata::VhostMetadata;
 
 /// The virtual host of a new broker.
@@ -42,9 +42,9 @@ pub(super) type Hashing = JoinHandle<Result<PasswordHash, PasswordError>>;
 
 /// Starts hashing the default user's password if this seems to be a first start: it takes as long as everything else.
 pub(super) fn hash_ahead(options: &StartOptions) -> Result<Option<Hashing>, StartError> {
-    let is_new = match &options.keep {
-        Keep::InMemory => true,
-        Keep::InDirectory { path, .. } => !path.exists(),
+    let is_new = match &options.storage_mode {
+        StorageMode::InMemory => true,
+        StorageMode::InDirectory { path, .. } => !path.exists(),
     };
     if !is_new || options.definitions.is_some() || options.nodes.is_some() {
         return Ok(None);
@@ -153,7 +153,7 @@ mod tests {
     fn first_virtual_host_and_user_are_proposed_together() {
         let in_cluster = || StartOptions {
             nodes: Some(Nodes::default()),
-            ..testing::options(Keep::InMemory, testing::PLENTY_BYTES)
+            ..testing::options(StorageMode::InMemory, testing::PLENTY_BYTES)
         };
         let broker = start(in_cluster()).unwrap();
         let noted = Arc::<Noted>::default();

@@ -52,7 +52,7 @@ const RECENT_BYTES: usize = 2 << 20;
 
 /// Where messages and definitions are stored.
 #[derive(Clone, Debug)]
-pub enum Keep {
+pub enum StorageMode {
     /// In memory: no file is opened.
     InMemory,
     /// In a data directory.
@@ -95,7 +95,7 @@ pub struct StartOptions {
     /// The virtual host that has `amq.rabbitmq.event`; none disables events.
     pub event_vhost: Option<String>,
     /// Where messages and definitions are stored.
-    pub keep: Keep,
+    pub storage_mode: StorageMode,
     /// The nodes of the broker's cluster, without names if the cluster is still to be formed: [`define_first`] then
     /// creates its first definitions. `None` for a standalone broker.
     pub nodes: Option<Nodes>,
@@ -177,7 +177,7 @@ fn run(
     let settings = options.settings.clone();
     let event_vhost = options.event_vhost.as_deref().map(Name::truncated);
     let found = logs.as_ref().map(Logs::groups).unwrap_or_default();
-    let groups = options.keep.groups().map(|last| Groups::new(last, found, options.nodes.is_some()));
+    let groups = options.storage_mode.groups().map(|last| Groups::new(last, found, options.nodes.is_some()));
     let store = (store, groups);
     let broker = Broker::new(settings, store, pager, dead_letters, authorities, event_vhost);
     broker.set_on_fatal(options.on_fatal);
@@ -203,9 +203,9 @@ fn begin(
     events: &LogEvents,
     (work, requests): (Option<pager::Work>, Receiver<Request>),
 ) -> Result<(), StartError> {
-    let undefined_queues = match &options.keep {
-        Keep::InMemory => UndefinedQueues::default(),
-        Keep::InDirectory { undefined_queues, .. } => *undefined_queues,
+    let undefined_queues = match &options.storage_mode {
+        StorageMode::InMemory => UndefinedQueues::default(),
+        StorageMode::InDirectory { undefined_queues, .. } => *undefined_queues,
     };
     let was_clean = recovered.clean;
     let queues = restore::restore(broker, recovered, undefined_queues)?;
@@ -248,7 +248,7 @@ fn begin(
     Ok(())
 }
 
-impl Keep {
+impl StorageMode {
     /// Replication groups for new queues.
     fn groups(&self) -> Option<GroupId> {
         match self {
@@ -262,13 +262,13 @@ fn open(
     options: &StartOptions,
     events: &Arc<LogEvents>,
 ) -> Result<(Store, Recovered, Option<Logs>), StartError> {
-    let Keep::InDirectory { path, wal, .. } = &options.keep else {
+    let StorageMode::InDirectory { path, wal, .. } = &options.storage_mode else {
         return Ok((Store::new(None), Recovered::default(), None));
     };
     let on_fatal = options.on_fatal;
     let storage_options = StorageOptions { wal: wal.clone(), ..StorageOptions::default() };
     let meta_fatal = Arc::new(move |problem: &str| on_fatal(problem));
-    let (storage, recovered, logs) = match options.keep.groups() {
+    let (storage, recovered, logs) = match options.storage_mode.groups() {
         None => {
             let (storage, recovered) = Storage::open(path, storage_options, events.clone(), meta_fatal)?;
             (storage, recovered, None)

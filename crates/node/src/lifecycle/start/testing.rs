@@ -8,18 +8,18 @@ use posthouse_auth::password::HashCost;
 use posthouse_storage::wal::WalOptions;
 
 use crate::broker::{Broker, Settings};
-use crate::lifecycle::start::{Keep, StartOptions, UndefinedQueues, start};
+use crate::lifecycle::start::{StartOptions, StorageMode, UndefinedQueues, start};
 
 /// Memory enough for a test's messages.
 pub(crate) const PLENTY_BYTES: usize = 1 << 30;
 
 /// A broker with this memory budget, whose watermark is twice that. A fatal problem panics.
-pub(crate) fn broker(keep: Keep, memory_budget_bytes: usize) -> Arc<Broker> {
-    start(options(keep, memory_budget_bytes)).unwrap()
+pub(crate) fn broker(storage_mode: StorageMode, memory_budget_bytes: usize) -> Arc<Broker> {
+    start(options(storage_mode, memory_budget_bytes)).unwrap()
 }
 
 /// The options that [`broker`] starts with.
-pub(crate) fn options(keep: Keep, memory_budget_bytes: usize) -> StartOptions {
+pub(crate) fn options(storage_mode: StorageMode, memory_budget_bytes: usize) -> StartOptions {
     let settings = Settings {
         max_message_bytes: 1 << 20,
         memory_budget_bytes,
@@ -39,19 +39,19 @@ pub(crate) fn options(keep: Keep, memory_budget_bytes: usize) -> StartOptions {
         definitions: None,
         event_vhost: None,
         nodes: None,
-        keep,
+        storage_mode,
         on_fatal: |problem| panic!("{problem}"),
     }
 }
 
 /// Stores data in `path`, with log files so small that they are soon full.
-pub(crate) fn in_small_files(path: &Path) -> Keep {
+pub(crate) fn in_small_files(path: &Path) -> StorageMode {
     let wal = WalOptions { file_bytes: 1 << 20, ring_files: 4, ..WalOptions::default() };
-    keep_in(path, wal)
+    storage_in(path, wal)
 }
 
 /// Stores data in `path`.
-pub(crate) fn keep_in(path: &Path, wal: WalOptions) -> Keep {
+pub(crate) fn storage_in(path: &Path, wal: WalOptions) -> StorageMode {
     let undefined_queues = UndefinedQueues::default();
-    Keep::InDirectory { path: path.to_owned(), wal, undefined_queues, groups: None }
+    StorageMode::InDirectory { path: path.to_owned(), wal, undefined_queues, groups: None }
 }

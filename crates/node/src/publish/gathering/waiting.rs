@@ -129,11 +129,11 @@ impl Publisher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lifecycle::start::{Keep, testing};
+    use crate::lifecycle::start::{StorageMode, testing};
 
     #[test]
     fn messages_beyond_the_limit_are_refused() {
-        let broker = testing::broker(Keep::InMemory, testing::PLENTY_BYTES);
+        let broker = testing::broker(StorageMode::InMemory, testing::PLENTY_BYTES);
         let vhost = broker.vhost("/").unwrap();
         let schedule = broker.schedule_of(&vhost).unwrap();
         let refused = |most, waiting, count| {

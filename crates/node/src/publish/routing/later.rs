@@ -30,7 +30,7 @@ impl Publishing {
     ) -> Result<Outcome, BrokerError> {
         let (vhost, Message { header, body }) = (&client.vhost, message);
         let slot = if route.is_per_message || !special.extra_keys.is_empty() {
-            let draw = self.draws.next_draw();
+            let draw = self.random.next_number();
             let extra_keys: Vec<&str> = special.extra_keys.iter().map(String::as_str).collect();
             let routed = Routed { key: route.key(), extra_keys: &extra_keys, header: Some(header), draw };
             let found = vhost.route_later(route.exchange(), routed)?;

@@ -134,7 +134,7 @@ impl Publishing {
             body,
         };
         let extra_keys: Vec<&str> = special.extra_keys.iter().map(String::as_str).collect();
-        let draw = self.draws.next_draw();
+        let draw = self.random.next_number();
         let routed = Routed { key: route.key(), extra_keys: &extra_keys, header: Some(header), draw };
         let received_ms = self.publisher.received_ms;
         let found = client.vhost.route_and_keep(route.exchange(), routed, publication, received_ms)?;

@@ -8,7 +8,7 @@ use posthouse_storage::StorageError;
 
 use crate::broker::Broker;
 use crate::broker::declare::QueueDeclaration;
-use crate::lifecycle::start::Keep;
+use crate::lifecycle::start::StorageMode;
 use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
 use crate::publish::Publisher;
 use crate::queue::drain::Drain;
@@ -132,7 +132,7 @@ fn publish(publisher: &mut Publisher, queue: &Arc<QueueHandle>, messages: usize,
 
 #[test]
 fn queue_state_is_flow_while_its_publishers_are_throttled() {
-    let broker = broker(Keep::InMemory, PLENTY_BYTES);
+    let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
     let mut publisher = Publisher::new(broker.clone(), Arc::default());
     let queue = declare(&broker, "q");
     let listed = || crate::admin::listings::queues(&broker, "/").unwrap()[0].state;
@@ -194,7 +194,7 @@ fn publishers_resume_when_the_clock_was_set_back() {
 
 #[test]
 fn publishers_are_throttled_while_dropped_messages_are_moved() {
-    let broker = broker(Keep::InMemory, PLENTY_BYTES);
+    let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
     let (grave, queue) = (declare(&broker, "grave"), declare(&broker, "q"));
     let text = |name: &str, value: &str| (name.to_owned(), FieldValue::string(value));
     queue.lock().setup.set_arguments(FieldTable(vec![

@@ -121,7 +121,7 @@ impl Disconnects {
         inner.forget_old(now_ms);
     }
 
-    /// Returns the last departures of all clients, latest first.
+    /// Returns the last disconnects of all clients, latest first.
     pub fn list(&self, now_ms: u64) -> Vec<LastDisconnect> {
         let mut inner = self.0.lock();
         inner.forget_old(now_ms);
@@ -163,29 +163,29 @@ mod tests {
 
     #[test]
     fn last_reason_is_kept_for_an_hour() {
-        let departures = Disconnects::default();
-        departures.note(&client("a"), "first", 1_000);
-        departures.note(&client("b"), "other", 2_000);
-        departures.note(&client("a"), "second", 3_000);
+        let disconnects = Disconnects::default();
+        disconnects.note(&client("a"), "first", 1_000);
+        disconnects.note(&client("b"), "other", 2_000);
+        disconnects.note(&client("a"), "second", 3_000);
         let reasons = |now_ms| {
-            let all = departures.list(now_ms).into_iter();
+            let all = disconnects.list(now_ms).into_iter();
             all.map(|gone| (gone.client_id, gone.reason)).collect::<Vec<_>>()
         };
         let pair = |id: &str, reason: &str| (id.to_owned(), reason.to_owned());
         assert_eq!(reasons(3_000), [pair("a", "second"), pair("b", "other")]);
-        let found = departures.find("/", "a", 3_000).unwrap();
+        let found = disconnects.find("/", "a", 3_000).unwrap();
         assert_eq!((&*found.peer_host, found.peer_port, found.disconnected_at), ("10.0.0.7", 5_000, 3_000));
         assert_eq!(reasons(2_001 + KEPT_MS), [pair("a", "second")]);
-        assert_eq!(departures.find("/", "a", 3_001 + KEPT_MS), None);
-        assert!(departures.0.lock().by_age.is_empty());
+        assert_eq!(disconnects.find("/", "a", 3_001 + KEPT_MS), None);
+        assert!(disconnects.0.lock().by_age.is_empty());
     }
 
     #[test]
     fn repeated_disconnects_are_counted() {
-        let departures = Disconnects::default();
+        let disconnects = Disconnects::default();
         let leave = |reason, now_ms| {
-            departures.note(&client("a"), reason, now_ms);
-            let Repeats { times, first_at, last_at } = departures.find("/", "a", now_ms).unwrap().unexpected;
+            disconnects.note(&client("a"), reason, now_ms);
+            let Repeats { times, first_at, last_at } = disconnects.find("/", "a", now_ms).unwrap().unexpected;
             (times, first_at, last_at)
         };
         assert_eq!(leave(CLEAN_DISCONNECT, 1_000), (0, 0, 0));
@@ -198,21 +198,21 @@ mod tests {
 
     #[test]
     fn clients_are_bounded_and_others_have_no_identifier() {
-        let departures = Disconnects::default();
+        let disconnects = Disconnects::default();
         for number in 0..=CLIENTS_MAX {
-            departures.note(&client(&number.to_string()), "", 0);
+            disconnects.note(&client(&number.to_string()), "", 0);
         }
-        assert_eq!(departures.list(0).len(), CLIENTS_MAX);
-        assert_eq!(departures.find("/", "0", 0), None);
-        let before = departures.list(0).len();
-        departures.note(&ConnectionInfo { client_id: None, ..client("x") }, "", 0);
-        assert_eq!(departures.list(0).len(), before);
+        assert_eq!(disconnects.list(0).len(), CLIENTS_MAX);
+        assert_eq!(disconnects.find("/", "0", 0), None);
+        let before = disconnects.list(0).len();
+        disconnects.note(&ConnectionInfo { client_id: None, ..client("x") }, "", 0);
+        assert_eq!(disconnects.list(0).len(), before);
     }
 
     #[test]
     fn long_reasons_are_cut_between_characters() {
-        let departures = Disconnects::default();
-        departures.note(&client("a"), &"\u{20ac}".repeat(REASON_BYTES_MAX), 0);
-        assert_eq!(departures.list(0)[0].reason.len(), REASON_BYTES_MAX / 3 * 3);
+        let disconnects = Disconnects::default();
+        disconnects.note(&client("a"), &"\u{20ac}".repeat(REASON_BYTES_MAX), 0);
+        assert_eq!(disconnects.list(0)[0].reason.len(), REASON_BYTES_MAX / 3 * 3);
     }
 }

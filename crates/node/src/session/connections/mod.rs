@@ -38,7 +38,7 @@ pub struct Connections {
     counts: Arc<Mutex<Counts>>,
     /// Traffic of closed connections, by virtual host.
     closed: Mutex<BTreeMap<String, TrafficCounts>>,
-    departures: Disconnects,
+    disconnects: Disconnects,
     bridges: Bridges,
     /// Clients whose packets are logged, by identifier, and until when.
     traced: Mutex<HashMap<String, u64, foldhash::quality::RandomState>>,
@@ -122,8 +122,8 @@ impl Connections {
     }
 
     /// Why MQTT clients were disconnected.
-    pub fn departures(&self) -> &Disconnects {
-        &self.departures
+    pub fn disconnects(&self) -> &Disconnects {
+        &self.disconnects
     }
 
     /// Bridges to other MQTT brokers.

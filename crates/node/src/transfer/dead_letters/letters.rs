@@ -23,7 +23,7 @@ use crate::monitoring::tail::{Passing, Tails};
 use crate::queue::handle::{DroppedLetters, QueueHandle};
 use crate::queue::paging;
 use crate::queue::update::resume_publishers;
-use crate::random::Draws;
+use crate::random::Random;
 use crate::transfer::dead_letters::chunks::Reading;
 use crate::transfer::{Done, Mode, Mover, Moving, Outcome, Target, Targets, Transfer, extra_keys};
 use crate::vhost::VirtualHost;
@@ -59,7 +59,7 @@ pub(super) fn move_some(
     vhost: &VirtualHost,
     queue: &Arc<QueueHandle>,
     Batch { from, bytes: most, exchanged }: Batch,
-    draws: &mut Draws,
+    random: &mut Random,
 ) -> Moved {
     let capacity = match (from, exchanged) {
         (Line::Behind(target), Some(messages)) => {
@@ -95,7 +95,7 @@ pub(super) fn move_some(
         target,
         keeps,
         seconds: now_ms / 1000,
-        draws,
+        random,
         transfer,
         capacity,
         are_new: matches!(from, Line::New),
@@ -132,7 +132,7 @@ struct Letters<'a> {
     target: DeadLetterTarget,
     keeps: bool,
     seconds: u64,
-    draws: &'a mut Draws,
+    random: &'a mut Random,
     transfer: Transfer<'a>,
     /// The queue that all of them wait for, and its remaining capacity.
     capacity: Option<(QueueId, Capacity)>,
@@ -273,7 +273,7 @@ impl Letters<'_> {
         }
         let key_text = String::from_utf8_lossy(key);
         let extra_keys: SmallVec<[&str; 4]> = extra_keys.iter().map(String::as_str).collect();
-        let draw = self.draws.next_draw();
+        let draw = self.random.next_number();
         let routed = Routed { key: &key_text, extra_keys: &extra_keys, header: Some(header), draw };
         let way = self.vhost.find_own_route(&self.target.exchange, routed, false);
         let queues = way.queues.iter().filter_map(|&queue| self.vhost.queue_by_id(queue));

@@ -18,7 +18,7 @@ use posthouse_queue::removal::leaving::stalled::Line;
 
 use crate::queue::dead_letter_requests::Request;
 use crate::queue::handle::QueueHandle;
-use crate::random::Draws;
+use crate::random::Random;
 use crate::transfer::losses::{Destination, Losses};
 use crate::transfer::unfinished::Unfinished;
 use crate::transfer::{self, Mover};
@@ -44,7 +44,7 @@ pub(crate) struct Worker {
     unfinished: Unfinished,
     /// Queues with dead letters to retry.
     retries: Retries,
-    draws: Draws,
+    random: Random,
     /// There was nothing to do for a while, and moves are not on disk.
     must_sync: bool,
     /// The broker is stopping, and waits no longer than this.
@@ -70,7 +70,7 @@ impl Worker {
             turns: VecDeque::new(),
             unfinished: Unfinished::default(),
             retries: Retries::default(),
-            draws: Draws::seeded(),
+            random: Random::seeded(),
             must_sync: false,
             stop_at: None,
             losses: Losses::new("dead letters dropped"),
@@ -218,7 +218,7 @@ impl Worker {
 
     fn move_batch(&mut self, mover: Mover<'_>, queue: &Arc<QueueHandle>, batch: Batch) -> Moved {
         let Ok(vhost) = mover.vhosts.get(&queue.definition.vhost) else { return Moved::default() };
-        let moved = letters::move_some(mover, &vhost, queue, batch, &mut self.draws);
+        let moved = letters::move_some(mover, &vhost, queue, batch, &mut self.random);
         let done = &moved.done;
         self.unfinished.add(done.until, queue);
         if let Some((exchange, dropped)) = &moved.dropped {

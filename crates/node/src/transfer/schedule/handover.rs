@@ -19,7 +19,7 @@ use smallvec::SmallVec;
 use crate::queue::handle::DroppedLetters;
 use crate::queue::operations;
 use crate::queue::paging::{READ_AGAIN_AFTER, Unread};
-use crate::random::Draws;
+use crate::random::Random;
 use crate::transfer::losses::{Destination, Losses};
 use crate::transfer::schedule::due::{Cache, KEPT_FLAGS, add_move, commit, read_chunk};
 use crate::transfer::schedule::{Schedule, WaitingMessages, route_of};
@@ -41,7 +41,7 @@ const SOON_MS: u64 = 1_000;
 /// State that the thread shares between all steps.
 pub(super) struct StepContext<'a> {
     pub(super) cache: &'a mut Cache,
-    pub(super) draws: &'a mut Draws,
+    pub(super) random: &'a mut Random,
     pub(super) losses: &'a mut Losses,
 }
 
@@ -223,7 +223,7 @@ impl<'a> Handover<'a> {
         let (exchange, key) = record.exchange_and_key();
         let (exchange, key) = (String::from_utf8_lossy(exchange), String::from_utf8_lossy(key));
         let extra_keys: SmallVec<[&str; 4]> = extra_keys.iter().map(String::as_str).collect();
-        let draw = self.lent.draws.next_draw();
+        let draw = self.lent.random.next_number();
         let routed = Routed { key: &key, extra_keys: &extra_keys, header: Some(header), draw };
         let way = self.vhost.find_own_route(&exchange, routed, true);
         let queues = way.queues.iter().filter_map(|&queue| self.vhost.queue_by_id(queue));
@@ -321,14 +321,14 @@ mod tests {
     use posthouse_queue::chunks::Persistence;
 
     use crate::broker::declare::QueueDeclaration;
-    use crate::lifecycle::start::Keep;
+    use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
     use crate::transfer::schedule::handover::*;
     use crate::transfer::schedule::route_with_id;
 
     #[test]
     fn redelivered_flag_survives_moves_within_the_schedule() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let vhost = broker.vhost("/").unwrap();
         let declaration = QueueDeclaration { name: "q".into(), ..QueueDeclaration::default() };
         let queue = broker.declare_queue(&vhost, declaration, 0).unwrap().queue;
@@ -342,14 +342,14 @@ mod tests {
         drop(state);
         // Far from the clock's time, so that the schedules' thread does not take it.
         let now_ms = crate::clock::now_ms() + 86_400_000;
-        let (mut cache, mut draws, mut losses) =
-            (Cache::new(broker.services()), Draws::seeded(), Losses::new(""));
+        let (mut cache, mut random, mut losses) =
+            (Cache::new(broker.services()), Random::seeded(), Losses::new(""));
         let waiting = Waiting { due_ms: 1_000, id: 1, seq };
         postpone(broker.mover(), &schedule, &[waiting], now_ms, &mut cache);
         let seq = first_of_backlog(place(now_ms, now_ms + RETRY_LATER_MS).slot);
         let waiting = Waiting { seq, ..waiting };
         let due = (Line::New, Capacity::UNLIMITED);
-        let lent = StepContext { cache: &mut cache, draws: &mut draws, losses: &mut losses };
+        let lent = StepContext { cache: &mut cache, random: &mut random, losses: &mut losses };
         let handover = Handover::new(broker.mover(), &vhost, &schedule, due, now_ms, lent);
         handover.hand_over(&[waiting]);
         let run = operations::get(broker.services(), &queue, true, &Arc::default()).1.unwrap();

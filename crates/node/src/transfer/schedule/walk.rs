@@ -113,7 +113,7 @@ pub(crate) mod testing {
 mod tests {
     use posthouse_queue::schedule::wheel::Place;
 
-    use crate::lifecycle::start::Keep;
+    use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
     use crate::transfer::schedule::due::{add_move, commit};
     use crate::transfer::schedule::walk::testing::push;
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn walk_visits_a_message_postponed_meanwhile() {
-        let broker = broker(Keep::InMemory, PLENTY_BYTES);
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let schedule = broker.schedule_of(&broker.vhost("/").unwrap()).unwrap();
         push(&schedule, 100, 1);
         let (seq, chunk) = push(&schedule, 5, 2);

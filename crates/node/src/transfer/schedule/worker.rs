@@ -11,7 +11,7 @@ use posthouse_queue::schedule::{Step, Waiting};
 
 use crate::clock::now_ms;
 use crate::queue::services::Services;
-use crate::random::Draws;
+use crate::random::Random;
 use crate::transfer::Mover;
 use crate::transfer::losses::Losses;
 use crate::transfer::schedule::due::{self, Cache};
@@ -37,7 +37,7 @@ pub(crate) struct Worker {
     /// Schedules whose moved messages are not settled yet.
     unfinished: Unfinished,
     cache: Cache,
-    draws: Draws,
+    random: Random,
     /// Messages that were unroutable when they were due.
     losses: Losses,
 }
@@ -47,7 +47,7 @@ impl Worker {
         Self {
             unfinished: Unfinished::default(),
             cache: Cache::new(services),
-            draws: Draws::seeded(),
+            random: Random::seeded(),
             losses: Losses::new("scheduled messages dropped"),
         }
     }
@@ -124,7 +124,7 @@ impl Worker {
         now_ms: u64,
         messages: &[Waiting],
     ) -> Lsn {
-        let lent = StepContext { cache: &mut self.cache, draws: &mut self.draws, losses: &mut self.losses };
+        let lent = StepContext { cache: &mut self.cache, random: &mut self.random, losses: &mut self.losses };
         Handover::new(mover, vhost, schedule, from, now_ms, lent).hand_over(messages)
     }
 }

@@ -26,9 +26,9 @@ pub(crate) type Consumer = consumers::Consumer<DeliverPrefix>;
 impl Session {
     /// Serves the ready consumers while the out-buffer has capacity.
     pub(crate) fn deliver(&mut self) {
-        while self.out.room() > 0 {
+        while self.out.capacity() > 0 {
             let Some((slot, number)) = self.consuming.next_ready() else { break };
-            let (bytes, frame_max) = (self.out.room(), self.peer.frame_max);
+            let (bytes, frame_max) = (self.out.capacity(), self.peer.frame_max);
             let Some(channel) = channel::find(&mut self.channels, number) else { continue };
             let out = &mut self.out;
             let write = |consumer: &Consumer, run: &Run, first_tag| {

@@ -186,7 +186,7 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
         Command::ListMqttConnections {} => rows(sessions::connections(broker)),
         Command::ListMqttSessions(chosen) => rows(sessions::list(broker, &chosen.vhost, &chosen.which())?),
         Command::ListMqttDisconnects { client } => {
-            let mut all = broker.connections().departures().list(now_ms());
+            let mut all = broker.connections().disconnects().list(now_ms());
             all.retain(|gone| gone.client_id.contains(&client));
             rows(all)
         }

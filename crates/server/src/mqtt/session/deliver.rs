@@ -95,13 +95,13 @@ impl Session {
             return;
         }
         let mut has_settled = false;
-        while self.out.room() > 0 {
+        while self.out.capacity() > 0 {
             let Some((slot, channel)) = self.consuming.next_ready() else { break };
             if channel == exactly_once::CHANNEL {
                 self.collect_marks();
                 continue;
             }
-            let bytes = self.out.room();
+            let bytes = self.out.capacity();
             let (delivering, out) = (&mut self.delivering, &mut self.out);
             let write = |consumer: &Consumer, run: &Run, first_tag| {
                 delivering.write_run(out, consumer, run, first_tag)

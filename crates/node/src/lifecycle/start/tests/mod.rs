@@ -59,7 +59,7 @@ fn options() -> StartOptions {
         definitions: None,
         event_vhost: None,
         nodes: None,
-        keep: Keep::InMemory,
+        storage_mode: StorageMode::InMemory,
         // The log has stopped by itself; the test notices by what it confirms.
         on_fatal: |_| {},
     }
@@ -152,13 +152,14 @@ impl Node {
         assert!(recovered.damages.is_empty(), "{:?}", recovered.damages);
         let data_dir = DataDir::open(&dir.path().join("data")).unwrap();
         let store = Store::new(Some(Storage::of_parts(data_dir, meta, messages)));
-        let keep = Keep::InDirectory {
+        let storage_mode = StorageMode::InDirectory {
             path: dir.path().to_owned(),
             wal: WalOptions::default(),
             undefined_queues: UndefinedQueues::default(),
             groups,
         };
-        let broker = run(StartOptions { keep, ..options() }, (store, logs), recovered, None, &events)?;
+        let broker =
+            run(StartOptions { storage_mode, ..options() }, (store, logs), recovered, None, &events)?;
         Ok(Self { broker, waker: Arc::default(), _dir: dir })
     }
 

@@ -98,8 +98,11 @@ fn events_before_a_stop_are_persisted() {
     const EVENTS: u64 = 2_000;
     let data = tempfile::tempdir().unwrap();
     let options = || {
-        let keep = testing::in_small_files(data.path());
-        StartOptions { event_vhost: Some("/".into()), ..testing::options(keep, testing::PLENTY_BYTES) }
+        let storage_mode = testing::in_small_files(data.path());
+        StartOptions {
+            event_vhost: Some("/".into()),
+            ..testing::options(storage_mode, testing::PLENTY_BYTES)
+        }
     };
     let broker = crate::lifecycle::start::start(options()).unwrap();
     let vhost = broker.vhost("/").unwrap();

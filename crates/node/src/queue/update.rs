@@ -1,4 +1,4 @@
-//! The one way to change a queue: lock it, change it, release the lock, and carry out the effects.
+//! How a queue is changed: lock it, change it, release the lock, and carry out the effects.
 //!
 //! [`Effects`] are data: records for the log, timers to set, sessions to wake. An operation only describes its change
 //! to a queue and takes no locks, and the functions here determine their order. Code that moves messages into several

@@ -9,9 +9,9 @@
 //!  ------------------------> [queue] --take all--> one transaction --> committed = pos --> each woken once
 //! ```
 //!
-//! On a full disk a commit waits for free space, and so does everything that waits for it: `retrying_file.rs`. Any other
-//! failed commit is fatal: the handler given at opening is called once, nothing is retried, and the committed position
-//! never moves again.
+//! On a full disk a commit waits for free space, and so does everything that waits for it: `retrying_file.rs`. Any
+//! other failed commit is fatal: the handler given at opening is called once, nothing is retried, and the committed
+//! position never moves again.
 //!
 //! In a cluster, all nodes decide on changes of definitions before any of them stores them: [`MetaStore::share`].
 //!

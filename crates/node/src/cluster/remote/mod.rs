@@ -2,9 +2,9 @@
 //! publishing, `consuming`); here they are connected with sessions on one side and with queues on the other.
 //!
 //! A *shard* is the set of queues that one node leads: those declared on it, or those of a replication group, whose
-//! leader can change. Every node has a client side for its sessions' requests to a shard (`shard_client.rs`). The leader also
-//! has a server side for all nodes (`serving.rs`). One thread per shard connects both (`threads.rs`); a node talks to
-//! itself as it does to other nodes.
+//! leader can change. Every node has a client side for its sessions' requests to a shard (`shard_client.rs`). The
+//! leader also has a server side for all nodes (`serving.rs`). One thread per shard connects both (`threads.rs`); a
+//! node talks to itself as it does to other nodes.
 
 pub(crate) mod deliver;
 mod entering;

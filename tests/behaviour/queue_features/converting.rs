@@ -161,7 +161,8 @@ fn impossible_conversions_are_refused_without_changes() {
         (
             "x-max-priority",
             "quorum",
-            &format!("queue 'x-max-priority' cannot become a quorum queue: {USED_UP}"),
+            "queue 'x-max-priority' cannot become a quorum queue: expected an x-max-priority of at most 127; declare a \
+             new queue of that type and move all messages there, with `posthouse ctl move_messages`",
         ),
         (
             "x-queue-type",

@@ -194,7 +194,6 @@ impl Broker {
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::field::{FieldTable, FieldValue};
     use posthouse_model::policy::{Policy, PolicyKind};
     use serde_json::json;
 
@@ -203,17 +202,6 @@ mod tests {
     use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
-
-    #[test]
-    fn queue_with_too_many_priorities_is_refused_for_that_reason() {
-        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
-        let arguments = FieldTable(vec![("x-max-priority".to_owned(), FieldValue::I32(128))]);
-        let declaration =
-            QueueDeclaration { name: "q".into(), durable: true, arguments, ..QueueDeclaration::default() };
-        broker.declare_queue(&broker.vhost("/").unwrap(), declaration, 1).unwrap();
-        let refusal = convert(&broker, "/", "q", QueueKind::Quorum).unwrap_err().to_string();
-        assert!(refusal.contains("x-max-priority of at most 127"), "{refusal}");
-    }
 
     #[test]
     fn policy_set_during_a_conversion_stays_in_force() {

@@ -1,7 +1,9 @@
 //! Bridges of a cluster's nodes.
 
-use posthouse_mqtt::packet::{Kind, Qos, Version};
-use posthouse_testkit::{Broker, Options};
+use posthouse_mqtt::packet::{Kind, Packet, Qos, Version};
+use posthouse_mqtt::reason::Reason;
+use posthouse_testkit::mqtt::connect;
+use posthouse_testkit::{Broker, MqttPeer, Options, free_address};
 
 use super::Cluster;
 use crate::mqtt::client;
@@ -26,4 +28,25 @@ fn bridge_stops_when_another_node_starts_one_of_its_name() {
     device.publish("t", b"still forwarded", Qos::AtLeastOnce, 1);
     device.acknowledged(Kind::PubAck, 1);
     assert_eq!(reader.message().payload, b"still forwarded");
+}
+
+#[test]
+fn every_node_protects_the_buffer_of_a_bridge() {
+    let (mut cluster, directory) = (Cluster::start(), tempfile::tempdir().unwrap());
+    let path = directory.path().join("bridge.toml");
+    let settings = format!("[bridge.far]\naddress = \"mqtt://{}\"\ntopics = \"t out 1\"\n", free_address());
+    std::fs::write(&path, settings).unwrap();
+    cluster.nodes[0].stop();
+    cluster.nodes[0].start_again_with(cluster.options[0].clone().flag("--config", path.display()));
+    cluster.all_print(&[1], &["list_queues", "arguments"], "x-mqtt-bridge");
+    cluster.all_print(&[1], &["list_mqtt_sessions", "client_id", "connected"], "bridge-far\tfalse");
+    let other = &cluster.nodes[1];
+    MqttPeer::new(other.mqtt_address(), &connect("bridge-far", Version::V5, true)).packet(|packet| {
+        match packet {
+            Packet::ConnAck(ack) => assert_eq!(ack.code, Reason::CLIENT_ID_NOT_VALID.code()),
+            other => panic!("{other:?}"),
+        }
+    });
+    other.ctl(&["delete_mqtt_sessions", "--client", "bridge"]);
+    assert!(other.ctl(&["list_mqtt_sessions", "client_id"]).contains("bridge-far"));
 }

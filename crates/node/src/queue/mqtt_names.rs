@@ -19,6 +19,9 @@ pub const WILLS: &str = "mqtt-wills";
 /// messages that may have been delivered do not expire by their own expiry (MQTT-4.3.3-7).
 pub const QOS_2_SENT: &str = "x-mqtt-qos2-sent";
 
+/// The argument of a replicated session's queue by which all nodes know that it is the buffer of a bridge.
+pub const OF_BRIDGE: &str = "x-mqtt-bridge";
+
 /// Whether messages may stay in a queue without a consumer: they wait for a disconnected device, or are delivered by
 /// other means. Shared subscriptions serve groups of applications, so one without any member does lack a consumer.
 pub fn needs_no_consumer(queue: &str) -> bool {

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use posthouse_model::field::FieldValue;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::mqtt::subscriptions::{self, SubscriptionRow};
@@ -14,7 +15,7 @@ use crate::cluster::nodes::About;
 use crate::monitoring::statistics::Sample;
 use crate::publish::quotas::stored_bytes;
 use crate::queue::handle::QueueHandle;
-use crate::queue::mqtt_names::{QUEUE_PREFIX, client_id_in, of_cluster, queue_name, session_in};
+use crate::queue::mqtt_names::{OF_BRIDGE, QUEUE_PREFIX, client_id_in, of_cluster, queue_name, session_in};
 use crate::session::connections::disconnects::LastDisconnect;
 use crate::session::connections::{ConnectionInfo, addresses};
 use crate::vhost::VirtualHost;
@@ -323,6 +324,28 @@ pub fn filters(vhost: &Arc<VirtualHost>, client_id: &str) -> Option<Vec<String>>
     Some(topics.map(|topic| topic.filter).collect())
 }
 
+/// Marks the replicated session of one of this node's bridges, for the other nodes.
+pub fn mark_as_bridge(broker: &Broker, vhost: &VirtualHost, client_id: &str) {
+    if let Some(queue) = vhost.find_queue(&of_cluster(queue_name(client_id, 1))) {
+        broker.replace_arguments(
+            vhost,
+            &queue,
+            &[OF_BRIDGE],
+            vec![(OF_BRIDGE.to_owned(), FieldValue::Bool(true))],
+        );
+    }
+}
+
+/// Whether a session is that of a bridge: of this broker, or at some time of any node of its cluster.
+pub fn is_of_bridge(broker: &Broker, vhost: &str, client_id: &str) -> bool {
+    let is_marked = || {
+        let queue = broker.vhost(vhost).ok()?.find_queue(&of_cluster(queue_name(client_id, 1)))?;
+        queue.lock().setup.arguments.get(OF_BRIDGE).map(drop)
+    };
+    broker.connections().bridges().has_client(vhost, client_id)
+        || broker.is_in_cluster() && is_marked().is_some()
+}
+
 /// Deletes the selected sessions with their messages and subscriptions, except those of connected clients and of the
 /// broker's bridges. If a client identifier matches exactly, only that session is deleted. Returns their number.
 ///
@@ -332,11 +355,14 @@ pub fn delete(broker: &Broker, vhost: &str, which: &Which) -> Result<usize, Admi
     let mut deleted = 0;
     let rows = list(broker, vhost, which)?;
     let is_named = rows.iter().any(|row| row.client_id == which.client);
-    let is_of_bridge = |row: &SessionRow| broker.connections().bridges().has_client(vhost, &row.client_id);
-    let is_meant = |row: &&SessionRow| {
-        !row.connected && !is_of_bridge(row) && (!is_named || row.client_id == which.client)
+    let is_meant = |row: &&SessionRow| match is_named {
+        // The bridge of another node may have been removed from its settings.
+        true => {
+            row.client_id == which.client && !broker.connections().bridges().has_client(vhost, &row.client_id)
+        }
+        false => !is_of_bridge(broker, vhost, &row.client_id),
     };
-    for row in rows.iter().filter(is_meant) {
+    for row in rows.iter().filter(|row| !row.connected).filter(is_meant) {
         deleted += usize::from(remove_queues(broker, vhost, &row.client_id)?);
     }
     broker.store().meta().flush()?;
@@ -430,7 +456,7 @@ fn add_report(row: &mut SessionRow, report: &SessionRow) {
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::field::{FieldTable, FieldValue};
+    use posthouse_model::field::FieldTable;
 
     use super::*;
     use crate::broker::declare::QueueDeclaration;

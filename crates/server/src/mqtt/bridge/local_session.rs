@@ -37,6 +37,9 @@ impl Bridge {
     async fn try_to_prepare(&self) -> io::Result<bool> {
         let mut session =
             Connection::open(self, self.settings.window, Rules { delivers: false, ..self.rules() }).await?;
+        if let Ok(vhost) = self.mqtt.broker.vhost(&self.settings.vhost) {
+            sessions::mark_as_bridge(&self.mqtt.broker, &vhost, &self.info.client_id);
+        }
         let wanted = self.settings.topics.local_filters();
         let before = self.stored_filters().unwrap_or_default();
         let old: Vec<&str> = before

@@ -16,6 +16,7 @@ use posthouse_model::text::topic_keys;
 use posthouse_mqtt::packet::{Connect, Kind, Packet, Version, next_frame, write_auth, write_conn_ack};
 use posthouse_mqtt::property::Property;
 use posthouse_mqtt::reason::Reason;
+use posthouse_node::admin::mqtt::sessions;
 use posthouse_node::broker::declare::unique_name;
 use posthouse_node::queue::mqtt_names::{SHARED, of_cluster, queue_name};
 use posthouse_node::session::connections::Terms;
@@ -181,8 +182,8 @@ impl Login {
             let connect = connect.read()?;
             (client_id(&connect, self.certified_id.as_deref())?, connect.keep_alive_s)
         };
-        if !self.is_trusted && self.mqtt.broker.connections().bridges().has_client(&self.vhost, &client_id) {
-            let text = "expected a client identifier that no bridge of this broker has";
+        if !self.is_trusted && sessions::is_of_bridge(&self.mqtt.broker, &self.vhost, &client_id) {
+            let text = "expected a client identifier that no bridge has";
             return Err(Failure::new(Reason::CLIENT_ID_NOT_VALID, text));
         }
         let terms = Terms {

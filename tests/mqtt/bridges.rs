@@ -375,14 +375,19 @@ fn forbidden_message_does_not_block_the_bridge() {
 #[test]
 fn buffer_of_a_bridge_is_closed_to_clients_and_returns_after_a_deletion() {
     let relay = Relay::start();
-    let (edge, _config) = edge(&format!("mqtt://{}", relay.address), "topics = \"a out 1\"");
+    let (edge, _config) = edge(&format!("mqtt://{}", relay.address), "topics = [\"a out 1\", \"b out 0\"]");
     let mut stranger = MqttPeer::new(edge.mqtt_address(), &connect("bridge-far", Version::V5, true));
     stranger.packet(|packet| match packet {
         Packet::ConnAck(ack) => assert_eq!(ack.code, Reason::CLIENT_ID_NOT_VALID.code()),
         other => panic!("{other:?}"),
     });
-    edge.ctl(&["delete_queue", "mqtt-subscription-bridge-farqos1"]);
-    eventually(|| edge.ctl(&["list_bindings"]).contains("bridge-farqos1\tqueue\ta\t").then_some(()));
+    for (queue, key) in [("mqtt-subscription-bridge-farqos0", "b"), ("mqtt-subscription-bridge-farqos1", "a")]
+    {
+        edge.ctl(&["delete_queue", queue]);
+        eventually(|| {
+            edge.ctl(&["list_bindings"]).contains(&format!("{queue}\tqueue\t{key}\t")).then_some(())
+        });
+    }
     client(&edge, Version::V5).publish("a", b"x", Qos::AtLeastOnce, 1);
     await_column(&edge, "messages", "1");
 }

@@ -29,8 +29,16 @@ impl Bridge {
         self.try_to_prepare().await.map_err(|problem| format!("cannot prepare the session: {problem}"))
     }
 
+    /// Whether the session or one of its subscriptions was deleted.
+    pub(super) fn has_lost_subscriptions(&self) -> bool {
+        let wanted = self.settings.topics.local_filters();
+        let has_all =
+            |stored: Vec<String>| wanted.iter().all(|(filter, _)| stored.iter().any(|known| known == filter));
+        !self.stored_filters().is_some_and(has_all)
+    }
+
     /// Returns the topic filters of the session, or `None` if it does not exist.
-    pub(super) fn stored_filters(&self) -> Option<Vec<String>> {
+    fn stored_filters(&self) -> Option<Vec<String>> {
         sessions::filters(&self.mqtt.broker.vhost(&self.settings.vhost).ok()?, &self.info.client_id)
     }
 

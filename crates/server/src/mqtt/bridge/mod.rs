@@ -170,11 +170,8 @@ impl Bridge {
 
     /// Connects and runs a link until it ends. Returns the reason.
     async fn link(&mut self) -> Result<std::convert::Infallible, LinkEnd> {
-        if self.is_prepared && self.stored_filters().is_none() {
-            warn!(
-                bridge = self.settings.name,
-                "bridge session was deleted with its messages: it starts anew"
-            );
+        if self.is_prepared && self.has_lost_subscriptions() {
+            warn!(bridge = self.settings.name, "bridge queue or binding was deleted: it is declared again");
             self.is_prepared = false;
         }
         if !self.is_prepared {

@@ -214,13 +214,15 @@ fn subscription_with_qos_0_that_was_defined_elsewhere_gets_messages() {
 
 #[test]
 fn expired_retained_message_frees_its_capacity() {
-    let broker = Broker::start(Options::memory().set("POSTHOUSE__MQTT__MAX_RETAINED_MESSAGES", 1));
+    let broker = Broker::start(Options::memory().set("POSTHOUSE__MQTT__MAX_RETAINED_MESSAGES", 200));
     let mut peer = client(&broker, Version::V5);
-    let mut retain = |topic| {
+    let mut retain = |topic: &str, expiry_s| {
         let head = PublishHead { topic, qos: Qos::AtLeastOnce, id: 1, retain: true, dup: false };
-        peer.publish_with(head, b"x", |properties| properties.number(Property::MessageExpiry, 1));
+        peer.publish_with(head, b"x", |properties| properties.number(Property::MessageExpiry, expiry_s));
         peer.acknowledged(Kind::PubAck, 1)
     };
-    assert_eq!(retain("a"), Reason::SUCCESS);
-    eventually(|| (retain("b") == Reason::SUCCESS).then_some(()));
+    for number in 1..=200 {
+        assert_eq!(retain(&number.to_string(), if number == 200 { 1 } else { 3_600 }), Reason::SUCCESS);
+    }
+    eventually(|| (retain("new", 3_600) == Reason::SUCCESS).then_some(()));
 }

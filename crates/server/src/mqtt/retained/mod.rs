@@ -97,14 +97,15 @@ impl Retained {
     /// Locks the topics of a virtual host. The caller must hold no lock of a queue or a log.
     pub(in crate::mqtt) fn lock(topics: &Mutex<Topics>) -> MutexGuard<'_, Topics> {
         let mut topics = topics.lock();
-        topics.forget_removed();
+        let tolerated = topics.kept.len() / STALE_SHARE;
+        topics.forget_removed(tolerated);
         topics
     }
 }
 
 impl Topics {
-    /// Forgets messages that have expired or were deleted with the queue, so that they take no capacity.
-    fn forget_removed(&mut self) {
+    /// Forgets messages that have expired or were deleted with the queue, if they are more than `tolerated`.
+    fn forget_removed(&mut self, tolerated: usize) {
         let Some(queue) = self.queue.clone() else { return };
         let mut state = queue.lock();
         if state.deleted {
@@ -112,8 +113,7 @@ impl Topics {
             return;
         }
         let removed = self.kept.len().saturating_sub(state.machine.ready() as usize);
-        let is_due = removed > self.kept.len() / STALE_SHARE;
-        let Some(messages) = state.machine.queue().filter(|_| is_due) else { return };
+        let Some(messages) = state.machine.queue().filter(|_| removed > tolerated) else { return };
         self.kept.retain(|_, kept| messages.locate(kept.number).is_some());
         self.bytes = self.kept.values().map(|kept| u64::from(kept.payload_bytes)).sum();
     }
@@ -159,11 +159,18 @@ impl Topics {
 
     /// Refuses a message that would exceed the topic or byte limit.
     pub(in crate::mqtt) fn check_capacity(
-        &self,
+        &mut self,
         name: &str,
         payload_bytes: usize,
         limits: Limits,
     ) -> Result<(), Failure> {
+        self.check_limits(name, payload_bytes, limits).or_else(|_| {
+            self.forget_removed(0);
+            self.check_limits(name, payload_bytes, limits)
+        })
+    }
+
+    fn check_limits(&self, name: &str, payload_bytes: usize, limits: Limits) -> Result<(), Failure> {
         let former = self.kept.get(name);
         let text = if self.kept.len() >= limits.topics && former.is_none() {
             format!("expected at most {} topics with a retained message", limits.topics)

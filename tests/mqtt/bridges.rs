@@ -331,7 +331,7 @@ fn bridge_without_a_link_is_a_problem() {
 
 #[test]
 fn full_remote_queue_delays_messages_without_repeating_or_reordering_them() {
-    for qos in [1, 2] {
+    for (version, qos) in [("5.0", 1), ("5.0", 2), ("3.1.1", 2)] {
         let (relay, far) = (Relay::start(), Broker::start(Options::memory()));
         far.ctl(&["set_policy", "one", "^full$", r#"{"max-length": 1, "overflow": "reject-publish"}"#]);
         let mut amqp = far.peer();
@@ -339,8 +339,10 @@ fn full_remote_queue_delays_messages_without_repeating_or_reordering_them() {
             amqp.declare(1, &Queue::durable(queue));
             amqp.bind(1, queue, "amq.topic", key);
         }
-        let (mut edge, _config) =
-            edge(&format!("mqtt://{}", relay.address), &format!("topics = \"x/# out {qos}\""));
+        let (mut edge, _config) = edge(
+            &format!("mqtt://{}", relay.address),
+            &format!("version = \"{version}\"\ntopics = \"x/# out {qos}\""),
+        );
         let mut device = client(&edge, Version::V5);
         for (id, topic) in (1..).zip(["x/b", "x/a", "x/a", "x/b"]) {
             device.publish(topic, id.to_string().as_bytes(), Qos::ExactlyOnce, id);
@@ -350,7 +352,7 @@ fn full_remote_queue_delays_messages_without_repeating_or_reordering_them() {
         eventually(|| (edge.process().stderr().matches("bridge link up").count() > 1).then_some(()));
         assert_eq!(amqp.drain(1, "full"), ["2"]);
         await_column(&edge, "messages", "0");
-        assert_eq!(amqp.drain(1, "all"), ["1", "2", "3", "4"], "QoS {qos}");
+        assert_eq!(amqp.drain(1, "all"), ["1", "2", "3", "4"], "{version}, QoS {qos}");
     }
 }
 
@@ -390,4 +392,22 @@ fn buffer_of_a_bridge_is_closed_to_clients_and_returns_after_a_deletion() {
     }
     client(&edge, Version::V5).publish("a", b"x", Qos::AtLeastOnce, 1);
     await_column(&edge, "messages", "1");
+}
+
+#[test]
+fn bridged_message_beyond_the_limit_of_retained_ones_is_still_delivered() {
+    let far = Broker::start(Options::memory().set("POSTHOUSE__MQTT__MAX_RETAINED_MESSAGES", 1));
+    let mut seen = client(&far, Version::V5);
+    seen.subscribe("x/#", Qos::AtMostOnce);
+    let (edge, _config) = edge(&format!("mqtt://{}", far.mqtt_address()), "topics = \"x/# out 1\"");
+    let mut device = client(&edge, Version::V5);
+    for (id, topic) in (1..).zip(["x/1", "x/2", "x/3"]) {
+        device.publish_with(
+            PublishHead { topic, qos: Qos::AtLeastOnce, id, retain: true, dup: false },
+            b"x",
+            |_| {},
+        );
+        assert_eq!(seen.message().topic, topic);
+    }
+    await_column(&edge, "messages", "0");
 }

@@ -11,7 +11,7 @@ use posthouse_mqtt::session::in_flight::OWN_MAX;
 use posthouse_node::session::connections::bridges::Forwarded;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::net::UnixStream;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 use tracing::{info, warn};
 
 use super::remote::Remote;
@@ -70,7 +70,11 @@ impl Bridge {
             let ended = |problem: std::io::Error| format!("this broker ended the session: {problem}");
             tokio::select! {
                 read = read(&mut remote_read, &mut from_remote), if out.local.len() < FULL_BYTES => {
-                    read.map_err(lost)?;
+                    if let Err(problem) = read {
+                        // Without the last acknowledgements their messages would be resent.
+                        let _ = timeout(GRACE, local_write.write_all(&out.local)).await;
+                        return Err(lost(problem).into());
+                    }
                     silence = 0;
                 }
                 read = read(&mut local_read, &mut from_local), if out.remote.len() < FULL_BYTES => {

@@ -60,6 +60,8 @@ pub(in crate::mqtt) struct Topics {
     bytes: u64,
     /// The next message to index from the replicated queue; none before the first.
     pub(in crate::mqtt) next: Option<Seq>,
+    /// Whether a bridge's message beyond the limits has been logged.
+    pub(in crate::mqtt) has_logged_limit: bool,
 }
 
 /// The message of a topic.
@@ -133,7 +135,7 @@ impl Topics {
         }
         operations::remove(broker.services(), &queue, &replaced);
         let bytes = kept.values().map(|kept| u64::from(kept.payload_bytes)).sum();
-        Self { queue: Some(queue), kept, bytes, next: None }
+        Self { queue: Some(queue), kept, bytes, ..Self::default() }
     }
 
     /// Returns the queue, declaring it if needed. If an operator deleted it, its messages are lost.

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
+use posthouse_model::errors::BrokerError;
 use posthouse_model::support::rare::Rare;
 use posthouse_mqtt::packet::{Kind, Version, write_ack};
 use posthouse_mqtt::reason::Reason;
@@ -175,7 +176,7 @@ impl Session {
             write(&mut self.out.bytes, self.version, &answers.undecided, &mut self.delivering);
             answers.undecided.clear();
             self.note_confirmed(publishes);
-            return;
+            return self.close_if_stalled();
         }
         answers.count += answers.undecided.len();
         answers.decided.push_back((needs, std::mem::take(&mut answers.undecided)));
@@ -203,7 +204,7 @@ impl Session {
         // With QoS 0 there is no answer.
         for (_, id) in refused.into_iter().filter(|(_, id)| *id != 0) {
             self.answers.refuse(id as u16);
-            self.answers.is_stalled |= self.delivering.sends_paths;
+            self.answers.is_stalled |= self.is_any_bridge();
             self.forget_received(id as u16);
             self.log_refusal();
         }
@@ -236,6 +237,16 @@ impl Session {
             }
         }
         self.note_confirmed(confirmed);
+        self.close_if_stalled();
+    }
+
+    /// Ends a refused 3.x bridge's connection once its earlier messages are acknowledged. It gets no refusal, and
+    /// resends only after reconnecting.
+    fn close_if_stalled(&self) {
+        if self.answers.is_stalled && self.version != Version::V5 && self.answers.decided.is_empty() {
+            let why = "a full queue refused a message of the bridge".to_owned();
+            self.client.waker().close(BrokerError::ClosedByOperator(why));
+        }
     }
 
     /// Stores the marks that the next answers wait for. Returns whether there are any.

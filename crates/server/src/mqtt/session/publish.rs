@@ -41,8 +41,8 @@ pub(in crate::mqtt) struct Publisher<'a> {
     pub(in crate::mqtt) publishing: &'a mut Publishing,
     pub(in crate::mqtt) headers: &'a mut Headers,
     pub(in crate::mqtt) mqtt: &'a Mqtt,
-    /// Whether the client is a Posthouse bridge, which resends a refused message until it is accepted.
-    pub(in crate::mqtt) insists: bool,
+    /// Whether the client is a bridge, which resends a refused message until it is accepted.
+    pub(in crate::mqtt) is_bridge: bool,
 }
 
 /// Where a message went.
@@ -107,6 +107,7 @@ impl Session {
         let also = also.filter(|marks| delay_ms.is_none() || marks.definition.group.is_none());
         let also = also.map(|marks| marks.id);
         self.published.publish += 1;
+        let is_bridge = self.is_any_bridge();
         let publishing = self.publishing.get(&self.client);
         // MQTT has no way to notify the client of an alarm.
         let _ = publishing.note_publish(&self.client);
@@ -115,7 +116,7 @@ impl Session {
             publishing,
             headers: self.headers.get_or_insert_with(|| Box::new(Headers::new(self.key.1.clone()))),
             mqtt: &self.mqtt,
-            insists: self.delivering.sends_paths,
+            is_bridge,
         };
         let published = publisher.publish((name, delay_ms), publish, also);
         let is_marked = matches!(published, Ok(Published::WithAlso));
@@ -136,7 +137,7 @@ impl Session {
     /// Answers a new message with QoS 1 or 2. `is_marked` says that its mark is stored with it.
     fn answer_publish(&mut self, head: PublishHead<'_>, reason: Reason, is_marked: bool) {
         let PublishHead { id, qos, retain, .. } = head;
-        self.answers.is_stalled |= reason == Reason::QUOTA_EXCEEDED && self.delivering.sends_paths;
+        self.answers.is_stalled |= reason == Reason::QUOTA_EXCEEDED && self.is_any_bridge();
         if qos == Qos::ExactlyOnce && !reason.is_error() {
             self.exactly_once.note_received(id, is_marked);
         }
@@ -222,8 +223,18 @@ impl Publisher<'_> {
             return Ok(published);
         }
         // Fallible steps first: a message is either refused, or both published and retained.
-        if !publish.payload.is_empty() {
-            topics.check_capacity(name, publish.payload.len(), self.mqtt.retained.limits)?;
+        if !publish.payload.is_empty()
+            && let Err(failure) =
+                topics.check_capacity(name, publish.payload.len(), self.mqtt.retained.limits)
+        {
+            if !self.is_bridge {
+                return Err(failure);
+            }
+            // The deletion that would make capacity may wait behind this message.
+            if !std::mem::replace(&mut topics.has_logged_limit, true) {
+                warn!(%failure, "bridged message published but not retained; further ones are not logged");
+            }
+            return self.send(name, publish, about, also);
         }
         let queue = topics.queue(self.client)?;
         let published = self.send(name, publish, about, also)?;
@@ -259,8 +270,8 @@ impl Publisher<'_> {
             route = self.route(name, also)?;
         }
         // The client sends a refused message again, and the other queues would get it twice.
-        let is_insisted_on = self.insists && head.qos != Qos::AtMostOnce;
-        let is_checked = (head.qos == Qos::ExactlyOnce || is_insisted_on) && about.delay_ms.is_none();
+        let is_resent_if_refused = self.is_bridge && head.qos != Qos::AtMostOnce;
+        let is_checked = (head.qos == Qos::ExactlyOnce || is_resent_if_refused) && about.delay_ms.is_none();
         if is_checked && self.publishing.refuses_now(route, payload.len()) {
             return Ok(Published::Refused);
         }
@@ -273,7 +284,7 @@ impl Publisher<'_> {
         let message = Message { header, body: payload };
         // Nothing is mandatory, so nothing is returned.
         self.publishing.publish(self.client, route, message, source).map(drop)?;
-        if is_insisted_on && self.publishing.is_limited(route) {
+        if is_resent_if_refused && self.publishing.is_limited(route) {
             // The check of the next message must count this one.
             self.publishing.flush();
         }

@@ -60,9 +60,13 @@ impl Session {
     /// Whether a refusal ends the connection: a protocol error, or missing permission if so configured. A bridge
     /// would resend the message after each disconnect, and forward nothing else.
     pub(in crate::mqtt) fn ends_with(&self, failure: &Failure) -> bool {
-        let is_bridge = self.is_bridge || self.delivering.sends_paths;
-        let is_strict = self.mqtt.settings.disconnect_on_unauthorized && !is_bridge;
+        let is_strict = self.mqtt.settings.disconnect_on_unauthorized && !self.is_any_bridge();
         failure.reason == Reason::PROTOCOL_ERROR || failure.reason == Reason::NOT_AUTHORIZED && is_strict
+    }
+
+    /// Whether the client is a bridge: by the flag of 3.x, or as a Posthouse that speaks 5.0.
+    pub(in crate::mqtt) fn is_any_bridge(&self) -> bool {
+        self.is_bridge || self.delivering.sends_paths
     }
 
     /// UNSUBSCRIBE

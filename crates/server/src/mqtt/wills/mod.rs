@@ -102,7 +102,7 @@ impl DelayedWill {
                     publishing: &mut publishing,
                     headers: &mut Headers::new(self.key.1.clone()),
                     mqtt,
-                    insists: false,
+                    is_bridge: false,
                 },
             )?;
         }
@@ -168,7 +168,7 @@ impl Session {
                     client: &mut self.client,
                     headers: &mut Headers::new(self.key.1.clone()),
                     mqtt: &self.mqtt,
-                    insists: false,
+                    is_bridge: false,
                 };
                 if let Err(failure) = publish(will, publisher) {
                     warn!(client_id = &*self.key.1, %failure, "will not published");

@@ -7,7 +7,7 @@ mod subscribed;
 mod values;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use posthouse_model::message::props::HeaderView;
@@ -40,6 +40,8 @@ pub(in crate::mqtt) struct SysTopics {
     /// By connection and topic filter.
     subscribers: Mutex<HashMap<(u64, Box<str>), Subscriber>>,
     values: Mutex<Vec<Value>>,
+    /// The first reading of all values. It visits every queue, so the broker's start does not wait for it.
+    first_reading: OnceLock<()>,
     /// Link states published by other brokers' bridges.
     bridges: Mutex<BTreeMap<String, String>>,
 }
@@ -55,7 +57,7 @@ impl SysTopics {
         self.subscribers.lock()
     }
 
-    pub(in crate::mqtt) fn values(&self) -> MutexGuard<'_, Vec<Value>> {
+    fn values(&self) -> MutexGuard<'_, Vec<Value>> {
         self.values.lock()
     }
 
@@ -70,7 +72,6 @@ impl Mqtt {
     pub(in crate::mqtt) fn publish_sys_topics(self: &Arc<Self>) {
         let mqtt = Arc::downgrade(self);
         let (began, mut history) = (Instant::now(), History::default());
-        *self.sys_topics.values() = history.read(self, 0, INTERVAL.as_secs_f64());
         tokio::spawn(async move {
             let mut ticks = tokio::time::interval(INTERVAL);
             // The first one is due at once.
@@ -92,9 +93,20 @@ impl Mqtt {
         });
     }
 
+    /// Returns the values as of the last update.
+    fn sys_values(&self) -> Vec<Value> {
+        self.sys_topics.first_reading.get_or_init(|| {
+            let first = History::default().read(self, 0, INTERVAL.as_secs_f64());
+            *self.sys_topics.values() = first;
+        });
+        self.sys_topics.values().clone()
+    }
+
     fn update_sys_topics(&self, history: &mut History, uptime_s: u64) {
         let new = history.read(self, uptime_s, INTERVAL.as_secs_f64());
         let before = std::mem::replace(&mut *self.sys_topics.values(), new.clone());
+        // From now on a subscriber need not read them.
+        let _ = self.sys_topics.first_reading.set(());
         let changed: Vec<Value> = new.into_iter().filter(|value| !before.contains(value)).collect();
         self.notify_subscribers(&changed);
     }

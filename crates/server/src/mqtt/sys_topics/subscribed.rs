@@ -23,7 +23,7 @@ impl Session {
         }
         let subscriber = Subscriber { vhost: self.client.vhost.clone(), queue };
         if sends_now {
-            let values = self.mqtt.sys_topics.values().clone();
+            let values = self.mqtt.sys_values();
             self.mqtt.send(&subscriber, filter, &values, Retain::Retained);
         }
         self.mqtt.sys_topics.subscribers().insert((self.client.info.id, filter.into()), subscriber);

@@ -348,7 +348,10 @@ fn full_remote_queue_delays_messages_without_repeating_or_reordering_them() {
             device.publish(topic, id.to_string().as_bytes(), Qos::ExactlyOnce, id);
             device.acknowledged(Kind::PubRec, id);
         }
+        // A 3.1.1 bridge drops its flag if the relay opens between its attempts with and without.
+        edge.stop();
         relay.lead_to(Some(far.mqtt_address()));
+        edge.start_again();
         eventually(|| (edge.process().stderr().matches("bridge link up").count() > 1).then_some(()));
         assert_eq!(amqp.drain(1, "full"), ["2"]);
         await_column(&edge, "messages", "0");

@@ -50,6 +50,8 @@ impl Bridge {
         let mut connected = self.connect_in_time().await;
         if was_shown_as_bridge && !self.is_shown_as_bridge() {
             connected = self.connect_in_time().await;
+            // Then the flag was not the reason: a proxy closes connections while its broker is down.
+            self.knows_bridges = connected.is_err();
         }
         let mut remote = connected?;
         self.subscribe(&mut remote.out);

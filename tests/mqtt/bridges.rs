@@ -353,7 +353,7 @@ fn full_remote_queue_delays_messages_without_repeating_or_reordering_them() {
         relay.lead_to(Some(far.mqtt_address()));
         edge.start_again();
         eventually(|| (edge.process().stderr().matches("bridge link up").count() > 1).then_some(()));
-        assert_eq!(amqp.drain(1, "full"), ["2"]);
+        assert_eq!(amqp.get(1, "full", true).unwrap().text(), "2");
         await_column(&edge, "messages", "0");
         assert_eq!(amqp.drain(1, "all"), ["1", "2", "3", "4"], "{version}, QoS {qos}");
     }

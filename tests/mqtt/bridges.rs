@@ -386,6 +386,7 @@ fn buffer_of_a_bridge_is_closed_to_clients_and_returns_after_a_deletion() {
         Packet::ConnAck(ack) => assert_eq!(ack.code, Reason::CLIENT_ID_NOT_VALID.code()),
         other => panic!("{other:?}"),
     });
+    assert_eq!(edge.http().ask("DELETE", "mqtt/sessions/%2F/bridge-far").0, 400);
     for (queue, key) in [("mqtt-subscription-bridge-farqos0", "b"), ("mqtt-subscription-bridge-farqos1", "a")]
     {
         edge.ctl(&["delete_queue", queue]);

@@ -63,6 +63,9 @@ pub enum AdminError {
     /// An alarm is on, for this reason, and the action would add messages.
     #[error("publishers are blocked: the broker is {0}")]
     Blocked(&'static str),
+    /// An MQTT session that holds the messages of a configured bridge would be deleted.
+    #[error("session '{0}' is the buffer of a bridge; remove the bridge from the configuration first")]
+    SessionOfBridge(String),
     /// The connection does not exist.
     #[error("connection '{0}' does not exist")]
     NoSuchConnection(String),

@@ -372,8 +372,11 @@ pub fn delete(broker: &Broker, vhost: &str, which: &Which) -> Result<usize, Admi
 /// Deletes the session of a disconnected client. Returns false when there is none.
 ///
 /// # Errors
-/// The virtual host does not exist.
+/// The virtual host does not exist, or the session is the buffer of one of this broker's bridges.
 pub fn delete_one(broker: &Broker, vhost: &str, client_id: &str) -> Result<bool, AdminError> {
+    if broker.connections().bridges().has_client(vhost, client_id) {
+        return Err(AdminError::SessionOfBridge(client_id.to_owned()));
+    }
     let removed = remove_queues(broker, vhost, client_id)?;
     broker.store().meta().flush()?;
     Ok(removed)

@@ -260,7 +260,15 @@ impl VirtualHost {
 
     /// All queues by name, without those behind `amq.rabbitmq.reply-to` and that of the schedule.
     pub fn queues(&self) -> Vec<Arc<QueueHandle>> {
-        let mut queues: Vec<_> = self.all_queues();
+        self.queues_where(|_| true)
+    }
+
+    /// Like [`Self::queues`], only the wanted ones. `is_wanted` is called under the lock, also for hidden queues.
+    pub(crate) fn queues_where(
+        &self,
+        is_wanted: impl FnMut(&&Arc<QueueHandle>) -> bool,
+    ) -> Vec<Arc<QueueHandle>> {
+        let mut queues: Vec<_> = self.inner.read().queues.values().filter(is_wanted).cloned().collect();
         let schedule = self.schedule();
         let is_hidden = |queue: &Arc<QueueHandle>| {
             let waits = schedule.as_ref().is_some_and(|schedule| Arc::ptr_eq(schedule.queue(), queue));

@@ -18,7 +18,6 @@ use crate::queue::services::Services;
 use crate::session::channel_counts::ChannelCounts;
 use crate::session::connections::{Churn, ConnectionInfo, Connections, TrafficCounts};
 use crate::store::Store;
-use crate::vhost::VirtualHost;
 use crate::vhost::activity::ActivityCounts;
 
 pub mod counts;
@@ -38,6 +37,9 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Length of a pause, in durations of the sample before it.
 const PAUSE_FACTOR: u32 = 100;
 
+/// With more queues than this, a request does not wait for a new sample: it would take over 5 ms.
+const RESAMPLED_QUEUES_MAX: usize = 5_000;
+
 /// Statistics of queues, connections and the process, as of the last sample.
 #[derive(Debug, Default)]
 pub struct Statistics {
@@ -52,7 +54,7 @@ pub struct Statistics {
 const CHANNELS_KEPT_MS: u64 = 60_000;
 
 /// Statistics at one time.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Sample {
     /// Virtual hosts by name.
     pub vhosts: Vec<VhostStats>,
@@ -90,17 +92,34 @@ impl Statistics {
         latest.unwrap_or_else(|| self.sample(broker))
     }
 
-    /// Returns the latest sample, or a new one when queues have been declared or deleted since.
+    /// Returns a sample that has exactly the present queues: the latest one, a new one, or with many queues the latest
+    /// one with its lists corrected.
     pub fn with_all_queues(&self, broker: &Broker) -> Arc<Sample> {
-        let latest = self.latest(broker);
-        let vhosts = broker.vhosts().list();
-        let is_current = |(seen, vhost): (&VhostStats, &Arc<VirtualHost>)| {
-            Arc::ptr_eq(&seen.vhost, vhost) && seen.epoch == vhost.epoch()
-        };
-        match vhosts.len() == latest.vhosts.len() && latest.vhosts.iter().zip(&vhosts).all(is_current) {
-            true => latest,
-            false => self.sample(broker),
+        let (latest, vhosts) = (self.latest(broker), broker.vhosts().list());
+        let has_same_vhosts = vhosts.len() == latest.vhosts.len()
+            && latest.vhosts.iter().zip(&vhosts).all(|(seen, vhost)| Arc::ptr_eq(&seen.vhost, vhost));
+        if has_same_vhosts && latest.vhosts.iter().all(VhostStats::is_current) {
+            return latest;
         }
+        let queues: usize = latest.vhosts.iter().map(|stats| stats.queues.len()).sum();
+        drop(latest);
+        let corrected = (has_same_vhosts && queues > RESAMPLED_QUEUES_MAX).then(|| self.correct_lists());
+        corrected.flatten().unwrap_or_else(|| self.sample(broker))
+    }
+
+    /// Corrects the lists of queues in the latest sample, in place unless another request is reading them.
+    fn correct_lists(&self) -> Option<Arc<Sample>> {
+        let _turn = self.sampling.lock();
+        let seen = self.latest.lock().clone()?;
+        let changes: Vec<_> = seen.vhosts.iter().map(VhostStats::changes).collect();
+        drop(seen);
+        let mut latest = self.latest.lock();
+        let vhosts = Arc::make_mut(latest.as_mut()?).vhosts.iter_mut();
+        vhosts
+            .zip(changes)
+            .filter_map(|(stats, changes)| Some((stats, changes?)))
+            .for_each(|(stats, changes)| stats.apply(changes));
+        latest.clone()
     }
 
     /// Continues the counts of these channels, by connection and number, from when they were last queried. The first
@@ -248,5 +267,40 @@ fn next<C: Copy + PartialEq>(before: Option<&History<C>>, now_ms: u64, counts: C
     match before {
         Some(before) => before.next(now_ms, counts),
         None => History::new(now_ms, counts),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::declare::{DeleteIf, QueueDeclaration};
+    use crate::lifecycle::start::StorageMode;
+    use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
+
+    #[test]
+    fn list_of_many_queues_follows_declarations_and_deletions_without_a_new_sample() {
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
+        let (vhost, statistics) = (broker.vhost("/").unwrap(), Statistics::default());
+        let declare = |name: &str| {
+            let declaration = QueueDeclaration { name: name.into(), ..QueueDeclaration::default() };
+            broker.declare_queue(&vhost, declaration, 1).unwrap();
+        };
+        (0..=RESAMPLED_QUEUES_MAX).for_each(|number| declare(&format!("q{number}")));
+        let first = statistics.with_all_queues(&broker);
+        for (deleted, declared) in [
+            (&["q0", "q77"][..], &["a", "q77", "q300a", "q300b", "z"][..]),
+            (&["z"], &[]),
+            (&[], &["q4999a"]),
+        ] {
+            for name in deleted {
+                broker.delete_queue(&vhost, name, DeleteIf::default(), None).unwrap();
+            }
+            declared.iter().for_each(|name| declare(name));
+            let sample = statistics.with_all_queues(&broker);
+            let listed = sample.vhosts[0].queues.iter().map(|stats| stats.queue.id);
+            assert!(listed.eq(vhost.queues().iter().map(|queue| queue.id)), "{deleted:?} {declared:?}");
+            assert_eq!(sample.activity.counts, first.activity.counts);
+        }
+        assert_eq!(first.vhosts[0].queues.len(), RESAMPLED_QUEUES_MAX + 1);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hashbrown::HashSet;
 use posthouse_model::queue_kind::QueueKind;
 
 use super::counts::{Counts, Removed, Stored};
@@ -43,7 +44,7 @@ pub struct VhostStats {
     /// The virtual host's epoch when `queues` was listed.
     pub(super) epoch: u64,
     /// Queues by name.
-    pub queues: Arc<[QueueStats]>,
+    pub queues: Arc<Vec<QueueStats>>,
     /// Totals of all queues. Events include those of deleted queues.
     pub messages: History<Counts>,
     /// The same by type of queue, as in [`QueueKind::ALL`].
@@ -113,7 +114,50 @@ pub struct QueueStats {
     dead_letters: bool,
 }
 
+/// The queues that were declared or deleted since a sample.
+pub(super) struct Changes {
+    epoch: u64,
+    /// By name.
+    declared: Vec<QueueStats>,
+    /// By address, so that a comparison of many queues need not read them.
+    deleted: HashSet<*const QueueHandle, foldhash::fast::RandomState>,
+}
+
 impl VhostStats {
+    /// Whether its list has the present queues.
+    pub(super) fn is_current(&self) -> bool {
+        self.epoch == self.vhost.epoch()
+    }
+
+    /// Compares its list with the present queues, unless it is current.
+    pub(super) fn changes(&self) -> Option<Changes> {
+        let epoch = Some(self.vhost.epoch()).filter(|&epoch| epoch != self.epoch)?;
+        let mut deleted: HashSet<_, _> = self.queues.iter().map(|stats| Arc::as_ptr(&stats.queue)).collect();
+        let declared = self.vhost.queues_where(|queue| !deleted.remove(&Arc::as_ptr(queue)));
+        forget_deleted_exchanges(&self.vhost);
+        Some(Changes { epoch, declared: declared.into_iter().map(QueueStats::new).collect(), deleted })
+    }
+
+    /// Corrects its list. Totals and histories follow with the next sample.
+    pub(super) fn apply(&mut self, Changes { epoch, declared, deleted }: Changes) {
+        let queues = Arc::make_mut(&mut self.queues);
+        for gone in queues.extract_if(.., |stats| deleted.contains(&Arc::as_ptr(&stats.queue))) {
+            self.deleted[gone.kind as usize].add_events(&gone);
+        }
+        let place_of = |new: &QueueStats| {
+            queues.partition_point(|known| known.queue.definition.name < new.queue.definition.name)
+        };
+        let places: Vec<_> = declared.iter().map(place_of).collect();
+        let mut known = queues.split_off(places.first().copied().unwrap_or(queues.len())).into_iter();
+        queues.reserve_exact(known.len() + declared.len());
+        for (inserted, (place, new)) in places.into_iter().zip(declared).enumerate() {
+            queues.extend(known.by_ref().take(place + inserted - queues.len()));
+            queues.push(new);
+        }
+        queues.extend(known);
+        self.epoch = epoch;
+    }
+
     pub(super) fn next(
         before: Option<&Self>,
         vhost: Arc<VirtualHost>,
@@ -132,7 +176,6 @@ impl VhostStats {
         let (mut consumers, mut busy, mut stored) = (0, 0, Stored::default());
         // Both lists are by name.
         let mut known = before.map_or(&[][..], |before| &before.queues[..]).iter().peekable();
-        // The list is as long as the other one, so that it is made in place.
         let queues = handles.into_iter().map(|queue| {
             let is_gone = |known: &&QueueStats| {
                 known.queue.definition.name <= queue.definition.name && known.queue.id != queue.id
@@ -146,7 +189,7 @@ impl VhostStats {
             busy += usize::from(stats.has_past());
             stats
         });
-        let queues: Arc<[_]> = queues.collect();
+        let queues: Arc<Vec<_>> = Arc::new(queues.collect());
         known.for_each(|gone| deleted[gone.kind as usize].add_events(gone));
         let (mut kinds, mut all) = (deleted, Counts::default());
         for queue in queues.iter() {
@@ -167,9 +210,7 @@ impl VhostStats {
         deliveries[Protocol::Amqp091 as usize] = of_amqp;
         let activity = vhost.activity().counts();
         if before.is_none_or(|before| before.epoch != epoch) {
-            vhost.with_topology(|topology| {
-                vhost.activity().retain_exchanges(|name| topology.exchange(name).is_some());
-            });
+            forget_deleted_exchanges(&vhost);
         }
         let exchanges = vhost.activity().exchanges().into_iter().map(|(name, counts)| {
             let history = next(before.and_then(|before| before.exchange(&name)), now_ms, counts);
@@ -277,6 +318,12 @@ impl QueueStats {
     fn has_past(&self) -> bool {
         self.changed.as_ref().is_some_and(|changed| changed.has_past())
     }
+}
+
+fn forget_deleted_exchanges(vhost: &VirtualHost) {
+    vhost.with_topology(|topology| {
+        vhost.activity().retain_exchanges(|name| topology.exchange(name).is_some())
+    });
 }
 
 /// Updates a moving average with a sample. Rounds towards the sample, so that it converges.

@@ -59,10 +59,13 @@ pub struct Trie<V: Copy + Eq + Hash> {
     /// Unused nodes, for reuse.
     free: Vec<u32>,
     edges: HashMap<(u32, u32), u32, fast::RandomState>,
-    words: HashMap<Box<str>, Word, quality::RandomState>,
+    words: HashMap<Text, Word, quality::RandomState>,
     free_words: Vec<u32>,
     next_word: u32,
 }
+
+/// The bytes of a word. Most are stored in the table itself, which saves a cache miss in each lookup.
+type Text = SmallVec<[u8; 16]>;
 
 #[derive(Clone, Copy, Debug)]
 struct Word {
@@ -147,7 +150,7 @@ impl<V: Copy + Eq + Hash> Trie<V> {
     pub fn matches(&self, key: &str, scratch: &mut MatchScratch, mut found: impl FnMut(&[V])) {
         scratch.words.clear();
         for word in self.wildcards.words(key) {
-            scratch.words.push(self.words.get(word).map_or(UNKNOWN_WORD, |word| word.id));
+            scratch.words.push(self.words.get(word.as_bytes()).map_or(UNKNOWN_WORD, |word| word.id));
         }
         let mut walk =
             Walk { trie: self, words: &scratch.words, expanded: &mut scratch.expanded, found: &mut found };
@@ -174,7 +177,7 @@ impl<V: Copy + Eq + Hash> Trie<V> {
         } else if word == self.wildcards.many {
             self.nodes[node as usize].many
         } else {
-            let Some(word) = self.words.get(word) else { return NONE };
+            let Some(word) = self.words.get(word.as_bytes()) else { return NONE };
             self.edges.get(&(node, word.id)).copied().unwrap_or(NONE)
         }
     }
@@ -217,7 +220,7 @@ impl<V: Copy + Eq + Hash> Trie<V> {
     }
 
     fn use_word(&mut self, word: &str) -> u32 {
-        if let Some(known) = self.words.get_mut(word) {
+        if let Some(known) = self.words.get_mut(word.as_bytes()) {
             known.uses += 1;
             return known.id;
         }
@@ -225,12 +228,12 @@ impl<V: Copy + Eq + Hash> Trie<V> {
             self.next_word += 1;
             self.next_word - 1
         });
-        self.words.insert(word.into(), Word { id, uses: 1 });
+        self.words.insert(Text::from_slice(word.as_bytes()), Word { id, uses: 1 });
         id
     }
 
     fn release_word(&mut self, word: &str) -> Option<u32> {
-        let EntryRef::Occupied(mut known) = self.words.entry_ref(word) else { return None };
+        let EntryRef::Occupied(mut known) = self.words.entry_ref(word.as_bytes()) else { return None };
         known.get_mut().uses -= 1;
         let Word { id, uses } = *known.get();
         if uses == 0 {

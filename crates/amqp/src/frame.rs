@@ -146,6 +146,21 @@ pub fn next_frame(buf: &[u8], max_payload: usize) -> Result<Option<(Frame<'_>, u
     Ok(Some((Frame { kind, channel, payload }, OVERHEAD_BYTES + length)))
 }
 
+/// Returns the payload of the frame at the start of `buf` and the bytes after it, if that frame is complete,
+/// well-formed, of this kind and on this channel. Otherwise [`next_frame`] tells what is there.
+#[inline(always)]
+pub fn expect_frame(buf: &[u8], kind: FrameKind, channel: u16, max_payload: usize) -> Option<(&[u8], &[u8])> {
+    let (&[found, c0, c1, s0, s1, s2, s3], rest) = buf.split_first_chunk::<HEAD_BYTES>()?;
+    let length = u32::from_be_bytes([s0, s1, s2, s3]) as usize;
+    let is_expected = found == kind as u8 && u16::from_be_bytes([c0, c1]) == channel;
+    match rest.split_at_checked(length)? {
+        (payload, [END, rest @ ..]) if is_expected && length <= max_payload.saturating_add(SLACK_BYTES) => {
+            Some((payload, rest))
+        }
+        _ => None,
+    }
+}
+
 #[cold]
 fn malformed(kind: u8, payload: &[u8], end: u8) -> FrameError {
     let payload = Octets::snippet(payload);
@@ -231,6 +246,18 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn expected_frame_is_the_next_one(
+            head in (0..4u8, 0..2u8, 0..14u8),
+            rest in prop::collection::vec(prop_oneof![Just(END), any::<u8>()], 0..16),
+        ) {
+            let bytes = [&[head.0, 0, head.1, 0, 0, 0, head.2][..], &rest].concat();
+            let next = next_frame(&bytes, 2).ok().flatten();
+            let next = next.filter(|(frame, _)| (frame.kind, frame.channel) == (FrameKind::Header, 1));
+            let expected = next.map(|(frame, used)| (frame.payload, &bytes[used..]));
+            prop_assert_eq!(expect_frame(&bytes, FrameKind::Header, 1, 2), expected);
+        }
+
         #[test]
         fn any_split_gives_the_same_frames(
             frames in prop::collection::vec((0..4usize, any::<u16>(), prop::collection::vec(any::<u8>(), 0..40)), 1..6),

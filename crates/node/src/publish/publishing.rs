@@ -6,7 +6,8 @@
 //! 2. for each message: checks for alarms ([`Publishing::note_publish`]), checks the size
 //!    ([`Client::check_message_size`]), finds the route for the bytes that the client sent ([`Publishing::find_route`],
 //!    and [`Publishing::add_route`] the first time), and publishes by it ([`Publishing::publish`]). A header that came
-//!    from a client must be one that can be stored ([`Publishing::can_store`]) or be encoded anew.
+//!    from a client must be one that can be stored ([`Publishing::can_store`]) or be encoded anew. For a series of plain
+//!    messages, [`Publishing::publish_plain`] does all but the checks of alarms and size.
 //! 3. enqueues the messages ([`Publishing::flush`])
 //! 4. gets the confirms to send ([`Publishing::take_answers`]): some publishes were refused, and the others are safe
 //!    once the positions that they need [have passed](crate::broker::Broker::passed). Until then it sleeps
@@ -50,6 +51,8 @@ pub struct Publishing {
     pub(super) by_exchange: ByExchange,
     /// Gathered messages that do not count as published.
     pub(super) uncounted: u64,
+    /// Whether the last message was plain; see [`Self::publish_plain`].
+    was_plain: bool,
 }
 
 /// Messages that went to no queue, and are not counted in the virtual host yet.
@@ -123,6 +126,7 @@ impl Publishing {
             sizes: Sizes::default(),
             by_exchange: ByExchange::default(),
             uncounted: 0,
+            was_plain: false,
         }
     }
 
@@ -151,7 +155,9 @@ impl Publishing {
     /// The route that [`Self::add_route`] cached for these bytes.
     #[inline]
     pub fn find_route(&mut self, sent: &[u8]) -> Option<RouteId> {
-        self.routes.find(sent)
+        let route = self.routes.find(sent);
+        self.was_plain = route.is_some();
+        route
     }
 
     /// Checks permissions, finds a route and caches it for the bytes in which the client sent it. It is valid until the
@@ -235,8 +241,12 @@ impl Publishing {
         message: Message<'_>,
         source: Source<'_>,
     ) -> Result<Outcome, BrokerError> {
-        self.sizes.count(message.body.len() as u64);
         let is_special = self.headers.is_special(message.header);
+        if !is_special && self.gather(route, message, source.origin) {
+            return Ok(Outcome::Accepted);
+        }
+        self.was_plain = false;
+        self.sizes.count(message.body.len() as u64);
         let route = self.routes.get(route);
         if is_special || route.is_slow {
             let route = route.clone();
@@ -247,18 +257,39 @@ impl Publishing {
             };
         }
         self.by_exchange.published(route.place, route.queues);
-        let Some(slot) = route.slot else {
-            let outcome = route.no_queue(route.mandatory);
-            let (place, is_mandatory) = (route.place, route.mandatory);
-            self.count_unroutable(client, place, is_mandatory);
-            return Ok(outcome);
-        };
-        let Message { header, body } = message;
+        let outcome = route.no_queue(route.mandatory);
+        let (place, is_mandatory) = (route.place, route.mandatory);
+        self.count_unroutable(client, place, is_mandatory);
+        Ok(outcome)
+    }
+
+    /// Publishes a message if it is plain: its route is cached and has queues, and the broker does not act on its
+    /// properties. Such a publish cannot fail. Returns false, and does nothing, for any other message.
+    #[inline(always)]
+    pub fn publish_plain(&mut self, sent: &[u8], message: Message<'_>, origin: Origin) -> bool {
+        let Some(route) = self.routes.find(sent) else { return false };
+        self.headers.is_plain(message.header) && self.gather(route, message, origin)
+    }
+
+    /// Whether [`Self::publish_plain`] is worth trying: a client's messages tend to be of one kind.
+    #[inline]
+    pub fn expects_plain(&self) -> bool {
+        self.was_plain
+    }
+
+    /// Gathers a message without special properties for the queues of its route. Returns false, and does nothing, if
+    /// there are none or they depend on the message.
+    #[inline(always)]
+    fn gather(&mut self, route: RouteId, Message { header, body }: Message<'_>, origin: Origin) -> bool {
+        let route = self.routes.get(route);
+        let Some(slot) = route.slot.filter(|_| !route.is_slow) else { return false };
+        self.sizes.count(body.len() as u64);
+        self.by_exchange.published(route.place, route.queues);
         self.publisher.append(slot, header.is_persistent(), &route.bytes, header.payload(), body);
         if self.publisher.may_refuse(slot) {
-            self.publisher.note_origin(slot, source.origin);
+            self.publisher.note_origin(slot, origin);
         }
-        Ok(Outcome::Accepted)
+        true
     }
 
     /// Whether a queue of the route is asked by [`Self::refuses_now`].

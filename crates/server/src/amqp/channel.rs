@@ -5,6 +5,7 @@ use posthouse_amqp::reply::ReplyError;
 
 use super::methods::tx::Transaction;
 use super::session::Failure;
+use posthouse_node::publish::Origin;
 use posthouse_node::publish::confirms::Confirms;
 use posthouse_node::publish::publishing::Source;
 use posthouse_node::session::channel_counts::PublishCounts;
@@ -91,6 +92,12 @@ impl Channel {
             is_answered: self.confirms.is_some() || self.transaction.is_some(),
             reply_queue: self.reply_queue.as_deref(),
         }
+    }
+
+    /// Returns the origin that the channel's next publish will have.
+    #[inline]
+    pub(crate) fn next_origin(&self) -> Origin {
+        (self.number, self.confirms.as_ref().map_or(0, |confirms| confirms.last_published() + 1))
     }
 
     /// Returns the failure for a method frame that arrives while content is expected.

@@ -4,10 +4,10 @@ use posthouse_amqp::assembler::Step;
 use posthouse_amqp::deliver::Return;
 use posthouse_amqp::errors;
 use posthouse_amqp::frame::{self, Frame, FrameKind};
-use posthouse_amqp::publish::PublishView;
+use posthouse_amqp::publish::{PublishView, is_publish};
 use posthouse_amqp::reply::ReplyError;
 use posthouse_model::field::long_tags;
-use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::props::{CLASS_BASIC, HeaderView};
 use posthouse_node::publish::publishing::{Destination, Message, Outcome, RouteId};
 
 use super::channel::{self, Incoming};
@@ -23,8 +23,8 @@ const UNFINISHED_MESSAGES_MAX: usize = 4;
 const UNFINISHED_BYTES_MIN: usize = 16 << 20;
 
 impl Session {
-    /// Handles a `basic.publish` frame, and its header and body if they are complete in `rest`. Returns the bytes of
-    /// `rest` consumed.
+    /// Handles a `basic.publish` frame, its header and body if they are complete in `rest`, and the plain messages that
+    /// follow them. Returns the bytes of `rest` consumed.
     pub(crate) fn on_publish(&mut self, number: u16, payload: &[u8], rest: &[u8]) -> Result<usize, Failure> {
         let max_payload = self.max_payload();
         let Some(channel) = self.channel(number) else {
@@ -34,14 +34,14 @@ impl Session {
             return Ok(0);
         }
         if !channel.assembler.in_content()
-            && let Some((header, body, bytes)) = whole_content(number, rest, max_payload)
+            && let Some((Message { header, body }, mut after)) = whole_content(number, rest, max_payload)
             && self.publishing.get(&self.client).can_store(header)
         {
             match self.message(number, payload, header, body) {
-                Ok(()) => {}
+                Ok(()) => after = self.publish_series(number, after),
                 Err(error) => self.fail(number, Failure { error, ids: PUBLISH_IDS })?,
             }
-            return Ok(bytes);
+            return Ok(rest.len() - after.len());
         }
         let frame = Frame { kind: FrameKind::Method, channel: number, payload };
         let Some(channel) = self.channel(number) else { return Ok(0) };
@@ -51,6 +51,29 @@ impl Session {
             Some(Box::new(Incoming { publish: payload.to_vec(), header, body, refused: None }));
         self.count_unfinished(payload.len())?;
         Ok(0)
+    }
+
+    /// Publishes the plain messages at the start of `input`, which follows a message of the same channel, and returns
+    /// the rest. That message has had the checks whose result holds for the whole series: of the channel and of alarms.
+    fn publish_series<'a>(&mut self, number: u16, mut input: &'a [u8]) -> &'a [u8] {
+        let (max_payload, publishing) = (self.max_payload(), self.publishing.get(&self.client));
+        let channel = channel::find(&mut self.channels, number);
+        let Some(channel) = channel.filter(|c| c.transaction.is_none() && publishing.expects_plain()) else {
+            return input;
+        };
+        while let Some((method, rest)) = frame::expect_frame(input, FrameKind::Method, number, max_payload)
+            && is_publish(method)
+            && let Some((message, rest)) = whole_content(number, rest, max_payload)
+            && self.client.check_message_size(message.body.len() as u64).is_ok()
+            && publishing.publish_plain(method, message, channel.next_origin())
+        {
+            if let Some(confirms) = &mut channel.confirms {
+                confirms.published();
+            }
+            channel.published.publish += 1;
+            input = rest;
+        }
+        input
     }
 
     /// Handles a content frame of a message that arrives in pieces, or whose headers must be rewritten.
@@ -194,23 +217,16 @@ impl Session {
     }
 }
 
-/// Returns the content header and body at the start of `rest`, and their size, if they are complete, well-formed and on
-/// this channel, with at most one body frame.
-#[inline]
-fn whole_content(number: u16, rest: &[u8], max_payload: usize) -> Option<(HeaderView<'_>, &[u8], usize)> {
-    let (header_frame, header_bytes) = frame::next_frame(rest, max_payload).ok()??;
-    if header_frame.kind != FrameKind::Header || header_frame.channel != number {
-        return None;
-    }
-    let header = HeaderView::parse(header_frame.payload).ok()?;
-    if header.class() != posthouse_model::message::props::CLASS_BASIC {
-        return None;
-    }
+/// Returns the content header and body at the start of `input`, and the bytes after them, if they are complete,
+/// well-formed and on this channel, with at most one body frame.
+#[inline(always)]
+fn whole_content(number: u16, input: &[u8], max_payload: usize) -> Option<(Message<'_>, &[u8])> {
+    let (header, rest) = frame::expect_frame(input, FrameKind::Header, number, max_payload)?;
+    let header = HeaderView::parse(header).ok().filter(|header| header.class() == CLASS_BASIC)?;
     let size = header.body_size();
     if size == 0 {
-        return Some((header, &[], header_bytes));
+        return Some((Message { header, body: &[] }, rest));
     }
-    let (body, body_bytes) = frame::next_frame(&rest[header_bytes..], max_payload).ok()??;
-    let whole = body.kind == FrameKind::Body && body.channel == number && body.payload.len() as u64 == size;
-    whole.then_some((header, body.payload, header_bytes + body_bytes))
+    let (body, rest) = frame::expect_frame(rest, FrameKind::Body, number, max_payload)?;
+    (body.len() as u64 == size).then_some((Message { header, body }, rest))
 }

@@ -201,7 +201,7 @@ impl Publisher {
     }
 
     /// Gathers one message. `header` and `body` are taken as they came.
-    #[inline]
+    #[inline(always)]
     pub fn append(&mut self, id: SlotId, persistent: bool, route: &[u8], header: &[u8], body: &[u8]) {
         self.gather(id, if persistent { FLAG_PERSISTENT } else { 0 }, route, header, body);
     }
@@ -212,7 +212,7 @@ impl Publisher {
         self.gather(id, flags, route, header, body);
     }
 
-    #[inline]
+    #[inline(always)] // As `ChunkBuilder::push`.
     fn gather(&mut self, id: SlotId, flags: u16, route: &[u8], header: &[u8], body: &[u8]) {
         let persistent = flags & FLAG_PERSISTENT != 0;
         let Some(slot) = self.slots.get(id as usize) else { return };
@@ -236,17 +236,21 @@ impl Publisher {
 
     /// Whether [`Self::refuses_now`] may ever be true for this slot.
     pub(super) fn is_limited(&self, id: SlotId) -> bool {
+        self.limited_queues(id).next().is_some()
+    }
+
+    /// The queues of a slot that may refuse messages, except replicated ones.
+    fn limited_queues(&self, id: SlotId) -> impl Iterator<Item = &QueueHandle> {
         let slot = self.slots.get(id as usize).filter(|slot| slot.tracked);
-        slot.is_some_and(|slot| slot.targets.iter().any(|target| !target.is_led))
+        let targets = slot.into_iter().flat_map(|slot| &slot.targets);
+        targets.filter(|target| !target.is_led).map(|target| &*target.queue)
     }
 
     /// Whether a queue of this slot is too full for a body of this size, and counts that as its refusal. Replicated
     /// queues, and those that dead-letter what they refuse, are not asked.
     pub(super) fn refuses_now(&self, id: SlotId, body_bytes: u64) -> bool {
-        let slot = self.slots.get(id as usize).filter(|slot| slot.tracked);
-        let mut targets = slot.into_iter().flat_map(|slot| &slot.targets).filter(|target| !target.is_led);
-        targets.any(|target| {
-            let mut state = target.queue.lock();
+        self.limited_queues(id).any(|queue| {
+            let mut state = queue.lock();
             state.machine.queue().is_some_and(|queue| queue.refuse_in_advance(body_bytes))
         })
     }

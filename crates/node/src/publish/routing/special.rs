@@ -65,6 +65,18 @@ impl HeaderCheck {
         }
     }
 
+    /// Whether a message can be stored as it is, and has no property that the broker may act on.
+    #[inline]
+    pub(in crate::publish) fn is_plain(&mut self, header: HeaderView<'_>) -> bool {
+        match header.flags() & SPECIAL {
+            0 => true,
+            HEADERS => {
+                self.is_known(header) || header.check_headers() == Ok(false) && !self.looks_special(header)
+            }
+            _ => false,
+        }
+    }
+
     #[inline]
     fn is_known(&self, header: HeaderView<'_>) -> bool {
         header.property_bytes() == self.plain
@@ -307,12 +319,14 @@ mod tests {
         {
             let view = HeaderView::parse(bytes).unwrap();
             assert!(check.can_store(view));
+            assert_eq!(check.is_plain(view), !is_special, "{bytes:?}");
             assert_eq!(check.is_special(view), is_special, "{bytes:?}");
         }
         // The same with an unknown field type.
         let mut unreadable = plain.clone();
         let tag = unreadable.len() - 5;
         unreadable[tag] = b'Z';
-        assert!(!check.can_store(HeaderView::parse(&unreadable).unwrap()));
+        let unreadable = HeaderView::parse(&unreadable).unwrap();
+        assert!(!check.can_store(unreadable) && !check.is_plain(unreadable));
     }
 }

@@ -292,8 +292,12 @@ impl protocol::Session for Session {
             if self.deferred.is_some() || self.is_closed || self.out.pending() >= STOP_READING_BYTES {
                 return Ok(at);
             }
-            let next = frame::next_frame(&input[at..], max_payload);
-            let Some((frame, bytes)) = next.map_err(|e| Failure::general(e.reply()))? else { return Ok(at) };
+            // Not `map_err` and `?`: they copy the frame through memory, which stalls the processor.
+            let (frame, bytes) = match frame::next_frame(&input[at..], max_payload) {
+                Ok(Some(next)) => next,
+                Ok(None) => return Ok(at),
+                Err(error) => return Err(Failure::general(error.reply())),
+            };
             at += bytes;
             at += match frame.kind {
                 FrameKind::Method => self.on_method(frame, &input[at..])?,

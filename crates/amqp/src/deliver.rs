@@ -9,8 +9,10 @@
 //! return:  0 60 | 0 50 | reply code u16 | reply text | route
 //! ```
 
+use std::ops::Range;
+
 use crate::content;
-use crate::frame::{self, END, FrameKind};
+use crate::frame::{self, END, FrameKind, HEAD_BYTES};
 use crate::wire::cut;
 
 /// The part of `basic.deliver` that is the same for all messages of one consumer, encoded once.
@@ -55,6 +57,17 @@ impl DeliverPrefix {
             return content::write_body(out, self.channel, body, frame_max);
         }
         out.extend_from_slice(&frame::end_and_head(FrameKind::Body, self.channel, body.len()));
+        out.extend_from_slice(body);
+        out.push(END);
+    }
+
+    /// Appends a delivery that differs from an earlier one only in its tag and the bytes of its body, which is at most
+    /// one frame. `head` is where the earlier one is in `out`, without its body and last octet.
+    #[inline]
+    pub fn write_again(&self, out: &mut Vec<u8>, head: Range<usize>, delivery_tag: u64, body: &[u8]) {
+        let tag_at = out.len() + HEAD_BYTES + self.start.len();
+        out.extend_from_within(head);
+        out[tag_at..tag_at + 8].copy_from_slice(&delivery_tag.to_be_bytes());
         out.extend_from_slice(body);
         out.push(END);
     }

@@ -18,32 +18,39 @@ const ENTRY_HEAD: &[u8] = b"\x0fx-stream-offsetl";
 /// The most bytes that are added to a header.
 pub const MORE_BYTES: usize = 4 + ENTRY_HEAD.len() + 8 + 1;
 
-/// Appends the header frame of the message of that number; the body follows by [`content::write_body`].
+/// Appends the header frame of the message of that number; the body follows by [`content::write_body`]. Returns where
+/// in `out` the eight bytes of the number are, unless the header was sent unchanged.
 #[inline]
-pub fn write_header(out: &mut Vec<u8>, channel: u16, header: &[u8], number: u64) {
-    match HeaderView::parse(header) {
+pub fn write_header(out: &mut Vec<u8>, channel: u16, header: &[u8], number: u64) -> Option<usize> {
+    let number_at = match HeaderView::parse(header) {
         Ok(view) if view.headers().is_some_and(|table| table.get(NAME).is_some()) => {
-            write_without_former(out, channel, view, number);
+            write_without_former(out, channel, view, number)
         }
-        Ok(view) => write(out, channel, view, number),
+        Ok(view) => Some(write(out, channel, view, number)),
         // Nothing is stored that was not parsed before.
-        Err(_) => content::write_header(out, channel, header),
+        Err(_) => None,
+    };
+    if number_at.is_none() {
+        content::write_header(out, channel, header);
     }
+    number_at
 }
 
-/// The message was read from a stream before it was published, so it has an entry already.
+/// The message was read from a stream before it was published, so it has an entry already. Writes nothing if its table
+/// cannot be read to its end.
 #[cold]
-fn write_without_former(out: &mut Vec<u8>, channel: u16, header: HeaderView<'_>, number: u64) {
-    let without = header.without_header(NAME).ok().flatten();
-    match without.as_deref().map(HeaderView::parse) {
-        Some(Ok(view)) => write(out, channel, view, number),
-        // The table cannot be read to its end, so it is sent unchanged.
-        _ => content::write_header(out, channel, header.payload()),
-    }
+fn write_without_former(
+    out: &mut Vec<u8>,
+    channel: u16,
+    header: HeaderView<'_>,
+    number: u64,
+) -> Option<usize> {
+    let without = header.without_header(NAME).ok()??;
+    Some(write(out, channel, HeaderView::parse(&without).ok()?, number))
 }
 
 #[inline]
-fn write(out: &mut Vec<u8>, channel: u16, header: HeaderView<'_>, number: u64) {
+fn write(out: &mut Vec<u8>, channel: u16, header: HeaderView<'_>, number: u64) -> usize {
     let (payload, table) = (header.payload(), header.headers_span());
     let entries = payload.get(table.start + 4..table.end).unwrap_or_default();
     let table_bytes = ENTRY_HEAD.len() + 8 + entries.len();
@@ -57,11 +64,13 @@ fn write(out: &mut Vec<u8>, channel: u16, header: HeaderView<'_>, number: u64) {
     out.extend_from_slice(&payload[FIXED_BYTES..table.start]);
     out.extend_from_slice(&(table_bytes as u32).to_be_bytes());
     out.extend_from_slice(ENTRY_HEAD);
+    let number_at = out.len();
     out.extend_from_slice(&number.to_be_bytes());
     out.extend_from_slice(entries);
     out.extend_from_slice(mode);
     out.extend_from_slice(&payload[table.end..]);
     out.push(END);
+    number_at
 }
 
 #[cfg(test)]
@@ -75,7 +84,8 @@ mod tests {
     fn written(flags: u16, properties: &[u8], number: u64) -> Vec<u8> {
         let header = [&[0, 60, 0, 0][..], &5u64.to_be_bytes(), &flags.to_be_bytes(), properties].concat();
         let mut out = Vec::new();
-        write_header(&mut out, 3, &header, number);
+        let number_at = write_header(&mut out, 3, &header, number).unwrap();
+        assert_eq!(out[number_at..][..8], number.to_be_bytes());
         assert!(out.len() <= header.len() + frame::OVERHEAD_BYTES + MORE_BYTES);
         let (frame, used) = next_frame(&out, 1000).unwrap().unwrap();
         assert_eq!((frame.kind, frame.channel, used), (FrameKind::Header, 3, out.len()));

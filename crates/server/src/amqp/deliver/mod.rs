@@ -3,6 +3,7 @@
 pub(super) mod delivery_headers;
 pub(super) mod get;
 pub(super) mod streams;
+mod template;
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use posthouse_queue::delivery::run::Run;
 
 use super::channel;
 use super::deliver::delivery_headers::with_attempts;
+use super::deliver::template::Template;
 use super::session::Session;
 use crate::net::outbox::{BY_REFERENCE_BYTES, Outbox};
 
@@ -47,17 +49,20 @@ impl Session {
 /// Encodes a run's deliveries.
 fn encode_run(out: &mut Outbox, consumer: &Consumer, run: &Run, first_tag: u64, frame_max: u32) {
     let (came_back, header_most) = (run.attempts != Attempts::default(), max_payload(frame_max));
-    let mut offset = run.offset;
+    let (mut offset, mut template) = (run.offset, None::<Template<'_>>);
     for tag in first_tag..first_tag + u64::from(run.count) {
         let Some(record) = run.chunk.record_at(offset) else { return };
-        let bytes = record.len() as u32;
-        let delivery = Delivery { run, record, offset, tag };
-        if came_back || delivery.record.header().len() > header_most {
-            delivery.encode_changed(out, consumer, frame_max);
-        } else {
-            delivery.encode(out, consumer, delivery.record.header(), frame_max);
+        if !template.as_ref().is_some_and(|last| last.repeat(&mut out.bytes, &consumer.writer, &record, tag))
+        {
+            let (delivery, start) = (Delivery { run, record, offset, tag }, out.bytes.len());
+            if came_back || record.header().len() > header_most {
+                delivery.encode_changed(out, consumer, frame_max);
+            } else {
+                delivery.encode(out, consumer, record.header(), frame_max);
+                template = Template::of_last(&out.bytes, start, record, frame_max);
+            }
         }
-        offset += bytes;
+        offset += record.len() as u32;
     }
 }
 

@@ -1,5 +1,7 @@
 //! A session without a socket: frames in, frames out, one broker in memory.
 
+mod series;
+
 use std::sync::Arc;
 
 use posthouse_amqp::content::write_content;

@@ -4,7 +4,7 @@ use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::ids::{QueueId, Seq, join};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::{FLAG_PERSISTENT, Record};
-use posthouse_queue::removal::leaving::stalled::StallReason;
+use posthouse_queue::removal::moves::stalled::StallReason;
 use posthouse_queue::topology::Routed;
 use smallvec::SmallVec;
 

@@ -2,7 +2,7 @@
 
 use posthouse_model::ids::Seq;
 use posthouse_model::message::record::Record;
-use posthouse_queue::removal::leaving::stalled::StallReason;
+use posthouse_queue::removal::moves::stalled::StallReason;
 use smallvec::SmallVec;
 
 use super::Transfer;

@@ -1,7 +1,7 @@
 //! Moves messages from one queue into others, so that no crash loses them on the way.
 //!
 //! First, capacity is reserved in all queues that a message goes to (`fitting`); a message that does not fit stays
-//! where it is. Then it leaves its queue ([`posthouse_queue::removal::leaving`]), and exchanges on its way record it
+//! where it is. Then it leaves its queue ([`posthouse_queue::removal::moves`]), and exchanges on its way record it
 //! (`claim`). Last, it enters its targets and is marked as moved under the log's staging lock, with one log record for
 //! both (`commit`). Its source settles it once that record is on disk: otherwise a checkpoint, which has the queues'
 //! states without the log's tail, could contain only half of the move.
@@ -15,8 +15,8 @@ use posthouse_model::message::props::{HeaderView, has_expiration};
 use posthouse_model::message::record::{
     FLAG_DELIVERY_TIME, FLAG_EXPIRES, FLAG_MAYBE_DELIVERED, FLAG_MOVED, FLAG_PERSISTENT, stamp,
 };
-use posthouse_queue::removal::leaving::Run;
-use posthouse_queue::removal::leaving::stalled::{Line, StallReason};
+use posthouse_queue::removal::moves::Run;
+use posthouse_queue::removal::moves::stalled::{Line, StallReason};
 use posthouse_queue::removal::removed::Reason;
 use smallvec::SmallVec;
 

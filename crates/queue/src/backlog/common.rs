@@ -9,7 +9,7 @@ use posthouse_model::support::rare::Rare;
 
 use crate::admission::values::Values;
 use crate::delivery::groups::Groups;
-use crate::removal::leaving::Leaving;
+use crate::removal::moves::Leaving;
 use crate::removal::removed::{Removed, RemovedCounts};
 use crate::replication::proposals::Proposals;
 

@@ -8,8 +8,8 @@ use crate::backlog::common::Common;
 use crate::backlog::counts::Amount;
 use crate::chunks::Settled;
 use crate::queue::Queue;
-use crate::removal::leaving::stalled::{KEPT_BYTES_MIN, KEPT_MIN, Line, StallReason};
-use crate::removal::leaving::{DeadLetterTarget, MoveBatch, Moved, Run};
+use crate::removal::moves::stalled::{KEPT_BYTES_MIN, KEPT_MIN, Line, StallReason};
+use crate::removal::moves::{DeadLetterTarget, MoveBatch, Moved, Run};
 use crate::removal::removed::Reason;
 
 /// Publishers are throttled when this many dropped messages wait for their first dead-lettering attempt.

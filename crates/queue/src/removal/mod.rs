@@ -2,6 +2,6 @@
 
 mod dead_letters;
 mod expiry;
-pub mod leaving;
+pub mod moves;
 mod remove;
 pub mod removed;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use posthouse_model::ids::QueueId;
 
 use super::Waiting;
-use crate::removal::leaving::stalled::StallReason;
+use crate::removal::moves::stalled::StallReason;
 
 /// Minimum interval between retries of all stalled messages.
 const REVIEW_MS_MIN: u64 = 1_000;

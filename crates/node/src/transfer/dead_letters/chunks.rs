@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Chunk;
-use posthouse_queue::removal::leaving::MoveBatch;
+use posthouse_queue::removal::moves::MoveBatch;
 use posthouse_storage::segment::Location;
 
 /// Limit of cached chunks.
@@ -44,7 +44,7 @@ impl Reading {
 mod tests {
     use posthouse_model::message::chunk::ChunkBuilder;
     use posthouse_queue::chunks::PageState;
-    use posthouse_queue::removal::leaving::Run;
+    use posthouse_queue::removal::moves::Run;
     use posthouse_queue::removal::removed::Reason;
     use posthouse_storage::segment::{Class, SegmentId};
 

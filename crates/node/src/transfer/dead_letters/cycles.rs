@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use posthouse_model::ids::QueueId;
 use posthouse_queue::admission::limits::Capacity;
-use posthouse_queue::removal::leaving::stalled::Line;
+use posthouse_queue::removal::moves::stalled::Line;
 
 use crate::queue::capacity::Reservations;
 use crate::queue::handle::QueueHandle;

@@ -11,8 +11,8 @@ use posthouse_model::message::record::{
 };
 use posthouse_model::name::Name;
 use posthouse_queue::admission::limits::Capacity;
-use posthouse_queue::removal::leaving::stalled::{Line, StallReason};
-use posthouse_queue::removal::leaving::{DeadLetterTarget, MoveBatch, Run};
+use posthouse_queue::removal::moves::stalled::{Line, StallReason};
+use posthouse_queue::removal::moves::{DeadLetterTarget, MoveBatch, Run};
 use posthouse_queue::removal::removed::Reason;
 use posthouse_queue::topology::Routed;
 use posthouse_storage::segment::Location;

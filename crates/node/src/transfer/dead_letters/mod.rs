@@ -14,7 +14,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use posthouse_model::ids::QueueId;
-use posthouse_queue::removal::leaving::stalled::Line;
+use posthouse_queue::removal::moves::stalled::Line;
 
 use crate::queue::dead_letter_requests::Request;
 use crate::queue::handle::QueueHandle;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_model::ids::QueueId;
-use posthouse_queue::removal::leaving::stalled::Line;
+use posthouse_queue::removal::moves::stalled::Line;
 
 use crate::queue::handle::QueueHandle;
 use crate::transfer::Done;

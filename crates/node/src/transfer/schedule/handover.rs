@@ -10,7 +10,7 @@ use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
 use posthouse_model::name::Name;
 use posthouse_queue::admission::limits::Capacity;
-use posthouse_queue::removal::leaving::stalled::{Line, StallReason};
+use posthouse_queue::removal::moves::stalled::{Line, StallReason};
 use posthouse_queue::schedule::Waiting;
 use posthouse_queue::schedule::wheel::place;
 use posthouse_queue::topology::Routed;

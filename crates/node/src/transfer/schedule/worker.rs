@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use posthouse_model::ids::Lsn;
 use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::chunks::times::NEVER_MS;
-use posthouse_queue::removal::leaving::stalled::Line;
+use posthouse_queue::removal::moves::stalled::Line;
 use posthouse_queue::schedule::{Step, Waiting};
 
 use crate::clock::now_ms;

@@ -8,7 +8,7 @@ use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
 
 use crate::chunks::PageState;
 use crate::queue::tests::*;
-use crate::removal::leaving::stalled::Line;
+use crate::removal::moves::stalled::Line;
 use crate::removal::removed::{Reason, Removed};
 
 fn limited(limit: u64) -> TestQueue {

@@ -12,7 +12,7 @@ use posthouse_model::queue_settings::Overflow;
 use crate::durable::DurableQueue;
 use crate::machine::Machine;
 use crate::queue::tests::*;
-use crate::removal::leaving::stalled::Line;
+use crate::removal::moves::stalled::Line;
 use crate::removal::removed::{Reason, RemovedCounts};
 
 #[derive(Clone, Copy, Debug)]

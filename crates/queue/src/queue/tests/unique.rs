@@ -6,7 +6,7 @@ use posthouse_model::message::props::Properties;
 use posthouse_model::name::Name;
 
 use crate::queue::tests::*;
-use crate::removal::leaving::stalled::Line;
+use crate::removal::moves::stalled::Line;
 use crate::removal::removed::Reason;
 
 fn unique_queue() -> TestQueue {

@@ -15,7 +15,7 @@ use super::stalled::Lines;
 use super::wheel::{Place, lead_ms, on_wheel_of, place, width_ms};
 use crate::chunks::times::NEVER_MS;
 use crate::queue::lookup::Extent;
-use crate::removal::leaving::stalled::StallReason;
+use crate::removal::moves::stalled::StallReason;
 
 /// Maximum messages of a slot that are tracked individually; a larger slot is split.
 const NOTED_MAX: u64 = 128 << 10;

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use posthouse_model::ids::QueueId;
 
 use crate::backlog::counts::Amount;
-use crate::removal::leaving::Run;
+use crate::removal::moves::Run;
 
 /// This many stalled messages are held whatever the limit.
 pub const KEPT_MIN: u64 = 1_000;

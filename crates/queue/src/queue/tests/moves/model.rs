@@ -1,6 +1,6 @@
 //! Messages that leave, against a list of each that says where it is.
 
-use crate::queue::tests::leaving::*;
+use crate::queue::tests::moves::*;
 
 #[derive(Clone, Debug)]
 enum Step {

@@ -5,8 +5,8 @@ use posthouse_model::name::Name;
 
 use crate::chunks::PageState;
 use crate::queue::tests::*;
-use crate::removal::leaving::Run as Leaving;
-use crate::removal::leaving::stalled::{Line, StallReason};
+use crate::removal::moves::Run as Leaving;
+use crate::removal::moves::stalled::{Line, StallReason};
 use crate::removal::removed::Reason;
 
 mod capacity;

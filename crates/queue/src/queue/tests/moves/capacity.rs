@@ -3,8 +3,8 @@
 use posthouse_model::queue_settings::{DeadLetterStrategy, Overflow};
 
 use crate::admission::limits::Capacity;
-use crate::queue::tests::leaving::*;
-use crate::removal::leaving::stalled::{KEPT_BYTES_MIN, KEPT_MIN};
+use crate::queue::tests::moves::*;
+use crate::removal::moves::stalled::{KEPT_BYTES_MIN, KEPT_MIN};
 
 /// Returns a queue with `count` stalled messages, and those that exceeded its capacity.
 fn overfull(settings: QueueSettings, count: u32) -> (TestQueue, Vec<(Seq, Seq)>) {

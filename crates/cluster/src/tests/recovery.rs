@@ -42,7 +42,7 @@ impl QueueOwner for Node {
         self.logs.release_point(target)
     }
 
-    fn blocks_in_spill_files(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
+    fn transient_blocks(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
 }
 
 fn open(disk: &SimDisk) -> Result<(Node, Recovered), StorageError> {
@@ -202,7 +202,7 @@ impl QueueOwner for Copied {
         });
     }
 
-    fn blocks_in_spill_files(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
+    fn transient_blocks(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
 }
 
 #[test]

@@ -27,7 +27,7 @@ pub(super) fn write_storage(text: &mut Text, view: &View) {
     write_log_histograms(text, wal);
     let (name, help) = ("segment_bytes", "Bytes of segment files: live ones are of messages in queues");
     text.family(Family { name, kind: Kind::Gauge, help });
-    for (class, label) in [(Class::Durable, "durable"), (Class::Spill, "transient")] {
+    for (class, label) in [(Class::Durable, "durable"), (Class::Transient, "transient")] {
         let usage = segments.usage(class);
         let dead = usage.bytes.saturating_sub(usage.live_bytes);
         text.value(name, &[("messages", label), ("state", "live")], usage.live_bytes);

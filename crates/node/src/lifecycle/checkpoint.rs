@@ -93,9 +93,9 @@ impl QueueOwner for Broker {
         }
     }
 
-    fn blocks_in_spill_files(&self, sink: &mut dyn FnMut(QueueId, BlockRef)) {
+    fn transient_blocks(&self, sink: &mut dyn FnMut(QueueId, BlockRef)) {
         for queue in self.vhosts().all_queues() {
-            let paged_out = queue.lock().machine.blocks(|location| location.class == Class::Spill);
+            let paged_out = queue.lock().machine.blocks(|location| location.class == Class::Transient);
             paged_out.into_iter().for_each(|block| sink(queue.id, block));
         }
     }
@@ -131,7 +131,7 @@ impl Broker {
             let chunk = match page_state {
                 PageState::Memory(chunk) | PageState::Both(chunk, _) => chunk,
                 PageState::Stored(at) | PageState::Loading(at) => {
-                    let Some(chunk) = self.read_from_spill_file(queue, first_seq, at)? else { continue };
+                    let Some(chunk) = self.read_transient(queue, first_seq, at)? else { continue };
                     Arc::new(chunk)
                 }
             };
@@ -140,9 +140,9 @@ impl Broker {
         Ok(())
     }
 
-    /// Reads a chunk from a spill file; none when it was removed, or is damaged. A damaged one is left in place, and is
-    /// detected when its messages are delivered.
-    fn read_from_spill_file(
+    /// Reads a chunk from a transient segment; none when it was removed, or is damaged. A damaged one is left in place,
+    /// and is detected when its messages are delivered.
+    fn read_transient(
         &self,
         queue: &QueueHandle,
         first_seq: Seq,

@@ -43,7 +43,7 @@ impl QueueOwner for Queues {
         *self.at.lock() = Some(location);
     }
 
-    fn blocks_in_spill_files(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
+    fn transient_blocks(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
 
     fn states(&self, sink: &mut dyn FnMut(QueueState)) {
         let location = self.at.lock().unwrap();

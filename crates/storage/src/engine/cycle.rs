@@ -79,9 +79,9 @@ pub trait QueueOwner {
     /// stops.
     fn checkpoint_written(&self) {}
 
-    /// Passes every block of every queue that is in a spill file to `sink`. Called from the thread that runs
-    /// [`MessageStore::rewrite_spill`].
-    fn blocks_in_spill_files(&self, sink: &mut dyn FnMut(QueueId, BlockRef));
+    /// Passes every block of every queue that is in a transient segment to `sink`. Called from the thread that runs
+    /// [`MessageStore::rewrite_transient`].
+    fn transient_blocks(&self, sink: &mut dyn FnMut(QueueId, BlockRef));
 }
 
 /// The result of a checkpoint.

@@ -60,7 +60,7 @@ pub(crate) use groups::NoGroups;
 pub use groups::{Committed, GroupRecovery};
 use posthouse_model::sync::Mutex;
 pub use recovered::{Recovered, RecoveredQueue};
-pub use rewrite::{Rewritten, SpillSurvey};
+pub use rewrite::{Rewritten, TransientSurvey};
 
 use posthouse_model::ids::{Lsn, QueueId};
 

@@ -1,8 +1,8 @@
 //! Compaction: copies the live messages of a mostly dead segment file to another file, so that one unsettled message
 //! does not pin the space of its neighbours.
 //!
-//! Durable files are rewritten after a checkpoint, which knows their live bytes. Spill files are checked separately and
-//! periodically. Both are bounded per turn, and no lock is held while copying.
+//! Durable files are rewritten after a checkpoint, which knows their live bytes. Transient files are checked separately
+//! and periodically. Both are bounded per turn, and no lock is held while copying.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -23,9 +23,9 @@ const BATCH_BYTES: usize = 8 << 20;
 /// Live bytes from which on no further file is rewritten in the same turn.
 const TURN_BYTES: u64 = 16 << 20;
 
-/// The bytes that were live in each spill file when [`MessageStore::rewrite_spill`] last looked.
+/// The bytes that were live in each transient file when [`MessageStore::rewrite_transient`] last looked.
 #[derive(Debug, Default)]
-pub struct SpillSurvey(HashMap<SegmentId, u64>);
+pub struct TransientSurvey(HashMap<SegmentId, u64>);
 
 /// The result of a turn of rewriting.
 #[derive(Debug, Default)]
@@ -55,33 +55,33 @@ impl MessageStore {
         self.copy_live(owner, Class::Durable, blocks)
     }
 
-    /// Copies the live messages of closed spill files that are mostly dead and whose live bytes have not changed since
-    /// the last check; files that consumers are reading empty by themselves. A file is deleted when its last block is
-    /// released.
+    /// Copies the live messages of closed transient files that are mostly dead and whose live bytes have not changed
+    /// since the last check; files that consumers are reading empty by themselves. A file is deleted when its last
+    /// block is released.
     ///
     /// # Errors
     /// When a block cannot be read or written; nothing is lost, and it may be tried again.
-    pub fn rewrite_spill(
+    pub fn rewrite_transient(
         &self,
         owner: &dyn QueueOwner,
-        survey: &mut SpillSurvey,
+        survey: &mut TransientSurvey,
     ) -> Result<Rewritten, StorageError> {
         let mut live = LiveBytes::default();
-        owner.blocks_in_spill_files(&mut |_, block| live.add(&block));
+        owner.transient_blocks(&mut |_, block| live.add(&block));
         let before = std::mem::replace(&mut survey.0, live.by_file());
         let live = &survey.0;
-        let mut files = self.segments.mostly_dead(Class::Spill, live);
+        let mut files = self.segments.mostly_dead(Class::Transient, live);
         files.retain(|file| live.contains_key(file) && before.get(file) == live.get(file));
         let files = for_one_turn(files, live);
         let mut blocks = Vec::new();
         if !files.is_empty() {
-            owner.blocks_in_spill_files(&mut |queue, block| {
+            owner.transient_blocks(&mut |queue, block| {
                 if files.contains(&block.location.file) {
                     blocks.push((queue, block));
                 }
             });
         }
-        self.copy_live(owner, Class::Spill, blocks)
+        self.copy_live(owner, Class::Transient, blocks)
     }
 
     fn copy_live(

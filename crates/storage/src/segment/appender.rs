@@ -105,8 +105,8 @@ impl Appender {
     fn close(&mut self, store: &SegmentStore) {
         if let Some(current) = self.current.take() {
             let dead = store.files.lock().close(current.id);
-            if dead && self.class == Class::Spill {
-                store.delete_spill(current.id);
+            if dead && self.class == Class::Transient {
+                store.delete_transient(current.id);
             }
         }
     }

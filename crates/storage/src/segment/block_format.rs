@@ -266,11 +266,11 @@ mod tests {
             wrong[bit / 8] ^= 1 << (bit % 8);
             assert!(BlockHeader::decode(&wrong, Path::new("f"), 0).is_err(), "bit {bit}");
         }
-        let file = file_header(SegmentId(5), Class::Spill);
+        let file = file_header(SegmentId(5), Class::Transient);
         for bit in 0..file.len() * 8 {
             let mut wrong = file;
             wrong[bit / 8] ^= 1 << (bit % 8);
-            let checked = check_file_header(&wrong, Path::new("f"), SegmentId(5), Class::Spill);
+            let checked = check_file_header(&wrong, Path::new("f"), SegmentId(5), Class::Transient);
             assert!(checked.is_err(), "bit {bit}");
         }
     }

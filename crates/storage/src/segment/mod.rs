@@ -10,7 +10,7 @@
 //!
 //! * *durable* files (`segments/<id>.seg`) count after [`SegmentStore::sync`]. A dead one is deleted only when a
 //!   later checkpoint no longer names it: [`SegmentStore::retired`], [`SegmentStore::checkpoint_done`].
-//! * *spill* files (`spill/<id>.seg`) are never synced, are deleted as soon as they are dead, and do not survive a
+//! * *transient* files (`spill/<id>.seg`) are never synced, are deleted as soon as they are dead, and do not survive a
 //!   start.
 //!
 //! The bytes are drawn in `block_format.rs`.
@@ -68,8 +68,8 @@ impl fmt::Display for SegmentId {
 pub enum Class {
     /// Synced, named by checkpoints.
     Durable = 0,
-    /// Deleted at the next start.
-    Spill = 1,
+    /// Holds paged-out transient messages; deleted at the next start.
+    Transient = 1,
 }
 
 /// The place of a block.
@@ -163,7 +163,10 @@ impl SegmentStore {
             dirs,
             next_id: AtomicU64::new(next),
             file_bytes,
-            appenders: [Mutex::new(Appender::new(Class::Durable)), Mutex::new(Appender::new(Class::Spill))],
+            appenders: [
+                Mutex::new(Appender::new(Class::Durable)),
+                Mutex::new(Appender::new(Class::Transient)),
+            ],
             files: Mutex::new(files),
             handles: Mutex::new(Handles::default()),
             syncing: Mutex::default(),
@@ -273,8 +276,8 @@ impl SegmentStore {
     /// [`is_gone`] is true.
     pub fn release(&self, location: &Location) {
         let dead = self.files.lock().release(location);
-        if dead && location.class == Class::Spill {
-            self.delete_spill(location.file);
+        if dead && location.class == Class::Transient {
+            self.delete_transient(location.file);
         }
     }
 
@@ -323,7 +326,7 @@ impl SegmentStore {
         self.dirs[location.class as usize].join(file_name(location.file))
     }
 
-    fn delete_spill(&self, id: SegmentId) {
+    fn delete_transient(&self, id: SegmentId) {
         let path = self.dirs[1].join(file_name(id));
         // Only space is lost, and the next start clears the directory.
         if let Err(error) = self.disk.remove(&path) {

@@ -152,7 +152,7 @@ impl QueueOwner for Queue {
         });
     }
 
-    fn blocks_in_spill_files(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
+    fn transient_blocks(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
 }
 
 impl QueueOwner for Node {
@@ -174,7 +174,7 @@ impl QueueOwner for Node {
         self.replicas.checkpoint_written();
     }
 
-    fn blocks_in_spill_files(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
+    fn transient_blocks(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
 }
 
 /// The change by which the queue's note gets a value.

@@ -44,7 +44,7 @@ pub struct Totals {
     pub segment_bytes: Option<u64>,
     /// Bytes of live messages in them.
     pub segment_live_bytes: Option<u64>,
-    /// Bytes of spill files, which have transient messages that do not fit into memory.
+    /// Bytes of the segment files in `spill/`, to which transient messages are paged out.
     pub spill_bytes: Option<u64>,
 }
 
@@ -62,7 +62,7 @@ pub fn totals(broker: &Broker) -> Totals {
         delayed += state.machine.delayed();
     }
     let durable = broker.segments().map(|segments| segments.usage(Class::Durable));
-    let spill = broker.segments().map(|segments| segments.usage(Class::Spill));
+    let transient = broker.segments().map(|segments| segments.usage(Class::Transient));
     Totals {
         vhosts: vhosts.len(),
         users: broker.authorities().users().len(),
@@ -81,6 +81,6 @@ pub fn totals(broker: &Broker) -> Totals {
         log_bytes: broker.wal().map(|wal| wal.total_bytes()),
         segment_bytes: durable.as_ref().map(|usage| usage.bytes),
         segment_live_bytes: durable.as_ref().map(|usage| usage.live_bytes),
-        spill_bytes: spill.as_ref().map(|usage| usage.bytes),
+        spill_bytes: transient.as_ref().map(|usage| usage.bytes),
     }
 }

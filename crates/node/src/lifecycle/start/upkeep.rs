@@ -1,12 +1,12 @@
-//! Threads that maintain a running broker: one makes checkpoints, one compacts spill files, one watches memory and
-//! disk.
+//! Threads that maintain a running broker: one makes checkpoints, one compacts transient segments, one watches
+//! memory and disk.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use posthouse_storage::StorageError;
-use posthouse_storage::engine::{MessageStore, SpillSurvey};
+use posthouse_storage::engine::{MessageStore, TransientSurvey};
 use posthouse_storage::segment::Class;
 use tracing::error;
 
@@ -21,7 +21,7 @@ const CHECKPOINT_PERIOD: Duration = Duration::from_secs(1);
 /// Number of segment files (16 MiB each) without a live message that triggers a checkpoint to delete them.
 const DEAD_FILES_MAX: usize = 16;
 
-/// How often to look for spill files to compact. Those in use by consumers are left alone for that long at least.
+/// How often to look for transient segments to compact. Those that consumers read are left alone at least that long.
 const REWRITE_PERIOD: Duration = Duration::from_secs(5);
 
 /// How often watermarks are checked.
@@ -86,14 +86,14 @@ fn checkpoint_helps(messages: &MessageStore, disk_alarm: bool) -> bool {
         || (messages.wal().shortage().is_some() && messages.wal().could_release())
 }
 
-/// Starts the thread that compacts spill files of which little is live.
+/// Starts the thread that compacts transient segments of which little is live.
 pub(super) fn start_rewriting(broker: &Arc<Broker>) -> Result<(), StartError> {
     let weak = Arc::downgrade(broker);
     broker.workers().spawn("rewrite", move |stopping| {
-        let mut survey = SpillSurvey::default();
+        let mut survey = TransientSurvey::default();
         while let Some(broker) = weak.upgrade() {
             let Some(storage) = broker.store().storage() else { return };
-            rewrite_spill(&broker, &storage.messages, &mut survey);
+            rewrite_transient(&broker, &storage.messages, &mut survey);
             drop(broker);
             if !stopping.pause(REWRITE_PERIOD) {
                 return;
@@ -103,12 +103,12 @@ pub(super) fn start_rewriting(broker: &Arc<Broker>) -> Result<(), StartError> {
     Ok(())
 }
 
-fn rewrite_spill(broker: &Broker, messages: &MessageStore, survey: &mut SpillSurvey) {
+fn rewrite_transient(broker: &Broker, messages: &MessageStore, survey: &mut TransientSurvey) {
     // One file is the one being written.
-    if messages.segments().usage(Class::Spill).files < 2 {
+    if messages.segments().usage(Class::Transient).files < 2 {
         return;
     }
-    match messages.rewrite_spill(broker, survey) {
+    match messages.rewrite_transient(broker, survey) {
         Ok(rewritten) => rewritten.damages.iter().for_each(|damage| error!(%damage, "damage found")),
         // The messages stay where they are.
         Err(problem) => error!(%problem, "cannot compact spill files, will retry"),
@@ -153,7 +153,7 @@ mod tests {
 
     const MESSAGES: usize = 6_000;
 
-    /// Creates a queue with transient messages of 10 kB, most of which are in spill files.
+    /// Creates a queue with transient messages of 10 kB, most of which are paged out.
     fn paged_out(broker: &Arc<Broker>) -> Arc<QueueHandle> {
         let declaration = QueueDeclaration { name: "q".into(), ..QueueDeclaration::default() };
         let queue = broker.declare_queue(&broker.vhost("/").unwrap(), declaration, 0).unwrap().queue;
@@ -166,7 +166,7 @@ mod tests {
             publisher.append(slot, false, b"\0\x01q", b"", format!("{number:010000}").as_bytes());
             publisher.flush();
             while broker.memory().bytes() > 16 << 20 {
-                assert!(Instant::now() < patience, "not written to spill files");
+                assert!(Instant::now() < patience, "not paged out");
                 std::thread::yield_now();
             }
         }
@@ -178,7 +178,7 @@ mod tests {
     }
 
     fn usage(broker: &Broker) -> SegmentUsage {
-        messages(broker).segments().usage(Class::Spill)
+        messages(broker).segments().usage(Class::Transient)
     }
 
     /// Takes the next message. Returns its sequence number and its own.
@@ -211,9 +211,9 @@ mod tests {
             }
         }
         assert_eq!(unsettled.len(), MESSAGES / 20);
-        let mut survey = SpillSurvey::default();
+        let mut survey = TransientSurvey::default();
         for _ in 0..6 {
-            rewrite_spill(&broker, messages(&broker), &mut survey);
+            rewrite_transient(&broker, messages(&broker), &mut survey);
         }
         let now = usage(&broker);
         assert!(now.bytes * 4 < full.bytes, "{full:?} became {now:?}");
@@ -234,9 +234,9 @@ mod tests {
         let done = std::sync::atomic::AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                let mut survey = SpillSurvey::default();
+                let mut survey = TransientSurvey::default();
                 while !done.load(std::sync::atomic::Ordering::Relaxed) {
-                    rewrite_spill(&broker, messages(&broker), &mut survey);
+                    rewrite_transient(&broker, messages(&broker), &mut survey);
                 }
             });
             let mut late = Vec::new();

@@ -82,7 +82,7 @@ pub fn write_chunks(
             .collect();
         let class = match persistence {
             Persistence::Persistent => Class::Durable,
-            Persistence::Transient => Class::Spill,
+            Persistence::Transient => Class::Transient,
         };
         let locations = segments.write(class, &blocks)?;
         let mut state = queue.lock();
@@ -97,7 +97,7 @@ pub fn write_chunks(
 }
 
 /// Records where a chunk was written. A chunk in a durable segment survives a restart, so a copy that was written to a
-/// spill file meanwhile is released.
+/// transient one meanwhile is released.
 pub(crate) fn note_written(
     machine: &mut Queue<Location, ConsumerWaker>,
     segments: &SegmentStore,
@@ -106,8 +106,8 @@ pub(crate) fn note_written(
     evict: bool,
 ) {
     match location.class {
-        Class::Spill if machine.is_persisted(first_seq) => segments.release(&location),
-        Class::Spill => machine.written(first_seq, location, evict),
+        Class::Transient if machine.is_persisted(first_seq) => segments.release(&location),
+        Class::Transient => machine.written(first_seq, location, evict),
         Class::Durable => {
             machine.written(first_seq, location, evict);
             machine.mark_persisted(first_seq);

@@ -188,7 +188,7 @@ impl QueueOwner for Replicated<'_> {
         true
     }
 
-    fn blocks_in_spill_files(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
+    fn transient_blocks(&self, _: &mut dyn FnMut(QueueId, BlockRef)) {}
 }
 
 #[test]

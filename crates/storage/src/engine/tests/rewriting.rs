@@ -1,4 +1,4 @@
-//! Mostly dead spill files: live messages move, dead space is reclaimed, nothing is lost.
+//! Mostly dead transient segments: live messages move, dead space is reclaimed, nothing is lost.
 
 use posthouse_model::ids::{Lsn, Seq};
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
@@ -13,7 +13,7 @@ const QUEUE: QueueId = QueueId(3);
 /// Messages of a chunk.
 const RUN: u32 = 10;
 
-/// One queue whose messages are in spill files: where each chunk is, by its first number, and what is settled of it.
+/// One queue whose messages are paged out: where each chunk is, by its first number, and what is settled of it.
 struct PagedOut {
     store: MessageStore,
     chunks: Mutex<BTreeMap<Seq, (Location, SeqBitmap)>>,
@@ -30,7 +30,7 @@ impl PagedOut {
             }
             let chunk = Arc::new(builder.finish());
             let block = BlockIn { queue: QUEUE, first_seq, chunk, summary: Vec::new() };
-            let location = owner.store.segments().write(Class::Spill, &[block]).unwrap()[0];
+            let location = owner.store.segments().write(Class::Transient, &[block]).unwrap()[0];
             owner.chunks.lock().insert(first_seq, (location, SeqBitmap::new(RUN)));
         }
         owner
@@ -69,11 +69,11 @@ impl PagedOut {
     }
 
     fn bytes(&self) -> u64 {
-        self.store.segments().usage(Class::Spill).bytes
+        self.store.segments().usage(Class::Transient).bytes
     }
 
-    fn rewrite(&self, survey: &mut SpillSurvey) -> Result<Rewritten, StorageError> {
-        self.store.rewrite_spill(self, survey)
+    fn rewrite(&self, survey: &mut TransientSurvey) -> Result<Rewritten, StorageError> {
+        self.store.rewrite_transient(self, survey)
     }
 }
 
@@ -92,7 +92,7 @@ impl QueueOwner for PagedOut {
 
     fn states(&self, _: &mut dyn FnMut(QueueState)) {}
 
-    fn blocks_in_spill_files(&self, sink: &mut dyn FnMut(QueueId, BlockRef)) {
+    fn transient_blocks(&self, sink: &mut dyn FnMut(QueueId, BlockRef)) {
         let chunks = self.chunks.lock().clone();
         for (first_seq, (location, settled)) in chunks {
             let (settled, received) = (Some(settled), Received::UNKNOWN);
@@ -118,7 +118,7 @@ fn unsettled_messages_do_not_pin_dead_space() {
     let full = owner.bytes();
     owner.settle_most();
     let live = owner.live();
-    let mut survey = SpillSurvey::default();
+    let mut survey = TransientSurvey::default();
     assert_eq!(owner.rewrite(&mut survey).unwrap().bytes, 0, "consumers may be reading it");
     assert!(owner.rewrite(&mut survey).unwrap().bytes > 40 * 300);
     assert!(owner.bytes() * 4 < full, "{full} bytes became {}", owner.bytes());
@@ -128,13 +128,13 @@ fn unsettled_messages_do_not_pin_dead_space() {
     let turns: Vec<_> = (0..6).map(|_| owner.rewrite(&mut survey).unwrap().bytes).collect();
     assert_eq!(turns[2..], [0; 4], "blocks are rewritten only once: {turns:?}");
     live.into_iter().for_each(|seq| owner.settle(seq));
-    assert!(owner.store.segments().usage(Class::Spill).files <= 1);
+    assert!(owner.store.segments().usage(Class::Transient).files <= 1);
 }
 
 #[test]
 fn files_being_consumed_are_not_rewritten() {
     let owner = PagedOut::new(&new_disk(1), 40);
-    let mut survey = SpillSurvey::default();
+    let mut survey = TransientSurvey::default();
     for delta in 1..u64::from(RUN) {
         (0..40).for_each(|chunk| owner.settle(chunk * u64::from(RUN) + delta));
         assert_eq!(owner.rewrite(&mut survey).unwrap().bytes, 0, "{delta} of each chunk were just settled");
@@ -150,7 +150,7 @@ fn a_failure_while_rewriting_loses_nothing() {
                 let disk = new_disk(nth);
                 let owner = PagedOut::new(&disk, 40);
                 owner.settle_most();
-                let mut survey = SpillSurvey::default();
+                let mut survey = TransientSurvey::default();
                 owner.rewrite(&mut survey).unwrap();
                 let before = disk.count(op);
                 disk.fail(op, nth, fault);
@@ -177,7 +177,7 @@ fn damaged_block_is_reported_once_and_the_others_move() {
     let (location, _) = owner.chunks.lock()[&100].clone();
     let path = Path::new(DIR).join("spill").join(crate::segment::file_name(location.file));
     disk.corrupt(&path, u64::from(location.offset) + 200, 1);
-    let mut survey = SpillSurvey::default();
+    let mut survey = TransientSurvey::default();
     let turns: Vec<_> = (0..4).map(|_| owner.rewrite(&mut survey).unwrap()).collect();
     let damages: usize = turns.iter().map(|turn| turn.damages.len()).sum();
     assert_eq!(damages, 1);

@@ -100,7 +100,7 @@ fn dead_files_are_deleted_and_durable_ones_after_a_checkpoint() {
     let disk = disk(1);
     let store = open(&disk);
     let mebibyte = chunk(1, 1 << 20);
-    for class in [Class::Durable, Class::Spill] {
+    for class in [Class::Durable, Class::Transient] {
         let placed = store.write(class, &vec![block(1, 0, &mebibyte); 16]).unwrap();
         assert_eq!(store.usage(class).files, 2);
         for location in &placed[..15] {
@@ -133,7 +133,7 @@ fn mostly_dead_includes_settled_records_of_live_blocks() {
     let mostly_dead = |a, b| store.mostly_dead(Class::Durable, &live(a, b));
     assert_eq!(mostly_dead(total, total), []);
     assert_eq!(mostly_dead(total / 3, total / 4), [SegmentId(1), SegmentId(0)]);
-    assert_eq!(store.mostly_dead(Class::Spill, &live(0, 0)), []);
+    assert_eq!(store.mostly_dead(Class::Transient, &live(0, 0)), []);
     store.set_aside(SegmentId(1));
     assert_eq!(mostly_dead(total / 3, total / 4), [SegmentId(0)]);
 }

@@ -25,7 +25,7 @@ fn live_bytes(store: &SegmentStore) -> u64 {
 #[test]
 fn shared_block_is_live_until_all_queues_release_it() {
     let disk = disk(1);
-    for class in [Class::Durable, Class::Spill] {
+    for class in [Class::Durable, Class::Transient] {
         let store = open(&disk);
         let shared = fanned_out(3, 100 << 10);
         // Some at once, others one by one.
@@ -59,7 +59,7 @@ fn shared_block_is_live_until_all_queues_release_it() {
 fn durable_and_paged_out_blocks_are_not_shared() {
     let store = open(&disk(1));
     let shared = fanned_out(1, 1000);
-    let places = [Class::Durable, Class::Spill].map(|class| write(&store, class, 1, &shared));
+    let places = [Class::Durable, Class::Transient].map(|class| write(&store, class, 1, &shared));
     assert_ne!(places[0].file, places[1].file);
 }
 

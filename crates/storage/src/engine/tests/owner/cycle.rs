@@ -30,11 +30,11 @@ impl QueueOwner for Owner {
         }
     }
 
-    fn blocks_in_spill_files(&self, sink: &mut dyn FnMut(QueueId, BlockRef)) {
+    fn transient_blocks(&self, sink: &mut dyn FnMut(QueueId, BlockRef)) {
         for (&id, queue) in &*self.queues.lock() {
             for chunk in &queue.chunks {
                 if let Source::Block(location) = chunk.source
-                    && location.class == Class::Spill
+                    && location.class == Class::Transient
                 {
                     let settled = (chunk.settled.count() > 0).then(|| chunk.settled.clone());
                     let (first_seq, span) = (chunk.first_seq, chunk.settled.len());

@@ -8,7 +8,7 @@
 //! * [`admission`]: what may enter, by limits and deduplication
 //! * [`backlog`] and [`chunks`]: where messages are, and which of them are settled
 //! * [`delivery`]: who gets the next message, and what happens to those that come back
-//! * [`removal`]: what leaves without being acknowledged: expired, dropped, dead-lettered
+//! * [`removal`]: messages removed without an acknowledgement: expired, dropped, dead-lettered
 //! * [`durable`]: what records change, and the state that a restart recovers
 //! * [`replication`]: proposals, followers and snapshots
 //!

@@ -418,9 +418,9 @@ impl<L: Copy, W: Clone> Machine<L, W> {
     }
 
     /// Returns whether messages wait to be moved to other queues.
-    pub fn has_leaving(&self) -> bool {
+    pub fn has_untried_dead_letters(&self) -> bool {
         match self {
-            Self::Queue(queue) => queue.has_leaving(),
+            Self::Queue(queue) => queue.has_untried_dead_letters(),
             Self::Stream(_) => false,
         }
     }
@@ -433,10 +433,10 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Returns the messages on their way to other queues; see [`Queue::leaving`].
-    pub fn leaving(&self) -> u64 {
+    /// Returns the messages on their way to other queues; see [`Queue::moving`].
+    pub fn moving(&self) -> u64 {
         match self {
-            Self::Queue(queue) => queue.leaving(),
+            Self::Queue(queue) => queue.moving(),
             Self::Stream(_) => 0,
         }
     }

@@ -82,17 +82,17 @@ fn deaths(message: &Received) -> Vec<String> {
 }
 
 /// Returns the number of messages that `list_queues` shows as being dead-lettered.
-fn leaving(broker: &Broker, queue: &str) -> u64 {
+fn pending_dead_letters(broker: &Broker, queue: &str) -> u64 {
     let rows = broker.ctl(&["list_queues", "name,messages_dlx"]);
     let row = rows.lines().find_map(|row| row.strip_prefix(queue)?.strip_prefix('\t'));
     row.and_then(|count| count.trim().parse().ok()).expect("the queue's row")
 }
 
 #[track_caller]
-pub(crate) fn await_leaving(broker: &Broker, queue: &str, expected: u64) {
+pub(crate) fn await_pending_dead_letters(broker: &Broker, queue: &str, expected: u64) {
     let patience = Instant::now() + TIMEOUT;
-    while leaving(broker, queue) != expected {
-        assert!(Instant::now() < patience, "{} leave, not {expected}", leaving(broker, queue));
+    while pending_dead_letters(broker, queue) != expected {
+        assert!(Instant::now() < patience, "{} pending, not {expected}", pending_dead_letters(broker, queue));
     }
 }
 
@@ -236,19 +236,19 @@ fn unroutable_dead_letters_are_stored_with_at_least_once_only() {
             nack(&mut peer, queue);
         }
     }
-    await_leaving(&broker, "once", 0);
-    await_leaving(&broker, "sure", 2);
+    await_pending_dead_letters(&broker, "once", 0);
+    await_pending_dead_letters(&broker, "sure", 2);
     assert_eq!(peer.counts(1, "sure").0, 0);
     peer.declare_exchange(1, &Exchange::named("later", "fanout"));
     peer.declare(1, &Queue::named("grave"));
     peer.publish(1, "", "sure", "3");
     nack(&mut peer, "sure");
-    await_leaving(&broker, "sure", 3);
+    await_pending_dead_letters(&broker, "sure", 3);
     assert_eq!(peer.get(1, "grave", true).map(|_| ()), None, "bound to nothing yet");
     peer.bind(1, "grave", "later", "");
     let bodies: Vec<String> = (0..3).map(|_| arrives(&mut peer, "grave").text()).collect();
     assert_eq!(bodies, ["1", "2", "3"]);
-    await_leaving(&broker, "sure", 0);
+    await_pending_dead_letters(&broker, "sure", 0);
 }
 
 #[test]
@@ -268,13 +268,13 @@ fn dead_letters_wait_for_a_full_target() {
         );
         nack(&mut peer, "work");
     }
-    await_leaving(&broker, "work", 3);
+    await_pending_dead_letters(&broker, "work", 3);
     assert_eq!(peer.counts(1, "full").0, 2);
     // Messages that are being dead-lettered are not ready: they are neither purged nor delivered.
     assert_eq!(peer.drain(1, "work"), [] as [&str; 0]);
     let bodies: Vec<String> = (0..5).map(|_| arrives(&mut peer, "full").text()).collect();
     assert_eq!(bodies, ["0", "1", "2", "3", "4"]);
-    await_leaving(&broker, "work", 0);
+    await_pending_dead_letters(&broker, "work", 0);
 }
 
 #[test]
@@ -290,7 +290,7 @@ fn queue_with_waiting_dead_letters_can_be_deleted() {
         peer.declare(1, &Queue { arguments: arguments.clone(), ..Queue::durable("work") });
         peer.publish_with(1, &Publish { properties: persistent(), ..Publish::to("", "work") });
         nack(&mut peer, "work");
-        await_leaving(&broker, "work", 1);
+        await_pending_dead_letters(&broker, "work", 1);
         assert_eq!(peer.delete(1, "work"), 0);
     }
 }
@@ -361,7 +361,7 @@ fn paged_out_backlog_is_dead_lettered_completely_and_in_order() {
         assert_eq!(letter.text().split(' ').next(), Some(number.to_string().as_str()));
     }
     assert_eq!(peer.counts(1, "work").0, 10);
-    await_leaving(&broker, "work", 0);
+    await_pending_dead_letters(&broker, "work", 0);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use posthouse_testkit::{
     Broker, Consume, Exchange, FieldValue, Method, Options, Peer, Publish, Queue, expect_method, table, text,
 };
 
-use super::dead_letters::{arrives, await_leaving, nack};
+use super::dead_letters::{arrives, await_pending_dead_letters, nack};
 
 /// The number of dead letters that a queue with `drop-head` always keeps.
 const KEPT_MIN: usize = 1_000;
@@ -47,7 +47,7 @@ fn dead_letters_for_other_targets_overtake_those_for_a_full_one() {
     for number in (1..40).step_by(2) {
         assert_eq!(number_of(&mut peer, "open"), number.to_string());
     }
-    await_leaving(&broker, "work", 19);
+    await_pending_dead_letters(&broker, "work", 19);
     // Each message that is taken frees capacity for the next dead letter, also while others arrive.
     for number in (0..40).step_by(2) {
         assert_eq!(number_of(&mut peer, "full"), number.to_string());
@@ -57,7 +57,7 @@ fn dead_letters_for_other_targets_overtake_those_for_a_full_one() {
         }
     }
     assert_eq!(number_of(&mut peer, "full"), "last");
-    await_leaving(&broker, "work", 0);
+    await_pending_dead_letters(&broker, "work", 0);
 }
 
 #[test]
@@ -79,12 +79,12 @@ fn dead_letter_too_large_for_its_target_holds_up_no_others() {
     for expected in ["1", "2", "3"] {
         assert_eq!(number_of(&mut peer, "small"), expected);
     }
-    await_leaving(&broker, "work", 1);
+    await_pending_dead_letters(&broker, "work", 1);
     broker.ctl(&["set_policy", "unrelated", "^none$", r#"{"max-length":1}"#]);
-    await_leaving(&broker, "work", 1);
+    await_pending_dead_letters(&broker, "work", 1);
     limit(20);
     assert_eq!(number_of(&mut peer, "small"), "too large for it");
-    await_leaving(&broker, "work", 0);
+    await_pending_dead_letters(&broker, "work", 0);
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn queue_with_drop_head_stays_limited_behind_a_full_target() {
     }
     peer.send_bytes(&batch);
     peer.confirmed(1, publishes as u64);
-    await_leaving(&broker, "work", KEPT_MIN as u64);
+    await_pending_dead_letters(&broker, "work", KEPT_MIN as u64);
     assert_eq!(peer.counts(1, "work").0, 5);
     let dropped = broker.ctl(&["list_queues", "-s", "name", "messages_dlx_dropped"]);
     let expected = publishes - 500 - KEPT_MIN - 5;
@@ -111,7 +111,7 @@ fn queue_with_drop_head_stays_limited_behind_a_full_target() {
     for number in 0..500 + KEPT_MIN {
         assert_eq!(number_of(&mut peer, "full"), number.to_string());
     }
-    await_leaving(&broker, "work", 0);
+    await_pending_dead_letters(&broker, "work", 0);
     assert_eq!(peer.get(1, "full", true).map(|_| ()), None);
     let newest: Vec<String> = (publishes - 5..publishes).map(|number| number.to_string()).collect();
     assert_eq!(peer.drain(1, "work"), newest);
@@ -129,7 +129,7 @@ fn waiting_dead_letters_count_for_limits_with_reject_publish() {
         peer.publish(1, "in", "full", &number.to_string());
         expect_method!(peer, 1, Method::BasicAck { .. });
         nack(&mut peer, "work");
-        await_leaving(&broker, "work", number);
+        await_pending_dead_letters(&broker, "work", number);
     }
     // A dead letter counts against the limit after the first attempt to move it.
     loop {
@@ -172,7 +172,7 @@ fn waiting_dead_letters_are_not_in_exchange_histories() {
         peer.publish(1, "", "work", body);
         nack(&mut peer, "work");
     }
-    await_leaving(&broker, "work", 2);
+    await_pending_dead_letters(&broker, "work", 2);
     // A changed route causes another attempt.
     for _ in 0..3 {
         assert_eq!(history(&mut peer), ["1"]);
@@ -180,7 +180,7 @@ fn waiting_dead_letters_are_not_in_exchange_histories() {
     for body in ["1", "2", "3"] {
         assert_eq!(number_of(&mut peer, "full"), body);
     }
-    await_leaving(&broker, "work", 0);
+    await_pending_dead_letters(&broker, "work", 0);
     assert_eq!(history(&mut peer), ["1", "2", "3"]);
 }
 
@@ -200,7 +200,7 @@ fn waiting_dead_letters_move_as_soon_as_the_target_has_capacity() {
     let last = (0..LETTERS).filter_map(|_| peer.get(1, "work", false)).last().expect("a message");
     let round_trips = started.elapsed();
     peer.send(1, &Method::BasicNack { delivery_tag: last.tag, multiple: true, requeue: false });
-    await_leaving(&broker, "work", LETTERS as u64 - 1);
+    await_pending_dead_letters(&broker, "work", LETTERS as u64 - 1);
     peer.open_channel(2);
     peer.consume(2, &Consume::no_ack("full"));
     let mut numbers = 0..LETTERS;
@@ -253,6 +253,6 @@ fn dead_letters_in_a_cycle_of_full_queues_are_exchanged() {
                 assert_eq!(number_of(&mut peer, target), format!("{queue} {number}"));
             }
         }
-        queues.iter().for_each(|queue| await_leaving(&broker, queue, 0));
+        queues.iter().for_each(|queue| await_pending_dead_letters(&broker, queue, 0));
     }
 }

@@ -192,7 +192,7 @@ fn inspect(broker: &Broker, confirmed: &[u64]) {
     // Messages beyond the limit before the crash are beyond it again.
     let patience = Instant::now() + TIMEOUT;
     while !broker.ctl(&["list_queues", "name,messages_dlx"]).contains("work\t0\n") {
-        assert!(Instant::now() < patience, "messages go on leaving");
+        assert!(Instant::now() < patience, "messages are still being dead-lettered");
     }
     let mut peer = broker.peer();
     let mut found: HashMap<u64, Vec<(&str, bool)>> = HashMap::new();

@@ -61,7 +61,7 @@ impl DeadLetterRequests {
 
     /// Requests that the dead letters of a locked queue be moved, if it has any.
     pub(crate) fn request(&self, queue: &Arc<QueueHandle>, state: &mut QueueState) {
-        if state.machine.has_leaving() && !std::mem::replace(&mut state.dead_lettering, true) {
+        if state.machine.has_untried_dead_letters() && !std::mem::replace(&mut state.dead_lettering, true) {
             self.send(Request::Move(queue.clone()));
         }
     }

@@ -159,7 +159,7 @@ pub fn settle(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges) {
 
 /// Removes messages that a consumer rejected without returning them.
 ///
-/// Dead-lettering starts here: a queue with a dead-letter exchange marks them as leaving, and `update` requests their
+/// Dead-lettering starts here: a queue with a dead-letter exchange marks them as moving, and `update` requests their
 /// move from the thread of `transfer/dead_letters/mod.rs`. They stay in the queue until the move is on disk.
 pub fn reject(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges, reason: Reason) {
     update(services, queue, |state, _| {
@@ -211,7 +211,7 @@ pub fn remove(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges) ->
         ranges.iter().for_each(|&(first, last)| machine.claim(first, last, &mut claimed));
         let (mut count, mut persistent) = (0, false);
         for &(first, last) in &claimed {
-            let settled = machine.settle_leaving(first, last);
+            let settled = machine.settle_moving(first, last);
             count += settled.count;
             persistent |= settled.persistent;
         }

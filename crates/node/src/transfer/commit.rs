@@ -44,7 +44,7 @@ impl Transfer<'_> {
         }
         match self.mode {
             Mode::Copied => 0,
-            _ => self.leave_source(group, logged),
+            _ => self.settle_at_source(group, logged),
         }
     }
 
@@ -92,7 +92,7 @@ impl Transfer<'_> {
     }
 
     /// Settles a group at its source when the log is on disk up to the position that is returned.
-    fn leave_source(&self, group: &Group, logged: Logged) -> Lsn {
+    fn settle_at_source(&self, group: &Group, logged: Logged) -> Lsn {
         let mut state = self.source.lock();
         if let Some(machine) = state.machine.queue() {
             for &(first, last) in &group.ranges {
@@ -107,7 +107,7 @@ impl Transfer<'_> {
         logged.until
     }
 
-    /// Logs that the messages left and entered, in one record if one place logs all of it, with these notes.
+    /// Logs the move of the messages, in one record if one place logs all of it, with these notes.
     pub(super) fn log_move(
         &self,
         group: &Group,
@@ -118,14 +118,14 @@ impl Transfer<'_> {
     ) -> Logged {
         let persisted = self.source.definition.durable
             && (group.persistent || self.source.persists_all() || self.was_persisted(group));
-        let leaves = persisted && self.mode != Mode::Copied;
+        let removes = persisted && self.mode != Mode::Copied;
         let count = chunk.map_or(group.builder.count(), |chunk| chunk.count());
         let payload = || match chunk {
             Some(chunk) => Payload::Shared(chunk.clone()),
             None => Payload::Copy(group.builder.bytes()),
         };
         let (source, ranges) = (self.source.definition.group, &group.ranges);
-        let only = entered.only().filter(|_| leaves);
+        let only = entered.only().filter(|_| removes);
         let mut notes = notes.iter();
         for (place, queues) in entered.iter() {
             recorder.record(place, |stage| {
@@ -143,7 +143,7 @@ impl Transfer<'_> {
                 });
             });
         }
-        if leaves && entered.is_empty() {
+        if removes && entered.is_empty() {
             recorder.record(source, |stage| _ = stage.remove(self.source.id, ranges));
         }
         // If another replication group logs the move, the source's group must log the removal too.
@@ -151,8 +151,8 @@ impl Transfer<'_> {
             Some((place, _)) => source.is_some() && place != source,
             None => !entered.is_empty(),
         };
-        let until = if leaves { recorder.position() } else { 0 };
-        Logged { until, is_removal_unlogged: leaves && is_removal_unlogged }
+        let until = if removes { recorder.position() } else { 0 };
+        Logged { until, is_removal_unlogged: removes && is_removal_unlogged }
     }
 
     /// Whether transient messages were persisted by their queue when it was of another type.
@@ -166,7 +166,7 @@ impl Transfer<'_> {
 
     /// Records at the source which messages cannot be moved.
     pub(super) fn settle_stalled(&mut self) {
-        let Mode::Leaving(from) = self.mode else { return };
+        let Mode::DeadLetters(from) = self.mode else { return };
         if let Some(machine) = self.source.lock().machine.queue() {
             machine.stall(from, &self.stalled, &mut self.dropped);
         }
@@ -181,7 +181,7 @@ impl Transfer<'_> {
             let mut state = self.source.lock();
             if let Some(machine) = state.machine.queue() {
                 for &(first, last) in &self.dropped {
-                    persistent |= machine.settle_leaving(first, last).persistent;
+                    persistent |= machine.settle_moving(first, last).persistent;
                 }
             }
             self.release(&mut state);

@@ -58,7 +58,7 @@ impl<'a> Transfer<'a> {
         notes
     }
 
-    /// Logs that the messages left and entered, with the notes of exchanges on them.
+    /// Logs the move of the messages, with the notes of exchanges on them.
     pub(super) fn log(
         &mut self,
         group: &Group,

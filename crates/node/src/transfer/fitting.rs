@@ -1,4 +1,4 @@
-//! Reserves capacity in all queues that messages go to, before they leave their own.
+//! Reserves capacity in all queues that messages go to, before they are claimed in their own.
 
 use posthouse_model::ids::Seq;
 use posthouse_model::message::record::Record;

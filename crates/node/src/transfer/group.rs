@@ -85,7 +85,7 @@ pub(crate) struct Moving<'a> {
 }
 
 impl<'a> Moving<'a> {
-    /// A message that is moved as it is, and has not left its queue yet.
+    /// A message that is moved as it is, and is not claimed in its queue yet.
     pub(crate) fn of(seq: Seq, record: &Record<'a>) -> Self {
         Self {
             seq,

@@ -1,7 +1,7 @@
 //! Moves messages from one queue into others, so that no crash loses them on the way.
 //!
 //! First, capacity is reserved in all queues that a message goes to (`fitting`); a message that does not fit stays
-//! where it is. Then it leaves its queue ([`posthouse_queue::removal::moves`]), and exchanges on its way record it
+//! where it is. Then it is claimed in its queue ([`posthouse_queue::removal::moves`]), and exchanges record it
 //! (`claim`). Last, it enters its targets and is marked as moved under the log's staging lock, with one log record for
 //! both (`commit`). Its source settles it once that record is on disk: otherwise a checkpoint, which has the queues'
 //! states without the log's tail, could contain only half of the move.
@@ -74,8 +74,8 @@ impl std::fmt::Debug for Mover<'_> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mode {
     /// They are dead letters, taken from this line of their queue; those that cannot be moved stall there.
-    Leaving(Line),
-    /// The messages were ready a moment ago. Those that still are leave as they are moved; the others, and those
+    DeadLetters(Line),
+    /// The messages were ready a moment ago. Those that still are ready are claimed and moved; the others, and those
     /// without a target, stay as they are.
     Ready,
     /// The messages are copied, and stay in their queue.
@@ -104,7 +104,7 @@ pub(crate) struct Done {
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) done: Done,
-    /// Messages that never left their queue, and why.
+    /// Messages that were never claimed, and why.
     pub(crate) stayed: Vec<((Seq, Seq), StallReason)>,
     /// Full queues, with the body size of the first message that did not fit.
     pub(crate) full: Vec<(QueueId, u64)>,
@@ -130,7 +130,7 @@ pub(crate) struct Transfer<'a> {
     /// delivered.
     before_start: SmallVec<[Seq; 1]>,
     reserved: Reservations,
-    /// This queue takes messages although it is full, because as many leave it.
+    /// This queue takes messages although it is full, because as many are moved out of it.
     exchanged_with: Option<QueueId>,
     effects: Effects<'static>,
     /// For messages that exchanges on their way record or compare.
@@ -145,7 +145,7 @@ impl<'a> Transfer<'a> {
             && mode != Mode::Copied
         {
             before_start.extend(machine.delivered_before_start());
-            if let Mode::Leaving(from) = mode {
+            if let Mode::DeadLetters(from) = mode {
                 let others = machine.blocking_queues().filter(|&queue| Line::Behind(queue) != from);
                 full.extend(others.map(|queue| (queue, None)));
             }
@@ -169,7 +169,7 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Lets the queue that the messages wait for take them although it is full, because as many of its own leave it.
+    /// Lets the queue that the messages wait for take them although it is full, because as many are moved out of it.
     pub(crate) fn exchange_with(&mut self, line: Line) {
         if let Line::Behind(queue) = line {
             self.exchanged_with = Some(queue);
@@ -234,7 +234,7 @@ impl<'a> Transfer<'a> {
         join_stalled(&mut self.behind, run, obstacle);
     }
 
-    /// Like [`Self::stall`]; messages without a reason have not left their queue, and stay where they are.
+    /// Like [`Self::stall`]; messages without a reason were not claimed, and stay where they are.
     fn stay(&mut self, first: Seq, last: Seq, reason: Option<Reason>, obstacle: StallReason) {
         match (reason, self.stayed.last_mut()) {
             (Some(reason), _) => self.stall(Run { first, last, reason }, obstacle),
@@ -284,7 +284,7 @@ impl<'a> Transfer<'a> {
             done.stalled = stayed + self.stalled.iter().map(|(run, _)| run.count()).sum::<u64>();
             done.excess = done.dropped - dropped;
             let waits_again =
-                |&(_, obstacle): &(Run, StallReason)| self.mode == Mode::Leaving(obstacle.line());
+                |&(_, obstacle): &(Run, StallReason)| self.mode == Mode::DeadLetters(obstacle.line());
             done.blocked = self.stalled.iter().any(waits_again);
             done.stalled -= done.excess;
             self.settle_dropped(recorder.as_mut());

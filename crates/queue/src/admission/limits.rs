@@ -82,7 +82,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     /// messages, reservations, and retained dead letters, which would otherwise grow without bound.
     fn capacity_taken(&self) -> Amount {
         let letters = match self.settings().keeps_dead_letters() {
-            true => Amount { messages: self.leaving(), bytes: self.leaving_bytes() },
+            true => Amount { messages: self.moving(), bytes: self.moving_bytes() },
             false => self.stalled_or_tried(),
         };
         let Counts { ready, delayed, .. } = self.counts();

@@ -9,7 +9,7 @@ use posthouse_model::support::rare::Rare;
 
 use crate::admission::values::Values;
 use crate::delivery::groups::Groups;
-use crate::removal::moves::Leaving;
+use crate::removal::moves::PendingMoves;
 use crate::removal::removed::{Removed, RemovedCounts};
 use crate::replication::proposals::Proposals;
 
@@ -21,7 +21,7 @@ pub(crate) struct Common<L> {
     pub(crate) removed: Removed,
     pub(crate) removed_counts: Rare<RemovedCounts>,
     /// Messages on their way to other queues; absent until there is one.
-    pub(crate) leaving: Option<Box<Leaving>>,
+    pub(crate) moves: Option<Box<PendingMoves>>,
     /// Changes that are not committed yet, in replicated queues.
     pub(crate) proposals: Option<Box<Proposals>>,
     /// Which consumer has which message group, in queues with groups.
@@ -42,7 +42,7 @@ impl<L> Default for Common<L> {
             settings: QueueSettings::shared_default(),
             removed: Removed::default(),
             removed_counts: Rare::default(),
-            leaving: None,
+            moves: None,
             proposals: None,
             groups: None,
             values: None,
@@ -94,9 +94,9 @@ impl<L> Common<L> {
     /// Returns its memory use in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let groups = self.groups.as_ref().map_or(0, |groups| groups.memory_bytes());
-        let leaving = self.leaving.as_ref().map_or(0, |leaving| leaving.memory_bytes());
+        let moves = self.moves.as_ref().map_or(0, |moves| moves.memory_bytes());
         let proposals = self.proposals.as_ref().map_or(0, |proposals| proposals.memory_bytes());
         let values = self.values.as_ref().map_or(0, |values| values.memory_bytes());
-        groups + leaving + proposals + values
+        groups + moves + proposals + values
     }
 }

@@ -19,7 +19,7 @@ pub(crate) struct Counts {
     pub(crate) unacked: u64,
 }
 
-/// Messages that are neither settled nor leaving, and the bytes of their bodies.
+/// Messages that are neither settled nor moving, and the bytes of their bodies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Sizes {
     /// All of them.

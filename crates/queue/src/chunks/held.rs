@@ -131,7 +131,7 @@ impl<L: Copy> Held<L> {
         self.settled.is_some()
     }
 
-    /// Returns all settled messages, including the prefix and leaving messages; `None` if there are none.
+    /// Returns all settled messages, including the prefix and moving messages; `None` if there are none.
     pub fn settled_bitmap(&self) -> Option<SeqBitmap> {
         let mut bits = match &self.settled {
             Some(bits) => (**bits).clone(),

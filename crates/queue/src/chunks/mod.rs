@@ -1,7 +1,7 @@
 //! The chunks a queue holds, in order, and which of their messages are settled.
 //!
-//! A message that *leaves* for another queue appears settled in its chunk, but is retained: until it has arrived, it is
-//! not settled on disk and its chunk stays. See [`Chunks::leave`] and [`Chunks::left`].
+//! A message that is *moving* to another queue appears settled in its chunk, but is retained: until it has arrived,
+//! it is not settled on disk and its chunk stays. See [`Chunks::mark_moving`] and [`Chunks::settle_moving`].
 
 pub mod details;
 pub(crate) mod expiry_checks;
@@ -55,9 +55,9 @@ pub struct Chunks<L> {
     /// The chunks to check for expired messages: time and first number.
     due: BTreeSet<(u64, Seq)>,
     /// Messages that only appear settled, because they are being moved to another queue.
-    leaving: SeqRanges,
+    moving: SeqRanges,
     /// Bytes of their bodies, as far as they are known.
-    leaving_bytes: u64,
+    moving_bytes: u64,
 }
 
 /// The chunks that begin at `from` or later.
@@ -79,8 +79,8 @@ impl<L> Default for Chunks<L> {
             unsurveyed: 0,
             details_bytes: 0,
             due: BTreeSet::new(),
-            leaving: SeqRanges::default(),
-            leaving_bytes: 0,
+            moving: SeqRanges::default(),
+            moving_bytes: 0,
         }
     }
 }
@@ -133,7 +133,7 @@ impl<L: Copy> Chunks<L> {
     /// Returns the bytes of memory taken by chunk descriptors and per-message details, which is the cost of a backlog
     /// on disk. Excludes the bitmaps of chunks with holes (one bit per message).
     pub fn descriptor_bytes(&self) -> usize {
-        self.held.capacity() * size_of::<Held<L>>() + self.details_bytes + self.leaving.memory_bytes()
+        self.held.capacity() * size_of::<Held<L>>() + self.details_bytes + self.moving.memory_bytes()
     }
 
     /// Returns whether there are no chunks.
@@ -177,7 +177,7 @@ impl<L: Copy> Chunks<L> {
     pub fn want_bodies(&mut self, wants_bodies: bool) {
         self.wants_bodies = wants_bodies;
         self.unsurveyed = self.held.iter().filter(|held| held.lacks(held.wanted(wants_bodies))).count();
-        self.leaving_bytes = self.leaving_bytes_within(0, Seq::MAX);
+        self.moving_bytes = self.moving_bytes_within(0, Seq::MAX);
     }
 
     /// Marks a chunk's messages as persistent.
@@ -199,14 +199,14 @@ impl<L: Copy> Chunks<L> {
     /// Sets or removes a chunk's details.
     pub fn set_details(&mut self, index: usize, details: Option<Box<Details>>) {
         let wants_bodies = self.wants_bodies;
-        let leaving_bytes = self.leaving_bytes_of(index);
+        let moving_bytes = self.moving_bytes_of(index);
         let Some(held) = self.held.get_mut(index) else { return };
         self.unsurveyed -= usize::from(held.lacks(held.wanted(wants_bodies)));
         self.details_bytes -= bytes_of(held.details.as_deref());
         held.details = details;
         self.details_bytes += bytes_of(held.details.as_deref());
         self.unsurveyed += usize::from(held.lacks(held.wanted(wants_bodies)));
-        self.leaving_bytes = self.leaving_bytes - leaving_bytes + self.leaving_bytes_of(index);
+        self.moving_bytes = self.moving_bytes - moving_bytes + self.moving_bytes_of(index);
     }
 
     /// Takes a chunk's schedule of expiry checks, if it has per-message times.
@@ -329,7 +329,7 @@ impl<L: Copy> Chunks<L> {
         })
     }
 
-    /// Settles `first..=last`. Numbers that no chunk covers are settled already; those that leave stay so. Places in
+    /// Settles `first..=last`. Numbers that no chunk covers are settled already; moving ones stay moving. Places in
     /// segments that no chunk uses any more are appended to `released`.
     pub fn settle(&mut self, first: Seq, last: Seq, released: &mut Vec<L>) -> Settled {
         let mut outcome = Settled::default();
@@ -343,7 +343,7 @@ impl<L: Copy> Chunks<L> {
             let count = held.settle(from, to);
             outcome.count += u64::from(count);
             outcome.persistent |= count > 0 && held.persistence == Persistence::Persistent;
-            if held.live == 0 && !self.leaving.touches(held.first_seq, held.end_seq() - 1) {
+            if held.live == 0 && !self.moving.touches(held.first_seq, held.end_seq() - 1) {
                 self.remove(index, released);
             } else {
                 index += 1;
@@ -356,7 +356,7 @@ impl<L: Copy> Chunks<L> {
     pub fn floor(&self) -> Option<Seq> {
         let first = self.held.front()?;
         let floor = first.first_seq + Seq::from(first.prefix);
-        Some(self.leaving.first().map_or(floor, |(leaving, _)| floor.min(leaving)))
+        Some(self.moving.first().map_or(floor, |(moving, _)| floor.min(moving)))
     }
 
     /// Changes where a chunk's bytes are.
@@ -371,9 +371,9 @@ impl<L: Copy> Chunks<L> {
 
     /// Removes a chunk, dead or lost, and appends its place in a segment to `released`.
     pub fn remove(&mut self, index: usize, released: &mut Vec<L>) {
-        self.leaving_bytes -= self.leaving_bytes_of(index);
+        self.moving_bytes -= self.moving_bytes_of(index);
         let Some(held) = self.held.remove(index) else { return };
-        self.leaving.take_within(held.first_seq, held.end_seq() - 1);
+        self.moving.take_within(held.first_seq, held.end_seq() - 1);
         self.note_memory(held.first_seq, held.page_state.memory_bytes(), 0);
         match &mut self.resident {
             Some(_) if self.held.is_empty() => self.resident = None,

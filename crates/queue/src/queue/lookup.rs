@@ -41,7 +41,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         })
     }
 
-    /// Returns the chunk of a message that is neither settled nor leaving: the number of its first message, and where
+    /// Returns the chunk of a message that is neither settled nor moving: the number of its first message, and where
     /// its bytes are. It is valid for as long as the queue's lock is held; later the chunk may have moved to another
     /// segment.
     pub fn locate(&mut self, seq: Seq) -> Option<(Seq, PageState<L>)> {

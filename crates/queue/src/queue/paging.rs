@@ -269,7 +269,7 @@ impl<L: Copy> Backlog<L> {
         let Some(index) = self.chunks.index_of(first_seq) else { return 0 };
         let Some(held) = self.chunks.get(index) else { return 0 };
         let (first, last, live) = (held.first_seq, held.end_seq() - 1, u64::from(held.live));
-        let leaving: u64 = self.chunks.leaving().within(first, last).map(|(from, to)| to - from + 1).sum();
+        let moving: u64 = self.chunks.moving().within(first, last).map(|(from, to)| to - from + 1).sum();
         self.counts.ready.bytes -= self.ready_bytes_of(index);
         let delivered = self.cursor.clamp(first, last + 1) - first;
         let returned = self.returned.take_within(first, last);
@@ -291,7 +291,7 @@ impl<L: Copy> Backlog<L> {
         self.counts.ready.messages -= live - unacked - delayed;
         self.chunks.remove(index, &mut common.released);
         self.cursor_place = None;
-        live + leaving
+        live + moving
     }
 
     fn plan_migration(&mut self, lsn: Lsn, writes: &mut Vec<ToWrite>) {

@@ -23,13 +23,13 @@ impl<L> Common<L> {
                 let routing_key = self.settings.dead_letter_routing_key.clone();
                 Some(DeadLetterTarget { exchange, routing_key })
             }
-            None => self.leaving.as_ref()?.target().cloned(),
+            None => self.moves.as_ref()?.target().cloned(),
         }
     }
 }
 
 impl<L: Copy> Backlog<L> {
-    /// Marks the unsettled messages among `first..=last` as leaving for the dead-letter exchange, and returns how many
+    /// Marks the unsettled messages among `first..=last` as moving to the dead-letter exchange, and returns how many
     /// there are. Their delivery attempts are not forgotten, because the next queue inherits them.
     pub(crate) fn dead_letter(
         &mut self,
@@ -40,11 +40,11 @@ impl<L: Copy> Backlog<L> {
     ) -> u64 {
         let Some(target) = common.dead_letter_target() else { return 0 };
         common.forget_values(first, last);
-        let count = self.chunks.leave(first, last);
+        let count = self.chunks.mark_moving(first, last);
         if count == 0 {
             return 0;
         }
-        common.leaving.get_or_insert_default().add(Run { first, last, reason }, target);
+        common.moves.get_or_insert_default().add(Run { first, last, reason }, target);
         count
     }
 
@@ -74,7 +74,7 @@ impl<L: Copy> Backlog<L> {
             common.forget_values(first, last);
             self.uncount(first, last);
             self.attempts.forget(first, last);
-            self.chunks.leave(first, last);
+            self.chunks.mark_moving(first, last);
         }
     }
 
@@ -87,7 +87,7 @@ impl<L: Copy> Backlog<L> {
         bytes_of: &impl Fn(L) -> usize,
         parcels: &mut Vec<MoveBatch<L>>,
     ) -> Option<Seq> {
-        for (first, last) in self.chunks.leaving().within(run.first, run.last) {
+        for (first, last) in self.chunks.moving().within(run.first, run.last) {
             for held in self.chunks.covering(first, last) {
                 let from = first.max(held.first_seq);
                 if *left == 0 {
@@ -110,26 +110,25 @@ impl<L: Copy> Backlog<L> {
         None
     }
 
-    /// Settles `first..=last`, which were leaving.
-    fn settle_leaving(&mut self, first: Seq, last: Seq, common: &mut Common<L>) -> Settled {
+    /// Settles `first..=last`, which were moving.
+    fn settle_moving(&mut self, first: Seq, last: Seq, common: &mut Common<L>) -> Settled {
         self.attempts.forget(first, last);
         match &mut common.proposals {
-            Some(proposals) => proposals.remove_leaving(&self.chunks, first, last),
-            None => self.chunks.left(first, last, &mut common.released),
+            Some(proposals) => proposals.remove_moving(&self.chunks, first, last),
+            None => self.chunks.settle_moving(first, last, &mut common.released),
         }
     }
 }
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Returns the target of dead letters. After the setting was removed, it is still that of messages that left
-    /// before.
+    /// Returns the target of dead letters. After the setting was removed, it is still that of earlier dead letters.
     pub fn dead_letter_target(&self) -> Option<DeadLetterTarget> {
         self.common.dead_letter_target()
     }
 
     /// Claims the ready and delayed messages in `first..=last`, which are of one priority, for a move, and appends them
     /// to `claimed` in ascending order. The caller must report each outcome: [`Self::moved`] or
-    /// [`Self::settle_leaving`].
+    /// [`Self::settle_moving`].
     pub fn claim(&mut self, first: Seq, last: Seq, claimed: &mut Vec<(Seq, Seq)>) {
         if self.is_following() {
             return;
@@ -138,59 +137,59 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     }
 
     /// Returns whether messages wait to be moved that were not tried yet.
-    pub fn has_leaving(&self) -> bool {
+    pub fn has_untried_dead_letters(&self) -> bool {
         self.has_in_line(Line::New)
     }
 
     /// Returns whether messages are dropped by the length limit faster than they are dead-lettered, so that publishers
     /// should be throttled. This is temporary, since every untried message will be tried.
     pub fn has_too_many_drops(&self) -> bool {
-        self.common.leaving.as_ref().is_some_and(|leaving| {
-            leaving.messages_in(Line::New) > DROPS_MAX && leaving.newest_reason() == Some(Reason::MaxLength)
+        self.common.moves.as_ref().is_some_and(|moves| {
+            moves.messages_in(Line::New) > DROPS_MAX && moves.newest_reason() == Some(Reason::MaxLength)
         })
     }
 
     /// Returns the messages on their way to other queues: neither ready, delayed nor unacknowledged, and not settled
     /// yet.
-    pub fn leaving(&self) -> u64 {
-        let leaving: u64 = self.backlogs().map(|backlog| backlog.chunks.leaving().count()).sum();
+    pub fn moving(&self) -> u64 {
+        let moving: u64 = self.backlogs().map(|backlog| backlog.chunks.moving().count()).sum();
         let removed = self.common.proposals.as_ref().map_or(0, |proposals| proposals.removed().count());
-        leaving - removed
+        moving - removed
     }
 
     /// Returns the bytes of their bodies, as far as they are known.
-    pub(crate) fn leaving_bytes(&self) -> u64 {
-        let leaving: u64 = self.backlogs().map(|backlog| backlog.chunks.leaving_bytes()).sum();
+    pub(crate) fn moving_bytes(&self) -> u64 {
+        let moving: u64 = self.backlogs().map(|backlog| backlog.chunks.moving_bytes()).sum();
         let removed = self.common.proposals.iter().flat_map(|proposals| proposals.removed().iter());
         let bytes = |(first, last)| {
             self.backlog_with(first).map_or(0, |backlog| backlog.chunks.body_bytes(first, last))
         };
-        leaving - removed.map(bytes).sum::<u64>()
+        moving - removed.map(bytes).sum::<u64>()
     }
 
     /// Takes messages from the head of a line until their chunks' records exceed `most` bytes, but at least one run if
     /// there is any; `bytes_of` returns a block's size. The caller must report each outcome: [`Self::moved`],
-    /// [`Self::stall`] or [`Self::settle_leaving`].
-    pub fn take_leaving(
+    /// [`Self::stall`] or [`Self::settle_moving`].
+    pub fn take_dead_letters(
         &mut self,
         from: Line,
         most: usize,
         bytes_of: impl Fn(L) -> usize,
     ) -> Vec<MoveBatch<L>> {
-        let Some(mut leaving) = self.common.leaving.take() else { return Vec::new() };
-        let stalled = leaving.stalled.amount();
+        let Some(mut moves) = self.common.moves.take() else { return Vec::new() };
+        let stalled = moves.stalled.amount();
         let (mut parcels, mut left) = (Vec::new(), most);
-        while let Some(run) = leaving.pop(from) {
+        while let Some(run) = moves.pop(from) {
             let backlog = self.backlog_with(run.first);
             let next = backlog.and_then(|backlog| backlog.take_run(run, &mut left, &bytes_of, &mut parcels));
             if let Some(first) = next {
                 let rest = Run { first, ..run };
-                leaving.push_front(from, rest, self.bytes_of_run(rest));
+                moves.push_front(from, rest, self.bytes_of_run(rest));
                 break;
             }
         }
-        leaving.stalled.begin_try(stalled);
-        self.common.leaving = Some(leaving);
+        moves.stalled.begin_try(stalled);
+        self.common.moves = Some(moves);
         parcels
     }
 
@@ -201,10 +200,10 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             return;
         }
         if self.is_replicated() {
-            self.settle_leaving(first, last);
+            self.settle_moving(first, last);
             return;
         }
-        self.common.leaving.get_or_insert_default().note_moved(first, last, until, false);
+        self.common.moves.get_or_insert_default().note_moved(first, last, until, false);
     }
 
     /// The same, if the record of the move does not remove them from this queue: when they are settled,
@@ -213,14 +212,14 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         if self.is_following() {
             return;
         }
-        self.common.leaving.get_or_insert_default().note_moved(first, last, until, true);
+        self.common.moves.get_or_insert_default().note_moved(first, last, until, true);
     }
 
     /// Settles the messages whose move is on disk: the log is durable up to `durable`.
     pub fn finish_moves(&mut self, durable: Lsn) {
-        let next = |queue: &mut Self| queue.common.leaving.as_mut()?.pop_moved(durable);
+        let next = |queue: &mut Self| queue.common.moves.as_mut()?.pop_moved(durable);
         while let Some(Moved { first, last, is_removal_unlogged, .. }) = next(self) {
-            let settled = self.settle_leaving(first, last);
+            let settled = self.settle_moving(first, last);
             if is_removal_unlogged {
                 self.common.removed.add(first, last, settled.persistent);
             }
@@ -228,48 +227,48 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     }
 
     /// Settles `first..=last`, which were moved or dropped.
-    pub fn settle_leaving(&mut self, first: Seq, last: Seq) -> Settled {
+    pub fn settle_moving(&mut self, first: Seq, last: Seq) -> Settled {
         if self.is_following() {
             return Settled::default();
         }
-        self.in_backlog(backlog_of(first), |backlog, common| backlog.settle_leaving(first, last, common))
+        self.in_backlog(backlog_of(first), |backlog, common| backlog.settle_moving(first, last, common))
     }
 
     /// Returns whether a line has messages.
     pub fn has_in_line(&self, line: Line) -> bool {
-        self.common.leaving.as_ref().is_some_and(|leaving| leaving.has(line))
+        self.common.moves.as_ref().is_some_and(|moves| moves.has(line))
     }
 
     /// Returns the target queues with stalled messages, in order. Later messages for them must join the line, or they
     /// would overtake.
     pub fn blocking_queues(&self) -> impl Iterator<Item = QueueId> + '_ {
-        self.common.leaving.iter().flat_map(|leaving| leaving.stalled.queues())
+        self.common.moves.iter().flat_map(|moves| moves.stalled.queues())
     }
 
     /// Returns the number of messages in a line.
     pub fn messages_in_line(&self, line: Line) -> u64 {
-        self.common.leaving.as_ref().map_or(0, |leaving| leaving.messages_in(line))
+        self.common.moves.as_ref().map_or(0, |moves| moves.messages_in(line))
     }
 
     /// Returns the count and size of the stalled messages.
     pub(crate) fn stalled(&self) -> Amount {
-        self.common.leaving.as_ref().map_or(Amount::default(), |leaving| leaving.stalled.amount())
+        self.common.moves.as_ref().map_or(Amount::default(), |moves| moves.stalled.amount())
     }
 
     /// Does the same, including the messages that are being retried.
     pub(crate) fn stalled_or_tried(&self) -> Amount {
-        self.common.leaving.as_ref().map_or(Amount::default(), |leaving| leaving.stalled.amount_with_tried())
+        self.common.moves.as_ref().map_or(Amount::default(), |moves| moves.stalled.amount_with_tried())
     }
 
     /// Stalls `runs`, given in the order in which they were taken from a line; the other messages taken with them were
     /// moved. Runs blocked by the same queue as before return to the head of its line. Runs that exceed the capacity
-    /// are appended to `excess`, and the caller must [settle](Self::settle_leaving) them.
+    /// are appended to `excess`, and the caller must [settle](Self::settle_moving) them.
     pub fn stall(&mut self, from: Line, runs: &[(Run, StallReason)], excess: &mut Vec<(Seq, Seq)>) {
         if self.is_following() {
             return;
         }
-        if let Some(leaving) = &mut self.common.leaving {
-            leaving.stalled.end_try();
+        if let Some(moves) = &mut self.common.moves {
+            moves.stalled.end_try();
         }
         let is_back = |obstacle: StallReason| from != Line::Apart && obstacle.line() == from;
         for &(run, obstacle) in runs.iter().filter(|&&(_, obstacle)| !is_back(obstacle)) {
@@ -281,12 +280,12 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             if kept > 0 {
                 let run = Run { last: run.first + kept - 1, ..run };
                 let bytes = self.bytes_of_run(run);
-                self.common.leaving.get_or_insert_default().stalled.push_back(obstacle.line(), run, bytes);
+                self.common.moves.get_or_insert_default().stalled.push_back(obstacle.line(), run, bytes);
             }
         }
         for &(run, _) in runs.iter().rev().filter(|&&(_, obstacle)| is_back(obstacle)) {
             let bytes = self.bytes_of_run(run);
-            self.common.leaving.get_or_insert_default().push_front(from, run, bytes);
+            self.common.moves.get_or_insert_default().push_front(from, run, bytes);
         }
     }
 

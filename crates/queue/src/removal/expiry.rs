@@ -197,7 +197,7 @@ impl<L: Copy> Backlog<L> {
     }
 
     /// Takes `first..=last` out of the ready and delayed messages; each of them must be one or the other. The caller
-    /// removes them from their chunks too, or marks them as leaving: from the cursor on, what is left in a chunk is
+    /// removes them from their chunks too, or marks them as moving: from the cursor on, what is left in a chunk is
     /// delivered.
     pub(crate) fn uncount(&mut self, first: Seq, last: Seq) {
         self.returned.take_within(first, last);

@@ -23,7 +23,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 
     /// Removes `first..=last`, which a consumer rejected; they were delivered and are of one priority. If the queue has
     /// a dead-letter exchange, dead-lettering starts here: they stay in the queue as
-    /// [leaving](crate::removal::moves), neither ready nor unacknowledged, until the move is on disk.
+    /// [moving](crate::removal::moves), neither ready nor unacknowledged, until the move is on disk.
     pub fn reject(&mut self, first: Seq, last: Seq, reason: Reason) {
         if self.is_following() {
             return;
@@ -120,7 +120,7 @@ impl<L: Copy> Backlog<L> {
         }
         self.take_delayed(0, Seq::MAX);
         let mut next = self.cursor;
-        for (first, last) in self.chunks.leaving().within(self.cursor, self.next_seq) {
+        for (first, last) in self.chunks.moving().within(self.cursor, self.next_seq) {
             if next < first {
                 ranges.push((next, first - 1));
             }

@@ -104,6 +104,6 @@ impl<L: Copy> Backlog<L> {
         if let Some(proposals) = &mut common.proposals {
             proposals.forget_removed(first, last);
         }
-        self.chunks.left(first, last, &mut common.released);
+        self.chunks.settle_moving(first, last, &mut common.released);
     }
 }

@@ -65,8 +65,8 @@ impl Proposals {
         first
     }
 
-    /// Notes that a batch leaves as soon as it has entered. Returns the capacity that was reserved for it; none when
-    /// there is no such batch.
+    /// Notes that a batch is removed as soon as it has entered. Returns the capacity that was reserved for it; none
+    /// when there is no such batch.
     pub(crate) fn remove_excess(&mut self, first: Seq) -> Option<Amount> {
         let batch = self.entering.get_mut(&first)?;
         batch.fate = Fate::Excess;
@@ -97,14 +97,14 @@ impl Proposals {
             self.removed.insert(from, to);
             next = to + 1;
         }
-        let count = chunks.leave(first, last);
+        let count = chunks.mark_moving(first, last);
         Settled { count, persistent: count > 0 }
     }
 
     /// Proposes to remove `first..=last`, which were on their way to other queues.
-    pub(crate) fn remove_leaving<L: Copy>(&mut self, chunks: &Chunks<L>, first: Seq, last: Seq) -> Settled {
+    pub(crate) fn remove_moving<L: Copy>(&mut self, chunks: &Chunks<L>, first: Seq, last: Seq) -> Settled {
         let before = self.removed.count();
-        chunks.leaving().within(first, last).for_each(|(from, to)| self.removed.insert(from, to));
+        chunks.moving().within(first, last).for_each(|(from, to)| self.removed.insert(from, to));
         let count = self.removed.count() - before;
         Settled { count, persistent: count > 0 }
     }

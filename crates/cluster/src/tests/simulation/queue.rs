@@ -18,7 +18,7 @@ pub(super) struct Queue {
     /// Leader-only state: messages that are delivered, or about to be removed;
     busy: BTreeSet<Seq>,
     /// to be removed;
-    leaving: BTreeSet<Seq>,
+    to_remove: BTreeSet<Seq>,
     /// returned;
     returned: BTreeSet<Seq>,
     /// and those that earlier leaders may have delivered.
@@ -34,7 +34,7 @@ impl Queue {
     pub(super) fn remove(&mut self, seq: Seq) {
         self.messages.remove(&seq);
         self.busy.remove(&seq);
-        self.leaving.remove(&seq);
+        self.to_remove.remove(&seq);
     }
 
     /// Returns the state that a follower has.
@@ -49,7 +49,7 @@ impl Queue {
     pub(super) fn lead(&mut self) {
         self.redelivered_below = self.next_seq;
         self.busy.clear();
-        self.leaving.clear();
+        self.to_remove.clear();
         self.returned.clear();
     }
 
@@ -73,7 +73,7 @@ impl Queue {
         let entered = self.messages.iter().filter(|(_, (_, at))| *at < before).map(|(seq, _)| *seq);
         let expired: Vec<Seq> = entered.filter(|seq| !self.busy.contains(seq)).collect();
         self.busy.extend(&expired);
-        self.leaving.extend(&expired);
+        self.to_remove.extend(&expired);
         expired
     }
 
@@ -83,12 +83,12 @@ impl Queue {
     }
 
     pub(super) fn requeue(&mut self, seq: Seq) {
-        assert!(!self.leaving.contains(&seq) && self.busy.remove(&seq), "{seq} was not delivered");
+        assert!(!self.to_remove.contains(&seq) && self.busy.remove(&seq), "{seq} was not delivered");
         self.returned.insert(seq);
     }
 
     /// Marks a delivered message for removal.
     pub(super) fn settle(&mut self, seq: Seq) {
-        assert!(self.busy.contains(&seq) && self.leaving.insert(seq), "{seq} was not delivered");
+        assert!(self.busy.contains(&seq) && self.to_remove.insert(seq), "{seq} was not delivered");
     }
 }

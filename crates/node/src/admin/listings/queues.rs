@@ -186,7 +186,7 @@ pub fn queue_row(services: &Services, queue: &QueueHandle, connections: &[Arc<Co
         messages_maxlen: state.machine.removed_counts().max_length,
         messages_expired: state.machine.removed_counts().expired,
         messages_rejected: state.machine.removed_counts().rejected,
-        messages_dlx: state.machine.leaving(),
+        messages_dlx: state.machine.moving(),
         messages_dlx_dropped: state.counters.dead_letters_dropped.full,
         messages_dlx_no_exchange: state.counters.dead_letters_dropped.no_exchange,
         messages_dlx_unroutable: state.counters.dead_letters_dropped.unroutable,

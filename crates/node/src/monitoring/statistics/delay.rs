@@ -141,8 +141,8 @@ mod tests {
         let (mut publish, mut ack) = (0, 0);
         let mut messages = History::new(0, Counts::default());
         let mut delay = Delay::of(&messages, None);
-        let delays = (1..).zip(seconds).map(|(second, (arriving, leaving))| {
-            (publish, ack) = (publish + arriving, ack + leaving);
+        let delays = (1..).zip(seconds).map(|(second, (published, acked))| {
+            (publish, ack) = (publish + published, ack + acked);
             let before = (delay, messages.taken_ms());
             let counts = Counts { ready: publish - ack, publish, ack, ..Counts::default() };
             messages = messages.next(second * 1_000, counts);

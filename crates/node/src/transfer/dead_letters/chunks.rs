@@ -11,7 +11,7 @@ use posthouse_storage::segment::Location;
 /// Limit of cached chunks.
 const RECENT_MAX: usize = 4;
 
-/// The chunks of one queue's parcels. Those that were read last are cached: where single messages leave here and there,
+/// The chunks of one queue's parcels. Those that were read last are cached: where scattered messages are dead-lettered,
 /// a chunk has thousands of parcels, and parcels of a few chunks alternate where several consumers reject.
 #[derive(Default)]
 pub(super) struct Reading {

@@ -2,7 +2,7 @@
 //!
 //! A queue that rejects publishes counts its waiting dead letters. If those go to the queue itself, or to one whose
 //! dead letters return here, all are full and none has capacity before another one has. So such dead letters are
-//! exchanged: as many leave each queue as enter it, whatever its limit.
+//! exchanged: as many are moved out of each queue as into it, whatever its limit.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const EVERYTHING: Capacity = Capacity { messages: 1 << 40, bytes: 1 << 56 };
 /// Queues of which each has dead letters that wait for the next one, and the last one for the first.
 pub(super) struct Cycle {
     queues: Vec<Arc<QueueHandle>>,
-    /// Keeps others from taking the capacity that leaving messages free.
+    /// Keeps others from taking the capacity that moving messages free.
     _closed: Reservations,
 }
 

@@ -76,7 +76,7 @@ pub(super) fn move_some(
         let had_too_many = state.machine.has_too_many_drops();
         let Some(machine) = state.machine.queue() else { return Moved::default() };
         let Some(target) = machine.dead_letter_target() else { return Moved::default() };
-        let parcels = machine.take_leaving(from, most, |location: Location| location.len as usize);
+        let parcels = machine.take_dead_letters(from, most, |location: Location| location.len as usize);
         let keeps = machine.settings().keeps_dead_letters();
         if had_too_many && !machine.has_too_many_drops() {
             resume_publishers(state);
@@ -84,7 +84,7 @@ pub(super) fn move_some(
         (parcels, target, keeps)
     };
     let now_ms = now_ms();
-    let mut transfer = Transfer::new(mover, queue, Mode::Leaving(from), now_ms).entering(vhost);
+    let mut transfer = Transfer::new(mover, queue, Mode::DeadLetters(from), now_ms).entering(vhost);
     if exchanged.is_some() {
         transfer.exchange_with(from);
     }

@@ -128,7 +128,7 @@ impl Worker {
         self.move_some(mover, &queue, Line::New);
         self.exchange_with_cycle(mover, &queue);
         let mut state = queue.lock();
-        if state.machine.has_leaving() {
+        if state.machine.has_untried_dead_letters() {
             drop(state);
             self.turns.push_back(Turn::New(queue));
         } else {

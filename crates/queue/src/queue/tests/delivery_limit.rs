@@ -85,12 +85,12 @@ fn a_dead_letter_takes_its_failures_along() {
     requeue(&mut queue, 1, 1);
     take_counted(&mut queue, 3);
     queue.reject(0, 2, Reason::Rejected);
-    let parcels = queue.take_leaving(Line::New, usize::MAX, |_| 0);
+    let parcels = queue.take_dead_letters(Line::New, usize::MAX, |_| 0);
     let failures: Vec<_> = parcels.iter().map(|parcel| (parcel.run.first, parcel.failures)).collect();
     assert_eq!(failures, [(0, 0), (1, 1), (2, 0)]);
     queue.moved(0, 2, 0);
     queue.finish_moves(0);
-    assert_eq!((queue.leaving(), queue.first.attempts().count()), (0, 0));
+    assert_eq!((queue.moving(), queue.first.attempts().count()), (0, 0));
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn chunk_with_only_removed_messages_ahead_is_not_waited_for() {
     push(&mut queue, 4);
     queue.restore_times(&[DelayRange { first: 0, last: 0, due_ms: 99 }], 0);
     queue.claim(1, 3, &mut Vec::new());
-    assert_eq!(queue.settle_leaving(1, 3).count, 3);
+    assert_eq!(queue.settle_moving(1, 3).count, 3);
     page_out_all(&mut queue);
     assert_eq!(queue.take_any(ALL, false, &mut Vec::new()).0, TakeEnd::Parked);
     assert!(queue.plan_page_in(1, |_| 1).is_empty());

@@ -137,7 +137,7 @@ impl Driven {
                 }
             }
             Step::Move => {
-                for parcel in self.queue.take_leaving(Line::New, usize::MAX, |_| 100) {
+                for parcel in self.queue.take_dead_letters(Line::New, usize::MAX, |_| 100) {
                     self.queue.moved(parcel.run.first, parcel.run.last, 0);
                     self.records.push(Record::Removed(vec![(parcel.run.first, parcel.run.last)]));
                 }
@@ -248,7 +248,7 @@ impl Driven {
 
     fn counts(&self) -> (u64, u64, u64, RemovedCounts) {
         let queue = &self.queue;
-        (queue.ready(), queue.unacked(), queue.leaving(), queue.removed_counts())
+        (queue.ready(), queue.unacked(), queue.moving(), queue.removed_counts())
     }
 }
 
@@ -362,7 +362,7 @@ fn purge_covers_messages_that_are_not_committed() {
     assert_eq!(driven.queue.purge(&mut ranges).count, 5);
     driven.records.push(Record::Removed(ranges));
     driven.commit(1);
-    assert_eq!((driven.queue.ready(), driven.queue.leaving()), (0, 0));
+    assert_eq!((driven.queue.ready(), driven.queue.moving()), (0, 0));
     driven.commit_all();
     assert_eq!((driven.queue.first.floor(), driven.queue.memory_bytes()), (5, 0));
 }

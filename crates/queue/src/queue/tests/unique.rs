@@ -78,13 +78,13 @@ fn a_plain_queue_drops_nothing() {
 }
 
 #[test]
-fn a_dead_letters_value_is_free_when_it_leaves() {
+fn value_is_free_once_its_message_is_dead_lettered() {
     let mut queue = unique_queue();
     dead_lettering(&mut queue);
     consumer(&mut queue);
     push_values(&mut queue, true, &[text("a"), text("a"), text("b")]);
     assert_eq!(
-        (queue.leaving(), queue.take_removed().ranges),
+        (queue.moving(), queue.take_removed().ranges),
         (0, vec![(1, 1)]),
         "duplicates are no dead letters"
     );
@@ -92,12 +92,12 @@ fn a_dead_letters_value_is_free_when_it_leaves() {
     queue.reject(0, 0, Reason::Rejected);
     // It may come back to this very queue.
     push_values(&mut queue, true, &[text("a"), text("b")]);
-    assert_eq!((queue.leaving(), queue.ready(), queue.removed_counts().duplicate), (1, 2, 2));
-    queue.take_leaving(Line::New, usize::MAX, |_| 0);
+    assert_eq!((queue.moving(), queue.ready(), queue.removed_counts().duplicate), (1, 2, 2));
+    queue.take_dead_letters(Line::New, usize::MAX, |_| 0);
     queue.moved(0, 0, 7);
     queue.finish_moves(7);
     push_values(&mut queue, true, &[text("a")]);
-    assert_eq!((queue.leaving(), queue.ready()), (0, 2), "the one that came after it is there");
+    assert_eq!((queue.moving(), queue.ready()), (0, 2), "the one that came after it is there");
 }
 
 /// One message that is never settled must not keep the values of all that came after it.
@@ -186,7 +186,7 @@ fn refused_duplicate_counts_once() {
     push_values(&mut queue, false, &[text("a")]);
     push_values(&mut queue, false, &[text("a"), text("b")]);
     queue.remove_excess(1, 2);
-    assert_eq!((queue.ready(), queue.leaving(), queue.removed_counts().duplicate), (1, 1, 1));
+    assert_eq!((queue.ready(), queue.moving(), queue.removed_counts().duplicate), (1, 1, 1));
 }
 
 /// A value is one value in all of a queue's priorities, before a restart and after it.

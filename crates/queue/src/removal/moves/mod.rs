@@ -1,7 +1,7 @@
-//! Messages on their way to other queues.
+//! Moving messages: dead letters, and messages that an operator or the scheduler moves to another queue.
 //!
-//! They are neither ready nor unacknowledged, and not settled yet. The thread that moves them takes them in the order
-//! in which they left ([`take_leaving`](crate::queue::Queue::take_leaving)) and reports the outcome of each: moved,
+//! They are neither ready nor unacknowledged, and not settled yet. The thread that moves them takes dead letters
+//! oldest first ([`take_dead_letters`](crate::queue::Queue::take_dead_letters)) and reports the outcome of each: moved,
 //! dropped or stalled. A moved message is settled when the log has the move on disk, so that no crash loses it. After a
 //! restart, messages that were not moved are ready again.
 //!
@@ -27,7 +27,7 @@ pub struct DeadLetterTarget {
     pub routing_key: Option<Name>,
 }
 
-/// Consecutive messages that leave for one reason.
+/// Consecutive messages that are dead-lettered for one reason.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Run {
     /// The first one's number.
@@ -64,11 +64,12 @@ pub struct MoveBatch<L> {
     pub page_state: PageState<L>,
 }
 
+/// A queue's moves that are not finished.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Leaving {
+pub(crate) struct PendingMoves {
     /// The target of the messages in [`Self::waiting`].
     target: Option<DeadLetterTarget>,
-    /// Messages whose move was not tried yet, in the order in which they left.
+    /// Messages whose move was not tried yet, oldest first.
     waiting: VecDeque<Run>,
     /// How many messages are in [`Self::waiting`].
     waiting_messages: u64,
@@ -89,7 +90,7 @@ pub(crate) struct Moved {
     pub(crate) is_removal_unlogged: bool,
 }
 
-impl Leaving {
+impl PendingMoves {
     /// Returns the bytes of memory it takes, without the messages.
     pub(crate) fn memory_bytes(&self) -> usize {
         size_of::<Self>()
@@ -103,7 +104,7 @@ impl Leaving {
         self.target.as_ref()
     }
 
-    /// Adds messages that leave for a target.
+    /// Adds dead letters for a target.
     pub(crate) fn add(&mut self, run: Run, target: DeadLetterTarget) {
         self.target = Some(target);
         self.waiting_messages += run.count();

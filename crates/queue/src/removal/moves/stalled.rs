@@ -1,9 +1,8 @@
-//! Stalled messages: they have left the queue but cannot reach their target.
+//! Stalled messages: dead letters that cannot reach their target.
 //!
-//! They are held separately from untried messages, so they never block those: one line for each full target queue, in
-//! the order in which they left, and one for all messages that no queue accepts. A queue's line is retried when that
-//! queue has capacity, the other line periodically and when routes change. Later messages join a line without an
-//! attempt.
+//! They are held separately from untried messages, so they never block those: one line for each full target queue,
+//! oldest first, and one for all messages that no queue accepts. A queue's line is retried when that queue has
+//! capacity, the other line periodically and when routes change. Later messages join a line without an attempt.
 //!
 //! Stalled dead letters must not let a queue with a length limit grow without bound. If the queue refuses publishes,
 //! stalled messages count against the limit. If it drops from the head, it holds as many stalled messages as its limit
@@ -22,10 +21,10 @@ pub const KEPT_MIN: u64 = 1_000;
 /// The same in bytes of bodies.
 pub const KEPT_BYTES_MIN: u64 = 1 << 20;
 
-/// A line of messages that leave.
+/// A line of dead letters.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Line {
-    /// Messages that were not tried yet, in the order in which they left.
+    /// Messages that were not tried yet, oldest first.
     New,
     /// Messages for which this queue has no capacity, in the same order.
     Behind(QueueId),

@@ -3,7 +3,7 @@
 //! The agenda tracks when each slot must be read, and each message of the slots that were read. It returns one step at
 //! a time to the owner of the messages: hand some over, read a slot, or wait.
 //!
-//! Nothing is handed over while an earlier slot is still unread. So messages leave in the order of their due times, and
+//! Nothing is handed over while an earlier slot is still unread. So messages move in the order of their due times, and
 //! for equal times in the order of the ids they got on arrival.
 
 use std::cmp::Reverse;

@@ -121,7 +121,7 @@ fn crowded_slot_is_split_and_few_messages_are_tracked() {
 }
 
 #[test]
-fn many_messages_of_one_millisecond_leave_as_they_came() {
+fn many_messages_of_one_millisecond_move_in_order_of_arrival() {
     let (mut agenda, mut keeper, now) = (small(), Keeper::default(), 1_800_000_000_000);
     let due = now + 90_000;
     for _ in 0..1_000 {
@@ -133,7 +133,7 @@ fn many_messages_of_one_millisecond_leave_as_they_came() {
 }
 
 #[test]
-fn overdue_messages_leave_at_once_and_in_order_after_a_restart() {
+fn overdue_messages_move_at_once_and_in_order_after_a_restart() {
     let (mut agenda, mut keeper, now) = (small(), Keeper::default(), 1_800_000_000_000);
     let mut dues: Vec<u64> = (0..200).map(|n| now + n * 7_919 % 1_000_003).collect();
     for &due in &dues {
@@ -203,7 +203,7 @@ proptest! {
             let mut sorted = out.clone();
             sorted.sort_unstable();
             prop_assert_eq!(&sorted, &due);
-            // More of one millisecond than are noted at once may leave as they are found.
+            // More of one millisecond than are noted at once may move as they are found.
             prop_assert!(out.is_sorted_by_key(|&(due, _)| due));
             if let Some(&(first, _)) = model.first() {
                 prop_assert!(until > now && until <= first);

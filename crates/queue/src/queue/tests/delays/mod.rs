@@ -178,9 +178,9 @@ fn delivery_limit_and_rejection_end_retries() {
     pass(&mut queue, 80);
     assert_eq!(seqs(&mut queue, 2), [0, 1]);
     fail(&mut queue, 0, 0, 80);
-    assert_eq!((counts(&queue), queue.leaving()), ((0, 0, 1), 1), "it is spent, and waits for nothing");
+    assert_eq!((counts(&queue), queue.moving()), ((0, 0, 1), 1), "it is spent, and waits for nothing");
     queue.reject(1, 1, Reason::Rejected);
-    assert_eq!((counts(&queue), queue.leaving(), queue.next_due_ms()), ((0, 0, 0), 2, NEVER_MS));
+    assert_eq!((counts(&queue), queue.moving(), queue.next_due_ms()), ((0, 0, 0), 2, NEVER_MS));
 }
 
 #[test]

@@ -118,7 +118,7 @@ impl World {
         those.fold((0, 0), |(count, bytes), message| (count + 1, bytes + message.bytes))
     }
 
-    fn leave(&mut self, seqs: impl IntoIterator<Item = Seq>) {
+    fn remove(&mut self, seqs: impl IntoIterator<Item = Seq>) {
         for seq in seqs {
             assert!(self.messages.remove(&seq).is_some());
             self.gone.push(seq);
@@ -131,7 +131,7 @@ impl World {
         let excess = waiting.len().saturating_sub(most as usize);
         let mut by_priority = waiting;
         by_priority.sort_unstable();
-        self.leave(by_priority.into_iter().take(excess));
+        self.remove(by_priority.into_iter().take(excess));
     }
 
     fn pick(&self, at: usize, count: usize) -> Option<(Seq, Seq)> {
@@ -255,7 +255,7 @@ impl World {
                 message.fate = Fate::Until(due_ms(self.now_ms, delay));
             }
         }
-        self.leave(spent);
+        self.remove(spent);
         self.enforce();
     }
 
@@ -294,7 +294,7 @@ impl World {
                     waiting.into_iter().filter(|seq| (first..=first + count).contains(seq)).collect();
                 assert_eq!(claimed, expected);
                 for seq in claimed {
-                    self.queue.settle_leaving(seq, seq);
+                    self.queue.settle_moving(seq, seq);
                     self.messages.remove(&seq);
                 }
             }
@@ -325,7 +325,7 @@ impl World {
         let is_over = |message: &Message| ttl_ms.is_some_and(|ttl| message.received_ms + ttl <= now_ms);
         let over = self.messages.iter().filter(|(_, m)| m.fate != Fate::Unacked && is_over(m));
         let over: Vec<Seq> = over.map(|(&seq, _)| seq).collect();
-        self.leave(over);
+        self.remove(over);
         for message in self.messages.values_mut() {
             if matches!(message.fate, Fate::Until(due_ms) | Fate::Timed(due_ms) if due_ms <= now_ms) {
                 message.fate = Fate::Ready;

@@ -345,7 +345,7 @@ fn delayed_message_blocks_its_group() {
     back(&mut queue, 0);
     // The delayed message before it is removed, so the next one need not wait.
     queue.claim(0, 0, &mut Vec::new());
-    queue.settle_leaving(0, 0);
+    queue.settle_moving(0, 0);
     assert!(queue.take_freed());
     assert_eq!(get(&mut queue), Some(2));
 }

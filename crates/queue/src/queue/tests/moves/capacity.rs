@@ -19,15 +19,15 @@ fn overfull(settings: QueueSettings, count: u32) -> (TestQueue, Vec<(Seq, Seq)>)
 fn a_queue_that_drops_keeps_as_many_dead_letters_as_its_limit_allows() {
     let (mut queue, excess) = overfull(with_dead_letters(Some(2_000)), 4_500);
     assert_eq!(excess, [(2_000, 2_499)]);
-    queue.settle_leaving(2_000, 2_499);
-    assert_eq!((queue.ready(), queue.leaving()), (2_000, 2_000));
+    queue.settle_moving(2_000, 2_499);
+    assert_eq!((queue.ready(), queue.moving()), (2_000, 2_000));
     // Messages that are being retried are never dropped.
     assert_eq!(stall_all(&mut queue, BEHIND, FULL), []);
     push(&mut queue, 1);
     assert_eq!(stall_all(&mut queue, Line::New, FULL), [(2_500, 2_500)]);
-    queue.settle_leaving(2_500, 2_500);
+    queue.settle_moving(2_500, 2_500);
     // As soon as some are gone there is capacity for others.
-    assert_eq!(leave_line(&mut queue, BEHIND, usize::MAX).len(), 1);
+    assert_eq!(take_line(&mut queue, BEHIND, usize::MAX).len(), 1);
     queue.moved(0, 9, 1);
     queue.stall(BEHIND, &[(run(10, 1_999, Reason::MaxLength), FULL)], &mut Vec::new());
     push(&mut queue, 11);
@@ -51,7 +51,7 @@ fn a_limit_in_bytes_bounds_dead_letters_that_wait() {
     const BODY: u64 = 8;
     let settings = QueueSettings { max_length_bytes: Some(BODY), ..with_dead_letters(None) };
     let (mut queue, excess) = overfull(settings, (KEPT_BYTES_MIN / BODY) as u32 + 1);
-    assert_eq!((excess, queue.leaving_bytes()), (vec![], KEPT_BYTES_MIN));
+    assert_eq!((excess, queue.moving_bytes()), (vec![], KEPT_BYTES_MIN));
     push(&mut queue, 1);
     assert_eq!(stall_all(&mut queue, Line::New, FULL).len(), 1);
 }
@@ -67,18 +67,18 @@ fn stalled_messages_use_capacity_in_a_refusing_queue() {
         queue.reject(0, 1, Reason::Rejected);
         let mut refused = Vec::new();
         queue.refuse(chunk(3, 4).bytes(), 4, &mut refused);
-        assert_eq!(refused, [3], "those that have only just left do not count");
+        assert_eq!(refused, [3], "untried dead letters do not count");
         assert_eq!(stall_all(&mut queue, Line::New, FULL), []);
         refused.clear();
         queue.refuse(chunk(3, 4).bytes(), 4, &mut refused);
         assert_eq!((refused, queue.capacity()), (vec![1, 2, 3], Capacity { messages: 1, bytes: 16 }));
         push(&mut queue, 1);
         assert_eq!(queue.capacity(), Capacity { messages: 0, bytes: 8 });
-        let runs = leave_line(&mut queue, BEHIND, usize::MAX);
+        let runs = take_line(&mut queue, BEHIND, usize::MAX);
         assert_eq!(queue.capacity().messages, 0, "stalled messages use capacity during a retry");
         let mut excess = Vec::new();
         queue.moved(0, 0, 1);
-        queue.stall(BEHIND, &[(Leaving { first: 1, ..runs[0] }, FULL)], &mut excess);
+        queue.stall(BEHIND, &[(DeadLetters { first: 1, ..runs[0] }, FULL)], &mut excess);
         assert_eq!((excess, queue.capacity().messages), (vec![], 1), "one could");
         assert!(queue.is_too_small_for(41) && !queue.is_too_small_for(40));
     }
@@ -106,7 +106,7 @@ fn backlog_of_dead_letters_throttles_publishers() {
     assert!(!queue.has_too_many_drops());
     push(&mut queue, 1);
     assert!(queue.has_too_many_drops());
-    leave(&mut queue, 1);
+    take_untried(&mut queue, 1);
     assert!(!queue.has_too_many_drops());
     let mut queue = dead_lettering();
     push(&mut queue, 20_000);
@@ -126,7 +126,7 @@ fn refused_message_is_dead_lettered_although_it_is_newest() {
     push(&mut queue, 4);
     queue.remove_excess(2, 2);
     assert_eq!(take_any(&mut queue, 9), [0, 1]);
-    assert_eq!(leave(&mut queue, usize::MAX), [run(2, 3, Reason::MaxLength)]);
+    assert_eq!(take_untried(&mut queue, usize::MAX), [run(2, 3, Reason::MaxLength)]);
     push(&mut queue, 1);
     assert_eq!(take_any(&mut queue, 9), [4]);
 }

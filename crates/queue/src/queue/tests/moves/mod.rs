@@ -5,7 +5,7 @@ use posthouse_model::name::Name;
 
 use crate::chunks::PageState;
 use crate::queue::tests::*;
-use crate::removal::moves::Run as Leaving;
+use crate::removal::moves::Run as DeadLetters;
 use crate::removal::moves::stalled::{Line, StallReason};
 use crate::removal::removed::Reason;
 
@@ -29,12 +29,12 @@ fn take_any(queue: &mut TestQueue, messages: u32) -> Vec<Seq> {
     taken(&runs).into_iter().map(|(seq, _)| seq).collect()
 }
 
-fn leave(queue: &mut TestQueue, most: usize) -> Vec<Leaving> {
-    leave_line(queue, Line::New, most)
+fn take_untried(queue: &mut TestQueue, most: usize) -> Vec<DeadLetters> {
+    take_line(queue, Line::New, most)
 }
 
-fn leave_line(queue: &mut TestQueue, line: Line, most: usize) -> Vec<Leaving> {
-    queue.take_leaving(line, most, |_| 100).into_iter().map(|parcel| parcel.run).collect()
+fn take_line(queue: &mut TestQueue, line: Line, most: usize) -> Vec<DeadLetters> {
+    queue.take_dead_letters(line, most, |_| 100).into_iter().map(|parcel| parcel.run).collect()
 }
 
 const FULL: StallReason = StallReason::Full(QueueId(1));
@@ -42,17 +42,17 @@ const BEHIND: Line = Line::Behind(QueueId(1));
 
 /// Takes all messages of a line and stalls them. Returns those that exceed the capacity.
 fn stall_all(queue: &mut TestQueue, from: Line, obstacle: StallReason) -> Vec<(Seq, Seq)> {
-    let runs: Vec<_> = leave_line(queue, from, usize::MAX).into_iter().map(|run| (run, obstacle)).collect();
+    let runs: Vec<_> = take_line(queue, from, usize::MAX).into_iter().map(|run| (run, obstacle)).collect();
     let mut excess = Vec::new();
     queue.stall(from, &runs, &mut excess);
     excess
 }
 
-fn run(first: Seq, last: Seq, reason: Reason) -> Leaving {
-    Leaving { first, last, reason }
+fn run(first: Seq, last: Seq, reason: Reason) -> DeadLetters {
+    DeadLetters { first, last, reason }
 }
 
-fn expand(runs: &[Leaving]) -> Vec<Seq> {
+fn expand(runs: &[DeadLetters]) -> Vec<Seq> {
     runs.iter().flat_map(|run| run.first..=run.last).collect()
 }
 
@@ -83,11 +83,11 @@ fn messages_are_dead_lettered_in_order_of_rejection() {
         queue.reject(seq, seq, Reason::Rejected);
     }
     queue.reject(4, 4, Reason::Nacked);
-    assert_eq!((queue.ready(), queue.unacked(), queue.leaving()), (1, 1, 4));
-    assert!(queue.has_leaving() && !queue.has_removed());
+    assert_eq!((queue.ready(), queue.unacked(), queue.moving()), (1, 1, 4));
+    assert!(queue.has_untried_dead_letters() && !queue.has_removed());
     let order = [run(3, 3, Reason::Rejected), run(1, 2, Reason::Rejected), run(4, 4, Reason::Nacked)];
-    assert_eq!(leave(&mut queue, usize::MAX), order);
-    assert!(!queue.has_leaving());
+    assert_eq!(take_untried(&mut queue, usize::MAX), order);
+    assert!(!queue.has_untried_dead_letters());
     assert_eq!(queue.removed_counts().rejected, 4);
     assert_eq!(recovered(&mut queue), [0, 1, 2, 3, 4, 5]);
 }
@@ -98,7 +98,7 @@ fn rejected_messages_are_dropped_without_a_dead_letter_exchange() {
     push(&mut queue, 3);
     take_any(&mut queue, 3);
     queue.reject(0, 1, Reason::Rejected);
-    assert_eq!((queue.take_removed().ranges, queue.leaving(), queue.unacked()), (vec![(0, 1)], 0, 1));
+    assert_eq!((queue.take_removed().ranges, queue.moving(), queue.unacked()), (vec![(0, 1)], 0, 1));
     assert_eq!(recovered(&mut queue), [2]);
 }
 
@@ -108,7 +108,7 @@ fn moved_message_is_settled_when_the_move_is_durable() {
     push(&mut queue, 4);
     take_any(&mut queue, 4);
     queue.reject(0, 3, Reason::Rejected);
-    leave(&mut queue, usize::MAX);
+    take_untried(&mut queue, usize::MAX);
     queue.moved(0, 1, 10);
     queue.moved(2, 3, 20);
     queue.finish_moves(9);
@@ -116,7 +116,7 @@ fn moved_message_is_settled_when_the_move_is_durable() {
     queue.finish_moves(10);
     assert_eq!(recovered(&mut queue), [2, 3]);
     queue.finish_moves(20);
-    assert_eq!((queue.leaving(), queue.memory_bytes(), queue.first.floor()), (0, 0, 4));
+    assert_eq!((queue.moving(), queue.memory_bytes(), queue.first.floor()), (0, 0, 4));
 }
 
 #[test]
@@ -130,12 +130,15 @@ fn stalled_messages_do_not_block_others() {
     queue.reject(5, 5, Reason::Rejected);
     assert!(queue.has_in_line(BEHIND) && !queue.has_in_line(Line::Apart));
     assert_eq!(queue.blocking_queues().collect::<Vec<_>>(), [QueueId(1)]);
-    assert_eq!(leave(&mut queue, usize::MAX), [run(4, 4, Reason::Nacked), run(5, 5, Reason::Rejected)]);
+    assert_eq!(
+        take_untried(&mut queue, usize::MAX),
+        [run(4, 4, Reason::Nacked), run(5, 5, Reason::Rejected)]
+    );
     let mut excess = Vec::new();
     // One more message joins the line, and another is unroutable.
     let stalled = [(run(4, 4, Reason::Nacked), StallReason::NoPlace), (run(5, 5, Reason::Rejected), FULL)];
     queue.stall(Line::New, &stalled, &mut excess);
-    let line = leave_line(&mut queue, BEHIND, usize::MAX);
+    let line = take_line(&mut queue, BEHIND, usize::MAX);
     assert_eq!(line, [run(0, 3, Reason::Rejected), run(5, 5, Reason::Rejected)]);
     assert!(!queue.has_in_line(BEHIND) && queue.blocking_queues().next().is_none());
     // The first of them is gone; the others are where they were, in front of what comes later.
@@ -143,11 +146,11 @@ fn stalled_messages_do_not_block_others() {
     queue.stall(BEHIND, &[(run(1, 3, Reason::Rejected), FULL), (line[1], FULL)], &mut excess);
     queue.reject(6, 6, Reason::Rejected);
     stall_all(&mut queue, Line::New, FULL);
-    let line = leave_line(&mut queue, BEHIND, usize::MAX);
+    let line = take_line(&mut queue, BEHIND, usize::MAX);
     assert_eq!(line, [run(1, 3, Reason::Rejected), run(5, 6, Reason::Rejected)]);
     assert_eq!(queue.messages_in_line(Line::Apart), 1);
-    assert_eq!(leave_line(&mut queue, Line::Apart, 1), [run(4, 4, Reason::Nacked)]);
-    assert_eq!((excess, queue.settle_leaving(1, 6).count), (vec![], 6));
+    assert_eq!(take_line(&mut queue, Line::Apart, 1), [run(4, 4, Reason::Nacked)]);
+    assert_eq!((excess, queue.settle_moving(1, 6).count), (vec![], 6));
     assert_eq!(recovered(&mut queue), [0, 7, 8]);
 }
 
@@ -161,7 +164,7 @@ fn one_pass_retries_each_unroutable_message_once() {
     }
     stall_all(&mut queue, Line::New, StallReason::NoPlace);
     for expected in [0, 2, 0] {
-        let runs = leave_line(&mut queue, Line::Apart, 1);
+        let runs = take_line(&mut queue, Line::Apart, 1);
         assert_eq!(expand(&runs), [expected]);
         queue.stall(Line::Apart, &[(runs[0], StallReason::NoPlace)], &mut Vec::new());
     }
@@ -190,13 +193,13 @@ fn turns_are_bounded_and_resume_where_the_last_one_ended() {
     }
     take_any(&mut queue, 30);
     queue.reject(5, 29, Reason::Rejected);
-    assert_eq!(leave(&mut queue, 1), [run(5, 9, Reason::Rejected)]);
-    assert_eq!(leave(&mut queue, 1), [run(10, 19, Reason::Rejected)]);
-    assert_eq!(leave(&mut queue, 1), [run(20, 29, Reason::Rejected)]);
+    assert_eq!(take_untried(&mut queue, 1), [run(5, 9, Reason::Rejected)]);
+    assert_eq!(take_untried(&mut queue, 1), [run(10, 19, Reason::Rejected)]);
+    assert_eq!(take_untried(&mut queue, 1), [run(20, 29, Reason::Rejected)]);
 }
 
 #[test]
-fn lost_chunk_loses_its_leaving_messages() {
+fn lost_chunk_loses_its_moving_messages() {
     let mut queue = dead_lettering();
     push(&mut queue, 3);
     push(&mut queue, 3);
@@ -205,8 +208,8 @@ fn lost_chunk_loses_its_leaving_messages() {
     page_out_all(&mut queue);
     queue.requeue_failed(0, 0, &mut Vec::new());
     assert_eq!(queue.lost(0, &mut Vec::new()), 3);
-    assert_eq!((queue.ready(), queue.unacked(), queue.leaving()), (0, 1, 2));
-    assert_eq!(leave(&mut queue, usize::MAX), [run(3, 4, Reason::Rejected)]);
+    assert_eq!((queue.ready(), queue.unacked(), queue.moving()), (0, 1, 2));
+    assert_eq!(take_untried(&mut queue, usize::MAX), [run(3, 4, Reason::Rejected)]);
 }
 
 #[test]
@@ -216,9 +219,9 @@ fn overflow_is_dead_lettered_and_not_paged_in_for_consumers() {
     push(&mut queue, 2);
     page_out_all(&mut queue);
     push(&mut queue, 2);
-    assert_eq!((queue.ready(), queue.leaving()), (2, 2));
+    assert_eq!((queue.ready(), queue.moving()), (2, 2));
     assert_eq!(take_any(&mut queue, 9), [2, 3]);
-    let parcels = queue.take_leaving(Line::New, usize::MAX, |_| 1);
+    let parcels = queue.take_dead_letters(Line::New, usize::MAX, |_| 1);
     assert!(matches!(parcels[0].page_state, PageState::Stored(0)), "{parcels:?}");
     queue.set_settings(QueueSettings::default());
     assert_eq!(queue.dead_letter_target().unwrap().exchange, Name::new("dlx").unwrap());
@@ -234,25 +237,25 @@ fn backlogs_share_one_dead_letter_line() {
         queue.push_copied(backlog, bytes.bytes(), 1, Persistence::Persistent, 0, &mut wakes);
     }
     let (five, nine) = (5 << 56, 9 << 56);
-    assert_eq!((queue.ready(), queue.leaving()), (3, 1));
+    assert_eq!((queue.ready(), queue.moving()), (3, 1));
     let mut runs = Vec::new();
     queue.take_any(ALL, false, &mut runs);
     queue.reject(five, five + 1, Reason::Nacked);
     queue.reject(nine, nine, Reason::Nacked);
     let order =
         [run(0, 0, Reason::MaxLength), run(five, five + 1, Reason::Nacked), run(nine, nine, Reason::Nacked)];
-    assert_eq!(leave(&mut queue, usize::MAX), order);
-    assert_eq!((queue.unacked(), queue.leaving()), (0, 4));
+    assert_eq!(take_untried(&mut queue, usize::MAX), order);
+    assert_eq!((queue.unacked(), queue.moving()), (0, 4));
     queue.moved(five, five + 1, 7);
     queue.moved(nine, nine, 8);
     queue.finish_moves(7);
-    assert_eq!((queue.leaving(), queue.settle_leaving(0, 0).count), (2, 1));
+    assert_eq!((queue.moving(), queue.settle_moving(0, 0).count), (2, 1));
     queue.finish_moves(8);
-    assert_eq!((queue.leaving(), queue.memory_bytes()), (0, 0));
+    assert_eq!((queue.moving(), queue.memory_bytes()), (0, 0));
 }
 
 #[test]
-fn state_of_leaving_messages_counts_as_memory() {
+fn state_of_moving_messages_counts_as_memory() {
     const MESSAGES: u32 = 1_000;
     let mut queue = dead_lettering();
     push(&mut queue, MESSAGES);
@@ -264,7 +267,7 @@ fn state_of_leaving_messages_counts_as_memory() {
     }
     let runs = MESSAGES as usize / 2;
     let a_range = size_of::<(Seq, Seq)>();
-    let (a_run, mut expected) = (size_of::<Leaving>(), runs * (size_of::<Leaving>() + a_range));
+    let (a_run, mut expected) = (size_of::<DeadLetters>(), runs * (size_of::<DeadLetters>() + a_range));
     let counted = |queue: &TestQueue| queue.descriptor_bytes() - before;
     assert!(counted(&queue) >= expected, "untried messages");
     stall_all(&mut queue, Line::New, FULL);
@@ -272,7 +275,7 @@ fn state_of_leaving_messages_counts_as_memory() {
     expected += runs * a_run;
     assert!(counted(&queue) >= expected, "stalled messages: {} of {expected}", counted(&queue));
     for seq in (0..Seq::from(MESSAGES)).step_by(2) {
-        assert_eq!(leave_line(&mut queue, BEHIND, 1), [run(seq, seq, Reason::Rejected)]);
+        assert_eq!(take_line(&mut queue, BEHIND, 1), [run(seq, seq, Reason::Rejected)]);
         queue.moved(seq, seq, seq);
     }
     let stood = counted(&queue);

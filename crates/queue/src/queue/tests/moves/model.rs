@@ -1,4 +1,4 @@
-//! Messages that leave, against a list of each that says where it is.
+//! Moving messages, against a list of each that says where it is.
 
 use crate::queue::tests::moves::*;
 
@@ -11,7 +11,7 @@ enum Step {
     Requeue(usize),
     Purge,
     PageOut,
-    Leave(usize),
+    TakeUntried(usize),
     Moved(u64),
     Stalled(u64),
     Retry(u64, usize),
@@ -29,7 +29,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (0usize..40).prop_map(Step::Requeue),
         1 => Just(Step::Purge),
         2 => Just(Step::PageOut),
-        4 => (1usize..3000).prop_map(Step::Leave),
+        4 => (1usize..3000).prop_map(Step::TakeUntried),
         3 => (1u64..9).prop_map(Step::Moved),
         2 => (0u64..3).prop_map(Step::Stalled),
         2 => ((0u64..3), (1usize..3000)).prop_map(|(line, most)| Step::Retry(line, most)),
@@ -80,7 +80,7 @@ fn act(
     step: &Step,
     queue: &mut TestQueue,
     plain: &mut Plain,
-    hand: &mut Vec<(Line, Leaving)>,
+    hand: &mut Vec<(Line, DeadLetters)>,
     disk: &mut Disk,
 ) {
     act_as_clients(step, queue, plain, disk);
@@ -153,10 +153,10 @@ fn act_as_clients(step: &Step, queue: &mut TestQueue, plain: &mut Plain, disk: &
     }
 }
 
-fn act_as_mover(step: &Step, queue: &mut TestQueue, plain: &mut Plain, hand: &mut Vec<(Line, Leaving)>) {
+fn act_as_mover(step: &Step, queue: &mut TestQueue, plain: &mut Plain, hand: &mut Vec<(Line, DeadLetters)>) {
     match *step {
-        Step::Leave(most) => {
-            let runs = leave(queue, most);
+        Step::TakeUntried(most) => {
+            let runs = take_untried(queue, most);
             let taken = expand(&runs);
             assert_eq!(taken, plain.waiting.drain(..taken.len()).collect::<Vec<_>>());
             assert!(!taken.is_empty() || plain.waiting.is_empty());
@@ -183,7 +183,7 @@ fn act_as_mover(step: &Step, queue: &mut TestQueue, plain: &mut Plain, hand: &mu
         }
         Step::Dropped if !hand.is_empty() => {
             let (_, run) = hand.remove(0);
-            assert_eq!(queue.settle_leaving(run.first, run.last).count, run.last - run.first + 1);
+            assert_eq!(queue.settle_moving(run.first, run.last).count, run.last - run.first + 1);
             plain.in_hand.drain(..(run.last - run.first + 1) as usize);
         }
         Step::Claim(first, more, bytes) => {
@@ -202,7 +202,7 @@ fn act_as_mover(step: &Step, queue: &mut TestQueue, plain: &mut Plain, hand: &mu
         }
         Step::Retry(number, most) => {
             let line = if number == 0 { Line::Apart } else { Line::Behind(QueueId(number)) };
-            let runs = leave_line(queue, line, most);
+            let runs = take_line(queue, line, most);
             let (taken, stalled) = (expand(&runs), &mut plain.stalled[number as usize]);
             assert_eq!(taken, stalled.drain(..taken.len()).collect::<Vec<_>>());
             assert_eq!(queue.has_in_line(line), !stalled.is_empty());
@@ -233,9 +233,9 @@ proptest! {
             prop_assert_eq!(queue.ready() as usize, plain.ready.len());
             prop_assert_eq!(queue.unacked() as usize, plain.unacked.len());
             let unsettled = plain.unsettled();
-            let leaving = unsettled.len() - plain.ready.len() - plain.unacked.len();
-            prop_assert_eq!(queue.leaving() as usize, leaving);
-            prop_assert_eq!(queue.leaving_bytes() as usize, 8 * leaving);
+            let moving = unsettled.len() - plain.ready.len() - plain.unacked.len();
+            prop_assert_eq!(queue.moving() as usize, moving);
+            prop_assert_eq!(queue.moving_bytes() as usize, 8 * moving);
             let stalled = plain.stalled.iter().map(Vec::len).sum::<usize>() as u64;
             prop_assert_eq!(queue.stalled(), Amount { messages: stalled, bytes: 8 * stalled });
             prop_assert_eq!(recovered(&mut queue), unsettled);

@@ -379,7 +379,7 @@ impl World {
                 machine.finish_moves(durable);
             }
             let is_schedule = &*queue.definition.name == crate::transfer::schedule::QUEUE_NAME;
-            state.machine.leaving() > 0
+            state.machine.moving() > 0
                 || is_schedule && {
                     let soon_ms = crate::clock::now_ms() + HOUR_MS / 2;
                     let found = Found::of(queue.id, &mut state.machine, self.node.broker.segments().unwrap());

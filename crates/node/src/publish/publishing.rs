@@ -6,8 +6,8 @@
 //! 2. for each message: checks for alarms ([`Publishing::note_publish`]), checks the size
 //!    ([`Client::check_message_size`]), finds the route for the bytes that the client sent ([`Publishing::find_route`],
 //!    and [`Publishing::add_route`] the first time), and publishes by it ([`Publishing::publish`]). A header that came
-//!    from a client must be one that can be stored ([`Publishing::can_store`]) or be encoded anew. For a series of plain
-//!    messages, [`Publishing::publish_plain`] does all but the checks of alarms and size.
+//!    from a client must be one that can be stored ([`Publishing::can_store`]) or be encoded anew. For a series of
+//!    plain messages, [`Publishing::publish_plain`] does all but the checks of alarms and size.
 //! 3. enqueues the messages ([`Publishing::flush`])
 //! 4. gets the confirms to send ([`Publishing::take_answers`]): some publishes were refused, and the others are safe
 //!    once the positions that they need [have passed](crate::broker::Broker::passed). Until then it sleeps

@@ -139,7 +139,8 @@ pub struct QueueSettings {
     pub default_delivery_limit: Option<u64>,
     /// `x-delayed-retry-type`, `-min` and `-max`: how long a requeued message is delayed.
     pub delayed_retry: DelayedRetry,
-    /// `x-consumer-timeout`: milliseconds after which an unacknowledged delivery is requeued, at least 1.
+    /// `x-consumer-timeout`: milliseconds after which an unacknowledged delivery is requeued. 0 ends a consumer with
+    /// its first delivery.
     pub consumer_timeout_ms: Option<u64>,
     /// A message that may have been delivered does not expire by its own `expiration`. Set by MQTT sessions, not users.
     pub spares_delivered: bool,

@@ -10,7 +10,8 @@ use posthouse_testkit::{Broker, MqttPeer};
 
 use super::Cluster;
 use crate::management::eventually;
-use crate::mqtt::{client, expect, sent_messages};
+use crate::mqtt::qos::sent_messages;
+use crate::mqtt::{client, expect};
 
 /// Opens a persistent session.
 #[track_caller]

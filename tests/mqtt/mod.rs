@@ -1,33 +1,13 @@
 //! MQTT as its clients see it.
 
-mod bridge_loops;
 mod bridges;
-mod broker_topics;
+mod connections;
 mod conversation;
-mod crashes;
-mod limits;
-mod listeners;
-mod lossy;
-mod messages;
-mod packets;
-mod refusals;
-mod relay;
-mod retained;
-mod retained_backlog;
-mod scale;
-mod scram;
-pub(crate) mod sent_messages;
-mod sessions;
-mod settings;
-mod shared_subscriptions;
+mod operating;
+mod protocol;
+pub(crate) mod qos;
 mod statements;
-mod subscriptions;
-mod terms;
-mod timed_exactly_once;
-mod times;
-mod tokens;
-mod tracing;
-mod wills;
+mod topics;
 
 use posthouse_mqtt::packet::{Qos, Version};
 use posthouse_testkit::mqtt::connect;

@@ -20,8 +20,8 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use serde_json::json;
 
-use super::{client, expect};
 use crate::management::eventually;
+use crate::mqtt::{client, expect};
 
 const ALL: &str = "mq.configure:*/* mq.write:*/* mq.read:*/*";
 const ROOMS: &str = "mq.configure:%2F/mqtt-* mq.write:%2F/*/rooms.* mq.read:%2F/*/rooms.*";

@@ -1,5 +1,5 @@
 //! Single packets: what the broker answers to good ones, and which end the connection. The notation is that of
-//! [`super::conversation`].
+//! [`crate::mqtt::conversation`].
 
 use std::thread;
 

@@ -5,7 +5,7 @@ use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{Broker, MqttPeer};
 use tempfile::TempDir;
 
-use super::bridges::{await_column, edge};
+use super::forwarding::{await_column, edge};
 use super::relay::Relay;
 use crate::management::eventually;
 use crate::mqtt::client;

@@ -1,4 +1,5 @@
-//! Limits that 5.0 clients set in CONNECT: sizes, quotas and aliases. The notation is that of [`super::conversation`].
+//! Limits that 5.0 clients set in CONNECT: sizes, quotas and aliases. The notation is that of
+//! [`crate::mqtt::conversation`].
 
 use posthouse_mqtt::packet::Version;
 use posthouse_testkit::{Broker, Options};

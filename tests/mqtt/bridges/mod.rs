@@ -1,0 +1,5 @@
+//! Bridges to other brokers.
+
+mod forwarding;
+mod loops;
+mod relay;

@@ -4,7 +4,7 @@ use posthouse_testkit::http::HttpClient;
 use posthouse_testkit::{Broker, Consume, Options, Publish, Queue};
 use serde_json::{Value, json};
 
-use super::{broker, eventually};
+use crate::management::{broker, eventually};
 
 /// Logs in as a browser does. Returns a client that sends the session cookie and this header.
 fn in_session(broker: &Broker, user: &str, password: &str, header: &str) -> HttpClient {

@@ -1,23 +1,11 @@
 //! The HTTP API as RabbitMQ's tools use it.
 
-mod alarms;
-mod answers;
-mod changes;
+mod api;
 mod console;
-mod counts;
-mod document;
-mod files;
+mod limits;
 mod messages;
-mod metrics;
+mod monitoring;
 mod mqtt;
-mod programs;
-mod refusals;
-mod safety;
-mod schemas;
-mod slow_calls;
-mod spans;
-mod tails;
-mod unacknowledged;
 mod users;
 
 use std::time::{Duration, Instant};

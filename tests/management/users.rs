@@ -3,7 +3,7 @@
 use posthouse_testkit::{Broker, HttpClient};
 use serde_json::{Value, json};
 
-use super::{broker, eventually};
+use crate::management::{broker, eventually};
 
 /// A user with these tags who may do everything with names that begin with `own` in `/`, and nothing in the virtual
 /// host `secret`.

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use posthouse_testkit::{Broker, Consume, HttpClient, Options, Properties, Publish, Queue, table, text};
 use serde_json::json;
 
-use super::{broker, eventually};
+use crate::management::{broker, eventually};
 
 /// The metrics that dashboard 10991 ("RabbitMQ-Overview") and the rules of RabbitMQ's cluster operator ask for, without
 /// those of other nodes.

@@ -3,7 +3,7 @@
 use posthouse_testkit::{Consume, FieldValue, HttpClient, Properties, Publish, Queue, table, text};
 use serde_json::{Value, json};
 
-use super::{broker, eventually};
+use crate::management::{broker, eventually};
 
 /// The events of an object, once one of them has that count.
 fn events(http: &HttpClient, path: &str, name: &str, count: u64) -> Value {

@@ -3,7 +3,7 @@
 use posthouse_testkit::{Broker, Consume, HttpClient, Queue, repeat_if_slow};
 use serde_json::{Value, json};
 
-use super::{broker, eventually};
+use crate::management::{broker, eventually};
 
 fn declare(broker: &Broker, queues: &[&str]) -> HttpClient {
     let http = broker.http();

@@ -3,7 +3,7 @@
 use posthouse_testkit::{Broker, Consume, Peer, Queue};
 use serde_json::{Value, json};
 
-use super::{broker, eventually};
+use crate::management::{broker, eventually};
 
 /// Checks that an answer has the fields of an example, and values of the same type in them. Each element of a list is
 /// like the first one of the example's; null stands for anything.

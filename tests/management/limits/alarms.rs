@@ -3,7 +3,7 @@
 use posthouse_testkit::{Broker, Options};
 use serde_json::json;
 
-use super::eventually;
+use crate::management::eventually;
 
 #[test]
 fn alarm_refuses_publishes_and_copies_and_fails_the_aliveness_test() {

@@ -3,7 +3,7 @@
 use posthouse_testkit::HttpClient;
 use serde_json::{Value, json};
 
-use super::broker;
+use crate::management::broker;
 
 fn publish(http: &HttpClient, exchange: &str, key: &str, payload: &str) -> (u16, Value) {
     let body = json!({

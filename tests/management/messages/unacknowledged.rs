@@ -55,7 +55,7 @@ fn each_message_is_shown_with_its_consumer_channel_or_lease() {
 
 #[test]
 fn acknowledgement_counts_when_its_transaction_is_committed() {
-    let broker = super::broker();
+    let broker = crate::management::broker();
     let (http, mut peer) = (broker.http(), broker.peer());
     peer.declare(1, &Queue::named("work"));
     peer.publish(1, "", "work", "a");

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use posthouse_testkit::{Broker, FieldValue, Options, Properties, Publish, Queue, table};
 use serde_json::json;
 
-use super::broker;
+use crate::management::broker;
 
 fn declare(broker: &Broker, queues: &[&str]) {
     for queue in queues {

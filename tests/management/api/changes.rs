@@ -3,7 +3,7 @@
 use posthouse_testkit::Consume;
 use serde_json::{Value, json};
 
-use super::broker;
+use crate::management::broker;
 
 /// Puts an object twice and deletes it twice; in between it must have the values that were put.
 #[track_caller]

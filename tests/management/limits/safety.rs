@@ -8,7 +8,7 @@ use posthouse_testkit::process::Signal;
 use posthouse_testkit::{Broker, Handshake, HttpClient, Options, TIMEOUT};
 use serde_json::json;
 
-use super::broker;
+use crate::management::broker;
 
 /// Sends the beginning of a request, and returns the status of the answer.
 fn status_after(broker: &Broker, request: &str) -> String {

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use posthouse_testkit::{Broker, HttpClient, Options};
 use serde_json::json;
 
-use super::{broker, eventually};
+use crate::management::{broker, eventually};
 
 #[test]
 fn wrong_calls_are_told_what_is_wrong() {

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use posthouse_testkit::{Broker, TIMEOUT};
 use serde_json::json;
 
-use super::{broker, eventually};
+use crate::management::{broker, eventually};
 
 const PUBLISH: &str = "exchanges/%2F/amq.default/messages?routing_key=work";
 

@@ -3,7 +3,7 @@
 use posthouse_testkit::HttpClient;
 use serde_json::Value;
 
-use super::broker;
+use crate::management::broker;
 
 #[test]
 fn document_has_the_api_and_metrics() {

@@ -8,7 +8,7 @@ use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{Broker, Consume, HttpClient, MqttPeer, Options, Peer, table, text};
 use serde_json::{Value, json};
 
-use super::eventually;
+use crate::management::eventually;
 
 /// Beginnings of the names of fields that need TLS, a cluster, an alarm or a lasting problem.
 const NOT_PROVOKED: &str = "Alarm. Connection.ssl_ Connection.peer_cert_ Health.alarms Health.expired Health.queues \

@@ -4,7 +4,7 @@ use posthouse_testkit::calls::persistent;
 use posthouse_testkit::{Consume, EventStream, Exchange, HttpClient, Publish, Queue};
 use serde_json::{Value, json};
 
-use super::broker;
+use crate::management::broker;
 
 fn shown(stream: &mut EventStream) -> (String, String) {
     let message = stream.data();

@@ -1,0 +1,5 @@
+//! The API under alarms, oversized requests and slow clients.
+
+mod alarms;
+mod safety;
+mod slow_calls;

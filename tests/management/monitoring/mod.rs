@@ -1,0 +1,5 @@
+//! Counts, metrics and spans.
+
+mod counts;
+mod metrics;
+mod spans;

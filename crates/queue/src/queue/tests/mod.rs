@@ -13,22 +13,15 @@ use crate::delivery::retries::Requeue;
 use crate::delivery::run::{Limits, Run, TakeEnd};
 use crate::queue::*;
 
+mod admission;
 mod converting;
-mod delays;
-mod delivery_limit;
-mod following;
-mod groups;
-mod limits;
+mod delivery;
 mod moves;
 mod paging;
 mod priorities;
-mod producers;
-mod proposals;
+mod replication;
 mod shares;
-mod single_active;
 mod ttl;
-mod unique;
-mod window;
 
 type TestQueue = Queue<u32, u32>;
 

@@ -15,8 +15,8 @@ use crate::chunks::times::NEVER_MS;
 use crate::durable::{DurableQueue, Segments, restore_following};
 use crate::machine::Machine;
 use crate::notes::Note;
-use crate::queue::tests::delays::model::timed_header;
-use crate::queue::tests::proposals::{Driven, Step, settings, state_of, step, without_attempts};
+use crate::queue::tests::delivery::delays::model::timed_header;
+use crate::queue::tests::replication::proposals::{Driven, Step, settings, state_of, step, without_attempts};
 use crate::queue::tests::*;
 
 /// All messages are in memory.

@@ -6,7 +6,7 @@ use posthouse_model::message::record::FLAG_DELIVERY_TIME;
 
 use crate::delivery::retries::due_ms;
 use crate::machine::Machine;
-use crate::queue::tests::groups::*;
+use crate::queue::tests::delivery::groups::*;
 
 const DELAY_MS: u64 = 80;
 const RETRY: DelayedRetry =

@@ -7,7 +7,7 @@ use posthouse_model::message::props::Properties;
 use posthouse_model::message::record::FLAG_DELIVERY_TIME;
 
 use crate::delivery::retries::due_ms;
-use crate::queue::tests::delays::*;
+use crate::queue::tests::delivery::delays::*;
 
 const BACKLOGS: [u8; 2] = [0, 3];
 
@@ -277,7 +277,7 @@ impl World {
             }
             Step::Retry(retry) => self.set(|settings| {
                 settings.delayed_retry = retry.map_or(DelayedRetry::default(), |(kind, min, max)| {
-                    crate::queue::tests::delays::retry(kind, min, max)
+                    crate::queue::tests::delivery::delays::retry(kind, min, max)
                 });
             }),
             Step::Limit(limit) => self.set(|settings| settings.delivery_limit = limit),

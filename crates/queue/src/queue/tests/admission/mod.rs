@@ -1,0 +1,6 @@
+//! Which messages a queue accepts: length limits, deduplication and publisher numbers.
+
+mod limits;
+mod producers;
+mod unique;
+mod window;

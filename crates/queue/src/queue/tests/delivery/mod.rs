@@ -1,0 +1,6 @@
+//! Which consumer gets a message, when, and how often.
+
+pub(super) mod delays;
+mod delivery_limit;
+mod groups;
+mod single_active;

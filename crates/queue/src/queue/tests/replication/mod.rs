@@ -1,0 +1,4 @@
+//! Replicated queues, as leader and as follower.
+
+mod following;
+mod proposals;

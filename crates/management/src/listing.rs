@@ -7,8 +7,8 @@ use std::ops::Range;
 use posthouse_model::text::pattern::Pattern;
 use serde_json::{Map, Value, json};
 
-use crate::http::call::Request;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Request;
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::field::Field;
 
 /// Default and maximum page size.

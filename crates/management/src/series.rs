@@ -3,8 +3,8 @@
 use posthouse_node::clock;
 use serde_json::{Map, Value, json};
 
-use crate::http::call::Request;
-use crate::http::reply::Refusal;
+use crate::http::request::call::Request;
+use crate::http::response::reply::Refusal;
 use crate::http::route::field::Field;
 
 /// Query parameters: for each kind of count, the age and interval of the samples.

@@ -12,7 +12,7 @@ use posthouse_sockets::{Address, Source};
 use posthouse_tls::server::Tls;
 use tokio::sync::Semaphore;
 
-use crate::http::capacity::Capacity;
+use crate::http::request::capacity::Capacity;
 use crate::http::sessions::Sessions;
 use crate::http::slots::Slots;
 use crate::http::web_socket::WebSockets;

@@ -22,9 +22,9 @@ use objects::{
 };
 use status::{events, features, health, nodes, overview, problems};
 
-use crate::http::call::Call;
-use crate::http::live::{Live, STREAMS_MAX, Source};
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::live::{Live, STREAMS_MAX, Source};
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Route;
 
 pub(crate) use nodes::{describe, sync_seconds};

@@ -21,7 +21,7 @@ use posthouse_model::sync::Mutex;
 use rust_embed::RustEmbed;
 use sha2::{Digest, Sha256};
 
-use crate::http::body::ResponseBody;
+use crate::http::response::body::ResponseBody;
 
 #[derive(RustEmbed)]
 #[folder = "console/"]

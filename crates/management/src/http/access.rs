@@ -11,7 +11,7 @@ use hyper::header::{AUTHORIZATION, HeaderMap};
 use posthouse_auth::authorities::Identity;
 use posthouse_node::session::logins::{self, Proof};
 
-use crate::http::reply::Refusal;
+use crate::http::response::reply::Refusal;
 use crate::http::sessions::CONSOLE;
 use crate::shared::Shared;
 

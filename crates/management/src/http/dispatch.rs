@@ -10,8 +10,8 @@ use posthouse_node::admin::messages::import_lines::Imported;
 
 use crate::api;
 use crate::http::access::{self, Needs};
-use crate::http::call::{Call, Request};
-use crate::http::reply::{Answer, Refusal};
+use crate::http::request::call::{Call, Request};
+use crate::http::response::reply::{Answer, Refusal};
 use crate::http::route::{Route, Verb};
 use crate::http::slots::Pool;
 use crate::metrics;

@@ -21,8 +21,8 @@ use sha1::{Digest, Sha1};
 use socket2::SockRef;
 use tracing::{debug, info};
 
-use crate::http::body::ResponseBody;
-use crate::http::reply::{self, Refusal};
+use crate::http::response::body::ResponseBody;
+use crate::http::response::reply::{self, Refusal};
 
 /// The version of the protocol.
 const VERSION: HeaderValue = HeaderValue::from_static("13");

@@ -12,8 +12,8 @@ use posthouse_node::monitoring::statistics::Sample;
 
 use crate::api::{Subject, sync_seconds};
 use crate::http::access::Needs::Monitoring;
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Reply};
 use crate::http::route::Verb::Get;
 use crate::http::route::field::Field;
 use crate::http::route::{Content, Route};

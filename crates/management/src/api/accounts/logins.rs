@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use crate::api::status::nodes::check_name;
 use crate::http::access::Needs::{Administrator, Monitoring};
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Reply};
 use crate::http::route::Content::List;
 use crate::http::route::Route;
 use crate::http::route::Verb::{Delete, Get};

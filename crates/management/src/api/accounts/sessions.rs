@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::http::access::Needs::Management;
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::Document;
 use crate::http::route::Route;
 use crate::http::route::Verb::{Delete, Get, Use};

@@ -13,8 +13,8 @@ use serde_json::{Map, Value, json};
 
 use super::connections::{CLIENT, find, is_of_client, sees};
 use crate::http::access::Needs::Management;
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal};
 use crate::http::route::Content::{List, Object};
 use crate::http::route::Route;
 use crate::http::route::Verb::Get;

@@ -14,8 +14,8 @@ use posthouse_node::session::connections::ConnectionInfo;
 use serde_json::{Value, json};
 
 use crate::http::access::Needs::{Administrator, Management};
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::{List, Object};
 use crate::http::route::Route;
 use crate::http::route::Verb::{Delete, Get};

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::api::messages::contents;
 use crate::http::access::Needs::{Management, Monitoring};
-use crate::http::call::{Call, Request};
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::{Call, Request};
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::{Document, List, Object};
 use crate::http::route::Route;
 use crate::http::route::Verb::{Delete, Get};

@@ -11,8 +11,8 @@ use serde_json::json;
 
 use crate::api::messages::contents::number;
 use crate::http::access::Needs::Management;
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Route;
 use crate::http::route::Verb::{Delete, Get};
 use crate::http::route::field::Field;

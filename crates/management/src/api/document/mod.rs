@@ -7,8 +7,8 @@ use sha2::{Digest, Sha256};
 
 use super::{SUBJECTS, Subject};
 use crate::http::access::Needs::Nothing;
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Reply};
 use crate::http::route::Content::Text;
 use crate::http::route::Route;
 use crate::http::route::Verb::Get;

@@ -7,12 +7,12 @@ use posthouse_node::admin::messages::import_lines;
 
 use super::contents::{COUNT, FILTER, check_readable, filters, number};
 use crate::http::access::Needs::Management;
-use crate::http::call::Call;
-use crate::http::live::STREAMS_MAX;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::live::STREAMS_MAX;
+use crate::http::response::reply::{Answer, Refusal, Reply};
+use crate::http::response::steps::Steps;
 use crate::http::route::Verb::{Get, Import};
 use crate::http::route::{LINES, Route};
-use crate::http::steps::Steps;
 
 pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "queues/:vhost/:queue/messages/export", Management, export)

@@ -15,8 +15,8 @@ use serde_json::{Map, Value, json};
 
 use crate::api::text;
 use crate::http::access::Needs::Management;
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Route;
 use crate::http::route::Verb::Use;
 use crate::http::route::field::Field;

@@ -8,9 +8,9 @@ use posthouse_node::admin::messages::tailing::{
 use super::contents::{FILTER, filters, number};
 use crate::api::live;
 use crate::http::access::Needs::Management;
-use crate::http::call::Call;
-use crate::http::live::{Events, Source};
-use crate::http::reply::{Answer, Refusal};
+use crate::http::request::call::Call;
+use crate::http::response::live::{Events, Source};
+use crate::http::response::reply::{Answer, Refusal};
 use crate::http::route::Verb::Get;
 use crate::http::route::field::Field;
 use crate::http::route::{EVENTS, Route};

@@ -15,8 +15,8 @@ use sha2::{Digest, Sha256};
 
 use crate::api::{name, table, text, wait_until_persisted};
 use crate::http::access::Needs::Management;
-use crate::http::call::{Call, decode};
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::{Call, decode};
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::{List, Object};
 use crate::http::route::Route;
 use crate::http::route::Verb::{Delete, Get, Post};

@@ -4,8 +4,8 @@ use hyper::header::CONTENT_TYPE;
 use posthouse_node::definitions::{self, ImportOptions};
 
 use crate::http::access::Needs::Administrator;
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::Object;
 use crate::http::route::Route;
 use crate::http::route::Verb::{Get, Post};

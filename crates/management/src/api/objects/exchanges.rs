@@ -14,8 +14,8 @@ use serde_json::{Map, Value, json};
 
 use crate::api::{flag, name, table, text, wait_until_persisted};
 use crate::http::access::Needs::Management;
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::{List, Object};
 use crate::http::route::Route;
 use crate::http::route::Verb::{Delete, Get, Put};

@@ -6,8 +6,8 @@ use posthouse_node::admin::cluster::{groups_on, replicas_of};
 
 use crate::api::text;
 use crate::http::access::Needs::Administrator;
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::Nothing;
 use crate::http::route::Route;
 use crate::http::route::Verb::{Delete, Use};

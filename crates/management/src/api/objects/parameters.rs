@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::policies::own_vhost;
 use crate::http::access::Needs::{Administrator, Policymaker};
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::{List, Object};
 use crate::http::route::Route;
 use crate::http::route::Verb::{Delete, Get, Put};

@@ -9,8 +9,8 @@ use posthouse_node::vhost::VirtualHost;
 use serde_json::{Map, Value};
 
 use crate::http::access::Needs::{Administrator, Management, Policymaker};
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::{List, Object};
 use crate::http::route::Route;
 use crate::http::route::Verb::{Delete, Get, Put};

@@ -5,8 +5,8 @@ use posthouse_node::admin::cluster::{self, ReplicaRow};
 use serde_json::{Value, json};
 
 use crate::http::access::Needs::{Management, Monitoring};
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal};
 use crate::http::route::Content::List;
 use crate::http::route::Route;
 use crate::http::route::Verb::Get;

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use crate::api::{table, text};
 use crate::http::access::Needs::Management;
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Route;
 use crate::http::route::Verb::{Delete, Get, Put};
 use crate::http::route::field::Field;

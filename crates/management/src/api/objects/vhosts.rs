@@ -10,8 +10,8 @@ use serde_json::{Map, Value, json};
 
 use crate::api::status::overview::{lengths, message_stats};
 use crate::http::access::Needs::{Administrator, Management};
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::{List, Object};
 use crate::http::route::Route;
 use crate::http::route::Verb::{Delete, Get, Post, Put};

@@ -6,9 +6,9 @@ use serde_json::json;
 
 use crate::api::live;
 use crate::http::access::Needs::{self, Monitoring};
-use crate::http::call::Call;
-use crate::http::live::{Events, Source};
-use crate::http::reply::{Answer, Refusal};
+use crate::http::request::call::Call;
+use crate::http::response::live::{Events, Source};
+use crate::http::response::reply::{Answer, Refusal};
 use crate::http::route::Verb::Get;
 use crate::http::route::field::Field;
 use crate::http::route::{EVENTS, Route};

@@ -15,8 +15,8 @@ use serde_json::{Map, Value, json};
 
 use crate::api::text;
 use crate::http::access::Needs::{Administrator, Management, Nothing};
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Reply};
 use crate::http::route::Content::Object;
 use crate::http::route::Route;
 use crate::http::route::Verb::{Get, Put};

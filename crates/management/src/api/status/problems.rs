@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use crate::api::clients::connections;
 use crate::api::messages::contents::is_dead_letter;
 use crate::http::access::Needs::Management;
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Reply};
 use crate::http::route::Route;
 use crate::http::route::Verb::Get;
 

@@ -3,8 +3,8 @@
 use hyper::Method;
 
 use crate::http::access::Needs;
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Reply};
 use crate::listing;
 use crate::series;
 
@@ -74,7 +74,7 @@ pub(crate) enum Content {
     Text(&'static str),
 }
 
-/// [Streams of events](crate::http::live).
+/// [Streams of events](crate::http::response::live).
 pub(crate) const EVENTS: Content = Content::Text("text/event-stream");
 
 /// Lines of JSON.

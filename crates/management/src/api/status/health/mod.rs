@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::nodes;
 use crate::http::access::Needs::{Management, Nothing};
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Route;
 use crate::http::route::Verb::Get;
 use crate::shared::ListenerFacts;

@@ -7,8 +7,8 @@ use posthouse_node::queue::handle::{QueueDefinition, QueueHandle};
 use serde_json::{Value, json};
 
 use super::{failed, healthy};
-use crate::http::call::Call;
-use crate::http::reply::{Answer, Refusal};
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal};
 
 const NEEDED: &str = "There are quorum queues that would lose their quorum if the target node is shut down";
 const NOT_LED: &str = "There are quorum queues without an elected leader";

@@ -12,7 +12,7 @@ use posthouse_node::definitions::MAX_BYTES;
 use tokio::time::timeout;
 
 use crate::http::dispatch::Admitted;
-use crate::http::reply::{Answer, Refusal, Reply};
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::shared::{PATIENCE, Shared};
 
 /// Bytes of lines in a piece, unless one line has more.

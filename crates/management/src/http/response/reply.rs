@@ -13,9 +13,9 @@ use posthouse_node::admin::AdminError;
 use posthouse_node::admin::messages::import_lines::Imported;
 use serde_json::{Value, json};
 
-use crate::http::body::{Parts, ResponseBody, Rows};
-use crate::http::live::Live;
-use crate::http::steps::Steps;
+use crate::http::response::body::{Parts, ResponseBody, Rows};
+use crate::http::response::live::Live;
+use crate::http::response::steps::Steps;
 
 /// The result of a call.
 pub(crate) type Answer = Result<Reply, Refusal>;

@@ -11,7 +11,7 @@ use posthouse_node::definitions::MAX_BYTES;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
-use crate::http::reply::Refusal;
+use crate::http::response::reply::Refusal;
 use crate::shared::PATIENCE;
 
 /// Capacity for all request bodies: twice [`MAX_BYTES`].

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use serde_json::Value;
 
-use crate::http::live::Live;
-use crate::http::steps::Steps;
+use crate::http::response::live::Live;
+use crate::http::response::steps::Steps;
 
 /// The rows of a list.
 pub(crate) type Rows = Box<dyn Iterator<Item = Value> + Send>;

@@ -1,7 +1,7 @@
 //! Invalid bytes at every stage of a connection.
 
+use posthouse_amqp::handshake::protocol_header::AMQP_0_9_1;
 use posthouse_amqp::method::write_method;
-use posthouse_amqp::protocol_header::AMQP_0_9_1;
 use posthouse_testkit::peer::Arrival;
 use posthouse_testkit::{
     Broker, Consume, Exchange, FieldTable, Handshake, Method, Options, Peer, Publish, Queue, TIMEOUT, table,

@@ -1,7 +1,7 @@
 //! Messages that are never finished, and transactions that are never committed.
 
-use posthouse_amqp::content::write_content;
 use posthouse_amqp::frame::{FrameKind, write_frame};
+use posthouse_amqp::messages::content::write_content;
 use posthouse_amqp::method::write_method;
 use posthouse_testkit::{Broker, Exchange, Method, Options, Peer, Properties, Publish, Queue, expect_method};
 

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use posthouse_amqp::protocol_header::AMQP_0_9_1;
+use posthouse_amqp::handshake::protocol_header::AMQP_0_9_1;
 use posthouse_testkit::peer::Arrival;
 use posthouse_testkit::{
     Broker, Handshake, HttpClient, Method, Options, Peer, Publish, Queue, TimeLimit, repeat_if_slow,

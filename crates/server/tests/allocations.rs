@@ -20,8 +20,8 @@ use std::thread;
 use std::time::Duration;
 
 use posthouse_amqp::frame::{FrameKind, next_frame};
+use posthouse_amqp::handshake::tune::Tune;
 use posthouse_amqp::method::{Method, write_method};
-use posthouse_amqp::tune::Tune;
 use posthouse_auth::authorities::AuthSettings;
 use posthouse_node::broker::Settings;
 use posthouse_node::lifecycle::start::{self, StartOptions, StorageMode, UndefinedQueues};

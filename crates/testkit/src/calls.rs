@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use posthouse_amqp::content::write_content;
+use posthouse_amqp::messages::content::write_content;
 use posthouse_amqp::method::{Method, write_method};
 use posthouse_model::field::FieldTable;
 use posthouse_model::message::props::Properties;

@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
+use posthouse_amqp::handshake::protocol_header::AMQP_0_9_1;
+use posthouse_amqp::handshake::tune::Tune;
 use posthouse_amqp::method::Method;
-use posthouse_amqp::protocol_header::AMQP_0_9_1;
-use posthouse_amqp::tune::Tune;
 use posthouse_model::field::{FieldTable, FieldValue};
 
 use crate::expect_method;

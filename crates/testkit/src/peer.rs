@@ -5,8 +5,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use posthouse_amqp::content::max_payload;
 use posthouse_amqp::frame::{FrameKind, next_frame, write_frame};
+use posthouse_amqp::messages::content::max_payload;
 use posthouse_amqp::method::{Method, write_method};
 
 use crate::TIMEOUT;

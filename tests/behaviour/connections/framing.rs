@@ -1,8 +1,8 @@
 //! Frames and packets may split a conversation anywhere.
 
 use posthouse_amqp::frame::FrameKind;
+use posthouse_amqp::handshake::protocol_header::AMQP_0_9_1;
 use posthouse_amqp::method::write_method;
-use posthouse_amqp::protocol_header::AMQP_0_9_1;
 use posthouse_testkit::{
     Consume, FieldValue, Handshake, Method, Properties, Publish, Queue, expect_method, table, text,
 };

@@ -1,6 +1,6 @@
 //! From the protocol header to `connection.open-ok`.
 
-use posthouse_amqp::protocol_header::AMQP_0_9_1;
+use posthouse_amqp::handshake::protocol_header::AMQP_0_9_1;
 use posthouse_testkit::handshake::plain_response;
 use posthouse_testkit::{
     Broker, Consume, FieldTable, FieldValue, Handshake, Method, Options, Peer, Queue, expect_method, table,

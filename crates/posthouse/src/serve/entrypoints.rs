@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use posthouse_amqp::tune::Tune;
+use posthouse_amqp::handshake::tune::Tune;
 use posthouse_management::http::server::HttpServer;
 use posthouse_management::http::web_socket::WebSockets;
 use posthouse_management::spans::Exporter;

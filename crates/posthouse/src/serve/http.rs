@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use posthouse_amqp::peer_properties::COMPATIBLE_VERSION;
+use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_management::http::server::{HttpServer, Listeners};
 use posthouse_management::http::web_socket::WebSockets;
 use posthouse_management::shared::{Facts, ListenerFacts, Proxies};

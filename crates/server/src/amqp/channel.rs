@@ -1,6 +1,6 @@
 //! The state of one channel.
 
-use posthouse_amqp::assembler::Assembler;
+use posthouse_amqp::messages::assembler::Assembler;
 use posthouse_amqp::reply::ReplyError;
 
 use super::methods::tx::Transaction;

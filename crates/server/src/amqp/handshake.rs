@@ -15,10 +15,10 @@ use std::sync::Arc;
 
 use posthouse_amqp::errors;
 use posthouse_amqp::frame::{self, FrameKind};
+use posthouse_amqp::handshake::peer_properties::{ClientTraits, server_properties};
+use posthouse_amqp::handshake::protocol_header::ProtocolHeader;
+use posthouse_amqp::handshake::tune::{INITIAL_FRAME_MAX, Tune};
 use posthouse_amqp::method::{Method, write_method};
-use posthouse_amqp::peer_properties::{ClientTraits, server_properties};
-use posthouse_amqp::protocol_header::ProtocolHeader;
-use posthouse_amqp::tune::{INITIAL_FRAME_MAX, Tune};
 use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_auth::mechanism;
 use posthouse_model::field::{FieldTable, FieldValue};

@@ -12,7 +12,7 @@ mod methods;
 mod publish;
 mod session;
 
-use posthouse_amqp::tune::Tune;
+use posthouse_amqp::handshake::tune::Tune;
 use posthouse_tls::handed_over::Entrance;
 
 use crate::net::listen::{Listener, ListenerSettings, Server};

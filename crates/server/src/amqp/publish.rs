@@ -1,10 +1,10 @@
 //! `basic.publish`: from frames to a batch for the target queues.
 
-use posthouse_amqp::assembler::Step;
-use posthouse_amqp::deliver::Return;
 use posthouse_amqp::errors;
 use posthouse_amqp::frame::{self, Frame, FrameKind};
-use posthouse_amqp::publish::{PublishView, is_publish};
+use posthouse_amqp::messages::assembler::Step;
+use posthouse_amqp::messages::deliver::Return;
+use posthouse_amqp::messages::publish::{PublishView, is_publish};
 use posthouse_amqp::reply::ReplyError;
 use posthouse_model::field::long_tags;
 use posthouse_model::message::props::{CLASS_BASIC, HeaderView};

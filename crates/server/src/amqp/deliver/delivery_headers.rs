@@ -6,8 +6,8 @@
 
 use std::borrow::Cow;
 
-use posthouse_amqp::content;
 use posthouse_amqp::frame::SLACK_BYTES;
+use posthouse_amqp::messages::content;
 use posthouse_model::message::headers::entries;
 use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::attempts::Attempts;

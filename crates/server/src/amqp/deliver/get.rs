@@ -1,7 +1,7 @@
 //! `basic.get`
 
-use posthouse_amqp::content;
-use posthouse_amqp::deliver::GetOk;
+use posthouse_amqp::messages::content;
+use posthouse_amqp::messages::deliver::GetOk;
 use posthouse_amqp::method::Method;
 use posthouse_amqp::reply::ReplyError;
 use posthouse_node::session::consuming::Got;

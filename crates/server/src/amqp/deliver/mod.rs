@@ -7,9 +7,9 @@ mod template;
 
 use std::sync::Arc;
 
-use posthouse_amqp::content::{BodyFrames, max_payload};
-use posthouse_amqp::deliver::DeliverPrefix;
 use posthouse_amqp::frame::END;
+use posthouse_amqp::messages::content::{BodyFrames, max_payload};
+use posthouse_amqp::messages::deliver::DeliverPrefix;
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::attempts::Attempts;

@@ -1,7 +1,7 @@
 //! Deliveries from streams: each has its message's number in its headers.
 
 use posthouse_amqp::frame::OVERHEAD_BYTES;
-use posthouse_amqp::{content, stream_offset};
+use posthouse_amqp::messages::{content, stream_offset};
 use posthouse_queue::delivery::run::Run;
 
 use super::delivery_headers::with_offset;

@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 
-use posthouse_amqp::content::max_payload;
-use posthouse_amqp::deliver::DeliverPrefix;
+use posthouse_amqp::messages::content::max_payload;
+use posthouse_amqp::messages::deliver::DeliverPrefix;
 use posthouse_model::message::record::Record;
 
 use crate::net::outbox::BY_REFERENCE_BYTES;

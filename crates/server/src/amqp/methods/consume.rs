@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use posthouse_amqp::deliver::DeliverPrefix;
 use posthouse_amqp::errors;
+use posthouse_amqp::messages::deliver::DeliverPrefix;
 use posthouse_amqp::method::Method;
 use posthouse_amqp::reply::ReplyError;
 use posthouse_model::args::ConsumerArguments;

@@ -10,12 +10,12 @@ mod tests;
 use std::fmt;
 use std::sync::Arc;
 
-use posthouse_amqp::deliver::DeliverPrefix;
 use posthouse_amqp::errors;
 use posthouse_amqp::frame::{self, Frame, FrameError, FrameKind};
+use posthouse_amqp::messages::deliver::DeliverPrefix;
+use posthouse_amqp::messages::publish::is_publish;
 use posthouse_amqp::method::{Method, write_method};
 use posthouse_amqp::octets::Octets;
-use posthouse_amqp::publish::is_publish;
 use posthouse_amqp::reply::{ReplyCode, ReplyError, Scope};
 use posthouse_node::broker::declare::DeleteIf;
 use posthouse_node::publish::lazy::LazyPublishing;

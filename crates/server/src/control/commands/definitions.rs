@@ -1,6 +1,6 @@
 //! Exporting and importing definitions. The document that is imported follows the request's line.
 
-use posthouse_amqp::peer_properties::COMPATIBLE_VERSION;
+use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_node::admin::AdminError;
 use posthouse_node::broker::Broker;
 use posthouse_node::definitions::{self, ImportOptions};

@@ -4,9 +4,9 @@ mod series;
 
 use std::sync::Arc;
 
-use posthouse_amqp::content::write_content;
 use posthouse_amqp::errors;
 use posthouse_amqp::frame::{self, FrameKind};
+use posthouse_amqp::messages::content::write_content;
 use posthouse_amqp::method::{Method, write_method};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::props::Properties;

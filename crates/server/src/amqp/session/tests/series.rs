@@ -1,7 +1,7 @@
 //! Messages that are published and delivered in a series are treated as each would be alone.
 
-use posthouse_amqp::content::write_content;
 use posthouse_amqp::frame::{self, FrameKind};
+use posthouse_amqp::messages::content::write_content;
 use posthouse_amqp::method::{Method, write_method};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::props::Properties;

@@ -7,8 +7,8 @@
 
 use posthouse_model::message::props::{FIXED_BYTES, HeaderView, Property};
 
-use crate::content;
 use crate::frame::{self, END, FrameKind};
+use crate::messages::content;
 
 const NAME: &[u8] = b"x-stream-offset";
 

@@ -11,8 +11,8 @@
 
 use std::ops::Range;
 
-use crate::content;
 use crate::frame::{self, END, FrameKind, HEAD_BYTES};
+use crate::messages::content;
 use crate::wire::cut;
 
 /// The part of `basic.deliver` that is the same for all messages of one consumer, encoded once.

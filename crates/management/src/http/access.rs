@@ -75,17 +75,16 @@ pub(crate) async fn log_in(
     };
     let response = credentials(header.as_bytes()).ok_or_else(Refusal::wrong_login)?;
     let peer = logins::Peer { protocol: "http", address };
-    logins::log_in(&shared.broker, peer, Proof::Response("PLAIN".to_owned(), response)).await.map_err(
-        |refusal| {
-            tracing::warn!(peer = %address, %refusal, "HTTP login refused");
-            shared.broker.events().emit("user.authentication.failure", |fields| {
-                let fields =
-                    fields.text("error", &refusal.to_string()).text("peer_host", &address.to_string());
-                fields.text("auth_mechanism", "PLAIN").text("protocol", "http")
-            });
-            Refusal::wrong_login()
-        },
-    )
+    let broker = &shared.broker;
+    let proof = Proof::Response("PLAIN".to_owned(), response);
+    logins::log_in(broker.authorities(), broker.logins(), peer, proof).await.map_err(|refusal| {
+        tracing::warn!(peer = %address, %refusal, "HTTP login refused");
+        broker.events().emit("user.authentication.failure", |fields| {
+            let fields = fields.text("error", &refusal.to_string()).text("peer_host", &address.to_string());
+            fields.text("auth_mechanism", "PLAIN").text("protocol", "http")
+        });
+        Refusal::wrong_login()
+    })
 }
 
 /// Converts a `Basic` header to a SASL PLAIN response.

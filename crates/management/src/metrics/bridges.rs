@@ -43,7 +43,8 @@ const fn family(name: &'static str, kind: Kind, help: &'static str) -> Family {
 
 /// Writes the bridge metrics, if any bridge is configured.
 pub(super) fn write(text: &mut Text, view: &View) {
-    let bridges = bridges::list(&view.shared.broker);
+    let broker = &view.shared.broker;
+    let bridges = bridges::list(broker.vhosts(), broker.connections());
     if bridges.is_empty() {
         return;
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tracing::info;
 
 use crate::broker::Broker;
-use crate::cluster::nodes::About;
+use crate::cluster::nodes::{About, Membership};
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::placement::ReplicaNodes;
 use crate::queue::handle::QueueHandle;
@@ -55,13 +55,13 @@ fn shared_replicas(services: &Services) -> Option<&Replicas> {
 }
 
 /// The zone of a node, if it has one.
-pub fn zone_of(broker: &Broker, node: &str) -> Option<String> {
-    broker.membership()?.zone_of(node)
+pub fn zone_of(membership: Option<&dyn Membership>, node: &str) -> Option<String> {
+    membership?.zone_of(node)
 }
 
 /// Lists the groups of which a node has a replica, as this node knows without asking it.
-pub fn groups_on(broker: &Broker, node: &str) -> Vec<u16> {
-    let Some(groups) = broker.services().groups() else { return Vec::new() };
+pub fn groups_on(services: &Services, node: &str) -> Vec<u16> {
+    let Some(groups) = services.groups() else { return Vec::new() };
     let has_replica = |group: &u16| {
         let ReplicaNodes { voters, learners, .. } = groups.nodes_of(*group);
         voters.iter().chain(&learners).any(|member| member == node)
@@ -71,7 +71,7 @@ pub fn groups_on(broker: &Broker, node: &str) -> Vec<u16> {
 
 /// Lists this node's replicas by group; a broker without a cluster has none.
 pub fn own_replicas(broker: &Broker) -> Vec<ReplicaRow> {
-    let zone = zone_of(broker, &broker.settings().node_name);
+    let zone = zone_of(broker.membership(), &broker.settings().node_name);
     let row = |status: ReplicaStatus| ReplicaRow {
         group: status.group,
         node: broker.settings().node_name.clone(),
@@ -94,9 +94,9 @@ pub fn replicas(broker: &Broker) -> Vec<ReplicaRow> {
         rows.extend(answer.and_then(|rows| serde_json::from_value::<Vec<_>>(rows).ok()).unwrap_or_else(
             || {
                 let state = if broker.is_online(node) { "unknown" } else { "noproc" };
-                let (zone, state) = (zone_of(broker, node), state.to_owned());
+                let (zone, state) = (zone_of(broker.membership(), node), state.to_owned());
                 let silent = ReplicaRow { node: node.to_string(), zone, state, ..ReplicaRow::default() };
-                groups_on(broker, node)
+                groups_on(broker.services(), node)
                     .into_iter()
                     .map(|group| ReplicaRow { group, ..silent.clone() })
                     .collect()
@@ -152,12 +152,12 @@ impl QueueReplicas {
 pub fn rebalance(broker: &Broker) -> u64 {
     let nodes = broker.nodes();
     let of_others = nodes.others().filter_map(|(_, node)| broker.ask_node(node, &About::Rebalance)?.as_u64());
-    of_others.sum::<u64>() + rebalance_here(broker)
+    of_others.sum::<u64>() + rebalance_here(broker.services())
 }
 
 /// Does the part of [`rebalance`] that concerns the groups which this node leads.
-pub(crate) fn rebalance_here(broker: &Broker) -> u64 {
-    shared_replicas(broker.services()).map_or(0, |replicas| replicas.rebalance() as u64)
+pub(crate) fn rebalance_here(services: &Services) -> u64 {
+    shared_replicas(services).map_or(0, |replicas| replicas.rebalance() as u64)
 }
 
 /// A drained node still leads groups.

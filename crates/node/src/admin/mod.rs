@@ -26,6 +26,7 @@ use crate::monitoring::events::{self, Fields};
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 use crate::session::connections::{ConnectionInfo, Connections};
+use crate::store::Store;
 use crate::vhost::VirtualHost;
 use crate::vhost::all::VirtualHosts;
 use crate::vhost::metadata::InvalidMetadata;
@@ -159,7 +160,8 @@ pub fn change<T>(broker: &Broker, user: &Name, changes: impl FnOnce() -> T) -> T
 
 /// Adds a user without permissions.
 pub fn add_user(broker: &Broker, name: &str, password: &[u8]) -> Result<()> {
-    change_auth(broker, |authorities| authorities.add_user(name, password))?;
+    let changes = broker.authorities().add_user(name, password)?;
+    persist_auth(broker.store(), &changes)?;
     broker.events().emit("user.created", |fields| fields.text("name", name));
     Ok(())
 }
@@ -179,7 +181,8 @@ pub fn put_user(
     let (is_new, has_password) = (limits.is_none(), password.is_some());
     let limits = limits.unwrap_or_default();
     let user = User { name: checked, password, tags: tags.clone(), limits, number };
-    change_auth(broker, |authorities| authorities.put_user(user))?;
+    let changes = authorities.put_user(user)?;
+    persist_auth(broker.store(), &changes)?;
     let key = match (is_new, has_password) {
         (true, _) => "user.created",
         (false, true) => "user.password.changed",
@@ -192,7 +195,8 @@ pub fn put_user(
 
 /// Deletes a user with their permissions and closes their connections.
 pub fn delete_user(broker: &Broker, name: &str) -> Result<()> {
-    change_auth(broker, |authorities| authorities.delete_user(name))?;
+    let changes = broker.authorities().delete_user(name)?;
+    persist_auth(broker.store(), &changes)?;
     close_for_deleted_user(broker.accounts(), broker.connections(), name);
     broker.events().emit("user.deleted", |fields| fields.text("name", name));
     Ok(())
@@ -206,27 +210,30 @@ pub(crate) fn close_for_deleted_user(accounts: &Accounts, connections: &Connecti
 
 /// Changes a user's password. Connections stay open.
 pub fn change_password(broker: &Broker, name: &str, password: &[u8]) -> Result<()> {
-    change_auth(broker, |authorities| authorities.change_password(name, password))?;
+    let changes = broker.authorities().change_password(name, password)?;
+    persist_auth(broker.store(), &changes)?;
     broker.events().emit("user.password.changed", |fields| fields.text("name", name));
     Ok(())
 }
 
 /// Removes a user's password, so that logins with one are refused.
 pub fn clear_password(broker: &Broker, name: &str) -> Result<()> {
-    change_auth(broker, |authorities| authorities.clear_password(name))?;
+    let changes = broker.authorities().clear_password(name)?;
+    persist_auth(broker.store(), &changes)?;
     broker.events().emit("user.password.cleared", |fields| fields.text("name", name));
     Ok(())
 }
 
 /// Checks a password as a login does.
-pub fn authenticate_user(broker: &Broker, name: &str, password: &[u8]) -> Result<()> {
-    let checked = broker.authorities().check_password(name, password);
+pub fn authenticate_user(authorities: &Authorities, name: &str, password: &[u8]) -> Result<()> {
+    let checked = authorities.check_password(name, password);
     checked.map_err(|_| AdminError::Refused(name.to_owned()))
 }
 
 /// Replaces a user's tags.
 pub fn set_user_tags(broker: &Broker, name: &str, tags: Vec<String>) -> Result<()> {
-    change_auth(broker, |authorities| authorities.set_user_tags(name, tags.clone()))?;
+    let changes = broker.authorities().set_user_tags(name, tags.clone())?;
+    persist_auth(broker.store(), &changes)?;
     broker.events().emit("user.tags.set", |fields| fields.text("name", name).texts("tags", &tags));
     Ok(())
 }
@@ -235,7 +242,8 @@ pub fn set_user_tags(broker: &Broker, name: &str, tags: Vec<String>) -> Result<(
 pub fn set_permissions(broker: &Broker, user: &str, vhost: &str, patterns: [&str; 3]) -> Result<()> {
     check_vhost(broker.vhosts(), vhost)?;
     let [configure, write, read] = patterns;
-    change_auth(broker, |authorities| authorities.set_permissions(user, vhost, configure, write, read))?;
+    let changes = broker.authorities().set_permissions(user, vhost, configure, write, read)?;
+    persist_auth(broker.store(), &changes)?;
     broker.events().emit("permission.created", |fields| {
         let fields = fields.text("user", user).text("vhost", vhost).text("configure", configure);
         fields.text("write", write).text("read", read)
@@ -246,7 +254,8 @@ pub fn set_permissions(broker: &Broker, user: &str, vhost: &str, patterns: [&str
 /// Removes a user's permissions in a virtual host; missing ones are no error.
 pub fn clear_permissions(broker: &Broker, user: &str, vhost: &str) -> Result<()> {
     check_vhost(broker.vhosts(), vhost)?;
-    change_auth(broker, |authorities| authorities.clear_permissions(user, vhost))?;
+    let changes = broker.authorities().clear_permissions(user, vhost)?;
+    persist_auth(broker.store(), &changes)?;
     broker.events().emit("permission.deleted", |fields| fields.text("user", user).text("vhost", vhost));
     Ok(())
 }
@@ -255,7 +264,8 @@ pub fn clear_permissions(broker: &Broker, user: &str, vhost: &str) -> Result<()>
 pub fn set_user_limits(broker: &Broker, user: &str, limits: &UserLimits) -> Result<()> {
     let mut all = user_limits(broker.authorities(), user)?;
     all.update(limits);
-    change_auth(broker, |authorities| authorities.set_user_limits(user, all))?;
+    let changes = broker.authorities().set_user_limits(user, all)?;
+    persist_auth(broker.store(), &changes)?;
     let fields = |fields: Fields| fields.text("name", "limits").text("username", user);
     broker.events().emit("user.limits.set", |empty| fields(empty).limits(&limits.to_value()));
     Ok(())
@@ -265,7 +275,8 @@ pub fn set_user_limits(broker: &Broker, user: &str, limits: &UserLimits) -> Resu
 pub fn clear_user_limits(broker: &Broker, user: &str, name: &str) -> Result<()> {
     let mut limits = user_limits(broker.authorities(), user)?;
     limits.clear(name);
-    change_auth(broker, |authorities| authorities.set_user_limits(user, limits))?;
+    let changes = broker.authorities().set_user_limits(user, limits)?;
+    persist_auth(broker.store(), &changes)?;
     broker
         .events()
         .emit("user.limits.cleared", |fields| fields.text("name", "limits").text("username", user));
@@ -286,7 +297,8 @@ pub fn set_topic_permissions(
     [write, read]: [&str; 2],
 ) -> Result<()> {
     check_vhost(broker.vhosts(), vhost)?;
-    change_auth(broker, |authorities| authorities.set_topic_permissions(user, vhost, exchange, write, read))?;
+    let changes = broker.authorities().set_topic_permissions(user, vhost, exchange, write, read)?;
+    persist_auth(broker.store(), &changes)?;
     broker.events().emit("topic.permission.created", |fields| {
         let fields = fields.text("user", user).text("vhost", vhost).text("exchange", exchange);
         fields.text("write", write).text("read", read)
@@ -302,15 +314,16 @@ pub fn clear_topic_permissions(
     exchange: Option<&str>,
 ) -> Result<()> {
     check_vhost(broker.vhosts(), vhost)?;
-    change_auth(broker, |authorities| authorities.clear_topic_permissions(user, vhost, exchange))?;
+    let changes = broker.authorities().clear_topic_permissions(user, vhost, exchange)?;
+    persist_auth(broker.store(), &changes)?;
     broker.events().emit("topic.permission.deleted", |fields| fields.text("user", user).text("vhost", vhost));
     Ok(())
 }
 
 /// Starts or stops the firehose of a virtual host: copies of published and delivered messages go to
 /// `amq.rabbitmq.trace`. It is off again after a restart.
-pub fn set_tracing(broker: &Broker, vhost: &str, on: bool) -> Result<()> {
-    find_vhost(broker.vhosts(), vhost)?.set_traced(on);
+pub fn set_tracing(vhosts: &VirtualHosts, vhost: &str, on: bool) -> Result<()> {
+    find_vhost(vhosts, vhost)?.set_traced(on);
     Ok(())
 }
 
@@ -348,25 +361,34 @@ pub fn purge_queue(broker: &Broker, vhost: &str, name: &str) -> Result<u64> {
 }
 
 /// Closes the connection of that name or number, and sends the reason to its client.
-pub fn close_connection(broker: &Broker, name: &str, reason: &str) -> Result<()> {
+pub fn close_connection(connections: &Connections, name: &str, reason: &str) -> Result<()> {
     let number = name.parse::<u64>().ok();
-    match close_connections(broker, |info| info.name == name || Some(info.id) == number, reason) {
+    match close_connections(connections, |info| info.name == name || Some(info.id) == number, reason) {
         0 => Err(AdminError::NoSuchConnection(name.to_owned())),
         _ => Ok(()),
     }
 }
 
 /// Closes all connections, or those to a virtual host, and sends the reason to their clients. Returns their number.
-pub fn close_all_connections(broker: &Broker, vhost: Option<&str>, reason: &str) -> Result<usize> {
+pub fn close_all_connections(
+    vhosts: &VirtualHosts,
+    connections: &Connections,
+    vhost: Option<&str>,
+    reason: &str,
+) -> Result<usize> {
     if let Some(vhost) = vhost {
-        check_vhost(broker.vhosts(), vhost)?;
+        check_vhost(vhosts, vhost)?;
     }
-    Ok(close_connections(broker, |info| vhost.is_none_or(|vhost| info.vhost == vhost), reason))
+    Ok(close_connections(connections, |info| vhost.is_none_or(|vhost| info.vhost == vhost), reason))
 }
 
 /// Closes the selected connections and sends the reason to their clients. Returns their number.
-pub fn close_connections(broker: &Broker, which: impl Fn(&ConnectionInfo) -> bool, reason: &str) -> usize {
-    broker.connections().close(which, &BrokerError::ClosedByOperator(reason.to_owned()))
+pub fn close_connections(
+    connections: &Connections,
+    which: impl Fn(&ConnectionInfo) -> bool,
+    reason: &str,
+) -> usize {
+    connections.close(which, &BrokerError::ClosedByOperator(reason.to_owned()))
 }
 
 /// Fails if there is no such virtual host.
@@ -399,13 +421,9 @@ pub(crate) fn find_queue(
     Ok((vhost, queue))
 }
 
-fn change_auth(
-    broker: &Broker,
-    change: impl FnOnce(&Authorities) -> std::result::Result<Vec<AuthChange>, AuthError>,
-) -> Result<()> {
-    let changes = change(broker.authorities())?;
-    broker.store().persist_auth(&changes);
-    Ok(broker.store().meta().flush()?)
+fn persist_auth(store: &Store, changes: &[AuthChange]) -> Result<()> {
+    store.persist_auth(changes);
+    Ok(store.meta().flush()?)
 }
 
 pub mod cluster;

@@ -9,6 +9,7 @@ use crate::broker::Broker;
 use crate::definitions::records::{self, LIMITS, VHOST_LIMITS};
 use crate::monitoring::events::Events;
 use crate::store::Store;
+use crate::vhost::all::VirtualHosts;
 use crate::vhost::metadata::{InvalidMetadata, VhostMetadata};
 use crate::vhost::{Inner, VirtualHost};
 
@@ -36,9 +37,14 @@ pub fn delete_vhost(broker: &Broker, name: &str) -> Result<()> {
 }
 
 /// Applies the JSON form of metadata; fields that it does not mention stay.
-pub fn update_vhost_metadata(broker: &Broker, name: &str, metadata: &Value) -> Result<()> {
-    put_metadata(broker.store(), &*find_vhost(broker.vhosts(), name)?, metadata)?;
-    Ok(broker.store().meta().flush()?)
+pub fn update_vhost_metadata(
+    vhosts: &VirtualHosts,
+    store: &Store,
+    name: &str,
+    metadata: &Value,
+) -> Result<()> {
+    put_metadata(store, &*find_vhost(vhosts, name)?, metadata)?;
+    Ok(store.meta().flush()?)
 }
 
 /// Like [`update_vhost_metadata`], without waiting until the change is persisted.

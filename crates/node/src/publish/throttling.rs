@@ -53,10 +53,15 @@ pub(super) struct Throttle {
     is_blocked: bool,
 }
 
+fn quota_of(client: &Client) -> Option<Quota> {
+    let broker = &client.broker;
+    Quota::of(broker.authorities(), broker.accounts(), &client.vhost, &client.identity.user)
+}
+
 impl Throttle {
     pub(super) fn new(client: &Client) -> Self {
         Self {
-            quota: Quota::of(&client.broker, &client.vhost, &client.identity.user),
+            quota: quota_of(client),
             used_up: UsedUp::default(),
             paused: None,
             shown: Default::default(),
@@ -67,7 +72,7 @@ impl Throttle {
 
     /// Loads the quotas that apply to the client.
     pub(super) fn load_quota(&mut self, client: &Client) {
-        self.quota = Quota::of(&client.broker, &client.vhost, &client.identity.user);
+        self.quota = quota_of(client);
     }
 
     /// Charges published messages. Returns the pause that quotas require. Cheap without quotas.

@@ -89,10 +89,11 @@ async fn run_handshakes<O: Opening>(
         if let Step::Login(proof) = step {
             let mechanism = proof.mechanism().to_owned();
             let from = logins::Peer { protocol: O::Session::METRICS_NAME, address: peer.ip() };
-            let proof = proof.or_token(shared.broker.authorities());
-            let outcome = logins::log_in(&shared.broker, from, proof).await;
+            let broker = &shared.broker;
+            let proof = proof.or_token(broker.authorities());
+            let outcome = logins::log_in(broker.authorities(), broker.logins(), from, proof).await;
             let connection = (name, O::Session::PROTOCOL, secured.is_some());
-            events::login(&shared.broker, connection, &mechanism, outcome.as_deref());
+            events::login(broker, connection, &mechanism, outcome.as_deref());
             step = match outcome {
                 Ok(identity) => {
                     opening.logged_in(identity, out(&mut io.out));

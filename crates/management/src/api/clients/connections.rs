@@ -210,11 +210,11 @@ fn close(call: &Call<'_>) -> Answer {
     if !call.is_administrator() && info.user != call.user() {
         return Err(Refusal::not_allowed("User not authorised to access object"));
     }
-    admin::close_connection(call.broker(), &info.name, reason(call))?;
+    admin::close_connection(call.broker().connections(), &info.name, reason(call))?;
     Ok(Reply::Done)
 }
 
 fn close_of_user(call: &Call<'_>) -> Answer {
-    admin::close_connections(call.broker(), |info| info.user == call.part(0), reason(call));
+    admin::close_connections(call.broker().connections(), |info| info.user == call.part(0), reason(call));
     Ok(Reply::Done)
 }

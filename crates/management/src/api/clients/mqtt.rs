@@ -98,7 +98,8 @@ fn number(request: &Request, name: &str) -> Result<u64, Refusal> {
 }
 
 fn bridges(call: &Call<'_>) -> Answer {
-    let rows = bridges::list(call.broker());
+    let broker = call.broker();
+    let rows = bridges::list(broker.vhosts(), broker.connections());
     listed(call.request, rows.into_iter().map(|row| json!(row)).collect())
 }
 
@@ -112,7 +113,8 @@ fn which(request: &Request) -> Result<Which, Refusal> {
 }
 
 fn connections(call: &Call<'_>) -> Answer {
-    let mut rows = sessions::connections(call.broker());
+    let broker = call.broker();
+    let mut rows = sessions::connections(broker.vhosts(), broker.connections());
     rows.retain(|row| call.sees_all() || row.user == call.user());
     listed(call.request, rows.into_iter().map(|row| json!(row)).collect())
 }

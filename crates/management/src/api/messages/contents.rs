@@ -142,7 +142,8 @@ fn list(call: &Call<'_>) -> Answer {
         }
     };
     let request = browse::Request { only, ..shown_messages(call)? };
-    let rows = browse::browse(call.broker(), vhost.name(), call.part(1), &request)?;
+    let broker = call.broker();
+    let rows = browse::browse(broker.vhosts(), broker.services(), vhost.name(), call.part(1), &request)?;
     Ok(Reply::Json(serde_json::to_value(rows).unwrap_or_default()))
 }
 
@@ -296,8 +297,13 @@ fn list_dead_letters(call: &Call<'_>) -> Answer {
                 continue;
             }
             let request = browse::Request { count: EXAMINED, ..browse::Request::default() };
+            let broker = call.broker();
             // Skip a queue that was deleted meanwhile.
-            let Ok(messages) = browse::browse(call.broker(), vhost.name(), name, &request) else { continue };
+            let Ok(messages) =
+                browse::browse(broker.vhosts(), broker.services(), vhost.name(), name, &request)
+            else {
+                continue;
+            };
             rows.extend(dead_letters(&vhost, name, ready, &messages));
         }
     }
@@ -367,7 +373,8 @@ fn list_scheduled(call: &Call<'_>) -> Answer {
     if !call.sees_all() {
         return Err(Refusal::not_allowed("Not monitor user"));
     }
-    let rows = scheduled::list(call.broker(), vhost.name(), &which(call, None)?, count)?;
+    let broker = call.broker();
+    let rows = scheduled::list(broker.vhosts(), broker.services(), vhost.name(), &which(call, None)?, count)?;
     Ok(Reply::Json(serde_json::to_value(rows).unwrap_or_default()))
 }
 
@@ -381,5 +388,7 @@ fn cancel(call: &Call<'_>) -> Answer {
     if call.request.query("queue") == Some("") {
         return Err(Refusal::bad_request("expected queue to be a name, got an empty text"));
     }
-    Ok(Reply::Json(json!({"messages": scheduled::cancel(call.broker(), vhost.name(), &which)?})))
+    let broker = call.broker();
+    let cancelled = scheduled::cancel(broker.vhosts(), broker.services(), vhost.name(), &which)?;
+    Ok(Reply::Json(json!({"messages": cancelled})))
 }

@@ -56,7 +56,7 @@ fn members_of_queue(call: &Call<'_>) -> Result<Vec<String>, Refusal> {
 
 fn grow(call: &Call<'_>, node: &str) -> Answer {
     let (broker, (all, _)) = (call.broker(), call.broker().groups_to_place());
-    check_added(call, node, !broker.is_in_cluster() || groups_on(broker, node).len() == all.len())
+    check_added(call, node, !broker.is_in_cluster() || groups_on(broker.services(), node).len() == all.len())
 }
 
 fn shrink(call: &Call<'_>, node: &str) -> Answer {

@@ -118,10 +118,10 @@ fn put(call: &Call<'_>) -> Answer {
         // As in RabbitMQ, the creator gets full permissions.
         admin::set_permissions(broker, call.user(), name, [".*"; 3])?;
     } else {
-        admin::update_vhost_metadata(broker, name, &metadata)?;
+        admin::update_vhost_metadata(broker.vhosts(), broker.store(), name, &metadata)?;
     }
     if let Some(on) = tracing {
-        admin::set_tracing(broker, name, on)?;
+        admin::set_tracing(broker.vhosts(), name, on)?;
     }
     Ok(if is_new { Reply::Created(None) } else { Reply::Done })
 }
@@ -144,12 +144,16 @@ fn start(call: &Call<'_>) -> Answer {
 }
 
 fn protect(call: &Call<'_>) -> Answer {
-    admin::update_vhost_metadata(call.broker(), call.part(0), &json!({"protected_from_deletion": true}))?;
+    let broker = call.broker();
+    let metadata = json!({"protected_from_deletion": true});
+    admin::update_vhost_metadata(broker.vhosts(), broker.store(), call.part(0), &metadata)?;
     Ok(Reply::Done)
 }
 
 fn unprotect(call: &Call<'_>) -> Answer {
-    admin::update_vhost_metadata(call.broker(), call.part(0), &json!({"protected_from_deletion": false}))?;
+    let broker = call.broker();
+    let metadata = json!({"protected_from_deletion": false});
+    admin::update_vhost_metadata(broker.vhosts(), broker.store(), call.part(0), &metadata)?;
     Ok(Reply::Done)
 }
 

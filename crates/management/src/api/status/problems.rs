@@ -79,7 +79,9 @@ fn publishers(call: &Call<'_>) -> Vec<Value> {
 
 /// Reports MQTT bridges that are disconnected. Brief interruptions are ignored.
 fn bridges(call: &Call<'_>) -> Vec<Value> {
-    let rows = if call.sees_all() { bridges::list(call.broker()) } else { Vec::new() };
+    let broker = call.broker();
+    let rows =
+        if call.sees_all() { bridges::list(broker.vhosts(), broker.connections()) } else { Vec::new() };
     let is_down = |row: &BridgeRow| row.state == "down" && now_ms().saturating_sub(row.since) >= LINK_MS;
     let problem = |row: BridgeRow| {
         json!({
@@ -147,7 +149,9 @@ pub(crate) fn growth(stats: &QueueStats) -> Option<f64> {
 fn has_dead_letters(call: &Call<'_>, stats: &QueueStats) -> bool {
     let definition = &stats.queue.definition;
     let request = browse::Request { count: 1, ..browse::Request::default() };
-    let first = browse::browse(call.broker(), &definition.vhost, &definition.name, &request);
+    let broker = call.broker();
+    let first =
+        browse::browse(broker.vhosts(), broker.services(), &definition.vhost, &definition.name, &request);
     first.is_ok_and(|rows| rows.first().is_some_and(|first| is_dead_letter(first, &definition.name)))
 }
 

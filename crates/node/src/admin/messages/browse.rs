@@ -20,9 +20,9 @@ use serde_json::Value;
 use crate::admin::listings::table_value;
 use crate::admin::messages::filter::MessageFilter;
 use crate::admin::{AdminError, find_queue};
-use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
+use crate::vhost::all::VirtualHosts;
 
 /// Limit of messages shown.
 pub const COUNT_MAX: usize = 1_000;
@@ -113,13 +113,14 @@ pub struct ContentRow {
 /// # Errors
 /// There is no such virtual host or queue, or a segment cannot be read.
 pub fn browse(
-    broker: &Broker,
+    vhosts: &VirtualHosts,
+    services: &Services,
     vhost: &str,
     queue: &str,
     request: &Request,
 ) -> Result<Vec<MessageRow>, AdminError> {
-    let (_, found) = find_queue(broker.vhosts(), vhost, queue)?;
-    look(broker.services(), &found, Which::Ready, request)
+    let (_, found) = find_queue(vhosts, vhost, queue)?;
+    look(services, &found, Which::Ready, request)
 }
 
 /// Like [`browse`], for the selected messages of a queue.
@@ -325,6 +326,7 @@ mod tests {
     use posthouse_model::message::props::Properties;
 
     use crate::admin::messages::browse::*;
+    use crate::broker::Broker;
     use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
@@ -364,7 +366,8 @@ mod tests {
         let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let queue = fill(&broker, 10, b"hello");
         operations::get(broker.services(), &queue, true, &Arc::default());
-        let shown = |request: Request| browse(&broker, "/", "q", &request).unwrap();
+        let shown =
+            |request: Request| browse(broker.vhosts(), broker.services(), "/", "q", &request).unwrap();
         let two = shown(Request { skip: 3, count: 2, body_bytes: 2, ..Request::default() });
         assert_eq!(ids(&two), [(3, "4".to_owned()), (4, "5".to_owned())]);
         assert_eq!(two[0].number, 4);
@@ -395,7 +398,14 @@ mod tests {
         // The last messages are looked at in a chunk of their own.
         queue.lock().machine.nth(Which::Ready, 0);
         let before = queue.lock().machine.memory_bytes();
-        let rows = browse(&broker, "/", "q", &Request { count: 1_000, ..Request::default() }).unwrap();
+        let rows = browse(
+            broker.vhosts(),
+            broker.services(),
+            "/",
+            "q",
+            &Request { count: 1_000, ..Request::default() },
+        )
+        .unwrap();
         let expected: Vec<_> = (0..100).map(|number| (number, number.to_string())).collect();
         assert_eq!(ids(&rows), expected);
         assert!(
@@ -409,7 +419,11 @@ mod tests {
     #[test]
     fn missing_queue_and_virtual_host_are_named() {
         let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
-        let text = |vhost| browse(&broker, vhost, "nosuch", &Request::default()).unwrap_err().to_string();
+        let text = |vhost| {
+            browse(broker.vhosts(), broker.services(), vhost, "nosuch", &Request::default())
+                .unwrap_err()
+                .to_string()
+        };
         assert_eq!(text("/"), "no queue 'nosuch' in vhost '/'");
         assert_eq!(text("x"), "virtual host 'x' does not exist");
     }

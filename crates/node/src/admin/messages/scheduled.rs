@@ -18,13 +18,13 @@ use smallvec::SmallVec;
 use crate::admin::messages::browse::properties;
 use crate::admin::messages::filter::MessageFilter;
 use crate::admin::{self, AdminError};
-use crate::broker::Broker;
 use crate::queue::operations;
 use crate::queue::services::Services;
 use crate::transfer::extra_keys;
 use crate::transfer::schedule::Schedule;
 use crate::transfer::schedule::walk::walk;
 use crate::vhost::VirtualHost;
+use crate::vhost::all::VirtualHosts;
 
 /// Limit of messages listed.
 pub const COUNT_MAX: usize = 10_000;
@@ -89,19 +89,20 @@ pub fn parse_id(text: &str) -> Result<u64, String> {
 /// # Errors
 /// There is no such virtual host.
 pub fn list(
-    broker: &Broker,
+    vhosts: &VirtualHosts,
+    services: &Services,
     vhost: &str,
     which: &Which,
     count: usize,
 ) -> Result<Vec<ScheduledRow>, AdminError> {
-    let vhost = admin::find_vhost(broker.vhosts(), vhost)?;
+    let vhost = admin::find_vhost(vhosts, vhost)?;
     let Some(schedule) = vhost.schedule() else { return Ok(Vec::new()) };
     let mut first = BTreeMap::new();
     let is_of_interest = |first: &BTreeMap<Waiting, ScheduledRow>, due_ms: u64| {
         first.len() < count || first.last_key_value().is_some_and(|(last, _)| due_ms < last.due_ms)
     };
     let mut seen = BTreeMap::new();
-    walk(broker.services(), &schedule, |chunk_view, records| {
+    walk(services, &schedule, |chunk_view, records| {
         let Some(records) = records else {
             return ControlFlow::Continue(
                 which.may_be_in(chunk_view) && is_of_interest(&first, chunk_view.received.first_ms),
@@ -131,17 +132,22 @@ pub fn list(
 ///
 /// # Errors
 /// There is no such virtual host or no scheduled message with the id that is selected, or the log has failed.
-pub fn cancel(broker: &Broker, vhost: &str, which: &Which) -> Result<u64, AdminError> {
-    let vhost = admin::find_vhost(broker.vhosts(), vhost)?;
+pub fn cancel(
+    vhosts: &VirtualHosts,
+    services: &Services,
+    vhost: &str,
+    which: &Which,
+) -> Result<u64, AdminError> {
+    let vhost = admin::find_vhost(vhosts, vhost)?;
     let mut cancelled = 0;
     if let Some(schedule) = vhost.schedule() {
-        cancelled = cancel_in(broker.services(), &vhost, &schedule, which);
+        cancelled = cancel_in(services, &vhost, &schedule, which);
     }
     if let Some(id) = which.id.filter(|_| cancelled == 0) {
         return Err(AdminError::NotScheduled { id, vhost: vhost.name().to_string() });
     }
     if cancelled > 0 {
-        broker.services().sync().map_err(AdminError::Unreadable)?;
+        services.sync().map_err(AdminError::Unreadable)?;
     }
     Ok(cancelled)
 }
@@ -212,8 +218,8 @@ mod tests {
             ControlFlow::Continue(records.is_none() && which.may_be_in(chunk_view))
         });
         assert_eq!(read, 1);
-        assert_eq!(cancel(&broker, "/", &which).unwrap(), 1);
-        let gone = cancel(&broker, "/", &which).unwrap_err().to_string();
+        assert_eq!(cancel(broker.vhosts(), broker.services(), "/", &which).unwrap(), 1);
+        let gone = cancel(broker.vhosts(), broker.services(), "/", &which).unwrap_err().to_string();
         assert_eq!(gone, "no scheduled message with id 0000000000000007 in vhost '/'");
         assert_eq!(schedule.messages(), 19);
     }

@@ -47,7 +47,7 @@ pub fn get(
         return take(operator(broker, vhost)?, queue, count, verdict);
     }
     let request = Request { count, only: browse::Only::Ready, body_bytes: usize::MAX, ..Request::default() };
-    let rows = browse::browse(broker, vhost, queue, &request)?;
+    let rows = browse::browse(broker.vhosts(), broker.services(), vhost, queue, &request)?;
     let ready =
         find_vhost(broker.vhosts(), vhost)?.find_queue(queue).map_or(0, |queue| queue.lock().machine.ready());
     let with_count = |(before, message)| GotRow { message, message_count: ready.saturating_sub(before + 1) };
@@ -95,7 +95,7 @@ impl Lease {
                 Got::NotYet if client.waker().wait_at_most(PATIENCE) => client.waker().take(&mut inbox),
                 // The queue may have no leader.
                 Got::NotYet => {
-                    deliver::give_up_get(&client.broker, client.waker());
+                    deliver::give_up_get(&client.broker.shards, client.waker());
                     break;
                 }
                 Got::Message { run, left, tag } => {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use crate::admin::mqtt::sessions;
-use crate::broker::Broker;
+use crate::session::connections::Connections;
 use crate::session::connections::bridges::{BridgeInfo, Forwarded};
+use crate::vhost::all::VirtualHosts;
 
 /// A bridge.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -42,11 +43,11 @@ pub struct BridgeRow {
 }
 
 /// Lists all bridges by name.
-pub fn list(broker: &Broker) -> Vec<BridgeRow> {
-    let bridges = broker.connections().bridges().list();
+pub fn list(vhosts: &VirtualHosts, connections: &Connections) -> Vec<BridgeRow> {
+    let bridges = connections.bridges().list();
     let row = |bridge: &Arc<BridgeInfo>| {
         let (link, Forwarded { sent, received, refused }) = (bridge.link(), bridge.forwarded());
-        let kept = broker.vhost(&bridge.vhost).map(|vhost| sessions::row(&vhost, &bridge.client_id));
+        let kept = vhosts.get(&bridge.vhost).map(|vhost| sessions::row(&vhost, &bridge.client_id));
         let kept = kept.unwrap_or_default();
         BridgeRow {
             name: bridge.name.clone(),

@@ -17,8 +17,9 @@ use crate::publish::quotas::stored_bytes;
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names::{OF_BRIDGE, QUEUE_PREFIX, client_id_in, of_cluster, queue_name, session_in};
 use crate::session::connections::disconnects::LastDisconnect;
-use crate::session::connections::{ConnectionInfo, addresses};
+use crate::session::connections::{ConnectionInfo, Connections, addresses};
 use crate::vhost::VirtualHost;
+use crate::vhost::all::VirtualHosts;
 
 /// A session.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -134,10 +135,10 @@ pub struct ConnectionRow {
 }
 
 /// Lists the connections of MQTT clients, oldest first.
-pub fn connections(broker: &Broker) -> Vec<ConnectionRow> {
-    let connections = broker.connections().list();
-    let rows = connections.iter().filter_map(|info| {
-        let (client_id, vhost) = (info.client_id()?, broker.vhost(&info.vhost).ok()?);
+pub fn connections(vhosts: &VirtualHosts, connections: &Connections) -> Vec<ConnectionRow> {
+    let open = connections.list();
+    let rows = open.iter().filter_map(|info| {
+        let (client_id, vhost) = (info.client_id()?, vhosts.get(&info.vhost).ok()?);
         let session = Session::of(&vhost, client_id, Some(info)).row();
         let [(peer_host, peer_port), (host, port)] = addresses(&info.name);
         Some(ConnectionRow {
@@ -224,7 +225,7 @@ impl Session {
 /// # Errors
 /// The virtual host does not exist.
 pub fn find(broker: &Broker, vhost: &str, which: &Which) -> Result<Vec<Session>, AdminError> {
-    let mut sessions = find_here(broker, vhost, &which.client)?;
+    let mut sessions = find_here(broker.vhosts(), broker.connections(), vhost, &which.client)?;
     ask_other_nodes(broker, vhost, &which.client, &mut sessions);
     sessions.retain(|session| which.has(session));
     Ok(sessions)
@@ -248,16 +249,26 @@ fn ask_other_nodes(broker: &Broker, vhost: &str, client: &str, sessions: &mut [S
 }
 
 /// Lists the replicated sessions of which this node knows more than their replicas do.
-pub(crate) fn own_reports(broker: &Broker, vhost: &str, client: &str) -> Result<Vec<SessionRow>, AdminError> {
-    let sessions = find_here(broker, vhost, client)?;
+pub(crate) fn own_reports(
+    vhosts: &VirtualHosts,
+    connections: &Connections,
+    vhost: &str,
+    client: &str,
+) -> Result<Vec<SessionRow>, AdminError> {
+    let sessions = find_here(vhosts, connections, vhost, client)?;
     let rows = sessions.iter().filter(|session| session.is_replicated()).map(Session::state);
     Ok(rows.filter(|row| row.connected || row.absent_seconds.is_some() || row.messages_dropped > 0).collect())
 }
 
 /// Finds the sessions with `client` in their identifier, as this node knows them.
-fn find_here(broker: &Broker, vhost: &str, client: &str) -> Result<Vec<Session>, AdminError> {
-    let vhost = admin::find_vhost(broker.vhosts(), vhost)?;
-    let (queues, connections) = (vhost.all_queues(), broker.connections().list());
+fn find_here(
+    vhosts: &VirtualHosts,
+    connections: &Connections,
+    vhost: &str,
+    client: &str,
+) -> Result<Vec<Session>, AdminError> {
+    let vhost = admin::find_vhost(vhosts, vhost)?;
+    let (queues, connections) = (vhost.all_queues(), connections.list());
     let mut places = HashMap::with_hasher(foldhash::fast::RandomState::default());
     let mut sessions: Vec<Session> = Vec::new();
     let mut place_of = |client_id, sessions: &mut Vec<Session>| {

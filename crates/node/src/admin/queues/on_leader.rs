@@ -76,10 +76,13 @@ impl Broker {
                 return Some(Value::Bool(true));
             }
             About::MqttSessions { vhost, client } => {
-                return serde_json::to_value(sessions::own_reports(self, vhost, client).ok()?).ok();
+                return serde_json::to_value(
+                    sessions::own_reports(self.vhosts(), self.connections(), vhost, client).ok()?,
+                )
+                .ok();
             }
             About::Replicas => return serde_json::to_value(cluster::own_replicas(self)).ok(),
-            About::Rebalance => return Some(cluster::rebalance_here(self).into()),
+            About::Rebalance => return Some(cluster::rebalance_here(self.services()).into()),
             _ => return None,
         };
         let outcome = match outcome {

@@ -12,6 +12,7 @@ use posthouse_queue::removal::removed::Reason;
 use super::remote_consumers::Arguments;
 use super::{Shard, Shards};
 use crate::broker::Broker;
+use crate::cluster::of_cluster::OfCluster;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations::{self, Ranges, Taken};
 use crate::session::consuming::Others;
@@ -21,8 +22,8 @@ use crate::vhost::VirtualHost;
 
 /// Returns the shard through which a queue must be accessed, if any.
 #[inline]
-pub(super) fn remote(broker: &Broker, queue: &QueueHandle) -> Option<Arc<Shard>> {
-    broker.shards.get()?.of(queue)
+pub(super) fn remote(shards: &OfCluster<Shards>, queue: &QueueHandle) -> Option<Arc<Shard>> {
+    shards.get()?.of(queue)
 }
 
 /// Adds a consumer to a queue.
@@ -37,18 +38,18 @@ pub(crate) fn attach(
     priority: i64,
     others: Others,
 ) -> Result<(), BrokerError> {
-    let Some(shard) = remote(broker, queue) else {
+    let Some(shard) = remote(&broker.shards, queue) else {
         return operations::add_consumer(queue, consumer, waker, priority, others != Others::Allowed);
     };
     let vhost = queue.definition.vhost.to_string();
     let arguments = Arguments { priority, others, gets: false, vhost };
-    shard.attach(broker, queue, consumer, waker, arguments.encode());
+    shard.attach(broker.store(), queue, consumer, waker, arguments.encode());
     Ok(())
 }
 
 /// Removes a consumer.
 pub(crate) fn detach(broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>, consumer: ConsumerId) {
-    match remote(broker, queue) {
+    match remote(&broker.shards, queue) {
         Some(shard) => shard.detach(consumer),
         None => broker.remove_consumer(vhost, queue, consumer),
     }
@@ -63,7 +64,7 @@ pub(crate) fn take(
     no_ack: bool,
     runs: &mut Vec<Run>,
 ) -> Taken {
-    let Some(shard) = remote(broker, queue) else {
+    let Some(shard) = remote(&broker.shards, queue) else {
         return operations::take(broker.services(), queue, consumer, limits, no_ack, runs);
     };
     let from = runs.len();
@@ -79,7 +80,7 @@ pub(crate) fn take(
 
 /// Settles messages that a consumer acknowledged.
 pub(crate) fn settle(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges) {
-    match remote(broker, queue) {
+    match remote(&broker.shards, queue) {
         Some(shard) => {
             shard.change(|state| state.wants.consumers.settle(queue.id, ranges, Settlement::Acknowledged));
         }
@@ -89,7 +90,7 @@ pub(crate) fn settle(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges)
 
 /// Removes messages that a consumer rejected.
 pub(crate) fn reject(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges, reason: Reason) {
-    match remote(broker, queue) {
+    match remote(&broker.shards, queue) {
         Some(shard) => {
             shard
                 .change(|state| state.wants.consumers.settle(queue.id, ranges, Settlement::Rejected(reason)));
@@ -101,7 +102,7 @@ pub(crate) fn reject(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges,
 impl Broker {
     /// Removes the given messages that no client holds, because they were delivered on another node or before a crash.
     pub fn remove_messages(&self, queue: &Arc<QueueHandle>, ranges: &Ranges) {
-        match remote(self, queue) {
+        match remote(&self.shards, queue) {
             Some(shard) => shard.change(|state| state.wants.consumers.remove(queue.id, ranges)),
             None => _ = operations::remove(self.services(), queue, ranges),
         }
@@ -110,7 +111,7 @@ impl Broker {
     /// Returns the positions that must pass before all settlements so far in a queue are durable. The session is woken
     /// then.
     pub fn settled_at(&self, queue: &QueueHandle, session: &Arc<SessionWaker>) -> Positions {
-        match remote(self, queue) {
+        match remote(&self.shards, queue) {
             Some(shard) => Positions { handed: shard.await_settled(session), ..Positions::default() },
             None => Positions { lsn: self.appended(), ..Positions::default() },
         }
@@ -119,7 +120,7 @@ impl Broker {
 
 /// Returns messages to their queue.
 pub(crate) fn requeue(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges, why: Return) {
-    match remote(broker, queue) {
+    match remote(&broker.shards, queue) {
         Some(shard) => {
             shard.change(|state| state.wants.consumers.settle(queue.id, ranges, Settlement::Requeued(why)));
         }
@@ -129,7 +130,7 @@ pub(crate) fn requeue(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges
 
 /// Makes the queue skip a consumer until its next [`take`].
 pub(crate) fn block(broker: &Broker, queue: &Arc<QueueHandle>, consumer: ConsumerId) {
-    match remote(broker, queue) {
+    match remote(&broker.shards, queue) {
         Some(shard) => shard.change(|state| state.wants.consumers.want(consumer, 0)),
         None => operations::block(broker.services(), queue, consumer),
     }
@@ -143,7 +144,7 @@ pub(crate) fn get(
     no_ack: bool,
     session: &Arc<SessionWaker>,
 ) -> (TakeEnd, Option<Run>, u64) {
-    let Some(shard) = remote(broker, queue) else {
+    let Some(shard) = remote(&broker.shards, queue) else {
         return operations::get(broker.services(), queue, no_ack, session);
     };
     let (end, run) = shard.get(broker, queue, no_ack, session);
@@ -155,6 +156,6 @@ pub(crate) fn get(
 }
 
 /// Cancels a session's pending `basic.get`.
-pub(crate) fn give_up_get(broker: &Broker, session: &Arc<SessionWaker>) {
-    broker.shards.get().into_iter().flat_map(Shards::all).for_each(|shard| shard.give_up_get(session));
+pub(crate) fn give_up_get(shards: &OfCluster<Shards>, session: &Arc<SessionWaker>) {
+    shards.get().into_iter().flat_map(Shards::all).for_each(|shard| shard.give_up_get(session));
 }

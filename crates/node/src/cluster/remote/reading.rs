@@ -99,7 +99,7 @@ pub(crate) fn attach(
     waker: ConsumerWaker,
     reader: &Reader,
 ) -> Result<u64, BrokerError> {
-    match remote(broker, queue) {
+    match remote(&broker.shards, queue) {
         Some(shard) => {
             Ok(shard.attach_reader(queue.id, consumer, waker, reader.encode(), reader.name.is_some()))
         }
@@ -115,7 +115,7 @@ pub(crate) fn settle(
     ranges: &Ranges,
     outcome: Outcome,
 ) {
-    let Some(shard) = remote(broker, queue) else {
+    let Some(shard) = remote(&broker.shards, queue) else {
         return streams::settle(broker.services(), queue, consumer, ranges, outcome);
     };
     let how = match outcome {

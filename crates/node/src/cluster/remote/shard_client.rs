@@ -18,6 +18,7 @@ use crate::publish::Origin;
 use crate::queue::handle::QueueHandle;
 use crate::session::consuming::Others;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
+use crate::store::Store;
 
 /// Publishers are throttled once this many bytes wait for queues that are not yet defined on all nodes.
 const UNDEFINED_BYTES: usize = 16 << 20;
@@ -305,7 +306,7 @@ impl Shard {
     /// Adds a consumer. If the queue refuses it, it is cancelled.
     pub(super) fn attach(
         &self,
-        broker: &Broker,
+        store: &Store,
         queue: &QueueHandle,
         id: ConsumerId,
         waker: ConsumerWaker,
@@ -316,7 +317,7 @@ impl Shard {
             state.wants.is_used = true;
             state.wants.wakers.insert(id, waker);
             state.wants.undefined.push((queue.defined_at(), new));
-            state.wants.attach_defined(broker.store().meta().committed().0);
+            state.wants.attach_defined(store.meta().committed().0);
         });
     }
 
@@ -360,7 +361,7 @@ impl Shard {
             let waker = ConsumerWaker::new(session.clone(), NO_SLOT, 0, "".into());
             let vhost = queue.definition.vhost.to_string();
             let arguments = Arguments { priority: 0, others: Others::Allowed, gets: true, vhost };
-            self.attach(broker, queue, id, waker, arguments.encode());
+            self.attach(broker.store(), queue, id, waker, arguments.encode());
             self.change(|state| {
                 state.wants.gets.insert(address, id);
                 state.wants.consumers.want(id, 1);

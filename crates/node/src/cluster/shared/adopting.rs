@@ -21,7 +21,10 @@ use crate::cluster::replicated::groups::Groups;
 use crate::definitions::records::{self, LIMITS, RecordError, VHOST_LIMITS};
 use crate::lifecycle::start::restore_empty;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
+use crate::queue::services::Services;
 use crate::queue::setup::QueueSetup;
+use crate::store::Store;
+use crate::vhost::all::VirtualHosts;
 use crate::vhost::{VirtualHost, apply_policies};
 
 /// Why a definition cannot be adopted.
@@ -70,7 +73,7 @@ fn put(broker: &Arc<Broker>, table: MetaTable, key: &[u8], value: &[u8]) -> Resu
         }
         MetaTable::Exchanges => {
             let (vhost, change) = records::read_exchange(key, value)?;
-            put_exchange(broker, &vhost, &change)?;
+            put_exchange(broker.vhosts(), broker.store(), &vhost, &change)?;
         }
         MetaTable::Queues => put_queue(broker, key, value)?,
         MetaTable::Bindings => {
@@ -84,7 +87,7 @@ fn put(broker: &Arc<Broker>, table: MetaTable, key: &[u8], value: &[u8]) -> Resu
         }
         MetaTable::Parameters => {
             let ([vhost, component, name], value) = records::read_parameter(key, value)?;
-            put_parameter(broker, &vhost, (component, name), value)?;
+            put_parameter(broker.vhosts(), broker.services(), &vhost, (component, name), value)?;
         }
         MetaTable::GlobalParameters => {
             let (name, value) = records::read_global_parameter(key, value)?;
@@ -97,8 +100,13 @@ fn put(broker: &Arc<Broker>, table: MetaTable, key: &[u8], value: &[u8]) -> Resu
     Ok(())
 }
 
-fn put_exchange(broker: &Broker, vhost: &str, change: &TopologyChange) -> Result<(), Problem> {
-    let (Ok(vhost), TopologyChange::PutExchange(exchange)) = (broker.vhost(vhost), change) else {
+fn put_exchange(
+    vhosts: &VirtualHosts,
+    store: &Store,
+    vhost: &str,
+    change: &TopologyChange,
+) -> Result<(), Problem> {
+    let (Ok(vhost), TopologyChange::PutExchange(exchange)) = (vhosts.get(vhost), change) else {
         return Ok(());
     };
     vhost.change(|inner| {
@@ -111,8 +119,8 @@ fn put_exchange(broker: &Broker, vhost: &str, change: &TopologyChange) -> Result
         }
         if inner.topology.exchange(&exchange.name).is_none() && inner.topology.restore(change) {
             inner.apply_exchange_policy(&exchange.name);
-            let ops = vhost.topology_ops(broker.store(), std::slice::from_ref(change));
-            broker.store().persist(ops);
+            let ops = vhost.topology_ops(store, std::slice::from_ref(change));
+            store.persist(ops);
         }
         Ok(())
     })
@@ -209,12 +217,13 @@ fn put_replicated_queue(
 }
 
 fn put_parameter(
-    broker: &Broker,
+    vhosts: &VirtualHosts,
+    services: &Services,
     vhost: &str,
     (component, name): (String, String),
     value: serde_json::Value,
 ) -> Result<(), Problem> {
-    let Ok(vhost) = broker.vhost(vhost) else { return Ok(()) };
+    let Ok(vhost) = vhosts.get(vhost) else { return Ok(()) };
     if component == VHOST_LIMITS && name == LIMITS {
         let limits = VhostLimits::from_value(&value).map_err(|error| Problem::Invalid(error.to_string()))?;
         put_limits(&vhost, limits);
@@ -222,7 +231,7 @@ fn put_parameter(
         let invalid = |error: posthouse_model::policy::InvalidPolicy| Problem::Invalid(error.to_string());
         let policy = Policy::from_value(&name, &value, kind).map_err(invalid)?;
         vhost.change(|inner| inner.policies.set(kind, policy)).map_err(invalid)?;
-        apply_policies::apply(broker.services(), &vhost);
+        apply_policies::apply(services, &vhost);
     } else {
         vhost.change(|inner| inner.parameters.insert((component, name), value));
     }
@@ -288,7 +297,7 @@ fn delete(broker: &Broker, table: MetaTable, key: &[u8]) -> Result<(), Problem> 
         }
         MetaTable::Parameters => {
             let [vhost, component, name] = names(key).ok_or_else(unreadable)?;
-            delete_parameter(broker, &vhost, (component, name));
+            delete_parameter(broker.vhosts(), broker.services(), &vhost, (component, name));
         }
         MetaTable::GlobalParameters => {
             let [name] = names(key).ok_or_else(unreadable)?;
@@ -299,13 +308,18 @@ fn delete(broker: &Broker, table: MetaTable, key: &[u8]) -> Result<(), Problem> 
     Ok(())
 }
 
-fn delete_parameter(broker: &Broker, vhost: &str, (component, name): (String, String)) {
-    let Ok(vhost) = broker.vhost(vhost) else { return };
+fn delete_parameter(
+    vhosts: &VirtualHosts,
+    services: &Services,
+    vhost: &str,
+    (component, name): (String, String),
+) {
+    let Ok(vhost) = vhosts.get(vhost) else { return };
     if component == VHOST_LIMITS && name == LIMITS {
         put_limits(&vhost, VhostLimits::default());
     } else if let Some(kind) = policy_kind(&component) {
         vhost.change(|inner| inner.policies.clear(kind, &name));
-        apply_policies::apply(broker.services(), &vhost);
+        apply_policies::apply(services, &vhost);
     } else {
         vhost.change(|inner| inner.parameters.remove(&(component, name)));
     }

@@ -7,7 +7,7 @@ const DOCUMENT: &str = "{\"users\": [{\"name\": \"caf\u{e9}\", \"password\": \"p
 fn import_file(file: &[u8]) -> std::result::Result<Vec<String>, String> {
     let broker = in_memory();
     let imported = import(&broker, file, ImportOptions::default()).map_err(|error| error.to_string())?;
-    admin::authenticate_user(&broker, "caf\u{e9}", b"pw").unwrap();
+    admin::authenticate_user(broker.authorities(), "caf\u{e9}", b"pw").unwrap();
     Ok(imported.left_out)
 }
 

@@ -58,9 +58,9 @@ fn document_of_rabbitmq_4_survives_import_and_export() {
     let again = exported.to_string();
     imported(&broker, &exported);
     assert_eq!(export(&broker, "4.3.0", "1").to_string(), again);
-    admin::authenticate_user(&broker, "alice", b"test12").unwrap();
-    admin::authenticate_user(&broker, "strong", b"pw").unwrap();
-    assert!(admin::authenticate_user(&broker, "nobody", b"test12").is_err());
+    admin::authenticate_user(broker.authorities(), "alice", b"test12").unwrap();
+    admin::authenticate_user(broker.authorities(), "strong", b"pw").unwrap();
+    assert!(admin::authenticate_user(broker.authorities(), "nobody", b"test12").is_err());
 }
 
 #[test]
@@ -135,8 +135,8 @@ fn lists_of_pairs_of_rabbitmq_3_are_read() {
     assert_eq!(user("old")["tags"], json!(["administrator", "x"]));
     assert_eq!(user("old")["hashing_algorithm"], json!("rabbit_password_hashing_md5"));
     assert_eq!(user("none")["password_hash"], json!(""));
-    admin::authenticate_user(&broker, "new", b"plain").unwrap();
-    admin::authenticate_user(&broker, "old", b"pw").unwrap();
+    admin::authenticate_user(broker.authorities(), "new", b"plain").unwrap();
+    admin::authenticate_user(broker.authorities(), "old", b"pw").unwrap();
     let vhost = exported["vhosts"].as_array().unwrap().iter().find(|v| v["name"] == json!("v")).unwrap();
     assert_eq!(vhost["metadata"], json!({"description": "d", "tags": ["t"]}));
     assert_eq!(vhost["limits"], json!({"max-queues": 5}));

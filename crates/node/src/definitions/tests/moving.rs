@@ -130,14 +130,14 @@ fn export_has_nothing_that_rabbitmq_refuses_and_is_imported_whole() {
     let other = in_memory();
     assert_eq!(imported(&other, &exported).left_out, Vec::<String>::new());
     assert_eq!(export(&other, "4", "1"), exported);
-    admin::authenticate_user(&other, "alice", b"secret").unwrap();
+    admin::authenticate_user(other.authorities(), "alice", b"secret").unwrap();
     // Changes that were made in the file after the export take effect.
     let mut changed = exported.clone();
     for user in changed["users"].as_array_mut().unwrap() {
         user["password_hash"] = json!("kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR");
     }
     imported(&other, &changed);
-    admin::authenticate_user(&other, "alice", b"test12").unwrap();
+    admin::authenticate_user(other.authorities(), "alice", b"test12").unwrap();
 }
 
 #[test]
@@ -189,9 +189,21 @@ fn queues_without_a_type_get_the_default_of_their_virtual_host() {
     };
     assert_eq!(types(&broker), ["quorum", "classic", "classic"]);
     // A type that differs from the current default survives export and import.
-    admin::update_vhost_metadata(&broker, "v", &json!({"default_queue_type": "undefined"})).unwrap();
+    admin::update_vhost_metadata(
+        broker.vhosts(),
+        broker.store(),
+        "v",
+        &json!({"default_queue_type": "undefined"}),
+    )
+    .unwrap();
     imported(&broker, &json!({"queues": [{"vhost": "v", "name": "later"}]}));
-    admin::update_vhost_metadata(&broker, "v", &json!({"default_queue_type": "quorum"})).unwrap();
+    admin::update_vhost_metadata(
+        broker.vhosts(),
+        broker.store(),
+        "v",
+        &json!({"default_queue_type": "quorum"}),
+    )
+    .unwrap();
     let other = in_memory();
     imported(&other, &export(&broker, "4", "1"));
     assert_eq!(types(&other), ["quorum", "classic", "classic"]);

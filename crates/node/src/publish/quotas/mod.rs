@@ -9,10 +9,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_auth::authorities::Authorities;
 use posthouse_model::limits::PublishLimits;
 use smallvec::SmallVec;
 
-use crate::broker::Broker;
+use crate::broker::accounts::Accounts;
 use crate::publish::quotas::account::{Account, Holder, Limited, Published, UsedUp};
 use crate::vhost::VirtualHost;
 
@@ -34,8 +35,13 @@ struct Part {
 
 impl Quota {
     /// The quotas of a user in a virtual host; none when neither has any.
-    pub fn of(broker: &Broker, vhost: &VirtualHost, user: &str) -> Option<Self> {
-        let of_user = broker.authorities().user_limits(user).unwrap_or_default();
+    pub fn of(
+        authorities: &Authorities,
+        accounts: &Accounts,
+        vhost: &VirtualHost,
+        user: &str,
+    ) -> Option<Self> {
+        let of_user = authorities.user_limits(user).unwrap_or_default();
         let (limits, stored) = (vhost.publish_limits(), vhost.max_stored_bytes());
         let mut parts = SmallVec::new();
         if !limits.is_off() || stored.is_some() {
@@ -43,7 +49,7 @@ impl Quota {
         }
         let limits = of_user.publish;
         if !limits.is_off() || of_user.stored_bytes().is_some() {
-            parts.push(Part { holder: Holder::User, account: broker.accounts().of(user), limits });
+            parts.push(Part { holder: Holder::User, account: accounts.of(user), limits });
         }
         (!parts.is_empty()).then_some(Self(parts))
     }

@@ -10,8 +10,9 @@ use posthouse_model::limits;
 
 use crate::broker::Broker;
 use crate::session::client;
-use crate::session::connections::Place;
+use crate::session::connections::{Connections, Place};
 use crate::vhost::VirtualHost;
+use crate::vhost::all::VirtualHosts;
 
 /// A user who may connect to a virtual host.
 #[derive(Debug)]
@@ -49,10 +50,13 @@ pub fn admit(broker: &Broker, vhost: &str, identity: Arc<Identity>) -> Result<Ad
 ///
 /// # Errors
 /// There is no such virtual host, or its connection limit is reached.
-pub fn admit_itself(broker: &Broker, vhost: &str) -> Result<Admitted, BrokerError> {
-    let vhost = broker.vhost(vhost)?;
+pub fn admit_itself(
+    vhosts: &VirtualHosts,
+    connections: &Connections,
+    vhost: &str,
+) -> Result<Admitted, BrokerError> {
+    let vhost = vhosts.get(vhost)?;
     let identity = Arc::new(client::operator());
-    let place =
-        broker.connections().take_place((vhost.name(), vhost.max_connections()), (&identity.user, None))?;
+    let place = connections.take_place((vhost.name(), vhost.max_connections()), (&identity.user, None))?;
     Ok(Admitted { identity, vhost, access: None, place })
 }

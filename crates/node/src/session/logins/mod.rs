@@ -19,7 +19,6 @@ use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::broker::Broker;
 use crate::clock::monotonic_us;
 
 /// Passwords verified at a time: each takes 19 MiB and a core, and an attempt costs an attacker nothing.
@@ -222,21 +221,26 @@ impl Proof {
 ///
 /// # Errors
 /// The mechanism is unknown, the response malformed, or the user or password wrong.
-pub async fn log_in(broker: &Arc<Broker>, peer: Peer, proof: Proof) -> Result<Arc<Identity>, Refusal> {
+pub async fn log_in(
+    authorities: &Arc<Authorities>,
+    logins: &Logins,
+    peer: Peer,
+    proof: Proof,
+) -> Result<Arc<Identity>, Refusal> {
     let is_loopback = peer.address.is_loopback();
     let login = match proof {
         Proof::Response(mechanism, response) => {
-            authenticate(broker.authorities().clone(), is_loopback, mechanism, response).await
+            authenticate(authorities.clone(), is_loopback, mechanism, response).await
         }
-        Proof::Certificate(user) => broker.authorities().authenticate_certified(&user, is_loopback),
-        Proof::Scram(user, is_right) => broker.authorities().end_scram(&user, is_right, is_loopback),
-        Proof::Token(token) => broker.authorities().authenticate_token(&token, is_loopback),
+        Proof::Certificate(user) => authorities.authenticate_certified(&user, is_loopback),
+        Proof::Scram(user, is_right) => authorities.end_scram(&user, is_right, is_loopback),
+        Proof::Token(token) => authorities.authenticate_token(&token, is_loopback),
     };
     let user = match &login {
         Ok(identity) => identity.user.as_str(),
         Err(refusal) => refusal.user(),
     };
-    let delay = broker.logins().count(peer, user, login.is_ok(), monotonic_us());
+    let delay = logins.count(peer, user, login.is_ok(), monotonic_us());
     if !delay.is_zero() {
         tokio::time::sleep(delay).await;
     }

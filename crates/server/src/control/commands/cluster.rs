@@ -98,7 +98,8 @@ fn cluster_status(shared: &Shared) -> Value {
             (false, true) => "drained",
             (false, false) => "member",
         };
-        json!({"name": name, "running": running, "state": state, "zone": cluster::zone_of(&shared.broker, &name)})
+        let zone = cluster::zone_of(shared.broker.membership(), &name);
+        json!({"name": name, "running": running, "state": state, "zone": zone})
     };
     nodes.into_iter().map(row).collect()
 }

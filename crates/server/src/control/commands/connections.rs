@@ -32,9 +32,16 @@ pub(super) enum Command {
 /// Runs the command.
 pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError> {
     match command {
-        Command::CloseConnection { name, reason } => admin::close_connection(broker, &name, &reason)?,
+        Command::CloseConnection { name, reason } => {
+            admin::close_connection(broker.connections(), &name, &reason)?
+        }
         Command::CloseAllConnections { vhost, reason } => {
-            let closed = admin::close_all_connections(broker, vhost.as_deref(), &reason)?;
+            let closed = admin::close_all_connections(
+                broker.vhosts(),
+                broker.connections(),
+                vhost.as_deref(),
+                &reason,
+            )?;
             return Ok(json!({"connections": closed}));
         }
         Command::TraceMqttClient { client_id, seconds } => {

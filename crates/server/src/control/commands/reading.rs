@@ -156,7 +156,7 @@ impl ChosenSessions {
 pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
     let value = match command {
         Command::AuthenticateUser { name, password } => {
-            admin::authenticate_user(broker, &name, password.as_bytes())?;
+            admin::authenticate_user(broker.authorities(), &name, password.as_bytes())?;
             Value::Null
         }
         Command::ListUsers {} => rows(listings::users(broker.authorities())),
@@ -182,8 +182,8 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
             rows(listings::consumers(broker.vhosts(), broker.connections(), &vhost)?)
         }
         Command::ListConnections {} => rows(listings::connections(broker.connections(), broker.alarms())),
-        Command::ListMqttBridges {} => rows(bridges::list(broker)),
-        Command::ListMqttConnections {} => rows(sessions::connections(broker)),
+        Command::ListMqttBridges {} => rows(bridges::list(broker.vhosts(), broker.connections())),
+        Command::ListMqttConnections {} => rows(sessions::connections(broker.vhosts(), broker.connections())),
         Command::ListMqttSessions(chosen) => rows(sessions::list(broker, &chosen.vhost, &chosen.which())?),
         Command::ListMqttDisconnects { client } => {
             let mut all = broker.connections().disconnects().list(now_ms());
@@ -191,16 +191,20 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
             rows(all)
         }
         Command::ListChannels {} => rows(listings::channels(broker.connections(), |_| true)?),
-        Command::BrowseQueue(which) => {
-            rows(browse::browse(broker, &which.vhost, &which.name, &which.request()?)?)
-        }
+        Command::BrowseQueue(which) => rows(browse::browse(
+            broker.vhosts(),
+            broker.services(),
+            &which.vhost,
+            &which.name,
+            &which.request()?,
+        )?),
         Command::ListUnacknowledged(which) => {
             rows(unacknowledged::list(broker, &which.vhost, &which.name, &which.request()?)?)
         }
         Command::ListScheduled { vhost, count, due_at, filter } => {
             check_count(count, scheduled::COUNT_MAX)?;
             let which = which(None, due_at, filter.as_deref())?;
-            rows(scheduled::list(broker, &vhost, &which, count)?)
+            rows(scheduled::list(broker.vhosts(), broker.services(), &vhost, &which, count)?)
         }
         Command::ListPolicies { vhost } => {
             rows(listings::policies(broker.vhosts(), &vhost, PolicyKind::User)?)

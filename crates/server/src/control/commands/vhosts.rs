@@ -55,21 +55,23 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
         }
         Command::ClearVhostLimits { vhost } => admin::clear_vhost_limits(broker, &vhost)?,
         Command::SetVhostTags { name, tags } => {
-            admin::update_vhost_metadata(broker, &name, &json!({"tags": tags}))?;
+            admin::update_vhost_metadata(broker.vhosts(), broker.store(), &name, &json!({"tags": tags}))?;
         }
         Command::UpdateVhostMetadata(notes) => {
-            admin::update_vhost_metadata(broker, &notes.name, &notes.metadata())?;
+            admin::update_vhost_metadata(broker.vhosts(), broker.store(), &notes.name, &notes.metadata())?;
         }
         Command::EnableVhostDeletionProtection { name } => {
-            admin::update_vhost_metadata(broker, &name, &json!({"protected_from_deletion": true}))?;
+            let metadata = json!({"protected_from_deletion": true});
+            admin::update_vhost_metadata(broker.vhosts(), broker.store(), &name, &metadata)?;
         }
         Command::DisableVhostDeletionProtection { name } => {
-            admin::update_vhost_metadata(broker, &name, &json!({"protected_from_deletion": false}))?;
+            let metadata = json!({"protected_from_deletion": false});
+            admin::update_vhost_metadata(broker.vhosts(), broker.store(), &name, &metadata)?;
         }
         Command::AddVhost(notes) => admin::add_vhost(broker, &notes.name, &notes.metadata())?,
         Command::DeleteVhost { name } => admin::delete_vhost(broker, &name)?,
-        Command::TraceOn { vhost } => admin::set_tracing(broker, &vhost, true)?,
-        Command::TraceOff { vhost } => admin::set_tracing(broker, &vhost, false)?,
+        Command::TraceOn { vhost } => admin::set_tracing(broker.vhosts(), &vhost, true)?,
+        Command::TraceOff { vhost } => admin::set_tracing(broker.vhosts(), &vhost, false)?,
     }
     Ok(Value::Null)
 }

@@ -96,7 +96,8 @@ impl Login {
         };
         self.packet_bytes_max = connect.packet_bytes_max();
         if self.is_trusted {
-            let admitted = admission::admit_itself(&self.mqtt.broker, &self.vhost)?;
+            let broker = &self.mqtt.broker;
+            let admitted = admission::admit_itself(broker.vhosts(), broker.connections(), &self.vhost)?;
             return Ok((bytes, self.open(admitted, ConnectBytes(input[..bytes].into()))?));
         }
         if let Some(token) = self.token(&connect) {

@@ -1,8 +1,9 @@
 //! Topic filters in a trie: words split by a separator, one wildcard for exactly one word, one for any number.
 //!
-//! Words are interned as numbers, and all edges of all nodes live in one hash map keyed by (node, word): a node
-//! costs the same whether it has one child or a million. Matching follows at most three edges per node and
-//! word, so its cost grows with what matches and not with how many filters there are.
+//! Nodes do not hold their edges, so a node costs the same whether it has one child or a million. A word's first edge
+//! is stored with the word, because most words of a large trie, such as the names of devices, have no other. All other
+//! edges are in one hash map. Matching follows at most three edges per node and word, so its cost grows with what
+//! matches and not with how many filters there are.
 //!
 //! Knows no exchanges: values are whatever the caller binds. The words are those of AMQP topic exchanges
 //! (`.`, `*`, `#`) unless [`Wildcards`] says otherwise.
@@ -20,8 +21,6 @@ use crate::topology::destinations::DenseSet;
 const NONE: u32 = u32::MAX;
 /// The node every filter starts at.
 const ROOT: u32 = 0;
-/// A word that no filter contains.
-const UNKNOWN_WORD: u32 = u32::MAX;
 
 /// How filters are written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +57,7 @@ pub struct Trie<V: Copy + Eq + Hash> {
     nodes: Vec<Node<V>>,
     /// Unused nodes, for reuse.
     free: Vec<u32>,
+    /// Children by parent and [`Word::id`].
     edges: HashMap<(u32, u32), u32, fast::RandomState>,
     words: HashMap<Text, Word, quality::RandomState>,
     free_words: Vec<u32>,
@@ -70,8 +70,16 @@ type Text = SmallVec<[u8; 16]>;
 #[derive(Clone, Copy, Debug)]
 struct Word {
     id: u32,
-    /// Edges that carry it.
-    uses: u32,
+    /// One of the edges that carry it; `parent` is [`NONE`] when that was removed.
+    parent: u32,
+    child: u32,
+    /// How many others there are in [`Trie::edges`].
+    other_edges: u32,
+}
+
+impl Word {
+    /// A word that no filter contains.
+    const UNKNOWN: Self = Self { id: NONE, parent: NONE, child: NONE, other_edges: 0 };
 }
 
 #[derive(Debug)]
@@ -86,7 +94,7 @@ struct Node<V: Copy + Eq + Hash> {
 /// Buffers that matching reuses. Empty between uses.
 #[derive(Debug, Default)]
 pub struct MatchScratch {
-    words: Vec<u32>,
+    words: Vec<Word>,
     /// `many` nodes below another `many` node that were expanded already.
     expanded: HashSet<u32, fast::RandomState>,
 }
@@ -150,7 +158,7 @@ impl<V: Copy + Eq + Hash> Trie<V> {
     pub fn matches(&self, key: &str, scratch: &mut MatchScratch, mut found: impl FnMut(&[V])) {
         scratch.words.clear();
         for word in self.wildcards.words(key) {
-            scratch.words.push(self.words.get(word.as_bytes()).map_or(UNKNOWN_WORD, |word| word.id));
+            scratch.words.push(self.word(word));
         }
         let mut walk =
             Walk { trie: self, words: &scratch.words, expanded: &mut scratch.expanded, found: &mut found };
@@ -177,7 +185,21 @@ impl<V: Copy + Eq + Hash> Trie<V> {
         } else if word == self.wildcards.many {
             self.nodes[node as usize].many
         } else {
-            let Some(word) = self.words.get(word.as_bytes()) else { return NONE };
+            self.follow(node, self.word(word))
+        }
+    }
+
+    fn word(&self, text: &str) -> Word {
+        self.words.get(text.as_bytes()).copied().unwrap_or(Word::UNKNOWN)
+    }
+
+    /// Returns the child of a node by a word that is no wildcard.
+    fn follow(&self, node: u32, word: Word) -> u32 {
+        if word.parent == node {
+            word.child
+        } else if word.other_edges == 0 {
+            NONE
+        } else {
             self.edges.get(&(node, word.id)).copied().unwrap_or(NONE)
         }
     }
@@ -200,8 +222,7 @@ impl<V: Copy + Eq + Hash> Trie<V> {
         } else if word == self.wildcards.many {
             self.nodes[node as usize].many = child;
         } else {
-            let word = self.use_word(word);
-            self.edges.insert((node, word), child);
+            self.add_edge(node, word, child);
         }
         child
     }
@@ -213,34 +234,38 @@ impl<V: Copy + Eq + Hash> Trie<V> {
             node.one = NONE;
         } else if word == self.wildcards.many {
             node.many = NONE;
-        } else if let Some(id) = self.release_word(word) {
-            self.edges.remove(&(parent, id));
+        } else {
+            self.remove_edge(parent, word);
         }
         self.free.push(child);
     }
 
-    fn use_word(&mut self, word: &str) -> u32 {
+    fn add_edge(&mut self, parent: u32, word: &str, child: u32) {
         if let Some(known) = self.words.get_mut(word.as_bytes()) {
-            known.uses += 1;
-            return known.id;
+            known.other_edges += 1;
+            self.edges.insert((parent, known.id), child);
+            return;
         }
         let id = self.free_words.pop().unwrap_or_else(|| {
             self.next_word += 1;
             self.next_word - 1
         });
-        self.words.insert(Text::from_slice(word.as_bytes()), Word { id, uses: 1 });
-        id
+        self.words.insert(Text::from_slice(word.as_bytes()), Word { id, parent, child, other_edges: 0 });
     }
 
-    fn release_word(&mut self, word: &str) -> Option<u32> {
-        let EntryRef::Occupied(mut known) = self.words.entry_ref(word.as_bytes()) else { return None };
-        known.get_mut().uses -= 1;
-        let Word { id, uses } = *known.get();
-        if uses == 0 {
-            known.remove();
-            self.free_words.push(id);
+    /// Removes an edge, and its word if it has no other.
+    fn remove_edge(&mut self, parent: u32, word: &str) {
+        let EntryRef::Occupied(mut entry) = self.words.entry_ref(word.as_bytes()) else { return };
+        let known = entry.get_mut();
+        if known.parent == parent {
+            known.parent = NONE;
+        } else {
+            known.other_edges -= 1;
+            self.edges.remove(&(parent, known.id));
         }
-        Some(id)
+        if known.parent == NONE && known.other_edges == 0 {
+            self.free_words.push(entry.remove().id);
+        }
     }
 }
 
@@ -253,7 +278,7 @@ impl<V: Copy + Eq + Hash> Default for Node<V> {
 /// One match in progress.
 struct Walk<'a, V: Copy + Eq + Hash, F: FnMut(&[V])> {
     trie: &'a Trie<V>,
-    words: &'a [u32],
+    words: &'a [Word],
     expanded: &'a mut HashSet<u32, fast::RandomState>,
     found: &'a mut F,
 }
@@ -276,9 +301,8 @@ impl<V: Copy + Eq + Hash, F: FnMut(&[V])> Walk<'_, V, F> {
         if node.one != NONE {
             self.visit(node.one, at + 1, below_many);
         }
-        if word != UNKNOWN_WORD
-            && let Some(&child) = self.trie.edges.get(&(index, word))
-        {
+        let child = self.trie.follow(index, word);
+        if child != NONE {
             self.visit(child, at + 1, below_many);
         }
     }

@@ -23,22 +23,22 @@ use crate::vhost::REPLY_QUEUE_PREFIX;
 use crate::vhost::all::VirtualHosts;
 use crate::vhost::policies::AppliedPolicy;
 
+pub use channels::{ChannelRow, ConsumerRow, channels, consumers, consumers_of};
 pub use cluster_queues::{all_queues, own_queues};
 pub use parameter_rows::{GlobalParameterRow, ParameterRow, global_parameters, parameters};
 pub use queue_sizes::SizeColumns;
 pub use queues::{QueueRow, paced_queues, queue_row, queue_state, queues};
-pub use sessions::{ChannelRow, ConsumerRow, channels, consumers, consumers_of};
 pub use totals::{Totals, totals};
 pub use users::{
     PermissionRow, TopicPermissionRow, UserLimitsRow, UserRow, permissions, topic_permissions, user_limits,
     user_permissions, user_topic_permissions, users,
 };
 
+mod channels;
 mod cluster_queues;
 mod parameter_rows;
 mod queue_sizes;
 mod queues;
-mod sessions;
 mod totals;
 mod users;
 

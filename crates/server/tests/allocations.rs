@@ -191,18 +191,18 @@ fn run(case: Case, mut publishing: Peer, mut consuming: Peer) -> u64 {
         let publish = Publish { properties: properties.clone(), body: &[7; 16], ..Publish::to("", "q") };
         publish.write(1, 131_072, &mut burst);
     }
-    let (room, consumed) = sync_channel(WINDOW_BURSTS);
+    let (credit, consumed) = sync_channel(WINDOW_BURSTS);
     for _ in 0..WINDOW_BURSTS {
-        room.send(()).unwrap();
+        credit.send(()).unwrap();
     }
     let publisher = thread::spawn(move || publish(&publishing, &burst, &consumed));
-    let allocations = consume(case, &consuming, &room);
-    drop(room);
+    let allocations = consume(case, &consuming, &credit);
+    drop(credit);
     publisher.join().unwrap();
     allocations
 }
 
-fn publish(peer: &Peer, burst: &[u8], room: &Receiver<()>) {
+fn publish(peer: &Peer, burst: &[u8], credit: &Receiver<()>) {
     IS_CLIENT.set(true);
     let mut stream = peer.stream();
     // Confirms are read and not looked at.
@@ -213,16 +213,16 @@ fn publish(peer: &Peer, burst: &[u8], room: &Receiver<()>) {
         while matches!(confirms.read(&mut piece), Ok(1..)) {}
     });
     for _ in 0..(WARM_UP + MEASURED) / BURST {
-        room.recv().unwrap();
+        credit.recv().unwrap();
         stream.write_all(burst).unwrap();
     }
     // Until everything was consumed.
-    while room.recv().is_ok() {}
+    while credit.recv().is_ok() {}
     stream.shutdown(std::net::Shutdown::Both).unwrap();
     reader.join().unwrap();
 }
 
-fn consume(case: Case, peer: &Peer, room: &SyncSender<()>) -> u64 {
+fn consume(case: Case, peer: &Peer, credit: &SyncSender<()>) -> u64 {
     let mut stream = peer.stream();
     stream.set_read_timeout(Some(posthouse_testkit::TIMEOUT)).unwrap();
     let (mut buffer, mut filled, mut seen, mut before) = (vec![0; 256 << 10], 0, 0, 0);
@@ -247,7 +247,7 @@ fn consume(case: Case, peer: &Peer, room: &SyncSender<()>) -> u64 {
             }
             if seen % BURST == 0 {
                 // Full when the publisher has sent all it had to.
-                let _ = room.try_send(());
+                let _ = credit.try_send(());
             }
         }
         buffer.copy_within(at..filled, 0);

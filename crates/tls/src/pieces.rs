@@ -46,7 +46,7 @@ mod tests {
     /// A writer with a limited capacity, which accepts at most one record per call.
     struct Limited {
         taken: Vec<u8>,
-        room: usize,
+        capacity: usize,
         writes: usize,
     }
 
@@ -58,9 +58,9 @@ mod tests {
         fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
             let bytes: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
             assert!(bytes.len() <= 16 << 10);
-            let taken = bytes.len().min(self.room);
+            let taken = bytes.len().min(self.capacity);
             self.taken.extend_from_slice(&bytes[..taken]);
-            self.room -= taken;
+            self.capacity -= taken;
             self.writes += usize::from(taken > 0);
             Ok(taken)
         }
@@ -73,10 +73,10 @@ mod tests {
     #[test]
     fn bytes_are_written_in_full_records_until_the_connection_takes_no_more() {
         let bytes: Vec<u8> = (0..100_000_u32).map(|number| (number % 251) as u8).collect();
-        for room in [0, 1, 2_048, 16_384, 50_000, 100_000, 200_000] {
-            let mut writer = Limited { taken: Vec::new(), room, writes: 0 };
+        for capacity in [0, 1, 2_048, 16_384, 50_000, 100_000, 200_000] {
+            let mut writer = Limited { taken: Vec::new(), capacity, writes: 0 };
             let written = write(&mut writer, &[IoSlice::new(&bytes)]).unwrap();
-            assert_eq!(written, room.min(bytes.len()));
+            assert_eq!(written, capacity.min(bytes.len()));
             assert!(writer.taken == bytes[..written]);
             assert_eq!(writer.writes, written.div_ceil(16 << 10));
         }
@@ -88,7 +88,7 @@ mod tests {
         let (first, rest) = bytes.split_at(7);
         let (second, third) = rest.split_at(40_001);
         let parts = [first, second, &[], third].map(IoSlice::new);
-        let mut writer = Limited { taken: Vec::new(), room: usize::MAX, writes: 0 };
+        let mut writer = Limited { taken: Vec::new(), capacity: usize::MAX, writes: 0 };
         assert_eq!(write(&mut writer, &parts).unwrap(), bytes.len());
         assert!(writer.taken == bytes);
         let mut copied = vec![9];

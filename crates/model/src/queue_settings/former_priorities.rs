@@ -73,7 +73,12 @@ impl FormerPriorities {
 
     /// Returns the former priorities of a queue that is converted from `now` to `next`; `is_empty` tells whether a
     /// backlog has no messages. `None` if there are not enough consecutive free backlogs for the priorities of `next`.
-    pub fn then(&self, now: Priorities, next: Priorities, is_empty: impl Fn(u8) -> bool) -> Option<Self> {
+    pub fn converted(
+        &self,
+        now: Priorities,
+        next: Priorities,
+        is_empty: impl Fn(u8) -> bool,
+    ) -> Option<Self> {
         if (now.max, now.effective_default()) == (next.max, next.effective_default()) {
             return Some(self.clone());
         }
@@ -173,7 +178,7 @@ mod tests {
 
     #[test]
     fn old_messages_of_a_queue_without_priorities_come_before_new_ones_without() {
-        let former = FormerPriorities::default().then(PLAIN, QUORUM, filled_to(0)).unwrap();
+        let former = FormerPriorities::default().converted(PLAIN, QUORUM, filled_to(0)).unwrap();
         assert_eq!((former.base(), former.types()), (1, &[PLAIN][..]));
         let mut expected: Vec<u8> = (6..=32).rev().collect(); // priorities 31 to 5
         expected.extend([0, 5, 4, 3, 2, 1]);
@@ -183,12 +188,12 @@ mod tests {
 
     #[test]
     fn old_messages_come_first_and_in_order_when_priorities_are_removed() {
-        let former = FormerPriorities::default().then(QUORUM, PLAIN, filled_to(31)).unwrap();
+        let former = FormerPriorities::default().converted(QUORUM, PLAIN, filled_to(31)).unwrap();
         assert_eq!(former.base(), 32);
         let expected: Vec<u8> = (0..32).rev().chain([32]).collect();
         assert_eq!(served(&former, PLAIN), expected);
         // And back: all of it counts as being without a priority, in the same order.
-        let former = former.then(PLAIN, QUORUM, filled_to(32)).unwrap();
+        let former = former.converted(PLAIN, QUORUM, filled_to(32)).unwrap();
         let mut expected: Vec<u8> = (33 + 5..=33 + 31).rev().collect();
         expected.extend((0..33).rev().skip_while(|&backlog| backlog == 32));
         expected.extend([32, 33 + 4, 33 + 3, 33 + 2, 33 + 1, 33]);
@@ -198,7 +203,7 @@ mod tests {
     #[test]
     fn priorities_of_both_types_are_unchanged() {
         let (classic, quorum) = (Priorities { max: 9, ..PLAIN }, Priorities { max: 9, ..QUORUM });
-        let former = FormerPriorities::default().then(classic, quorum, filled_to(9)).unwrap();
+        let former = FormerPriorities::default().converted(classic, quorum, filled_to(9)).unwrap();
         // Priority 5 of before, 5 of later; below it what is at least 4 by now, in the order it had.
         let served = served(&former, quorum);
         assert_eq!(served[..10], [9, 19, 8, 18, 7, 17, 6, 16, 5, 15]);
@@ -208,14 +213,14 @@ mod tests {
     #[test]
     fn types_with_the_same_priorities_need_no_other_backlogs() {
         let none = Priorities { default: 4, ..PLAIN };
-        assert!(FormerPriorities::default().then(PLAIN, none, |_| false).unwrap().is_empty());
+        assert!(FormerPriorities::default().converted(PLAIN, none, |_| false).unwrap().is_empty());
     }
 
     #[test]
     fn empty_backlogs_are_reused() {
         let (mut former, mut types) = (FormerPriorities::default(), [PLAIN, QUORUM]);
         for conversion in 0..1_000 {
-            former = former.then(types[0], types[1], |_| true).unwrap();
+            former = former.converted(types[0], types[1], |_| true).unwrap();
             types.reverse();
             assert_eq!(FormerPriorities::of(former.types(), former.base()), Some(former.clone()));
             // Messages may still come for the type that it had until now.
@@ -223,24 +228,24 @@ mod tests {
         }
         // Backlogs with messages stay, and those after them for their sake.
         let has_message = former.base();
-        let former = former.then(types[0], types[1], |_| true).unwrap();
-        let former = former.then(types[1], types[0], |backlog| backlog != has_message).unwrap();
+        let former = former.converted(types[0], types[1], |_| true).unwrap();
+        let former = former.converted(types[1], types[0], |backlog| backlog != has_message).unwrap();
         assert_eq!((former.types().len(), former.types()[0].base), (2, has_message));
-        let former = former.then(types[0], types[1], |backlog| backlog != has_message).unwrap();
+        let former = former.converted(types[0], types[1], |backlog| backlog != has_message).unwrap();
         assert_eq!((former.types().len(), former.types()[0].base), (3, has_message));
-        assert_eq!(former.then(types[1], types[0], |_| true).unwrap().types().len(), 1);
+        assert_eq!(former.converted(types[1], types[0], |_| true).unwrap().types().len(), 1);
     }
 
     #[test]
     fn conversions_are_bounded_while_the_oldest_messages_stay() {
         let (mut former, mut types, mut conversions) = (FormerPriorities::default(), [PLAIN, QUORUM], 0);
-        while let Some(next) = former.then(types[0], types[1], |backlog| backlog != 0) {
+        while let Some(next) = former.converted(types[0], types[1], |backlog| backlog != 0) {
             (former, conversions) = (next, conversions + 1);
             types.reverse();
         }
         assert_eq!(conversions, 14);
         let most = Priorities { max: 255, ..PLAIN };
-        assert_eq!(FormerPriorities::default().then(most, PLAIN, |_| true), None);
+        assert_eq!(FormerPriorities::default().converted(most, PLAIN, |_| true), None);
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub(crate) struct Ahead<'a> {
 
 impl Ahead<'_> {
     /// Returns how many more messages a publisher may send.
-    pub(crate) fn room(&mut self, shared: &Shared, nanos: u64) -> u64 {
+    pub(crate) fn capacity(&mut self, shared: &Shared, nanos: u64) -> u64 {
         let consumed = shared.totals().consumed;
         let counters = shared.producers.iter().zip(self.readers);
         let expected: u64 = counters.map(|(counters, readers)| counters.published.get() * readers).sum();
@@ -51,9 +51,9 @@ mod tests {
         let shared = Shared::new(1, 1, 0);
         shared.producers[0].published.set(10);
         let mut ahead = Ahead { max: 10, readers: &[1], dropped: 0, last: (0, 0) };
-        assert_eq!(ahead.room(&shared, 1), 0);
+        assert_eq!(ahead.capacity(&shared, 1), 0);
         shared.consumers[0].set(4);
-        assert_eq!(ahead.room(&shared, 2), 4);
-        assert_eq!(ahead.room(&shared, 3 + DROPPED_AFTER_NANOS), 10);
+        assert_eq!(ahead.capacity(&shared, 2), 4);
+        assert_eq!(ahead.capacity(&shared, 3 + DROPPED_AFTER_NANOS), 10);
     }
 }

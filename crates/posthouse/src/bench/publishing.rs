@@ -62,9 +62,9 @@ pub(crate) struct Task<'a> {
 
 impl Task<'_> {
     /// Returns how many messages may be sent now, and what to wait for when there are none.
-    fn room(&mut self, nanos: u64) -> (u64, Next) {
-        let unanswered = self.window.as_ref().map_or(u64::MAX, Window::room);
-        let untaken = self.ahead.as_mut().map_or(u64::MAX, |ahead| ahead.room(self.shared, nanos));
+    fn capacity(&mut self, nanos: u64) -> (u64, Next) {
+        let unanswered = self.window.as_ref().map_or(u64::MAX, Window::capacity);
+        let untaken = self.ahead.as_mut().map_or(u64::MAX, |ahead| ahead.capacity(self.shared, nanos));
         let when_full = if unanswered == 0 { Next::Read } else { Next::Time(LOOK_AGAIN) };
         (unanswered.min(untaken), when_full)
     }
@@ -117,10 +117,10 @@ impl<P: Publishes, M: Prepared> Driven for Publishing<'_, P, M> {
         if left == 0 || is_stopped {
             return if self.outstanding() == 0 { Ok(Next::End) } else { self.patience(Next::Read) };
         }
-        let (room, when_full) = self.task.room(now);
+        let (capacity, when_full) = self.task.capacity(now);
         let (due, wait) = self.task.pace.due(sent, elapsed);
-        match left.min(room).min(due) {
-            0 if room == 0 => Ok(when_full),
+        match left.min(capacity).min(due) {
+            0 if capacity == 0 => Ok(when_full),
             0 => Ok(Next::Time(wait)),
             n => self.publish(n, now),
         }
@@ -155,7 +155,7 @@ impl<'a, P: Publishes, M: Prepared> Publishing<'a, P, M> {
         self.task.counters.published.set(self.messages.sent());
         Ok(match &self.task.window {
             _ if !written => Next::Write,
-            Some(window) if window.room() == 0 => Next::Read,
+            Some(window) if window.capacity() == 0 => Next::Read,
             _ => Next::Turn,
         })
     }

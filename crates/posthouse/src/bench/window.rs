@@ -44,7 +44,7 @@ impl Window {
     }
 
     /// Returns the number of messages that may be published now.
-    pub(crate) fn room(&self) -> u64 {
+    pub(crate) fn capacity(&self) -> u64 {
         (self.limit - self.outstanding).min(self.span_max - self.answered.len() as u64)
     }
 
@@ -127,15 +127,15 @@ mod tests {
         let mut window = Window::new(10);
         window.sent(6, 100);
         window.sent(4, 200);
-        assert_eq!(window.room(), 0);
+        assert_eq!(window.capacity(), 0);
         window.answer(3, false, false, 300).unwrap();
-        assert_eq!((window.room(), window.base), (1, 1));
+        assert_eq!((window.capacity(), window.base), (1, 1));
         window.answer(4, true, false, 400).unwrap();
-        assert_eq!((window.room(), window.base, window.confirmed()), (4, 5, 4));
+        assert_eq!((window.capacity(), window.base, window.confirmed()), (4, 5, 4));
         window.answer(6, true, true, 400).unwrap();
         assert_eq!((window.refused(), window.outstanding()), (2, 4));
         window.answer(0, true, false, 500).unwrap();
-        assert_eq!((window.room(), window.confirmed(), window.base), (10, 8, 11));
+        assert_eq!((window.capacity(), window.confirmed(), window.base), (10, 8, 11));
         assert!(window.writes.is_empty());
         let latency = window.into_latency();
         assert_eq!((latency.count(), latency.max()), (10, 300));
@@ -147,9 +147,9 @@ mod tests {
         window.sent(10, 0);
         window.answer(10, false, false, 0).unwrap();
         (2..10).for_each(|tag| window.answer(tag, false, false, 0).unwrap());
-        assert_eq!((window.room(), window.outstanding()), (2, 1));
+        assert_eq!((window.capacity(), window.outstanding()), (2, 1));
         window.answer(1, false, false, 0).unwrap();
-        assert_eq!(window.room(), 10);
+        assert_eq!(window.capacity(), 10);
     }
 
     #[test]

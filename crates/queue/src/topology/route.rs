@@ -391,8 +391,11 @@ mod tests {
             .unwrap();
         let expected: Vec<_> = (1..queues).map(QueueId).collect();
         assert_eq!(result.queues(), expected, "each once, and nothing by the alternate exchange");
-        let room = result.targets.queues.capacity();
-        assert!(room < 2_000 && result.repeated == 0, "1.2 million paths were followed, capacity {room}");
+        let capacity = result.targets.queues.capacity();
+        assert!(
+            capacity < 2_000 && result.repeated == 0,
+            "1.2 million paths were followed, capacity {capacity}"
+        );
     }
 
     #[test]
@@ -413,7 +416,7 @@ mod tests {
         let mut result = RouteResult::default();
         topology.route("first", Routed::default(), &mut result).unwrap();
         assert_eq!(result.queues().len() as u64, queues);
-        let room = result.targets.queues.capacity();
-        assert!(room < 40_000 && result.repeated > 40_000, "60,000 were found, capacity {room}");
+        let capacity = result.targets.queues.capacity();
+        assert!(capacity < 40_000 && result.repeated > 40_000, "60,000 were found, capacity {capacity}");
     }
 }

@@ -125,9 +125,9 @@ impl Transport {
         match &mut self.secured {
             Some(secured) => secured.read(&mut self.socket, input, wanted),
             None => {
-                let room = input.capacity() - input.len();
+                let capacity = input.capacity() - input.len();
                 let bytes = poll_read(&mut self.socket, input)?;
-                Ok(Received { bytes, may_have_more: bytes == Some(room) })
+                Ok(Received { bytes, may_have_more: bytes == Some(capacity) })
             }
         }
     }
@@ -248,10 +248,10 @@ impl Secured {
         let (before, mut left, mut may_have_more) = (input.len(), wanted, true);
         while self.end.is_none() && may_have_more && left > 0 {
             self.received.reserve_exact(wanted.clamp(RECORD_BYTES_MAX, ENCRYPTED_BYTES_MAX));
-            let room = self.received.capacity();
-            left = left.saturating_sub(room);
+            let capacity = self.received.capacity();
+            left = left.saturating_sub(capacity);
             let read = poll_read(socket, &mut self.received);
-            may_have_more = matches!(read, Ok(Some(bytes)) if bytes == room);
+            may_have_more = matches!(read, Ok(Some(bytes)) if bytes == capacity);
             self.end = match read {
                 Ok(Some(0)) => Some(Ok(())),
                 Ok(_) => self.decrypt(input).transpose(),

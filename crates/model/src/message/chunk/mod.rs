@@ -295,9 +295,9 @@ impl ChunkBuilder {
 
     /// A builder with a capacity of `bytes`.
     pub fn with_capacity(bytes: usize) -> Self {
-        let mut room = buffers::take(bytes);
-        room.clear();
-        Self { bytes: room, ..Self::default() }
+        let mut buffer = buffers::take(bytes);
+        buffer.clear();
+        Self { bytes: buffer, ..Self::default() }
     }
 
     /// Returns the bytes of memory it holds, used or not.

@@ -1,7 +1,8 @@
 //! Converts a queue to another type while it is in use: classic to quorum or back.
 //!
 //! The queue keeps its identity, its messages with their numbers, and its consumers. Both types are the same machine,
-//! so only its settings and the definition change. In steps:
+//! so only its settings and the definition change. In a cluster it also keeps its place: it stays replicated, or on its
+//! node. In steps:
 //!
 //! 1. A queue that becomes a quorum queue starts to log every message that arrives.
 //! 2. Its transient messages are written to segments, and a checkpoint records them (`lifecycle/checkpoint.rs`).
@@ -16,7 +17,6 @@ use posthouse_model::args::QueueArguments;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::durability::Durability;
-use posthouse_storage::StorageError;
 
 use crate::admin::{AdminError, find_queue};
 use crate::broker::Broker;
@@ -81,7 +81,7 @@ fn begin(queue: &QueueHandle, to: QueueKind) -> Result<(QueueKind, QueueSetup), 
         Machine::Queue(machine) => machine.is_backlog_empty(backlog),
         Machine::Stream(_) => false,
     };
-    let former_priorities = state.setup.former_priorities.then(priorities, next_priorities, is_empty);
+    let former_priorities = state.setup.former_priorities.converted(priorities, next_priorities, is_empty);
     let Some(former_priorities) = former_priorities else {
         if state.setup.former_priorities.is_empty() {
             return refused(
@@ -149,7 +149,9 @@ fn persist_all(broker: &Broker, queue: &QueueHandle) -> Result<(), AdminError> {
             (Ok(report), Some(until)) if report.lsn >= until => return Ok(()),
             (Ok(_), _) => {}
             (Err(problem), _) => {
-                broker.check_fatal(&problem);
+                if !problem.is_transient() {
+                    broker.fatal(&problem.to_string());
+                }
                 return Err(not_persisted(queue, &problem.to_string()));
             }
         }
@@ -180,15 +182,6 @@ fn check_exists(queue: &QueueHandle) -> Result<(), AdminError> {
     match queue.lock().deleted {
         true => Err(BrokerError::no_queue(&definition.vhost, &definition.name).into()),
         false => Ok(()),
-    }
-}
-
-impl Broker {
-    /// Ends the process after a permanent disk failure: durability can no longer be guaranteed.
-    fn check_fatal(&self, problem: &StorageError) {
-        if !problem.is_transient() {
-            self.fatal(&problem.to_string());
-        }
     }
 }
 

@@ -177,9 +177,9 @@ impl LatestEvents {
             inner.alike = Alike { key, second, count: 0 };
         }
         inner.alike.count += 1;
-        let has_room = inner.alike.count <= ALIKE_MAX;
-        inner.next += u64::from(!has_room);
-        has_room
+        let is_stored = inner.alike.count <= ALIKE_MAX;
+        inner.next += u64::from(!is_stored);
+        is_stored
     }
 }
 

@@ -285,7 +285,7 @@ impl QueueStats {
         let kind = state.setup.kind();
         drop(state);
         let changed = match before {
-            Some(before) if before.has_rested(&counts) => before.changed.clone(),
+            Some(before) if before.is_idle(&counts) => before.changed.clone(),
             Some(before) => Some(Arc::new(before.messages().next_keeping(kept_ms, now_ms, counts))),
             None => (counts != Counts::default()).then(|| Arc::new(History::new(now_ms, counts))),
         };
@@ -311,7 +311,7 @@ impl QueueStats {
     }
 
     /// Whether the queue has been idle for its whole history, including these counts.
-    fn has_rested(&self, counts: &Counts) -> bool {
+    fn is_idle(&self, counts: &Counts) -> bool {
         self.counts() == *counts && !self.has_past()
     }
 

@@ -25,8 +25,8 @@ pub(super) struct Waits {
 impl Waits {
     /// Appends to `refused` the positions of those of `count` messages that exceed the limit besides `waiting` others.
     pub(super) fn refuse(&self, waiting: u64, count: u32, refused: &mut Vec<u32>) {
-        let room = self.most.map_or(u64::MAX, |most| most.saturating_sub(waiting));
-        refused.extend(u32::try_from(room).unwrap_or(u32::MAX).min(count)..count);
+        let capacity = self.most.map_or(u64::MAX, |most| most.saturating_sub(waiting));
+        refused.extend(u32::try_from(capacity).unwrap_or(u32::MAX).min(count)..count);
     }
 }
 

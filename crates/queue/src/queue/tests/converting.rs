@@ -21,7 +21,8 @@ fn quorum() -> QueueSettings {
 fn convert(queue: &mut TestQueue, to: QueueSettings) {
     let settings = queue.settings();
     let is_empty = |backlog| queue.is_backlog_empty(backlog);
-    let former = settings.former_priorities.then(settings.priorities(), to.priorities(), is_empty).unwrap();
+    let former =
+        settings.former_priorities.converted(settings.priorities(), to.priorities(), is_empty).unwrap();
     queue.set_settings(QueueSettings { former_priorities: former, ..to });
 }
 

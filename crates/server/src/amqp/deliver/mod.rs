@@ -48,14 +48,14 @@ impl Session {
 
 /// Encodes a run's deliveries.
 fn encode_run(out: &mut Outbox, consumer: &Consumer, run: &Run, first_tag: u64, frame_max: u32) {
-    let (came_back, header_most) = (run.attempts != Attempts::default(), max_payload(frame_max));
+    let (was_requeued, header_most) = (run.attempts != Attempts::default(), max_payload(frame_max));
     let (mut offset, mut template) = (run.offset, None::<Template<'_>>);
     for tag in first_tag..first_tag + u64::from(run.count) {
         let Some(record) = run.chunk.record_at(offset) else { return };
         if !template.as_ref().is_some_and(|last| last.repeat(&mut out.bytes, &consumer.writer, &record, tag))
         {
             let (delivery, start) = (Delivery { run, record, offset, tag }, out.bytes.len());
-            if came_back || record.header().len() > header_most {
+            if was_requeued || record.header().len() > header_most {
                 delivery.encode_changed(out, consumer, frame_max);
             } else {
                 delivery.encode(out, consumer, record.header(), frame_max);

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::admin;
 use crate::admin::listings::queue_sizes::SizeColumns;
-use crate::admin::listings::{AppliedColumns, Result, sessions, table_value};
+use crate::admin::listings::{AppliedColumns, Result, channels, table_value};
 use crate::broker::Broker;
 use crate::monitoring::statistics::QueueStats;
 use crate::queue::handle::{QueueHandle, QueueState};
@@ -213,5 +213,5 @@ fn state_name(state: &mut QueueState) -> &'static str {
 /// The `pid` of a consumer's channel; none when its connection has just ended.
 fn consumer_pid(consumer: &ConsumerWaker, connections: &[Arc<ConnectionInfo>]) -> Option<String> {
     let connection = connections.iter().find(|info| Arc::ptr_eq(&info.waker, consumer.session()))?;
-    Some(sessions::channel_pid(connection, consumer.channel()))
+    Some(channels::channel_pid(connection, consumer.channel()))
 }

@@ -24,6 +24,7 @@ pub mod counts;
 pub mod delay;
 pub mod history;
 pub mod process;
+mod queue_lists;
 mod samples;
 
 use counts::Counts;
@@ -114,11 +115,11 @@ impl Statistics {
         let changes: Vec<_> = seen.vhosts.iter().map(VhostStats::changes).collect();
         drop(seen);
         let mut latest = self.latest.lock();
-        let vhosts = Arc::make_mut(latest.as_mut()?).vhosts.iter_mut();
-        vhosts
-            .zip(changes)
-            .filter_map(|(stats, changes)| Some((stats, changes?)))
-            .for_each(|(stats, changes)| stats.apply(changes));
+        for (stats, changes) in Arc::make_mut(latest.as_mut()?).vhosts.iter_mut().zip(changes) {
+            if let Some(changes) = changes {
+                stats.apply(changes);
+            }
+        }
         latest.clone()
     }
 
@@ -299,6 +300,10 @@ mod tests {
             let sample = statistics.with_all_queues(&broker);
             let listed = sample.vhosts[0].queues.iter().map(|stats| stats.queue.id);
             assert!(listed.eq(vhost.queues().iter().map(|queue| queue.id)), "{deleted:?} {declared:?}");
+            assert_eq!(
+                sample.vhosts[0].kinds[QueueKind::Classic as usize].queues,
+                vhost.queue_count() as u64
+            );
             assert_eq!(sample.activity.counts, first.activity.counts);
         }
         assert_eq!(first.vhosts[0].queues.len(), RESAMPLED_QUEUES_MAX + 1);

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashSet;
 use posthouse_model::queue_kind::QueueKind;
 
 use super::counts::{Counts, Removed, Stored};
@@ -52,7 +51,7 @@ pub struct VhostStats {
     /// Where the messages of all queues are stored. Not kept for each queue, which would take memory.
     pub stored: Stored,
     /// Events of deleted queues.
-    deleted: [KindStats; QueueKind::ALL.len()],
+    pub(super) deleted: [KindStats; QueueKind::ALL.len()],
     /// Deliveries by protocol, as in [`Protocol::ALL`].
     pub deliveries: [Deliveries; Protocol::ALL.len()],
     /// Publishes, and queues created and deleted.
@@ -81,7 +80,7 @@ pub struct KindStats {
 }
 
 impl KindStats {
-    fn add_events(&mut self, queue: &QueueStats) {
+    pub(super) fn add_events(&mut self, queue: &QueueStats) {
         let counts = queue.counts();
         self.counts.add_events(&counts);
         if queue.dead_letters {
@@ -114,50 +113,7 @@ pub struct QueueStats {
     dead_letters: bool,
 }
 
-/// The queues that were declared or deleted since a sample.
-pub(super) struct Changes {
-    epoch: u64,
-    /// By name.
-    declared: Vec<QueueStats>,
-    /// By address, so that a comparison of many queues need not read them.
-    deleted: HashSet<*const QueueHandle, foldhash::fast::RandomState>,
-}
-
 impl VhostStats {
-    /// Whether its list has the present queues.
-    pub(super) fn is_current(&self) -> bool {
-        self.epoch == self.vhost.epoch()
-    }
-
-    /// Compares its list with the present queues, unless it is current.
-    pub(super) fn changes(&self) -> Option<Changes> {
-        let epoch = Some(self.vhost.epoch()).filter(|&epoch| epoch != self.epoch)?;
-        let mut deleted: HashSet<_, _> = self.queues.iter().map(|stats| Arc::as_ptr(&stats.queue)).collect();
-        let declared = self.vhost.queues_where(|queue| !deleted.remove(&Arc::as_ptr(queue)));
-        forget_deleted_exchanges(&self.vhost);
-        Some(Changes { epoch, declared: declared.into_iter().map(QueueStats::new).collect(), deleted })
-    }
-
-    /// Corrects its list. Totals and histories follow with the next sample.
-    pub(super) fn apply(&mut self, Changes { epoch, declared, deleted }: Changes) {
-        let queues = Arc::make_mut(&mut self.queues);
-        for gone in queues.extract_if(.., |stats| deleted.contains(&Arc::as_ptr(&stats.queue))) {
-            self.deleted[gone.kind as usize].add_events(&gone);
-        }
-        let place_of = |new: &QueueStats| {
-            queues.partition_point(|known| known.queue.definition.name < new.queue.definition.name)
-        };
-        let places: Vec<_> = declared.iter().map(place_of).collect();
-        let mut known = queues.split_off(places.first().copied().unwrap_or(queues.len())).into_iter();
-        queues.reserve_exact(known.len() + declared.len());
-        for (inserted, (place, new)) in places.into_iter().zip(declared).enumerate() {
-            queues.extend(known.by_ref().take(place + inserted - queues.len()));
-            queues.push(new);
-        }
-        queues.extend(known);
-        self.epoch = epoch;
-    }
-
     pub(super) fn next(
         before: Option<&Self>,
         vhost: Arc<VirtualHost>,
@@ -320,7 +276,7 @@ impl QueueStats {
     }
 }
 
-fn forget_deleted_exchanges(vhost: &VirtualHost) {
+pub(super) fn forget_deleted_exchanges(vhost: &VirtualHost) {
     vhost.with_topology(|topology| {
         vhost.activity().retain_exchanges(|name| topology.exchange(name).is_some())
     });

@@ -7,7 +7,7 @@ use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::props::Properties;
 use proptest::prelude::*;
 
-use super::{consume, counts, send, session};
+use super::{consume, counts, declare, input, send, session};
 use crate::amqp::session::Session;
 use crate::net::protocol::Session as _;
 use crate::test_broker::broker;
@@ -52,6 +52,17 @@ fn messages() -> impl Strategy<Value = Vec<Message>> {
     })
 }
 
+fn encode(messages: &[Message], frame_max: u32) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for Message { key, header, body } in messages {
+        let publish =
+            Method::BasicPublish { exchange: "", routing_key: key, mandatory: false, immediate: false };
+        write_method(&mut bytes, 1, &publish);
+        write_content(&mut bytes, 1, header, body, frame_max);
+    }
+    bytes
+}
+
 /// Declares the queue `q` with a length limit, and publishes all messages in one read.
 fn publish_all(session: &mut Session, messages: &[Message], length_max: usize) {
     let arguments = FieldTable(vec![
@@ -62,13 +73,7 @@ fn publish_all(session: &mut Session, messages: &[Message], length_max: usize) {
     let declare =
         Method::QueueDeclare { queue: "q", passive, durable, exclusive, auto_delete, nowait, arguments };
     send(session, &[declare, Method::ConfirmSelect { nowait }]);
-    let mut bytes = Vec::new();
-    for Message { key, header, body } in messages {
-        let publish =
-            Method::BasicPublish { exchange: "", routing_key: key, mandatory: false, immediate: false };
-        write_method(&mut bytes, 1, &publish);
-        write_content(&mut bytes, 1, header, body, FRAME_MAX);
-    }
+    let bytes = encode(messages, FRAME_MAX);
     assert_eq!(session.input(&bytes, 0).unwrap(), bytes.len());
     session.end_batch();
 }
@@ -90,6 +95,37 @@ fn answers(session: &mut Session) -> (Vec<u64>, u64) {
     }
     refused.sort_unstable();
     (refused, highest)
+}
+
+fn plain(size: usize) -> Message {
+    let mut header = Vec::new();
+    Properties::default().encode(size as u64, &mut header);
+    Message { key: "q", header, body: vec![0; size] }
+}
+
+#[test]
+fn series_in_a_transaction_waits_for_the_commit() {
+    let broker = broker();
+    let mut session = session(&broker);
+    send(&mut session, &[declare("q")]);
+    let series = encode(&vec![plain(1); 4], FRAME_MAX);
+    input(&mut session, &series);
+    send(&mut session, &[Method::TxSelect {}]);
+    input(&mut session, &series);
+    assert_eq!(counts(&broker, "q"), (4, 0));
+    send(&mut session, &[Method::TxCommit {}]);
+    assert_eq!(counts(&broker, "q"), (8, 0));
+}
+
+#[test]
+fn oversized_message_ends_a_series_and_closes_the_channel() {
+    let broker = broker();
+    let (mut session, too_large) = (session(&broker), broker.settings().max_message_bytes as usize + 1);
+    session.peer.frame_max = u32::MAX;
+    send(&mut session, &[declare("q")]);
+    let series = encode(&[plain(1), plain(1), plain(1), plain(too_large), plain(1)], u32::MAX);
+    assert_eq!(input(&mut session, &series), ["ChannelClose"]);
+    assert_eq!(counts(&broker, "q"), (3, 0));
 }
 
 proptest! {

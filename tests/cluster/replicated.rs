@@ -91,6 +91,24 @@ fn replicated_queue_is_used_on_any_node_and_survives_its_leader() {
 }
 
 #[test]
+fn converted_queue_stays_replicated_and_in_order() {
+    let mut cluster = Cluster::start();
+    cluster.nodes[0].peer().declare(1, &quorum("orders"));
+    cluster.all_print(&[1, 2], &["list_queues"], "orders");
+    let leader = cluster.leader(&[0, 1, 2]);
+    cluster.nodes[leader].ctl(&["publish", "orders", "before"]);
+    cluster.nodes[leader].ctl(&["convert_queue", "orders", "--to", "classic"]);
+    cluster.nodes[leader].ctl(&["publish", "orders", "after"]);
+    cluster.nodes[leader].kill();
+    let survivors = [(leader + 1) % 3, (leader + 2) % 3];
+    let follower = survivors[usize::from(cluster.leader(&survivors) == survivors[0])];
+    let got = cluster.nodes[follower].ctl(&["get", "orders", "-s", "--count", "9", "--ack"]);
+    let rows: Vec<Vec<_>> = got.lines().map(|line| line.split('\t').collect()).collect();
+    let counts_and_bodies: Vec<_> = rows.iter().map(|row| (row[3], row[5])).collect();
+    assert_eq!(counts_and_bodies, [("1", "before"), ("0", "after")]);
+}
+
+#[test]
 fn queue_named_after_mqtt_is_replicated_like_others() {
     let cluster = Cluster::start();
     let mut peers: Vec<_> = cluster.nodes.iter().map(|node| node.peer()).collect();

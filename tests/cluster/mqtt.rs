@@ -364,3 +364,17 @@ fn devices_with_one_identifier_on_two_nodes_are_logged() {
         cluster.nodes[0].process().stderr().contains("duplicate client ID").then_some(())
     });
 }
+
+#[test]
+fn subscription_holds_on_all_nodes_from_its_acknowledgement_on() {
+    let cluster = start();
+    let mut publishers = [1, 2].map(|node| client(&cluster.nodes[node], Version::V5));
+    let (mut subscriber, _) = durable(&cluster.nodes[0], "caller");
+    for number in 1..=30 {
+        let (topic, publisher) = (format!("replies/{number}"), &mut publishers[usize::from(number % 2)]);
+        subscriber.subscribe(&topic, Qos::AtLeastOnce);
+        publisher.publish(&topic, &u16::to_be_bytes(number), Qos::AtLeastOnce, number);
+        publisher.acknowledged(Kind::PubAck, number);
+        assert_eq!(take(&mut subscriber, 1), [number]);
+    }
+}

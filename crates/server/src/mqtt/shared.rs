@@ -7,10 +7,12 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::admin::mqtt::retained::RetainedTopics;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::remote::mqtt_clients::MqttClients;
+use posthouse_node::session::waker::Pending;
 
 use crate::mqtt::clients::Clients;
 use crate::mqtt::clients::listeners::Listeners;
-use crate::mqtt::clients::newcomers::PendingTakeovers;
+use crate::mqtt::clients::rounds::Rounds;
+use crate::mqtt::clients::takeover::PendingClient;
 use crate::mqtt::counts::Packets;
 use crate::mqtt::retained::{Limits, Retained};
 use crate::mqtt::sys_topics::SysTopics;
@@ -94,7 +96,9 @@ pub struct Mqtt {
     /// The rules for clients.
     pub(super) rules: Arc<Rules>,
     pub(super) clients: Clients,
-    pub(super) newcomers: PendingTakeovers,
+    pub(super) newcomers: Rounds<PendingClient>,
+    /// Sessions whose new subscriptions the other nodes may not have yet.
+    pub(super) subscribers: Rounds<Pending>,
     pub(super) listeners: Listeners,
     pub(super) retained: Retained,
     pub(super) wills: DelayedWills,
@@ -120,6 +124,7 @@ impl Mqtt {
             rules,
             clients,
             newcomers,
+            subscribers: Rounds::default(),
             listeners,
             retained,
             wills,

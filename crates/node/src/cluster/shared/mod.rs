@@ -31,6 +31,7 @@ use posthouse_storage::meta::{Consensus, MetaError, MetaOp, MetaPos, MetaStore, 
 use tracing::error;
 
 use crate::broker::Broker;
+use crate::cluster::nodes::About;
 use crate::queue::handle::QueueHandle;
 use ops::Key;
 use progress::Progress;
@@ -248,6 +249,19 @@ impl Broker {
             if definitions.catch_up().is_ok() || definitions.progress.lock().has_ended() {
                 return;
             }
+        }
+    }
+
+    /// Like [`Self::catch_up_definitions`], but gives up without a majority. Returns whether it has caught up.
+    pub(crate) fn try_to_catch_up(&self) -> bool {
+        self.shared.get().and_then(Weak::upgrade).is_some_and(|definitions| definitions.catch_up().is_ok())
+    }
+
+    /// Blocks until the other nodes have the definitions that this one has now. A node that does not answer in time, or
+    /// runs an earlier release, is not waited for.
+    pub fn spread_definitions(&self) {
+        if self.store().meta().flush().is_ok() {
+            self.nodes().others().for_each(|(_, node)| _ = self.ask_node(node, &About::CatchUp));
         }
     }
 

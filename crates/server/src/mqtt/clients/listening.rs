@@ -1,6 +1,7 @@
 //! Other nodes forward messages to this node as long as it has clients or sessions with node-local queues.
 
 use posthouse_model::errors::BrokerError;
+use posthouse_node::session::waker::Pending;
 use tracing::warn;
 
 use crate::mqtt::session::Session;
@@ -31,9 +32,33 @@ impl Session {
         // Held throughout, so that the last client to disconnect cannot stop forwarding for a new client.
         let mut listeners = self.mqtt.listeners.lock();
         broker.listen(&self.client.vhost, &self.mqtt.settings.exchange)?;
-        *listeners.entry(self.client.vhost.name().clone()).or_default() += 1;
+        let count = listeners.entry(self.client.vhost.name().clone()).or_default();
+        *count += 1;
+        let is_first = *count == 1;
+        drop(listeners);
         self.listens = true;
+        if is_first {
+            self.wait_for_other_nodes();
+        }
         Ok(())
+    }
+
+    /// Holds further output until the other nodes route by the definitions that this one has now. A commit is not
+    /// enough: a node that has yet to apply it acknowledges a message without delivering it to the new subscriber.
+    pub(in crate::mqtt) fn wait_for_other_nodes(&mut self) {
+        if !self.client.broker.is_in_cluster() {
+            return;
+        }
+        let (pending, positions) = Pending::new(self.client.waker());
+        self.gate = self.gate.max(positions);
+        if self.mqtt.subscribers.add(pending) {
+            let mqtt = self.mqtt.clone();
+            tokio::task::spawn_blocking(move || {
+                while let Some(_waiting) = mqtt.subscribers.take() {
+                    mqtt.broker.spread_definitions();
+                }
+            });
+        }
     }
 
     /// Unregisters a closing connection. Forwarding stops with the last one of the virtual host.

@@ -5,8 +5,8 @@
 
 pub(super) mod listeners;
 mod listening;
-pub(super) mod newcomers;
-mod takeover;
+pub(super) mod rounds;
+pub(super) mod takeover;
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,8 +1,5 @@
 //! Client takeover in a cluster: before a client is accepted, the other nodes close its earlier connection, and this
 //! node catches up on sessions created there.
-//!
-//! Clients that connect while a request is pending share the next request, so a reconnect storm does not cause one
-//! request per client.
 
 use std::sync::Arc;
 
@@ -13,8 +10,18 @@ use posthouse_node::session::positions::Positions;
 use posthouse_node::session::waker::{Pending, SessionWaker};
 
 use crate::mqtt::clients::ClientKey;
-use crate::mqtt::clients::newcomers::PendingClient;
 use crate::mqtt::shared::Mqtt;
+
+/// A client that has connected.
+#[derive(Debug)]
+pub(in crate::mqtt) struct PendingClient {
+    /// Its client identifier; none if the broker assigned it, so that no other connection can have it.
+    key: Option<ClientKey>,
+    /// Whether it may have a persistent session.
+    stays: bool,
+    /// Dropping this resumes the session.
+    _pending: Pending,
+}
 
 impl Mqtt {
     /// Queues a client for takeover from the other nodes. Returns the positions to wait for; the session is woken when
@@ -35,11 +42,7 @@ impl Mqtt {
 
     /// Sends takeover requests to the other nodes until no client is pending.
     fn request_takeovers(&self) {
-        loop {
-            let mut newcomers = self.newcomers.take();
-            if newcomers.is_empty() {
-                return;
-            }
+        while let Some(mut newcomers) = self.newcomers.take() {
             let named = newcomers.iter().filter_map(|newcomer| newcomer.key.as_ref());
             let named: Vec<_> = named.map(|(vhost, id)| (vhost.to_string(), id.to_string())).collect();
             if !named.is_empty() {

@@ -1,6 +1,7 @@
 //! A client's subscriptions, and the options with which it gets a message.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
 
 use foldhash::quality::RandomState;
 
@@ -36,13 +37,15 @@ type OfTopic = [Option<Terms>; 2];
 /// Maximum subscriptions in a linear list, which uses less memory than a map. Most clients have fewer.
 const LISTED_MAX: usize = 8;
 
+/// Sorted, so that the filters with the same first levels can be skipped together.
+type ByFilter = BTreeMap<Box<str>, Subscription>;
+
 /// The subscriptions of a client.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
     /// All subscriptions; empty while there are more than [`LISTED_MAX`].
     list: Vec<(Box<str>, Subscription)>,
-    #[expect(clippy::box_collection, reason = "few clients have it, and it is large")]
-    map: Option<Box<HashMap<Box<str>, Subscription, RandomState>>>,
+    map: Option<Box<ByFilter>>,
     remembered: HashMap<Box<str>, OfTopic, RandomState>,
 }
 
@@ -110,9 +113,7 @@ impl Subscriptions {
             self.remembered.clear();
         }
         let mut found = OfTopic::default();
-        for (_, Subscription { options, id }) in
-            self.iter().filter(|(filter, _)| topic::matches(filter, name))
-        {
+        self.for_matching(name, &mut |Subscription { options, id }| {
             let applies = if options.no_local { 1 } else { 2 };
             for terms in &mut found[..applies] {
                 let terms = terms.get_or_insert_default();
@@ -120,15 +121,68 @@ impl Subscriptions {
                 terms.retain_as_published |= options.retain_as_published;
                 terms.ids.extend(id);
             }
-        }
+        });
         found.iter_mut().flatten().for_each(|terms| terms.ids.sort_unstable());
         self.remembered.insert(name.into(), found);
+    }
+
+    fn for_matching(&self, name: &str, found: &mut impl FnMut(Subscription)) {
+        match &self.map {
+            Some(map) => search(map, &mut String::new(), Some(name), found),
+            None => {
+                let matching = self.list.iter().filter(|(filter, _)| topic::matches(filter, name));
+                matching.for_each(|(_, subscription)| found(*subscription));
+            }
+        }
+    }
+}
+
+/// Finds the filters that begin with `prefix`, which is empty or ends with `/`, and whose other levels match `rest`.
+/// The cost grows with the filters that match so far, not with the others.
+fn search(map: &ByFilter, prefix: &mut String, rest: Option<&str>, found: &mut impl FnMut(Subscription)) {
+    let mut later = map.range::<str, _>((Bound::Included(&**prefix), Bound::Unbounded));
+    if !later.next().is_some_and(|(filter, _)| filter.starts_with(&**prefix)) {
+        return;
+    }
+    let start = prefix.len();
+    let mut levels = rest.into_iter().flat_map(|rest| rest.splitn(2, '/'));
+    let (level, rest) = (levels.next(), levels.next());
+    // MQTT-4.7.2-1
+    let takes_wildcards = start > 0 || !level.is_some_and(|level| level.starts_with('$'));
+    let literal = level.filter(|level| !matches!(*level, "+" | "#"));
+    let [one, many] = [level.map(|_| "+"), Some("#")].map(|wildcard| wildcard.filter(|_| takes_wildcards));
+    for next in [literal, one, many].into_iter().flatten() {
+        prefix.push_str(next);
+        if next == "#" || rest.is_none() {
+            map.get(&**prefix).copied().into_iter().for_each(&mut *found);
+        }
+        if next != "#" {
+            prefix.push('/');
+            search(map, prefix, rest, found);
+        }
+        prefix.truncate(start);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        #[test]
+        fn search_finds_the_filters_that_match(
+            filters in prop::collection::btree_set("((a|b|\\$a|\\+|)/){0,3}(a|b|\\$a|\\+|#|)", LISTED_MAX + 1..60),
+            name in "((a|b|\\$a|\\+|#|)/){0,3}(a|b|\\$a|#|)",
+        ) {
+            let (mut all, numbered) = (Subscriptions::default(), || filters.iter().zip(0..));
+            numbered().for_each(|(filter, id)| _ = all.insert(filter, subscription(Qos::AtMostOnce, id)));
+            let matching = numbered().filter(|(filter, _)| topic::matches(filter, &name));
+            let found = all.terms(&name, false).map(|terms| terms.ids.clone()).unwrap_or_default();
+            prop_assert_eq!(found, matching.map(|(_, id)| id).collect::<Vec<u32>>());
+        }
+    }
 
     fn subscription(qos: Qos, id: u32) -> Subscription {
         Subscription { options: SubscribeOptions { qos, ..SubscribeOptions::default() }, id: Some(id) }

@@ -139,6 +139,17 @@ impl Topology {
         records
     }
 
+    /// Returns the bindings from an exchange to a queue or an exchange with one key. They differ in their arguments.
+    pub fn bindings_by_key(&self, source: &str, to: &DestinationName, key: &Name) -> Vec<BindingRecord> {
+        let exchange = self.exchange_id(source).and_then(|source| self.at(source));
+        let Some((exchange, destination)) = exchange.zip(self.find_destination(to).ok()) else {
+            return Vec::new();
+        };
+        let sets =
+            exchange.bindings.get(&(destination, key.clone())).into_iter().flat_map(ArgumentSets::keys);
+        sets.filter_map(|set| self.record(&exchange.record.name, destination, key, set)).collect()
+    }
+
     /// Returns the names of the queues that are bound to a topic exchange with exactly this key.
     pub fn queues_bound_by<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Name> {
         let bound = self.exchanges.iter().flatten().flat_map(move |exchange| match &exchange.router {

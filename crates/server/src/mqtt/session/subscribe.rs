@@ -216,22 +216,23 @@ impl Session {
 
     /// Removes the bindings with this key, except the one that was just made.
     fn unbind(&mut self, key: &str, new: Option<(&QueueHandle, Subscription)>) -> Result<(), Failure> {
-        let exchange = &*self.mqtt.settings.exchange;
+        let (exchange, key) = (&*self.mqtt.settings.exchange, &Name::truncated(key));
         for queue in self.queues.iter().flatten() {
             let destination = DestinationName::Queue(queue.definition.name.clone());
-            let bindings = self.client.vhost.with_topology(|topology| topology.bindings_to(&destination));
+            let bindings = self
+                .client
+                .vhost
+                .with_topology(|topology| topology.bindings_by_key(exchange, &destination, key));
             let is_new = |binding: &BindingRecord| {
                 new.is_some_and(|(of, subscription)| {
                     of.id == queue.id && read(&binding.arguments, queue) == subscription
                 })
             };
-            for binding in bindings {
-                if &*binding.source == exchange && &*binding.routing_key == key && !is_new(&binding) {
-                    match groups::inner_key(key) {
-                        // Topic permissions do not apply to this key.
-                        Some(_) => self.client.vhost.unbind(self.client.broker.store(), binding)?,
-                        None => self.client.unbind(binding)?,
-                    }
+            for binding in bindings.into_iter().filter(|binding| !is_new(binding)) {
+                match groups::inner_key(key) {
+                    // Topic permissions do not apply to this key.
+                    Some(_) => self.client.vhost.unbind(self.client.broker.store(), binding)?,
+                    None => self.client.unbind(binding)?,
                 }
             }
         }

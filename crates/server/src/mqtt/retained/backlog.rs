@@ -3,7 +3,7 @@
 //! The position is in memory. A persistent session also has the unfinished filters in an argument of its `qos1` queue,
 //! so that they start over after a restart.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 use posthouse_model::field::{FieldTable, FieldValue};
@@ -35,6 +35,8 @@ pub(in crate::mqtt) struct RetainedBacklog {
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) wanted: VecDeque<Wanted>,
+    /// The filters of `wanted`.
+    filters: HashSet<Arc<str>>,
     /// Messages copied, plus the session's deliveries before copying began.
     pub(super) copied: u64,
     /// Whether a message was copied since the log was last synced for this backlog.
@@ -45,11 +47,31 @@ pub(super) struct State {
     pub(super) waker: Option<Arc<SessionWaker>>,
 }
 
+impl State {
+    /// Adds a subscription. A repeated one starts over, so that a client cannot grow the list.
+    pub(super) fn add(&mut self, wanted: Wanted) {
+        if !self.filters.insert(wanted.filter.clone()) {
+            self.wanted.retain(|earlier| earlier.filter != wanted.filter);
+        }
+        self.wanted.push_back(wanted);
+    }
+
+    /// Removes up to `most` leading subscriptions that no retained topic begins like. The last of all stays: it ends
+    /// the backlog.
+    fn skip_unmatched(&mut self, topics: &Topics, most: usize) {
+        for _ in 0..most.min(self.wanted.len().saturating_sub(1)) {
+            let is_unmatched = |wanted: &mut Wanted| wanted.candidates(topics).next().is_none();
+            let Some(skipped) = self.wanted.pop_front_if(is_unmatched) else { return };
+            self.filters.remove(&skipped.filter);
+        }
+    }
+}
+
 impl RetainedBacklog {
     /// Creates the state for a connection with `delivered` deliveries so far.
     pub(super) fn new(waker: Arc<SessionWaker>, delivered: u64, stored_in: Option<Arc<QueueHandle>>) -> Self {
-        let (wanted, waker) = (VecDeque::new(), Some(waker));
-        let state = State { wanted, copied: delivered, is_unsynced: false, is_busy: false, waker };
+        let (wanted, filters, waker) = (VecDeque::new(), HashSet::new(), Some(waker));
+        let state = State { wanted, filters, copied: delivered, is_unsynced: false, is_busy: false, waker };
         Self { state: Mutex::new(state), stored_in }
     }
 
@@ -91,6 +113,8 @@ impl RetainedBacklog {
 
     /// Copies one batch and wakes the session. For an offline client, copies all that fits. Reads from disk.
     pub(super) fn copy(&self, client: &Client, topics: &Mutex<Topics>, mut capacity: Option<Capacity>) {
+        // In a cluster, later subscriptions may need messages that the following request does not bring.
+        let mut skipped_max = self.lock().wanted.len().saturating_sub(1);
         if client.broker.is_in_cluster() {
             Retained::catch_up(&client.broker, &client.vhost, topics);
         }
@@ -99,6 +123,7 @@ impl RetainedBacklog {
                 self.copy_portion(client, topics, capacity);
             }
             let mut state = self.lock();
+            state.skip_unmatched(&Retained::lock(topics), std::mem::take(&mut skipped_max));
             let next = state.wanted.front().filter(|_| state.waker.is_none());
             capacity = next.and_then(|wanted| match self.stored_in {
                 Some(_) => wanted.capacity(0),
@@ -126,6 +151,8 @@ impl RetainedBacklog {
             state.wanted.pop_front_if(|front| Arc::ptr_eq(&front.filter, &wanted.filter)).is_some();
         if is_current && !is_over {
             state.wanted.push_front(wanted);
+        } else if is_current {
+            state.filters.remove(&wanted.filter);
         }
         if !state.wanted.is_empty() || self.stored_in.is_none() {
             return;

@@ -18,10 +18,7 @@ const NEARLY_EMPTY: u64 = 100;
 impl Session {
     /// Schedules the matching retained messages with numbers below `until` for a new subscription.
     pub(in crate::mqtt) fn feed_retained(&mut self, filter: &str, queue: Arc<QueueHandle>, until: Seq) {
-        let mut state = self.retained_backlog().lock();
-        // A repeated subscription starts over, so that a client cannot grow the pending list.
-        state.wanted.retain(|earlier| *earlier.filter != *filter);
-        state.wanted.push_back(Wanted::new(filter, queue, until));
+        self.retained_backlog().lock().add(Wanted::new(filter, queue, until));
     }
 
     fn retained_backlog(&mut self) -> &RetainedBacklog {

@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::monitoring::statistics::KindStats;
+use posthouse_node::monitoring::statistics::Totals;
 use posthouse_node::monitoring::statistics::counts::Removed;
 use posthouse_node::session::channel_counts::DeliveryCounts;
 use posthouse_node::session::protocol::Protocol;
-use posthouse_node::vhost::activity::{ActivityCounts, Counted, SIZE_LIMITS, Sizes};
+use posthouse_node::vhost::activity::{Counted, SIZE_LIMITS};
 
 use super::View;
 use super::text::{Family, Kind, Text};
@@ -123,27 +123,18 @@ pub(super) fn label(kind: QueueKind) -> &'static str {
 
 /// Writes all global metrics.
 pub(super) fn write(text: &mut Text, view: &View) {
-    let vhosts = &view.sample.vhosts;
-    let published = Protocol::ALL.map(|protocol| {
-        let mut all = ActivityCounts::default();
-        vhosts.iter().for_each(|stats| all.add(&stats.vhost.activity().counts_of(protocol)));
-        all
-    });
+    let totals = view.sample.totals();
     for (name, help, counted) in PUBLISHED {
         text.family(Family { name, kind: Kind::Counter, help });
-        for (protocol, counts) in Protocol::ALL.iter().zip(&published) {
+        for (protocol, counts) in Protocol::ALL.iter().zip(&totals.activity) {
             text.value(name, &[label_of(*protocol)], counts.of(*counted));
         }
         text.value(name, &[STREAM], 0);
     }
-    let of_kind = |kind: QueueKind, read: &dyn Fn(&KindStats) -> u64| -> u64 {
-        vhosts.iter().map(|vhost| read(&vhost.kinds[kind as usize])).sum()
-    };
     for (name, help, read) in DELIVERED {
         text.family(Family { name, kind: Kind::Counter, help });
         for (protocol, kind) in Protocol::ALL.into_iter().flat_map(|p| QueueKind::ALL.map(|kind| (p, kind))) {
-            let counts = vhosts.iter().map(|vhost| &vhost.deliveries[protocol as usize][kind as usize]);
-            let total: u64 = counts.map(read).sum();
+            let total = read(&totals.deliveries[protocol as usize][kind as usize]);
             text.value(name, &[label_of(protocol), ("queue_type", label(kind))], total);
         }
         text.value(name, &[STREAM, ("queue_type", label(QueueKind::Stream))], 0);
@@ -152,8 +143,8 @@ pub(super) fn write(text: &mut Text, view: &View) {
         text.family(Family { name, kind: Kind::Counter, help });
         // Streams remove messages only by retention.
         for kind in [QueueKind::Classic, QueueKind::Quorum] {
-            let dead_lettered = of_kind(kind, &|stats| read(&stats.dead_lettered));
-            let all = of_kind(kind, &|stats| read(&stats.counts.removed));
+            let stats = &totals.kinds[kind as usize];
+            let (dead_lettered, all) = (read(&stats.dead_lettered), read(&stats.counts.removed));
             let queue_type = ("queue_type", label(kind));
             for (strategy, total) in [("at_least_once", dead_lettered), ("disabled", all - dead_lettered)] {
                 text.value(name, &[queue_type, ("dead_letter_strategy", strategy)], total);
@@ -165,7 +156,7 @@ pub(super) fn write(text: &mut Text, view: &View) {
         let help = "Errors of the stream protocol, which is not supported";
         text.single(Family { name, kind: Kind::Counter, help }, &[STREAM], 0);
     }
-    write_sizes(text, view);
+    write_sizes(text, &totals);
 }
 
 /// Writes the numbers of publishers and consumers.
@@ -191,15 +182,10 @@ fn write_clients(text: &mut Text, view: &View) {
     }
 }
 
-fn write_sizes(text: &mut Text, view: &View) {
+fn write_sizes(text: &mut Text, totals: &Totals) {
     let help = "Sizes of messages received from publishers";
     text.family(Family { name: "message_size_bytes", kind: Kind::Histogram, help });
-    for protocol in Protocol::ALL {
-        let mut all = Sizes::default();
-        for sizes in view.sample.vhosts.iter().map(|vhost| vhost.vhost.activity().sizes(protocol)) {
-            all.messages.iter_mut().zip(sizes.messages).for_each(|(all, more)| *all += more);
-            all.bytes += sizes.bytes;
-        }
+    for (protocol, all) in Protocol::ALL.into_iter().zip(&totals.sizes) {
         text.histogram("message_size_bytes", &[label_of(protocol)], SIZE_LIMITS, (&all.messages, all.bytes));
     }
 }

@@ -88,6 +88,8 @@ pub struct QueueState {
     pub dead_lettering: bool,
     /// Whether a retry is scheduled for unroutable dead letters.
     pub dead_lettering_apart: bool,
+    /// Whether the statistics have it. If not, its deletion must report its counts.
+    pub(crate) is_sampled: bool,
     /// Publishers that are throttled because of this queue.
     pub waiting: Rare<Vec<Arc<SessionWaker>>>,
     /// Sessions whose `basic.get` waits for a message to be paged in.
@@ -213,6 +215,7 @@ impl QueueState {
             converting: false,
             dead_lettering: false,
             dead_lettering_apart: false,
+            is_sampled: false,
             waiting: Rare::default(),
             getting: Rare::default(),
             capacity_waiters: Rare::default(),

@@ -63,6 +63,12 @@ impl Sizes {
         self.messages[class] += 1;
         self.bytes += bytes;
     }
+
+    /// Adds other counts to these.
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.messages.iter_mut().zip(other.messages).for_each(|(all, more)| *all += more);
+        self.bytes += other.bytes;
+    }
 }
 
 /// Events in a virtual host since the broker started.

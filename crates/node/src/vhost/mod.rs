@@ -27,6 +27,7 @@ use serde_json::Value;
 
 use crate::cluster::nodes::NodeNumber;
 use crate::monitoring::events::{self, Events};
+use crate::monitoring::statistics::totals::Unsampled;
 use crate::publish::quotas::account::Account;
 use crate::queue::handle::QueueHandle;
 use crate::session::waker::SessionWaker;
@@ -53,6 +54,7 @@ pub struct VirtualHost {
     is_traced: AtomicBool,
     account: Arc<Account>,
     activity: Activity,
+    unsampled: Unsampled,
     events: Arc<Events>,
     inner: RwLock<Inner>,
     /// Locked after `inner`, never before it.
@@ -135,6 +137,7 @@ impl VirtualHost {
             is_traced: AtomicBool::new(false),
             account: Arc::default(),
             activity: Activity::default(),
+            unsampled: Unsampled::default(),
             events,
             inner: RwLock::new(inner),
             histories: Mutex::default(),
@@ -356,6 +359,11 @@ impl VirtualHost {
     /// Counts of its events since the start.
     pub fn activity(&self) -> &Activity {
         &self.activity
+    }
+
+    /// Counts of its deleted queues that the statistics have yet to take.
+    pub(crate) fn unsampled(&self) -> &Unsampled {
+        &self.unsampled
     }
 
     /// Limit of bytes stored in its queues; none for no limit.

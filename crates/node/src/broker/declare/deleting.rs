@@ -81,6 +81,7 @@ impl Broker {
                     segments.release(location);
                 }
             }
+            vhost.unsampled().count(&state);
             state.machine = Machine::default();
             effects.cancel_timer(queue);
             effects.sessions.extend(state.waiting.take());

@@ -26,12 +26,14 @@ pub mod history;
 pub mod process;
 mod queue_lists;
 mod samples;
+pub(crate) mod totals;
 
 use counts::Counts;
 use delay::Delay;
 use history::History;
 use process::ProcessCounts;
-pub use samples::{KindStats, QueueStats, VhostStats};
+pub use samples::{QueueStats, VhostStats};
+pub use totals::{ByKind, KindStats, Totals};
 
 /// Shortest pause between two samples.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -74,7 +76,7 @@ pub struct Sample {
     /// Writes and syncs of the log.
     pub log: History<LogCounts>,
     /// Events of deleted virtual hosts.
-    deleted: (Counts, ActivityCounts),
+    deleted: Totals,
 }
 
 /// Statistics of a connection.
@@ -183,7 +185,7 @@ impl Sample {
             churn: History::new(now_ms, connections.churn()),
             process: History::new(now_ms, ProcessCounts::now(store)),
             log: History::new(now_ms, log_counts(services)),
-            deleted: (Counts::default(), ActivityCounts::default()),
+            deleted: Totals::default(),
         }
     }
 
@@ -195,16 +197,18 @@ impl Sample {
             let traffic = traffic.get(&**vhost.name()).copied().unwrap_or_default();
             VhostStats::next(before, vhost, turn, traffic)
         });
-        let (vhosts, mut deleted): (Vec<_>, _) = (vhosts.collect(), self.deleted);
+        let (vhosts, mut deleted): (Vec<_>, _) = (vhosts.collect(), self.deleted.clone());
         let is_there = |before: &VhostStats| {
             let same = find_vhost(&vhosts, before.vhost.name());
             same.is_some_and(|same| Arc::ptr_eq(&same.vhost, &before.vhost))
         };
         for gone in self.vhosts.iter().filter(|before| !is_there(before)) {
-            deleted.0.add_events(&gone.messages.counts);
-            deleted.1.add(&gone.activity.counts);
+            VhostStats::next(Some(gone), gone.vhost.clone(), turn, TrafficCounts::default())
+                .add_to(&mut deleted);
         }
-        let (mut messages, mut activity) = deleted;
+        let (mut messages, mut activity) = (Counts::default(), ActivityCounts::default());
+        deleted.kinds.iter().for_each(|kind| messages.add_events(&kind.counts));
+        deleted.activity.iter().for_each(|counts| activity.add(counts));
         for stats in &vhosts {
             messages.add(&stats.messages.counts);
             activity.add(&stats.activity.counts);
@@ -221,6 +225,13 @@ impl Sample {
             log: self.log.next_of_day(now_ms, log_counts(broker.services())),
             deleted,
         }
+    }
+
+    /// Returns the events of all virtual hosts, including deleted ones.
+    pub fn totals(&self) -> Totals {
+        let mut totals = self.deleted.clone();
+        self.vhosts.iter().for_each(|stats| stats.add_to(&mut totals));
+        totals
     }
 
     /// Returns the bytes of memory that queues take by type, as in [`QueueKind::ALL`].
@@ -274,9 +285,12 @@ fn next<C: Copy + PartialEq>(before: Option<&History<C>>, now_ms: u64, counts: C
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::messages::send::tests::send;
+    use crate::admin::messages::take::get;
     use crate::broker::declare::{DeleteIf, QueueDeclaration};
     use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
+    use crate::session::consuming::settling::Verdict;
 
     #[test]
     fn list_of_many_queues_follows_declarations_and_deletions_without_a_new_sample() {
@@ -307,5 +321,35 @@ mod tests {
             assert_eq!(sample.activity.counts, first.activity.counts);
         }
         assert_eq!(first.vhosts[0].queues.len(), RESAMPLED_QUEUES_MAX + 1);
+    }
+
+    #[test]
+    fn totals_keep_all_events_of_deleted_queues_and_virtual_hosts() {
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
+        let vhost = broker.vhost("/").unwrap();
+        let use_queue = || {
+            let declaration = QueueDeclaration { name: "q".into(), ..QueueDeclaration::default() };
+            broker.declare_queue(&vhost, declaration, 1).unwrap();
+            send(&broker, ("", "q"), &[b"a", b"b"]).unwrap();
+            get(&broker, "/", "q", 2, Some(Verdict::Acknowledge)).unwrap();
+        };
+        let delete_queue = || broker.delete_queue(&vhost, "q", DeleteIf::default(), None).unwrap();
+        let sampled = || {
+            let sample = broker.statistics().sample(&broker);
+            let acknowledged = sample.totals().deliveries[0][QueueKind::Classic as usize].ack;
+            assert_eq!(sample.messages.counts.ack, acknowledged);
+            acknowledged
+        };
+        use_queue();
+        delete_queue();
+        assert_eq!(sampled(), 2, "a queue that no sample had");
+        use_queue();
+        assert_eq!(sampled(), 4);
+        use_queue();
+        delete_queue();
+        assert_eq!(sampled(), 6, "events after the queue's last sample");
+        use_queue();
+        broker.delete_vhost("/");
+        assert_eq!([sampled(), sampled()], [8, 8]);
     }
 }

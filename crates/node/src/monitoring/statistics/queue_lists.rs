@@ -5,7 +5,8 @@ use std::sync::Arc;
 use foldhash::fast::RandomState;
 use hashbrown::HashSet;
 
-use super::samples::{QueueStats, VhostStats, forget_deleted_exchanges};
+use super::counts::Stored;
+use super::samples::{QueueStats, Turn, VhostStats, forget_deleted_exchanges};
 use crate::queue::handle::QueueHandle;
 
 /// The queues that were declared or deleted since a sample.
@@ -29,7 +30,8 @@ impl VhostStats {
         let mut deleted: HashSet<_, _> = self.queues.iter().map(|stats| Arc::as_ptr(&stats.queue)).collect();
         let declared = self.vhost.queues_where(|queue| !deleted.remove(&Arc::as_ptr(queue)));
         forget_deleted_exchanges(&self.vhost);
-        Some(Changes { epoch, declared: declared.into_iter().map(QueueStats::new).collect(), deleted })
+        let first = |queue| QueueStats::next(None, queue, Turn::now(), &mut Stored::default());
+        Some(Changes { epoch, declared: declared.into_iter().map(first).collect(), deleted })
     }
 
     /// Corrects its list and the numbers of queues. Totals of messages and histories follow with the next sample.
@@ -37,7 +39,7 @@ impl VhostStats {
         let queues = Arc::make_mut(&mut self.queues);
         for gone in queues.extract_if(.., |stats| deleted.contains(&Arc::as_ptr(&stats.queue))) {
             self.kinds[gone.kind as usize].queues -= 1;
-            self.deleted[gone.kind as usize].add_events(&gone);
+            gone.add_last_events(&mut self.deleted);
         }
         declared.iter().for_each(|new| self.kinds[new.kind as usize].queues += 1);
         if !declared.is_empty() {

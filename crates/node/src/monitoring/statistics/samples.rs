@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use posthouse_model::queue_kind::QueueKind;
 
-use super::counts::{Counts, Removed, Stored};
+use super::counts::{Counts, Stored};
 use super::delay::Delay;
 use super::history::{HOUR_MS, History, MINUTE_MS};
 use super::next;
+use super::totals::{self, ByKind, Totals};
 use crate::clock;
-use crate::queue::handle::QueueHandle;
+use crate::queue::handle::{QueueHandle, QueueState};
 use crate::session::connections::TrafficCounts;
 use crate::session::protocol::Protocol;
 use crate::vhost::VirtualHost;
@@ -29,6 +30,11 @@ pub(super) struct Turn {
 }
 
 impl Turn {
+    /// The turn of a queue that is read between samples.
+    pub(super) fn now() -> Self {
+        Self { now_ms: clock::uptime_ms(), kept_ms: MINUTE_MS }
+    }
+
     pub(super) fn new(now_ms: u64, vhosts: &[VhostStats]) -> Self {
         let busy: usize = vhosts.iter().map(|vhost| vhost.busy).sum();
         Self { now_ms, kept_ms: if busy > BUSY_MAX { MINUTE_MS } else { HOUR_MS } }
@@ -47,11 +53,11 @@ pub struct VhostStats {
     /// Totals of all queues. Events include those of deleted queues.
     pub messages: History<Counts>,
     /// The same by type of queue, as in [`QueueKind::ALL`].
-    pub kinds: [KindStats; QueueKind::ALL.len()],
+    pub kinds: ByKind,
     /// Where the messages of all queues are stored. Not kept for each queue, which would take memory.
     pub stored: Stored,
     /// Events of deleted queues.
-    pub(super) deleted: [KindStats; QueueKind::ALL.len()],
+    pub(super) deleted: ByKind,
     /// Deliveries by protocol, as in [`Protocol::ALL`].
     pub deliveries: [Deliveries; Protocol::ALL.len()],
     /// Publishes, and queues created and deleted.
@@ -66,27 +72,6 @@ pub struct VhostStats {
     pub delay: History<Delay>,
     /// Exchanges that clients have published to, by name.
     exchanges: Vec<(Arc<str>, History<ExchangeCounts>)>,
-}
-
-/// Totals of the queues of one type.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct KindStats {
-    /// How many there are.
-    pub queues: u64,
-    /// Their messages.
-    pub counts: Counts,
-    /// The part of [`Counts::removed`] that was in queues with a dead-letter exchange.
-    pub dead_lettered: Removed,
-}
-
-impl KindStats {
-    pub(super) fn add_events(&mut self, queue: &QueueStats) {
-        let counts = queue.counts();
-        self.counts.add_events(&counts);
-        if queue.dead_letters {
-            self.dead_lettered.add(&counts.removed);
-        }
-    }
 }
 
 /// Statistics of a queue. They are small for an idle queue: there may be many.
@@ -129,6 +114,7 @@ impl VhostStats {
             None => vhost.queues(),
         };
         let mut deleted = before.map(|before| before.deleted).unwrap_or_default();
+        totals::add_events(&mut deleted, &vhost.unsampled().take());
         let (mut consumers, mut busy, mut stored) = (0, 0, Stored::default());
         // Both lists are by name.
         let mut known = before.map_or(&[][..], |before| &before.queues[..]).iter().peekable();
@@ -137,7 +123,7 @@ impl VhostStats {
                 known.queue.definition.name <= queue.definition.name && known.queue.id != queue.id
             };
             while let Some(gone) = known.next_if(is_gone) {
-                deleted[gone.kind as usize].add_events(gone);
+                gone.add_last_events(&mut deleted);
             }
             let before = known.next_if(|known| known.queue.id == queue.id);
             let stats = QueueStats::next(before, queue, turn, &mut stored);
@@ -146,13 +132,13 @@ impl VhostStats {
             stats
         });
         let queues: Arc<Vec<_>> = Arc::new(queues.collect());
-        known.for_each(|gone| deleted[gone.kind as usize].add_events(gone));
+        known.for_each(|gone| gone.add_last_events(&mut deleted));
         let (mut kinds, mut all) = (deleted, Counts::default());
         for queue in queues.iter() {
             let kind = &mut kinds[queue.kind as usize];
             kind.queues += 1;
             kind.counts.add_lengths(&queue.counts());
-            kind.add_events(queue);
+            kind.add_queue(&queue.counts(), queue.dead_letters);
         }
         kinds.iter().for_each(|kind| all.add(&kind.counts));
         let delay = Delay::longest(&queues);
@@ -190,6 +176,18 @@ impl VhostStats {
         }
     }
 
+    /// Adds its events to those of other virtual hosts. Publishes are counted up to now.
+    pub(super) fn add_to(&self, totals: &mut Totals) {
+        totals::add_events(&mut totals.kinds, &self.kinds);
+        for (index, protocol) in Protocol::ALL.into_iter().enumerate() {
+            totals.activity[index].add(&self.vhost.activity().counts_of(protocol));
+            totals.sizes[index].add(&self.vhost.activity().sizes(protocol));
+            for (all, more) in totals.deliveries[index].iter_mut().zip(&self.deliveries[index]) {
+                *all = all.with(more, |all, more| all + more);
+            }
+        }
+    }
+
     /// Returns the exchanges that clients have published to, by name.
     pub fn exchanges(&self) -> impl Iterator<Item = (&str, &History<ExchangeCounts>)> {
         self.exchanges.iter().map(|(name, history)| (&**name, history))
@@ -220,20 +218,44 @@ impl QueueStats {
         changed.unwrap_or_else(|| History::new(self.since_ms, Counts::default())).until(self.taken_ms)
     }
 
-    /// Takes the first statistics of a queue.
+    /// Takes the statistics of a queue that no sample has.
     pub fn new(queue: Arc<QueueHandle>) -> Self {
-        Self::next(
-            None,
-            queue,
-            Turn { now_ms: clock::uptime_ms(), kept_ms: MINUTE_MS },
-            &mut Stored::default(),
-        )
+        Self::read(None, queue, Turn::now(), &mut Stored::default())
     }
 
-    fn next(before: Option<&Self>, queue: Arc<QueueHandle>, turn: Turn, stored: &mut Stored) -> Self {
+    /// Takes the statistics of a queue for a sample.
+    pub(super) fn next(
+        before: Option<&Self>,
+        queue: Arc<QueueHandle>,
+        turn: Turn,
+        stored: &mut Stored,
+    ) -> Self {
+        if before.is_none() {
+            let mut state = queue.lock();
+            state.is_sampled |= !state.deleted;
+        }
+        Self::read(before, queue, turn, stored)
+    }
+
+    /// Adds the events of the queue, which is deleted, including those since this sample.
+    pub(super) fn add_last_events(&self, deleted: &mut ByKind) {
+        let counts = Self::counts_of(Some(self), &self.queue.lock(), &mut Stored::default());
+        deleted[self.kind as usize].add_queue(&counts, self.dead_letters);
+    }
+
+    fn counts_of(before: Option<&Self>, state: &QueueState, stored: &mut Stored) -> Counts {
+        match (state.deleted, before.filter(|_| state.is_sampled)) {
+            (false, _) => Counts::of(state, stored),
+            // The counts of removals are deleted with the messages.
+            (true, Some(before)) => Counts { removed: before.counts().removed, ..Counts::of(state, stored) },
+            (true, None) => Counts::default(),
+        }
+    }
+
+    fn read(before: Option<&Self>, queue: Arc<QueueHandle>, turn: Turn, stored: &mut Stored) -> Self {
         let Turn { now_ms, kept_ms } = turn;
         let state = queue.lock();
-        let counts = Counts::of(&state, stored);
+        let counts = Self::counts_of(before, &state, stored);
         let consumers = state.machine.consumers().len() as u32;
         let is_able = if state.machine.consumers().any_active() { u16::MAX } else { 0 };
         let memory = state.machine.memory_bytes() + state.machine.descriptor_bytes();

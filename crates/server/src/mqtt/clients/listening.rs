@@ -30,14 +30,14 @@ impl Session {
             return Ok(());
         }
         // Held throughout, so that the last client to disconnect cannot stop forwarding for a new client.
-        let mut listeners = self.mqtt.listeners.lock();
+        let mqtt = self.mqtt.clone();
+        let mut listeners = mqtt.listeners.lock();
         broker.listen(&self.client.vhost, &self.mqtt.settings.exchange)?;
         let count = listeners.entry(self.client.vhost.name().clone()).or_default();
         *count += 1;
-        let is_first = *count == 1;
-        drop(listeners);
         self.listens = true;
-        if is_first {
+        // A round under way may be that of the first client.
+        if *count == 1 || mqtt.subscribers.is_busy() {
             self.wait_for_other_nodes();
         }
         Ok(())

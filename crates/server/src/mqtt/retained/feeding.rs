@@ -61,7 +61,8 @@ impl Session {
     pub(in crate::mqtt) fn feed(&mut self) {
         let Some(feeding) = &self.feeding else { return };
         let mut state = feeding.lock();
-        if state.is_busy {
+        // A message that a node retains before it has the subscription would be neither copied nor delivered.
+        if state.is_busy || self.gate.handed > self.client.passed().handed {
             return;
         }
         let Some(wanted) = state.wanted.front() else {

@@ -273,11 +273,7 @@ impl VirtualHost {
     ) -> Vec<Arc<QueueHandle>> {
         let mut queues: Vec<_> = self.inner.read().queues.values().filter(is_wanted).cloned().collect();
         let schedule = self.schedule();
-        let is_hidden = |queue: &Arc<QueueHandle>| {
-            let waits = schedule.as_ref().is_some_and(|schedule| Arc::ptr_eq(schedule.queue(), queue));
-            waits || queue.definition.name.starts_with(REPLY_QUEUE_PREFIX)
-        };
-        queues.retain(|queue| !is_hidden(queue));
+        queues.retain(|queue| !is_hidden(queue, schedule.as_deref()));
         queues.sort_unstable_by(|a, b| a.definition.name.cmp(&b.definition.name));
         queues
     }
@@ -384,4 +380,10 @@ impl VirtualHost {
     pub(crate) fn windows(&self) -> MutexGuard<'_, WindowsByExchange> {
         self.windows.lock()
     }
+}
+
+/// Whether a queue is behind `amq.rabbitmq.reply-to`, or that of its virtual host's schedule.
+pub(crate) fn is_hidden(queue: &Arc<QueueHandle>, schedule: Option<&Schedule>) -> bool {
+    schedule.is_some_and(|schedule| Arc::ptr_eq(schedule.queue(), queue))
+        || queue.definition.name.starts_with(REPLY_QUEUE_PREFIX)
 }

@@ -12,8 +12,8 @@ use crate::queue::handle::{Machine, QueueHandle, QueueState};
 use crate::queue::paging;
 use crate::queue::update::Effects;
 use crate::session::protocol::Protocol;
-use crate::vhost::VirtualHost;
 use crate::vhost::activity::Counted;
+use crate::vhost::{VirtualHost, is_hidden};
 
 impl Broker {
     /// Deletes a queue by name. Returns the number of its ready and delayed messages. A missing queue is no error.
@@ -81,7 +81,9 @@ impl Broker {
                     segments.release(location);
                 }
             }
-            vhost.unsampled().count(&state);
+            if !is_hidden(queue, inner.schedule.as_deref()) {
+                vhost.unsampled().count(&state);
+            }
             state.machine = Machine::default();
             effects.cancel_timer(queue);
             effects.sessions.extend(state.waiting.take());

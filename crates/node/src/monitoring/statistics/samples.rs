@@ -259,7 +259,10 @@ impl QueueStats {
         let consumers = state.machine.consumers().len() as u32;
         let is_able = if state.machine.consumers().any_active() { u16::MAX } else { 0 };
         let memory = state.machine.memory_bytes() + state.machine.descriptor_bytes();
-        let dead_letters = state.machine.settings().dead_letter_exchange.is_some();
+        let dead_letters = match before {
+            Some(before) if state.deleted => before.dead_letters,
+            _ => state.machine.settings().dead_letter_exchange.is_some(),
+        };
         let kind = state.setup.kind();
         drop(state);
         let changed = match before {

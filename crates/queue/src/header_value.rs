@@ -9,6 +9,7 @@ use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
 
 /// Returns the value of a message's header of that name; none when it has none.
+#[inline]
 pub(crate) fn find<'a>(record: &Record<'a>, name: &[u8]) -> Option<RawValue<'a>> {
     // Stored headers were validated on arrival.
     HeaderView::parse(record.header()).ok()?.headers()?.get(name)
@@ -16,6 +17,7 @@ pub(crate) fn find<'a>(record: &Record<'a>, name: &[u8]) -> Option<RawValue<'a>>
 
 /// Returns the hash that stands for a value, also on disk: it must stay the same. Integers of all widths are compared
 /// by value, and with nothing else.
+#[inline]
 pub(crate) fn hash(value: RawValue<'_>) -> Option<u128> {
     match value {
         RawValue::LongStr(bytes) | RawValue::Bytes(bytes) => Some(hash_bytes(0, bytes)),
@@ -31,6 +33,7 @@ pub(crate) fn hash(value: RawValue<'_>) -> Option<u128> {
     }
 }
 
+#[inline]
 fn hash_bytes(kind: u8, bytes: &[u8]) -> u128 {
     let half = |seed| u128::from(FixedState::with_seed(seed).hash_one((kind, bytes)));
     half(1) << 64 | half(2)

@@ -42,6 +42,7 @@ pub enum RawValue<'a> {
 
 impl<'a> RawTable<'a> {
     /// Takes the table at the start of `bytes` (its length first) and returns how many bytes it has.
+    #[inline]
     pub fn parse(bytes: &'a [u8]) -> Result<(Self, usize), FieldError> {
         let mut rest = bytes;
         let entries = take_long(&mut rest)?;
@@ -59,11 +60,13 @@ impl<'a> RawTable<'a> {
     }
 
     /// Returns the first value of that name; `None` also when the bytes before it are malformed.
+    #[inline]
     pub fn get(&self, key: &[u8]) -> Option<RawValue<'a>> {
         self.iter().find(|(k, _)| *k == key).map(|(_, v)| v)
     }
 
     /// Reads every entry, those of inner tables included; whether one of them has the tag `L`. Names may be any bytes.
+    #[inline]
     pub fn check(&self) -> Result<bool, FieldError> {
         check_entries(self.entries, true, 1)
     }
@@ -174,6 +177,7 @@ fn check_entries(mut rest: &[u8], have_names: bool, depth: usize) -> Result<bool
     Ok(any_long_tag)
 }
 
+#[inline(always)] // Otherwise each value is returned through memory, and its tag is matched twice.
 pub(crate) fn take_value<'a>(rest: &mut &'a [u8]) -> Result<RawValue<'a>, FieldError> {
     let [tag] = take::<1>(rest)?;
     Ok(match tag {

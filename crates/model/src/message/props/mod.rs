@@ -150,9 +150,10 @@ impl<'a> HeaderView<'a> {
     }
 
     /// Returns the headers table, unchecked.
+    #[inline]
     pub fn headers(&self) -> Option<RawTable<'a>> {
-        let raw = self.headers_bytes()?;
-        RawTable::parse(raw).ok().map(|(table, _)| table)
+        let start = self.has(Property::Headers).then(|| self.start_of(Property::Headers))?;
+        RawTable::parse(self.payload.get(start..)?).ok().map(|(table, _)| table)
     }
 
     /// Returns the headers table's bytes, its length first.
@@ -164,10 +165,7 @@ impl<'a> HeaderView<'a> {
     /// Reads the headers table, if there is one, to its end; whether it has [long tags](crate::field::long_tags).
     #[inline]
     pub fn check_headers(&self) -> Result<bool, FieldError> {
-        match self.headers_bytes() {
-            None => Ok(false),
-            Some(raw) => RawTable::parse(raw)?.0.check(),
-        }
+        self.headers().map_or(Ok(false), |table| table.check())
     }
 
     /// Returns where the headers table is, its length first; where it would be, and empty, when there is none.
@@ -312,6 +310,7 @@ impl<'a> HeaderView<'a> {
     }
 
     /// Returns where the property starts, or would start.
+    #[inline]
     fn start_of(&self, property: Property) -> usize {
         walk(self.payload, property as u8 + 1).unwrap_or(self.payload.len())
     }
@@ -359,6 +358,7 @@ fn flags_of(fixed: &[u8; FIXED_BYTES]) -> u16 {
 }
 
 /// Returns where the properties end whose bits are `lowest` or above.
+#[inline]
 fn walk(payload: &[u8], lowest: u8) -> Result<usize, HeaderError> {
     let mut at = FIXED_BYTES;
     let truncated = |expected| HeaderError::Truncated { expected, got: payload.len() };

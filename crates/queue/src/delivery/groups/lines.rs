@@ -104,11 +104,13 @@ impl Groups {
         }
     }
 
-    /// Assigns a group to a consumer, or frees it.
+    /// Updates the indexes and counts for a group that was assigned to a consumer, or freed.
     pub(super) fn hand_over(&mut self, group: GroupId, before: Group, after: Group) {
-        for head in self.heads(group) {
-            self.remove_head(before, head);
-            self.insert_head(after, head);
+        if !self.lines.is_empty() {
+            for head in self.heads(group) {
+                self.remove_head(before, head);
+                self.insert_head(after, head);
+            }
         }
         let waiting = u64::from(after.waiting);
         if after.unacked > 0 {
@@ -129,7 +131,6 @@ impl Groups {
                 }
             }
         }
-        self.groups.insert(group, after);
     }
 
     pub(super) fn insert_head(&mut self, group: Group, seq: Seq) {

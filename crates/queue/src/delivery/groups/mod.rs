@@ -206,6 +206,9 @@ impl Groups {
 
     /// Returns the first message among `first..=last` that waits and that the taker may have.
     pub(crate) fn next_waiting(&mut self, first: Seq, last: Seq) -> Option<Seq> {
+        if self.lines.is_empty() && self.loose.is_empty() {
+            return None;
+        }
         let own = self.taker.consumer.and_then(|consumer| {
             let mut heads = self.reserved.range((consumer, first)..=(consumer, last));
             heads.next().map(|&(_, seq)| seq)
@@ -278,7 +281,8 @@ impl Groups {
         let entry = self.groups.entry(group).or_default();
         entry.unacked += 1;
         if entry.unacked == 1 {
-            let owner = Group { owner: consumer, ..*entry };
+            entry.owner = consumer;
+            let owner = *entry;
             self.hand_over(group, Group { unacked: 0, ..owner }, owner);
         }
     }
@@ -308,10 +312,19 @@ impl Groups {
         }
     }
 
+    /// Removes the first entry among `first..=last`. Mostly that is the oldest of all, which takes no search.
+    fn remove_first_entry(&mut self, first: Seq, last: Seq) -> Option<(Seq, Entry)> {
+        let oldest = self.entries.first_entry()?;
+        if *oldest.key() >= first {
+            return (*oldest.key() <= last).then(|| oldest.remove_entry());
+        }
+        let seq = *self.entries.range(first..=last).next()?.0;
+        self.entries.remove_entry(&seq)
+    }
+
     /// Forgets messages that were settled or removed.
     pub(crate) fn forget(&mut self, first: Seq, last: Seq) {
-        while let Some((&seq, &entry)) = self.entries.range(first..=last).next() {
-            self.entries.remove(&seq);
+        while let Some((seq, entry)) = self.remove_first_entry(first, last) {
             match entry.state {
                 State::Unacked => self.uncount_unacked(entry.group),
                 State::Passed | State::Returned => self.end_waiting(entry, seq),

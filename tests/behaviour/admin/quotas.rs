@@ -111,6 +111,7 @@ fn publishers_are_throttled_by_stored_bytes_of_a_user() {
     let queue = other.server_named(1);
     // Messages stored before the limit was set count.
     peer.publish_with(1, &Publish { body: &vec![b'x'; 600_000], ..Publish::to("", &queue) });
+    other.await_counts(1, &queue, (1, 0));
     other.publish_with(1, &Publish { body: &vec![b'x'; 2_000_000], ..Publish::to("", &queue) });
     other.await_counts(1, &queue, (2, 0));
     broker.ctl(&["set_user_limits", "guest", r#"{"max-stored-bytes":1000000}"#]);

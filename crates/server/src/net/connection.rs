@@ -195,6 +195,7 @@ async fn drive<S: Session>(
     // Nothing is read until then.
     let mut paused_until = None;
     loop {
+        session.out().wake();
         if paused_until.is_none() && !session.refuses_input() {
             take_in(io, session, &mut heartbeat)?;
         }
@@ -212,13 +213,7 @@ async fn drive<S: Session>(
         }
         let reads = paused_until.is_none() && !session.refuses_input();
         if reads && io.may_have_more {
-            if io.transport.keeps_turn() {
-                // tokio reserves the task that was woken last for this thread. Another task displaces it, so that an
-                // idle thread can run the consumer.
-                drop(tokio::spawn(async {}));
-            } else {
-                tokio::task::yield_now().await;
-            }
+            give_way(io.transport.keeps_turn()).await;
             if session.client().waker().has_mail() {
                 session.on_inbox(&mut inbox).map_err(End::Failed)?;
             }
@@ -243,6 +238,7 @@ async fn drive<S: Session>(
                     tokio::task::yield_now().await;
                 }
                 notified_at = now;
+                session.out().wake();
                 session.on_inbox(&mut inbox).map_err(End::Failed)?;
                 if inbox.resumed {
                     paused_until = resume(io, session, true);
@@ -262,6 +258,17 @@ async fn drive<S: Session>(
                 on_beat(io, session, &mut heartbeat, reads)?;
             }
         }
+    }
+}
+
+/// Lets other tasks run between two reads of a busy connection.
+async fn give_way(keeps_turn: bool) {
+    if keeps_turn {
+        // tokio reserves the task that was woken last for this thread. Another task displaces it, so that an idle
+        // thread can run the consumer.
+        drop(tokio::spawn(async {}));
+    } else {
+        tokio::task::yield_now().await;
     }
 }
 

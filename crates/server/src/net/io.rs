@@ -10,10 +10,11 @@ use posthouse_tls::handed_over::HandedOver;
 use tokio::io::Interest;
 
 use super::outbox::Outbox;
+use super::spare;
 use super::transport::{Received, Transport};
 
 /// The initial read size, also used while a connection is idle.
-const READ_BYTES_MIN: usize = 4 << 10;
+const READ_BYTES_MIN: usize = spare::BYTES;
 
 /// The maximum read size.
 const READ_BYTES_MAX: usize = 256 << 10;
@@ -60,6 +61,7 @@ impl Io {
 
     /// Reads without blocking; `None` if there is no input. 0 is the end of the stream.
     pub(super) fn try_read(&mut self) -> io::Result<Option<usize>> {
+        spare::lend(&mut self.input);
         let Received { bytes, may_have_more } = self.transport.read(&mut self.input, self.read_bytes)?;
         self.may_have_more = may_have_more;
         let Some(bytes) = bytes else { return Ok(None) };
@@ -85,10 +87,10 @@ impl Io {
         }
     }
 
-    /// Frees an idle connection's buffer before waiting; it would be most of that connection's memory.
+    /// Gives up an idle connection's buffer before waiting.
     pub(super) fn rest(&mut self) {
         if self.input.is_empty() && self.read_bytes == READ_BYTES_MIN {
-            self.input = Vec::new();
+            spare::take_back(&mut self.input);
             self.transport.shrink();
         }
     }

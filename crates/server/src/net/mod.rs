@@ -13,5 +13,6 @@ mod keepalive;
 pub mod listen;
 pub(crate) mod outbox;
 pub(crate) mod protocol;
+mod spare;
 mod transport;
 mod web_socket;

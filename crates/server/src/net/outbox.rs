@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::support::rare::Rare;
 
+use super::spare;
 use super::transport::Transport;
 
 /// Deliveries stop being added at this size. Its memory then has 256 KiB, unless the last one is large.
@@ -29,7 +30,7 @@ pub(crate) const STOP_READING_BYTES: usize = 1 << 20;
 pub(crate) const BY_REFERENCE_BYTES: usize = 16 << 10;
 
 /// Memory kept while nothing is to be written.
-const KEEP_BYTES: usize = 4 << 10;
+const KEEP_BYTES: usize = spare::BYTES;
 
 /// Memory that the outboxes of waiting connections hold, without those that have no more than [`KEEP_BYTES`].
 static HELD: AtomicUsize = AtomicUsize::new(0);
@@ -109,6 +110,12 @@ impl Outbox {
         transport.flush()
     }
 
+    /// Prepares for output after [`Self::rest`].
+    #[inline]
+    pub(crate) fn wake(&mut self) {
+        spare::lend(&mut self.bytes);
+    }
+
     /// Frees memory before waiting: the small buffer of an idle connection, and larger ones if the total is high.
     pub(crate) fn rest(&mut self) {
         if self.bytes.capacity() <= KEEP_BYTES || HELD.load(Ordering::Relaxed) > HELD_MAX / 2 {
@@ -146,7 +153,8 @@ impl Outbox {
 
     fn shrink_to(&mut self, keep_bytes: usize) {
         if self.is_empty() && self.bytes.capacity() > keep_bytes {
-            self.bytes = Vec::new();
+            self.bytes.clear();
+            spare::take_back(&mut self.bytes);
         }
     }
 

@@ -1,4 +1,4 @@
-//! `basic.publish` without a full decode.
+//! `basic.publish` without a full decode, and its confirm.
 //!
 //! ```text
 //! 0 60 | 0 40 | ticket u16 | exchange short string | routing key short string | bits: 1 mandatory, 2 immediate
@@ -7,6 +7,7 @@
 //!
 //! The route's bytes are what `basic.deliver` ends with, so they are stored unchanged.
 
+use crate::frame::{self, END, FrameKind, HEAD_BYTES};
 use crate::method::{DecodeError, Method};
 use crate::octets::Octets;
 
@@ -35,6 +36,19 @@ pub struct PublishView<'a> {
 #[inline]
 pub fn is_publish(payload: &[u8]) -> bool {
     payload.first_chunk() == Some(&IDS)
+}
+
+/// Appends the `basic.ack` frame that confirms publishes.
+#[inline]
+pub fn write_confirm(out: &mut Vec<u8>, channel: u16, delivery_tag: u64, multiple: bool) {
+    const PAYLOAD_BYTES: usize = 13;
+    let mut frame = [END; HEAD_BYTES + PAYLOAD_BYTES + 1];
+    let (head, payload) = frame.split_at_mut(HEAD_BYTES);
+    head.copy_from_slice(&frame::head(FrameKind::Method, channel, PAYLOAD_BYTES));
+    payload[..4].copy_from_slice(&[0, 60, 0, 80]);
+    payload[4..12].copy_from_slice(&delivery_tag.to_be_bytes());
+    payload[12] = multiple.into();
+    out.extend_from_slice(&frame);
 }
 
 impl<'a> PublishView<'a> {
@@ -97,6 +111,16 @@ mod tests {
             }
             let view = PublishView::parse(&payload).map(|_| ());
             prop_assert_eq!(view, Method::decode(&payload).map(|_| ()));
+        }
+    }
+
+    #[test]
+    fn confirm_is_the_frame_of_its_method() {
+        for (delivery_tag, multiple) in [(1, false), (0x0102_0304_0506_0708, true)] {
+            let (mut quick, mut general) = (Vec::new(), Vec::new());
+            write_confirm(&mut quick, 0x0a0b, delivery_tag, multiple);
+            crate::method::write_method(&mut general, 0x0a0b, &Method::BasicAck { delivery_tag, multiple });
+            assert_eq!(quick, general);
         }
     }
 }

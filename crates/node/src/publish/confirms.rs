@@ -91,14 +91,23 @@ impl Confirms {
         if through == self.confirmed {
             return None;
         }
-        let later = self.refused.split_off(&(through + 1));
-        let refused = std::mem::replace(&mut self.refused, later);
-        let confirmed = through - self.confirmed - refused.len() as u64;
-        let last = (self.confirmed + 1..=through).rev().find(|number| !refused.contains(number));
+        let (confirmed, last) = match self.refused.is_empty() {
+            true => (through - self.confirmed, Some(through)),
+            false => self.take_refused(through),
+        };
         self.confirmed = through;
         self.count += confirmed;
-        // The last number must not be one that the client has an answer for.
         last.map(|number| Answer { number, multiple: confirmed > 1 })
+    }
+
+    /// Forgets the refused publishes up to `through`. Returns how many others are unconfirmed, and the last of them: an
+    /// ack must not have a number that the client has an answer for.
+    #[cold]
+    fn take_refused(&mut self, through: u64) -> (u64, Option<u64>) {
+        let later = self.refused.split_off(&(through + 1));
+        let refused = std::mem::replace(&mut self.refused, later);
+        let last = (self.confirmed + 1..=through).rev().find(|number| !refused.contains(number));
+        (through - self.confirmed - refused.len() as u64, last)
     }
 
     /// Returns the number of publishes confirmed since the last call.

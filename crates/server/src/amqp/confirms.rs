@@ -2,7 +2,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use posthouse_amqp::method::{Method, write_method};
+use posthouse_amqp::messages::publish::write_confirm;
+use posthouse_amqp::method::Method;
 use posthouse_node::publish::Origin;
 use posthouse_node::publish::confirms::Answer;
 use posthouse_node::publish::publishing::Answers;
@@ -30,7 +31,15 @@ impl Session {
     }
 
     /// Nacks publishes that a full queue refused. Without confirm mode the client is not notified.
+    #[inline]
     pub(crate) fn send_nacks(&mut self, refused: Vec<Origin>) {
+        if !refused.is_empty() {
+            self.nack_each(refused);
+        }
+    }
+
+    #[cold]
+    fn nack_each(&mut self, refused: Vec<Origin>) {
         for (number, publish) in refused {
             let Some(channel) = channel::find(&mut self.channels, number) else { continue };
             if let Some(transaction) = &mut channel.transaction {
@@ -56,7 +65,7 @@ impl Session {
             let waits_for = channel.and_then(|channel| {
                 let confirms = channel.confirms.as_mut()?;
                 if let Some(Answer { number: delivery_tag, multiple }) = confirms.confirm(passed) {
-                    write_method(&mut self.out.bytes, number, &Method::BasicAck { delivery_tag, multiple });
+                    write_confirm(&mut self.out.bytes, number, delivery_tag, multiple);
                     let count = confirms.take_count();
                     channel.published.confirm += count;
                     confirmed += count;

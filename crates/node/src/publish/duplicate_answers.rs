@@ -44,6 +44,7 @@ impl Publishing {
         if !self.duplicates.any {
             return Wait::No;
         }
+        std::hint::cold_path();
         let open = &mut self.duplicates.open;
         client.vhost.wait_for(open.iter().flat_map(|(_, awaited)| awaited), client.waker());
         open.retain(|(origin, awaited)| {

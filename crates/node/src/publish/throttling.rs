@@ -1,5 +1,6 @@
 //! Throttles publishers by not reading from their connections: for slow queues or disks, used up quotas, and alarms.
 
+use std::hint::cold_path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -137,13 +138,17 @@ impl Publishing {
         self.uncounted -= uncounted;
         client.count(Counted::Published, published.messages - uncounted + returned + dropped);
         if self.sizes != Sizes::default() {
-            client.vhost.activity().count_sizes(client.info.protocol, &std::mem::take(&mut self.sizes));
+            client.vhost.activity().count_sizes(client.info.protocol, &self.sizes);
+            self.sizes = Sizes::default();
         }
         client.count(Counted::Routed, self.by_exchange.flush());
-        client.count(Counted::Returned, returned);
-        client.count(Counted::Dropped, dropped);
-        if client.info.protocol.is_mqtt() {
-            client.count(Counted::Unsubscribed, dropped);
+        if returned + dropped > 0 {
+            cold_path();
+            client.count(Counted::Returned, returned);
+            client.count(Counted::Dropped, dropped);
+            if client.info.protocol.is_mqtt() {
+                client.count(Counted::Unsubscribed, dropped);
+            }
         }
         self.throttle.charge(published)
     }

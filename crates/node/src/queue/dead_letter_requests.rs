@@ -62,6 +62,7 @@ impl DeadLetterRequests {
     /// Requests that the dead letters of a locked queue be moved, if it has any.
     pub(crate) fn request(&self, queue: &Arc<QueueHandle>, state: &mut QueueState) {
         if state.machine.has_untried_dead_letters() && !std::mem::replace(&mut state.dead_lettering, true) {
+            std::hint::cold_path();
             self.send(Request::Move(queue.clone()));
         }
     }

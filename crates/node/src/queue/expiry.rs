@@ -77,9 +77,11 @@ pub(crate) fn expire(
     state: &mut QueueState,
     now_ms: u64,
 ) -> bool {
-    if !state.machine.may_expire() {
-        return false;
-    }
+    state.machine.may_expire() && expire_due(services, queue, state, now_ms)
+}
+
+#[inline(never)]
+fn expire_due(services: &Services, queue: &Arc<QueueHandle>, state: &mut QueueState, now_ms: u64) -> bool {
     let more = !queue.has_marks && state.machine.expire(now_ms);
     services.dead_letters().request(queue, state);
     paging::survey(services, queue, state);

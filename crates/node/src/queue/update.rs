@@ -6,6 +6,7 @@
 //! record of the publish or move itself, because one record covers all those queues.
 
 use std::borrow::Cow;
+use std::hint::cold_path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -91,6 +92,7 @@ impl<'a> Effects<'a> {
     pub(crate) fn due_at(&mut self, queue: &Arc<QueueHandle>, at_ms: u64) {
         // If the timer that is read here has just fired, its thread locks the queue next, and sees this change.
         if at_ms < queue.timer_ms.load(Ordering::Relaxed) {
+            cold_path();
             self.timers.push((queue.clone(), at_ms));
         }
     }
@@ -109,15 +111,23 @@ impl<'a> Effects<'a> {
         }
         state.machine.wake_after_settling(&mut self.consumers);
         if state.machine.has_removed() {
-            let Removed { ranges, persistent } = state.machine.take_removed();
-            if persistent && queue.definition.durable {
-                self.removed(queue, ranges);
-            }
+            self.gather_removed(queue, state);
         }
-        self.sessions.append(&mut paging::take_resumable(state));
+        if !state.waiting.is_empty() {
+            cold_path();
+            self.sessions.append(&mut paging::take_resumable(state));
+        }
         paging::read_for_stream(services, queue, state);
         if let Some(segments) = services.segments() {
             paging::release(state, segments);
+        }
+    }
+
+    #[cold]
+    fn gather_removed(&mut self, queue: &QueueHandle, state: &mut QueueState) {
+        let Removed { ranges, persistent } = state.machine.take_removed();
+        if persistent && queue.definition.durable {
+            self.removed(queue, ranges);
         }
     }
 
@@ -164,6 +174,17 @@ impl<'a> Effects<'a> {
     /// Sets the timers and wakes the sessions; neither a queue nor the log may be locked. Records that were not staged
     /// belong to a broker without a log.
     pub(crate) fn finish(&mut self, services: &Services) {
+        let has_others = !(self.timers.is_empty() && self.cancelled.is_empty() && self.sessions.is_empty());
+        if has_others || self.has_records() {
+            return self.finish_all(services);
+        }
+        self.consumers.iter().for_each(ConsumerWaker::wake);
+        self.consumers.clear();
+    }
+
+    /// Most changes only wake consumers. This is kept out of their way, for the processor's instruction cache.
+    #[inline(never)]
+    fn finish_all(&mut self, services: &Services) {
         self.records.clear();
         self.deleted.clear();
         while let Some((queue, at_ms)) = self.timers.pop() {

@@ -189,6 +189,7 @@ impl Session {
         channel.published.publish += 1;
         channel.published.dropped += publishing.dropped() - dropped;
         if let Outcome::Unroutable(route) = outcome {
+            std::hint::cold_path();
             channel.published.returned += 1;
             let returned = Return::no_route(&route);
             returned.write(&mut self.out.bytes, number, header.payload(), body, self.peer.frame_max);

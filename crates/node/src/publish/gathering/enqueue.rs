@@ -1,5 +1,6 @@
 //! Appends one slot's messages to its queues and to the log, with the log's staging lock held.
 
+use std::hint::cold_path;
 use std::sync::Arc;
 
 use posthouse_model::ids::{Lsn, QueueId, Seq};
@@ -134,6 +135,7 @@ impl Enqueuer {
         for target in &targets {
             let queue = &target.queue;
             if target.is_led {
+                cold_path();
                 any_place = true;
                 self.led.push(queue.clone());
                 continue;
@@ -143,6 +145,7 @@ impl Enqueuer {
                 continue;
             }
             if recorder.is_none() && services.wal().is_some() && queue.logs(&state, false) {
+                cold_path();
                 missed.push(target.clone());
                 continue;
             }
@@ -164,9 +167,11 @@ impl Enqueuer {
         }
         slot.targets = targets;
         if !self.led.is_empty() {
+            cold_path();
             pressed = self.hand_to_leaders(slot, shared.as_ref()).or(pressed);
         }
         if let Some(vhost) = compared_in.filter(|_| !slot.entries.is_empty()) {
+            cold_path();
             let is_logged = recorder.is_some() && self.is_logged(slot);
             let otherwise = match (missed.is_empty(), any_place) {
                 (false, _) => Fate::Later,
@@ -176,6 +181,7 @@ impl Enqueuer {
             self.settle_entries(&mut slot.entries, vhost, otherwise, is_logged);
         }
         if !missed.is_empty() {
+            cold_path();
             let entries = std::mem::take(&mut slot.entries);
             let records = shared.as_ref().map_or(slot.builder.bytes(), |chunk| chunk.bytes());
             self.missed.push(slot.again(missed, records, entries));
@@ -208,9 +214,11 @@ impl Enqueuer {
         if self.refused.len() > refused_before
             && let Some(machine) = state.machine.queue()
         {
+            cold_path();
             machine.count_refused((self.refused.len() - refused_before) as u64);
         }
         if let Some(part) = self.shown.take() {
+            cold_path();
             let all = shared.map_or(slot.builder.bytes(), |chunk| chunk.bytes());
             state.tails.show_records(if pushed == count { all } else { &part }, pushed);
         }
@@ -248,20 +256,13 @@ impl Enqueuer {
             self.unplaced.extend(&self.left_out);
         }
         if !self.left_out.is_empty() || !self.entered_before.is_empty() {
-            let (part, left_out) = self.take_apart(records, origins);
-            if let Some(shown) = &mut self.shown {
-                shown.extend_from_slice(part.bytes());
-            }
-            let (pushed, to) = (part.count(), (&**queue, slot.waits.is_some().then_some(slot.backlog)));
-            self.push_part(to, machine, part, arrival, false);
-            if !queue.has_stream_here && machine.settings().dead_letters_refused() {
-                self.push_part(to, machine, left_out, arrival, true);
-            }
-            return pushed;
+            let to = (&**queue, slot.waits.is_some().then_some(slot.backlog));
+            return self.push_accepted(to, machine, (records, origins), arrival);
         }
         if let Some(parts) = slot.by_priority.iter_mut().find(|parts| parts.fit(machine)) {
             parts.push(queue, machine, arrival, &mut self.effects.consumers);
         } else if !machine.settings().priorities().has_one() {
+            cold_path();
             // The queue was converted after the messages were gathered, and has other priorities.
             let mut all = ChunkBuilder::default();
             all.append_records(records);
@@ -279,6 +280,27 @@ impl Enqueuer {
         count
     }
 
+    /// Appends the messages that are neither refused nor repeated, as [`Self::push_part`]. Returns their number.
+    #[cold]
+    fn push_accepted(
+        &mut self,
+        to: (&QueueHandle, Option<u8>),
+        machine: &mut Machine,
+        (records, origins): (&[u8], &[Origin]),
+        arrival: Arrival,
+    ) -> u32 {
+        let (part, left_out) = self.take_apart(records, origins);
+        if let Some(shown) = &mut self.shown {
+            shown.extend_from_slice(part.bytes());
+        }
+        let pushed = part.count();
+        self.push_part(to, machine, part, arrival, false);
+        if !to.0.has_stream_here && machine.settings().dead_letters_refused() {
+            self.push_part(to, machine, left_out, arrival, true);
+        }
+        pushed
+    }
+
     /// Whether the log is about to get messages of a slot.
     fn is_logged(&self, slot: &Slot) -> bool {
         let by_priority = slot.by_priority.iter().any(ByPriority::is_logged);
@@ -286,6 +308,7 @@ impl Enqueuer {
     }
 
     /// Settles the deduplication entries of the messages: one that a queue refused may be sent again.
+    #[inline(never)]
     fn settle_entries(
         &mut self,
         entries: &mut EntriesOfBatch,
@@ -303,6 +326,7 @@ impl Enqueuer {
     }
 
     /// Logs a slot's messages; in one record with their notes and QoS 2 marks, if there are any.
+    #[inline(never)]
     fn log(&mut self, recorder: &mut Recorder<'_>, slot: &mut Slot, count: u32, shared: Option<&Arc<Chunk>>) {
         let groups = std::mem::take(&mut self.groups);
         let is_split = !slot.by_priority.is_empty() || !self.partial.is_empty();
@@ -317,6 +341,7 @@ impl Enqueuer {
         self.partial.clear();
     }
 
+    #[inline(never)]
     fn log_with_notes(
         &mut self,
         recorder: &mut Recorder<'_>,
@@ -375,7 +400,8 @@ impl Enqueuer {
         compared_in: Option<&VirtualHost>,
         until: Lsn,
     ) {
-        for queue in self.numbered.drain(..) {
+        while let Some(queue) = self.numbered.pop() {
+            cold_path();
             if let Some(machine) = queue.lock().machine.queue() {
                 machine.admitted(until, services.completed());
             }
@@ -386,6 +412,7 @@ impl Enqueuer {
     }
 
     /// Finds the messages that are duplicates for a queue, and those beyond its capacity.
+    #[inline(never)]
     fn admit(&mut self, queue: &Arc<QueueHandle>, machine: &mut Machine, batch: Batch<'_>) {
         let Some(machine) = machine.queue() else { return };
         let mut admission = Admission {

@@ -24,6 +24,7 @@ impl Enqueuer {
         if !queue.has_marks {
             return None;
         }
+        std::hint::cold_path();
         let (records, count, flags) = match shared {
             Some(chunk) => (chunk.bytes(), chunk.count(), chunk.flags()),
             None => (slot.builder.bytes(), slot.builder.count(), slot.builder.flags()),

@@ -4,6 +4,7 @@
 //! Messages are gathered by target set, not by routing key. Each queue has gathered messages in one set at most: a
 //! message of another set enqueues those first, so each channel's order holds in every queue.
 
+use std::hint::cold_path;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
@@ -82,10 +83,7 @@ pub struct Publisher {
     /// Absent until the first enqueue: it is large, and most connections of a broker may only consume.
     enqueuer: Option<Box<Enqueuer>>,
     refused: Vec<Origin>,
-    /// The end of the log's records that must be on disk before a confirm.
-    synced_end: Lsn,
-    /// The end of the records that need only be written.
-    written_end: Lsn,
+    ends: LogEnds,
     /// The log position when messages were proposed to replication groups.
     proposed_at: Lsn,
     /// The metadata store position that covers the definitions of all queues published to.
@@ -104,6 +102,21 @@ pub struct Publisher {
     pub user: UserNumber,
 }
 
+/// Where a publisher's records end in the log.
+#[derive(Clone, Copy, Debug, Default)]
+struct LogEnds {
+    /// Those that must be on disk before a confirm.
+    synced: Lsn,
+    /// Those that need only be written.
+    written: Lsn,
+}
+
+impl LogEnds {
+    fn note(&mut self, durability: Durability, end: Lsn) {
+        *(if durability == Durability::Sync { &mut self.synced } else { &mut self.written }) = end;
+    }
+}
+
 impl Publisher {
     /// A publisher without routes.
     pub fn new(broker: Arc<Broker>, waker: Arc<SessionWaker>) -> Self {
@@ -120,8 +133,7 @@ impl Publisher {
             spare_bytes: 0,
             dirty: Vec::new(),
             refused: Vec::new(),
-            synced_end: 0,
-            written_end: 0,
+            ends: LogEnds::default(),
             proposed_at: 0,
             defined_at: 0,
             published: Published::default(),
@@ -319,13 +331,11 @@ impl Publisher {
 
     /// Returns the positions that confirms of all enqueued messages wait for.
     pub fn needs(&self) -> Positions {
-        let Self { synced_end: lsn, written_end: written, proposed_at: proposed, defined_at: meta, .. } =
-            *self;
         Positions {
-            lsn,
-            written,
-            proposed,
-            meta,
+            lsn: self.ends.synced,
+            written: self.ends.written,
+            proposed: self.proposed_at,
+            meta: self.defined_at,
             handed: self.enqueuer.as_ref().map_or(0, |enqueuer| enqueuer.handed),
         }
     }
@@ -359,6 +369,7 @@ impl Publisher {
         self.pressed = None;
     }
 
+    #[cold]
     fn wait_until_resumed(&mut self, queue: Arc<QueueHandle>) {
         if let Some(shard) = self.shard_of(&queue) {
             shard.wait_until_resumed(&self.waker);
@@ -397,6 +408,7 @@ impl Publisher {
     }
 
     /// Frees the buffers of all empty slots. Busy ones soon have new ones.
+    #[cold]
     fn free_buffers(&mut self) {
         for slot in &mut self.slots {
             if slot.builder.is_empty() {
@@ -411,53 +423,51 @@ impl Publisher {
 
     /// Takes the enqueuer. The caller puts it back.
     fn take_enqueuer(&mut self) -> Box<Enqueuer> {
-        let first = || Box::new(Enqueuer::of_session(self.broker.clone(), self.waker.clone()));
-        self.enqueuer.take().unwrap_or_else(first)
+        self.enqueuer.take().unwrap_or_else(|| {
+            cold_path();
+            Box::new(Enqueuer::of_session(self.broker.clone(), self.waker.clone()))
+        })
     }
 
     fn hand_over(&mut self, ids: &[SlotId]) {
-        let broker = self.broker.clone();
         let mut enqueuer = self.take_enqueuer();
+        let (services, compared_in) = (self.broker.services(), self.compared_in.as_deref());
         for &id in ids {
             self.slots[id as usize].split();
         }
         let is_logged = ids.iter().any(|&id| self.slots[id as usize].is_logged());
-        let mut recorder = is_logged.then(|| broker.services().recorder()).flatten();
+        let mut recorder = if is_logged { services.recorder() } else { None };
         for &id in ids {
             let slot = &mut self.slots[id as usize];
             if slot.builder.is_empty() {
                 continue;
             }
-            let durability = slot.durability;
             let mut recorder = recorder.as_mut().filter(|_| slot.is_logged());
             self.published.messages += u64::from(slot.builder.count());
             self.published.bytes += slot.builder.bytes().len() as u64;
-            let compared_in = self.compared_in.as_deref();
-            let pressed = enqueuer.enqueue(
-                broker.services(),
-                slot,
-                compared_in,
-                recorder.as_deref_mut(),
-                self.received_ms,
-            );
+            let pressed =
+                enqueuer.enqueue(services, slot, compared_in, recorder.as_deref_mut(), self.received_ms);
+            self.pressed = pressed.or(self.pressed.take());
+            if let Some(recorder) = recorder {
+                self.ends.note(slot.durability, recorder.position());
+            }
             self.spare_bytes -= slot.spare_bytes;
             slot.spare_bytes = slot.spare();
             self.spare_bytes += slot.spare_bytes;
-            self.refused.append(&mut enqueuer.refused);
-            self.handed_over(pressed, durability, recorder.map(|recorder| recorder.position()));
         }
         if recorder.is_none() && (!enqueuer.missed.is_empty() || enqueuer.effects.has_records()) {
-            recorder = broker.services().recorder();
-        }
-        while let Some((mut slot, recorder)) = enqueuer.missed.pop().zip(recorder.as_mut()) {
-            slot.split();
-            let compared_in = self.compared_in.as_deref();
-            let pressed =
-                enqueuer.enqueue(broker.services(), &mut slot, compared_in, Some(recorder), self.received_ms);
-            self.refused.append(&mut enqueuer.refused);
-            self.handed_over(pressed, slot.durability, Some(recorder.position()));
+            cold_path();
+            recorder = services.recorder();
         }
         if let Some(recorder) = &mut recorder {
+            while let Some(mut slot) = enqueuer.missed.pop() {
+                cold_path();
+                slot.split();
+                let pressed =
+                    enqueuer.enqueue(services, &mut slot, compared_in, Some(recorder), self.received_ms);
+                self.pressed = pressed.or(self.pressed.take());
+                self.ends.note(slot.durability, recorder.position());
+            }
             if recorder.has_proposed() {
                 self.proposed_at = recorder.position();
             }
@@ -465,29 +475,26 @@ impl Publisher {
             enqueuer.effects.record(recorder);
         }
         drop(recorder);
+        self.finish_hand_over(ids, enqueuer);
+    }
+
+    /// Carries out what remains once neither a queue nor the log is locked, and puts the enqueuer back.
+    #[inline]
+    fn finish_hand_over(&mut self, ids: &[SlotId], mut enqueuer: Box<Enqueuer>) {
         self.notify_schedule(ids);
         if self.spare_bytes > SPARE_BYTES_MAX {
             self.free_buffers();
         }
-        broker.watch_memory();
-        enqueuer.effects.finish(broker.services());
-        enqueuer.decided.drain(..).for_each(|session| session.decided());
+        self.broker.watch_memory();
+        enqueuer.effects.finish(self.broker.services());
+        if !(enqueuer.refused.is_empty() && enqueuer.decided.is_empty()) {
+            cold_path();
+            self.refused.append(&mut enqueuer.refused);
+            enqueuer.decided.drain(..).for_each(|session| session.decided());
+        }
         self.enqueuer = Some(enqueuer);
         if let Some(queue) = self.pressed.take() {
             self.wait_until_resumed(queue);
-        }
-    }
-
-    /// Records the result of enqueuing a slot's messages: the queue that throttles publishers, and their end in the
-    /// log.
-    fn handed_over(&mut self, pressed: Option<Arc<QueueHandle>>, durability: Durability, end: Option<Lsn>) {
-        if pressed.is_some() {
-            self.pressed = pressed;
-        }
-        match end {
-            Some(end) if durability == Durability::Sync => self.synced_end = end,
-            Some(end) => self.written_end = end,
-            None => {}
         }
     }
 }

@@ -115,6 +115,7 @@ impl Publisher {
         if self.schedule.is_none() {
             return;
         }
+        std::hint::cold_path();
         for &id in ids {
             let slot = &mut self.slots[id as usize];
             let backlog = slot.backlog;

@@ -54,7 +54,7 @@ impl ByExchange {
     /// Adds the pending counts to the exchanges. Returns how many messages entered queues.
     pub(in crate::publish) fn flush(&mut self) -> u64 {
         let mut routed = std::mem::take(&mut self.routed);
-        for place in self.changed.drain(..) {
+        while let Some(place) = self.changed.pop() {
             let (exchange, counts) = &mut self.exchanges[place as usize];
             routed += counts.routed;
             exchange.count(std::mem::take(counts));

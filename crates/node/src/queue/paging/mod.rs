@@ -104,9 +104,6 @@ fn start_page_out(services: &Services, queue: &Arc<QueueHandle>, state: &mut Que
 
 /// Takes the throttled publishers that may resume after messages were delivered or removed.
 pub(crate) fn take_resumable(state: &mut QueueState) -> Vec<Arc<SessionWaker>> {
-    if state.waiting.is_empty() {
-        return Vec::new();
-    }
     // Publishers of a stream wait for the disk, not for consumers.
     let is_relieved =
         state.machine.queue().is_some_and(|machine| machine.waiting_bytes() < THROTTLE_BYTES / 2);
@@ -161,8 +158,9 @@ pub fn survey(services: &Services, queue: &Arc<QueueHandle>, state: &mut QueueSt
 
 /// Releases space in segments that a queue no longer uses.
 pub fn release(state: &mut QueueState, segments: &SegmentStore) {
-    for location in state.machine.take_released() {
-        segments.release(&location);
+    for location in &state.machine.take_released() {
+        std::hint::cold_path();
+        segments.release(location);
     }
 }
 

@@ -1,5 +1,5 @@
 //! Consecutive messages often differ only in the bytes of their bodies. The frames of the first are then copied for the
-//! others, which takes half the time of encoding them.
+//! others, which is cheaper than encoding them.
 
 use std::ops::Range;
 

@@ -155,6 +155,12 @@ impl Session {
         if is_publish(frame.payload) && frame.channel != 0 {
             return self.on_publish(frame.channel, frame.payload, rest);
         }
+        self.on_other_method(frame)
+    }
+
+    /// Not inlined, so that the code for publishes stays compact.
+    #[inline(never)]
+    fn on_other_method(&mut self, frame: Frame<'_>) -> Result<usize, Failure> {
         let number = frame.channel;
         if let Some(channel) = self.channel(number)
             && let Some(error) = channel.unexpected_method(frame.payload)
@@ -313,7 +319,7 @@ impl protocol::Session for Session {
         self.consuming.flush(&self.client);
         self.publishing.flush();
         self.note_confirms();
-        self.deliver();
+        self.serve_waiting();
     }
 
     fn on_inbox(&mut self, inbox: &mut Inbox) -> Result<(), Failure> {
@@ -361,7 +367,9 @@ impl protocol::Session for Session {
 
     fn serve_waiting(&mut self) -> bool {
         let any = self.consuming.any_ready();
-        self.deliver();
+        if any {
+            self.deliver();
+        }
         any
     }
 

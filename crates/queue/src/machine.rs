@@ -394,6 +394,15 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
+    /// Drops all messages, consumers and settings, for a deleted queue. Only [`Self::removed_counts`] remain.
+    pub fn discard(&mut self) {
+        let mut empty = Queue::default();
+        if let Self::Queue(queue) = self {
+            empty.take_removed_counts(queue);
+        }
+        *self = Self::Queue(empty);
+    }
+
     /// Returns the counts of messages removed without an acknowledgement, by reason. Excludes stream retention.
     pub fn removed_counts(&self) -> RemovedCounts {
         match self {

@@ -58,6 +58,11 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         std::mem::take(&mut self.common.removed)
     }
 
+    /// Takes over another queue's counts of removed messages.
+    pub(crate) fn take_removed_counts(&mut self, other: &mut Self) {
+        self.common.removed_counts = std::mem::take(&mut other.common.removed_counts);
+    }
+
     /// Returns the counts of removed messages since the queue was created in memory.
     pub fn removed_counts(&self) -> RemovedCounts {
         *self.common.removed_counts

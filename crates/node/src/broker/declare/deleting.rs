@@ -8,7 +8,7 @@ use posthouse_queue::topology::Topology;
 use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, mqtt_groups};
 use crate::definitions::records;
-use crate::queue::handle::{Machine, QueueHandle, QueueState};
+use crate::queue::handle::{QueueHandle, QueueState};
 use crate::queue::paging;
 use crate::queue::update::Effects;
 use crate::session::protocol::Protocol;
@@ -84,7 +84,7 @@ impl Broker {
             if !is_hidden(queue, inner.schedule.as_deref()) {
                 vhost.unsampled().count(&state);
             }
-            state.machine = Machine::default();
+            state.machine.discard();
             effects.cancel_timer(queue);
             effects.sessions.extend(state.waiting.take());
             effects.sessions.extend(state.getting.take());

@@ -56,13 +56,19 @@ impl Removed {
         self.max_length + self.expired + self.rejected + self.delivery_limit + self.duplicate
     }
 
-    pub(super) fn add(&mut self, other: &Self) {
-        self.max_length += other.max_length;
-        self.expired += other.expired;
-        self.rejected += other.rejected;
-        self.delivery_limit += other.delivery_limit;
-        self.duplicate += other.duplicate;
+    fn events(&mut self) -> [&mut u64; 5] {
+        let Self { max_length, expired, rejected, delivery_limit, duplicate } = self;
+        [max_length, expired, rejected, delivery_limit, duplicate]
     }
+
+    pub(super) fn add(&mut self, other: &Self) {
+        add_each(self.events(), { *other }.events());
+    }
+}
+
+/// Wraps, so that a sum may have [negated](Counts::negated) parts.
+fn add_each<const N: usize>(all: [&mut u64; N], more: [&mut u64; N]) {
+    all.into_iter().zip(more).for_each(|(all, more)| *all = all.wrapping_add(*more));
 }
 
 /// Where the messages of several queues are stored, without those of streams.
@@ -153,14 +159,19 @@ impl Counts {
 
     /// Adds events only.
     pub(super) fn add_events(&mut self, other: &Self) {
-        self.publish += other.publish;
-        self.deliver += other.deliver;
-        self.deliver_no_ack += other.deliver_no_ack;
-        self.get += other.get;
-        self.get_no_ack += other.get_no_ack;
-        self.get_empty += other.get_empty;
-        self.redeliver += other.redeliver;
-        self.ack += other.ack;
+        add_each(self.events(), { *other }.events());
         self.removed.add(&other.removed);
+    }
+
+    /// Returns counts whose events, when added to a sum, take these out of it.
+    pub(super) fn negated(mut self) -> Self {
+        self.events().into_iter().for_each(|count| *count = count.wrapping_neg());
+        self.removed.events().into_iter().for_each(|count| *count = count.wrapping_neg());
+        self
+    }
+
+    fn events(&mut self) -> [&mut u64; 8] {
+        let Self { publish, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack, .. } = self;
+        [publish, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack]
     }
 }

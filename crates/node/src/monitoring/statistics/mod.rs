@@ -40,7 +40,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Length of a pause, in durations of the sample before it.
 const PAUSE_FACTOR: u32 = 100;
 
-/// With more queues than this, a request does not wait for a new sample: it would take over 5 ms.
+/// With more queues than this, a request does not wait for a new sample, which locks each of them.
 const RESAMPLED_QUEUES_MAX: usize = 5_000;
 
 /// Statistics of queues, connections and the process, as of the last sample.
@@ -284,9 +284,12 @@ fn next<C: Copy + PartialEq>(before: Option<&History<C>>, now_ms: u64, counts: C
 
 #[cfg(test)]
 mod tests {
+    use posthouse_queue::removal::removed::Reason;
+
     use super::*;
     use crate::admin::messages::send::tests::send;
     use crate::admin::messages::take::get;
+    use crate::admin::queues::convert::convert;
     use crate::broker::declare::{DeleteIf, QueueDeclaration};
     use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
@@ -351,5 +354,30 @@ mod tests {
         use_queue();
         broker.delete_vhost("/");
         assert_eq!([sampled(), sampled()], [8, 8]);
+    }
+
+    #[test]
+    fn events_stay_with_the_type_that_their_queue_had() {
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
+        let vhost = broker.vhost("/").unwrap();
+        let declaration = QueueDeclaration { name: "q".into(), durable: true, ..QueueDeclaration::default() };
+        broker.declare_queue(&vhost, declaration, 1).unwrap();
+        let take = |count, verdict| {
+            send(&broker, ("", "q"), &vec![&b"a"[..]; count]).unwrap();
+            get(&broker, "/", "q", count, Some(verdict)).unwrap();
+        };
+        let sampled = || {
+            let totals = broker.statistics().sample(&broker).totals();
+            [QueueKind::Classic, QueueKind::Quorum].map(|kind| {
+                (totals.deliveries[0][kind as usize].get, totals.kinds[kind as usize].counts.removed.rejected)
+            })
+        };
+        take(2, Verdict::Acknowledge);
+        assert_eq!(sampled(), [(2, 0), (0, 0)]);
+        convert(&broker, "/", "q", QueueKind::Quorum).unwrap();
+        assert_eq!(sampled(), [(2, 0), (0, 0)]);
+        take(3, Verdict::Reject(Reason::Rejected));
+        broker.delete_queue(&vhost, "q", DeleteIf::default(), None).unwrap();
+        assert_eq!([sampled(), sampled()], [[(2, 0), (3, 3)]; 2]);
     }
 }

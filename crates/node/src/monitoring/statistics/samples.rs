@@ -56,7 +56,7 @@ pub struct VhostStats {
     pub kinds: ByKind,
     /// Where the messages of all queues are stored. Not kept for each queue, which would take memory.
     pub stored: Stored,
-    /// Events of deleted queues.
+    /// What the totals have besides the events of present queues: those of deleted ones, and corrections.
     pub(super) deleted: ByKind,
     /// Deliveries by protocol, as in [`Protocol::ALL`].
     pub deliveries: [Deliveries; Protocol::ALL.len()],
@@ -127,6 +127,7 @@ impl VhostStats {
             }
             let before = known.next_if(|known| known.queue.id == queue.id);
             let stats = QueueStats::next(before, queue, turn, &mut stored);
+            before.inspect(|before| before.leave_events(&stats, &mut deleted));
             consumers += stats.consumers as usize;
             busy += usize::from(stats.has_past());
             stats
@@ -239,23 +240,28 @@ impl QueueStats {
 
     /// Adds the events of the queue, which is deleted, including those since this sample.
     pub(super) fn add_last_events(&self, deleted: &mut ByKind) {
-        let counts = Self::counts_of(Some(self), &self.queue.lock(), &mut Stored::default());
+        let counts = Self::counts_of(&self.queue.lock(), &mut Stored::default());
         deleted[self.kind as usize].add_queue(&counts, self.dead_letters);
     }
 
-    fn counts_of(before: Option<&Self>, state: &QueueState, stored: &mut Stored) -> Counts {
-        match (state.deleted, before.filter(|_| state.is_sampled)) {
-            (false, _) => Counts::of(state, stored),
-            // The counts of removals are deleted with the messages.
-            (true, Some(before)) => Counts { removed: before.counts().removed, ..Counts::of(state, stored) },
-            (true, None) => Counts::default(),
+    /// A queue that was deleted before any sample had it counts as [unsampled](super::totals::Unsampled).
+    fn counts_of(state: &QueueState, stored: &mut Stored) -> Counts {
+        if state.deleted && !state.is_sampled { Counts::default() } else { Counts::of(state, stored) }
+    }
+
+    /// Leaves the events up to this sample in the totals that have them, if the queue now counts towards others: it was
+    /// converted, or has gained or lost its dead-letter exchange.
+    fn leave_events(&self, next: &Self, corrections: &mut ByKind) {
+        if (self.kind, self.dead_letters) != (next.kind, next.dead_letters) {
+            corrections[self.kind as usize].add_queue(&self.counts(), self.dead_letters);
+            corrections[next.kind as usize].add_queue(&self.counts().negated(), next.dead_letters);
         }
     }
 
     fn read(before: Option<&Self>, queue: Arc<QueueHandle>, turn: Turn, stored: &mut Stored) -> Self {
         let Turn { now_ms, kept_ms } = turn;
         let state = queue.lock();
-        let counts = Self::counts_of(before, &state, stored);
+        let counts = Self::counts_of(&state, stored);
         let consumers = state.machine.consumers().len() as u32;
         let is_able = if state.machine.consumers().any_active() { u16::MAX } else { 0 };
         let memory = state.machine.memory_bytes() + state.machine.descriptor_bytes();

@@ -21,6 +21,11 @@ pub(crate) struct Held {
 }
 
 impl Leases {
+    /// Returns when the next lease expires, if there is any.
+    pub(crate) fn next_expiry(&self) -> Option<Instant> {
+        self.lock().values().map(|held| held.until).min()
+    }
+
     /// Requeues the messages of expired leases.
     pub(crate) fn requeue_expired(&self) {
         let now = Instant::now();

@@ -323,9 +323,14 @@ async fn handle(admitted: Arc<Admitted>, body: Bytes, shared: &Arc<Shared>) -> A
 
 /// Requeues the messages of expired leases, until the task is aborted.
 async fn end_leases(shared: Arc<Shared>) {
+    // A check reads all leases, so there are at most twenty in a second.
+    const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
     loop {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        let shared = shared.clone();
-        blocking(move || shared.leases.requeue_expired()).await;
+        let left = shared.leases.next_expiry().map(|at| at.saturating_duration_since(Instant::now()));
+        tokio::time::sleep(left.unwrap_or(PAUSES.1).clamp(PAUSES.0, PAUSES.1)).await;
+        if left.is_some() {
+            let shared = shared.clone();
+            blocking(move || shared.leases.requeue_expired()).await;
+        }
     }
 }

@@ -140,6 +140,33 @@ fn definitions_are_the_same_on_all_nodes() {
 }
 
 #[test]
+fn other_nodes_route_by_a_binding_once_it_is_acknowledged() {
+    let cluster = Cluster::start();
+    let mut peers: Vec<_> = cluster.nodes.iter().map(Broker::peer).collect();
+    peers.iter_mut().for_each(|peer| peer.select_confirms(1));
+    for round in 0..60 {
+        let (binding, publishing, name) = (round % 3, (round + 1 + round % 2) % 3, format!("q{round}"));
+        peers[binding].declare(1, &Queue::durable(&name));
+        peers[binding].bind(1, &name, "amq.direct", &name);
+        peers[publishing].publish_with(1, &Publish { mandatory: true, ..Publish::to("amq.direct", &name) });
+        let answer = peers[publishing].method(1);
+        assert!(matches!(answer.get(), Method::BasicAck { .. }), "round {round}: {answer:?}");
+    }
+}
+
+#[test]
+fn definitions_change_while_a_node_is_paused() {
+    let mut cluster = Cluster::start();
+    cluster.nodes[2].process().signal(Signal::STOP);
+    let mut peer = cluster.nodes[0].peer();
+    for number in 0..100 {
+        peer.declare(1, &Queue::durable(&format!("q{number}")));
+    }
+    cluster.nodes[2].process().signal(Signal::CONT);
+    cluster.all_print(&[2], &["list_queues"], "q99");
+}
+
+#[test]
 fn classic_queue_receives_publishes_from_any_node() {
     let cluster = Cluster::start();
     let mut home = cluster.nodes[0].peer();

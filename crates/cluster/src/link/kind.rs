@@ -35,6 +35,8 @@ pub const DESCRIBE: u8 = 0x18;
 pub const JOIN: u8 = 0x1b;
 /// Asks for the node's clock and its shortages. Older nodes do not respond.
 pub const CONDITION: u8 = 0x40;
+/// Answered once the node acts on the definitions up to an entry. Older nodes do not respond.
+pub const ADOPTED: u8 = 0x41;
 
 /// Messages for the leader of their queues; these and the next ones need no response.
 pub const BATCH: u8 = 0x20;

@@ -8,6 +8,7 @@ mod changes;
 pub(crate) mod log;
 mod machine;
 mod proposals;
+mod spreading;
 #[cfg(test)]
 mod tests;
 
@@ -31,6 +32,8 @@ pub use changes::{Applied, Origin};
 use log::SharedLog;
 pub(crate) use log::store_and_wait;
 use machine::Machine;
+pub use spreading::Spread;
+use spreading::Spreading;
 
 /// The number of the group. Queues are in others.
 const GROUP: u16 = 0;
@@ -95,6 +98,7 @@ pub enum SharedError {
 pub struct Shared {
     raft: Raft<Types, Machine>,
     changes: UnboundedSender<Bytes>,
+    spreading: Spreading,
 }
 
 impl Shared {
@@ -133,7 +137,7 @@ impl Shared {
         ));
         let (changes, receiver) = unbounded_channel();
         tokio::spawn(proposals::propose_all(raft.clone(), peers.clone(), receiver));
-        Ok(Self { raft, changes })
+        Ok(Self { raft, changes, spreading: Spreading::start(peers) })
     }
 
     /// Initializes the group with these nodes. Only one node does so, once in the group's life; later calls do nothing.
@@ -152,6 +156,17 @@ impl Shared {
     pub fn propose(&self, change: Bytes) {
         // Without a receiver the group has ended with its runtime.
         let _ = self.changes.send(change);
+    }
+
+    /// Reports that this node acts on the changes up to an entry of [`State::stored_at`].
+    pub fn note_adopted(&self, entry: u64) {
+        self.spreading.note_adopted(entry);
+    }
+
+    /// Calls `done` when the other nodes have [adopted](Self::note_adopted) an entry, except those that are not
+    /// connected or take too long.
+    pub fn when_spread(&self, entry: u64, done: Spread) {
+        self.spreading.when_spread(entry, done);
     }
 
     /// Whether exactly these nodes are the voters, as far as this node knows.

@@ -138,8 +138,6 @@ pub enum About {
         /// Only clients with this in their identifier.
         client: String,
     },
-    /// Answers when the node has all definitions that were decided before.
-    CatchUp,
     /// Disconnects MQTT clients that have connected to another node.
     TakeMqttClients {
         /// Their virtual hosts and identifiers.

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use posthouse_model::queue_kind::QueueKind;
+use posthouse_model::sync::Mutex;
 use posthouse_node::admin::mqtt::retained::RetainedTopics;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::remote::mqtt_clients::MqttClients;
-use posthouse_node::session::waker::Pending;
 
 use crate::mqtt::clients::Clients;
 use crate::mqtt::clients::listeners::Listeners;
@@ -97,9 +97,7 @@ pub struct Mqtt {
     pub(super) rules: Arc<Rules>,
     pub(super) clients: Clients,
     pub(super) newcomers: Rounds<PendingClient>,
-    /// Sessions whose new subscriptions the other nodes may not have yet.
-    pub(super) subscribers: Rounds<Pending>,
-    pub(super) listeners: Listeners,
+    pub(super) listeners: Mutex<Listeners>,
     pub(super) retained: Retained,
     pub(super) wills: DelayedWills,
     pub(super) cluster_wills: ClusterWills,
@@ -124,7 +122,6 @@ impl Mqtt {
             rules,
             clients,
             newcomers,
-            subscribers: Rounds::default(),
             listeners,
             retained,
             wills,

@@ -113,7 +113,6 @@ pub(crate) fn describe(shared: &Shared, about: &About) -> Option<Value> {
         // The broker handles requests that change state.
         About::Replicas
         | About::Rebalance
-        | About::CatchUp
         | About::Counts { .. }
         | About::Purge { .. }
         | About::Delete { .. }

@@ -81,7 +81,6 @@ impl Broker {
                 )
                 .ok();
             }
-            About::CatchUp => return self.try_to_catch_up().then_some(Value::Bool(true)),
             About::Replicas => return serde_json::to_value(cluster::own_replicas(self)).ok(),
             About::Rebalance => return Some(cluster::rebalance_here(self.services()).into()),
             _ => return None,

@@ -1,6 +1,6 @@
 //! Definitions shared by all nodes of a cluster. A change is applied locally at once and proposed to the other nodes;
-//! the client gets its response when the change is committed. Consensus fixes the order, and `tables` defines the
-//! effect of each change.
+//! the client gets its response when the change is committed and the other nodes have adopted it. Consensus fixes the
+//! order, and `tables` defines the effect of each change.
 //!
 //! Changes from other nodes are *adopted*: the broker's in-memory state is brought in line with the tables. The same
 //! happens to local changes that lost against an earlier change from another node. A definition with a pending local
@@ -31,7 +31,6 @@ use posthouse_storage::meta::{Consensus, MetaError, MetaOp, MetaPos, MetaStore, 
 use tracing::error;
 
 use crate::broker::Broker;
-use crate::cluster::nodes::About;
 use crate::queue::handle::QueueHandle;
 use ops::Key;
 use progress::Progress;
@@ -47,6 +46,8 @@ const CONGESTED_BYTES: usize = 8 << 20;
 enum Work {
     /// These definitions have changed.
     Adopt(Vec<Key>),
+    /// Everything up to this entry of the group's log is adopted.
+    Reached(u64),
     /// This queue's deletion is decided, which this node may not know yet.
     Delete(Arc<QueueHandle>),
     /// Everything before is adopted.
@@ -178,16 +179,38 @@ impl Definitions {
             progress.open(position);
             drop(progress);
             let stored = self.store.store(own);
-            self.finish_when_stored(stored, vec![position], Vec::new());
+            self.finish_when_stored(Storing {
+                stored,
+                positions: vec![position],
+                changed: Vec::new(),
+                entry: None,
+            });
         }
         MetaPos(position)
     }
 
-    /// Once the store is durable up to `stored`, completes one step of each of these positions and adopts the `changed`
-    /// definitions.
-    fn finish_when_stored(&self, stored: MetaPos, positions: Vec<u64>, changed: Vec<Key>) {
-        self.storing.lock().push_back(Storing { stored, positions, changed });
+    fn finish_when_stored(&self, storing: Storing) {
+        let stored = storing.stored;
+        self.storing.lock().push_back(storing);
         self.store.notify_when_stored(stored, Arc::new(Stored(self.itself.clone())));
+    }
+
+    /// Adds a step to each of these positions, which ends when the other nodes have adopted their entry.
+    fn finish_when_spread(&self, positions: Vec<u64>, entry: u64) {
+        let Some(group) = self.group.get().filter(|_| !positions.is_empty()) else { return };
+        positions.iter().for_each(|&position| self.progress.lock().open(position));
+        let definitions = self.itself.clone();
+        let finish = move || _ = definitions.upgrade().inspect(|definitions| definitions.finish(positions));
+        group.when_spread(entry, Box::new(finish));
+    }
+
+    /// Completes one step of each of these positions.
+    fn finish(&self, positions: Vec<u64>) {
+        for position in positions {
+            let (decided, reached) = self.progress.lock().finish(position);
+            reached.into_iter().for_each(|waiter| waiter.committed(decided));
+        }
+        self.decided.notify_all();
     }
 
     /// Applies a committed change. Returns its effects, the position it decides, and the definitions to adopt.
@@ -252,19 +275,6 @@ impl Broker {
         }
     }
 
-    /// Like [`Self::catch_up_definitions`], but gives up without a majority. Returns whether it has caught up.
-    pub(crate) fn try_to_catch_up(&self) -> bool {
-        self.shared.get().and_then(Weak::upgrade).is_some_and(|definitions| definitions.catch_up().is_ok())
-    }
-
-    /// Blocks until the other nodes have the definitions that this one has now. A node that does not answer in time, or
-    /// runs an earlier release, is not waited for.
-    pub fn spread_definitions(&self) {
-        if self.store().meta().flush().is_ok() {
-            self.nodes().others().for_each(|(_, node)| _ = self.ask_node(node, &About::CatchUp));
-        }
-    }
-
     /// Whether a definition is absent from the cluster, and this node has no pending change to it.
     fn is_deleted(&self, key: &Key) -> bool {
         let definitions = self.shared.get().and_then(Weak::upgrade);
@@ -308,6 +318,11 @@ fn adopt_all(definitions: &Weak<Definitions>, broker: &Weak<Broker>, work: &Rece
     while let Ok(work) = work.recv() {
         let keys = match work {
             Work::Adopt(keys) => keys,
+            Work::Reached(entry) => {
+                let group = definitions.upgrade().and_then(|definitions| definitions.group.get().cloned());
+                group.inspect(|group| group.note_adopted(entry));
+                continue;
+            }
             Work::Delete(queue) => {
                 broker.upgrade().inspect(|broker| adopting::delete_queue(broker, &queue));
                 continue;
@@ -347,12 +362,17 @@ impl State for Replicated {
 
     fn stored_at(&mut self, position: MetaPos, entry: u64) {
         let (decided, changed) = (std::mem::take(&mut self.decided), std::mem::take(&mut self.changed));
-        if let Some(definitions) = self.definitions.upgrade()
-            && !(decided.is_empty() && changed.is_empty())
-        {
+        let Some(definitions) = self.definitions.upgrade() else { return };
+        if !(decided.is_empty() && changed.is_empty()) {
             definitions.entry.store(entry, Ordering::Release);
-            definitions.finish_when_stored(position, decided, changed);
         }
+        definitions.finish_when_spread(decided.clone(), entry);
+        definitions.finish_when_stored(Storing {
+            stored: position,
+            positions: decided,
+            changed,
+            entry: Some(entry),
+        });
     }
 
     fn copy(&self) -> Bytes {
@@ -377,8 +397,12 @@ impl State for Replicated {
 /// Work to do once the store is durable up to a position.
 struct Storing {
     stored: MetaPos,
+    /// One step of each is complete.
     positions: Vec<u64>,
+    /// These definitions are adopted.
     changed: Vec<Key>,
+    /// Their entry in the group's log; none for changes that are not shared.
+    entry: Option<u64>,
 }
 
 /// Completes persisted decisions in order. The store notifies in no particular order, so a waiter for the last decision
@@ -388,17 +412,17 @@ struct Stored(Weak<Definitions>);
 impl MetaWaiter for Stored {
     fn committed(&self, stored: MetaPos) {
         let Some(definitions) = self.0.upgrade() else { return };
-        let (mut storing, mut all_reached) = (definitions.storing.lock(), Vec::new());
+        let (mut storing, mut positions) = (definitions.storing.lock(), Vec::new());
         while let Some(next) = storing.pop_front_if(|next| next.stored <= stored) {
             definitions.adopt(next.changed);
-            for position in next.positions {
-                let (decided, reached) = definitions.progress.lock().finish(position);
-                all_reached.extend(reached.into_iter().map(|waiter| (waiter, decided)));
+            if let Some(entry) = next.entry {
+                // Without the thread, the process is ending.
+                let _ = definitions.work.send(Work::Reached(entry));
             }
+            positions.extend(next.positions);
         }
         drop(storing);
-        all_reached.into_iter().for_each(|(waiter, decided)| waiter.committed(decided));
-        definitions.decided.notify_all();
+        definitions.finish(positions);
     }
 }
 

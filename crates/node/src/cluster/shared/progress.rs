@@ -14,7 +14,7 @@ const GAP: u64 = 1 << 32;
 /// Undecided local changes. Each call has a position.
 pub(super) struct Progress {
     last: u64,
-    /// The number of steps each position waits for: a decision, the disk, or both.
+    /// The number of steps each position waits for: a decision on disk, the other nodes, its unshared part.
     open: BTreeMap<u64, u8>,
     /// Positions of the changes proposed to the group, in order, with their sizes.
     proposed: VecDeque<(u64, usize)>,

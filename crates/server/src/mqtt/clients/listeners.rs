@@ -3,14 +3,44 @@
 use std::collections::HashMap;
 
 use posthouse_model::name::Name;
-use posthouse_model::sync::{Mutex, MutexGuard};
 
-/// The number of such clients by virtual host.
+/// Such clients by virtual host.
 #[derive(Debug, Default)]
-pub(in crate::mqtt) struct Listeners(Mutex<HashMap<Name, usize>>);
+pub(in crate::mqtt) struct Listeners(HashMap<Name, OfVhost>);
+
+#[derive(Debug)]
+struct OfVhost {
+    clients: usize,
+    /// The position of definitions from which other nodes forward their messages.
+    forwarded_from: u64,
+}
 
 impl Listeners {
-    pub(in crate::mqtt) fn lock(&self) -> MutexGuard<'_, HashMap<Name, usize>> {
-        self.0.lock()
+    /// Counts a client that arrives at a position of definitions. Returns the position that it must wait for, which is
+    /// that of the first client.
+    pub(in crate::mqtt) fn add(&mut self, vhost: &Name, position: u64) -> u64 {
+        let known = self.0.entry(vhost.clone()).or_insert(OfVhost { clients: 0, forwarded_from: position });
+        known.clients += 1;
+        known.forwarded_from
+    }
+
+    /// Counts a client that leaves. Returns whether it was the last.
+    pub(in crate::mqtt) fn remove(&mut self, vhost: &Name) -> bool {
+        let Some(known) = self.0.get_mut(vhost) else { return false };
+        known.clients -= 1;
+        known.clients == 0 && self.0.remove(vhost).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_wait_for_the_position_of_the_first_one_that_is_still_in_force() {
+        let (mut listeners, vhost) = (Listeners::default(), Name::truncated("/"));
+        assert_eq!([listeners.add(&vhost, 5), listeners.add(&vhost, 9)], [5, 5]);
+        assert_eq!([(); 3].map(|()| listeners.remove(&vhost)), [false, true, false]);
+        assert_eq!(listeners.add(&vhost, 12), 12);
     }
 }

@@ -27,11 +27,6 @@ impl<T> Rounds<T> {
         !std::mem::replace(&mut state.is_busy, true)
     }
 
-    /// Whether a round is under way.
-    pub(in crate::mqtt) fn is_busy(&self) -> bool {
-        self.0.lock().is_busy
-    }
-
     /// Takes the next round. If there is none, the task ends and the next session starts a new one.
     pub(in crate::mqtt) fn take(&self) -> Option<Vec<T>> {
         let mut state = self.0.lock();

@@ -6,6 +6,7 @@ use posthouse_model::ids::Seq;
 use posthouse_mqtt::packet::Qos;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
+use posthouse_node::session::positions::Positions;
 use posthouse_queue::admission::limits::Capacity;
 
 use crate::mqtt::retained::RetainedBacklog;
@@ -62,7 +63,9 @@ impl Session {
         let Some(feeding) = &self.feeding else { return };
         let mut state = feeding.lock();
         // A message that a node retains before it has the subscription would be neither copied nor delivered.
-        if state.is_busy || self.gate.handed > self.client.passed().handed {
+        if state.is_busy
+            || !self.client.has_passed(Positions { meta: self.gate.meta, ..Positions::default() })
+        {
             return;
         }
         let Some(wanted) = state.wanted.front() else {

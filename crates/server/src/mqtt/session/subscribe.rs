@@ -50,9 +50,6 @@ impl Session {
         }
         self.store_feeding();
         self.wait_for_definitions();
-        if self.is_replicated || subscribe.filters.iter().any(|(filter, _)| filter.starts_with(SHARED)) {
-            self.wait_for_other_nodes();
-        }
         let start = self.out.bytes.len();
         write_sub_ack(&mut self.out.bytes, subscribe.id, self.version, &reasons);
         self.check_size(start)?;

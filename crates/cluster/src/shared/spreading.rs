@@ -1,0 +1,90 @@
+//! Waits until the other nodes act on a change. Its commit is not enough: a node that has yet to apply a binding
+//! confirms a message without routing it there.
+//!
+//! ```text
+//! request: | entry u64 |
+//! ```
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout_at};
+
+use crate::link::kind::ADOPTED;
+use crate::link::{Frame, Purpose};
+use crate::peers::{Answer, Peers, Service};
+
+/// How long a connected node is waited for.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Called when the other nodes have adopted an entry.
+pub type Spread = Box<dyn FnOnce() + Send>;
+
+/// Both sides of the question.
+pub(super) struct Spreading {
+    /// The last entry that this node acts on; 0 while it starts.
+    adopted: watch::Sender<u64>,
+    waiting: UnboundedSender<(u64, Spread)>,
+}
+
+impl Spreading {
+    /// Answers and asks other nodes, on the current runtime.
+    pub(super) fn start(peers: &Peers) -> Self {
+        let (adopted, (waiting, receiver)) = (watch::Sender::new(0), unbounded_channel());
+        peers.serve(ADOPTED, Arc::new(Adopted(adopted.subscribe())));
+        tokio::spawn(ask_in_rounds(peers.clone(), receiver));
+        Self { adopted, waiting }
+    }
+
+    pub(super) fn note_adopted(&self, entry: u64) {
+        self.adopted.send_replace(entry);
+    }
+
+    pub(super) fn when_spread(&self, entry: u64, done: Spread) {
+        if let Err(ended) = self.waiting.send((entry, done)) {
+            (ended.0.1)();
+        }
+    }
+}
+
+/// Changes that arrive during a round share the next one. A node that is late delays one round: it is left out of the
+/// following ones until it has answered, or its connection is lost.
+async fn ask_in_rounds(peers: Peers, mut waiting: UnboundedReceiver<(u64, Spread)>) {
+    let (mut round, mut late) = (Vec::new(), BTreeMap::<u64, JoinHandle<_>>::new());
+    while waiting.recv_many(&mut round, usize::MAX).await > 0 {
+        late.retain(|_, answer| !answer.is_finished());
+        let entry = round.iter().map(|(entry, _)| *entry).max().unwrap_or_default();
+        let body = Bytes::copy_from_slice(&entry.to_le_bytes());
+        let ask = |node| {
+            let question = Frame { kind: ADOPTED, body: body.clone(), ..Frame::default() };
+            (node, tokio::spawn(peers.ask(node, Purpose::Control, question)))
+        };
+        let nodes = peers.connected().into_iter().map(|peer| peer.node);
+        let asked: Vec<_> = nodes.filter(|node| !late.contains_key(node)).map(ask).collect();
+        let deadline = Instant::now() + PATIENCE;
+        for (node, mut answer) in asked {
+            if timeout_at(deadline, &mut answer).await.is_err() {
+                late.insert(node, answer);
+            }
+        }
+        round.drain(..).for_each(|(_, done)| done());
+    }
+}
+
+struct Adopted(watch::Receiver<u64>);
+
+impl Service for Adopted {
+    fn answer(&self, _: u64, mut question: Frame) -> Answer {
+        let mut adopted = self.0.clone();
+        Box::pin(async move {
+            // A node that starts has no clients, and catches up before it lets them in.
+            let entry = question.body.try_get_u64_le().ok().filter(|_| *adopted.borrow() > 0)?;
+            adopted.wait_for(|adopted| *adopted >= entry).await.ok().map(|_| Bytes::new())
+        })
+    }
+}

@@ -144,10 +144,18 @@ def deaf(node, others, choose):
 
 
 def cut_from_one(node, others, choose):
-    """The third node reaches both."""
+    """The third node reaches both. It takes over, so that they go on serving their clients."""
     other = choose.choice(others)
     with node.host.silent_towards([other.host]), other.host.silent_towards([node.host]):
         time.sleep(PAUSE_SECONDS)
+        for each in (node, other):
+            with each.connect(heartbeat=0) as connection:
+                channel, queue = connection.channel(), f"across-{choose.random()}"
+                channel.confirm_delivery()
+                channel.queue_declare(queue, durable=True, arguments=QUORUM)
+                channel.basic_publish("", queue, "during the cut", PERSISTENT)
+                equal(take_all(channel, queue, last="during the cut"), ["during the cut"], "messages during a cut")
+                channel.queue_delete(queue)
 
 
 def loses_packets(node, others, choose):
@@ -202,7 +210,7 @@ FAULTS = [
 ]
 if "POSTHOUSE_EARLIER" in os.environ:
     FAULTS.append(other_release)
-FAILOVERS = {killed, stopped, paused, cut_off, cut_off_for_long, not_heard, deaf, other_release}
+FAILOVERS = {killed, stopped, paused, cut_off, cut_off_for_long, not_heard, deaf, cut_from_one, other_release}
 
 
 def leader(nodes, queue):

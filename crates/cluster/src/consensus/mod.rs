@@ -6,6 +6,7 @@ mod lost;
 mod members;
 mod messages;
 mod network;
+mod partial_cuts;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -17,4 +18,5 @@ pub use members::Wanted;
 pub(crate) use members::{follow, is_of};
 pub(crate) use messages::{decode_members, encode_members};
 pub(crate) use network::Network;
+pub(crate) use partial_cuts::{PartialCuts, ready_replicas};
 pub(crate) use service::{Groups, KINDS, committed, floor};

@@ -37,6 +37,8 @@ pub const JOIN: u8 = 0x1b;
 pub const CONDITION: u8 = 0x40;
 /// Answered once the node acts on the definitions up to an entry. Older nodes do not respond.
 pub const ADOPTED: u8 = 0x41;
+/// Which of some nodes does the node reach? Older nodes do not respond.
+pub const REACHED: u8 = 0x42;
 
 /// Messages for the leader of their queues; these and the next ones need no response.
 pub const BATCH: u8 = 0x20;

@@ -18,6 +18,8 @@ use crate::link::{Link, LinkError, Peer, Purpose, Refusal};
 
 /// The initial and maximum reconnect delay.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+/// A node that is back is connected again within this time.
+pub(crate) const RECONNECT_TIME: Duration = PAUSES.1.saturating_add(Duration::from_secs(1));
 /// The connections opened to each node.
 const PURPOSES: [Purpose; 3] = [Purpose::Control, Purpose::Data, Purpose::Copy];
 /// How often names are looked up.

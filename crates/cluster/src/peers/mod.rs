@@ -7,6 +7,7 @@ mod answering;
 mod asking;
 pub mod conditions;
 mod dialing;
+mod reaching;
 #[cfg(test)]
 mod tests;
 
@@ -25,10 +26,12 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::consensus::{Groups, KINDS};
+use crate::link::kind::REACHED;
 use crate::link::{End, Frame, Host, Identity, Peer, Protocols, Purpose, Refusal, Secret};
 use crate::membership::node_file::ClusterId;
 pub use asking::AskError;
 use asking::Line;
+pub(crate) use dialing::RECONNECT_TIME;
 
 /// The supported inter-node protocol versions.
 const PROTOCOLS: Protocols = Protocols { lowest: 1, highest: 4 };
@@ -145,6 +148,7 @@ impl Peers {
         for kind in KINDS {
             peers.serve(kind, Arc::new(peers.0.groups.clone()));
         }
+        peers.serve(REACHED, Arc::new(reaching::Reaching(peers.clone())));
         Ok(peers)
     }
 

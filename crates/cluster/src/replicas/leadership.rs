@@ -1,5 +1,5 @@
-//! Moves the leadership of groups between nodes: away from a drained or troubled node at once, and in a healthy cluster
-//! to each group's preferred leader, which spreads the load evenly.
+//! Moves the leadership of groups between nodes: away from a drained or troubled node at once, also from one that
+//! reaches fewer nodes than another, and in a healthy cluster to each group's preferred leader, which spreads the load.
 //!
 //! Only a node itself knows its state, so a leader asks before it hands over. A drained or troubled node still votes
 //! and stands for election, because its log may be the only one that can win; it then hands over again.
@@ -11,12 +11,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
-use openraft::{Instant, Raft};
-use tokio::time::{Instant as TokioInstant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::info;
 
 use super::machine::Machine;
 use super::{Placed, Replicas};
+use crate::consensus::{PartialCuts, ready_replicas};
 use crate::group::{Timing, Types};
 use crate::link::kind::DRAINED;
 use crate::link::{Frame, Purpose};
@@ -24,8 +26,6 @@ use crate::peers::{Answer, AskError, Peers, Service};
 
 /// How often a leader checks whether another node should lead.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// How many entries a follower may lag and still be made leader.
-const LAG: u64 = 1000;
 /// Timeout for a leadership transfer.
 const TRANSFER_TIME: Duration = Duration::from_secs(2);
 
@@ -112,26 +112,47 @@ pub(super) struct Balancer {
 impl Balancer {
     /// Runs as long as the replica does.
     pub(super) async fn run(self: Arc<Self>) {
-        let (mut calm_since, mut patience) = (TokioInstant::now(), self.timing.calm);
+        let (mut calm_since, mut patience) = (Instant::now(), self.timing.calm);
+        let mut cuts = PartialCuts::default();
         while self.raft.metrics().borrow_watched().running_state.is_ok() {
             sleep(INTERVAL).await;
-            let ready = self.ready_replicas();
+            let ready = ready_replicas(&self.raft, &self.timing);
             if self.leader() == self.preferred() {
                 patience = self.timing.calm;
             }
             if self.fitness.reluctance() > Reluctance::None {
                 self.hand_over().await;
             } else if !ready.is_some_and(|ready| self.raft.voter_ids().all(|voter| ready.contains(&voter))) {
-                calm_since = TokioInstant::now();
+                self.bypass_cut(&mut cuts).await;
+                calm_since = Instant::now();
             } else if calm_since.elapsed() > patience {
-                if let Some(successor) = self.successor().await {
+                if let Some(successor) = self.successor().await
+                    && self.reaches_all(successor).await
+                {
                     // If the transfer fails, the nodes elect a leader, and the next attempt backs off.
                     patience *= 2;
                     self.transfer(successor).await;
                 }
-                calm_since = TokioInstant::now();
+                calm_since = Instant::now();
             }
         }
+    }
+
+    /// Transfers the leadership to a willing node that reaches more voters than this one, if there is one.
+    async fn bypass_cut(&self, cuts: &mut PartialCuts) {
+        for node in cuts.better_leaders(&self.raft, &self.peers, &self.timing).await {
+            if self.reluctance_of(node).await == Reluctance::None {
+                info!(group = self.group, "handing over a group to a node that reaches more of its replicas");
+                self.transfer(node).await;
+                return;
+            }
+        }
+    }
+
+    /// Whether another node reaches all voters. Assumed true for a node that cannot tell.
+    async fn reaches_all(&self, node: u64) -> bool {
+        let voters = self.raft.voter_ids().collect();
+        self.peers.reached_by(node, &voters).await.is_none_or(|reached| reached == voters)
     }
 
     /// Transfers the leadership if another node should have it. Returns whether that has happened.
@@ -151,7 +172,8 @@ impl Balancer {
 
     /// Returns the node that should lead instead of this one, if this one leads.
     async fn successor(&self) -> Option<u64> {
-        let (own, preferred, ready) = (*self.raft.node_id(), self.preferred()?, self.ready_replicas()?);
+        let (own, preferred, ready) =
+            (*self.raft.node_id(), self.preferred()?, ready_replicas(&self.raft, &self.timing)?);
         let reluctance = self.fitness.reluctance();
         let is_wanted = |node: &u64| *node != own && (*node == preferred || reluctance > Reluctance::None);
         // Equally reluctant nodes would pass the group around for ever.
@@ -174,20 +196,6 @@ impl Balancer {
             Ok(Err(AskError::Unanswered)) => Reluctance::None,
             Ok(Err(_)) | Err(_) => Reluctance::Drained,
         }
-    }
-
-    /// Returns the replicas that are responsive and nearly caught up, this one included; `None` unless it leads.
-    fn ready_replicas(&self) -> Option<BTreeSet<u64>> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let (answered, replicated) = (metrics.heartbeat.as_ref()?, metrics.replication.as_ref()?);
-        let last = metrics.last_log_index.unwrap_or_default();
-        let is_responsive = |node: &u64| {
-            let at = answered.get(node).and_then(Option::as_ref);
-            at.is_some_and(|at| at.elapsed() < self.timing.election.end)
-        };
-        let caught_up = replicated.iter().filter(|(_, id)| id.is_some_and(|id| id.index + LAG > last));
-        Some(caught_up.map(|(node, _)| *node).filter(is_responsive).chain([metrics.id]).collect())
     }
 
     fn leader(&self) -> Option<u64> {

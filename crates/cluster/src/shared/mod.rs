@@ -22,9 +22,9 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, Raft, SnapshotPolicy};
 use posthouse_storage::meta::{MetaError, MetaOp, MetaPos, MetaStore, MetaTable};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use crate::consensus::{Fence, Lost, Network, Wanted, follow, is_of};
+use crate::consensus::{Fence, Lost, Network, PartialCuts, Wanted, follow, is_of};
 use crate::group::{Timing, Types, config};
 use crate::membership::first_member;
 use crate::peers::Peers;
@@ -128,6 +128,7 @@ impl Shared {
         peers.groups().add(GROUP, raft.clone(), (), Lost::default(), Fence::default());
         proposals::serve(peers, raft.clone());
         tokio::spawn(bound(raft.clone(), log));
+        tokio::spawn(bypass_cuts(raft.clone(), peers.clone(), timing.clone()));
         let wanted = wanted.clone();
         tokio::spawn(follow(
             raft.clone(),
@@ -231,6 +232,18 @@ pub fn begin_with_data(store: &MetaStore, own: u64, mut more: Vec<MetaOp>) -> Re
     more.extend([log::put_purged(first_member::BEFORE), log::put_vote(first_member::vote(own))]);
     store.store(more);
     Ok(store.flush_stored()?)
+}
+
+/// Transfers the leadership whenever another node reaches more voters than this one.
+async fn bypass_cuts(raft: Raft<Types, Machine>, peers: Peers, timing: Timing) {
+    let mut cuts = PartialCuts::default();
+    while raft.metrics().borrow_watched().running_state.is_ok() {
+        sleep(timing.election.start).await;
+        if let Some(&better) = cuts.better_leaders(&raft, &peers, &timing).await.first() {
+            // An error means that the replica has ended.
+            let _ = raft.trigger().transfer_leader(better).await;
+        }
+    }
 }
 
 /// Compacts the log when it has many bytes in few entries.

@@ -1,0 +1,75 @@
+//! Finds a better leader when the link between a leader and one follower is cut. Raft goes on without that follower, so
+//! its clients would wait until the link is back, although another node reaches both.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::{join, join_all};
+use openraft::async_runtime::WatchReceiver;
+use openraft::storage::RaftStateMachine;
+use openraft::{Instant, Raft};
+use tokio::time::Instant as TokioInstant;
+
+use crate::group::{Timing, Types};
+use crate::link::Purpose;
+use crate::peers::{Peers, RECONNECT_TIME};
+
+/// How many entries a follower may lag and still be made leader.
+const LAG: u64 = 1000;
+
+/// Returns the replicas that are responsive and nearly caught up, this one included; `None` unless it leads.
+pub(crate) fn ready_replicas<M>(raft: &Raft<Types, M>, timing: &Timing) -> Option<BTreeSet<u64>>
+where
+    M: RaftStateMachine<Types>,
+{
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let (answered, replicated) = (metrics.heartbeat.as_ref()?, metrics.replication.as_ref()?);
+    let last = metrics.last_log_index.unwrap_or_default();
+    let is_responsive = |node: &u64| {
+        let at = answered.get(node).and_then(Option::as_ref);
+        at.is_some_and(|at| at.elapsed() < timing.election.end)
+    };
+    let caught_up = replicated.iter().filter(|(_, id)| id.is_some_and(|id| id.index + LAG > last));
+    Some(caught_up.map(|(node, _)| *node).filter(is_responsive).chain([metrics.id]).collect())
+}
+
+/// What the leader of one group remembers between its checks.
+#[derive(Default)]
+pub(crate) struct PartialCuts {
+    /// Since when other nodes reach more voters than this one.
+    since: Option<TokioInstant>,
+}
+
+impl PartialCuts {
+    /// Returns the ready voters that reach all that this node reaches, and more; none unless it leads.
+    pub(crate) async fn better_leaders<M>(
+        &mut self,
+        raft: &Raft<Types, M>,
+        peers: &Peers,
+        timing: &Timing,
+    ) -> Vec<u64>
+    where
+        M: RaftStateMachine<Types>,
+    {
+        let (own, since) = (*raft.node_id(), self.since.take());
+        let voters: BTreeSet<u64> = raft.voter_ids().collect();
+        let Some(ready) = ready_replicas(raft, timing).filter(|ready| !ready.is_superset(&voters)) else {
+            return Vec::new();
+        };
+        let others: Vec<u64> = ready.intersection(&voters).copied().filter(|node| *node != own).collect();
+        let asked = join_all(others.iter().map(|&other| peers.reached_by(other, &voters)));
+        let (reached, by_others) = join(peers.reached(&voters), asked).await;
+        let reaches_more =
+            |theirs: &BTreeSet<u64>| theirs.len() > reached.len() && theirs.is_superset(&reached);
+        let better =
+            others.into_iter().zip(by_others).filter(|(_, theirs)| theirs.as_ref().is_some_and(reaches_more));
+        let better: Vec<u64> = better.map(|(node, _)| node).collect();
+        if better.is_empty() {
+            return better;
+        }
+        // A node that has just started is connected to one node before the other.
+        let since = *self.since.insert(since.unwrap_or_else(TokioInstant::now));
+        let is_silent = voters.difference(&reached).all(|&node| peers.can_ask(node, Purpose::Control));
+        if is_silent || since.elapsed() > RECONNECT_TIME { better } else { Vec::new() }
+    }
+}

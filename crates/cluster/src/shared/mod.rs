@@ -196,6 +196,8 @@ impl Shared {
 
     /// Stops this node's replica, first transferring leadership if it leads.
     pub async fn stop(&self) {
+        // It has no clients any more, so other nodes need not wait for it.
+        self.note_adopted(u64::MAX);
         let own = Some(*self.raft.node_id());
         let other = self.raft.voter_ids().find(|node| Some(*node) != own);
         if let Some(other) = other.filter(|_| self.leader() == own) {

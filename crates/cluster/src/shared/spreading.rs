@@ -27,7 +27,7 @@ pub type Spread = Box<dyn FnOnce() + Send>;
 
 /// Both sides of the question.
 pub(super) struct Spreading {
-    /// The last entry that this node acts on; 0 while it starts.
+    /// The last entry that this node acts on; 0 before the first since its start.
     adopted: watch::Sender<u64>,
     waiting: UnboundedSender<(u64, Spread)>,
 }
@@ -42,7 +42,7 @@ impl Spreading {
     }
 
     pub(super) fn note_adopted(&self, entry: u64) {
-        self.adopted.send_replace(entry);
+        self.adopted.send_modify(|adopted| *adopted = entry.max(*adopted));
     }
 
     pub(super) fn when_spread(&self, entry: u64, done: Spread) {
@@ -52,8 +52,8 @@ impl Spreading {
     }
 }
 
-/// Changes that arrive during a round share the next one. A node that is late delays one round: it is left out of the
-/// following ones until it has answered, or its connection is lost.
+/// Changes that arrive during a round share the next one. A node that is late is left out of the following ones
+/// until it has answered, or its connection is lost.
 async fn ask_in_rounds(peers: Peers, mut waiting: UnboundedReceiver<(u64, Spread)>) {
     let (mut round, mut late) = (Vec::new(), BTreeMap::<u64, JoinHandle<_>>::new());
     while waiting.recv_many(&mut round, usize::MAX).await > 0 {
@@ -82,7 +82,7 @@ impl Service for Adopted {
     fn answer(&self, _: u64, mut question: Frame) -> Answer {
         let mut adopted = self.0.clone();
         Box::pin(async move {
-            // A node that starts has no clients, and catches up before it lets them in.
+            // A node that has adopted nothing has no clients, and catches up before it lets them in.
             let entry = question.body.try_get_u64_le().ok().filter(|_| *adopted.borrow() > 0)?;
             adopted.wait_for(|adopted| *adopted >= entry).await.ok().map(|_| Bytes::new())
         })

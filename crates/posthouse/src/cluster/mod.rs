@@ -52,6 +52,8 @@ const SECRET_MIN: usize = 16;
 const FORWARD_TIME: Duration = Duration::from_secs(60);
 /// How long a node may take to describe itself.
 const DESCRIBE_TIME: Duration = Duration::from_secs(2);
+/// How long a node may take to delete a queue: it waits for the other nodes, like any change of definitions.
+const DELETE_TIME: Duration = Duration::from_secs(6);
 /// How often a missing majority is logged.
 const SAY_AGAIN: Duration = Duration::from_secs(30);
 /// The polling interval while waiting for the cluster's first definitions.
@@ -424,7 +426,8 @@ impl Carrier for Links {
     fn ask(&self, node: &str, about: &About) -> Option<Value> {
         let body = serde_json::to_vec(about).ok()?.into();
         let question = Frame { kind: kind::DESCRIBE, body, ..Frame::default() };
-        serde_json::from_slice(&self.send(node, Purpose::Control, question, DESCRIBE_TIME)?).ok()
+        let patience = if matches!(about, About::Delete { .. }) { DELETE_TIME } else { DESCRIBE_TIME };
+        serde_json::from_slice(&self.send(node, Purpose::Control, question, patience)?).ok()
     }
 }
 

@@ -33,7 +33,7 @@ use tracing::error;
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
 use ops::Key;
-use progress::Progress;
+use progress::{Progress, Reached, Stage};
 use tables::{Tables, is_shared};
 
 /// How long an operator's change may wait for a majority of the nodes.
@@ -134,7 +134,7 @@ impl Definitions {
     /// When no majority of the nodes answers in time.
     pub fn catch_up(&self) -> Result<(), MetaError> {
         self.put(Vec::new(), true);
-        self.wait()?;
+        self.wait_for(Stage::Stored)?;
         self.wait_until_adopted();
         Ok(())
     }
@@ -143,7 +143,7 @@ impl Definitions {
     fn catch_up_then(&self, done: Notify) {
         let position = self.put(Vec::new(), true);
         let waiter = CaughtUp { definitions: self.itself.clone(), done: Mutex::new(Some(done)) };
-        self.notify_when_decided(position, Arc::new(waiter));
+        self.notify_at(Stage::Stored, position, Arc::new(waiter));
     }
 
     /// Shares the definitions that an earlier release stored only on this node. The node must have caught up, or
@@ -195,22 +195,44 @@ impl Definitions {
         self.store.notify_when_stored(stored, Arc::new(Stored(self.itself.clone())));
     }
 
-    /// Adds a step to each of these positions, which ends when the other nodes have adopted their entry.
-    fn finish_when_spread(&self, positions: Vec<u64>, entry: u64) {
+    /// Has the other nodes asked whether they have adopted the changes of these positions, which are in `entry`.
+    fn spread(&self, mut positions: Vec<u64>, entry: u64) {
+        positions.retain(|&position| self.progress.lock().is_unspread(position));
         let Some(group) = self.group.get().filter(|_| !positions.is_empty()) else { return };
-        positions.iter().for_each(|&position| self.progress.lock().open(position));
         let definitions = self.itself.clone();
-        let finish = move || _ = definitions.upgrade().inspect(|definitions| definitions.finish(positions));
-        group.when_spread(entry, Box::new(finish));
+        let done = move || {
+            if let Some(definitions) = definitions.upgrade() {
+                let reached = definitions.progress.lock().spread(&positions);
+                definitions.notify(reached);
+            }
+        };
+        group.when_spread(entry, Box::new(done));
     }
 
-    /// Completes one step of each of these positions.
-    fn finish(&self, positions: Vec<u64>) {
-        for position in positions {
-            let (decided, reached) = self.progress.lock().finish(position);
-            reached.into_iter().for_each(|waiter| waiter.committed(decided));
-        }
+    fn notify(&self, reached: Vec<Reached>) {
+        reached.into_iter().for_each(|(waiter, position)| waiter.committed(position));
         self.decided.notify_all();
+    }
+
+    fn notify_at(&self, stage: Stage, position: MetaPos, waiter: Arc<dyn MetaWaiter>) {
+        let reached = self.progress.lock().wait(stage, position, waiter);
+        if let Some((waiter, position)) = reached {
+            waiter.committed(position);
+        }
+    }
+
+    /// Waits until all changes so far have reached a stage.
+    fn wait_for(&self, stage: Stage) -> Result<(), MetaError> {
+        let (begun, mut progress) = (Instant::now(), self.progress.lock());
+        let target = progress.last();
+        while progress.reached(stage) < target {
+            let left = PATIENCE.saturating_sub(begun.elapsed());
+            if left.is_zero() || progress.has_ended() {
+                return Err(MetaError::Undecided(begun.elapsed().as_secs()));
+            }
+            progress = self.decided.wait_timeout(progress, left);
+        }
+        Ok(())
     }
 
     /// Applies a committed change. Returns its effects, the position it decides, and the definitions to adopt.
@@ -366,7 +388,7 @@ impl State for Replicated {
         if !(decided.is_empty() && changed.is_empty()) {
             definitions.entry.store(entry, Ordering::Release);
         }
-        definitions.finish_when_spread(decided.clone(), entry);
+        definitions.spread(decided.clone(), entry);
         definitions.finish_when_stored(Storing {
             stored: position,
             positions: decided,
@@ -422,7 +444,8 @@ impl MetaWaiter for Stored {
             positions.extend(next.positions);
         }
         drop(storing);
-        definitions.finish(positions);
+        let reached = definitions.progress.lock().finish(&positions);
+        definitions.notify(reached);
     }
 }
 
@@ -448,27 +471,15 @@ impl Consensus for Definitions {
     }
 
     fn decided(&self) -> MetaPos {
-        self.progress.lock().decided()
+        self.progress.lock().reached(Stage::Spread)
     }
 
     fn notify_when_decided(&self, position: MetaPos, waiter: Arc<dyn MetaWaiter>) {
-        let waiter = self.progress.lock().wait(position, waiter);
-        if let Some((waiter, decided)) = waiter {
-            waiter.committed(decided);
-        }
+        self.notify_at(Stage::Spread, position, waiter);
     }
 
     fn wait(&self) -> Result<(), MetaError> {
-        let (begun, mut progress) = (Instant::now(), self.progress.lock());
-        let target = progress.last();
-        while progress.decided() < target {
-            let left = PATIENCE.saturating_sub(begun.elapsed());
-            if left.is_zero() || progress.has_ended() {
-                return Err(MetaError::Undecided(begun.elapsed().as_secs()));
-            }
-            progress = self.decided.wait_timeout(progress, left);
-        }
-        Ok(())
+        self.wait_for(Stage::Spread)
     }
 
     fn is_congested(&self) -> bool {

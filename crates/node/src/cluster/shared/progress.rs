@@ -1,6 +1,6 @@
 //! Tracks pending local changes to definitions, and which definitions must not be adopted because of them. Data only.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use posthouse_storage::meta::{MetaPos, MetaWaiter};
@@ -14,8 +14,10 @@ const GAP: u64 = 1 << 32;
 /// Undecided local changes. Each call has a position.
 pub(super) struct Progress {
     last: u64,
-    /// The number of steps each position waits for: a decision on disk, the other nodes, its unshared part.
+    /// The number of steps each position waits for: a decision, the disk, or both.
     open: BTreeMap<u64, u8>,
+    /// Positions of changes that other nodes have yet to adopt.
+    unspread: BTreeSet<u64>,
     /// Positions of the changes proposed to the group, in order, with their sizes.
     proposed: VecDeque<(u64, usize)>,
     undecided_bytes: usize,
@@ -25,10 +27,22 @@ pub(super) struct Progress {
     changing: HashMap<Key, Changing>,
     /// The definition that is being adopted.
     adopting: Option<Key>,
-    waiters: Vec<(MetaPos, Arc<dyn MetaWaiter>)>,
+    waiters: Vec<(Stage, MetaPos, Arc<dyn MetaWaiter>)>,
     /// The broker stops, and nothing more will be decided.
     has_ended: bool,
 }
+
+/// How far a change has come.
+#[derive(Clone, Copy)]
+pub(super) enum Stage {
+    /// It is decided, and stored here. That is enough for this node to catch up.
+    Stored,
+    /// The other nodes have adopted it, too. Replies to clients wait for that.
+    Spread,
+}
+
+/// A waiter, and the position that its stage has reached.
+pub(super) type Reached = (Arc<dyn MetaWaiter>, MetaPos);
 
 struct Changing {
     /// The position of the last change.
@@ -43,6 +57,7 @@ impl Progress {
         Self {
             last: position.0 + GAP,
             open: BTreeMap::new(),
+            unspread: BTreeSet::new(),
             proposed: VecDeque::new(),
             undecided_bytes: 0,
             decisions: 0,
@@ -57,9 +72,16 @@ impl Progress {
         MetaPos(self.last)
     }
 
-    /// Everything up to here is decided and stored.
-    pub(super) fn decided(&self) -> MetaPos {
-        MetaPos(self.open.first_key_value().map_or(self.last, |(first, _)| first - 1))
+    /// Everything up to here has reached a stage.
+    pub(super) fn reached(&self, stage: Stage) -> MetaPos {
+        let stored = self.open.first_key_value().map_or(self.last, |(first, _)| first - 1);
+        let unspread = self.unspread.first().filter(|_| matches!(stage, Stage::Spread));
+        MetaPos(unspread.map_or(stored, |first| stored.min(first - 1)))
+    }
+
+    /// Whether other nodes have yet to adopt the change of a position.
+    pub(super) fn is_unspread(&self, position: u64) -> bool {
+        self.unspread.contains(&position)
     }
 
     pub(super) fn undecided_bytes(&self) -> usize {
@@ -80,6 +102,7 @@ impl Progress {
     /// Records a proposed change to these definitions.
     pub(super) fn propose(&mut self, position: u64, keys: impl Iterator<Item = Key>, bytes: usize) {
         for key in keys {
+            self.unspread.insert(position);
             let was_disturbed = self.changing.get(&key).is_some_and(|before| before.needs_adoption);
             // An adoption in progress may overwrite the change.
             let needs_adoption =
@@ -169,30 +192,44 @@ impl Progress {
         self.adopting = None;
     }
 
-    /// Completes one step of a position. Returns the decided position and the waiters that it releases.
-    pub(super) fn finish(&mut self, position: u64) -> (MetaPos, Vec<Arc<dyn MetaWaiter>>) {
-        if let Some(parts) = self.open.get_mut(&position) {
-            *parts -= 1;
-            if *parts == 0 {
-                self.open.remove(&position);
+    /// Completes one step of each position. Returns the waiters that this releases.
+    pub(super) fn finish(&mut self, positions: &[u64]) -> Vec<Reached> {
+        for position in positions {
+            if let Some(parts) = self.open.get_mut(position) {
+                *parts -= 1;
+                if *parts == 0 {
+                    self.open.remove(position);
+                }
             }
         }
-        let decided = self.decided();
-        let reached = self.waiters.extract_if(.., |(position, _)| *position <= decided);
-        (decided, reached.map(|(_, waiter)| waiter).collect())
+        self.release()
     }
 
-    /// Registers a waiter for a position. Returns the waiter if the position is already decided.
+    /// Records that the other nodes have adopted the changes of these positions. Returns as [`Self::finish`].
+    pub(super) fn spread(&mut self, positions: &[u64]) -> Vec<Reached> {
+        positions.iter().for_each(|position| _ = self.unspread.remove(position));
+        self.release()
+    }
+
+    fn release(&mut self) -> Vec<Reached> {
+        let reached = [Stage::Stored, Stage::Spread].map(|stage| self.reached(stage));
+        let released =
+            self.waiters.extract_if(.., |(stage, position, _)| *position <= reached[*stage as usize]);
+        released.map(|(stage, _, waiter)| (waiter, reached[stage as usize])).collect()
+    }
+
+    /// Registers a waiter for a position. Returns the waiter if the position has reached the stage already.
     pub(super) fn wait(
         &mut self,
+        stage: Stage,
         position: MetaPos,
         waiter: Arc<dyn MetaWaiter>,
-    ) -> Option<(Arc<dyn MetaWaiter>, MetaPos)> {
-        let decided = self.decided();
-        if decided >= position {
-            return Some((waiter, decided));
+    ) -> Option<Reached> {
+        let reached = self.reached(stage);
+        if reached >= position {
+            return Some((waiter, reached));
         }
-        self.waiters.push((position, waiter));
+        self.waiters.push((stage, position, waiter));
         None
     }
 }
@@ -218,14 +255,27 @@ mod tests {
         let mut progress = Progress::after(MetaPos(7));
         let (first, second) = (propose(&mut progress, "a"), propose(&mut progress, "b"));
         progress.open(first);
-        let nothing = progress.decided();
+        let nothing = progress.reached(Stage::Stored);
         assert_eq!(progress.decide(vec![(key("a"), true)], Vec::new()), (Some(first), Vec::new()));
-        progress.finish(first);
+        progress.finish(&[first]);
         assert_eq!(progress.decide(vec![(key("b"), true)], Vec::new()), (Some(second), Vec::new()));
-        progress.finish(second);
-        assert_eq!(progress.decided(), nothing, "the first one is not on the disk");
-        progress.finish(first);
-        assert_eq!((progress.decided(), progress.undecided_bytes()), (MetaPos(second), 0));
+        progress.finish(&[second]);
+        assert_eq!(progress.reached(Stage::Stored), nothing, "the first one is not on the disk");
+        progress.finish(&[first]);
+        assert_eq!((progress.reached(Stage::Stored), progress.undecided_bytes()), (MetaPos(second), 0));
+    }
+
+    #[test]
+    fn replies_wait_for_other_nodes_and_catching_up_does_not() {
+        let mut progress = Progress::after(MetaPos(7));
+        let (change, empty) = (propose(&mut progress, "a"), progress.begin());
+        progress.propose(empty, std::iter::empty(), 1);
+        progress.finish(&[change, empty]);
+        let reached =
+            |progress: &Progress| [Stage::Stored, Stage::Spread].map(|stage| progress.reached(stage).0);
+        assert_eq!(reached(&progress), [empty, change - 1]);
+        progress.spread(&[change]);
+        assert_eq!(reached(&progress), [empty, empty]);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
@@ -126,9 +126,7 @@ impl Balancer {
                 self.bypass_cut(&mut cuts).await;
                 calm_since = Instant::now();
             } else if calm_since.elapsed() > patience {
-                if let Some(successor) = self.successor().await
-                    && self.reaches_all(successor).await
-                {
+                if let Some(successor) = self.successor().await {
                     // If the transfer fails, the nodes elect a leader, and the next attempt backs off.
                     patience *= 2;
                     self.transfer(successor).await;
@@ -149,10 +147,11 @@ impl Balancer {
         }
     }
 
-    /// Whether another node reaches all voters. Assumed true for a node that cannot tell.
-    async fn reaches_all(&self, node: u64) -> bool {
+    /// Whether another node reaches all voters that this one does. Assumed true for a node that cannot tell.
+    async fn reaches_as_far(&self, node: u64) -> bool {
         let voters = self.raft.voter_ids().collect();
-        self.peers.reached_by(node, &voters).await.is_none_or(|reached| reached == voters)
+        let (own, other) = join(self.peers.reached(&voters), self.peers.reached_by(node, &voters)).await;
+        other.is_none_or(|other| other.is_superset(&own))
     }
 
     /// Transfers the leadership if another node should have it. Returns whether that has happened.
@@ -181,7 +180,10 @@ impl Balancer {
         let wanted: Vec<u64> = self.raft.voter_ids().filter(is_wanted).collect();
         let mut candidates = BTreeSet::new();
         for node in wanted {
-            if ready.contains(&node) && !is_too_reluctant(self.reluctance_of(node).await) {
+            if ready.contains(&node)
+                && !is_too_reluctant(self.reluctance_of(node).await)
+                && (reluctance == Reluctance::Drained || self.reaches_as_far(node).await)
+            {
                 candidates.insert(node);
             }
         }

@@ -9,6 +9,7 @@ use tempfile::TempDir;
 
 use crate::handshake::Handshake;
 use crate::http::HttpClient;
+use crate::other_nodes::OtherNodes;
 use crate::peer::Peer;
 use crate::process::Process;
 use crate::{TIMEOUT, binary};
@@ -127,6 +128,7 @@ pub struct Broker {
     /// `None` when the broker is external or stopped.
     process: Option<Process>,
     external: bool,
+    other_nodes: Option<OtherNodes>,
 }
 
 impl Broker {
@@ -139,6 +141,7 @@ impl Broker {
                 addresses: Addresses { amqp: address.parse().expect("IP:PORT"), mqtt: None, http: None },
                 process: None,
                 external: true,
+                other_nodes: None,
             },
             Err(_) => Self::start(Options::memory()),
         }
@@ -147,8 +150,12 @@ impl Broker {
     /// Starts a broker and waits until it listens.
     pub fn start(options: Options) -> Self {
         let data_dir = TempDir::new().expect("a temporary directory");
-        let (process, addresses) = launch(&options, &data_dir);
-        Self { options, data_dir, addresses, process: Some(process), external: false }
+        let mut other_nodes = OtherNodes::wanted_for(&options);
+        let (process, addresses) = match &mut other_nodes {
+            Some(others) => others.start(&options, |options| launch(options, &data_dir)),
+            None => launch(&options, &data_dir),
+        };
+        Self { options, data_dir, addresses, process: Some(process), external: false, other_nodes }
     }
 
     /// Returns the address it listens on.
@@ -225,7 +232,8 @@ impl Broker {
     /// Starts it again after [`Self::stop`] or [`Self::kill`], with the same data on another port.
     pub fn start_again(&mut self) {
         assert!(self.process.is_none(), "the broker runs");
-        let (process, addresses) = launch(&self.options, &self.data_dir);
+        let of_node = self.other_nodes.as_ref().map(|others| others.options_of(0, &self.options));
+        let (process, addresses) = launch(of_node.as_ref().unwrap_or(&self.options), &self.data_dir);
         (self.process, self.addresses) = (Some(process), addresses);
     }
 

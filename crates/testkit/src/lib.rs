@@ -14,6 +14,7 @@ pub mod expect;
 pub mod handshake;
 pub mod http;
 pub mod mqtt;
+mod other_nodes;
 pub mod peer;
 pub mod ports;
 pub mod process;

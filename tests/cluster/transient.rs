@@ -1,7 +1,7 @@
 //! Queues and exchanges that are not durable, and are used from other nodes.
 
 use posthouse_testkit::calls::{Consume, Exchange};
-use posthouse_testkit::{Method, Peer, Properties, Publish, Queue};
+use posthouse_testkit::{Method, Peer, Properties, Publish, Queue, text};
 
 use super::Cluster;
 
@@ -52,4 +52,20 @@ fn subscribers_and_callers_get_messages_of_all_nodes() {
     cluster.nodes[0].kill();
     cluster.nodes[0].start_again();
     cluster.none_prints(&[0, 1, 2], &["list_queues"], "calls");
+}
+
+#[test]
+fn change_of_definitions_is_one_event_in_the_cluster() {
+    let cluster = Cluster::start_with(|options| options.set("POSTHOUSE__SERVER__EVENT_EXCHANGE", "/"));
+    let mut listener = cluster.nodes[0].peer();
+    let queue = listener.server_named(1);
+    listener.bind(1, &queue, "amq.rabbitmq.event", "vhost.created");
+    listener.consume(1, &Consume::no_ack(&queue));
+    for number in 0..9 {
+        let name = format!("x{number}");
+        cluster.nodes[number % 3].ctl(&["add_vhost", &name]);
+        let headers = listener.message(1).properties().headers.unwrap();
+        assert_eq!(headers.get("name"), Some(&text(&name)));
+        assert_eq!(headers.get("user_who_performed_action"), Some(&text("rmq-cli")));
+    }
 }

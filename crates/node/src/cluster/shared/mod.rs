@@ -31,6 +31,7 @@ use posthouse_storage::meta::{Consensus, MetaError, MetaOp, MetaPos, MetaStore, 
 use tracing::error;
 
 use crate::broker::Broker;
+use crate::monitoring::events;
 use crate::queue::handle::QueueHandle;
 use ops::Key;
 use progress::{Progress, Reached, Stage};
@@ -337,6 +338,7 @@ fn key_of(op: MetaOp) -> Key {
 
 /// Adopts changed definitions until the broker or the definitions are dropped.
 fn adopt_all(definitions: &Weak<Definitions>, broker: &Weak<Broker>, work: &Receiver<Work>) {
+    events::repeat_other_nodes();
     while let Ok(work) = work.recv() {
         let keys = match work {
             Work::Adopt(keys) => keys,

@@ -4,7 +4,7 @@
 //! to a thread; events that the thread cannot take are lost, and the loss is logged. The [latest] events are also in
 //! memory, where operators see them without the exchange.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, OnceLock};
@@ -31,6 +31,14 @@ const INTERNAL: &str = "rmq-internal";
 thread_local! {
     /// The user on whose behalf this thread is acting.
     static ACTOR: RefCell<Option<Name>> = const { RefCell::new(None) };
+    /// See [`repeat_other_nodes`].
+    static REPEATS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Declares that this thread only repeats the changes of other nodes. Operators of this node see its events, but the
+/// exchange gets them from the node that made the change.
+pub(crate) fn repeat_other_nodes() {
+    REPEATS.set(true);
 }
 
 /// Runs an action on behalf of a user, whom events will name.
@@ -200,7 +208,7 @@ impl Events {
 
     fn add(&self, key: &'static str, at_ms: u64, headers: Headers) {
         let event = self.latest.add(key, at_ms, headers);
-        let sender = self.sender.get().filter(|_| self.is_bound.load(Ordering::Relaxed));
+        let sender = self.sender.get().filter(|_| self.is_bound.load(Ordering::Relaxed) && !REPEATS.get());
         if sender.is_some_and(|sender| sender.try_send(Message::Event(event)).is_err()) {
             let lost = self.lost.fetch_add(1, Ordering::Relaxed) + 1;
             if lost.is_power_of_two() {

@@ -1,7 +1,7 @@
 //! Clients consume on one node from queues of another.
 
 use posthouse_testkit::calls::{Consume, persistent};
-use posthouse_testkit::{Method, Peer, Publish, Queue, expect_method};
+use posthouse_testkit::{FieldValue, Method, Peer, Properties, Publish, Queue, expect_method, table, text};
 
 use super::Cluster;
 
@@ -80,4 +80,33 @@ fn consumer_resumes_after_the_queues_node_restarts() {
     expect_method!(third, 1, Method::BasicCancel { .. });
     other.close();
     home.await_counts(1, "orders", (0, 0));
+}
+
+#[test]
+fn deaths_are_counted_in_a_retry_loop_over_two_nodes() {
+    let cluster = Cluster::start();
+    let dead_letters = |to| [("x-dead-letter-exchange", text("")), ("x-dead-letter-routing-key", text(to))];
+    let (mut worker, mut other) = (cluster.nodes[0].peer(), cluster.nodes[1].peer());
+    worker.declare(1, &Queue { arguments: table(dead_letters("waiting")), ..Queue::durable("work") });
+    let [exchange, key] = dead_letters("work");
+    let arguments = table([exchange, key, ("x-message-ttl", FieldValue::I32(1))]);
+    other.declare(1, &Queue { arguments, ..Queue::durable("waiting") });
+    let properties = Properties { user_id: Some("guest".into()), ..persistent() };
+    other.publish_with(1, &Publish { properties, ..Publish::to("", "work") });
+    worker.consume(1, &Consume::from("work"));
+    for failures in 0..4 {
+        let message = worker.message(1);
+        let headers = message.properties().headers.unwrap_or_default();
+        let counts: Vec<_> = match headers.get("x-death") {
+            Some(FieldValue::Array(deaths)) => deaths.iter().map(count_of).collect(),
+            _ => vec![0, 0],
+        };
+        assert_eq!(counts, [failures, failures]);
+        worker.send(1, &Method::BasicReject { delivery_tag: message.tag, requeue: false });
+    }
+}
+
+fn count_of(death: &FieldValue) -> i64 {
+    let FieldValue::Table(death) = death else { panic!("{death:?}") };
+    death.get("count").and_then(FieldValue::as_int).unwrap()
 }

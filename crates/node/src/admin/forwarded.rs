@@ -107,11 +107,11 @@ impl Sender {
         if *sent == 0 {
             publishing.begin_batch(client, now_ms());
         }
-        let ArrivedMessage { exchange, routing_key, header, body } = message;
+        let ArrivedMessage { exchange, routing_key, header, body, flags } = message;
         let named = Destination { exchange, routing_key, mandatory: false };
         let put = HeaderView::parse(header).map_err(|problem| problem.to_string()).and_then(|header| {
             let message = Message { header, body };
-            let put = publishing.publish_into(client, queue, named, message);
+            let put = publishing.publish_numbered_into(client, queue, named, message, *sent, *flags);
             put.map_err(|refused: BrokerError| refused.to_string())
         });
         match put {

@@ -93,7 +93,7 @@ impl Publishing {
         let properties = Properties { headers: Some(FieldTable(headers)), ..Properties::default() };
         let mut header = Vec::new();
         properties.encode(message.body.len() as u64, &mut header);
-        self.append_own(slot, false, &route_bytes(EXCHANGE, key), &header, message.body, NO_ORIGIN);
+        self.append_own(slot, 0, &route_bytes(EXCHANGE, key), &header, message.body, NO_ORIGIN);
     }
 }
 

@@ -5,6 +5,7 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::headers::delivery_time;
 use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::{FLAG_DELIVERY_TIME, FLAG_PERSISTENT};
 use posthouse_queue::topology::DestinationName;
 
 use crate::publish::publishing::{Destination, Message, Publishing};
@@ -36,7 +37,14 @@ impl Publishing {
             };
             if let Some(slot) = slot {
                 let (route, header) = (record.route(), record.header());
-                self.append_own(slot, record.persistent(), route, header, record.body(), NO_ORIGIN);
+                self.append_own(
+                    slot,
+                    record.flags() & FLAG_PERSISTENT,
+                    route,
+                    header,
+                    record.body(),
+                    NO_ORIGIN,
+                );
             }
         }
         self.publisher.flush();
@@ -58,7 +66,7 @@ impl Publishing {
     }
 
     /// Like [`Self::publish_into`], for a publisher that must know which messages were refused: their origin has this
-    /// number.
+    /// number. `flags` are those of its record, if it comes from another queue.
     ///
     /// # Errors
     /// As [`Self::publish_into`].
@@ -69,8 +77,9 @@ impl Publishing {
         named: Destination<'_>,
         message: Message<'_>,
         number: u64,
+        flags: u16,
     ) -> Result<(), BrokerError> {
-        self.put_into(client, &[queue.id], named, message, (0, number))?;
+        self.put_into(client, &[queue.id], named, message, ((0, number), flags))?;
         self.sizes.count(message.body.len() as u64);
         Ok(())
     }
@@ -86,7 +95,7 @@ impl Publishing {
         named: Destination<'_>,
         message: Message<'_>,
     ) -> Result<(), BrokerError> {
-        self.put_into(client, queues, named, message, NO_ORIGIN)?;
+        self.put_into(client, queues, named, message, (NO_ORIGIN, 0))?;
         self.sizes.count(message.body.len() as u64);
         Ok(())
     }
@@ -103,7 +112,7 @@ impl Publishing {
         named: Destination<'_>,
         message: Message<'_>,
     ) -> Result<(), BrokerError> {
-        self.put_into(client, &[queue.id], named, message, NO_ORIGIN)?;
+        self.put_into(client, &[queue.id], named, message, (NO_ORIGIN, 0))?;
         self.uncounted += 1;
         Ok(())
     }
@@ -114,13 +123,14 @@ impl Publishing {
         queues: &[QueueId],
         named: Destination<'_>,
         Message { header, body }: Message<'_>,
-        origin: Origin,
+        (origin, flags): (Origin, u16),
     ) -> Result<(), BrokerError> {
         check_properties(header, &client.identity)?;
         let slot = self.slot_for(client, queues);
         let slot = slot.ok_or_else(|| BrokerError::no_queue(client.vhost.name(), named.routing_key))?;
         let route = route_bytes(named.exchange, named.routing_key);
-        self.append_own(slot, header.is_persistent(), &route, header.payload(), body, origin);
+        let flags = if header.is_persistent() { flags | FLAG_PERSISTENT } else { flags };
+        self.append_own(slot, flags, &route, header.payload(), body, origin);
         Ok(())
     }
 
@@ -128,16 +138,15 @@ impl Publishing {
     pub(super) fn append_own(
         &mut self,
         slot: SlotId,
-        persistent: bool,
+        flags: u16,
         route: &[u8],
         header: &[u8],
         body: &[u8],
         origin: Origin,
     ) {
-        match HeaderView::parse(header).ok().and_then(delivery_time::in_header) {
-            Some(_) => self.publisher.append_timed(slot, persistent, route, header, body),
-            None => self.publisher.append(slot, persistent, route, header, body),
-        }
+        let is_timed = HeaderView::parse(header).ok().and_then(delivery_time::in_header).is_some();
+        let flags = if is_timed { flags | FLAG_DELIVERY_TIME } else { flags };
+        self.publisher.append_flagged(slot, flags, route, header, body);
         if self.publisher.may_refuse(slot) {
             self.publisher.note_origin(slot, origin);
         }

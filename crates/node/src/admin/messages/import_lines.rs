@@ -88,7 +88,7 @@ impl Sender {
         let routing_key = routing_key.as_deref().unwrap_or(&queue.definition.name);
         let named = Destination { exchange, routing_key, mandatory: false };
         let published =
-            publishing.publish_numbered_into(client, queue, named, Message { header, body }, *sent);
+            publishing.publish_numbered_into(client, queue, named, Message { header, body }, *sent, 0);
         published.map_err(|refusal| refusal.to_string())?;
         *sent += 1;
         Ok(())

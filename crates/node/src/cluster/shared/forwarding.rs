@@ -1,14 +1,15 @@
 //! Forwards messages from proxy queues to their owning nodes, in order. Each is removed here once the owner has it.
 //!
 //! ```text
-//! batch:   number u64 | queue x queues |
+//! batch:   number u64 | queue x queues | flags, if any is set |
 //! queue:   virtual host | name | messages u32 | message x messages |
 //! message: exchange | routing key | header | body |
+//! flags:   a queue without names, with one message whose body has a byte for each of the others
 //! answer:  messages taken u32 x queues |
 //! ```
 //!
 //! Numbers are little-endian. Names are after their length as u8, headers and bodies after theirs as u32. A batch that
-//! is repeated has the same number.
+//! is repeated has the same number. Earlier versions take the flags for a message to a deleted queue.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use posthouse_model::ids::Seq;
+use posthouse_model::message::record::{FLAG_DEATHS, FLAG_MAYBE_DELIVERED, FLAG_ONE_KEY, FLAG_REDELIVERED};
 use posthouse_model::name::Name;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::run::{Limits, Run};
@@ -36,6 +38,9 @@ const BATCH_BYTES: usize = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The pause before a node that does not answer, or a queue that is full, is tried again.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The flags of a record that its header does not show: what happened to a dead letter in earlier queues.
+const FLAGS: u8 = (FLAG_DEATHS | FLAG_REDELIVERED | FLAG_MAYBE_DELIVERED | FLAG_ONE_KEY) as u8;
 
 /// Starts and stops threads so that there is one for each of these nodes.
 pub(super) fn serve(broker: &Arc<Broker>, forwarding: &Forwarding, nodes: &[Name]) -> std::io::Result<()> {
@@ -244,7 +249,7 @@ fn encode(number: u64, batch: &[Taken]) -> Vec<u8> {
         out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
         out.extend_from_slice(bytes);
     }
-    let mut out = number.to_le_bytes().to_vec();
+    let (mut out, mut flags) = (number.to_le_bytes().to_vec(), Vec::new());
     for taken in batch {
         let Taken { queue, runs, .. } = taken;
         let begin = |out: &mut Vec<u8>, name: &[u8], count: u32| {
@@ -264,7 +269,13 @@ fn encode(number: u64, batch: &[Taken]) -> Vec<u8> {
             short(&mut out, key);
             long(&mut out, record.header());
             long(&mut out, record.body());
+            flags.push(record.flags() as u8 & FLAGS);
         }
+    }
+    if flags.iter().any(|&flags| flags != 0) {
+        // No virtual host and no name, one message, and for that no exchange, key and header.
+        out.extend_from_slice(&[0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+        long(&mut out, &flags);
     }
     out
 }
@@ -282,6 +293,8 @@ pub(crate) struct ArrivedMessage {
     pub(crate) routing_key: String,
     pub(crate) header: Bytes,
     pub(crate) body: Bytes,
+    /// [`FLAGS`] of its record.
+    pub(crate) flags: u16,
 }
 
 /// Reads a batch: its number, and the messages; `None` if it is malformed.
@@ -310,9 +323,16 @@ pub(crate) fn decode(mut batch: Bytes) -> Option<(u64, Vec<Arrived>)> {
                 routing_key,
                 header: long(&mut batch)?,
                 body: long(&mut batch)?,
+                flags: 0,
             });
         }
         queues.push(Arrived { vhost, queue, messages });
+    }
+    if let Some(last) = queues.pop_if(|last| last.vhost.is_empty() && last.queue.is_empty()) {
+        let messages = queues.iter_mut().flat_map(|queue| &mut queue.messages);
+        messages
+            .zip(&last.messages.first()?.body)
+            .for_each(|(message, flags)| message.flags = (flags & FLAGS).into());
     }
     Some((number, queues))
 }

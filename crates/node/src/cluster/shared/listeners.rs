@@ -92,7 +92,7 @@ pub(crate) fn spread(client: &Client, messages: &[ArrivedMessage]) {
     let (vhost, mut publishing) = (&client.vhost, Publishing::new(client));
     let mut routes: HashMap<(&str, &str), SmallVec<[QueueId; 8]>> = HashMap::new();
     publishing.begin_batch(client, now_ms());
-    for ArrivedMessage { exchange, routing_key, header, body } in messages {
+    for ArrivedMessage { exchange, routing_key, header, body, .. } in messages {
         let Ok(header) = HeaderView::parse(header) else { continue };
         let is_own = |id: &QueueId| {
             vhost.queue_by_id(*id).is_some_and(|queue| mqtt_names::is_own(&queue.definition.name))

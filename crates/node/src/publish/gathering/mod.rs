@@ -221,6 +221,18 @@ impl Publisher {
     /// Like [`Self::append`], for a message with a [delivery time](posthouse_model::message::headers::delivery_time).
     pub fn append_timed(&mut self, id: SlotId, persistent: bool, route: &[u8], header: &[u8], body: &[u8]) {
         let flags = FLAG_DELIVERY_TIME | if persistent { FLAG_PERSISTENT } else { 0 };
+        self.append_flagged(id, flags, route, header, body);
+    }
+
+    /// Like [`Self::append`], with any [flags](posthouse_model::message::record).
+    pub(super) fn append_flagged(
+        &mut self,
+        id: SlotId,
+        flags: u16,
+        route: &[u8],
+        header: &[u8],
+        body: &[u8],
+    ) {
         self.gather(id, flags, route, header, body);
     }
 

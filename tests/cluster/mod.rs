@@ -245,6 +245,8 @@ fn majority_continues_without_a_node_which_catches_up_on_return() {
     let nodes = cluster.nodes[2].http().get("nodes");
     assert_eq!(nodes[0]["running"], Value::Bool(false), "{nodes}");
     assert_eq!(cluster.nodes[2].http().get("queues/%2F/orders")["state"], "down");
+    let complaint = cluster.nodes[2].ctl_refused(&["delete_queue", "orders"]);
+    assert!(complaint.ends_with("is down or inaccessible"), "{complaint}");
     // Messages published to its queue wait for its return.
     let mut peer = cluster.nodes[1].peer();
     publish(&mut peer, "", "orders", "patient");

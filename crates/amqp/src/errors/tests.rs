@@ -129,6 +129,8 @@ fn broker_errors_about_permissions_and_what_exists() {
         (BrokerError::no_queue("/", "nope"), Missing, 404, "no queue 'nope' in vhost '/'"),
         (BrokerError::QueueElsewhere { queue: queue("q"), node: own("rabbit@b") }, Missing, 404,
             "queue 'q' in vhost '/' is on node 'rabbit@b': connect to that node to use it"),
+        (BrokerError::QueueNodeDown { queue: queue("q"), node: own("rabbit@b") }, Missing, 404,
+            "home node 'rabbit@b' of durable queue 'q' in vhost '/' is down or inaccessible"),
         (BrokerError::InternalExchange(exchange("e_int")), Refused, 403,
             "cannot publish to internal exchange 'e_int' in vhost '/'"),
         (refused(Permission::Write, exchange("amq.direct")), Refused, 403,

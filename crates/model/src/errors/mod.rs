@@ -24,6 +24,9 @@ pub enum BrokerError {
     /// The queue belongs to another node of the cluster, and can only be published to here.
     #[error("{queue} is on node '{node}': connect to that node to use it")]
     QueueElsewhere { queue: OwnedResource, node: String },
+    /// The node that has the queue does not answer.
+    #[error("home node '{node}' of durable {queue} is down or inaccessible")]
+    QueueNodeDown { queue: OwnedResource, node: String },
     /// The replicated queue has no leader: an election is running, or a majority of its nodes is not connected.
     #[error("{0} has no leader at the moment: try again, and see that most nodes of the cluster run")]
     QueueLeaderless(OwnedResource),
@@ -318,6 +321,7 @@ impl BrokerError {
             Self::NotFound(_)
             | Self::VhostNotFound(_)
             | Self::QueueElsewhere { .. }
+            | Self::QueueNodeDown { .. }
             | Self::QueueLeaderless(_) => ErrorKind::NotFound,
             Self::AccessRefused { .. }
             | Self::TopicAccessRefused { .. }

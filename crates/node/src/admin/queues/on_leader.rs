@@ -181,7 +181,7 @@ impl Broker {
                     let (queue, node) = (resource.into(), leader.to_string());
                     return Err(match leader.is_empty() {
                         true => BrokerError::QueueLeaderless(queue),
-                        false => BrokerError::QueueElsewhere { queue, node },
+                        false => BrokerError::QueueNodeDown { queue, node },
                     });
                 }
                 None => tokio::task::block_in_place(|| thread::sleep(PAUSE)),

@@ -45,7 +45,13 @@ impl Broker {
     fn notify_alarms(&self, before: Option<&'static str>, disk_free_bytes: Option<u64>) {
         let memory_bytes = self.memory().bytes();
         match self.alarms.reason() {
-            Some(reason) => tracing::warn!(memory_bytes, ?disk_free_bytes, "publishers blocked: {reason}"),
+            Some(reason) => tracing::warn!(
+                memory_bytes,
+                memory.watermark = self.settings.memory_watermark_bytes,
+                ?disk_free_bytes,
+                disk.free_limit = self.settings.disk_free_limit_bytes,
+                "publishers blocked: {reason}"
+            ),
             None => tracing::warn!(memory_bytes, ?disk_free_bytes, ?before, "publishers resumed"),
         }
         for connection in self.connections.list() {

@@ -218,6 +218,8 @@ fn collect(broker: &Broker, from: u64, confirmed: u64, sent: u64) {
         assert!((from..sent).contains(&number), "{number} was not sent in this cycle");
         assert!(seen.insert(number), "{number} came twice");
     }
-    let missing = (from..confirmed).filter(|number| !seen.contains(number)).count();
-    assert_eq!(missing, 0, "of {} confirmed", confirmed - from);
+    let missing: Vec<_> = (from..confirmed).filter(|number| !seen.contains(number)).collect();
+    assert!(missing.is_empty(), "missing of {from}..{confirmed}: {missing:?}");
+    // Until the broker has noticed that this consumer is gone, it would get messages of the next cycle.
+    peer.close();
 }

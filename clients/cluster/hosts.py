@@ -8,8 +8,11 @@ import contextlib
 import errno
 import os
 import pathlib
+import shutil
+import struct
 import subprocess
 import sys
+from collections.abc import Iterator
 
 # For tests of networks, by RFC 2544: no real host has such an address.
 ADDRESS = "198.18.0.{}"
@@ -17,6 +20,9 @@ OWN_NUMBER = 254
 NOBODY = "02:00:00:00:00:01"
 DISK_BYTES = 1 << 30
 ISOLATED = "POSTHOUSE_ISOLATED"
+MACHINE = "machine.so"
+# The `struct controls` of machine.c.
+CONTROLS = struct.Struct("qq")
 
 
 def isolate():
@@ -44,11 +50,19 @@ def connect():
     run("ip", "link", "set", "switch", "up")
 
 
-class Host:
-    """A machine with an address and a disk."""
+def build_machine(directory: pathlib.Path) -> None:
+    """Compiles the library by which the hosts in this directory control clocks and syncs."""
+    source = pathlib.Path(__file__).with_name("machine.c")
+    run("cc", "-shared", "-fPIC", "-O2", "-Wall", "-o", directory / MACHINE, source, "-ldl")
 
-    def __init__(self, number, directory):
-        self.name, self.address, self.disk = f"host{number}", ADDRESS.format(number), pathlib.Path(directory)
+
+class Host:
+    """A machine with an address, a disk and a clock."""
+
+    def __init__(self, number: int, directory: pathlib.Path) -> None:
+        self.name, self.address, self.disk = f"host{number}", ADDRESS.format(number), directory / f"disk-{number}"
+        self.machine, self.controls = directory / MACHINE, directory / f"controls-{number}"
+        self.controls.write_bytes(CONTROLS.pack(0, 0))
         self.disk.mkdir()
         run("mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", self.name, self.disk)
         run("ip", "netns", "add", self.name)
@@ -68,6 +82,20 @@ class Host:
 
     def run(self, *command):
         run(*self.inside(*command))
+
+    def controlled(self, *command: str) -> list[str]:
+        """The command that runs this one on the host, subject to `altered`."""
+        return self.inside("env", f"LD_PRELOAD={self.machine}", f"MACHINE_CONTROLS={self.controls}", *command)
+
+    @contextlib.contextmanager
+    def altered(self, clock_ahead_s: int = 0, sync_delay_ms: int = 0) -> Iterator[None]:
+        """Meanwhile the host's clock is wrong, or its disk is slow."""
+        with open(self.controls, "r+b") as file:  # In place, because processes have mapped it.
+            os.pwrite(file.fileno(), CONTROLS.pack(clock_ahead_s, sync_delay_ms), 0)
+            try:
+                yield
+            finally:
+                os.pwrite(file.fileno(), CONTROLS.pack(0, 0), 0)
 
     @contextlib.contextmanager
     def silent_towards(self, others):
@@ -98,6 +126,8 @@ class Host:
     @contextlib.contextmanager
     def full_disk(self):
         """Meanwhile nothing more fits on the host's disk."""
+        # Filling all of it would take a busy machine minutes.
+        self.resize_disk(shutil.disk_usage(self.disk).used + (32 << 20))
         filler = self.disk / "filler"
         with open(filler, "wb") as file:
             while (state := os.statvfs(self.disk)).f_bavail:
@@ -110,3 +140,7 @@ class Host:
             yield
         finally:
             filler.unlink()
+            self.resize_disk(DISK_BYTES)
+
+    def resize_disk(self, size: int) -> None:
+        run("mount", "-o", f"remount,size={size}", self.disk)

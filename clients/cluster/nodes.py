@@ -1,65 +1,143 @@
 """A broker of a cluster, on a host of its own."""
 
+import contextlib
 import os
+import pathlib
 import shutil
 import signal
 import subprocess
+from collections.abc import Callable
 
 import hosts
 import pika
+from checks import Failed, equal, true
+from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
+FOUNDERS = 3
 LINKS = 25672
+# How long anything may take that must happen. It promises no speed: the machine may be busy.
+PATIENCE_SECONDS = 120
+LOG_KEEP_BYTES = 8 << 20
+SETTINGS = {
+    "POSTHOUSE__AUTH__LOOPBACK_USERS": "",  # Clients are on another host.
+    # So small that faults meet checkpoints, reused files and copies of queues.
+    "POSTHOUSE__LOG__FILE_SIZE": str(2 << 20),
+    "POSTHOUSE__CLUSTER__LOG_KEEP": str(LOG_KEEP_BYTES),
+}
+OUTPUT_BYTES = 4 << 20
+# What a client gets when its node fails.
+FAILURES = (pika.exceptions.AMQPError, AMQPConnectorException, OSError)
+
+
+class Refused(Failed):
+    """A command to a node has failed."""
 
 
 class Node:
-    """A node that a service manager starts again whenever it ends by itself."""
+    """Nobody starts it again when it ends by itself: that is a failure, unless a fault awaits it."""
 
-    def __init__(self, number, count, directory):
-        self.host = hosts.Host(number, f"{directory}/{number}")
-        self.name, self.data = f"rabbit@host{number}", str(self.host.disk / "data")
-        self.log = open(f"{directory}/log-{number}", "w")
-        self.process = None
-        peers = ",".join(f"{hosts.ADDRESS.format(peer)}:{LINKS}" for peer in range(1, count + 1))
-        self.arguments = [
-            *("serve", "--data-dir", self.data, "--amqp", f"{self.host.address}:5672", "--node-name", self.name),
-            *("--http", "off", "--metrics", "off", "--mqtt", "off"),
-            *("--cluster", self.host.address, "--cluster-peers", peers),
-            *("--cluster-secret-file", f"{directory}/secret"),
-        ]
+    def __init__(self, number: int, directory: pathlib.Path) -> None:
+        self.host, self.secret = hosts.Host(number, directory), directory / "secret"
+        self.name, self.data = f"rabbit@host{number}", self.host.disk / "data"
+        self.log = directory / f"log-{number}"
+        self.log.touch()
+        self.checked_bytes = 0
+        self.binary = os.environ["POSTHOUSE"]
+        self.process: subprocess.Popen[bytes] | None = None
 
-    def start(self, binary=None):
-        environment = {**os.environ, "POSTHOUSE__AUTH__LOOPBACK_USERS": ""}  # Clients are on another host.
-        command = self.host.inside(binary or os.environ["POSTHOUSE"], *self.arguments)
-        self.process = subprocess.Popen(command, env=environment, stdout=self.log, stderr=self.log)
+    def start(self, binary: str | None = None, name: str | None = None) -> None:
+        self.binary = binary or os.environ["POSTHOUSE"]
+        peers = ",".join(f"{hosts.ADDRESS.format(peer)}:{LINKS}" for peer in range(1, FOUNDERS + 1))
+        command = self.host.controlled(
+            *(self.binary, "serve", "--data-dir", str(self.data), "--node-name", name or self.name),
+            *("--amqp", f"{self.host.address}:5672", "--http", "off", "--metrics", "off", "--mqtt", "off"),
+            *("--cluster", self.host.address, "--cluster-peers", peers, "--cluster-secret-file", str(self.secret)),
+        )
+        with open(self.log, "a") as log:
+            self.process = subprocess.Popen(command, env={**os.environ, **SETTINGS}, stdout=log, stderr=log)
 
-    def end(self, how):
+    def send(self, how: signal.Signals) -> None:
+        self.check_running()
         self.process.send_signal(how)
-        self.process.wait()
 
-    def start_if_ended(self):
-        """Returns whether it had."""
-        ended = self.process.poll() is not None
-        if ended:
-            self.start()
-        return ended
+    def kill(self) -> None:
+        self.send(signal.SIGKILL)
+        self.await_exit(-signal.SIGKILL)
 
-    def begin_anew(self):
-        """Loses its data, and returns as a new node."""
-        self.end(signal.SIGKILL)
+    def stop(self) -> None:
+        self.send(signal.SIGTERM)
+        self.await_exit(0)
+
+    def await_exit(self, code: int) -> None:
+        equal(self.process.wait(PATIENCE_SECONDS), code, f"exit code of {self.name}")
+        self.process = None
+
+    def switch_off(self) -> None:
+        """Ends the node in whatever state it is."""
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+        self.process = None
+
+    def wipe(self) -> None:
+        """The next start is that of a new node."""
         shutil.rmtree(self.data)
-        self.start()
 
-    def await_replicas(self):
+    def copy_data(self, to: pathlib.Path) -> None:
+        shutil.copytree(self.data, to, ignore=shutil.ignore_patterns("control.sock"))
+
+    def await_replicas(self) -> None:
         """The others must not lose their data before a new node has everything."""
         self.ctl("join_cluster", "rabbit@host1")
 
-    def ctl(self, *words):
-        """What a command to the node prints."""
-        command = self.host.inside(os.environ["POSTHOUSE"], "ctl", "--silent", "--data-dir", self.data, *words)
-        return subprocess.run(command, check=True, stdout=subprocess.PIPE, stderr=self.log, text=True).stdout
+    def check_running(self) -> None:
+        if self.process and self.process.poll() is not None:
+            raise Failed(f"{self.name} has ended by itself, with exit code {self.process.returncode}")
 
-    def connect(self, heartbeat=5):
-        parameters = pika.ConnectionParameters(
-            self.host.address, socket_timeout=2, stack_timeout=5, blocked_connection_timeout=30, heartbeat=heartbeat
-        )
+    def check_log(self) -> None:
+        """No thread has panicked. A long log is begun anew, and its last part kept beside it."""
+        true("panicked at" not in self.logged_since(self.checked_bytes), f"{self.name} has panicked")
+        if self.log.stat().st_size > OUTPUT_BYTES:
+            shutil.copy(self.log, self.log.with_suffix(".before"))
+            os.truncate(self.log, 0)
+        self.checked_bytes = self.log.stat().st_size
+
+    def note(self, line: str) -> None:
+        with open(self.log, "a") as log:
+            print(f"=== {line}", file=log)
+
+    def logged_since(self, position: int) -> str:
+        with open(self.log, "rb") as log:
+            log.seek(position)
+            return log.read().decode(errors="replace")
+
+    def listen_for(self, words: str) -> Callable[[], bool]:
+        """Returns a test of whether the node has logged these words since now."""
+        position = self.log.stat().st_size
+        return lambda: words in self.logged_since(position)
+
+    def memory_bytes(self) -> int:
+        resident_pages = pathlib.Path(f"/proc/{self.process.pid}/statm").read_text().split()[1]
+        return int(resident_pages) * os.sysconf("SC_PAGE_SIZE")
+
+    def ctl(self, *words: str) -> str:
+        """What a command to the node prints."""
+        command = self.host.inside(self.binary, "ctl", "--silent", "--data-dir", str(self.data), *words)
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+        if done.returncode != 0:
+            raise Refused(f"{' '.join(words)} at {self.name}: {done.stderr.strip()}")
+        return done.stdout
+
+    def table(self, *words: str) -> list[list[str]]:
+        return [line.split("\t") for line in self.ctl(*words).splitlines()]
+
+    def connect(self, patient: bool = False) -> pika.BlockingConnection:
+        """Unless it is patient, the client gives up a node that is silent or blocks it."""
+        limits = {"heartbeat": 0} if patient else {"heartbeat": 5, "blocked_connection_timeout": 30}
+        parameters = pika.ConnectionParameters(self.host.address, socket_timeout=2, stack_timeout=5, **limits)
         return pika.BlockingConnection(parameters)
+
+    def serves(self) -> bool:
+        with contextlib.suppress(*FAILURES), self.connect():
+            return True
+        return False

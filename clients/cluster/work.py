@@ -1,190 +1,230 @@
-"""Publishers and consumers that go from node to node, and what they saw."""
+"""Clients that go from node to node: they publish, consume, declare and delete, and tell the ledgers what they see."""
 
-import bisect
 import collections
+import contextlib
 import itertools
+import random
 import threading
 import time
+from collections.abc import Callable, Iterator
 
 import pika
-from checks import equal, true
+from checks import Failed
+from cluster import Cluster
+from ledger import Ledger, Message, Offsets, Unique
+from nodes import FAILURES, PATIENCE_SECONDS, Node, Refused
+from pika.adapters.blocking_connection import BlockingChannel
+from pika.spec import Basic, BasicProperties
 
 EXCHANGE, QUEUE, STREAM = "shop", "orders", "events"
+# Far more than its reader falls behind during one fault.
+STREAM_BYTES = 16 << 20
 # Gets the same and has no consumer: the newest messages stay in it.
 KEPT, KEPT_MESSAGES = "archive", 900
-# Drops what a publisher repeats. It is read at the end.
+# Drops what a publisher repeats.
 NUMBERED = "payments"
+# The beginning of the names of queues that are declared and deleted all the time, and how many of them stay.
+PASSING, PASSING_QUEUES = "passing-", 10
 MESSAGES_PER_VISIT = 200
-RECOVERY_SECONDS = 60
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 QUORUM = {"x-queue-type": "quorum"}
-FAILURES = (pika.exceptions.AMQPError, OSError)
+
+Take = Callable[[Basic.Deliver, BasicProperties, str], None]
 
 
-def declare(channel):
+def declare(channel: BlockingChannel) -> None:
     channel.exchange_declare(EXCHANGE, "fanout", durable=True)
-    for queue, arguments in [(QUEUE, {}), (KEPT, {"x-max-length": KEPT_MESSAGES, "x-overflow": "drop-head"})]:
-        channel.queue_declare(queue, durable=True, arguments={**QUORUM, **arguments})
+    for queue, arguments in {
+        QUEUE: QUORUM,
+        KEPT: {**QUORUM, "x-max-length": KEPT_MESSAGES, "x-overflow": "drop-head"},
+        STREAM: {"x-queue-type": "stream", "x-max-length-bytes": STREAM_BYTES},
+    }.items():
+        channel.queue_declare(queue, durable=True, arguments=arguments)
         channel.queue_bind(queue, EXCHANGE)
-    channel.queue_declare(STREAM, durable=True, arguments={"x-queue-type": "stream"})
-    channel.queue_bind(STREAM, EXCHANGE)
     channel.queue_declare(NUMBERED, durable=True, arguments={**QUORUM, "x-publisher-deduplication": True})
 
 
-def take_all(channel, queue, last):
-    """The bodies in a queue, up to `last`, or until nothing more comes."""
-    bodies = []
-    for method, _, body in channel.consume(queue, auto_ack=True, inactivity_timeout=20):
-        if not method:
-            break
-        bodies.append(body.decode())
-        if bodies[-1] == last:
-            break
-    return bodies
+class Pulse:
+    """When a client last got something, and the longest time for which it did not."""
+
+    def __init__(self) -> None:
+        self.last = self.since = self.longest = 0.0
+
+    def reset(self) -> None:
+        self.since, self.longest = time.monotonic(), 0.0
+
+    def beat(self) -> None:
+        self.longest, self.last = self.longest_pause(), time.monotonic()
+
+    def longest_pause(self) -> float:
+        return max(self.longest, time.monotonic() - max(self.last, self.since))
 
 
 class Clients:
     """What is published is confirmed one by one, and what is received is acknowledged one by one."""
 
-    def __init__(self, nodes, choose):
-        self.nodes, self.choose = nodes, choose
-        self.attempted, self.confirmed, self.received = set(), set(), []
-        # Offsets with their messages.
-        self.read = []
-        self.ending, self.drained = threading.Event(), threading.Event()
-        # One publisher stays with each node, and one visits them all.
-        homes = [[node] for node in nodes] + [nodes]
-        self.publishers = [threading.Thread(target=self.publish, args=home) for home in enumerate(homes)]
-        self.publishers.append(threading.Thread(target=self.publish_numbered))
-        self.confirm_times = [[] for _ in homes]
-        self.numbered = 0
-        consumed = [(QUEUE, self.receive, dict), (STREAM, self.read_message, self.next_offset)]
-        self.consumers = [threading.Thread(target=self.consume, args=queue) for queue in consumed]
+    def __init__(self, cluster: Cluster, choose: random.Random, pace: float | None) -> None:
+        self.cluster, self.choose, self.interval = cluster, choose, 1 / pace if pace else 0
+        self.ledger, self.offsets = Ledger(QUEUE, STREAM), Offsets()
+        self.numbered, self.attempts = Ledger(NUMBERED), itertools.count()
+        self.last_numbered = self.numbered.send("till")
+        self.stored_attempts = Unique("the stored attempt of the numbered message")
+        self.leaders: dict[str, Unique] = {}
+        # Passing queues that must exist, and those whose last change got no answer. No other may exist.
+        self.declared: collections.deque[str] = collections.deque()
+        self.in_doubt: set[str] = set()
+        self.declarations = 0
+        # One publisher stays with each founder, and one visits all members.
+        self.confirms = {home: Pulse() for home in [*cluster.founders, None]}
+        self.deliveries = {queue: Pulse() for queue in (QUEUE, STREAM, NUMBERED)}
+        self.resting, self.ended = threading.Event(), threading.Event()
 
-    def start(self):
-        for thread in self.publishers + self.consumers:
-            thread.start()
+    def start(self) -> None:
+        """Starts all but the publishers."""
+        with self.cluster.channel(self.cluster.members[0]) as channel:
+            declare(channel)
+        self.repeat(self.ended, self.consume, QUEUE, self.receive)
+        self.repeat(self.ended, self.consume, STREAM, self.read)
+        self.repeat(self.ended, self.consume, NUMBERED, self.receive_numbered)
+        self.repeat(self.ended, self.watch_leaders)
 
-    def end(self):
-        """Returns when everything confirmed has arrived, or nothing more does."""
-        self.ending.set()
-        for thread in self.publishers:
-            thread.join()
-        before, since = -1, time.monotonic()
-        while time.monotonic() - since < 20 and (self.missing() or self.unread()):
-            if len(self.received) + len(self.read) != before:
-                before, since = len(self.received) + len(self.read), time.monotonic()
-            time.sleep(0.1)
-        self.drained.set()
-        for thread in self.consumers:
-            thread.join()
+    def end(self) -> None:
+        self.resting.set()
+        self.ended.set()
 
-    def publish(self, publisher, nodes):
-        number = 0
-        while not self.ending.is_set():
-            try:
-                channel = self.choose.choice(nodes).connect().channel()
-                channel.confirm_delivery()
-                until = number + MESSAGES_PER_VISIT
-                while number < until and not self.ending.is_set():
-                    number += 1
-                    body = f"{publisher}.{number}"
-                    self.attempted.add(body)
-                    channel.basic_publish(EXCHANGE, "", body, PERSISTENT)
-                    self.confirmed.add(body)
-                    self.confirm_times[publisher].append(time.monotonic())
-                channel.connection.close()
-            except FAILURES:
-                time.sleep(0.02)
+    @contextlib.contextmanager
+    def publishing(self) -> Iterator[None]:
+        """Meanwhile messages are published, and queues are declared and deleted."""
+        self.resting.clear()
+        threads = [self.repeat(self.resting, self.publish, home) for home in self.confirms]
+        threads += [self.repeat(self.resting, work) for work in (self.publish_numbered, self.declare_and_delete)]
+        yield
+        self.resting.set()
+        self.cluster.until(lambda: not any(thread.is_alive() for thread in threads), "answers to all publishers")
 
-    def publish_numbered(self):
-        """Repeats a message at any node until it is confirmed. Each visit begins with a confirmed one."""
-        while not self.ending.is_set():
-            try:
-                channel = self.choose.choice(self.nodes).connect().channel()
-                channel.confirm_delivery()
-                for number in range(max(self.numbered, 1), self.numbered + 11):
-                    headers = {"x-stream-publisher-reference": "till", "x-stream-publishing-id": number}
-                    properties = pika.BasicProperties(delivery_mode=2, headers=headers)
-                    channel.basic_publish("", NUMBERED, str(number), properties)
-                    self.numbered = number
-                channel.connection.close()
-            except FAILURES:
-                time.sleep(0.02)
+    def repeat(self, until: threading.Event, work: Callable[..., None], *arguments: object) -> threading.Thread:
+        """Begins a thread that does the work again and again, also when its node has failed."""
 
-    def consume(self, queue, take, arguments):
-        """Takes each message before it is acknowledged. `arguments` are those of the next consumer."""
-        while not self.drained.is_set():
-            try:
-                channel = self.choose.choice(self.nodes).connect().channel()
-                channel.basic_qos(prefetch_count=50)
-                messages = channel.consume(queue, arguments=arguments(), inactivity_timeout=0.2)
-                for method, properties, body in messages:
-                    if method:
-                        take(method, properties, body.decode())
-                        channel.basic_ack(method.delivery_tag)
-                    if self.drained.is_set():
-                        break
-                channel.connection.close()
-            except FAILURES:
-                time.sleep(0.02)
+        def run() -> None:
+            while not until.is_set():
+                try:
+                    work(*arguments)
+                except (Refused, *FAILURES):
+                    time.sleep(max(self.interval, 0.02))
+                except Exception as violation:
+                    self.cluster.violations.append(violation)
+                    return
 
-    def receive(self, method, _, body):
-        self.received.append((body, method.redelivered))
+        # A client that never gets its answer must not keep the failed test from ending.
+        thread = threading.Thread(target=run, daemon=True)
+        thread.start()
+        return thread
 
-    def read_message(self, _, properties, body):
-        self.read.append((properties.headers["x-stream-offset"], body))
+    @contextlib.contextmanager
+    def visit(self, node: Node | None = None) -> Iterator[BlockingChannel]:
+        with (node or self.choose.choice(self.cluster.members)).connect() as connection:
+            yield connection.channel()
 
-    def next_offset(self):
-        return {"x-stream-offset": len(self.read)}
+    def paced(self, count: int, interval: float) -> Iterator[None]:
+        """Yields so often, at most once in an interval, unless publishers are to rest."""
+        for _ in range(count):
+            due = time.monotonic() + interval
+            yield
+            if self.resting.wait(max(due - time.monotonic(), 0)):
+                return
 
-    def missing(self):
-        return self.confirmed - {body for body, _ in self.received}
+    def publish(self, home: Node | None) -> None:
+        with self.visit(home) as channel:
+            channel.confirm_delivery()
+            for _ in self.paced(MESSAGES_PER_VISIT, self.interval):
+                message = self.ledger.send(home.host.name if home else "visitor")
+                channel.basic_publish(EXCHANGE, "", str(message), PERSISTENT)
+                self.ledger.confirm(message)
+                self.confirms[home].beat()
 
-    def unread(self):
-        return self.confirmed - {body for _, body in self.read}
+    def publish_numbered(self) -> None:
+        """Begins each visit by repeating its last message, confirmed or not. Attempts differ in a header, which tells
+        one that was stored twice from one that is delivered twice."""
+        with self.visit() as channel:
+            channel.confirm_delivery()
+            for is_new, _ in enumerate(self.paced(10, self.interval)):
+                if is_new:
+                    self.last_numbered = self.numbered.send("till")
+                message = self.last_numbered
+                headers = {
+                    "x-stream-publisher-reference": message.publisher,
+                    "x-stream-publishing-id": message.number,
+                    "attempt": str(next(self.attempts)),
+                }
+                channel.basic_publish("", NUMBERED, str(message), BasicProperties(delivery_mode=2, headers=headers))
+                self.numbered.confirm(message)
 
-    def await_confirms(self):
-        """Returns when every publisher has had another confirm."""
+    def declare_and_delete(self) -> None:
+        with self.visit() as channel:
+            for _ in self.paced(3, max(self.interval, 0.3)):
+                self.declarations += 1
+                queue = f"{PASSING}{self.declarations}"
+                self.in_doubt.add(queue)
+                channel.queue_declare(queue, durable=True, arguments=QUORUM)
+                self.in_doubt.remove(queue)
+                self.declared.append(queue)
+                while len(self.declared) > PASSING_QUEUES:
+                    queue = self.declared.popleft()
+                    self.in_doubt.add(queue)
+                    channel.queue_delete(queue)
+                    self.in_doubt.remove(queue)
+
+    def consume(self, queue: str, take: Take) -> None:
+        """Takes each message before it is acknowledged."""
+        with self.visit() as channel:
+            channel.basic_qos(prefetch_count=50)
+            arguments = {"x-stream-offset": self.offsets.next} if queue == STREAM else {}
+            for method, properties, body in channel.consume(queue, arguments=arguments, inactivity_timeout=0.5):
+                if method:
+                    take(method, properties, body.decode())
+                    self.deliveries[queue].beat()
+                    channel.basic_ack(method.delivery_tag)
+                if self.ended.is_set():
+                    break
+
+    def receive(self, method: Basic.Deliver, _: BasicProperties, body: str) -> None:
+        self.ledger.receive(QUEUE, Message.parse(body), method.redelivered)
+
+    def read(self, _: Basic.Deliver, properties: BasicProperties, body: str) -> None:
+        self.offsets.read(properties.headers["x-stream-offset"], body)
+        self.ledger.receive(STREAM, Message.parse(body), redelivered=False)
+
+    def receive_numbered(self, method: Basic.Deliver, properties: BasicProperties, body: str) -> None:
+        message = Message.parse(body)
+        self.stored_attempts.see(message.number, properties.headers["attempt"])
+        self.numbered.receive(NUMBERED, message, method.redelivered)
+
+    def watch_leaders(self) -> None:
+        """A term of a group has one leader, whichever node is asked."""
+        self.ended.wait(2)
+        replicas = self.choose.choice(self.cluster.members).table("list_replicas", "group", "term", "node", "state")
+        for group, term, node, state in replicas:
+            if state == "leader":
+                self.leaders.setdefault(group, Unique(f"the leader of group {group} in term")).see(int(term), node)
+
+    def await_confirms(self, homes: list[Node] | None = None) -> None:
+        """Returns when the publishers at these nodes, or all, have had another confirm."""
         since = time.monotonic()
-        while not all(times and times[-1] > since for times in self.confirm_times):
-            true(time.monotonic() - since < RECOVERY_SECONDS, "expected confirms at every node after the fault")
-            time.sleep(0.05)
+        for home in homes or self.confirms:
+            where = home.name if home else "any node"
+            self.cluster.until(lambda: self.confirms[home].last > since, f"confirms at {where}")
 
-    def longest_pause(self, nodes, since):
-        """The longest time after `since` in which the publisher of one of these nodes got no confirm."""
-        pauses = []
-        for node in nodes:
-            times = self.confirm_times[self.nodes.index(node)]
-            times = [since, *times[bisect.bisect(times, since) :], time.monotonic()]
-            pauses += [later - before for before, later in itertools.pairwise(times)]
-        return max(pauses)
+    def await_deliveries(self) -> None:
+        """Returns when everything that is confirmed by now has arrived. It is lost if none of it does for long."""
+        missing, since = self.missing(), time.monotonic()
+        while missing:
+            time.sleep(0.1)
+            self.cluster.check()
+            if (still := missing & self.missing()) != missing:
+                missing, since = still, time.monotonic()
+            if time.monotonic() - since > PATIENCE_SECONDS:
+                first = ", ".join(f"{message} in {queue}" for queue, message in sorted(missing)[:10])
+                raise Failed(f"{len(missing)} confirmed messages are lost or stuck: {first}")
 
-    def check(self):
-        copies = collections.Counter(body for body, _ in self.received)
-        first = set()
-        silent = [body for body, again in self.received if body in first and not again or first.add(body)]
-        repeated = sum(copies.values()) - len(copies)
-        print(f"{len(self.confirmed)} confirmed, {len(copies)} received, {repeated} of them again")
-        equal(sorted(self.missing())[:10], [], "confirmed messages that are lost")
-        equal(sorted(set(copies) - self.attempted)[:10], [], "received messages that nobody sent")
-        equal(silent[:10], [], "second copies that do not say so")
-        newest = collections.Counter()
-        for body, again in self.received:
-            publisher, number = body.split(".")
-            if not again and body in self.confirmed:
-                true(int(number) > newest[publisher], f"{body} came after {publisher}.{newest[publisher]}")
-                newest[publisher] = int(number)
-        equal(sorted(self.unread())[:10], [], "confirmed messages that the stream has lost")
-        wrong = [(number, offset) for number, (offset, _) in enumerate(self.read) if number != offset]
-        equal(wrong[:10], [], "offsets of the stream that are missing or came twice")
-        equal(len({body for _, body in self.read}), len(self.read), "messages that the stream has once")
-        self.check_numbered()
-
-    def check_numbered(self):
-        true(self.numbered, "expected confirms of numbered messages")
-        channel = self.nodes[0].connect().channel()
-        bodies = take_all(channel, NUMBERED, last=str(self.numbered))
-        channel.connection.close()
-        wrong = [(number, body) for number, body in enumerate(bodies, 1) if body != str(number)]
-        equal((wrong[:10], len(bodies)), ([], self.numbered), "numbered messages out of place, and their count")
+    def missing(self) -> set[tuple[str, Message]]:
+        return self.ledger.missing() | self.numbered.missing()

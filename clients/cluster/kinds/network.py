@@ -1,0 +1,163 @@
+"""Links between nodes that are cut, lossy or slow. Clients still reach every node."""
+
+import contextlib
+import time
+from collections.abc import Iterable, Iterator
+
+from checks import equal
+from kinds.members import five_nodes
+from nodes import PATIENCE_SECONDS, Node
+from scene import LONG_PAUSE_SECONDS, PAUSE_SECONDS, Scene, publish, take_all
+from work import QUORUM
+
+
+@contextlib.contextmanager
+def cut(pairs: Iterable[tuple[Node, Node]]) -> Iterator[None]:
+    """Both ways."""
+    with contextlib.ExitStack() as cuts:
+        for one, other in pairs:
+            cuts.enter_context(one.host.silent_towards([other.host]))
+            cuts.enter_context(other.host.silent_towards([one.host]))
+        yield
+
+
+def isolated(scene: Scene) -> contextlib.AbstractContextManager[None]:
+    return cut((scene.node, other) for other in scene.others)
+
+
+def unheard(scene: Scene) -> contextlib.AbstractContextManager[None]:
+    return scene.node.host.silent_towards([other.host for other in scene.others])
+
+
+def cut_off(scene: Scene) -> None:
+    with isolated(scene):
+        scene.others_go_on()
+
+
+def cut_off_for_long(scene: Scene) -> None:
+    with isolated(scene):
+        scene.others_go_on(LONG_PAUSE_SECONDS)
+
+
+def cut_off_with_a_consumer(scene: Scene) -> None:
+    """A leader whose lease is over delivers nothing, although it has messages and its consumer has room."""
+    bodies, prefetch = [str(number) for number in range(20)], 5
+    with scene.queue(bodies) as queue:
+        scene.node, received = scene.cluster.leader(queue), []
+        with scene.cluster.channel(scene.node) as channel:
+
+            def have(count: int) -> bool:
+                channel.connection.process_data_events()
+                return len({body for _, body in received}) >= count
+
+            channel.basic_qos(prefetch_count=prefetch)
+            channel.basic_consume(queue, lambda _, method, __, body: received.append((method, body.decode())))
+            scene.cluster.until(lambda: have(prefetch), "the first deliveries")
+            with isolated(scene):
+                scene.others_go_on()
+                channel.connection.process_data_events()
+                held = len(received)
+                channel.basic_ack(0, multiple=True)
+                channel.connection.sleep(1)
+                equal([body for _, body in received[held:]], [], "deliveries of a leader without a majority")
+            scene.cluster.until(lambda: channel.basic_ack(0, multiple=True) or have(len(bodies)), "the other messages")
+    unmarked = [body for method, body in received if not method.redelivered]
+    equal(len(unmarked), len(set(unmarked)), f"deliveries that do not say that they are copies, of {unmarked}")
+
+
+def misses_a_redeclaration(scene: Scene) -> None:
+    """The new queue gets no message of the old one, not even one that waited at the node."""
+    cluster = scene.cluster
+    with scene.queue() as queue, cluster.channel(scene.node) as behind, cluster.channel(scene.other()) as ahead:
+        publish(behind, queue, ["old"])
+        with isolated(scene):
+            publish(behind.connection.channel(), queue, ["waiting"])
+            ahead.queue_delete(queue)
+            ahead.queue_declare(queue, durable=True, arguments=QUORUM)
+            publish(ahead, queue, ["new"])
+        # Once the node knows a later definition, it knows the new queue.
+        with scene.queue():
+            equal(take_all(behind, queue), ["new"], "messages of a queue that was declared again")
+
+
+def not_heard(scene: Scene) -> None:
+    with unheard(scene):
+        scene.others_go_on()
+
+
+def deaf(scene: Scene) -> None:
+    with contextlib.ExitStack() as cuts:
+        for other in scene.others:
+            cuts.enter_context(other.host.silent_towards([scene.node.host]))
+        scene.others_go_on()
+
+
+def cut_from_one(scene: Scene) -> None:
+    """The third node reaches both. It takes over, so that they go on serving their clients."""
+    both = (scene.node, scene.other())
+    with cut([both]):
+        time.sleep(PAUSE_SECONDS)
+        for node in both:
+            with scene.cluster.channel(node) as channel:
+                queue = f"across-{scene.choose.random()}"
+                channel.queue_declare(queue, durable=True, arguments=QUORUM)
+                publish(channel, queue, ["during the cut"])
+                equal(take_all(channel, queue), ["during the cut"], "messages during a cut")
+                channel.queue_delete(queue)
+
+
+def ring_of_cuts(scene: Scene) -> str:
+    """Each of five nodes reaches two neighbours. A leader and its neighbours are a majority and serve their clients.
+    Nothing is relayed, so publishers at the other two wait until the cuts heal."""
+    cluster = scene.cluster
+
+    def send(node: Node, queue: str) -> None:
+        with cluster.channel(node) as channel:
+            publish(channel, queue, [node.name])
+
+    with five_nodes(scene), scene.queue() as queue:
+        ring = scene.choose.sample(cluster.members, len(cluster.members))
+        with cut(zip(ring, ring[2:] + ring[:2])):
+            time.sleep(PAUSE_SECONDS)
+            sent = [scene.aside(send, node, queue) for node in ring]
+            cluster.until(lambda: sum(each.done() for each in sent) >= 3, "confirms at three nodes of a ring")
+            time.sleep(LONG_PAUSE_SECONDS)
+            served = sum(each.done() for each in sent)
+        for each in sent:
+            each.result(PATIENCE_SECONDS)
+        with cluster.channel(scene.node) as channel:
+            equal(sorted(take_all(channel, queue)), sorted(node.name for node in ring), "messages sent in a ring")
+    return f"{served} of 5 nodes confirmed meanwhile"
+
+
+def loses_packets(scene: Scene) -> None:
+    for _ in range(10):
+        with unheard(scene):
+            scene.wait(0.2)
+        scene.wait(0.2)
+
+
+def slow_link(scene: Scene) -> None:
+    with scene.node.host.slow("2mbit"):
+        time.sleep(PAUSE_SECONDS)
+
+
+def connections_reset(scene: Scene) -> None:
+    for _ in range(10):
+        scene.node.host.reset_connections(scene.other().host)
+        scene.wait(0.3)
+
+
+def misses_a_declaration(scene: Scene) -> None:
+    """A client deletes the queue at the node that does not know it yet. If that succeeds, the queue is gone."""
+    cluster, queue = scene.cluster, f"missed-{scene.choose.random()}"
+    with cluster.channel(scene.node) as behind, cluster.channel(scene.other()) as ahead:
+        with isolated(scene):
+            ahead.queue_declare(queue, durable=True, arguments=QUORUM)
+            deletion = scene.aside(behind.queue_delete, queue)
+            time.sleep(1)
+        deletion.result(PATIENCE_SECONDS)
+    # Once the nodes know a later definition, they know of the deletion.
+    with scene.queue():
+        having = [node.name for node in cluster.members if queue in node.ctl("list_queues", "name")]
+    equal(having, [], "nodes with a queue whose deletion has succeeded")

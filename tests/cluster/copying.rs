@@ -18,7 +18,7 @@ fn body(number: u32) -> Vec<u8> {
 }
 
 /// Publishes messages, and waits until all are confirmed.
-fn publish(peer: &mut Peer, numbers: std::ops::Range<u32>) {
+pub(super) fn publish(peer: &mut Peer, numbers: std::ops::Range<u32>) {
     let count = u64::from(numbers.end - numbers.start);
     peer.select_confirms(1);
     for number in numbers {
@@ -36,7 +36,7 @@ impl Cluster {
     }
 
     /// The file of a node's log that has a message, and where its body begins.
-    fn find_in_log(&self, node: usize, number: u32) -> Option<(PathBuf, usize)> {
+    pub(super) fn find_in_log(&self, node: usize, number: u32) -> Option<(PathBuf, usize)> {
         let start = &body(number)[..1000];
         std::fs::read_dir(self.nodes[node].data_dir().join("wal")).unwrap().find_map(|file| {
             let path = file.unwrap().path();

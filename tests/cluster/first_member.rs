@@ -38,7 +38,7 @@ impl Secret {
 }
 
 /// Starts a node without waiting until it serves clients.
-fn spawn(data_dir: &Path, options: &Options) -> Process {
+pub(super) fn spawn(data_dir: &Path, options: &Options) -> Process {
     let mut command = program();
     command.args(["serve", "--amqp", "127.0.0.1:0", "--http", "off", "--mqtt", "off", "--metrics", "off"]);
     command.args(["--web-mqtt", "off", "--data-dir"]).arg(data_dir);
@@ -47,17 +47,17 @@ fn spawn(data_dir: &Path, options: &Options) -> Process {
 }
 
 #[track_caller]
-fn await_line(process: &Process, line: &str) {
+pub(super) fn await_line(process: &Process, line: &str) {
     eventually(|| process.stderr().contains(line).then_some(()));
 }
 
-fn kill(mut process: Process) {
+pub(super) fn kill(mut process: Process) {
     process.signal(Signal::KILL);
     process.wait(TIMEOUT);
 }
 
 /// Publishes a message, and waits for its confirm.
-fn store(peer: &mut Peer, (exchange, key): (&str, &str), body: &str, properties: Properties) {
+pub(super) fn store(peer: &mut Peer, (exchange, key): (&str, &str), body: &str, properties: Properties) {
     peer.open_channel(9);
     peer.select_confirms(9);
     peer.publish_with(9, &Publish { body: body.as_bytes(), properties, ..Publish::to(exchange, key) });
@@ -66,11 +66,11 @@ fn store(peer: &mut Peer, (exchange, key): (&str, &str), body: &str, properties:
 }
 
 /// Stores a message in all queues of [`declare_queues`].
-fn store_in_all(peer: &mut Peer, body: &str) {
+pub(super) fn store_in_all(peer: &mut Peer, body: &str) {
     store(peer, ("amq.fanout", ""), body, persistent());
 }
 
-fn declare_queues(peer: &mut Peer) {
+pub(super) fn declare_queues(peer: &mut Peer) {
     let stream = Queue { arguments: table([("x-queue-type", text("stream"))]), ..Queue::durable("events") };
     for queue in [Queue::durable("classic"), Queue::durable("converted"), quorum("orders"), stream] {
         let (name, ..) = peer.declare(1, &queue);
@@ -111,7 +111,7 @@ fn broker_with_data() -> Broker {
 }
 
 #[track_caller]
-fn expect(peer: &mut Peer, queue: &str, bodies: &[&str]) {
+pub(super) fn expect(peer: &mut Peer, queue: &str, bodies: &[&str]) {
     peer.open_channel(2);
     peer.prefetch(2, 10, false);
     let arguments = table([("x-stream-offset", text("first"))]);

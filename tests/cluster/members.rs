@@ -70,7 +70,7 @@ impl Cluster {
     }
 
     /// Waits until these nodes agree that all of these, and no others, are members.
-    fn wait_for_members(&self, nodes: &[usize], names: &[&str]) {
+    pub(super) fn wait_for_members(&self, nodes: &[usize], names: &[&str]) {
         for &node in nodes {
             eventually(|| {
                 let status = self.nodes[node].ctl(&["cluster_status", "name", "state"]);
@@ -198,7 +198,7 @@ fn node_that_is_gone_is_forgotten() {
 }
 
 /// Starts a node on a data directory, and returns what it says before it exits with an error.
-fn failed_start(data_dir: &Path, options: &Options) -> String {
+pub(super) fn failed_start(data_dir: &Path, options: &Options) -> String {
     let mut command = program();
     command.args(["serve", "--amqp", "127.0.0.1:0", "--http", "off", "--mqtt", "off", "--metrics", "off"]);
     command.arg("--data-dir").arg(data_dir);

@@ -11,6 +11,7 @@ mod mqtt;
 mod placement;
 mod replicated;
 mod streams;
+mod survivor;
 mod transient;
 
 use std::collections::BTreeSet;

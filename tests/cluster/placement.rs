@@ -16,9 +16,9 @@ use crate::management::eventually;
 use crate::mqtt::client;
 
 /// One queue in each replication group.
-const QUEUES: [&str; 6] = ["q0", "q1", "q2", "q3", "q4", "q5"];
+pub(super) const QUEUES: [&str; 6] = ["q0", "q1", "q2", "q3", "q4", "q5"];
 
-fn three_replicas(options: Options) -> Options {
+pub(super) fn three_replicas(options: Options) -> Options {
     options.set("POSTHOUSE__CLUSTER__REPLICAS", 3)
 }
 
@@ -28,7 +28,7 @@ fn index(name: &Value) -> usize {
 }
 
 /// Waits until each group has three replicas, all of which vote. Returns them by group.
-fn await_three_replicas(node: &Broker) -> BTreeMap<u64, Vec<Value>> {
+pub(super) fn await_three_replicas(node: &Broker) -> BTreeMap<u64, Vec<Value>> {
     eventually(|| {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for replica in node.http().get("replicas").as_array()? {
@@ -43,7 +43,7 @@ fn await_three_replicas(node: &Broker) -> BTreeMap<u64, Vec<Value>> {
 }
 
 /// Waits until a queue has three members, and returns them.
-fn await_members(node: &Broker, queue: &str) -> Vec<usize> {
+pub(super) fn await_members(node: &Broker, queue: &str) -> Vec<usize> {
     eventually(|| {
         let (_, shown) = node.http().ask("GET", &format!("queues/%2F/{queue}"));
         let members: Vec<_> = shown["members"].as_array()?.iter().map(index).collect();

@@ -100,6 +100,14 @@ pub enum DataDirError {
         /// One of its entries.
         found: String,
     },
+    /// It is to be emptied, but has more than the broker's files.
+    #[error("data directory {path} also holds {found:?}: move that away first")]
+    Shared {
+        /// The directory.
+        path: String,
+        /// One of the other entries.
+        found: String,
+    },
     /// It is no data directory, and must not be created.
     #[error("{path} is not a data directory: it has no FORMAT file")]
     Missing {
@@ -206,7 +214,7 @@ impl DataDir {
     }
 }
 
-fn shown(path: &Path) -> String {
+pub(crate) fn shown(path: &Path) -> String {
     path.display().to_string()
 }
 
@@ -225,7 +233,7 @@ fn make(path: &Path) -> io::Result<bool> {
     }
 }
 
-fn take_lock(path: &Path, lock: &mut File) -> Result<(), DataDirError> {
+pub(crate) fn take_lock(path: &Path, lock: &mut File) -> Result<(), DataDirError> {
     match lock.try_lock() {
         Ok(()) => Ok(()),
         Err(TryLockError::WouldBlock) => {
@@ -328,7 +336,7 @@ fn wipe(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn sync_directory(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 

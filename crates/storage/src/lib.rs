@@ -9,6 +9,7 @@ pub mod engine;
 pub mod error;
 mod fields;
 pub mod meta;
+pub mod reset;
 pub mod segment;
 mod varint;
 pub mod wal;

@@ -31,7 +31,7 @@ impl Fence {
         self.0.is_none_or(|fence| leader.leader_id.term >= u64::from(fence.term))
     }
 
-    /// Lets a replica stand for election once its log has reached the fence. It must start with elections disabled.
+    /// Lets a replica stand for election once its log has reached the fence. Until then, elections must be disabled.
     pub(crate) async fn enable_elections<M: RaftStateMachine<Types>>(self, raft: Raft<Types, M>) {
         let (index, wait) = (self.0.map(|fence| fence.index), raft.wait(None));
         // An error means that the replica has ended.

@@ -28,6 +28,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
+use crate::membership::survivor::succeeds;
+
 const MAGIC: [u8; 4] = *b"PHLK";
 
 /// Maximum length of a node's name in bytes.
@@ -105,6 +107,18 @@ pub enum Refusal {
         "the nodes belong to different clusters: correct cluster.peers, or give the newer node an empty data directory"
     )]
     Cluster,
+    /// The caller is left from an earlier generation of the answerer's cluster. Sent as [`Self::Forgotten`].
+    #[error(
+        "another node has continued the node's cluster with force_standalone_boot: start the node with an empty data \
+         directory to rejoin"
+    )]
+    Superseded,
+    /// The answerer is left from an earlier generation of the caller's cluster. Sent as [`Self::Cluster`].
+    #[error(
+        "the calling node has continued the cluster with force_standalone_boot: start the called node with an empty \
+         data directory to rejoin"
+    )]
+    Successor,
     /// There is no common protocol.
     #[error("the nodes are too many versions apart: upgrade the older one")]
     Protocol,
@@ -182,7 +196,7 @@ impl Hello {
         Some(Self { identity: Identity { cluster, node, boot, name }, protocols, purpose, port, nonce })
     }
 
-    /// Returns the newest common protocol, or why the nodes are incompatible.
+    /// Returns the newest common protocol, or why this node refuses the other one's call.
     pub(super) fn agree(&self, other: &Self) -> Result<u16, Refusal> {
         const NONE: [u8; 16] = [0; 16];
         let (own, others) = (self.identity.cluster, other.identity.cluster);
@@ -190,6 +204,10 @@ impl Hello {
         if self.identity.node == other.identity.node {
             let is_itself = process_of(&self.nonce) == process_of(&other.nonce);
             Err(if is_itself { Refusal::Itself } else { Refusal::Identity })
+        } else if succeeds(own, others) {
+            Err(Refusal::Superseded)
+        } else if succeeds(others, own) {
+            Err(Refusal::Successor)
         } else if own != others && own != NONE && others != NONE {
             Err(Refusal::Cluster)
         } else if highest < self.protocols.lowest.max(other.protocols.lowest) {
@@ -224,19 +242,19 @@ impl Purpose {
 impl Refusal {
     /// Whether the refused node exits. Such a refusal is authenticated.
     pub(crate) fn is_final(self) -> bool {
-        matches!(self, Self::Forgotten | Self::Outdated)
+        matches!(self, Self::Forgotten | Self::Superseded | Self::Outdated)
     }
 
     pub(super) fn code(self) -> u8 {
         match self {
             Self::Secret => 1,
-            Self::Cluster => 2,
+            Self::Cluster | Self::Successor => 2,
             Self::Protocol => 3,
             Self::Identity => 4,
             Self::Itself => 5,
             Self::Twin => 6,
             Self::Encryption => 7,
-            Self::Forgotten => 8,
+            Self::Forgotten | Self::Superseded => 8,
             Self::Outdated => 9,
         }
     }

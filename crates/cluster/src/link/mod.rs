@@ -139,6 +139,12 @@ impl Host {
         if refusal_in(&given).is_some_and(Refusal::is_final) && !proof(Side::Answerer).is(&given.body[1..]) {
             return Err(Refusal::Secret.into());
         }
+        // Some reasons share a code, so that older versions understand them. The hellos tell them apart.
+        if let Err(reason) = answer.agree(&own)
+            && refusal_in(&given).is_some_and(|given| given.code() == reason.code())
+        {
+            return Err(reason.into());
+        }
         if !proof(Side::Answerer).is(&expected(given, PROOF, "a proof")?) {
             return Err(Refusal::Secret.into());
         }

@@ -44,6 +44,8 @@ pub struct Replay {
     groups: BTreeMap<u16, Result<GroupLog, ReplicaLost>>,
     /// The last entry of each group snapshot in the checkpoint.
     copied: BTreeMap<u16, EntryId>,
+    /// Those of replicas that were removed since.
+    removed_copies: BTreeMap<u16, EntryId>,
     /// The log position at which each lost replica restarted.
     anew: BTreeMap<u16, Lsn>,
     /// The fences of those replicas.
@@ -76,7 +78,7 @@ impl GroupRecovery for Replay {
         }
         if record::is_removal(head, body) {
             self.groups.remove(&head.group);
-            self.copied.remove(&head.group);
+            self.removed_copies.extend(self.copied.remove_entry(&head.group));
             return Ok(());
         }
         let group = self.groups.entry(head.group).or_insert_with(|| Ok(GroupLog::new(head.group)));
@@ -105,8 +107,8 @@ impl GroupRecovery for Replay {
 impl Replay {
     /// Creates an empty replay for startup.
     pub fn new(options: LogOptions) -> Self {
-        let (groups, copied, anew, fences) = Default::default();
-        Self { start: 0, options, groups, copied, anew, fences, damage: None }
+        let (groups, copied, removed_copies, anew, fences) = Default::default();
+        Self { start: 0, options, groups, copied, removed_copies, anew, fences, damage: None }
     }
 
     /// Returns the groups' logs, which continue in `wal`. `wal` must have been opened with this replay.
@@ -132,7 +134,9 @@ impl Replay {
         // On a standalone node, no other replica can have relied on the lost records.
         let lost = self.damage.filter(|_| !self.options.is_alone);
         let new = Mutex::default();
-        Logs { wal, options: self.options, start: self.start, groups: Mutex::new(groups), anew, lost, new }
+        let (options, start) = (self.options, self.start);
+        let copied = self.copied.into_iter().chain(self.removed_copies).collect();
+        Logs { wal, options, start, groups: Mutex::new(groups), copied, anew, lost, new }
     }
 }
 
@@ -145,6 +149,8 @@ pub struct Logs {
     /// Where the log was read from.
     start: Lsn,
     groups: Mutex<BTreeMap<u16, Result<SharedLog, ReplicaLost>>>,
+    /// The last entry of each group snapshot in the checkpoint that was recovered.
+    copied: BTreeMap<u16, EntryId>,
     /// Groups whose replicas have ever restarted with empty state, with their fences.
     anew: Mutex<BTreeMap<u16, Option<EntryId>>>,
     /// The damaged range of the log, which may have contained all records of a group.
@@ -216,6 +222,16 @@ impl Logs {
     /// The fence of a replica that has restarted with empty state.
     pub(crate) fn fence(&self, group: u16) -> Option<EntryId> {
         self.anew.lock().get(&group).copied().flatten()
+    }
+
+    /// The last entry of the snapshot that a replica was recovered from.
+    pub(crate) fn copied(&self, group: u16) -> Option<EntryId> {
+        self.copied.get(&group).copied()
+    }
+
+    /// Blocks until all records are durable.
+    pub(crate) fn sync(&self) -> Result<(), StorageError> {
+        self.wal.sync()
     }
 
     /// Whether a replica has restarted with empty state. If so, the group already exists, whatever the log contains.

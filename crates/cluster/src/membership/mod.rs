@@ -5,3 +5,4 @@ pub mod first_member;
 pub mod forming;
 pub mod joining;
 pub mod node_file;
+pub mod survivor;

@@ -20,6 +20,13 @@
 //!
 //! Format 3 has the lines of either format. It marks a node that may lack replicas, which older versions cannot run.
 //!
+//! Format 4 lasts as long as a [forced start](super::survivor) does. A file of another format follows its two lines:
+//!
+//! ```text
+//! posthouse node, format 4
+//! force_standalone_boot requested              or begun
+//! ```
+//!
 //! Numbers begin at 1 and belong to a node for the life of the cluster. `former 0 1` says that node 1 has run alone
 //! before: see [`first_member`](super::first_member).
 
@@ -32,11 +39,19 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use crate::link::Identity;
+use crate::membership::survivor::Forced;
 
 /// The first line of the file.
 const HEADING: &str = "posthouse node, format ";
 /// The newest format that is read.
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
+/// The first lines during a forced start.
+const FORCED: [(Forced, &str); 2] = [
+    (Forced::Requested, "posthouse node, format 4\nforce_standalone_boot requested\n"),
+    (Forced::Begun, "posthouse node, format 4\nforce_standalone_boot begun\n"),
+];
+/// The format of a node that may lack replicas.
+const FORMAT_PLACED: u32 = 3;
 /// The format with nodes that have joined or left.
 const FORMAT_CHANGED: u32 = 2;
 /// The format without nodes that have joined or left.
@@ -162,6 +177,7 @@ pub struct NodeFile {
     boot: u32,
     cluster: Option<Cluster>,
     is_placed: bool,
+    forced: Option<Forced>,
 }
 
 impl NodeFile {
@@ -175,7 +191,8 @@ impl NodeFile {
             None => {
                 let path = dir.join(FILE);
                 let failed = |problem| NodeFileError::File { path: path.display().to_string(), problem };
-                Self { id: random_id().map_err(failed)?, path, boot: 0, cluster: None, is_placed: false }
+                let id = random_id().map_err(failed)?;
+                Self { id, path, boot: 0, cluster: None, is_placed: false, forced: None }
             }
         };
         file.boot = file.boot.saturating_add(1);
@@ -205,6 +222,7 @@ impl NodeFile {
             boot: identity.boot,
             cluster: Some(cluster),
             is_placed: false,
+            forced: None,
         }
         .store()
     }
@@ -217,7 +235,11 @@ impl NodeFile {
         Ok(Self::load(dir)?.and_then(|file| file.cluster))
     }
 
-    fn load(dir: &Path) -> Result<Option<Self>, NodeFileError> {
+    /// Reads the file in `dir`, if there is one, without recording a start.
+    ///
+    /// # Errors
+    /// As [`Self::cluster_in`].
+    pub fn load(dir: &Path) -> Result<Option<Self>, NodeFileError> {
         let path = dir.join(FILE);
         match fs::read_to_string(&path) {
             Ok(text) => read(&path, &text).map(Some),
@@ -262,6 +284,30 @@ impl NodeFile {
         if std::mem::replace(&mut self.is_placed, true) { Ok(()) } else { self.store() }
     }
 
+    /// How far a forced start has come, if there is one.
+    pub fn forced(&self) -> Option<Forced> {
+        self.forced
+    }
+
+    /// Records the progress of a forced start, or its end. Returns once that is durable.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn set_forced(&mut self, forced: Option<Forced>) -> Result<(), NodeFileError> {
+        self.forced = forced;
+        self.store()
+    }
+
+    /// Begins a forced start: this node becomes the only member of [`Cluster::of_survivor`], in one step.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn survive(&mut self, cluster: Cluster) -> Result<(), NodeFileError> {
+        self.id = cluster.members.first().map_or(self.id, |member| member.id);
+        self.cluster = Some(cluster);
+        self.set_forced(Some(Forced::Begun))
+    }
+
     pub(crate) fn failed(&self, problem: io::Error) -> NodeFileError {
         NodeFileError::File { path: self.path.display().to_string(), problem }
     }
@@ -283,11 +329,13 @@ impl NodeFile {
         let cluster = self.cluster.as_ref().map(Cluster::text).unwrap_or_default();
         let is_as_made = self.cluster.as_ref().is_none_or(|cluster| cluster.is_as_made);
         let format = match (self.is_placed, is_as_made) {
-            (true, _) => FORMAT,
+            (true, _) => FORMAT_PLACED,
             (false, true) => FORMAT_AS_MADE,
             (false, false) => FORMAT_CHANGED,
         };
-        format!("{HEADING}{format}\nid {:016x}\nboot {}\n{cluster}", self.id, self.boot)
+        let forced =
+            FORCED.iter().find(|(stage, _)| Some(*stage) == self.forced).map_or("", |(_, lines)| lines);
+        format!("{forced}{HEADING}{format}\nid {:016x}\nboot {}\n{cluster}", self.id, self.boot)
     }
 }
 
@@ -308,6 +356,8 @@ pub(crate) fn random_cluster_id() -> io::Result<ClusterId> {
 }
 
 fn read(path: &Path, text: &str) -> Result<NodeFile, NodeFileError> {
+    let forced = FORCED.iter().find_map(|(stage, lines)| Some((Some(*stage), text.strip_prefix(lines)?)));
+    let (forced, text) = forced.unwrap_or((None, text));
     let mut lines = text.lines();
     let mut field = |name: &str, expected: &'static str| {
         let line = lines.next().unwrap_or_default();
@@ -323,7 +373,7 @@ fn read(path: &Path, text: &str) -> Result<NodeFile, NodeFileError> {
     let format = field(HEADING, "a heading with the format")?;
     let is_placed = match u32::from_str(&format) {
         Ok(FORMAT_AS_MADE | FORMAT_CHANGED) => false,
-        Ok(FORMAT) => true,
+        Ok(FORMAT_PLACED) => true,
         Ok(got) if got > FORMAT => {
             return Err(NodeFileError::Newer { path: path.display().to_string(), got });
         }
@@ -334,7 +384,7 @@ fn read(path: &Path, text: &str) -> Result<NodeFile, NodeFileError> {
     let boot = field("boot ", "the number of starts")?;
     let boot = u32::from_str(&boot).map_err(|_| damaged("a number of starts", &boot))?;
     let cluster = Cluster::read(lines).map_err(|(expected, line)| damaged(expected, line))?;
-    Ok(NodeFile { path: path.to_owned(), id, boot, cluster, is_placed })
+    Ok(NodeFile { path: path.to_owned(), id, boot, cluster, is_placed, forced })
 }
 
 fn member(line: &str) -> Option<Member> {
@@ -398,6 +448,7 @@ mod tests {
             boot: 3,
             cluster: Some(cluster.clone()),
             is_placed: false,
+            forced: None,
         };
         let text = "posthouse node, format 1\nid 00000000000000ab\nboot 3\n\
                     cluster 01010101010101010101010101010101\nmember 1 00000000000000ab rabbit@a\n";
@@ -410,6 +461,9 @@ mod tests {
         let text = text.replace("format 2", "format 3");
         assert_eq!(NodeFile { is_placed: true, ..file(&cluster) }.text(), text);
         assert_eq!(read(Path::new("NODE"), &text).unwrap().text(), text);
+        let text = format!("posthouse node, format 4\nforce_standalone_boot begun\n{text}");
+        let forced = read(Path::new("NODE"), &text).unwrap();
+        assert_eq!((forced.forced(), forced.text()), (Some(Forced::Begun), text));
     }
 
     #[test]
@@ -424,8 +478,8 @@ mod tests {
         let good = "posthouse node, format 1\nid ab\nboot 3\n";
         assert_eq!(error(""), "NODE is damaged: expected a heading with the format, got \"\"");
         assert_eq!(
-            error("posthouse node, format 4\n"),
-            "NODE has format 4, this version reads formats up to 3"
+            error("posthouse node, format 5\n"),
+            "NODE has format 5, this version reads formats up to 4"
         );
         assert_eq!(
             error(&good.replace("ab", "x")),

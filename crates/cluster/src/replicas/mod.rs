@@ -14,6 +14,7 @@ mod role;
 mod slot;
 mod status;
 mod stored_members;
+mod survivor;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -213,7 +213,8 @@ async fn start_raft(
         return Raft::new(ALONE, config, Alone, store, machine).await.map_err(ReplicasError::of(group));
     };
     let fence = Fence(logs.fence(group));
-    let config = Arc::new(Config { enable_elect: fence.0.is_none(), ..(*config).clone() });
+    let has_reached_fence = logs.log(group)?.with(|log| log.last()) >= fence.0;
+    let config = Arc::new(Config { enable_elect: has_reached_fence, ..(*config).clone() });
     let network = Network::<QueuesCopy>::new(peers.clone(), group);
     let raft = Raft::new(peers.identity().node, config, network, store, machine).await;
     let (raft, apply) = (raft.map_err(ReplicasError::of(group))?, Arc::clone(apply));

@@ -78,6 +78,12 @@ impl Stored {
             .await
     }
 
+    /// Makes a node the only voter, as of an entry that precedes all others. Durable once the store is flushed.
+    pub(super) fn begin_alone(&self, own: u64) -> io::Result<()> {
+        self.store.store(self.put(&first_member::members(own))?.into_iter().collect());
+        Ok(())
+    }
+
     fn put(&self, members: &Members) -> io::Result<Option<MetaOp>> {
         let Some(id) = members.log_id() else { return Ok(None) };
         let mut value = Vec::new();
@@ -103,8 +109,7 @@ impl Replicas {
         let new: Vec<u16> = groups.into_iter().filter(|group| !begun.contains(group)).collect();
         // First the membership: a log that has begun is not begun again.
         for &group in &new {
-            let put = Stored::new(store.clone(), group).put(&first_member::members(own))?;
-            store.store(put.into_iter().collect());
+            Stored::new(store.clone(), group).begin_alone(own)?;
         }
         store.flush_stored()?;
         Ok(logs.begin_after(&new, first_member::BEFORE, first_member::vote(own))?)

@@ -26,6 +26,7 @@ use super::{SharedError, damaged};
 use crate::group::Types;
 use crate::log::entry::{Entry, EntryId, EntryKind, Vote};
 use crate::log::log_store::{from_raft, to_log_id, to_raft, to_term};
+use crate::membership::survivor;
 
 const TABLE: MetaTable = MetaTable::SharedLog;
 const VOTE: &[u8] = b"vote";
@@ -48,6 +49,13 @@ struct State {
     entries: BTreeMap<u64, Entry>,
     /// Bytes of the entries' content.
     bytes: usize,
+}
+
+impl State {
+    /// The last entry, or the last one purged when there is none.
+    fn last(&self) -> Option<EntryId> {
+        self.entries.last_key_value().map(|(_, entry)| entry.id).or(self.purged)
+    }
 }
 
 fn bytes<'a>(entries: impl Iterator<Item = &'a Entry>) -> usize {
@@ -89,10 +97,26 @@ impl SharedLog {
         Ok((Self { store, state: Arc::new(Mutex::new(state)) }, marks))
     }
 
+    /// Returns the changes of the store that make a node the only voter.
+    pub(super) fn only_voter(&self, own: u64) -> io::Result<Vec<MetaOp>> {
+        let state = self.state.lock();
+        let term = state.vote.map_or(Ok(0), |vote| to_term(vote.leader_id.term))?;
+        let (vote, entry) = survivor::only_voter(own, state.last(), term);
+        Ok(vec![put_vote(vote), put_entry(&entry)])
+    }
+
     /// Bytes of its entries.
     pub(super) fn bytes(&self) -> usize {
         self.state.lock().bytes
     }
+}
+
+fn put_entry(entry: &Entry) -> MetaOp {
+    let mut value = Vec::with_capacity(entry.content.len() + 5);
+    value.put_u8(entry.kind.code());
+    value.put_u32_le(entry.id.term);
+    value.put_slice(&entry.content);
+    MetaOp::Put { table: TABLE, key: entry.id.index.to_be_bytes().to_vec(), value }
 }
 
 pub(super) fn put_vote(Vote { term, replica, is_leader }: Vote) -> MetaOp {
@@ -161,7 +185,7 @@ impl RaftLogStorage<Types> for SharedLog {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let state = self.state.lock();
-        let last = state.entries.last_key_value().map(|(_, entry)| entry.id).or(state.purged);
+        let last = state.last();
         Ok(LogState { last_purged_log_id: state.purged.map(to_log_id), last_log_id: last.map(to_log_id) })
     }
 
@@ -182,14 +206,7 @@ impl RaftLogStorage<Types> for SharedLog {
         I::IntoIter: OptionalSend,
     {
         let entries = entries.into_iter().map(from_raft).collect::<io::Result<Vec<_>>>()?;
-        let put = |entry: &Entry| {
-            let mut value = Vec::with_capacity(entry.content.len() + 5);
-            value.put_u8(entry.kind.code());
-            value.put_u32_le(entry.id.term);
-            value.put_slice(&entry.content);
-            MetaOp::Put { table: TABLE, key: entry.id.index.to_be_bytes().to_vec(), value }
-        };
-        let ops = entries.iter().map(put).collect();
+        let ops = entries.iter().map(put_entry).collect();
         let stored = {
             let mut state = self.state.lock();
             state.bytes += bytes(entries.iter());

@@ -236,6 +236,17 @@ pub fn begin_with_data(store: &MetaStore, own: u64, mut more: Vec<MetaOp>) -> Re
     Ok(store.flush_stored()?)
 }
 
+/// Makes a [sole survivor](crate::membership::survivor) the only voter, before its replica starts. Durable when this
+/// returns. May be repeated until another node has joined.
+///
+/// # Errors
+/// The store failed, or is damaged.
+pub fn continue_alone(store: &Arc<MetaStore>, own: u64) -> Result<(), SharedError> {
+    let (log, _) = SharedLog::open(store.clone())?;
+    store.store(log.only_voter(own).map_err(|problem| SharedError::Start(problem.to_string()))?);
+    Ok(store.flush_stored()?)
+}
+
 /// Transfers the leadership whenever another node reaches more voters than this one.
 async fn bypass_cuts(raft: Raft<Types, Machine>, peers: Peers, timing: Timing) {
     let mut cuts = PartialCuts::default();

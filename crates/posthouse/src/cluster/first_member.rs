@@ -23,13 +23,13 @@ use super::{Prepared, expected, nodes, say_waiting, text};
 
 impl Prepared {
     /// If the data directory is that of a standalone broker, waits until all other nodes are known to be empty, and
-    /// then makes it that of a cluster's first member.
+    /// then makes it that of a cluster's first member. Otherwise begins a forced start, if one was requested.
     ///
     /// # Errors
     /// The data directory is in use, or cannot be written.
     pub(crate) fn convert(&mut self, own_name: &str, tls: Option<Arc<Tls>>) -> Result<(), String> {
         if !self.is_standalone {
-            return Ok(());
+            return self.begin_forced_start(own_name, tls);
         }
         let _locked = DataDir::open(&self.data_dir).map_err(text)?;
         let (identity, cluster) = first_member::prepare(own_name).map_err(text)?;

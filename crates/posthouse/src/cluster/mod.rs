@@ -6,6 +6,7 @@ mod first_member;
 mod members;
 mod placement;
 mod remote;
+mod survivor;
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -21,8 +22,9 @@ use posthouse_cluster::link::{Frame, Identity, Purpose, Refusal, Secret};
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::membership::forming::{self, Expected};
 use posthouse_cluster::membership::node_file::{Cluster, NodeFile};
+use posthouse_cluster::membership::survivor::Forced;
 use posthouse_cluster::peers::{Answer, Options, Peers, Service};
-use posthouse_cluster::shared::{Shared, SharedOptions};
+use posthouse_cluster::shared::{self, Shared, SharedOptions};
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_node::admin::cluster::own_replicas;
@@ -189,7 +191,7 @@ impl Prepared {
     ) -> Result<Node, String> {
         let runtime = start_threads()?;
         let mut file = NodeFile::open(&self.data_dir).map_err(text)?;
-        let is_new = file.cluster().is_none();
+        let (is_new, is_survivor) = (file.cluster().is_none(), file.forced() == Some(Forced::Begun));
         if is_new && !broker.vhosts().list().is_empty() {
             return Err(format!("data directory {} has groups, but no cluster", self.data_dir.display()));
         }
@@ -207,11 +209,8 @@ impl Prepared {
         let definitions = Definitions::new(broker, file.id(), file.boot()).map_err(text)?;
         // The founders remain the groups' members until a membership change is committed.
         let (want, wanted) = watch::channel(None);
-        let (store, shared) = (broker.store().shared_meta(), SharedOptions::new(wanted.clone()));
-        let group = runtime.block_on(Shared::start(store.clone(), definitions.state(), &peers, &shared));
-        let group = Arc::new(group.map_err(text)?);
-        definitions.share(group.clone());
-        broker.finish_deletions();
+        let shared = SharedOptions::new(wanted.clone());
+        let group = share_definitions(broker, &runtime, (&definitions, &shared), &peers, &file)?;
         // A node that has joined later initializes no groups.
         let founders = if cluster.is_as_made { directory.ids() } else { BTreeSet::new() };
         let is_first = founders.first() == Some(&file.id());
@@ -242,9 +241,12 @@ impl Prepared {
         node.wait_for_first_definitions();
         node.definitions.share_formerly_own();
         let (peers, placed, timing) = (node.peers.clone(), node.members.place.subscribe(), Timing::default());
+        let store = broker.store().shared_meta();
         let members = Members { peers, founders, wanted, placed, store, timing, log_keep };
-        broker.join_groups(&members, directory.clone()).map_err(text)?;
-        if is_new && cluster.is_as_made {
+        broker.join_groups(&members, directory.clone(), is_survivor).map_err(text)?;
+        if is_survivor {
+            node.members.file.lock().set_forced(None).map_err(text)?;
+        } else if is_new && cluster.is_as_made {
             wait_for_groups(broker);
         }
         node.serve_nodes(broker, NodeSettings { zone, replicas });
@@ -272,10 +274,7 @@ impl Prepared {
         };
         let peers = self.link(identity, tls)?;
         tokio::spawn(exit_when_refused(peers.clone(), self.data_dir.clone()));
-        // Also connect to members that are not in the settings.
-        for member in file.cluster().into_iter().flat_map(|cluster| &cluster.members) {
-            member.address.into_iter().for_each(|address| peers.know(member.id, address));
-        }
+        file.cluster().inspect(|cluster| call_members(&peers, cluster));
         let cluster =
             forming::join(&peers, file, expected(&self.settings), say_waiting).await.map_err(text)?;
         Ok((peers, cluster))
@@ -289,6 +288,35 @@ impl Prepared {
         let listener = self.listener.try_clone().and_then(tokio::net::TcpListener::from_std).map_err(text)?;
         Peers::start(options, listener).map_err(text)
     }
+}
+
+/// Also connects to members that are not in the settings.
+fn call_members(peers: &Peers, cluster: &Cluster) {
+    for member in &cluster.members {
+        member.address.into_iter().for_each(|address| peers.know(member.id, address));
+    }
+}
+
+/// Starts this node's replica of the definitions, and routes the broker's changes through it.
+fn share_definitions(
+    broker: &Broker,
+    runtime: &Runtime,
+    (definitions, options): (&Arc<Definitions>, &SharedOptions),
+    peers: &Peers,
+    file: &NodeFile,
+) -> Result<Arc<Shared>, String> {
+    let store = broker.store().shared_meta();
+    let survived = file.cluster().filter(|_| file.forced() == Some(Forced::Begun));
+    if survived.is_some() {
+        shared::continue_alone(&store, file.id()).map_err(text)?;
+    }
+    let group = runtime.block_on(Shared::start(store, definitions.state(), peers, options));
+    let group = Arc::new(group.map_err(text)?);
+    definitions.share(group.clone());
+    broker.finish_deletions();
+    // Before the broker follows the list of members, which still has the lost ones.
+    survived.map_or(Ok(()), |cluster| survivor::replace_members(definitions, cluster))?;
+    Ok(group)
 }
 
 fn start_threads() -> Result<Runtime, String> {
@@ -307,6 +335,7 @@ async fn exit_when_refused(peers: Peers, data_dir: PathBuf) {
         Refusal::Forgotten => terminal::warn(format_args!(
             "this node was removed from the cluster: start it with an empty data directory to rejoin as a new node"
         )),
+        superseded @ Refusal::Superseded => terminal::warn(format_args!("{superseded}")),
         outdated => {
             if let Err(problem) = NodeFile::take_back_start(&data_dir) {
                 terminal::warn(format_args!("{problem}"));

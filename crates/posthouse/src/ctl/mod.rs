@@ -14,6 +14,8 @@ mod message_files;
 mod password;
 mod publish;
 mod steps;
+#[cfg(feature = "cluster")]
+mod stopped;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -68,6 +70,10 @@ fn carry_out(mut request: Request) -> Result<String, CtlError> {
     }
     if matches!(request.command.answer, Answer::Certificates) {
         return certificates::make(&request);
+    }
+    #[cfg(feature = "cluster")]
+    if let Some(answer) = stopped::run(&request) {
+        return Ok(show(&request, &answer?));
     }
     let broker = Target { socket: socket_path(&request)?, timeout: request.timeout };
     match request.command.answer {

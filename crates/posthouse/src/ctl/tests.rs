@@ -150,9 +150,11 @@ fn wrong_arguments_are_refused_in_one_line() {
 #[test]
 fn every_command_is_accepted_by_the_control_socket() {
     // `publish` does not send its options as they are: `tests/ctl/messages.rs` runs it.
-    for command in
-        commands::all().filter(|command| !matches!(command.answer, Answer::Published | Answer::Certificates))
-    {
+    let is_sent = |command: &&commands::Command| {
+        !matches!(command.answer, Answer::Published | Answer::Certificates)
+            && !["reset", "force_standalone_boot"].contains(&command.name)
+    };
+    for command in commands::all().filter(is_sent) {
         let mut fields = serde_json::Map::new();
         let has_file = matches!(
             command.answer,

@@ -7,6 +7,7 @@ use posthouse_cluster::{Apply, Members, Replicas, ReplicasError};
 use posthouse_model::ids::Lsn;
 use posthouse_storage::StorageError;
 use posthouse_storage::engine::{MessageStore, QueueOwner};
+use tracing::info;
 
 use super::GroupId;
 use super::apply::Applier;
@@ -21,11 +22,17 @@ use crate::queue::update::{Effects, update};
 use crate::queue::{expiry, paging};
 
 impl Broker {
-    /// Starts the replication groups shared with the other nodes. All definitions of their queues must be loaded.
+    /// Starts the replication groups shared with the other nodes. All definitions of their queues must be loaded. A
+    /// sole survivor first makes itself their only voter, and returns when its queues have all entries of its logs.
     ///
     /// # Errors
     /// When this node's replicas cannot start.
-    pub fn join_groups(self: &Arc<Self>, members: &Members, nodes: Directory) -> Result<(), ReplicasError> {
+    pub fn join_groups(
+        self: &Arc<Self>,
+        members: &Members,
+        nodes: Directory,
+        is_survivor: bool,
+    ) -> Result<(), ReplicasError> {
         let Some(groups) = self.services().groups() else { return Ok(()) };
         let Some(logs) = groups.joining.take_logs() else { return Ok(()) };
         if let Some(storage) = self.store().storage() {
@@ -33,15 +40,26 @@ impl Broker {
             groups.joining.take_all_undefined().iter().for_each(|queue| storage.messages.discard(queue));
         }
         let (is_first_member, end) = (nodes.cluster().has_only_first_member(), logs.end());
-        if is_first_member {
+        if is_survivor {
+            Replicas::continue_alone(&logs, groups.all().iter().copied(), members)?;
+        } else if is_first_member {
             Replicas::begin_with_data(&logs, groups.all().iter().copied(), members)?;
         }
         // The groups are started once.
         let _ = groups.placing.nodes.set(nodes.clone());
         let apply: Arc<dyn Apply> = Applier::new(self, Some(nodes));
         groups.start(Replicas::join(logs, groups.all().iter().copied(), &apply, members)?);
-        if is_first_member && let Some(storage) = self.store().storage() {
-            release_standalone_log(&storage.messages, &**self, end)?;
+        if is_survivor {
+            for group in groups.all().iter().copied().filter_map(GroupId::new) {
+                while !groups.catch_up(group) {
+                    info!(group, "applying the log of a replication group");
+                }
+            }
+        }
+        if (is_first_member || is_survivor)
+            && let Some(storage) = self.store().storage()
+        {
+            release_earlier_log(&storage.messages, &**self, end)?;
         }
         Ok(())
     }
@@ -128,8 +146,9 @@ impl Applier {
 }
 
 /// Writes checkpoints up to `end`. Recovery skips only a group's entries that a snapshot covers, so the records of a
-/// standalone broker must be gone before this node can receive one.
-fn release_standalone_log(
+/// standalone broker must be gone before this node can receive one. So must the logs that a survivor has given up,
+/// whose message numbers it uses again.
+fn release_earlier_log(
     messages: &MessageStore,
     owner: &dyn QueueOwner,
     end: Lsn,

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use posthouse_storage::meta::{MetaOp, MetaTable};
+use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable};
 use serde::{Deserialize, Serialize};
 
 use super::Definitions;
@@ -94,6 +94,14 @@ pub(super) fn number_in(key: &[u8]) -> Option<NodeNumber> {
     number.parse().ok().map(NodeNumber).filter(|_| kind == MEMBER)
 }
 
+/// Returns the numbers of the current and removed nodes in a store.
+///
+/// # Errors
+/// The store cannot be read.
+pub fn numbers_in(store: &MetaStore) -> Result<Vec<NodeNumber>, MetaError> {
+    Ok(store.scan(MetaTable::System)?.iter().filter_map(|(key, _)| number_in(key)).collect())
+}
+
 /// Returns the node that owns the queues created by `node`: that node, unless it was replaced.
 pub fn heir_of(members: &Members, mut node: NodeNumber) -> NodeNumber {
     // Later nodes have higher numbers, so this ends.
@@ -113,7 +121,7 @@ impl Definitions {
     ///
     /// # Errors
     /// No majority of the nodes has answered in time.
-    pub fn change_members(&self, changes: Vec<MetaOp>) -> Result<(), posthouse_storage::meta::MetaError> {
+    pub fn change_members(&self, changes: Vec<MetaOp>) -> Result<(), MetaError> {
         self.put(changes, true);
         self.catch_up()
     }

@@ -8,6 +8,8 @@ mod definitions;
 mod mqtt;
 mod policies;
 mod queues;
+#[cfg(feature = "cluster")]
+mod stopped;
 mod streams;
 mod topology;
 mod users;
@@ -29,6 +31,8 @@ pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
     ("Policies and parameters", policies::COMMANDS),
     ("Definitions", definitions::COMMANDS),
     ("Clusters", cluster::COMMANDS),
+    #[cfg(feature = "cluster")]
+    ("Stopped nodes", stopped::COMMANDS),
     ("The broker", broker::COMMANDS),
 ];
 

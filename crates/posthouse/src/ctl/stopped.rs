@@ -1,0 +1,56 @@
+//! Commands that change the data directory of a stopped node, instead of asking a broker.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use posthouse_cluster::membership::node_file::NodeFile;
+use posthouse_cluster::membership::survivor::Forced;
+use posthouse_storage::datadir::{DataDir, DataDirError};
+use posthouse_storage::reset;
+use serde_json::{Value, json};
+
+use super::client::CtlError;
+use super::command_line::Request;
+use crate::cli;
+
+/// Runs the command, and returns its answer; `None` for a command that needs a broker.
+pub(super) fn run(request: &Request) -> Option<Result<Value, CtlError>> {
+    let name = request.command.name;
+    let change = match name {
+        "force_standalone_boot" => force_standalone_boot,
+        "reset" => reset,
+        _ => return None,
+    };
+    // Neither can be undone, so neither guesses the directory.
+    let (Some(dir), None) = (&request.data_dir, &request.control_socket) else {
+        let problem = format!("{name}: expected the directory of a stopped node, by --data-dir DIR only");
+        return Some(Err(CtlError::Usage(problem)));
+    };
+    let dir = cli::absolute(Path::new(dir));
+    let changed = change(&dir).map_err(|problem| CtlError::State(format!("{name}: {problem}")));
+    Some(changed.map(|()| json!({"directory": dir.display().to_string()})))
+}
+
+/// Marks the directory. The next start does the rest.
+fn force_standalone_boot(dir: &Path) -> Result<(), String> {
+    let _locked = DataDir::open_read_only(dir).map_err(advise)?;
+    let file = NodeFile::load(dir).map_err(|problem| problem.to_string())?;
+    let Some(mut file) = file.filter(|file| file.cluster().is_some()) else {
+        return Err(format!("data directory {} belongs to no cluster: start it as it is", dir.display()));
+    };
+    if dir.join("FORMAT").metadata().is_ok_and(|format| format.uid() != rustix::process::geteuid().as_raw()) {
+        return Err("run this as the broker's user, who could not read the new file otherwise".to_owned());
+    }
+    file.set_forced(file.forced().or(Some(Forced::Requested))).map_err(|problem| problem.to_string())
+}
+
+fn reset(dir: &Path) -> Result<(), String> {
+    reset::empty(dir).map_err(advise)
+}
+
+fn advise(problem: DataDirError) -> String {
+    match problem {
+        DataDirError::InUse { .. } => format!("{problem}: stop the node first"),
+        _ => problem.to_string(),
+    }
+}

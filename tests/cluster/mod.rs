@@ -9,6 +9,7 @@ mod maintenance;
 mod members;
 mod mqtt;
 mod placement;
+mod replica_commands;
 mod replicated;
 mod streams;
 mod survivor;

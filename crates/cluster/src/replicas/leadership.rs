@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -97,6 +97,15 @@ impl Replicas {
         let handed_over = runtime.block_on(join_all(balancers.iter().map(|balancer| balancer.hand_over())));
         handed_over.into_iter().filter(|has| *has).count()
     }
+
+    /// Hands a group that this node leads to an operator's choice, if that node is fit for it. Returns true if the
+    /// choice is this node, which then does not return the group to its preferred leader. Blocks for a moment.
+    pub fn let_lead(&self, group: u16, node: u64) -> bool {
+        let balancer = self.replica(group).and_then(|replica| replica.balancer.clone());
+        balancer
+            .zip(self.runtime.as_ref())
+            .is_some_and(|(balancer, runtime)| runtime.block_on(balancer.let_lead(node)))
+    }
 }
 
 /// Hands the leadership of one group to the node that should have it.
@@ -107,6 +116,8 @@ pub(super) struct Balancer {
     pub(super) placed: Placed,
     pub(super) fitness: Arc<Fitness>,
     pub(super) timing: Timing,
+    /// The term for which an operator has chosen this node.
+    pub(super) chosen_in: AtomicU64,
 }
 
 impl Balancer {
@@ -125,7 +136,8 @@ impl Balancer {
             } else if !ready.is_some_and(|ready| self.raft.voter_ids().all(|voter| ready.contains(&voter))) {
                 self.bypass_cut(&mut cuts).await;
                 calm_since = Instant::now();
-            } else if calm_since.elapsed() > patience {
+            } else if calm_since.elapsed() > patience && self.chosen_in.load(Ordering::Relaxed) != self.term()
+            {
                 if let Some(successor) = self.successor().await {
                     // If the transfer fails, the nodes elect a leader, and the next attempt backs off.
                     patience *= 2;
@@ -160,6 +172,19 @@ impl Balancer {
             Some(successor) => self.transfer(successor).await,
             None => false,
         }
+    }
+
+    async fn let_lead(&self, node: u64) -> bool {
+        let Some(ready) = ready_replicas(&self.raft, &self.timing) else { return false };
+        if node == *self.raft.node_id() {
+            self.chosen_in.store(self.term(), Ordering::Relaxed);
+            return self.fitness.reluctance() == Reluctance::None;
+        }
+        let can_lead = ready.contains(&node) && self.raft.voter_ids().any(|voter| voter == node);
+        if can_lead && self.reluctance_of(node).await == Reluctance::None {
+            self.transfer(node).await;
+        }
+        false
     }
 
     async fn transfer(&self, to: u64) -> bool {
@@ -202,6 +227,10 @@ impl Balancer {
 
     fn leader(&self) -> Option<u64> {
         self.raft.metrics().borrow_watched().current_leader
+    }
+
+    fn term(&self) -> u64 {
+        self.raft.metrics().borrow_watched().current_term
     }
 
     fn preferred(&self) -> Option<u64> {

@@ -106,8 +106,8 @@ impl Replica {
             tokio::spawn(
                 Watch { group, raft: raft.clone(), apply, progress, refused, timing: timing.clone() }.run(),
             );
-            let (raft, fitness) = (raft.clone(), Arc::clone(fitness));
-            let balancer = Arc::new(Balancer { group, raft, peers, placed, fitness, timing });
+            let (raft, fitness, chosen_in) = (raft.clone(), Arc::clone(fitness), 0.into());
+            let balancer = Arc::new(Balancer { group, raft, peers, placed, fitness, timing, chosen_in });
             tokio::spawn(balancer.clone().run());
             balancer
         });

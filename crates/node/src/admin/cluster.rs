@@ -160,6 +160,26 @@ pub(crate) fn rebalance_here(services: &Services) -> u64 {
     shared_replicas(services).map_or(0, |replicas| replicas.rebalance() as u64)
 }
 
+/// The replication group of a queue, if it has one.
+pub fn group_of(queue: &QueueHandle) -> Option<u16> {
+    queue.definition.group.map(GroupId::get)
+}
+
+/// Asks a group's `leader` to hand it over to `node`. Returns true once `node` is that leader: it then keeps the group
+/// until [`rebalance`] or the next election. Blocks briefly.
+pub fn ask_to_lead(broker: &Broker, leader: &str, group: u16, node: &str) -> bool {
+    if leader == broker.settings().node_name {
+        return let_lead(broker.services(), group, node);
+    }
+    broker.ask_node(leader, &About::Lead { group, node: node.to_owned() }).is_some_and(|keeps| keeps == true)
+}
+
+/// Does the leader's part of [`ask_to_lead`].
+pub(crate) fn let_lead(services: &Services, group: u16, node: &str) -> bool {
+    let node = services.groups().and_then(|groups| groups.placing.id_of(node));
+    shared_replicas(services).zip(node).is_some_and(|(replicas, node)| replicas.let_lead(group, node))
+}
+
 /// A drained node still leads groups.
 #[derive(Debug, thiserror::Error)]
 #[error(

@@ -6,3 +6,6 @@ pub(crate) mod of_cluster;
 pub mod remote;
 pub mod replicated;
 pub mod shared;
+
+/// Whether a broker of this build can be a node of a cluster.
+pub const IS_BUILT: bool = cfg!(feature = "cluster");

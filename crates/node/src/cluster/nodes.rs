@@ -85,6 +85,13 @@ pub enum About {
     Replicas,
     /// Hands over the groups that another node should lead; returns their number.
     Rebalance,
+    /// Asks a group's leader to let a node lead; returns whether that is the leader itself, which then keeps the group.
+    Lead {
+        /// The replication group.
+        group: u16,
+        /// The node that is to lead it.
+        node: String,
+    },
     /// The node's own queues of a virtual host, as `posthouse ctl` lists them.
     Queues {
         /// The virtual host.

@@ -113,6 +113,7 @@ pub(crate) fn describe(shared: &Shared, about: &About) -> Option<Value> {
         // The broker handles requests that change state.
         About::Replicas
         | About::Rebalance
+        | About::Lead { .. }
         | About::Counts { .. }
         | About::Purge { .. }
         | About::Delete { .. }

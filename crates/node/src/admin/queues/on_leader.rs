@@ -83,6 +83,9 @@ impl Broker {
             }
             About::Replicas => return serde_json::to_value(cluster::own_replicas(self)).ok(),
             About::Rebalance => return Some(cluster::rebalance_here(self.services()).into()),
+            About::Lead { group, node } => {
+                return Some(cluster::let_lead(self.services(), *group, node).into());
+            }
             _ => return None,
         };
         let outcome = match outcome {

@@ -43,6 +43,11 @@ impl Placing {
         self.everywhere.lock().clone()
     }
 
+    /// The identity of the node with this name.
+    pub(crate) fn id_of(&self, node: &str) -> Option<u64> {
+        self.nodes.get()?.id_of(node)
+    }
+
     /// Names the members of a placed group. Any other group is on all nodes.
     pub(super) fn name(&self, members: Option<GroupMembers>) -> ReplicaNodes {
         let Some(nodes) = self.nodes.get() else { return ReplicaNodes::default() };

@@ -9,6 +9,8 @@ mod mqtt;
 mod policies;
 mod queues;
 #[cfg(feature = "cluster")]
+mod replicas;
+#[cfg(feature = "cluster")]
 mod stopped;
 mod streams;
 mod topology;
@@ -31,6 +33,8 @@ pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
     ("Policies and parameters", policies::COMMANDS),
     ("Definitions", definitions::COMMANDS),
     ("Clusters", cluster::COMMANDS),
+    #[cfg(feature = "cluster")]
+    ("Replicas and leaders", replicas::COMMANDS),
     #[cfg(feature = "cluster")]
     ("Stopped nodes", stopped::COMMANDS),
     ("The broker", broker::COMMANDS),

@@ -36,9 +36,9 @@ pub(super) enum Command {
 }
 
 /// How long to wait for nodes: less than the clients' response timeout.
-const PATIENCE: Duration = Duration::from_secs(110);
+pub(super) const PATIENCE: Duration = Duration::from_secs(110);
 /// The polling interval while waiting.
-const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs a command.
 pub(super) fn run(shared: &Shared, command: &Command) -> Result<Value, Failure> {
@@ -122,7 +122,7 @@ fn join_cluster(shared: &Shared, node: &str) -> Result<Value, Failure> {
     Ok(json!({"node": node}))
 }
 
-fn check_is_node(shared: &Shared, command: &str, node: &str) -> Result<(), Failure> {
+pub(super) fn check_is_node(shared: &Shared, command: &str, node: &str) -> Result<(), Failure> {
     let names: Vec<_> = shared.broker.nodes().names.into_iter().map(|(_, name)| name.to_string()).collect();
     if names.iter().any(|name| name == node) {
         return Ok(());

@@ -10,6 +10,7 @@ mod parameters;
 mod policies;
 mod queues;
 mod reading;
+mod replicas;
 mod streams;
 mod super_stream_options;
 mod users;
@@ -36,6 +37,7 @@ pub struct Command(Subject);
 enum Subject {
     Broker(broker::Command),
     Cluster(cluster::Command),
+    Replicas(replicas::Command),
     Reading(reading::Command),
     Users(users::Command),
     Vhosts(vhosts::Command),
@@ -48,8 +50,10 @@ enum Subject {
     Definitions(definitions::Command),
 }
 
+type Reader = fn(&Value) -> serde_json::Result<Subject>;
+
 /// How each subject reads its commands.
-const READERS: &[fn(&Value) -> serde_json::Result<Subject>] = &[
+const READERS: &[Reader] = &[
     |request| broker::Command::deserialize(request).map(Subject::Broker),
     |request| cluster::Command::deserialize(request).map(Subject::Cluster),
     |request| reading::Command::deserialize(request).map(Subject::Reading),
@@ -64,6 +68,12 @@ const READERS: &[fn(&Value) -> serde_json::Result<Subject>] = &[
     |request| definitions::Command::deserialize(request).map(Subject::Definitions),
 ];
 
+/// The subjects that a build without clusters lacks.
+const CLUSTER_READERS: &[Reader] = match posthouse_node::cluster::IS_BUILT {
+    true => &[|request| replicas::Command::deserialize(request).map(Subject::Replicas)],
+    false => &[],
+};
+
 impl Command {
     /// The command of that name with these arguments, a JSON object.
     ///
@@ -72,7 +82,7 @@ impl Command {
     pub fn new(name: &str, args: &Value) -> Result<Self, Failure> {
         // This form of an enum takes less code to read than that of the socket.
         let request = json!({name: args});
-        for read in READERS {
+        for read in READERS.iter().chain(CLUSTER_READERS) {
             match read(&request) {
                 Ok(subject) => return Ok(Self(subject)),
                 Err(error) if error.to_string().starts_with("unknown variant") => {}
@@ -193,6 +203,7 @@ pub(crate) fn run(
     match command.0 {
         Subject::Broker(command) => broker::run(shared, &command),
         Subject::Cluster(command) => cluster::run(shared, &command).map(Outcome::Done),
+        Subject::Replicas(command) => replicas::run(shared, &command).map(Outcome::Done),
         Subject::Definitions(definitions::Command::ExportDefinitions {}) => {
             Ok(Outcome::Done(definitions::export(shared)))
         }
@@ -220,9 +231,11 @@ fn change(broker: &Broker, subject: Subject, payload: &[u8]) -> Result<Value, Ad
         Subject::Parameters(command) => parameters::run(broker, command),
         Subject::Definitions(command) => definitions::import(broker, &command, payload),
         // These commands change no definitions and were handled above.
-        Subject::Broker(_) | Subject::Cluster(_) | Subject::Reading(_) | Subject::Messages(_) => {
-            Ok(Value::Null)
-        }
+        Subject::Broker(_)
+        | Subject::Cluster(_)
+        | Subject::Replicas(_)
+        | Subject::Reading(_)
+        | Subject::Messages(_) => Ok(Value::Null),
     }
 }
 

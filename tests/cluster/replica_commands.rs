@@ -1,13 +1,22 @@
-//! RabbitMQ's commands for the replicas of quorum queues.
+//! RabbitMQ's commands and metrics for the replicas of quorum queues.
 
-use posthouse_testkit::Queue;
+use posthouse_testkit::calls::persistent;
+use posthouse_testkit::{Broker, HttpClient, Queue};
 
 use super::Cluster;
+use super::first_member::store;
 use super::placement::{await_members, await_three_replicas, three_replicas};
 use super::replicated::quorum;
+use crate::management::eventually;
 
 fn name(node: usize) -> String {
     format!("rabbit-{}@test", node + 1)
+}
+
+fn raft_metric(node: &Broker, name: &str) -> u64 {
+    let (_, metrics) = HttpClient::stranger(node.metrics_address()).text("metrics");
+    let prefix = format!("rabbitmq_raft_{name} ");
+    metrics.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap().parse().unwrap()
 }
 
 #[test]
@@ -55,4 +64,22 @@ fn commands_for_members_succeed_only_if_the_placement_agrees() {
         let refused = node.ctl_refused(words);
         assert!(refused.contains(advice), "{words:?}: {refused}");
     }
+}
+
+#[test]
+fn raft_counters_outlast_queues_and_virtual_hosts() {
+    const COUNTERS: [&str; 4] = ["term_total", "commit_index", "last_written_index", "snapshot_index"];
+    let cluster = Cluster::start();
+    let mut peer = cluster.nodes[0].peer();
+    peer.declare(1, &quorum("orders"));
+    (0..3).for_each(|_| store(&mut peer, ("", "orders"), "order", persistent()));
+    peer.get(1, "orders", true).unwrap();
+    let leader = &cluster.nodes[cluster.leader(&[0, 1, 2])];
+    eventually(|| (raft_metric(leader, "commit_index") == 4).then_some(()));
+    let read =
+        || Vec::from_iter(cluster.nodes.iter().flat_map(|node| COUNTERS.map(|name| raft_metric(node, name))));
+    let before = read();
+    cluster.nodes[0].ctl(&["delete_vhost", "/"]);
+    let after = read();
+    assert!(before.iter().zip(&after).all(|(before, after)| before <= after), "{before:?} {after:?}");
 }

@@ -248,10 +248,9 @@ impl Replicas {
 
     /// The term of a group, which rises with each election.
     pub fn term(&self, group: u16) -> Option<u64> {
-        match self.replica(group) {
-            Some(replica) => Some(replica.raft.metrics().borrow_watched().current_term),
-            None => self.context.reports.last(group).map(|report| report.term),
-        }
+        let own = self.replica(group).map(|replica| replica.raft.metrics().borrow_watched().current_term);
+        // A new replica begins at 0.
+        own.max(self.context.reports.last(group).map(|report| report.term))
     }
 
     /// Waits until a group has a leader that `is_wanted`, as far as this node's replica knows. Returns none after

@@ -80,14 +80,13 @@ impl Source {
             Self::Counts(read) => read(&view.sample.messages.counts),
             Self::Queue(read) => queues.map(read).sum(),
             Self::Quorum(read) => {
-                let quorum = vhosts.map(|vhost| &vhost.kinds[QueueKind::Quorum as usize]);
-                quorum.map(|all| read(&all.counts)).sum()
+                // The events include those of deleted virtual hosts.
+                let mut counts = view.sample.totals().kinds[QueueKind::Quorum as usize].counts;
+                vhosts.for_each(|vhost| counts.add_lengths(&vhost.kinds[QueueKind::Quorum as usize].counts));
+                read(&counts)
             }
             Self::Commit => return Reading::Seconds(view.sync_seconds),
-            Self::Term => {
-                let quorum = queues.filter(|queue| queue.kind == QueueKind::Quorum);
-                quorum.map(|queue| view.shared.broker.term_of(&queue.queue)).sum()
-            }
+            Self::Term => view.shared.broker.terms(),
             Self::Delay => {
                 let delays = queues.filter(|queue| queue.is_used()).filter_map(QueueStats::delay_seconds);
                 return Reading::Seconds(delays.fold(0.0, f64::max));
@@ -138,7 +137,7 @@ const fn raft_counter(name: &'static str, help: &'static str, source: Source) ->
 const COMMITTED: &str =
     "Changes of quorum queues that are committed: messages that arrived and that were removed";
 const SNAPSHOT: &str = "Committed changes without those that messages still in quorum queues need";
-const TERM: &str = "Terms of quorum queues: one for each time that a node became the leader of one";
+const TERM: &str = "Raft terms: one for each election in a replication group of quorum queues";
 const COMMIT: &str = "How long it takes until a change of a quorum queue is committed";
 
 fn committed(counts: &Counts) -> u64 {

@@ -67,6 +67,12 @@ impl Broker {
         self.replicated_shard_of(queue).and_then(|_| term()).unwrap_or(1)
     }
 
+    /// Returns the sum of the terms of all replication groups, whatever queues they have; 1 on a standalone broker.
+    pub fn terms(&self) -> u64 {
+        let Some(groups) = self.services().groups().filter(|groups| groups.are_shared()) else { return 1 };
+        groups.all().iter().filter_map(|group| groups.term(GroupId::new(*group)?)).sum()
+    }
+
     /// Whether this node can reach another one of the cluster.
     pub fn is_online(&self, node: &str) -> bool {
         self.shards

@@ -150,7 +150,7 @@ impl Counts {
     }
 
     /// Adds the present numbers of messages only.
-    pub(super) fn add_lengths(&mut self, other: &Self) {
+    pub fn add_lengths(&mut self, other: &Self) {
         self.ready += other.ready;
         self.unacknowledged += other.unacknowledged;
         self.ready_bytes += other.ready_bytes;

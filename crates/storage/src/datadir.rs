@@ -66,7 +66,9 @@ pub enum DataDirError {
         pid: String,
     },
     /// It was written by a newer version.
-    #[error("data directory {path} has format {got}, this version reads formats up to {expected}")]
+    #[error(
+        "data directory {path} has format {got}, this version reads formats up to {expected}: use a newer version"
+    )]
     Newer {
         /// The directory.
         path: String,
@@ -445,7 +447,10 @@ mod tests {
             format!("{shown} is not a data directory: it has no FORMAT file, but holds \"letter.txt\"")
         );
         for (text, expected) in [
-            ("posthouse data directory, format 11\n", "has format 11, this version reads formats up to 10"),
+            (
+                "posthouse data directory, format 11\n",
+                "has format 11, this version reads formats up to 10: use a newer version",
+            ),
             (
                 "garbage",
                 "FORMAT is damaged: expected \"posthouse data directory, format N\", got \"garbage\"",

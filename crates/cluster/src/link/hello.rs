@@ -104,7 +104,8 @@ pub enum Refusal {
     Forgotten,
     /// The peer belongs to another cluster.
     #[error(
-        "the nodes belong to different clusters: correct cluster.peers, or give the newer node an empty data directory"
+        "the nodes belong to different clusters: correct cluster.peers, or start the node that is to change its \
+         cluster with an empty data directory"
     )]
     Cluster,
     /// The caller is left from an earlier generation of the answerer's cluster. Sent as [`Self::Forgotten`].

@@ -95,7 +95,9 @@ async fn survey(
     // Checked first: a node reached after this point may be missing from `others`.
     let unreached = peers.unreached().filter(|_| expected.are_called);
     let mut doubt = unreached.map(|name| {
-        format!("no node answers at {name}, which is among cluster.peers: it may have a cluster")
+        format!(
+            "no node answers at {name}, which may have a cluster: start it, or take it out of cluster.peers"
+        )
     });
     let mut others = Vec::new();
     for identity in peers.connected() {

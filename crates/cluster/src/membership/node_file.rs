@@ -150,7 +150,7 @@ pub enum NodeFileError {
         problem: io::Error,
     },
     /// A newer version wrote it.
-    #[error("{path} has format {got}, this version reads formats up to {FORMAT}")]
+    #[error("{path} has format {got}, this version reads formats up to {FORMAT}: use a newer version")]
     Newer {
         /// The file.
         path: String,
@@ -479,7 +479,7 @@ mod tests {
         assert_eq!(error(""), "NODE is damaged: expected a heading with the format, got \"\"");
         assert_eq!(
             error("posthouse node, format 5\n"),
-            "NODE has format 5, this version reads formats up to 4"
+            "NODE has format 5, this version reads formats up to 4: use a newer version"
         );
         assert_eq!(
             error(&good.replace("ab", "x")),

@@ -74,7 +74,10 @@ impl Logged {
         if self.trouble != trouble {
             match &trouble {
                 Some(trouble) => {
-                    warn!(node, "another node is {trouble}: it leads no group that a healthy node can")
+                    warn!(
+                        node,
+                        "another node is {trouble}: it leads no group that a healthy node can; see its log"
+                    )
                 }
                 None => info!(node, "another node has recovered"),
             }

@@ -40,7 +40,10 @@ pub(super) async fn follow(shared: Arc<Shared>, peers: Vec<String>) {
                 }
                 Err(problem) => {
                     if shared.is_new(&looking_up, &problem.to_string()) {
-                        warn!(name, %problem, "cannot resolve a node address: expected HOST:PORT in cluster.peers");
+                        warn!(
+                            name, %problem,
+                            "cannot resolve a node's name, trying again: correct cluster.peers, or the name service"
+                        );
                     }
                 }
             }

@@ -58,7 +58,13 @@ impl Broker {
             return;
         }
         match trouble.reason {
-            Some(reason) => warn!("this node is {reason}: it leads no group that a healthy node can"),
+            Some(reason) => {
+                let advice = match alarm {
+                    Some(_) => "consume or purge messages, or give it more room",
+                    None => "check the disk, and what else uses it",
+                };
+                warn!("this node is {reason}: it leads no group that a healthy node can; {advice}");
+            }
             None => info!("this node has recovered, and may lead groups again"),
         }
         if let Some(replicas) = self.services().groups().and_then(Groups::shared_replicas) {

@@ -10,7 +10,7 @@ mod survivor;
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -193,7 +193,7 @@ impl Prepared {
         let mut file = NodeFile::open(&self.data_dir).map_err(text)?;
         let (is_new, is_survivor) = (file.cluster().is_none(), file.forced() == Some(Forced::Begun));
         if is_new && !broker.vhosts().list().is_empty() {
-            return Err(format!("data directory {} has groups, but no cluster", self.data_dir.display()));
+            return Err(has_no_cluster(&self.data_dir));
         }
         let own_name = broker.settings().node_name.clone();
         let config::Cluster { log_keep, replicas, zone, .. } = self.settings.clone();
@@ -288,6 +288,13 @@ impl Prepared {
         let listener = self.listener.try_clone().and_then(tokio::net::TcpListener::from_std).map_err(text)?;
         Peers::start(options, listener).map_err(text)
     }
+}
+
+fn has_no_cluster(data_dir: &Path) -> String {
+    format!(
+        "data directory {} has groups, but no cluster in its file NODE: start with an empty one",
+        data_dir.display()
+    )
 }
 
 /// Also connects to members that are not in the settings.

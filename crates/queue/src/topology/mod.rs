@@ -261,6 +261,19 @@ impl Topology {
         self.note(|| Watched::QueueAdded(id));
     }
 
+    /// Gives a queue's name and bindings to another one. That is no change for those who watch.
+    pub fn replace_queue(&mut self, former: QueueId, successor: QueueId) {
+        let Some(name) = self.queues.get(&former).map(|queue| queue.name.clone()) else { return };
+        let bindings = self.bindings_to(&DestinationName::Queue(name.clone()));
+        let watched = self.watched.take();
+        self.remove_incoming(Destination::Queue(former), &mut Vec::new(), &mut Vec::new());
+        self.add_queue(name, successor, true);
+        for binding in bindings {
+            self.restore(&TopologyChange::PutBinding(binding));
+        }
+        self.watched = watched;
+    }
+
     /// Forgets a queue, its bindings, and the auto-delete exchanges that lose their last binding by that.
     pub fn remove_queue(&mut self, id: QueueId) -> Vec<TopologyChange> {
         if !self.queues.contains_key(&id) {

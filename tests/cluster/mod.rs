@@ -2,6 +2,7 @@
 
 mod bridges;
 mod consuming;
+mod converting;
 mod copying;
 mod first_member;
 mod health;

@@ -34,7 +34,7 @@ use asking::Line;
 pub(crate) use dialing::RECONNECT_TIME;
 
 /// The supported inter-node protocol versions.
-const PROTOCOLS: Protocols = Protocols { lowest: 1, highest: 4 };
+const PROTOCOLS: Protocols = Protocols { lowest: 1, highest: 5 };
 
 /// The first version that supports membership changes.
 pub const CHANGING_MEMBERS: u16 = 2;
@@ -47,6 +47,9 @@ pub const STREAMS: u16 = 3;
 
 /// The first version whose nodes can lack a replica of a group.
 pub const PLACEMENT: u16 = 4;
+
+/// The first version whose nodes can replace a queue by a replicated one.
+pub const CONVERSIONS: u16 = 5;
 
 /// Maximum size of a request or response in bytes.
 const BODY_BYTES_MAX: u32 = 1 << 30;
@@ -215,6 +218,12 @@ impl Peers {
     /// Whether a node supports this version. Assumed true for a node that has never connected.
     pub fn may_speak(&self, node: u64, protocol: u16) -> bool {
         self.0.spoken.lock().get(&node).is_none_or(|spoken| *spoken >= protocol)
+    }
+
+    /// The highest version that a node is known to speak, because it has, or because it is refused otherwise.
+    pub fn known_protocol(&self, node: u64) -> u16 {
+        let spoken = self.0.spoken.lock().get(&node).copied();
+        spoken.unwrap_or_default().max(self.0.host.lock().protocols.lowest)
     }
 
     /// Notifies when nodes were connected or lost.

@@ -75,6 +75,10 @@ fn publish(broker: &Arc<Broker>, Arrived { vhost, queue, messages }: &Arrived) -
     });
     // Messages for a deleted queue are dropped.
     let Some((client, queue)) = found else { return all };
+    if queue.definition.group.is_some() {
+        // The queue was converted. The other node moves its messages there, after those of this one.
+        return 0;
+    }
     let refuses = queue.lock().machine.settings().refuses();
     let mut sender = Sender::new(client);
     // The sending node discards the messages that are reported as accepted.

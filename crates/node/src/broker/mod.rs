@@ -16,6 +16,7 @@ use crate::broker::accounts::Accounts;
 use crate::broker::alarms::Alarms;
 use crate::broker::global_parameters::GlobalParameters;
 use crate::broker::retained_topics::RetainedTopics;
+use crate::cluster::converting::Remainders;
 use crate::cluster::nodes::{Forwarding, Membership, Nodes};
 use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::remote::Shards;
@@ -108,6 +109,8 @@ pub struct Broker {
     pub(crate) interrupted_deletions: Mutex<BTreeSet<Vec<u8>>>,
     /// Moves messages to the queues of other nodes, in a cluster.
     pub(crate) forwarding: OfCluster<Forwarding>,
+    /// Queues that replicated ones have replaced, in a cluster.
+    pub(crate) remainders: OfCluster<Remainders>,
     /// Queues grouped by their leader, in a cluster.
     pub(crate) shards: OfCluster<Shards>,
     /// The definitions that all nodes have, in a cluster.
@@ -165,6 +168,7 @@ impl Broker {
             nodes: RwLock::default(),
             interrupted_deletions: Mutex::default(),
             forwarding: OfCluster::new(),
+            remainders: OfCluster::new(),
             shards: OfCluster::new(),
             membership: OfCluster::new(),
             shared: OfCluster::new(),

@@ -1,6 +1,7 @@
 //! The broker's cluster features: shared definitions, replicated queues, and queues led by other nodes.
 //! `posthouse_cluster` provides the connections and protocols.
 
+pub(crate) mod converting;
 pub mod nodes;
 pub(crate) mod of_cluster;
 pub mod remote;

@@ -138,6 +138,13 @@ pub enum About {
         /// Its name.
         queue: String,
     },
+    /// Whether the node has moved all of its messages into a queue that was converted to a replicated one.
+    Converted {
+        /// Its virtual host.
+        vhost: String,
+        /// Its name.
+        queue: String,
+    },
     /// The state of replicated MQTT sessions that only this node knows.
     MqttSessions {
         /// Their virtual host.
@@ -161,6 +168,12 @@ pub trait Membership: Send + Sync + 'static {
 
     /// Whether all nodes can have replicas of streams. If so, older ones are refused from now on.
     fn replicates_streams(&self) -> bool;
+
+    /// Checks that all nodes can follow the replacement of a queue by a replicated one.
+    ///
+    /// # Errors
+    /// One may not; the reason is one line.
+    fn check_conversions(&self) -> Result<(), String>;
 
     /// Whether the named node is still receiving its replicas.
     fn is_joining(&self, node: &str) -> bool;

@@ -32,7 +32,8 @@ impl QueueState {
 
     /// Milliseconds until the queue expires if it stays unused; `None` if it does not expire.
     pub(crate) fn lease_left_ms(&self) -> Option<u64> {
-        let expires_ms = self.expires_ms().filter(|_| self.machine.consumers().is_empty())?;
+        let expires_ms =
+            self.expires_ms().filter(|_| self.machine.consumers().is_empty() && !self.is_replaced())?;
         Some(expires_ms.saturating_sub(self.unused_ms()))
     }
 

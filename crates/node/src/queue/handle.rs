@@ -84,6 +84,8 @@ pub struct QueueState {
     pub paging_in: bool,
     /// It is being converted to another type.
     pub converting: bool,
+    /// See [`Self::has_intake`].
+    pub(crate) intake: Intake,
     /// Its dead letters are being moved.
     pub dead_lettering: bool,
     /// Whether a retry is scheduled for unroutable dead letters.
@@ -108,6 +110,19 @@ pub struct QueueState {
     /// an MQTT session that has been absent since before the start.
     pub(crate) used_at_ms: i64,
     memory_counted: usize,
+}
+
+/// How a queue treats publishers. That changes only when a replicated queue replaces it (`cluster/converting`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Intake {
+    /// It takes their messages.
+    Open,
+    /// It was replaced, and takes their messages until it is empty.
+    Draining,
+    /// It takes the messages that were read, and makes their publishers wait.
+    Throttled,
+    /// Their messages go to its successor.
+    Closed,
 }
 
 /// Messages counted since the broker started.
@@ -204,6 +219,17 @@ pub struct QueueGuard<'a> {
 }
 
 impl QueueState {
+    /// Whether a replicated queue has replaced it.
+    pub(crate) fn is_replaced(&self) -> bool {
+        cfg!(feature = "cluster") && self.intake != Intake::Open
+    }
+
+    /// Whether it is in a cluster, and treats publishers in this way.
+    #[inline]
+    pub(crate) fn has_intake(&self, intake: Intake) -> bool {
+        cfg!(feature = "cluster") && self.intake == intake
+    }
+
     /// State of a queue that nothing has happened to since the start.
     fn new(machine: Machine, setup: QueueSetup) -> Self {
         Self {
@@ -213,6 +239,7 @@ impl QueueState {
             paging_out: false,
             paging_in: false,
             converting: false,
+            intake: Intake::Open,
             dead_lettering: false,
             dead_lettering_apart: false,
             is_sampled: false,

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::QueueId;
 use posthouse_model::limits::{self, PublishLimits, VhostLimits};
@@ -80,6 +80,8 @@ pub(crate) struct Inner {
     pub(crate) tails: ExchangeTails,
     /// Proxies for queues on other nodes, with the names of those nodes.
     pub(crate) elsewhere: HashMap<QueueId, Name, foldhash::fast::RandomState>,
+    /// Queues that replicated ones have replaced. They are among the others, but no name leads to them.
+    pub(crate) remainders: HashSet<QueueId, foldhash::fast::RandomState>,
     /// The queues for replies to callers of other nodes.
     pub(crate) replies: Vec<(NodeNumber, QueueId)>,
     /// The virtual host was deleted; sessions that are about to end check this.
@@ -92,9 +94,14 @@ impl Inner {
         if self.deleted { Err(BrokerError::VhostDeleted(vhost.to_owned())) } else { Ok(()) }
     }
 
-    /// How many queues there are, without those behind `amq.rabbitmq.reply-to` and that of the schedule.
+    /// Whether a replicated queue has replaced this one.
+    pub(crate) fn is_remainder(&self, queue: &QueueHandle) -> bool {
+        cfg!(feature = "cluster") && !self.remainders.is_empty() && self.remainders.contains(&queue.id)
+    }
+
+    /// How many queues there are, without remainders, those behind `amq.rabbitmq.reply-to` and that of the schedule.
     fn queue_count(&self) -> usize {
-        self.queues.len() - self.reply_queues - usize::from(self.schedule.is_some())
+        self.queues.len() - self.remainders.len() - self.reply_queues - usize::from(self.schedule.is_some())
     }
 
     /// Refuses another queue when the queue limit is reached.
@@ -129,6 +136,7 @@ impl VirtualHost {
             replies: Vec::new(),
             tails: ExchangeTails::default(),
             elsewhere: HashMap::default(),
+            remainders: HashSet::default(),
             deleted: false,
         };
         Self {
@@ -261,7 +269,7 @@ impl VirtualHost {
         }
     }
 
-    /// All queues by name, without those behind `amq.rabbitmq.reply-to` and that of the schedule.
+    /// All queues by name, without remainders, those behind `amq.rabbitmq.reply-to` and that of the schedule.
     pub fn queues(&self) -> Vec<Arc<QueueHandle>> {
         self.queues_where(|_| true)
     }
@@ -271,7 +279,15 @@ impl VirtualHost {
         &self,
         is_wanted: impl FnMut(&&Arc<QueueHandle>) -> bool,
     ) -> Vec<Arc<QueueHandle>> {
-        let mut queues: Vec<_> = self.inner.read().queues.values().filter(is_wanted).cloned().collect();
+        let mut queues: Vec<_> = self.look(|inner| {
+            inner
+                .queues
+                .values()
+                .filter(|queue| !inner.is_remainder(queue))
+                .filter(is_wanted)
+                .cloned()
+                .collect()
+        });
         let schedule = self.schedule();
         queues.retain(|queue| !is_hidden(queue, schedule.as_deref()));
         queues.sort_unstable_by(|a, b| a.definition.name.cmp(&b.definition.name));

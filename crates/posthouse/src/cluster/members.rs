@@ -10,7 +10,7 @@ use posthouse_cluster::link::{Frame, Purpose};
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::membership::joining::{self, Newcomer, Reply, Request};
 use posthouse_cluster::membership::node_file::{self, Cluster, NodeFile};
-use posthouse_cluster::peers::{Answer, CHANGING_MEMBERS, PLACEMENT, Peers, STREAMS, Service};
+use posthouse_cluster::peers::{Answer, CHANGING_MEMBERS, CONVERSIONS, PLACEMENT, Peers, STREAMS, Service};
 use posthouse_cluster::placement::Placement;
 use posthouse_cluster::shared::Shared;
 use posthouse_model::sync::Mutex;
@@ -333,6 +333,9 @@ impl MembershipManager {
 impl Membership for MembershipManager {
     fn changed(&self) {
         self.adopt_placement();
+        if self.definitions.has_conversions() {
+            self.peers.require(CONVERSIONS);
+        }
         let members = self.definitions.members();
         let cluster = self.cluster(&members);
         // A removed node learns of its removal from the other nodes.
@@ -373,6 +376,18 @@ impl Membership for MembershipManager {
             self.peers.require(STREAMS);
         }
         all_can
+    }
+
+    fn check_conversions(&self) -> Result<(), String> {
+        let cluster = self.nodes.cluster();
+        let mut others = cluster.members.iter().filter(|member| member.id != self.own());
+        match others.find(|member| self.peers.known_protocol(member.id) < CONVERSIONS) {
+            None => Ok(()),
+            Some(unknown) if self.peers.may_speak(unknown.id, CONVERSIONS) => {
+                Err(format!("the version of node {} is unknown: start it first", unknown.name))
+            }
+            Some(old) => Err(format!("node {} runs an older version: upgrade it first", old.name)),
+        }
     }
 
     fn is_joining(&self, node: &str) -> bool {

@@ -249,6 +249,7 @@ impl Prepared {
         } else if is_new && cluster.is_as_made {
             wait_for_groups(broker);
         }
+        broker.start_converting().map_err(text)?;
         node.serve_nodes(broker, NodeSettings { zone, replicas });
         tracing::info!(node = own_name, nodes = directory.ids().len(), "joined the cluster");
         Ok(node)

@@ -114,6 +114,7 @@ pub(crate) fn describe(shared: &Shared, about: &About) -> Option<Value> {
         About::Replicas
         | About::Rebalance
         | About::Lead { .. }
+        | About::Converted { .. }
         | About::Counts { .. }
         | About::Purge { .. }
         | About::Delete { .. }

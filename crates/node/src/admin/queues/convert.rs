@@ -1,8 +1,8 @@
 //! Converts a queue to another type while it is in use: classic to quorum or back.
 //!
 //! The queue keeps its identity, its messages with their numbers, and its consumers. Both types are the same machine,
-//! so only its settings and the definition change. In a cluster it also keeps its place: it stays replicated, or on its
-//! node. In steps:
+//! so only its settings and the definition change. It also keeps its place, so in a cluster a queue of one node becomes
+//! a quorum queue in another way (`replicate.rs`). In steps:
 //!
 //! 1. A queue that becomes a quorum queue starts to log every message that arrives.
 //! 2. Its transient messages are written to segments, and a checkpoint records them (`lifecycle/checkpoint.rs`).
@@ -18,6 +18,7 @@ use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::durability::Durability;
 
+use crate::admin::queues::replicate::replicate;
 use crate::admin::{AdminError, find_queue};
 use crate::broker::Broker;
 use crate::definitions::records;
@@ -35,8 +36,13 @@ const CHECKPOINTS_MAX: u32 = 16;
 ///
 /// # Errors
 /// The virtual host or queue does not exist, the queue cannot have that type or is being converted, or the disk is
-/// full. The queue is then unchanged.
+/// full. The queue is then unchanged, unless the error says otherwise.
 pub fn convert(broker: &Broker, vhost: &str, name: &str, to: QueueKind) -> Result<QueueKind, AdminError> {
+    if to == QueueKind::Quorum
+        && let Some(from) = replicate(broker, vhost, name)?
+    {
+        return Ok(from);
+    }
     let (vhost, queue) = find_queue(broker.vhosts(), vhost, name)?;
     let (from, setup) = begin(&queue, to)?;
     if from == to {

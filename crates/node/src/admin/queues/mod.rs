@@ -4,5 +4,6 @@ pub mod convert;
 pub mod effective;
 mod on_leader;
 pub mod pause;
+mod replicate;
 pub mod super_streams;
 pub mod tracking;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::admin::mqtt::sessions;
-use crate::admin::queues::tracking;
+use crate::admin::queues::{replicate, tracking};
 use crate::admin::{AdminError, cluster};
 use crate::broker::Broker;
 use crate::broker::declare::{Declared, DeleteIf};
@@ -80,6 +80,9 @@ impl Broker {
                     sessions::own_reports(self.vhosts(), self.connections(), vhost, client).ok()?,
                 )
                 .ok();
+            }
+            About::Converted { vhost, queue } => {
+                return Some(replicate::has_converted(self, vhost, queue).into());
             }
             About::Replicas => return serde_json::to_value(cluster::own_replicas(self)).ok(),
             About::Rebalance => return Some(cluster::rebalance_here(self.services()).into()),

@@ -63,31 +63,15 @@ impl Broker {
         let (mut effects, mut groups) = (Effects::default(), Vec::new());
         let messages = vhost.change(|inner| {
             let mut state = queue.lock();
-            if !may(&state, &inner.topology)? || std::mem::replace(&mut state.deleted, true) {
+            // A remainder is deleted with its successor, which has the name.
+            if state.is_replaced() || !may(&state, &inner.topology)? || state.deleted {
                 return Ok(0);
             }
             let messages = state.machine.ready() + state.machine.delayed();
-            effects
-                .cancelled
-                .extend(state.machine.consumers().iter().map(|(_, consumer)| consumer.waker.clone()));
-            let locations = state.machine.locations();
-            if queue.definition.durable {
-                let next_seqs = state.machine.next_seqs().into_iter();
-                effects.deleted(queue, next_seqs.map(|seq| queue.id.with_backlog_of(seq)));
-            }
-            if let Some(segments) = self.segments() {
-                paging::release(&mut state, segments);
-                for location in &locations {
-                    segments.release(location);
-                }
-            }
             if !is_hidden(queue, inner.schedule.as_deref()) {
                 vhost.unsampled().count(&state);
             }
-            state.machine.discard();
-            effects.cancel_timer(queue);
-            effects.sessions.extend(state.waiting.take());
-            effects.sessions.extend(state.getting.take());
+            self.discard_queue(queue, &mut state, &mut effects);
             drop(state);
             inner.queues.remove(&queue.id);
             inner.elsewhere.remove(&queue.id);
@@ -107,5 +91,33 @@ impl Broker {
         effects.carry_out(self.services());
         groups.iter().for_each(|filter| self.remove_unused_mqtt_group(vhost, filter));
         Ok(messages)
+    }
+
+    /// Marks a locked queue as deleted, and drops its messages and consumers.
+    pub(crate) fn discard_queue(
+        &self,
+        queue: &Arc<QueueHandle>,
+        state: &mut QueueState,
+        effects: &mut Effects<'_>,
+    ) {
+        state.deleted = true;
+        effects
+            .cancelled
+            .extend(state.machine.consumers().iter().map(|(_, consumer)| consumer.waker.clone()));
+        let locations = state.machine.locations();
+        if queue.definition.durable {
+            let next_seqs = state.machine.next_seqs().into_iter();
+            effects.deleted(queue, next_seqs.map(|seq| queue.id.with_backlog_of(seq)));
+        }
+        if let Some(segments) = self.segments() {
+            paging::release(state, segments);
+            for location in &locations {
+                segments.release(location);
+            }
+        }
+        state.machine.discard();
+        effects.cancel_timer(queue);
+        effects.sessions.extend(state.waiting.take());
+        effects.sessions.extend(state.getting.take());
     }
 }

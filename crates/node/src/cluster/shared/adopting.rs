@@ -17,9 +17,10 @@ use super::tables::names;
 use crate::admin::{close_for_deleted_user, put_limits};
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
+use crate::cluster::converting::Former;
 use crate::cluster::replicated::groups::Groups;
 use crate::definitions::records::{self, LIMITS, RecordError, VHOST_LIMITS};
-use crate::lifecycle::start::restore_empty;
+use crate::lifecycle::start::{StartError, restore_empty};
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::queue::services::Services;
 use crate::queue::setup::QueueSetup;
@@ -38,6 +39,8 @@ enum Problem {
     Auth(#[from] AuthError),
     #[error(transparent)]
     Refused(#[from] BrokerError),
+    #[error(transparent)]
+    Start(#[from] StartError),
     #[error("{0}")]
     Invalid(String),
 }
@@ -93,7 +96,7 @@ fn put(broker: &Arc<Broker>, table: MetaTable, key: &[u8], value: &[u8]) -> Resu
             let (name, value) = records::read_global_parameter(key, value)?;
             broker.parameters().restore(name, value);
         }
-        // Only cluster membership and placement are shared from this table.
+        // Only membership, placement and conversions are shared from this table.
         MetaTable::System => broker.members_changed(),
         MetaTable::SharedLog => {}
     }
@@ -135,8 +138,7 @@ fn put_queue(broker: &Arc<Broker>, key: &[u8], value: &[u8]) -> Result<(), Probl
     let home = broker.nodes().home_of(id);
     let Some(known) = vhost.find_queue(&definition.name) else {
         // A queue of this node was declared before a crash, and the other nodes already knew it.
-        let queue = restore_empty(broker, &vhost, id, (definition, setup))
-            .map_err(|error| Problem::Invalid(error.to_string()))?;
+        let queue = restore_empty(broker, &vhost, id, (definition, setup), None)?;
         home.inspect(|home| broker.forward(queue, home));
         return Ok(());
     };
@@ -173,13 +175,18 @@ fn put_replicated_queue(
     (definition, setup): (QueueDefinition, QueueSetup),
 ) -> Result<(), Problem> {
     let (vhost_name, name) = (vhost.name().clone(), definition.name.clone());
-    let mut bindings = Vec::new();
+    let (mut bindings, mut former) = (Vec::new(), None);
+    let conversion = broker.conversion_to(id, &definition);
+    let is_filling =
+        conversion.as_ref().is_some_and(|conversion| conversion.filler(&broker.nodes()).is_some());
+    let replaced = conversion.and_then(|conversion| conversion.former());
     match vhost.find_queue(&name) {
         Some(known) if known.id == id => {
             known.lock().setup = setup;
             apply_policies::apply_settings(broker.services(), &known);
             return Ok(());
         }
+        Some(known) if replaced.as_ref().is_some_and(|(id, ..)| *id == known.id) => former = Some(known),
         Some(known) if !known.definition.durable => {
             warn!(
                 vhost = %vhost_name, queue = %name,
@@ -201,10 +208,15 @@ fn put_replicated_queue(
                 inner.elsewhere.remove(&known.id);
             });
         }
-        None => {}
+        // A new node takes part like the others: it may have inherited the former queue.
+        None => {
+            if let Some((id, definition, setup)) = replaced.filter(|_| is_filling) {
+                former = Some(restore_empty(broker, vhost, id, (definition, setup), None)?);
+            }
+        }
     }
-    let restored = restore_empty(broker, vhost, id, (definition, setup));
-    let queue = restored.map_err(|error| Problem::Invalid(error.to_string()))?;
+    let former = former.map(|queue| Former { queue, is_resumed: false });
+    let queue = restore_empty(broker, vhost, id, (definition, setup), former)?;
     if queue.has_stream_here {
         broker.replicates_streams();
     }

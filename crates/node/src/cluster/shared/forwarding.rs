@@ -109,8 +109,8 @@ impl Work {
         let answer = loop {
             match self.carrier.carry(&self.node, bytes.clone()) {
                 Some(answer) => break answer,
-                // The node's queues are gone with it.
-                None if self.forwarder.is_retired() => break all(&batch),
+                // The messages are deleted with the node's queues, unless replicated ones have replaced these.
+                None if self.forwarder.is_retired() => break Bytes::new(),
                 // Queues that are not durable end with their node.
                 None if !is_durable && begun.elapsed() > PATIENCE => break all(&batch),
                 None if stopping.pause(PAUSE) => {

@@ -7,6 +7,7 @@
 //! change is left alone until that is decided.
 
 mod adopting;
+pub(crate) mod conversions;
 pub(crate) mod forwarding;
 pub(crate) mod listeners;
 pub mod members;

@@ -94,7 +94,8 @@ impl Broker {
         let is_there = |vhost: &VirtualHost| {
             vhost.look(|inner| {
                 let all = inner.elsewhere.iter().filter(|(_, home)| ***home == *node);
-                let queues = all.filter_map(|(id, _)| inner.queues.get(id));
+                let queues =
+                    all.filter_map(|(id, _)| inner.queues.get(id)).filter(|queue| !inner.is_remainder(queue));
                 queues.filter(|queue| self.replicated_shard_of(queue).is_none()).count()
             })
         };

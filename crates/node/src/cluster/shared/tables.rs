@@ -6,6 +6,7 @@
 //! * Deleting a virtual host, user, queue or exchange deletes everything that belongs to it.
 //! * A joining node replaces a departed node of the same name, and inherits its durable queues. Removing a node deletes
 //!   its queues, except replicated ones.
+//! * A conversion replaces a queue, unless that has changed meanwhile.
 //! * Otherwise the last change wins.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use std::ops::Bound;
 use posthouse_model::ids::QueueId;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable};
 
+use super::conversions::{self, Conversion};
 use super::members::{self, Member, MemberState, Members};
 use super::ops::{self, Key};
 use super::placement;
@@ -49,7 +51,9 @@ pub(super) fn is_shared(table: MetaTable, key: &[u8]) -> bool {
         MetaTable::Bindings => {
             names::<6>(key).is_some_and(|[_, _, kind, to, ..]| kind == "queue" && mqtt_names::is_own(&to))
         }
-        MetaTable::System => members::number_in(key).is_none() && !placement::is_key(key),
+        MetaTable::System => {
+            members::number_in(key).is_none() && !placement::is_key(key) && !conversions::is_key(key)
+        }
         _ => false,
     };
     SHARED.contains(&table) && !is_own
@@ -115,7 +119,9 @@ impl Tables {
                 }
                 self.insert(table, key.clone(), value.clone());
                 let node = members::number_in(&key).filter(|_| table == MetaTable::System);
+                let conversion = Conversion::read(&key, &value).filter(|_| table == MetaTable::System);
                 let mut done = vec![MetaOp::Put { table, key, value }];
+                done.extend(conversion.and_then(|conversion| self.replace_queue(&conversion)));
                 done.extend(node.into_iter().flat_map(|node| self.settle_member(node)));
                 done
             }
@@ -131,11 +137,24 @@ impl Tables {
         }
     }
 
-    /// The shared entries of the table `system`.
+    /// The shared entries of the table `system`, except conversions.
     pub(super) fn system(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let from = self.all.range((MetaTable::System, Vec::new())..);
         from.take_while(|((table, _), _)| *table == MetaTable::System)
             .map(|((_, key), value)| (&key[..], &value[..]))
+            .filter(|(key, _)| !conversions::is_key(key))
+    }
+
+    pub(super) fn has_conversions(&self) -> bool {
+        self.of_table(MetaTable::System).any(conversions::is_key)
+    }
+
+    /// Replaces the queue of a conversion, unless that was done before. Returns the change.
+    fn replace_queue(&mut self, conversion: &Conversion) -> Option<MetaOp> {
+        let (table, key) = (MetaTable::Queues, conversion.queue.clone());
+        let value = self.all.get_mut(&(table, key.clone())).filter(|value| conversion.replaces(value))?;
+        *value = conversion.successor();
+        Some(MetaOp::Put { table, key, value: value.clone() })
     }
 
     /// The nodes of the cluster, and those that are gone.
@@ -266,8 +285,20 @@ impl Tables {
                 has_vhost(&vhost) && has_exchange(&vhost, &from) && has_destination
             }),
             MetaTable::Parameters => names::<3>(key).is_some_and(|[vhost, ..]| has_vhost(&vhost)),
+            MetaTable::System if conversions::is_key(key) => self.allows_conversion(key, value),
             MetaTable::System => placement::is_key(key) || self.allows_member(key, value),
             _ => true,
+        }
+    }
+
+    /// Checks that a queue is replaced once, and only as it was when that was asked for.
+    fn allows_conversion(&self, key: &[u8], value: &[u8]) -> bool {
+        let Some(new) = Conversion::read(key, value) else { return false };
+        match self.get(&(MetaTable::System, key.to_vec())) {
+            Some(known) => Conversion::read(key, known).is_some_and(|known| new.ends(&known)),
+            None => {
+                self.get(&(MetaTable::Queues, new.queue.clone())).is_some_and(|queue| new.replaces(queue))
+            }
         }
     }
 
@@ -290,6 +321,7 @@ impl Tables {
                     [MetaTable::Bindings, MetaTable::Queues, MetaTable::Exchanges, MetaTable::Parameters];
                 let mut gone: Vec<_> =
                     inside.into_iter().flat_map(|table| self.starting_with(table, key)).collect();
+                gone.extend(self.starting_with(MetaTable::System, &conversions::key_for(key)));
                 let permissions =
                     self.of_table(MetaTable::Permissions).map(|key| (MetaTable::Permissions, key));
                 let topics =
@@ -311,7 +343,11 @@ impl Tables {
                 let of_user = [MetaTable::Permissions, MetaTable::TopicPermissions];
                 of_user.into_iter().flat_map(|table| self.starting_with(table, key)).collect()
             }
-            MetaTable::Queues => self.bindings_to("queue", key),
+            MetaTable::Queues => {
+                let mut gone = self.bindings_to("queue", key);
+                gone.push((MetaTable::System, conversions::key_for(key)));
+                gone
+            }
             MetaTable::Exchanges => {
                 let mut gone: Vec<_> = self.starting_with(MetaTable::Bindings, key).collect();
                 gone.extend(self.bindings_to("exchange", key));
@@ -492,6 +528,37 @@ mod tests {
             tables(&[vhost(), queue_of(2, "q", true, Some(1)), member(2, "b", MemberState::Member)]);
         let gone = member(2, "b", MemberState::Gone);
         assert_eq!(tables.apply(gone.clone()), [gone]);
+    }
+
+    fn conversion(from: &MetaOp, to: &MetaOp) -> Conversion {
+        let read = |op: &MetaOp| match op {
+            MetaOp::Put { key, value, .. } => records::read_queue(key, value).unwrap(),
+            MetaOp::Delete { .. } => panic!("{op:?}"),
+        };
+        Conversion::new(&read(from), &read(to))
+    }
+
+    #[test]
+    fn conversion_replaces_its_queue_once_and_is_deleted_with_it() {
+        let [former, successor, other] =
+            [(1, None), (2, Some(1)), (3, Some(1))].map(|(node, group)| queue_of(node, "q", true, group));
+        let begun = conversion(&former, &successor);
+        assert_eq!(tables(&[vhost()]).apply(begun.put()), [], "the queue is gone");
+        assert_eq!(tables(&[vhost(), other.clone()]).apply(begun.put()), [], "it was declared anew");
+        let mut tables = tables(&[vhost(), former.clone(), binding("amq.topic")]);
+        let done = tables.apply(begun.put());
+        let [_, MetaOp::Put { key, value, .. }] = &done[..] else { panic!("{done:?}") };
+        assert_eq!(id_of(key, value), Some(QueueId(NodeNumber(2).first_id())));
+        assert_eq!(tables.apply(conversion(&former, &other).put()), [], "the first one wins");
+        assert_eq!(tables.apply(former.clone()), [], "the former queue cannot be changed");
+        let filled = begun.clone().filled().put();
+        assert_eq!(tables.apply(filled.clone()), [filled]);
+        assert_eq!(tables.apply(begun.put()), [], "it is filled once");
+        for parent in [former, vhost()] {
+            let mut tables = tables.clone();
+            let gone = tables.apply(deletion(&parent));
+            assert!(gone.contains(&deletion(&binding("amq.topic"))) && !tables.has_conversions());
+        }
     }
 
     #[test]

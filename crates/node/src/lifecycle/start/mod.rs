@@ -4,6 +4,7 @@ mod first_definitions;
 mod first_member;
 mod log_events;
 mod orphans;
+mod remainders;
 mod restore;
 mod stop;
 #[cfg(test)]

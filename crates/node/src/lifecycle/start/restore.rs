@@ -26,12 +26,14 @@ use tracing::{error, info, warn};
 use crate::broker::Broker;
 use crate::broker::global_parameters::GlobalParameters;
 use crate::clock;
+use crate::cluster::converting::{Former, Remainders};
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::groups::Groups;
 use crate::cluster::replicated::roles;
 use crate::cluster::replicated::{GroupId, lanes};
+use crate::cluster::shared::conversions::Conversion;
 use crate::definitions::records::{self, RecordError};
-use crate::lifecycle::start::{StartError, UndefinedQueues, first_member, orphans};
+use crate::lifecycle::start::{StartError, UndefinedQueues, first_member, orphans, remainders};
 use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
 use crate::queue::services::Services;
 use crate::queue::setup::QueueSetup;
@@ -140,12 +142,23 @@ fn restore_queues(
     let groups = broker.services().groups().filter(|groups| groups.are_shared());
     let assign = |groups| first_member::assign_groups(broker.store().meta(), groups, &broker.nodes());
     let was_standalone = groups.map_or(Ok(false), assign)?;
+    if groups.is_some() {
+        // It is set once.
+        let _ = broker.remainders.set(Remainders::default());
+    }
+    let conversions =
+        broker.remainders.get().map(|_| Conversion::read_all(broker.store().meta())).transpose()?;
     let mut queues = Vec::new();
     for (key, value) in broker.store().meta().scan(MetaTable::Queues)? {
         let (id, definition, setup) = records::read_queue(&key, &value)?;
         let Ok(vhost) = broker.vhost(&definition.vhost) else { continue };
         if !definition.durable && broker.nodes().home_of(id).is_none() {
             // The queue's lifetime ended with the last run of this node.
+            broker.delete_later(vhost.name(), &definition.name);
+            continue;
+        }
+        let conversion = conversions.as_ref().and_then(|all| all.get(&key));
+        if conversion.is_some_and(|conversion| remainders::was_deleted(conversion, &recovered.deleted)) {
             broker.delete_later(vhost.name(), &definition.name);
             continue;
         }
@@ -158,7 +171,9 @@ fn restore_queues(
             true => (renew_id(broker.store(), id, &definition, &setup), Vec::new()),
             false => (id, found.remove(&id).unwrap_or_default()),
         };
-        queues.push(restore_queue(broker, &vhost, id, (definition, setup), backlogs)?);
+        let former = conversion.map_or(Ok(None), |it| remainders::restore(broker, &vhost, it, &mut found))?;
+        queues.extend(former.as_ref().map(|former| former.queue.clone()));
+        queues.push(restore_queue(broker, &vhost, id, (definition, setup), backlogs, former)?);
     }
     restore_schedules(broker, &mut found, &recovered.deleted)?;
     let windows = find_windows(broker.store(), &mut found)?;
@@ -196,7 +211,7 @@ fn renew_id(store: &Store, former: QueueId, definition: &QueueDefinition, setup:
     id
 }
 
-/// Adds a queue whose definition came from other nodes.
+/// Adds a queue whose definition came from other nodes, in the place of `former` if there is one.
 ///
 /// # Errors
 /// Its arguments are invalid in this version.
@@ -205,20 +220,22 @@ pub(crate) fn restore_empty(
     vhost: &VirtualHost,
     id: QueueId,
     defined: (QueueDefinition, QueueSetup),
+    former: Option<Former>,
 ) -> Result<Arc<QueueHandle>, StartError> {
     let groups = broker.services().groups();
     let backlogs = groups.map(|groups| groups.joining.take_undefined(id)).unwrap_or_default();
-    let queue = restore_queue(broker, vhost, id, defined, backlogs)?;
+    let queue = restore_queue(broker, vhost, id, defined, backlogs, former)?;
     begin(broker.services(), std::slice::from_ref(&queue));
     Ok(queue)
 }
 
-fn restore_queue(
+pub(super) fn restore_queue(
     broker: &Arc<Broker>,
     vhost: &VirtualHost,
     id: QueueId,
     (definition, setup): (QueueDefinition, QueueSetup),
     mut backlogs: Vec<RecoveredQueue>,
+    former: Option<Former>,
 ) -> Result<Arc<QueueHandle>, StartError> {
     let resource = Resource::queue(&definition.vhost, &definition.name);
     let kind = QueueKind::of(&setup.arguments, resource).map_err(unreadable)?;
@@ -262,7 +279,9 @@ fn restore_queue(
     vhost.change(|inner| match home {
         Some(home) => inner.add_elsewhere(queue.clone(), home),
         None => {
-            inner.topology.add_queue(queue.definition.name.clone(), id, true);
+            if !former.is_some_and(|former| broker.replace_queue(inner, former, &queue)) {
+                inner.topology.add_queue(queue.definition.name.clone(), id, true);
+            }
             inner.queues.insert(id, queue.clone());
             if let Some((group, groups)) = group.filter(|_| follows) {
                 inner.elsewhere.insert(id, groups.leader(group));
@@ -373,7 +392,7 @@ fn after_former_node(
 }
 
 /// Recovered messages of each queue, by backlog.
-type Found = HashMap<QueueId, Vec<RecoveredQueue>, foldhash::fast::RandomState>;
+pub(super) type Found = HashMap<QueueId, Vec<RecoveredQueue>, foldhash::fast::RandomState>;
 
 /// Restores the scheduled messages of virtual hosts.
 fn restore_schedules(

@@ -35,6 +35,7 @@ pub fn stop(broker: &Broker) -> Result<(), OpenError> {
         broker.schedule_waker().close();
         broker.services().pager().inspect(|pager| pager.close());
         broker.forwarding.get().inspect(|forwarding| forwarding.wake());
+        broker.remainders.get().inspect(|remainders| remainders.waker.resume());
         broker.shards.get().inspect(|shards| shards.wake());
     });
     broker.events().stop();

@@ -18,7 +18,7 @@ use crate::cluster::replicated::recorder::{Places, Recorder};
 use crate::publish::gathering::by_priority::{self, ByPriority};
 use crate::publish::gathering::{BATCH_BYTES_MAX, Origin, SHARE_BYTES_MIN, Slot, Target};
 use crate::queue::expiry;
-use crate::queue::handle::{Machine, QueueHandle, QueueState};
+use crate::queue::handle::{Intake, Machine, QueueHandle, QueueState};
 use crate::queue::services::Services;
 use crate::queue::update::Effects;
 use crate::session::waker::SessionWaker;
@@ -141,7 +141,9 @@ impl Enqueuer {
                 continue;
             }
             let mut state = queue.lock();
-            if state.deleted {
+            if state.deleted || state.has_intake(Intake::Closed) {
+                cold_path();
+                any_place |= self.redirect(queue);
                 continue;
             }
             if recorder.is_none() && services.wal().is_some() && queue.logs(&state, false) {
@@ -192,6 +194,11 @@ impl Enqueuer {
         }
         slot.clear();
         pressed
+    }
+
+    /// Sends a slot's messages to the successor of a queue that takes none any more. Returns whether it has one.
+    fn redirect(&mut self, queue: &QueueHandle) -> bool {
+        self.broker.successor_of(queue).map(|successor| self.led.push(successor)).is_some()
     }
 
     /// Appends a slot's messages to one of its queues, counts them, and shows them to live tails.

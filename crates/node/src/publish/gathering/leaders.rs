@@ -37,7 +37,8 @@ impl Enqueuer {
             let messages = Outgoing {
                 queues,
                 is_numbered: slot.numbered,
-                must_enter: false,
+                // Messages for a queue that was replaced since have no origins: a refusal would go unnoticed.
+                must_enter: !slot.tracked,
                 count,
                 records: records.clone(),
                 origins: slot.origins.clone(),

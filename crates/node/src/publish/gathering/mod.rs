@@ -194,7 +194,7 @@ impl Publisher {
     }
 
     fn target(&mut self, queue: Arc<QueueHandle>) -> Target {
-        let id = queue.id;
+        let (id, queue) = if self.is_of_leader { (queue.id, queue) } else { self.broker.entrance_of(queue) };
         self.target_known_as(id, queue)
     }
 

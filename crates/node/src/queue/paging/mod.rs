@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use posthouse_storage::segment::SegmentStore;
 
-use crate::queue::handle::{Machine, QueueHandle, QueueState};
+use crate::queue::handle::{Intake, Machine, QueueHandle, QueueState};
 use crate::queue::services::Services;
 use crate::queue::streams;
 use crate::session::waker::SessionWaker;
@@ -37,14 +37,16 @@ const WRITE_BYTES_MIN: usize = 16 << 10;
 const PAGE_OUT_ALWAYS_BYTES: usize = 64 << 20;
 
 /// Called under the queue's lock after messages arrived. Pages the queue out if too much is in memory. Returns whether
-/// its publishers should pause, for that reason or because the messages that it drops cannot be moved as fast.
+/// its publishers should pause, for that reason or because messages that must leave it cannot be moved as fast.
 pub fn after_push(
     services: &Services,
     queue: &Arc<QueueHandle>,
     state: &mut QueueState,
     now_ms: u64,
 ) -> bool {
-    page_out_excess(services, queue, state, now_ms) || state.machine.has_too_many_drops()
+    page_out_excess(services, queue, state, now_ms)
+        || state.machine.has_too_many_drops()
+        || state.has_intake(Intake::Throttled)
 }
 
 fn page_out_excess(
@@ -107,7 +109,7 @@ pub(crate) fn take_resumable(state: &mut QueueState) -> Vec<Arc<SessionWaker>> {
     // Publishers of a stream wait for the disk, not for consumers.
     let is_relieved =
         state.machine.queue().is_some_and(|machine| machine.waiting_bytes() < THROTTLE_BYTES / 2);
-    if is_relieved { state.waiting.take() } else { Vec::new() }
+    if is_relieved && !state.has_intake(Intake::Throttled) { state.waiting.take() } else { Vec::new() }
 }
 
 /// Pages out each queue while all together are over the budget. Queues without publishers would stay in memory for ever

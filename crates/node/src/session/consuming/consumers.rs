@@ -27,6 +27,8 @@ pub struct Consumer<W> {
     pub queue: Arc<QueueHandle>,
     /// Deliveries are settled when they are sent.
     pub no_ack: bool,
+    /// The queue refuses other consumers.
+    pub(super) is_exclusive: bool,
     /// How many deliveries may be outstanding; 0 for any number.
     pub prefetch: u16,
     /// Milliseconds it has to acknowledge a delivery, if the consumer sets its own timeout.
@@ -75,10 +77,10 @@ impl<W> Consumer<W> {
         }
     }
 
-    pub(super) fn tell_created(&self, client: &Client, exclusive: bool) {
+    pub(super) fn tell_created(&self, client: &Client) {
         client.emit("consumer.created", |fields| {
             self.fields(fields, client)
-                .flag("exclusive", exclusive)
+                .flag("exclusive", self.is_exclusive)
                 .flag("ack_required", !self.no_ack)
                 .number("prefetch_count", self.prefetch.into())
                 .table("arguments", &self.arguments)

@@ -137,6 +137,7 @@ impl<W> Consuming<W> {
             tag: new.tag.clone(),
             queue: new.queue.clone(),
             no_ack: new.no_ack,
+            is_exclusive: new.others != Others::Allowed,
             prefetch: new.prefetch,
             timeout_ms: None,
             arguments: new.arguments.clone().into(),
@@ -157,11 +158,33 @@ impl<W> Consuming<W> {
             consumer.timeout_ms = arguments.timeout_ms;
         }
         deliveries.consumers.insert(new.tag, slot);
-        consumer.tell_created(client, new.others != Others::Allowed);
+        consumer.tell_created(client);
         client.info.consumers.fetch_add(1, Ordering::Relaxed);
         self.consumers.insert(consumer);
         self.consumers.schedule_consumer(slot);
         Ok(Positions { handed, ..Positions::default() })
+    }
+
+    /// Moves a consumer to the queue that has replaced its own, and returns whether there is one. Its outstanding
+    /// deliveries remain those of the former queue.
+    pub fn follow_conversion(&mut self, client: &Client, slot: u32) -> bool {
+        let Some(consumer) = self.consumers.get_mut(slot) else { return false };
+        let Some(successor) = client.broker.successor_of(&consumer.queue) else { return false };
+        let resource = Resource::queue(client.vhost.name(), &successor.definition.name);
+        let waker = ConsumerWaker::new(client.waker().clone(), slot, consumer.channel, consumer.tag.clone());
+        let others = if consumer.is_exclusive { Others::Refused } else { Others::Allowed };
+        let attached =
+            ConsumerArguments::parse(FieldTable::clone(&consumer.arguments), successor.kind(), resource)
+                .and_then(|new| {
+                    deliver::attach(&client.broker, &successor, consumer.id, waker, new.priority, others)
+                });
+        if attached.is_ok() {
+            let former = std::mem::replace(&mut consumer.queue, successor);
+            deliver::detach(&client.broker, &client.vhost, &former, consumer.id);
+            consumer.blocked = false;
+            self.consumers.schedule_consumer(slot);
+        }
+        attached.is_ok()
     }
 
     /// Ends a consumer. Its deliveries stay outstanding on the channel.

@@ -122,6 +122,9 @@ impl Session {
 
     /// Handles the loss of a consumer's queue.
     pub(crate) fn on_queue_gone(&mut self, slot: u32) {
+        if self.consuming.follow_conversion(&self.client, slot) {
+            return;
+        }
         // The slot may have been taken by another consumer since.
         let broker = &self.client.broker;
         let is_gone = |consumer: &mut Consumer| broker.has_ended(&consumer.queue, consumer.id);

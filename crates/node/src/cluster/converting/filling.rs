@@ -1,0 +1,313 @@
+//! The thread that moves the messages of this node's remainders to their successors.
+//!
+//! The home node goes first, and the others wait for it: what they have buffered was published later. A message is
+//! removed here once the successor's group has committed it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use posthouse_model::ids::{Seq, join};
+use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, FLAG_MOVED, Record, stamp};
+use posthouse_queue::chunks::ranges::SeqRanges;
+use posthouse_queue::queue::browse::Which;
+use posthouse_storage::StorageError;
+use posthouse_storage::segment::is_gone;
+use tracing::{info, warn};
+
+use super::{Former, Remainder};
+use crate::admin::messages::browse;
+use crate::broker::Broker;
+use crate::cluster::remote::Outgoing;
+use crate::queue::handle::{Intake, QueueHandle, QueueState};
+use crate::queue::paging;
+use crate::queue::update::{Effects, update};
+use crate::session::waker::{Inbox, SessionWaker};
+use crate::workers::Stopping;
+
+/// Deliveries are waited for until none has been settled for this long.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// The polling interval while a remainder waits for something.
+const PAUSE: Duration = Duration::from_millis(50);
+/// How often emptied remainders are checked for late messages.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+impl Broker {
+    /// Starts moving messages from converted queues to their successors. The replication groups must have started.
+    ///
+    /// # Errors
+    /// When the system cannot start threads.
+    pub fn start_converting(self: &Arc<Self>) -> std::io::Result<()> {
+        let Some(remainders) = self.remainders.get() else { return Ok(()) };
+        let (waker, broker_of) = (remainders.waker.clone(), Arc::downgrade(self));
+        self.workers().spawn("convert", move |stopping| {
+            let mut all: Vec<Filling> = Vec::new();
+            while let Some(broker) = broker_of.upgrade() {
+                waker.take(&mut Inbox::default());
+                let new =
+                    broker.remainders.get().map(|remainders| std::mem::take(&mut *remainders.new.lock()));
+                all.extend(new.into_iter().flatten().map(Filling::new));
+                all.retain_mut(|filling| filling.turn(&broker, stopping));
+                // Dropping the broker must not wait for this thread.
+                drop(broker);
+                match all.iter().map(|filling| if filling.is_done { INTERVAL } else { PAUSE }).min() {
+                    _ if stopping.is_requested() => return,
+                    Some(time) => _ = waker.wait_at_most(time),
+                    None => waker.wait(),
+                }
+            }
+        })
+    }
+}
+
+/// The progress of one remainder.
+struct Filling {
+    former: Arc<QueueHandle>,
+    successor: Arc<QueueHandle>,
+    /// See [`Former::is_resumed`].
+    is_resumed: bool,
+    /// Deliveries that were not settled in time, and of which the successor has copies.
+    copied: SeqRanges,
+    /// The number of unsettled deliveries, and since when it has been that.
+    unsettled: Option<(u64, Instant)>,
+    /// Whether unreadable messages were logged.
+    has_warned: bool,
+    /// Whether the remainder has been emptied.
+    is_done: bool,
+}
+
+impl Filling {
+    fn new(Remainder { former: Former { queue, is_resumed }, successor }: Remainder) -> Self {
+        let (copied, unsettled) = Default::default();
+        Self { former: queue, successor, is_resumed, copied, unsettled, has_warned: false, is_done: false }
+    }
+
+    /// Does what can be done now. Returns whether the remainder still exists.
+    fn turn(&mut self, broker: &Broker, stopping: &Stopping) -> bool {
+        if self.successor.lock().deleted {
+            self.delete(broker);
+            return false;
+        }
+        if !self.is_done && self.waits_for_home(broker) {
+            return true;
+        }
+        self.release_consumers(broker);
+        let is_empty = self.copy_unsettled(broker, stopping).and_then(|()| self.move_ready(broker, stopping));
+        if is_empty.is_some() && !self.is_done && self.close(broker) {
+            self.finish(broker);
+        }
+        true
+    }
+
+    fn waits_for_home(&self, broker: &Broker) -> bool {
+        let (conversion, nodes) =
+            (broker.conversion_to(self.successor.id, &self.successor.definition), broker.nodes());
+        conversion.and_then(|conversion| conversion.filler(&nodes)).is_some_and(|home| home != nodes.own)
+    }
+
+    /// Ends the remainder's consumers. Their sessions attach them to the successor.
+    fn release_consumers(&self, broker: &Broker) {
+        if self.former.lock().machine.consumers().is_empty() {
+            return;
+        }
+        // A node that does not know the successor yet would cancel its clients' consumers.
+        broker.shared_definitions().inspect(|definitions| definitions.wait_until_spread());
+        update(broker.services(), &self.former, |state, effects| {
+            let consumers = state.machine.consumers().iter();
+            let consumers: Vec<_> = consumers.map(|(id, consumer)| (id, consumer.waker.clone())).collect();
+            for (id, waker) in consumers {
+                state.machine.remove_consumer(id, &mut Vec::new());
+                effects.cancelled.push(waker);
+            }
+        });
+    }
+
+    /// Returns the first unsettled delivery that the successor lacks.
+    fn first_uncopied(&self, state: &mut QueueState) -> Option<Seq> {
+        let from = (state.machine.unacked() > 0).then(|| state.machine.nth(Which::Unacknowledged, 0))??;
+        let chunks = state.machine.peek(Which::Unacknowledged, from, usize::MAX, |_| 0);
+        let mut numbers = chunks.iter().flat_map(|chunk| &chunk.ready).flat_map(|run| run.first..=run.last);
+        numbers.find(|&seq| !self.copied.touches(seq, seq))
+    }
+
+    /// Gives the successor copies of the deliveries that are not settled in time: they may yet be requeued, and this
+    /// node may be lost by then. Returns `None` while some are neither settled nor copied.
+    fn copy_unsettled(&mut self, broker: &Broker, stopping: &Stopping) -> Option<()> {
+        let mut state = self.former.lock();
+        let (mut next, count) = (self.first_uncopied(&mut state), state.machine.unacked());
+        drop(state);
+        let since = self.unsettled.filter(|(before, _)| *before == count).map(|(_, since)| since);
+        let (_, since) = self.unsettled.insert((count, since.unwrap_or_else(Instant::now)));
+        if next.is_some() && since.elapsed() < PATIENCE {
+            return None;
+        }
+        while let Some(from) = next {
+            let (mut records, mut ranges) = (ChunkBuilder::default(), Vec::new());
+            let walked = browse::walk(
+                broker.services(),
+                &self.former,
+                Which::Unacknowledged,
+                from,
+                &mut |seq, _, record| {
+                    if !self.copied.touches(seq, seq) {
+                        append(&mut records, record, true);
+                        join(&mut ranges, seq, seq);
+                    }
+                    true
+                },
+            );
+            self.hand_over(broker, &records, stopping)?;
+            ranges.into_iter().for_each(|(first, last)| self.copied.insert(first, last));
+            next = walked.map_err(|problem| self.cannot_read(broker, &problem)).ok()?;
+        }
+        Some(())
+    }
+
+    /// Moves the ready and delayed messages. Returns `None` if some are left.
+    fn move_ready(&mut self, broker: &Broker, stopping: &Stopping) -> Option<()> {
+        let mut left_before = u64::MAX;
+        loop {
+            let mut state = self.former.lock();
+            let Some(from) = state.machine.nth(Which::Ready, 0) else { return Some(()) };
+            let left = state.machine.ready() + state.machine.delayed();
+            if std::mem::replace(&mut left_before, left) <= left && state.has_intake(Intake::Draining) {
+                // Otherwise publishers could keep the remainder from ever being empty.
+                state.intake = Intake::Throttled;
+            }
+            drop(state);
+            self.move_step(broker, from, stopping)?;
+        }
+    }
+
+    /// Moves the messages of the next chunks. Returns `None` if the next step must wait.
+    fn move_step(&mut self, broker: &Broker, from: Seq, stopping: &Stopping) -> Option<()> {
+        let (mut records, mut ranges, mut claimed) = (ChunkBuilder::default(), Vec::new(), Vec::new());
+        let walked =
+            browse::walk(broker.services(), &self.former, Which::Ready, from, &mut |seq, run, record| {
+                // It may have expired meanwhile.
+                self.former
+                    .lock()
+                    .machine
+                    .queue()
+                    .into_iter()
+                    .for_each(|queue| queue.claim(seq, seq, &mut claimed));
+                if claimed.pop().is_some() {
+                    join(&mut ranges, seq, seq);
+                    if !self.copied.touches(seq, seq) {
+                        append(&mut records, record, run.redelivered || self.is_resumed);
+                    }
+                }
+                true
+            });
+        self.hand_over(broker, &records, stopping)?;
+        let has_moved = !ranges.is_empty();
+        update(broker.services(), &self.former, |state, effects| {
+            let Some(queue) = state.machine.queue() else { return };
+            let settled = ranges.iter().filter(|&&(first, last)| queue.settle_moving(first, last).persistent);
+            if settled.count() > 0 {
+                effects.removed(&self.former, ranges);
+            }
+        });
+        walked.map_err(|problem| self.cannot_read(broker, &problem)).ok()?;
+        has_moved.then_some(())
+    }
+
+    /// Sends messages to the successor's leader, and waits until they are committed. Returns `None` if the broker is
+    /// stopping, or the successor was deleted.
+    fn hand_over(&self, broker: &Broker, records: &ChunkBuilder, stopping: &Stopping) -> Option<()> {
+        let shard = broker.replicated_shard_of(&self.successor)?;
+        let goes_on = || (!stopping.is_requested() && !self.successor.lock().deleted).then_some(());
+        if records.is_empty() {
+            return goes_on();
+        }
+        let messages = Outgoing {
+            queues: vec![self.successor.clone()],
+            is_numbered: false,
+            must_enter: true,
+            count: records.count(),
+            records: Bytes::copy_from_slice(records.bytes()),
+            origins: Vec::new(),
+        };
+        let session = Arc::<SessionWaker>::default();
+        let number = shard.publish(messages, &session);
+        shard.waker().resume();
+        while session.answered() < number || shard.is_throttling(self.successor.id) {
+            goes_on()?;
+            session.wait_at_most(PAUSE);
+        }
+        Some(())
+    }
+
+    /// Handles a chunk that cannot be read. One that has moved to another segment is found at the next turn.
+    fn cannot_read(&mut self, broker: &Broker, problem: &StorageError) {
+        if is_gone(problem) {
+            return;
+        }
+        if !std::mem::replace(&mut self.has_warned, true) {
+            warn!(queue = %self.former.definition.name, %problem, "cannot read messages of a converted queue");
+        }
+        // The pager drops a chunk that is damaged.
+        paging::request_page_in(broker.services(), &self.former, &mut self.former.lock());
+    }
+
+    /// Sends publishers to the successor from now on, if that has all messages. Returns whether it has.
+    fn close(&self, broker: &Broker) -> bool {
+        let close = |state: &mut QueueState, effects: &mut Effects<'_>| {
+            let is_empty =
+                state.machine.nth(Which::Ready, 0).is_none() && self.first_uncopied(state).is_none();
+            if is_empty {
+                state.intake = Intake::Closed;
+                effects.sessions.extend(state.waiting.take());
+            }
+            is_empty
+        };
+        update(broker.services(), &self.former, close) == Some(true)
+    }
+
+    /// Reports that this node has moved its messages.
+    fn finish(&mut self, broker: &Broker) {
+        let definition = &self.successor.definition;
+        if let Ok(vhost) = broker.vhost(&definition.vhost) {
+            vhost.change(|inner| inner.topology.forget_routes());
+        }
+        // A crash must not bring the messages back. This fails only while the broker stops.
+        if broker.wal().is_some_and(|wal| wal.sync().is_err()) {
+            return;
+        }
+        let (conversion, nodes) = (broker.conversion_to(self.successor.id, definition), broker.nodes());
+        if let Some(conversion) = conversion.filter(|conversion| conversion.filler(&nodes) == Some(nodes.own))
+        {
+            broker.store().persist(vec![conversion.filled().put()]);
+            info!(vhost = %definition.vhost, queue = %definition.name, "converted queue is replicated");
+        }
+        self.successor.lock().converting = false;
+        self.is_done = true;
+    }
+
+    /// Deletes the remainder with its messages.
+    fn delete(&self, broker: &Broker) {
+        let (id, mut effects) = (self.former.id, Effects::default());
+        broker.discard_queue(&self.former, &mut self.former.lock(), &mut effects);
+        if let Ok(vhost) = broker.vhost(&self.former.definition.vhost) {
+            vhost.change(|inner| {
+                inner.queues.remove(&id);
+                inner.elsewhere.remove(&id);
+                inner.remainders.remove(&id);
+            });
+        }
+        effects.carry_out(broker.services());
+        if let Some(remainders) = broker.remainders.get() {
+            let mut by_id = remainders.by_id.lock();
+            by_id.remove(&id);
+            by_id.remove(&self.successor.id);
+        }
+    }
+}
+
+/// Appends a message with its time of arrival, so that it expires when it would have.
+fn append(records: &mut ChunkBuilder, record: &Record<'_>, maybe_delivered: bool) {
+    let flags = record.flags() | FLAG_MOVED | if maybe_delivered { FLAG_MAYBE_DELIVERED } else { 0 };
+    let stamp = stamp(record.received_ms(), record.publisher());
+    records.push(flags, stamp, record.routes(), record.header(), record.body());
+}

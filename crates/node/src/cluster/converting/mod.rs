@@ -1,0 +1,93 @@
+//! Replaces a queue of one node by a replicated queue, while it is in use.
+//!
+//! One change of the definitions gives name and bindings to the *successor* (`shared/conversions.rs`). Each node keeps
+//! what it had under that name, the queue or its proxy, as a hidden *remainder*, and moves its messages to the
+//! successor (`filling.rs`). Until a remainder is empty, the node's publishers go on using it, so that they overtake no
+//! earlier message.
+//!
+//! An emptied remainder stays until the node stops, or the successor is deleted: clients may still hold deliveries from
+//! it, and a dead letter may be on its way there.
+
+mod filling;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use posthouse_model::ids::QueueId;
+use posthouse_model::sync::Mutex;
+
+use crate::broker::Broker;
+use crate::queue::handle::{Intake, QueueHandle};
+use crate::session::waker::SessionWaker;
+use crate::vhost::Inner;
+
+/// The remainders of this node.
+#[derive(Default)]
+pub(crate) struct Remainders {
+    /// Each under its own id, and that of its successor.
+    by_id: Mutex<HashMap<QueueId, Remainder>>,
+    /// Those that the thread does not know yet.
+    new: Mutex<Vec<Remainder>>,
+    /// Wakes the thread.
+    pub(crate) waker: Arc<SessionWaker>,
+}
+
+/// A queue that is about to be replaced.
+#[derive(Clone)]
+pub(crate) struct Former {
+    pub(crate) queue: Arc<QueueHandle>,
+    /// Whether an earlier start of this node may have begun to move its messages.
+    pub(crate) is_resumed: bool,
+}
+
+#[derive(Clone)]
+struct Remainder {
+    former: Former,
+    successor: Arc<QueueHandle>,
+}
+
+impl Broker {
+    /// Gives a queue's name and bindings to its successor. Returns false if the queue was deleted meanwhile.
+    pub(crate) fn replace_queue(
+        &self,
+        inner: &mut Inner,
+        former: Former,
+        successor: &Arc<QueueHandle>,
+    ) -> bool {
+        let id = former.queue.id;
+        let Some(remainders) = self.remainders.get().filter(|_| inner.queues.contains_key(&id)) else {
+            return false;
+        };
+        inner.topology.replace_queue(id, successor.id);
+        inner.remainders.insert(id);
+        let mut state = former.queue.lock();
+        // Neither consumers nor the forwarding thread get further messages.
+        (state.intake, state.setup.paused) = (Intake::Draining, true);
+        drop(state);
+        successor.lock().converting = true;
+        let remainder = Remainder { former, successor: successor.clone() };
+        remainders.by_id.lock().extend([id, successor.id].map(|id| (id, remainder.clone())));
+        remainders.new.lock().push(remainder);
+        remainders.waker.resume();
+        true
+    }
+
+    /// Returns the queue that has replaced this one, if any.
+    #[inline]
+    pub(crate) fn successor_of(&self, queue: &QueueHandle) -> Option<Arc<QueueHandle>> {
+        let by_id = self.remainders.get()?.by_id.lock();
+        by_id.get(&queue.id).map(|remainder| remainder.successor.clone()).filter(|next| next.id != queue.id)
+    }
+
+    /// Returns where this node's publishers put messages for a queue, and the id under which these keep their order.
+    #[inline]
+    pub(crate) fn entrance_of(&self, queue: Arc<QueueHandle>) -> (QueueId, Arc<QueueHandle>) {
+        let remainders = self.remainders.get().filter(|_| queue.definition.group.is_some());
+        let former = remainders.and_then(|all| Some(all.by_id.lock().get(&queue.id)?.former.queue.clone()));
+        match former {
+            Some(former) if former.lock().has_intake(Intake::Closed) => (former.id, queue),
+            Some(former) => (former.id, former),
+            None => (queue.id, queue),
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! The record that replaces a queue of one node by a replicated queue of the same name.
+//!
+//! ```text
+//! system   ["converted", "/", "orders"]    {"v":1, "from":{"id":7, ..}, "to":{"id":9, "group":2, ..}, "filling":true}
+//! ```
+//!
+//! * `from` and `to` are values of the table `queues`. Storing the record replaces the first by the second.
+//! * The queue is `filling` until the home node of the former queue has moved its messages.
+//! * The record lives as long as the queue: a node that is offline may have buffered messages under the former id.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, Weak};
+
+use posthouse_model::ids::QueueId;
+use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::Definitions;
+use crate::broker::Broker;
+use crate::cluster::nodes::{NodeNumber, Nodes};
+use crate::definitions::records;
+use crate::queue::handle::QueueDefinition;
+use crate::queue::setup::QueueSetup;
+
+/// The keys are those of the queues, with one more name in front.
+pub(super) const PREFIX: &[u8] = br#"["converted","#;
+const VERSION: u32 = 1;
+
+/// A queue as it is stored.
+type Stored = (QueueId, QueueDefinition, QueueSetup);
+
+/// The replacement of a queue.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Conversion {
+    v: u32,
+    from: Value,
+    to: Value,
+    filling: bool,
+    /// The key of the queue.
+    #[serde(skip)]
+    pub(super) queue: Vec<u8>,
+}
+
+/// Whether an entry of the table `system` is a conversion.
+pub(super) fn is_key(key: &[u8]) -> bool {
+    key.starts_with(PREFIX)
+}
+
+/// The key of a queue's conversion. For the key of a virtual host, the names with which those of its queues begin.
+pub(super) fn key_for(queue: &[u8]) -> Vec<u8> {
+    [PREFIX, queue.get(1..).unwrap_or_default()].concat()
+}
+
+impl Conversion {
+    /// Describes the replacement of one queue by another.
+    pub(crate) fn new(from: &Stored, to: &Stored) -> Self {
+        let value = |(id, definition, setup): &Stored| match records::put_queue(*id, definition, setup) {
+            MetaOp::Put { value, .. } => serde_json::from_slice(&value).unwrap_or_default(),
+            MetaOp::Delete { .. } => Value::Null,
+        };
+        let queue = records::key(&[&from.1.vhost, &from.1.name]);
+        Self { v: VERSION, from: value(from), to: value(to), filling: true, queue }
+    }
+
+    /// Decodes an entry of the table `system`; `None` for other entries, and if the format is unknown.
+    pub(super) fn read(key: &[u8], value: &[u8]) -> Option<Self> {
+        let queue = [b"[", key.strip_prefix(PREFIX)?].concat();
+        Some(Self { queue, ..serde_json::from_slice(value).ok()? }).filter(|read| read.v == VERSION)
+    }
+
+    /// Reads the stored conversions, by the keys of their queues.
+    pub(crate) fn read_all(meta: &MetaStore) -> Result<HashMap<Vec<u8>, Self>, MetaError> {
+        let system = meta.scan(MetaTable::System)?;
+        let all = system.iter().filter_map(|(key, value)| Self::read(key, value));
+        Ok(all.map(|conversion| (conversion.queue.clone(), conversion)).collect())
+    }
+
+    /// Returns the operation that stores it.
+    pub(crate) fn put(&self) -> MetaOp {
+        // Cannot fail: every field is representable in JSON.
+        let value = serde_json::to_vec(self).unwrap_or_default();
+        MetaOp::Put { table: MetaTable::System, key: key_for(&self.queue), value }
+    }
+
+    /// Returns the record that follows once the former queue's home node has moved its messages.
+    pub(crate) fn filled(self) -> Self {
+        Self { filling: false, ..self }
+    }
+
+    /// Whether it replaces the queue with this value, which has then not changed since the conversion was asked for.
+    pub(super) fn replaces(&self, value: &[u8]) -> bool {
+        let (stored, former) = (records::read_queue(&self.queue, value).ok(), self.former());
+        stored.zip(former).is_some_and(|(stored, former)| (stored.0, stored.2) == (former.0, former.2))
+    }
+
+    /// Whether it is the end of the filling that `before` began.
+    pub(super) fn ends(&self, before: &Self) -> bool {
+        !self.filling && self.to == before.to
+    }
+
+    /// The value of the replicated queue.
+    pub(super) fn successor(&self) -> Vec<u8> {
+        self.to.to_string().into_bytes()
+    }
+
+    /// The queue that was replaced.
+    pub(crate) fn former(&self) -> Option<Stored> {
+        records::read_queue(&self.queue, self.from.to_string().as_bytes()).ok()
+    }
+
+    /// The node that has messages of the former queue still to move. One that was removed has none.
+    pub(crate) fn filler(&self, nodes: &Nodes) -> Option<NodeNumber> {
+        let home = nodes.heir_of(NodeNumber::of(QueueId(self.from["id"].as_u64()?)));
+        (self.filling && nodes.names.iter().any(|(node, _)| *node == home)).then_some(home)
+    }
+}
+
+impl Definitions {
+    /// Whether a queue has replaced another one, which older versions cannot follow.
+    pub fn has_conversions(&self) -> bool {
+        self.tables.lock().has_conversions()
+    }
+
+    /// Returns a queue as the nodes have agreed on it.
+    pub(crate) fn queue(&self, vhost: &str, name: &str) -> Option<Stored> {
+        let key = (MetaTable::Queues, records::key(&[vhost, name]));
+        records::read_queue(&key.1, self.tables.lock().get(&key)?).ok()
+    }
+
+    /// Waits until the other nodes have adopted everything that this one has, unless they take too long.
+    pub(crate) fn wait_until_spread(&self) {
+        let Some(group) = self.group.get() else { return };
+        let (notify, notified) = sync_channel(1);
+        group.when_spread(self.entry.load(Ordering::Acquire), Box::new(move || _ = notify.send(())));
+        // Without an answer, the process is ending.
+        let _ = notified.recv();
+    }
+}
+
+impl Broker {
+    /// The definitions that all nodes have, in a cluster.
+    pub(crate) fn shared_definitions(&self) -> Option<Arc<Definitions>> {
+        self.shared.get().and_then(Weak::upgrade)
+    }
+
+    /// The committed conversion that has made this queue, if any.
+    pub(crate) fn conversion_to(&self, id: QueueId, definition: &QueueDefinition) -> Option<Conversion> {
+        let key = (MetaTable::System, key_for(&records::key(&[&definition.vhost, &definition.name])));
+        let conversion = Conversion::read(&key.1, self.shared_definitions()?.tables.lock().get(&key)?);
+        conversion.filter(|conversion| conversion.to["id"] == id.0)
+    }
+}

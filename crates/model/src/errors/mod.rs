@@ -21,12 +21,12 @@ pub enum BrokerError {
     /// The exchange or queue does not exist.
     #[error("no {0}")]
     NotFound(OwnedResource),
-    /// The queue belongs to another node of the cluster, and can only be published to here.
+    /// The queue belongs to another node of the cluster, and the operation works only there.
     #[error("{queue} is on node '{node}': connect to that node to use it")]
     QueueElsewhere { queue: OwnedResource, node: String },
     /// The node that has the queue does not answer.
-    #[error("home node '{node}' of durable {queue} is down or inaccessible")]
-    QueueNodeDown { queue: OwnedResource, node: String },
+    #[error("home node '{node}' of {}{queue} is down or inaccessible", if *durable { "durable " } else { "" })]
+    QueueNodeDown { queue: OwnedResource, node: String, durable: bool },
     /// The replicated queue has no leader: an election is running, or a majority of its nodes is not connected.
     #[error("{0} has no leader at the moment: try again, and see that most nodes of the cluster run")]
     QueueLeaderless(OwnedResource),

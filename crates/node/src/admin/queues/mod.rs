@@ -2,7 +2,7 @@
 
 pub mod convert;
 pub mod effective;
-mod on_leader;
+pub(super) mod on_leader;
 pub mod pause;
 mod replicate;
 pub mod super_streams;

@@ -21,13 +21,13 @@ use crate::queue::operations;
 use crate::vhost::VirtualHost;
 
 /// How long the nodes may take to agree on a new leader.
-const ELECTION_TIME: Duration = Duration::from_secs(10);
+pub(in crate::admin) const ELECTION_TIME: Duration = Duration::from_secs(10);
 
 /// How long a client waits for the counts of a queue, which are only informative.
 const COUNT_TIME: Duration = Duration::from_secs(3);
 
 /// The pause before a leader is looked for again.
-const PAUSE: Duration = Duration::from_millis(50);
+pub(in crate::admin) const PAUSE: Duration = Duration::from_millis(50);
 
 /// The result of a command sent to a queue's leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -164,13 +164,16 @@ impl Broker {
     }
 
     /// Sends a request to a queue's leader. For a replicated queue, retries until `patience` is over.
-    fn ask_leader<T: DeserializeOwned>(
+    pub(super) fn ask_leader<T: DeserializeOwned>(
         &self,
         queue: &QueueHandle,
         order: &About,
         patience: Duration,
     ) -> Result<T, BrokerError> {
-        let resource = Resource::queue(&queue.definition.vhost, &queue.definition.name);
+        if self.shards.get().is_none() {
+            // Nothing below is linked into a build without clusters.
+            return Err(out_of_reach(queue, ""));
+        }
         let begun = Instant::now();
         loop {
             let vhost = self.vhost(&queue.definition.vhost)?;
@@ -184,14 +187,26 @@ impl Broker {
             match answer.and_then(|answer| serde_json::from_value(answer).ok()) {
                 Some(answer) => return Ok(answer),
                 None if self.replicated_shard_of(queue).is_none() || begun.elapsed() > patience => {
-                    let (queue, node) = (resource.into(), leader.to_string());
-                    return Err(match leader.is_empty() {
-                        true => BrokerError::QueueLeaderless(queue),
-                        false => BrokerError::QueueNodeDown { queue, node },
-                    });
+                    return Err(out_of_reach(queue, &leader));
                 }
                 None => tokio::task::block_in_place(|| thread::sleep(PAUSE)),
             }
         }
+    }
+}
+
+/// Returns the error for a queue whose last known leader does not serve it.
+pub(in crate::admin) fn out_of_reach(queue: &QueueHandle, leader: &str) -> BrokerError {
+    let definition = &queue.definition;
+    let resource = Resource::queue(&definition.vhost, &definition.name).into();
+    match definition.group {
+        _ if queue.lock().deleted => BrokerError::NotFound(resource),
+        // The node may run, and only have lost its lead.
+        Some(_) => BrokerError::QueueLeaderless(resource),
+        None => BrokerError::QueueNodeDown {
+            queue: resource,
+            node: leader.to_owned(),
+            durable: definition.durable,
+        },
     }
 }

@@ -232,6 +232,11 @@ impl Consumers {
         (!requests.is_empty()).then_some(Requests { epoch: self.epoch, requests })
     }
 
+    /// Returns a frame that changes nothing; `None` until a leader has been told of all consumers.
+    pub fn no_requests(&self) -> Option<Requests> {
+        (self.is_connected && !self.is_holding).then(|| Requests { epoch: self.epoch, requests: Vec::new() })
+    }
+
     /// Returns the next request. Holds and settlements come first, before the leader requeues the rest. The leader
     /// delivers nothing until it knows all consumers, because a queue may allow only one active consumer.
     fn next_request(&mut self) -> Option<Request> {

@@ -28,6 +28,14 @@ impl Client {
 
     /// Declares a queue, or checks that the existing one is equivalent.
     pub fn declare_queue(&mut self, declaration: QueueDeclaration) -> Result<Declared, BrokerError> {
+        let mut declared = self.declare_queue_here(declaration)?;
+        // The queue can be published to without its leader.
+        let _ = self.broker.recount(&mut declared, self.waker());
+        Ok(declared)
+    }
+
+    /// Like [`Self::declare_queue`], with the counts that this node has: no other node is asked.
+    pub fn declare_queue_here(&mut self, declaration: QueueDeclaration) -> Result<Declared, BrokerError> {
         let name = &declaration.name;
         if !name.is_empty() {
             self.check_access(Permission::Configure, ResourceKind::Queue, name)?;
@@ -37,15 +45,7 @@ impl Client {
             self.check_access(Permission::Configure, ResourceKind::Queue, &like)?;
         }
         self.check_dead_letters(&declaration)?;
-        Ok(self.with_leader_counts(self.broker.declare_queue(&self.vhost, declaration, self.info.id)?))
-    }
-
-    /// Takes the counts of a queue from its leader if this node has no replica.
-    fn with_leader_counts(&self, declared: Declared) -> Declared {
-        match self.broker.counts_of_leader(&declared.queue) {
-            Some((messages, consumers)) => Declared { messages, consumers, ..declared },
-            None => declared,
-        }
+        self.broker.declare_queue(&self.vhost, declaration, self.info.id)
     }
 
     /// Refuses (403) a new queue with a dead-letter exchange unless the user may read the queue and write to that
@@ -69,7 +69,12 @@ impl Client {
     /// Returns an existing queue and its counts, which counts as a declaration.
     pub fn look_up_queue(&mut self, name: &str) -> Result<Declared, BrokerError> {
         self.check_any_access(ResourceKind::Queue, name)?;
-        Ok(self.with_leader_counts(Declared::of(self.vhost.queue_as_defined(name, self.info.id)?)))
+        let mut declared = Declared::of(self.vhost.queue_anywhere(name, self.info.id)?);
+        match self.broker.recount(&mut declared, self.waker()) {
+            // During an election the counts are those of this node's replica.
+            Ok(()) | Err(BrokerError::QueueLeaderless(_)) => Ok(declared),
+            Err(error) => Err(error),
+        }
     }
 
     /// Removes the ready messages of a queue. Returns their number.
@@ -135,7 +140,7 @@ impl Client {
     ) -> Result<(), BrokerError> {
         self.check_binding(&binding)?;
         if let DestinationName::Queue(name) = &binding.destination {
-            self.vhost.queue_as_defined(name, self.info.id)?;
+            self.vhost.queue_anywhere(name, self.info.id)?;
         }
         let to = binding.destination.clone();
         let kept = self.vhost.bind(self.broker.store(), binding)?;

@@ -48,6 +48,11 @@ impl InFlightBatches {
         self.answered.load(Ordering::Acquire)
     }
 
+    /// Whether any batch is not answered yet.
+    pub(crate) fn has_open(&self) -> bool {
+        !self.state.lock().open.is_empty()
+    }
+
     /// Checks whether the oldest open batch was open at the previous check already. Returns whether that has changed.
     pub(crate) fn check_stall(&self) -> bool {
         let mut state = self.state.lock();

@@ -123,6 +123,11 @@ impl SessionWaker {
         self.handed.get().is_some_and(|handed| handed.is_stalled())
     }
 
+    /// See [`InFlightBatches::has_open`].
+    pub(crate) fn has_open_batches(&self) -> bool {
+        self.handed.get().is_some_and(|handed| handed.has_open())
+    }
+
     /// How many batches of these messages are answered.
     pub(crate) fn answered(&self) -> u64 {
         self.handed.get().map_or(0, |handed| handed.answered())

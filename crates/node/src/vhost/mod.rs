@@ -225,35 +225,17 @@ impl VirtualHost {
 
     /// The queue of that name for use by a connection, which must own it if it is exclusive.
     pub fn queue(&self, name: &str, connection: u64) -> Result<Arc<QueueHandle>, BrokerError> {
-        let queue = self.find_owned(name, connection)?;
+        let queue = self.queue_anywhere(name, connection)?;
         self.check_is_here(&queue)?;
         Ok(queue)
     }
 
-    /// Like [`Self::queue`], to read the definition or to bind it. A queue that all nodes have may be led by another
-    /// one.
-    pub(crate) fn queue_as_defined(
-        &self,
-        name: &str,
-        connection: u64,
-    ) -> Result<Arc<QueueHandle>, BrokerError> {
-        let queue = self.find_owned(name, connection)?;
-        if queue.definition.group.is_none() {
-            self.check_is_here(&queue)?;
-        }
-        Ok(queue)
-    }
-
-    /// Like [`Self::queue`], for consuming; the queue may be on another node.
+    /// Like [`Self::queue`], but the queue may be on another node.
     pub(crate) fn queue_anywhere(
         &self,
         name: &str,
         connection: u64,
     ) -> Result<Arc<QueueHandle>, BrokerError> {
-        self.find_owned(name, connection)
-    }
-
-    fn find_owned(&self, name: &str, connection: u64) -> Result<Arc<QueueHandle>, BrokerError> {
         let queue = self.find_queue(name).ok_or_else(|| BrokerError::no_queue(&self.name, name))?;
         self.check_owner(&queue, connection)?;
         Ok(queue)

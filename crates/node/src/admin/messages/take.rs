@@ -91,11 +91,6 @@ impl Lease {
         let (mut rows, mut bytes) = (Vec::<(u64, GotRow)>::new(), 0);
         while rows.len() < count && bytes < ANSWER_BYTES_MAX {
             match consuming.get(client, &mut publishing, deliveries, &queue, false)? {
-                // A follower's counts include the messages that are unacknowledged at the leader.
-                Got::Nothing if queue.definition.group.is_some() => {
-                    (0..).zip(rows.iter_mut().rev()).for_each(|(left, (_, row))| row.message_count = left);
-                    break;
-                }
                 Got::Nothing => break,
                 Got::NotYet if client.waker().wait_at_most(PATIENCE) => client.waker().take(&mut inbox),
                 // The queue may have no leader.

@@ -1,6 +1,7 @@
 //! Operators' actions on queues and streams, apart from their messages.
 
 pub mod convert;
+mod counts;
 pub mod effective;
 pub(super) mod on_leader;
 pub mod pause;

@@ -23,9 +23,6 @@ use crate::vhost::VirtualHost;
 /// How long the nodes may take to agree on a new leader.
 pub(in crate::admin) const ELECTION_TIME: Duration = Duration::from_secs(10);
 
-/// How long a client waits for the counts of a queue, which are only informative.
-const COUNT_TIME: Duration = Duration::from_secs(3);
-
 /// The pause before a leader is looked for again.
 pub(in crate::admin) const PAUSE: Duration = Duration::from_millis(50);
 
@@ -139,19 +136,6 @@ impl Broker {
         let (host, name) = (queue.definition.vhost.to_string(), queue.definition.name.to_string());
         let order = About::ForgetOffset { vhost: host, queue: name, reference: reference.to_owned() };
         Ok(self.order(queue, &order)? > 0)
-    }
-
-    /// Asks the leader for the ready messages and the consumers of a queue that has no replica on this node; `None`
-    /// for other queues, and without a leader.
-    pub(crate) fn counts_of_leader(&self, queue: &QueueHandle) -> Option<(u64, usize)> {
-        let shard = self.replicated_shard_of(queue).filter(|_| self.lacks_replica(queue))?;
-        // The leader does not know a queue that is being declared.
-        let is_new = queue.defined_at() > self.store().meta().committed().0;
-        if is_new || !tokio::task::block_in_place(|| shard.wait_for_leader()) {
-            return None;
-        }
-        let (vhost, name) = (queue.definition.vhost.to_string(), queue.definition.name.to_string());
-        self.ask_leader(queue, &About::Counts { vhost, queue: name }, COUNT_TIME).ok()
     }
 
     fn order(&self, queue: &QueueHandle, order: &About) -> Result<u64, BrokerError> {

@@ -1,6 +1,7 @@
 //! As [`crate::queue::operations`], for queues of any node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use posthouse_cluster::consuming::Settlement;
 use posthouse_model::errors::BrokerError;
@@ -136,8 +137,8 @@ pub(crate) fn block(broker: &Broker, queue: &Arc<QueueHandle>, consumer: Consume
     }
 }
 
-/// Takes one message for `basic.get`, as [`operations::get`]. The remaining count is that of this node's replica, or
-/// else the leader's.
+/// Takes one message for `basic.get`, as [`operations::get`]. The remaining count is the leader's, or that of this
+/// node's replica if the leader has failed since.
 pub(crate) fn get(
     broker: &Broker,
     queue: &Arc<QueueHandle>,
@@ -148,7 +149,7 @@ pub(crate) fn get(
         return operations::get(broker.services(), queue, no_ack, session);
     };
     let (end, run) = shard.get(broker, queue, no_ack, session);
-    let left = match run.as_ref().and_then(|_| broker.counts_of_leader(queue)) {
+    let left = match run.as_ref().and_then(|_| broker.counts_of_leader(queue, Duration::ZERO).ok()) {
         Some((ready, _)) => ready,
         None => queue.lock().machine.ready().saturating_sub(run.iter().len() as u64),
     };

@@ -6,6 +6,7 @@
 //! leader also has a server side for all nodes (`serving.rs`). One thread per shard connects both (`threads.rs`); a
 //! node talks to itself as it does to other nodes.
 
+mod barriers;
 pub(crate) mod deliver;
 mod entering;
 pub mod mqtt_clients;
@@ -35,6 +36,7 @@ use crate::broker::Broker;
 use crate::cluster::nodes::NodeNumber;
 use crate::queue::handle::QueueHandle;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
+use barriers::Barrier;
 use mqtt_clients::MqttClients;
 pub(crate) use shard_client::Outgoing;
 use shard_client::ShardClient;
@@ -119,6 +121,8 @@ struct State {
     must_greet: BTreeSet<u16>,
     /// Requests from nodes, pending for the thread.
     arrived: VecDeque<Arrived>,
+    /// Clients that wait until the leader has handled the requests before them.
+    barriers: Vec<Barrier>,
     /// The leader's last welcome. It is answered by the next one, so that either side notices a lost connection.
     welcome: Option<Done>,
 }

@@ -139,7 +139,7 @@ impl Shard {
     /// Runs one turn: calls the leader, welcomes nodes, serves their requests and sends this node's. Returns when to
     /// retry after a lost connection.
     fn turn(self: &Arc<Self>, broker: &Arc<Broker>, serving: &mut Serving, boot: u32) -> Option<Instant> {
-        let (call, must_greet, arrived, leads, retry_at) = {
+        let (call, must_greet, arrived, barriers, leads, retry_at) = {
             let mut state = self.lock();
             let retry_at = state.lost_at.map(|at| at + PAUSE).filter(|at| *at > Instant::now());
             let mut call = None;
@@ -150,7 +150,9 @@ impl Shard {
                 state.must_call &= call.is_none();
                 must_greet = std::mem::take(&mut state.must_greet);
             }
-            (call, must_greet, std::mem::take(&mut state.arrived), state.leadership, retry_at)
+            let (arrived, barriers) =
+                (std::mem::take(&mut state.arrived), std::mem::take(&mut state.barriers));
+            (call, must_greet, arrived, barriers, state.leadership, retry_at)
         };
         serving.change_role(broker, self, leads);
         if let Some(leader) = call {
@@ -164,6 +166,7 @@ impl Shard {
         }
         serving.serve(broker, self);
         self.send_pending(broker);
+        self.advance(barriers);
         retry_at
     }
 

@@ -83,7 +83,7 @@ impl Session {
         // Durable in any case: that cannot be changed when a persistent session joins.
         let declaration =
             QueueDeclaration { name: name.clone(), durable: true, arguments, ..QueueDeclaration::default() };
-        match self.client.declare_queue(declaration) {
+        match self.client.declare_queue_here(declaration) {
             Ok(declared) => Ok(declared.queue),
             // Another member has declared it meanwhile, with other arguments.
             Err(_) if self.client.vhost.find_queue(&name).is_some() => {

@@ -303,7 +303,7 @@ impl Session {
             auto_delete: false,
             arguments: self.queue_arguments(index != MARKS),
         };
-        Ok(self.client.declare_queue(declaration)?.queue)
+        Ok(self.client.declare_queue_here(declaration)?.queue)
     }
 
     /// Arguments of a queue that lives as long as the session. Marks have no limit: there is at most one for each

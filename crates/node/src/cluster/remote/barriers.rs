@@ -1,0 +1,69 @@
+//! Waits until a shard's leader has handled this node's earlier requests, most of which have no answer of their own.
+//!
+//! The leader handles a node's frames in order, and the link reports when it has handled one. So a barrier is a frame
+//! without requests.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use posthouse_cluster::consuming::ConsumingFrame;
+
+use super::{PeerMessage, Shard};
+use crate::session::waker::SessionWaker;
+
+pub(super) struct Barrier {
+    /// Gone when it has given up.
+    waiter: Weak<SessionWaker>,
+    /// The requests before it wait for this node's own thread, which handles them in its next turn.
+    is_sent: bool,
+}
+
+impl Barrier {
+    fn lift(self) {
+        self.waiter.upgrade().inspect(|waiter| waiter.resume());
+    }
+}
+
+impl Shard {
+    /// Whether the leader is this node, or connected with it.
+    pub(crate) fn reaches_leader(&self) -> bool {
+        let leader = self.lock().leader;
+        leader.is_some_and(|leader| {
+            leader == self.own || self.connected().contains(&self.name(leader).to_string())
+        })
+    }
+
+    /// Blocks until the leader has handled what this node's consumers have done so far, or `patience` is over.
+    pub(crate) fn wait_until_handled(&self, patience: Duration) {
+        if self.lock().wants.is_used {
+            let waiter = Arc::<SessionWaker>::default();
+            self.change(|state| {
+                state.barriers.push(Barrier { waiter: Arc::downgrade(&waiter), is_sent: false })
+            });
+            waiter.wait_at_most(patience);
+        }
+    }
+
+    /// Moves on the barriers that were there when the thread's turn began, at the end of that turn.
+    pub(super) fn advance(&self, mut barriers: Vec<Barrier>) {
+        let is_over = |barrier: &mut Barrier| barrier.is_sent || barrier.waiter.strong_count() == 0;
+        barriers.extract_if(.., is_over).for_each(Barrier::lift);
+        if barriers.is_empty() {
+            return;
+        }
+        let mut state = self.lock();
+        let Some((leader, nothing)) = state.leader.zip(state.wants.consumers.no_requests()) else {
+            // The leader's welcome wakes the thread.
+            return state.barriers.append(&mut barriers);
+        };
+        if leader == self.own {
+            state.barriers.extend(barriers.into_iter().map(|barrier| Barrier { is_sent: true, ..barrier }));
+            drop(state);
+            return self.waker.resume();
+        }
+        drop(state);
+        let frame = PeerMessage::Consuming(ConsumingFrame::Requests(nothing)).encode(self.group);
+        let lift = move |_| barriers.into_iter().for_each(Barrier::lift);
+        self.wire.send(&self.name(leader), None, frame, Box::new(lift));
+    }
+}

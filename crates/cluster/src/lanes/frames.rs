@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! 0x20 batch:   epoch | number u64 | oldest unanswered u64 | parts u32 | part x parts | records of all parts |
-//! part:         flags u8 (1 numbered, 2 must enter) | messages u32 | bytes of records u32 | queues u32 |
-//!               queue u64 x queues |
+//! part:         flags u8 (1 numbered, 2 must enter, 4 failed) | messages u32 | bytes of records u32 | queues u32 |
+//!               queue u64 x queues | failures u32, if failed; since protocol 6 |
 //! 0x21 welcome: epoch | last batch taken u64 | answers |
 //! 0x22 answers: epoch | answers |
 //! 0x23 call:    boot number u32 |
@@ -24,6 +24,7 @@ use crate::link::kind;
 
 const NUMBERED: u8 = 1;
 const MUST_ENTER: u8 = 2;
+const FAILED: u8 = 4;
 const CLOSED: u8 = 1;
 
 /// Minimum size of a part without its records, of a refusal, and of a queue whose pressure changed.
@@ -157,11 +158,15 @@ impl Batch {
         out.put_u32_le(self.parts.len() as u32);
         for part in &self.parts {
             let numbered = if part.is_numbered { NUMBERED } else { 0 };
-            out.put_u8(numbered | if part.must_enter { MUST_ENTER } else { 0 });
+            let failed = if part.failures > 0 { FAILED } else { 0 };
+            out.put_u8(numbered | failed | if part.must_enter { MUST_ENTER } else { 0 });
             out.put_u32_le(part.count);
             out.put_u32_le(part.records.len() as u32);
             out.put_u32_le(part.queues.len() as u32);
             part.queues.iter().for_each(|queue| out.put_u64_le(queue.0));
+            if part.failures > 0 {
+                out.put_u32_le(part.failures);
+            }
         }
     }
 
@@ -171,10 +176,11 @@ impl Batch {
         let heads = body::list(from, PART_BYTES, |from| {
             let (flags, count, bytes) = (from.try_get_u8()?, from.try_get_u32_le()?, from.try_get_u32_le()?);
             let queues = body::list(from, 8, |from| Ok(QueueId(from.try_get_u64_le()?)))?;
-            Ok((flags, count, bytes as usize, queues))
+            let failures = if flags & FAILED != 0 { from.try_get_u32_le()? } else { 0 };
+            Ok((flags, count, bytes as usize, queues, failures))
         })?;
         let mut parts = Vec::with_capacity(heads.len());
-        for (flags, count, bytes, queues) in heads {
+        for (flags, count, bytes, queues, failures) in heads {
             if bytes > from.remaining() {
                 return Err(Malformed("more bytes"));
             }
@@ -184,6 +190,7 @@ impl Batch {
                 queues: queues.into(),
                 is_numbered: flags & NUMBERED != 0,
                 must_enter: flags & MUST_ENTER != 0,
+                failures,
                 count,
                 records,
             });
@@ -262,14 +269,15 @@ mod tests {
 
     fn messages() -> impl Strategy<Value = Messages> {
         let bodies = prop::collection::vec(prop::collection::vec(any::<u8>(), 0..20), 0..5);
-        (prop::collection::vec(any::<u64>(), 0..4), any::<(bool, bool)>(), bodies).prop_map(
-            |(queues, (is_numbered, must_enter), bodies)| {
+        (prop::collection::vec(any::<u64>(), 0..4), any::<(bool, bool)>(), 0..3u32, bodies).prop_map(
+            |(queues, (is_numbered, must_enter), failures, bodies)| {
                 let mut chunk = ChunkBuilder::default();
                 bodies.iter().for_each(|body| chunk.push(0, 0, b"\0\x01q", b"h", body));
                 Messages {
                     queues: queues.into_iter().map(QueueId).collect(),
                     is_numbered,
                     must_enter,
+                    failures,
                     count: chunk.count(),
                     records: Bytes::copy_from_slice(chunk.bytes()),
                 }
@@ -312,7 +320,8 @@ mod tests {
         chunk.push(0, 0, b"", b"h", b"");
         let records = Messages::records_of(std::sync::Arc::new(chunk.finish()));
         let queues = [QueueId(9)].into();
-        let parts = vec![Messages { queues, is_numbered: true, must_enter: false, count: 1, records }];
+        let parts =
+            vec![Messages { queues, is_numbered: true, must_enter: false, failures: 0, count: 1, records }];
         let frame = whole(LaneFrame::Batch(Batch { epoch: EPOCH, number: 5, oldest: 4, parts }).encode(6));
         let head = b"\x02\0\0\0\x03\0\0\0\x05\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x01\0\0\0\
                      \x01\x01\0\0\0\x19\0\0\0\x01\0\0\0\x09\0\0\0\0\0\0\0";

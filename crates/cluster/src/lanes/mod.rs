@@ -72,6 +72,8 @@ pub struct Messages {
     pub is_numbered: bool,
     /// Whether they enter queues that are full.
     pub must_enter: bool,
+    /// How often their delivery has failed in the queue that dead-lettered them.
+    pub failures: u32,
     /// How many messages.
     pub count: u32,
     /// Their records, as in a [`Chunk`].
@@ -83,7 +85,7 @@ impl Messages {
     #[cfg(test)]
     pub(crate) fn of_chunk(queues: Arc<[QueueId]>, is_numbered: bool, chunk: Arc<Chunk>) -> Self {
         let (count, records) = (chunk.count(), Self::records_of(chunk));
-        Self { queues, is_numbered, must_enter: false, count, records }
+        Self { queues, is_numbered, must_enter: false, failures: 0, count, records }
     }
 
     /// Returns a chunk's records without copying them.

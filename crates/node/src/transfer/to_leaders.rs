@@ -35,6 +35,7 @@ impl Transfer<'_> {
                 queues: vec![queue],
                 is_numbered: false,
                 must_enter: true,
+                failures: group.failures,
                 count: group.builder.count(),
                 records: records.clone(),
                 origins: Vec::new(),

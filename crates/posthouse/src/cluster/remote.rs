@@ -55,6 +55,10 @@ impl Wire for Links {
     fn connected(&self) -> Vec<String> {
         self.peers.connected().into_iter().map(|node| node.name).collect()
     }
+
+    fn protocol(&self, node: &Name) -> Option<u16> {
+        self.peers.protocol(self.nodes.id_of(node)?)
+    }
 }
 
 struct Arriving {

@@ -47,6 +47,11 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
+    /// Returns the numbers of the batches that are proposed and have not entered yet, ascending.
+    pub fn proposed_batches(&self) -> Vec<(Seq, Seq)> {
+        self.common.proposals.iter().flat_map(|proposals| proposals.batches()).collect()
+    }
+
     /// Records the failures that `first..=last`, a batch that has just entered or is proposed, had in other queues.
     /// Returns whether this queue counts failures.
     pub fn inherit_failures(&mut self, first: Seq, last: Seq, failures: u32) -> bool {

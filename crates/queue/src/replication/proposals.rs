@@ -57,6 +57,11 @@ impl Proposals {
         ready.map(|batch| u64::from(batch.count)).sum()
     }
 
+    /// Returns the numbers of the batches that are to enter, ascending.
+    pub(crate) fn batches(&self) -> impl Iterator<Item = (Seq, Seq)> {
+        self.entering.iter().map(|(&first, batch)| (first, first + Seq::from(batch.count) - 1))
+    }
+
     /// Promises numbers to `count` messages that are to enter a backlog, the next number of which is `next_seq`, and
     /// for which this capacity is reserved. Returns the first one's number.
     pub(crate) fn promise(&mut self, backlog: u8, next_seq: Seq, count: u32, reserved: Amount) -> Seq {

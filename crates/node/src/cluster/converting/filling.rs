@@ -225,6 +225,7 @@ impl Filling {
             queues: vec![self.successor.clone()],
             is_numbered: false,
             must_enter: true,
+            failures: 0,
             count: records.count(),
             records: Bytes::copy_from_slice(records.bytes()),
             origins: Vec::new(),

@@ -61,6 +61,9 @@ pub trait Wire: Send + Sync + 'static {
 
     /// The nodes with which this one is connected.
     fn connected(&self) -> Vec<String>;
+
+    /// The version of the protocol that is spoken with a node; `None` without a connection.
+    fn protocol(&self, node: &Name) -> Option<u16>;
 }
 
 /// All shards.

@@ -53,6 +53,8 @@ pub(crate) struct Outgoing {
     pub(crate) is_numbered: bool,
     /// Whether they may go beyond the limits of their queues.
     pub(crate) must_enter: bool,
+    /// See [`Messages`].
+    pub(crate) failures: u32,
     /// How many messages.
     pub(crate) count: u32,
     /// Their records.
@@ -249,9 +251,9 @@ impl Shard {
         let (defined, next) = self.lock().wants.take_defined(position);
         // Virtual hosts may be locked for long. Publishers wait for this shard's lock with the log's staging lock held.
         let defined = defined.into_iter().map(|PendingPublish { messages, ticket }| {
-            let Outgoing { queues, is_numbered, must_enter, count, records, .. } = messages;
+            let Outgoing { queues, is_numbered, must_enter, failures, count, records, .. } = messages;
             let queues = queues.iter().map(|queue| broker.defined_id(queue)).collect();
-            (Messages { queues, is_numbered, must_enter, count, records }, ticket)
+            (Messages { queues, is_numbered, must_enter, failures, count, records }, ticket)
         });
         let defined: Vec<_> = defined.collect();
         if !defined.is_empty() {

@@ -38,6 +38,8 @@ pub(super) struct Enqueuer {
     pub(super) led: Vec<Arc<QueueHandle>>,
     /// Whether messages are enqueued even if their queues are full.
     pub(super) must_enter: bool,
+    /// How often the delivery of the messages has failed in other queues. Only a leader gets such messages.
+    pub(super) failures: u32,
     /// Effects on the queues, to be carried out when none is locked.
     pub(super) effects: Effects<'static>,
     /// Queues that log all of the messages.
@@ -96,6 +98,7 @@ impl Enqueuer {
             handed: 0,
             led: Vec::new(),
             must_enter: false,
+            failures: 0,
             effects: Effects::default(),
             targets: Places::default(),
             partial: Vec::new(),
@@ -213,11 +216,17 @@ impl Enqueuer {
         let count = shared.map_or(slot.builder.count(), |chunk| chunk.count());
         self.shown = (!state.tails.is_empty()).then(Vec::new);
         let refused_before = self.refused.len();
+        let has_failed = cfg!(feature = "cluster") && self.failures > 0;
+        let proposed =
+            has_failed.then(|| state.machine.queue().map(|queue| queue.proposed_batches())).flatten();
         let pushed = match self.push_marks(queue, &mut state.machine, slot, shared, arrival) {
             Some(pushed) => pushed,
             None => self.push(queue, &mut state.machine, slot, shared, arrival),
         };
         self.accepted = pushed;
+        if let Some(before) = proposed {
+            self.inherit_failures(queue, &mut state.machine, &before);
+        }
         if self.refused.len() > refused_before
             && let Some(machine) = state.machine.queue()
         {

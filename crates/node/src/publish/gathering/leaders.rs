@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use posthouse_cluster::lanes::Messages;
-use posthouse_model::ids::QueueId;
+use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::{Chunk, Records};
+use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
 use posthouse_model::queue_settings::durability::Durability;
 
 use super::enqueue::Enqueuer;
 use super::{BATCH_BYTES_MAX, Publisher, Slot, SlotId};
 use crate::broker::Broker;
 use crate::cluster::remote::Outgoing;
-use crate::queue::handle::QueueHandle;
+use crate::queue::handle::{Machine, QueueHandle};
 use crate::session::waker::SessionWaker;
 
 impl Enqueuer {
@@ -39,6 +40,7 @@ impl Enqueuer {
                 is_numbered: slot.numbered,
                 // Messages for a queue that was replaced since have no origins: a refusal would go unnoticed.
                 must_enter: !slot.tracked,
+                failures: 0,
                 count,
                 records: records.clone(),
                 origins: slot.origins.clone(),
@@ -47,6 +49,25 @@ impl Enqueuer {
             self.effects.sessions.push(shard.waker().clone());
         }
         pressed
+    }
+
+    /// Records earlier delivery failures for the batches that were proposed to a queue after those `before`.
+    #[cold]
+    pub(super) fn inherit_failures(
+        &mut self,
+        queue: &QueueHandle,
+        machine: &mut Machine,
+        before: &[(Seq, Seq)],
+    ) {
+        let Some(machine) = machine.queue() else { return };
+        let attempts = Attempts { failed: self.failures, acquired: 0 };
+        let mut new = machine.proposed_batches();
+        new.retain(|&(first, last)| {
+            before.binary_search(&(first, last)).is_err()
+                && machine.inherit_failures(first, last, self.failures)
+        });
+        let ranges = new.into_iter().map(|(first, last)| AttemptRange { first, last, attempts });
+        self.effects.returned(queue, ranges.collect(), Vec::new());
     }
 }
 
@@ -58,10 +79,11 @@ impl Publisher {
 
     /// Appends a batch that a session has gathered. Their origins are their positions, from `first` on.
     pub(crate) fn append_records(&mut self, id: SlotId, messages: &Messages, first: u64) {
-        if self.enqueuer.as_ref().is_some_and(|enqueuer| enqueuer.must_enter) != messages.must_enter {
+        let terms = self.enqueuer.as_ref().map(|enqueuer| (enqueuer.must_enter, enqueuer.failures));
+        if terms.unwrap_or_default() != (messages.must_enter, messages.failures) {
             self.flush();
             let mut enqueuer = self.take_enqueuer();
-            enqueuer.must_enter = messages.must_enter;
+            (enqueuer.must_enter, enqueuer.failures) = (messages.must_enter, messages.failures);
             self.enqueuer = Some(enqueuer);
         }
         let mut rest = &messages.records[..];

@@ -39,6 +39,8 @@ pub const CONDITION: u8 = 0x40;
 pub const ADOPTED: u8 = 0x41;
 /// Which of some nodes does the node reach? Older nodes do not respond.
 pub const REACHED: u8 = 0x42;
+/// An operator's command for a queue that the node leads, or about its clients. Older nodes do not respond.
+pub const RELAY: u8 = 0x44;
 
 /// Messages for the leader of their queues; these and the next ones need no response.
 pub const BATCH: u8 = 0x20;

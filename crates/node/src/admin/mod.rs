@@ -63,7 +63,18 @@ pub enum AdminError {
     LeavesStream(String),
     /// An alarm is on, for this reason, and the action would add messages.
     #[error("publishers are blocked: the broker is {0}")]
-    Blocked(&'static str),
+    Blocked(String),
+    /// A command failed on another node of the cluster.
+    #[error("on node '{node}': {reason}")]
+    OnNode {
+        /// The node.
+        node: String,
+        /// Its error.
+        reason: String,
+    },
+    /// The leader of a queue did not answer: its link was lost, or its version is too old for the command.
+    #[error("node '{0}', which leads the queue, did not answer: run the command on that node")]
+    NodeSilent(String),
     /// An MQTT session that holds the messages of a configured bridge would be deleted.
     #[error("session '{0}' is the buffer of a bridge; remove the bridge from the configuration first")]
     SessionOfBridge(String),
@@ -409,7 +420,7 @@ pub(crate) fn find_vhost(vhosts: &VirtualHosts, name: &str) -> Result<Arc<Virtua
     vhosts.get(name).map_err(|_| AdminError::NoSuchVhost(name.to_owned()))
 }
 
-/// The queue of that name, and its virtual host.
+/// The queue of that name, which this node must lead, and its virtual host.
 pub(crate) fn find_queue(
     vhosts: &VirtualHosts,
     vhost: &str,
@@ -434,6 +445,8 @@ pub mod mqtt;
 mod parameters;
 pub mod preview;
 pub mod queues;
+mod relay;
+pub mod relayed;
 mod set_policy;
 #[cfg(test)]
 mod tests;

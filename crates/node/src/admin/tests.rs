@@ -139,7 +139,7 @@ fn virtual_hosts_are_deleted_with_everything_in_them() {
         listings::queues(&broker, "v").map(drop),
         listings::exchanges(broker.vhosts(), "v").map(drop),
         listings::bindings(broker.vhosts(), "v").map(drop),
-        listings::consumers(broker.vhosts(), broker.connections(), "v").map(drop),
+        listings::consumers(&broker, "v").map(drop),
         listings::permissions(broker.vhosts(), broker.authorities(), "v").map(drop),
     ] {
         assert_eq!(text(outcome), "virtual host 'v' does not exist");

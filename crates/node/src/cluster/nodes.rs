@@ -195,6 +195,9 @@ pub trait Carrier: Send + Sync + 'static {
 
     /// Sends a batch of messages to a node and blocks for the response; `None` if there is none for now.
     fn carry(&self, node: &str, batch: Bytes) -> Option<Bytes>;
+
+    /// Sends an operator's command to a node and blocks for the response; `None` if there is none.
+    fn relay(&self, node: &str, request: Bytes) -> Option<Bytes>;
 }
 
 /// The threads that forward messages to the queues of other nodes, by node name.

@@ -16,6 +16,12 @@ use smallvec::SmallVec;
 const MESSAGES_MAX: usize = 1024;
 const BYTES_MAX: usize = 1 << 20;
 
+/// A tail of another node that was not polled for this long is removed: that node may have failed.
+const ABANDONED_MS: u64 = 60_000;
+
+/// The number of a node, and of a tail there.
+pub(crate) type Watcher = (u16, u64);
+
 /// A message that passes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Passing<'a> {
@@ -46,6 +52,8 @@ pub(crate) struct Tail {
     is_full: AtomicBool,
     missed: AtomicU64,
     buffer: Mutex<Buffer>,
+    /// Who polls it over the cluster's links, and when last, by the uptime.
+    watcher: Option<(Watcher, AtomicU64)>,
 }
 
 #[derive(Debug, Default)]
@@ -76,7 +84,7 @@ impl Tail {
     /// Creates a tail that copies at most `body_bytes` of each body.
     pub(crate) fn new(body_bytes: usize) -> Self {
         let (is_full, missed, buffer) = (AtomicBool::new(false), AtomicU64::new(0), Mutex::default());
-        Self { body_bytes, is_full, missed, buffer }
+        Self { body_bytes, is_full, missed, buffer, watcher: None }
     }
 
     /// Copies messages, `count` in all, or counts them.
@@ -144,6 +152,25 @@ impl Tails {
         self.0.push(tail);
     }
 
+    /// Returns a watcher's tail, which is added if there is none, and removes abandoned ones.
+    pub(crate) fn of_watcher(&mut self, watcher: Watcher, body_bytes: usize, now_ms: u64) -> Arc<Tail> {
+        let mut found = None;
+        self.0.retain(|tail| match &tail.watcher {
+            Some((other, polled_ms)) if *other == watcher => {
+                polled_ms.store(now_ms, Ordering::Relaxed);
+                found = Some(tail.clone());
+                true
+            }
+            Some((_, polled_ms)) => now_ms < polled_ms.load(Ordering::Relaxed) + ABANDONED_MS,
+            None => true,
+        });
+        found.unwrap_or_else(|| {
+            let tail = Arc::new(Tail { watcher: Some((watcher, now_ms.into())), ..Tail::new(body_bytes) });
+            self.add(tail.clone());
+            tail
+        })
+    }
+
     /// Removes a tail.
     pub(crate) fn remove(&mut self, tail: &Arc<Tail>) {
         self.0.retain(|other| !Arc::ptr_eq(other, tail));
@@ -190,6 +217,15 @@ mod tests {
         assert!(tail.take().sizes.is_empty());
         tails.remove(&tail);
         assert!(tails.is_empty());
+    }
+
+    #[test]
+    fn watcher_keeps_its_tail_while_it_polls() {
+        let mut tails = Tails::default();
+        let (polled, abandoned) = (tails.of_watcher((1, 0), 9, 0), tails.of_watcher((2, 0), 9, 0));
+        assert!(Arc::ptr_eq(&polled, &tails.of_watcher((1, 0), 9, ABANDONED_MS)));
+        tails.show(message(b"x"));
+        assert_eq!((polled.take().sizes.len(), abandoned.take().sizes.len()), (1, 0));
     }
 
     #[test]

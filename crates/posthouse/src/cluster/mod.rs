@@ -5,6 +5,7 @@ mod condition;
 mod first_member;
 mod members;
 mod placement;
+mod relayed;
 mod remote;
 mod survivor;
 
@@ -47,11 +48,14 @@ use crate::config::{self, Settings, Storage};
 use crate::output::terminal::{self, absolute};
 use members::MembershipManager;
 use placement::Placer;
+use relayed::Relayed;
 
 /// The minimum length of a secret, in characters.
 const SECRET_MIN: usize = 16;
 /// How long a node may take to persist forwarded messages and respond.
 const FORWARD_TIME: Duration = Duration::from_secs(60);
+/// How long a node may take for an operator's command, which may search millions of messages.
+const RELAY_TIME: Duration = Duration::from_secs(50);
 /// How long a node may take to describe itself.
 const DESCRIBE_TIME: Duration = Duration::from_secs(2);
 /// How long a node may take to delete a queue: it waits for the other nodes, like any change of definitions.
@@ -377,6 +381,7 @@ impl Node {
     fn serve_nodes(&self, broker: &Arc<Broker>, settings: NodeSettings) {
         let arriving = Arriving { broker: broker.clone(), arrivals: self.arrivals.clone() };
         self.peers.serve(kind::FORWARD, Arc::new(arriving));
+        self.peers.serve(kind::RELAY, Arc::new(Relayed(broker.clone())));
         self.peers.serve(kind::JOIN, self.members.clone());
         self.runtime.spawn(self.members.clone().settle());
         self.runtime.spawn(Placer { members: self.members.clone(), settings }.run());
@@ -458,6 +463,12 @@ impl Carrier for Links {
     fn carry(&self, node: &str, batch: Bytes) -> Option<Bytes> {
         let question = Frame { kind: kind::FORWARD, body: batch, ..Frame::default() };
         self.send(node, Purpose::Data, question, FORWARD_TIME)
+    }
+
+    fn relay(&self, node: &str, request: Bytes) -> Option<Bytes> {
+        // The answer may be large, and must delay neither heartbeats nor confirms.
+        let question = Frame { kind: kind::RELAY, body: request, ..Frame::default() };
+        self.send(node, Purpose::Copy, question, RELAY_TIME)
     }
 
     fn ask(&self, node: &str, about: &About) -> Option<Value> {

@@ -1,6 +1,5 @@
 //! `channels` and `consumers`. Their state lives in the sessions, which are queried for it.
 
-use std::collections::HashMap;
 use std::iter::once;
 use std::sync::Arc;
 
@@ -125,15 +124,10 @@ fn show(call: &Call<'_>) -> Answer {
 
 /// Returns the consumers of the given queues.
 pub(crate) fn consumers(call: &Call<'_>, queues: &[Arc<QueueHandle>]) -> Result<Vec<Value>, Refusal> {
-    let rows = listings::consumers_of(call.broker().connections(), queues)?;
-    let connections = call.broker().connections().list();
-    let connections: HashMap<&str, &ConnectionInfo> =
-        connections.iter().map(|info| (info.name.as_str(), &**info)).collect();
-    Ok(rows.into_iter().map(|row| consumer_value(call, &connections, row)).collect())
+    Ok(listings::consumers_of(call.broker(), queues)?.into_iter().map(consumer_value).collect())
 }
 
-fn consumer_value(call: &Call<'_>, connections: &HashMap<&str, &ConnectionInfo>, row: ConsumerRow) -> Value {
-    let connection = connections.get(&*row.connection);
+fn consumer_value(row: ConsumerRow) -> Value {
     let [(peer_host, peer_port), _] = addresses(&row.connection);
     let mut consumer = json!({
         "ack_required": row.ack_required,
@@ -141,14 +135,14 @@ fn consumer_value(call: &Call<'_>, connections: &HashMap<&str, &ConnectionInfo>,
         "activity_status": row.activity_status,
         "arguments": row.arguments,
         "channel_details": {
-            "client": connection.and_then(|info| info.client_name()),
+            "client": row.client,
             "connection_name": row.connection,
             "name": format!("{} ({})", row.connection, row.channel),
-            "node": call.broker().settings().node_name,
+            "node": row.node,
             "number": row.channel,
             "peer_host": peer_host,
             "peer_port": peer_port,
-            "user": connection.map(|info| &info.user),
+            "user": row.user,
         },
         "consumer_tag": row.consumer_tag,
         // Tools expect a number, also where there is no limit.

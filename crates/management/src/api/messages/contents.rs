@@ -1,5 +1,6 @@
 //! Browsing queues without side effects, and moving, copying, redriving and purging some of their messages.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -142,8 +143,7 @@ fn list(call: &Call<'_>) -> Answer {
         }
     };
     let request = browse::Request { only, ..shown_messages(call)? };
-    let broker = call.broker();
-    let rows = browse::browse(broker.vhosts(), broker.services(), vhost.name(), call.part(1), &request)?;
+    let rows = browse::browse(call.broker(), vhost.name(), call.part(1), &request)?;
     Ok(Reply::Json(serde_json::to_value(rows).unwrap_or_default()))
 }
 
@@ -192,9 +192,16 @@ fn step(call: &Call<'_>, verb: Verb) -> Answer {
         Verb::Redrive => Action::Redrive,
         Verb::Purge => Action::Purge,
     };
+    let writable = (verb == Verb::Redrive).then(|| Arc::new(writable_queues(&mut client)));
     let (vhost, queue) = (vhost.name().to_string(), queue.to_owned());
     let request = Request { vhost, queue, action, filters, count: 0, progress, dry_run };
-    Relocation { client, request, left, rate, began: Instant::now(), done: None }.advance()
+    Relocation { client, request, writable, left, rate, began: Instant::now(), done: None }.advance()
+}
+
+/// Lists the queues that a user may write to.
+fn writable_queues(client: &mut Client) -> BTreeSet<String> {
+    let names = client.vhost.queues().into_iter().map(|queue| queue.definition.name.to_string());
+    names.filter(|name| client.check_access(Permission::Write, ResourceKind::Queue, name).is_ok()).collect()
 }
 
 /// A move, copy, redrive or purge in progress.
@@ -202,6 +209,8 @@ struct Relocation {
     client: Client,
     /// The next step.
     request: Request,
+    /// The queues that dead letters may return to.
+    writable: Option<Arc<BTreeSet<String>>>,
     /// Messages until the requested count is reached.
     left: u64,
     /// Messages per second.
@@ -216,10 +225,8 @@ impl Relocation {
     fn advance(mut self) -> Answer {
         // Batches of a tenth of a second keep the rate even.
         self.request.count = self.rate.map_or(self.left, |rate| (rate / 10).max(1).min(self.left));
-        let (broker, client) = (self.client.broker.clone(), &mut self.client);
-        let mut may_write =
-            |name: &str| client.check_access(Permission::Write, ResourceKind::Queue, name).is_ok();
-        let step = match (relocate::step_as(&broker, &self.request, &mut may_write), &self.done) {
+        let step = relocate::step_as(&self.client.broker, &self.request, self.writable.clone());
+        let step = match (step, &self.done) {
             // The caller needs the progress to continue after the alarm without copying messages twice.
             (Err(AdminError::Blocked(_)), Some(done)) => return Ok(Reply::Json(json!(done))),
             (step, _) => step?,
@@ -296,14 +303,7 @@ fn list_dead_letters(call: &Call<'_>) -> Answer {
             if ready == 0 || queue.has_stream_here || !may_read() {
                 continue;
             }
-            let request = browse::Request { count: EXAMINED, ..browse::Request::default() };
-            let broker = call.broker();
-            // Skip a queue that was deleted meanwhile.
-            let Ok(messages) =
-                browse::browse(broker.vhosts(), broker.services(), vhost.name(), name, &request)
-            else {
-                continue;
-            };
+            let messages = browse::sample(call.broker(), &vhost, queue, EXAMINED);
             rows.extend(dead_letters(&vhost, name, ready, &messages));
         }
     }

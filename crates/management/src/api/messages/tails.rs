@@ -95,9 +95,8 @@ fn tail_exchange(call: &Call<'_>) -> Answer {
 fn tail_queue(call: &Call<'_>) -> Answer {
     let (vhost, name) = (call.vhost()?, call.part(1).to_owned());
     let queue = vhost.find_queue(&name).ok_or_else(Refusal::not_found)?;
-    vhost.check_is_here(&queue)?;
     let mut client = call.client(&vhost)?;
     let mut check = move || client.check_access(Permission::Read, ResourceKind::Queue, &name);
     check()?;
-    live(call, Messages { tailing: Tailing::of_queue(&queue, request(call)?), check })
+    live(call, Messages { tailing: Tailing::of_queue(call.broker(), &queue, request(call)?)?, check })
 }

@@ -148,11 +148,9 @@ pub(crate) fn growth(stats: &QueueStats) -> Option<f64> {
 
 fn has_dead_letters(call: &Call<'_>, stats: &QueueStats) -> bool {
     let definition = &stats.queue.definition;
-    let request = browse::Request { count: 1, ..browse::Request::default() };
-    let broker = call.broker();
-    let first =
-        browse::browse(broker.vhosts(), broker.services(), &definition.vhost, &definition.name, &request);
-    first.is_ok_and(|rows| rows.first().is_some_and(|first| is_dead_letter(first, &definition.name)))
+    let Ok(vhost) = call.broker().vhost(&definition.vhost) else { return false };
+    let first = browse::sample(call.broker(), &vhost, &stats.queue, 1);
+    first.first().is_some_and(|first| is_dead_letter(first, &definition.name))
 }
 
 /// Reports the unroutable messages of the last minute, excluding MQTT, and the exchanges they were published to.

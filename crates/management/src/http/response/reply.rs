@@ -188,10 +188,11 @@ impl From<AdminError> for Refusal {
             | AdminError::NoSuchParameter
             | AdminError::Auth(AuthError::NoSuchUser(_)) => Self::not_found(),
             AdminError::NoAnswer(_)
+            | AdminError::OnNode { .. }
             | AdminError::Unreadable(_)
             | AdminError::Meta(_)
             | AdminError::Storage(_) => Self::fault(error.to_string()),
-            AdminError::Blocked(_) => Self::unavailable(error.to_string()),
+            AdminError::Blocked(_) | AdminError::NodeSilent(_) => Self::unavailable(error.to_string()),
             other => Self::bad_request(other.to_string()),
         }
     }

@@ -23,8 +23,9 @@ use crate::vhost::REPLY_QUEUE_PREFIX;
 use crate::vhost::all::VirtualHosts;
 use crate::vhost::policies::AppliedPolicy;
 
-pub use channels::{ChannelRow, ConsumerRow, channels, consumers, consumers_of};
+pub use channels::{ChannelRow, channels};
 pub use cluster_queues::{all_queues, own_queues};
+pub use consumers::{ConsumerRow, consumers, consumers_of};
 pub use parameter_rows::{GlobalParameterRow, ParameterRow, global_parameters, parameters};
 pub use queue_sizes::SizeColumns;
 pub use queues::{QueueRow, paced_queues, queue_row, queue_state, queues};
@@ -36,6 +37,7 @@ pub use users::{
 
 mod channels;
 mod cluster_queues;
+pub(super) mod consumers;
 mod parameter_rows;
 mod queue_sizes;
 mod queues;

@@ -14,15 +14,17 @@ use posthouse_model::message::record::Record;
 use posthouse_queue::queue::browse::{ChunkView, MessageRun, Which};
 use posthouse_storage::StorageError;
 use posthouse_storage::segment::{Location, is_gone};
-use serde::Serialize;
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
+use crate::admin::AdminError;
 use crate::admin::listings::table_value;
 use crate::admin::messages::filter::MessageFilter;
-use crate::admin::{AdminError, find_queue};
+use crate::admin::relay::QueueCommand;
+use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
-use crate::vhost::all::VirtualHosts;
+use crate::vhost::VirtualHost;
 
 /// Limit of messages shown.
 pub const COUNT_MAX: usize = 1_000;
@@ -43,7 +45,7 @@ pub(crate) const TRIES_MAX: u32 = 10;
 pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// Selects a queue's messages by state.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum Only {
     /// All.
     #[default]
@@ -55,7 +57,7 @@ pub enum Only {
 }
 
 /// Which messages to show, and how much of them.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Request {
     /// Number of ready messages to skip.
     pub skip: u64,
@@ -70,7 +72,7 @@ pub struct Request {
 }
 
 /// A message.
-#[derive(Clone, PartialEq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct MessageRow {
     /// Its position among the selected messages.
     pub position: u64,
@@ -88,7 +90,7 @@ pub struct MessageRow {
 }
 
 /// A message as it was published, wherever it is.
-#[derive(Clone, PartialEq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ContentRow {
     /// Exchange it was published to.
     pub exchange: String,
@@ -103,24 +105,58 @@ pub struct ContentRow {
     /// The body, or the beginning of it.
     pub payload: String,
     /// `string` for UTF-8, or `base64`.
-    pub payload_encoding: &'static str,
+    #[serde(deserialize_with = "read_encoding")]
+    pub payload_encoding: Encoding,
     /// Whether the body is truncated.
     pub truncated: bool,
+}
+
+/// The name of a body's encoding.
+pub type Encoding = &'static str;
+
+fn read_encoding<'de, D: Deserializer<'de>>(from: D) -> Result<Encoding, D::Error> {
+    Ok(if String::deserialize(from)? == "base64" { "base64" } else { "string" })
 }
 
 /// Shows ready and delayed messages of a queue in the order of delivery, as if none was delayed.
 ///
 /// # Errors
-/// There is no such virtual host or queue, or a segment cannot be read.
+/// There is no such virtual host or queue, its leader does not answer, or a segment cannot be read.
 pub fn browse(
-    vhosts: &VirtualHosts,
-    services: &Services,
+    broker: &Broker,
     vhost: &str,
     queue: &str,
     request: &Request,
 ) -> Result<Vec<MessageRow>, AdminError> {
-    let (_, found) = find_queue(vhosts, vhost, queue)?;
-    look(services, &found, Which::Ready, request)
+    broker.on_leader(vhost, queue, &Browse(request.clone())).map(|(rows, _)| rows)
+}
+
+/// Shows messages of a queue, and counts its ready ones.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct Browse(pub(super) Request);
+
+impl QueueCommand for Browse {
+    const NAME: &str = "browse";
+    type Output = (Vec<MessageRow>, u64);
+
+    fn run(
+        &self,
+        broker: &Broker,
+        _: &VirtualHost,
+        queue: &Arc<QueueHandle>,
+    ) -> Result<Self::Output, AdminError> {
+        let rows = look(broker.services(), queue, Which::Ready, &self.0)?;
+        Ok((rows, queue.lock().machine.ready()))
+    }
+}
+
+/// Shows the first messages that this node has of a queue, without their bodies, for surveys of many queues. A follower
+/// also shows delivered ones. There are none if the queue has no replica here, or cannot be read.
+pub fn sample(broker: &Broker, vhost: &VirtualHost, queue: &QueueHandle, count: usize) -> Vec<MessageRow> {
+    if queue.definition.group.is_none() && broker.leader_elsewhere(vhost, queue).is_some() {
+        return Vec::new();
+    }
+    look(broker.services(), queue, Which::Ready, &Request { count, ..Request::default() }).unwrap_or_default()
 }
 
 /// Like [`browse`], for the selected messages of a queue.
@@ -326,7 +362,6 @@ mod tests {
     use posthouse_model::message::props::Properties;
 
     use crate::admin::messages::browse::*;
-    use crate::broker::Broker;
     use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
@@ -366,8 +401,7 @@ mod tests {
         let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
         let queue = fill(&broker, 10, b"hello");
         operations::get(broker.services(), &queue, true, &Arc::default());
-        let shown =
-            |request: Request| browse(broker.vhosts(), broker.services(), "/", "q", &request).unwrap();
+        let shown = |request: Request| browse(&broker, "/", "q", &request).unwrap();
         let two = shown(Request { skip: 3, count: 2, body_bytes: 2, ..Request::default() });
         assert_eq!(ids(&two), [(3, "4".to_owned()), (4, "5".to_owned())]);
         assert_eq!(two[0].number, 4);
@@ -398,14 +432,7 @@ mod tests {
         // The last messages are looked at in a chunk of their own.
         queue.lock().machine.nth(Which::Ready, 0);
         let before = queue.lock().machine.memory_bytes();
-        let rows = browse(
-            broker.vhosts(),
-            broker.services(),
-            "/",
-            "q",
-            &Request { count: 1_000, ..Request::default() },
-        )
-        .unwrap();
+        let rows = browse(&broker, "/", "q", &Request { count: 1_000, ..Request::default() }).unwrap();
         let expected: Vec<_> = (0..100).map(|number| (number, number.to_string())).collect();
         assert_eq!(ids(&rows), expected);
         assert!(
@@ -419,11 +446,7 @@ mod tests {
     #[test]
     fn missing_queue_and_virtual_host_are_named() {
         let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
-        let text = |vhost| {
-            browse(broker.vhosts(), broker.services(), vhost, "nosuch", &Request::default())
-                .unwrap_err()
-                .to_string()
-        };
+        let text = |vhost| browse(&broker, vhost, "nosuch", &Request::default()).unwrap_err().to_string();
         assert_eq!(text("/"), "no queue 'nosuch' in vhost '/'");
         assert_eq!(text("x"), "virtual host 'x' does not exist");
     }

@@ -4,13 +4,17 @@
 use std::sync::Arc;
 
 use posthouse_model::errors::BrokerError;
+use posthouse_model::ids::Seq;
+use serde::{Deserialize, Serialize};
 
 use crate::admin::messages::filter::MessageFilter;
 use crate::admin::messages::lines;
 use crate::admin::messages::relocate::{self, Progress};
-use crate::admin::{AdminError, find_queue};
+use crate::admin::relay::QueueCommand;
+use crate::admin::{AdminError, find_vhost};
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
+use crate::vhost::VirtualHost;
 
 /// Bytes of lines in a part, which its last line may exceed.
 const PART_BYTES: usize = 1 << 20;
@@ -32,46 +36,91 @@ impl Export {
     /// an earlier part ended.
     ///
     /// # Errors
-    /// There is no such virtual host or queue.
+    /// There is no such virtual host or queue, or its leader does not answer.
     pub fn new(
         broker: &Arc<Broker>,
-        (vhost, queue): (&str, &str),
+        (vhost, name): (&str, &str),
         filters: Vec<MessageFilter>,
         count: u64,
         progress: Option<Progress>,
     ) -> Result<Self, AdminError> {
-        let (_, queue) = find_queue(broker.vhosts(), vhost, queue)?;
-        let progress = progress.or_else(|| relocate::begin(&queue));
+        let queue = find_vhost(broker.vhosts(), vhost)?.find_queue(name);
+        let queue = queue.ok_or_else(|| BrokerError::no_queue(vhost, name))?;
+        let progress = match progress {
+            None => broker.on_leader(vhost, name, &BeginExport)?,
+            given => given,
+        };
         Ok(Self { broker: broker.clone(), queue, filters, left: count, progress })
     }
 
     /// Returns the next lines, and their count. The export is complete when `progress` is none.
     ///
     /// # Errors
-    /// A segment cannot be read, or the queue was deleted.
+    /// A segment cannot be read, the queue was deleted, or its leader does not answer.
     pub fn next_part(&mut self) -> Result<(Vec<u8>, u64), AdminError> {
-        let (mut lines, mut count) = (Vec::new(), 0);
+        let (vhost, name) = (&self.queue.definition.vhost, &self.queue.definition.name);
         while let Some(progress) = self.progress.take().filter(|_| self.left > 0) {
-            let from =
-                relocate::examine(self.broker.services(), &self.queue, &progress, &mut |_, record| {
-                    if lines.len() >= PART_BYTES || self.left == 0 {
-                        return false;
-                    }
-                    if self.filters.iter().all(|filter| filter.matches(record)) {
-                        lines::write(record, &mut lines);
-                        (self.left, count) = (self.left - 1, count + 1);
-                    }
-                    true
-                })?;
+            let part = ExportPart { filters: self.filters.clone(), count: self.left, progress };
+            let Lines { text, count, next } = self.broker.on_leader(vhost, name, &part)?;
             if self.queue.lock().deleted {
-                let definition = &self.queue.definition;
-                return Err(BrokerError::no_queue(&definition.vhost, &definition.name).into());
+                return Err(BrokerError::no_queue(vhost, name).into());
             }
-            self.progress = from.filter(|_| self.left > 0).map(|from| Progress { from, ..progress });
-            if !lines.is_empty() {
-                break;
+            self.left -= count;
+            self.progress = next.filter(|_| self.left > 0).map(|from| Progress { from, ..part.progress });
+            if count > 0 {
+                return Ok((text.into_bytes(), count));
             }
         }
-        Ok((lines, count))
+        Ok((Vec::new(), 0))
+    }
+}
+
+/// Finds where an export begins and ends.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct BeginExport;
+
+impl QueueCommand for BeginExport {
+    const NAME: &str = "begin_export";
+    type Output = Option<Progress>;
+
+    fn run(&self, _: &Broker, _: &VirtualHost, queue: &Arc<QueueHandle>) -> Result<Self::Output, AdminError> {
+        Ok(relocate::begin(queue))
+    }
+}
+
+/// Writes the matching messages of one scan, `count` at most.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct ExportPart {
+    filters: Vec<MessageFilter>,
+    count: u64,
+    progress: Progress,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct Lines {
+    text: String,
+    count: u64,
+    /// Where to continue.
+    next: Option<Seq>,
+}
+
+impl QueueCommand for ExportPart {
+    const NAME: &str = "export_part";
+    type Output = Lines;
+
+    fn run(&self, broker: &Broker, _: &VirtualHost, queue: &Arc<QueueHandle>) -> Result<Lines, AdminError> {
+        let (mut text, mut count) = (Vec::new(), 0);
+        let next = relocate::examine(broker.services(), queue, &self.progress, &mut |_, record| {
+            if text.len() >= PART_BYTES || count == self.count {
+                return false;
+            }
+            if self.filters.iter().all(|filter| filter.matches(record)) {
+                lines::write(record, &mut text);
+                count += 1;
+            }
+            true
+        })?;
+        // The lines are JSON, so nothing is replaced.
+        Ok(Lines { text: String::from_utf8_lossy(&text).into_owned(), count, next })
     }
 }

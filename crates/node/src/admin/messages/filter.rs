@@ -17,6 +17,7 @@ use posthouse_model::message::props::named::PropertyValue;
 use posthouse_model::message::props::{HeaderView, Property};
 use posthouse_model::message::record::Record;
 use posthouse_model::text::selector::Selector;
+use serde::{Deserialize, Serialize};
 
 /// Prefix of a selector.
 const SELECTOR: &str = "sql:";
@@ -24,8 +25,27 @@ const SELECTOR: &str = "sql:";
 const BODY: &str = "body:";
 
 /// One condition.
-#[derive(Clone, PartialEq, Debug)]
-pub struct MessageFilter(Condition);
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct MessageFilter {
+    /// As it was given, which is how other nodes get it.
+    text: String,
+    condition: Condition,
+}
+
+impl From<MessageFilter> for String {
+    fn from(filter: MessageFilter) -> Self {
+        filter.text
+    }
+}
+
+impl TryFrom<String> for MessageFilter {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        Self::parse(&text)
+    }
+}
 
 #[derive(Clone, PartialEq, Debug)]
 enum Condition {
@@ -45,15 +65,16 @@ enum Field {
 impl MessageFilter {
     /// Parses `NAME=VALUE`, `NAME`, `sql:SELECTOR` or `body:TEXT`. The error says what was expected and what was found.
     pub fn parse(text: &str) -> Result<Self, String> {
+        let filter = |condition| Self { text: text.to_owned(), condition };
         if let Some(selector) = text.strip_prefix(SELECTOR) {
             let selector =
                 Selector::parse(selector).map_err(|problem| format!("filter: {SELECTOR} {problem}"))?;
-            return Ok(Self(Condition::Selector(selector)));
+            return Ok(filter(Condition::Selector(selector)));
         }
         if let Some(part) = text.strip_prefix(BODY) {
             let is_text = !part.is_empty();
             let expected = || format!("filter: expected a text after {BODY}, got none");
-            return is_text.then(|| Self(Condition::Body(part.to_owned()))).ok_or_else(expected);
+            return is_text.then(|| filter(Condition::Body(part.to_owned()))).ok_or_else(expected);
         }
         let (name, value) = match text.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
@@ -74,12 +95,12 @@ impl MessageFilter {
                 }
             },
         };
-        Ok(Self(Condition::Field(field, value)))
+        Ok(filter(Condition::Field(field, value)))
     }
 
     /// Whether a message matches. One whose header cannot be read does not.
     pub fn matches(&self, record: &Record<'_>) -> bool {
-        let (field, wanted) = match &self.0 {
+        let (field, wanted) = match &self.condition {
             Condition::Field(field, wanted) => (field, wanted),
             Condition::Selector(selector) => {
                 return HeaderView::parse(record.header()).is_ok_and(|header| selector.matches(header));

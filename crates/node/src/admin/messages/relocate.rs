@@ -5,6 +5,7 @@
 //! returns when that is on disk. Between steps the caller can pause or stop. Consumers continue meanwhile, and may take
 //! messages first. Only messages that were there before the first step are touched.
 
+use std::collections::BTreeSet;
 use std::num::ParseIntError;
 use std::sync::Arc;
 
@@ -21,7 +22,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::messages::browse::{self, TRIES_MAX};
 use crate::admin::messages::filter::MessageFilter;
-use crate::admin::{AdminError, find_queue};
+use crate::admin::relay::QueueCommand;
+use crate::admin::{AdminError, find_vhost};
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::queue::handle::QueueHandle;
@@ -31,7 +33,7 @@ use crate::transfer::{self, Mode, Moving, Target, Targets, Transfer};
 use crate::vhost::VirtualHost;
 
 /// An action on messages.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Action {
     /// Return each to the queue that dead-lettered it last.
     Redrive,
@@ -44,7 +46,7 @@ pub enum Action {
 }
 
 /// One step.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {
     /// The virtual host.
     pub vhost: String,
@@ -125,7 +127,7 @@ impl TryFrom<Written> for Progress {
 }
 
 /// Result of a step.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
     /// Messages moved, copied or removed.
     pub messages: u64,
@@ -140,67 +142,87 @@ pub struct Report {
 ///
 /// # Errors
 /// There is no such virtual host or queue, both queues are the same, messages would be removed from a stream,
-/// messages would be copied during an alarm, or a segment cannot be read.
-pub fn step(broker: &Arc<Broker>, request: &Request) -> Result<Report, AdminError> {
-    step_as(broker, request, &mut |_| true)
+/// messages would be copied during an alarm, a segment cannot be read, or the queue's leader does not answer.
+pub fn step(broker: &Broker, request: &Request) -> Result<Report, AdminError> {
+    step_as(broker, request, None)
 }
 
-/// Like [`step`], for a user who may write to some queues only: dead letters from other queues are not redriven.
+/// Like [`step`], for a user who may write only to the queues that are `writable`: dead letters from other queues are
+/// not redriven.
 ///
 /// # Errors
 /// As [`step`].
 pub fn step_as(
-    broker: &Arc<Broker>,
+    broker: &Broker,
     request: &Request,
-    may_write: &mut dyn FnMut(&str) -> bool,
+    writable: Option<Arc<BTreeSet<String>>>,
 ) -> Result<Report, AdminError> {
-    let (vhost, source) = find_queue(broker.vhosts(), &request.vhost, &request.queue)?;
-    let mut targets = Targets::new();
-    if let Action::Move(name) | Action::Copy(name) = &request.action {
-        let queue = vhost.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost.name(), name))?;
-        if Arc::ptr_eq(&queue, &source) {
-            return Err(AdminError::SameQueue(name.clone()));
-        }
-        targets.push(Target::new(queue));
+    let vhost = find_vhost(broker.vhosts(), &request.vhost)?;
+    let source = find(&vhost, &request.queue)?;
+    if let Action::Move(name) | Action::Copy(name) = &request.action
+        && Arc::ptr_eq(&find(&vhost, name)?, &source)
+    {
+        return Err(AdminError::SameQueue(name.clone()));
     }
-    if source.has_stream_here && !matches!(request.action, Action::Copy(_)) {
+    if source.is_stream && !matches!(request.action, Action::Copy(_)) {
         return Err(AdminError::LeavesStream(request.queue.clone()));
     }
-    let Some(progress) = request.progress.clone().or_else(|| begin(&source)) else {
-        return Ok(Report::default());
-    };
-    let mode = if matches!(request.action, Action::Copy(_)) { Mode::Copied } else { Mode::Ready };
-    // Only copies add to the stored messages. Moving and purging can be the way out of an alarm.
-    if let (Action::Copy(_), false, Some(reason)) =
-        (&request.action, request.dry_run, broker.alarms().reason())
-    {
-        return Err(AdminError::Blocked(reason));
-    }
-    let transfer = Transfer::new(broker.mover(), &source, mode, now_ms());
-    let mut chosen = Chosen {
-        vhost: &vhost,
-        request,
-        targets,
-        transfer,
-        purged: Vec::new(),
-        count: 0,
-        stayed: 0,
-        may_write,
-    };
-    let from = examine(broker.services(), &source, &progress, &mut |number, record| {
-        let goes_on = chosen.count < request.count;
-        if goes_on && request.filters.iter().all(|filter| filter.matches(record)) {
-            chosen.add(number, record);
+    broker.on_leader(&request.vhost, &request.queue, &Step { request: request.clone(), writable })
+}
+
+fn find(vhost: &VirtualHost, name: &str) -> Result<Arc<QueueHandle>, BrokerError> {
+    vhost.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost.name(), name))
+}
+
+/// A step that was checked.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct Step {
+    request: Request,
+    writable: Option<Arc<BTreeSet<String>>>,
+}
+
+impl QueueCommand for Step {
+    const NAME: &str = "relocate";
+    const IS_REPEATABLE: bool = false;
+    type Output = Report;
+
+    fn run(
+        &self,
+        broker: &Broker,
+        vhost: &VirtualHost,
+        source: &Arc<QueueHandle>,
+    ) -> Result<Report, AdminError> {
+        let (request, writable) = (&self.request, self.writable.as_deref());
+        let mut targets = Targets::new();
+        if let Action::Move(name) | Action::Copy(name) = &request.action {
+            targets.push(Target::new(find(vhost, name)?));
         }
-        goes_on
-    })?;
-    let left = from.map(|from| Progress { from, until: progress.until });
-    if request.dry_run {
-        return Ok(Report { messages: chosen.count, stayed: chosen.stayed, progress: left });
+        let Some(progress) = request.progress.clone().or_else(|| begin(source)) else {
+            return Ok(Report::default());
+        };
+        let mode = if matches!(request.action, Action::Copy(_)) { Mode::Copied } else { Mode::Ready };
+        // Only copies add to the stored messages. Moving and purging can be the way out of an alarm.
+        if let (Mode::Copied, false, Some(reason)) = (mode, request.dry_run, broker.alarms().reason()) {
+            return Err(AdminError::Blocked(reason.to_owned()));
+        }
+        let transfer = Transfer::new(broker.mover(), source, mode, now_ms());
+        let mut chosen =
+            Chosen { vhost, request, targets, transfer, purged: Vec::new(), count: 0, stayed: 0, writable };
+        let from = examine(broker.services(), source, &progress, &mut |number, record| {
+            let goes_on = chosen.count < request.count;
+            if goes_on && request.filters.iter().all(|filter| filter.matches(record)) {
+                chosen.add(number, record);
+            }
+            goes_on
+        })?;
+        let left = from.map(|from| Progress { from, until: progress.until });
+        if request.dry_run {
+            return Ok(Report { messages: chosen.count, stayed: chosen.stayed, progress: left });
+        }
+        let report = chosen.carry_out(broker.services(), source, left);
+        broker.watch_memory();
+        report
     }
-    let report = chosen.carry_out(broker.services(), &source, left);
-    broker.watch_memory();
-    report
 }
 
 /// Where the first step begins; none if no message is ready.
@@ -248,7 +270,7 @@ struct Chosen<'a> {
     purged: Vec<(Seq, Seq)>,
     count: u64,
     stayed: u64,
-    may_write: &'a mut dyn FnMut(&str) -> bool,
+    writable: Option<&'a BTreeSet<String>>,
 }
 
 impl Chosen<'_> {
@@ -272,7 +294,8 @@ impl Chosen<'_> {
         let queue = origin.and_then(|origin| self.vhost.find_queue(str::from_utf8(origin.queue).ok()?));
         // A message that has returned to the queue where it died needs no redrive.
         let queue = queue.filter(|queue| *queue.definition.name != *self.request.queue);
-        let queue = queue.filter(|queue| (self.may_write)(&queue.definition.name));
+        let queue =
+            queue.filter(|queue| self.writable.is_none_or(|names| names.contains(&*queue.definition.name)));
         let (Some(origin), Some(queue)) = (origin, queue) else {
             self.stayed += 1;
             return;

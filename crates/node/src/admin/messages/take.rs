@@ -8,8 +8,8 @@ use posthouse_queue::delivery::run::Run;
 use posthouse_queue::queue::browse::MessageRun;
 use serde::Serialize;
 
-use crate::admin::messages::browse::{self, ANSWER_BYTES_MAX, MessageRow, Request};
-use crate::admin::{AdminError, find_vhost, operator};
+use crate::admin::messages::browse::{self, ANSWER_BYTES_MAX, Browse, MessageRow, Request};
+use crate::admin::{AdminError, operator};
 use crate::broker::Broker;
 use crate::cluster::remote::deliver;
 use crate::publish::lazy::LazyPublishing;
@@ -47,9 +47,7 @@ pub fn get(
         return take(operator(broker, vhost)?, queue, count, verdict);
     }
     let request = Request { count, only: browse::Only::Ready, body_bytes: usize::MAX, ..Request::default() };
-    let rows = browse::browse(broker.vhosts(), broker.services(), vhost, queue, &request)?;
-    let ready =
-        find_vhost(broker.vhosts(), vhost)?.find_queue(queue).map_or(0, |queue| queue.lock().machine.ready());
+    let (rows, ready) = broker.on_leader(vhost, queue, &Browse(request))?;
     let with_count = |(before, message)| GotRow { message, message_count: ready.saturating_sub(before + 1) };
     Ok((0_u64..).zip(rows).map(with_count).collect())
 }

@@ -2,22 +2,23 @@
 //! changes.
 //!
 //! The queue knows which messages are unacknowledged, but only the sessions know their holders, so the sessions are
-//! queried for the messages that are shown.
+//! queried for the messages that are shown, on all nodes of a cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use posthouse_model::ids::Seq;
+use posthouse_model::ids::{QueueId, Seq};
 use posthouse_queue::queue::browse::Which;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use crate::admin::AdminError;
 use crate::admin::messages::browse::{self, MessageRow, Request};
-use crate::admin::{AdminError, find_queue};
+use crate::admin::relay::{NodeQuery, QueueCommand};
 use crate::broker::Broker;
 use crate::clock::{now_ms, uptime_ms};
 use crate::queue::handle::QueueHandle;
-use crate::session::connections::Connections;
 use crate::session::survey::{self, HeldRun, Wanted};
+use crate::vhost::VirtualHost;
 
 /// An unacknowledged message.
 #[derive(Clone, PartialEq, Debug, Serialize)]
@@ -37,7 +38,7 @@ pub struct UnacknowledgedRow {
 }
 
 /// The holder of an unacknowledged message.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Holder {
     /// The consumer; none if the message was fetched without a consumer, or the consumer has ended.
     pub consumer_tag: Option<Arc<str>>,
@@ -63,30 +64,51 @@ pub fn list(
     queue: &str,
     request: &Request,
 ) -> Result<Vec<UnacknowledgedRow>, AdminError> {
-    let (_, queue) = find_queue(broker.vhosts(), vhost, queue)?;
-    let messages = browse::look(broker.services(), &queue, Which::Unacknowledged, request)?;
+    let (queue, messages) = broker.on_leader(vhost, queue, &ListUnacknowledged(request.clone()))?;
     if messages.is_empty() {
         return Ok(Vec::new());
     }
-    let mut numbers: Vec<Seq> = messages.iter().map(|message| message.number).collect();
+    let mut numbers: Vec<Seq> = messages.iter().map(|(message, _)| message.number).collect();
     // Messages of high priority come first, and have higher numbers.
     numbers.sort_unstable();
-    let held = holders(broker.connections(), vhost, Wanted { queue: queue.id, numbers })?;
-    let attempts = attempts(&queue, &messages);
-    // Both clocks are read once, so that messages delivered together show the same time.
-    let (now_ms, uptime_ms) = (now_ms(), uptime_ms());
-    let rows = messages.into_iter().zip(attempts).filter_map(|(mut message, attempts)| {
-        let (_, (run, holder)) = held.range(..=message.number).next_back()?;
-        if run.last < message.number {
+    let query = ListHolders { vhost: vhost.to_owned(), queue, numbers };
+    let mut held = query.run(broker)?;
+    for node in broker.other_names() {
+        held.extend(broker.query(&node, &query)?);
+    }
+    let held: BTreeMap<Seq, Held> = held.into_iter().map(|held| (held.first, held)).collect();
+    // The clock is read once, so that messages delivered together show the same time.
+    let now_ms = now_ms();
+    let rows = messages.into_iter().filter_map(|(mut message, attempts)| {
+        let (_, held) = held.range(..=message.number).next_back()?;
+        if held.last < message.number {
             return None;
         }
-        message.redelivered |= run.redelivered;
-        let age_ms = uptime_ms.saturating_sub(run.delivered_ms);
-        let delivered_at = now_ms.saturating_sub(age_ms);
-        let holder = Holder { consumer_tag: run.consumer_tag.clone(), ..holder.clone() };
-        Some(UnacknowledgedRow { message, attempts, holder, delivered_at, seconds_ago: age_ms / 1000 })
+        message.redelivered |= held.redelivered;
+        let (holder, delivered_at) = (held.holder.clone(), now_ms.saturating_sub(held.age_ms));
+        Some(UnacknowledgedRow { message, attempts, holder, delivered_at, seconds_ago: held.age_ms / 1000 })
     });
     Ok(rows.collect())
+}
+
+/// Shows a queue's id, and its unacknowledged messages with their failed deliveries.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct ListUnacknowledged(Request);
+
+impl QueueCommand for ListUnacknowledged {
+    const NAME: &str = "list_unacknowledged";
+    type Output = (u64, Vec<(MessageRow, Option<u32>)>);
+
+    fn run(
+        &self,
+        broker: &Broker,
+        _: &VirtualHost,
+        queue: &Arc<QueueHandle>,
+    ) -> Result<Self::Output, AdminError> {
+        let messages = browse::look(broker.services(), queue, Which::Unacknowledged, &self.0)?;
+        let attempts = attempts(queue, &messages);
+        Ok((queue.id.0, messages.into_iter().zip(attempts).collect()))
+    }
 }
 
 /// How often deliveries of these messages have failed.
@@ -101,37 +123,65 @@ fn attempts(queue: &QueueHandle, messages: &[MessageRow]) -> Vec<Option<u32>> {
     messages.iter().map(failed).collect()
 }
 
-/// Finds the holders of these messages, keyed by the first message number of each delivered run.
-fn holders(
-    connections: &Connections,
-    vhost: &str,
-    wanted: Wanted,
-) -> Result<BTreeMap<Seq, (HeldRun, Holder)>, AdminError> {
-    let wanted = Arc::new(wanted);
-    let mut held = BTreeMap::new();
-    let mut add = |runs: Vec<HeldRun>, holder: &Holder| {
-        held.extend(runs.into_iter().map(|run| (run.first, (run, holder.clone()))));
-    };
+/// Finds the holders of some messages among a node's clients.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct ListHolders {
+    vhost: String,
+    queue: u64,
+    /// Ascending.
+    numbers: Vec<Seq>,
+}
 
-    let reports = survey::ask(connections, |info| info.vhost == vhost, Some(wanted.clone()));
-    for report in reports.map_err(AdminError::NoAnswer)? {
-        for channel in report.channels {
-            let name = format!("{} ({})", report.info.name, channel.number);
-            let holder = Holder {
-                channel: Some(name.into()),
-                connection: Some(report.info.name.as_str().into()),
-                client: report.info.client_name().map(Into::into),
-                user: report.info.user.as_str().into(),
-                ..Holder::default()
-            };
-            add(channel.held, &holder);
+/// Messages that were delivered together, with their holder.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct Held {
+    first: Seq,
+    last: Seq,
+    redelivered: bool,
+    age_ms: u64,
+    holder: Holder,
+}
+
+impl NodeQuery for ListHolders {
+    const NAME: &str = "list_holders";
+    type Row = Held;
+
+    fn run(&self, broker: &Broker) -> Result<Vec<Held>, AdminError> {
+        let wanted = Arc::new(Wanted { queue: QueueId(self.queue), numbers: self.numbers.clone() });
+        let reports =
+            survey::ask(broker.connections(), |info| info.vhost == self.vhost, Some(wanted.clone()));
+        let (mut held, uptime_ms) = (Vec::new(), uptime_ms());
+        let mut add = |runs: Vec<HeldRun>, holder: &Holder| {
+            for HeldRun { first, last, consumer_tag, delivered_ms, redelivered } in runs {
+                let holder = Holder { consumer_tag, ..holder.clone() };
+                held.push(Held {
+                    first,
+                    last,
+                    redelivered,
+                    age_ms: uptime_ms.saturating_sub(delivered_ms),
+                    holder,
+                });
+            }
+        };
+        for report in reports.map_err(AdminError::NoAnswer)? {
+            for channel in report.channels {
+                let name = format!("{} ({})", report.info.name, channel.number);
+                let holder = Holder {
+                    channel: Some(name.into()),
+                    connection: Some(report.info.name.as_str().into()),
+                    client: report.info.client_name().map(Into::into),
+                    user: report.info.user.as_str().into(),
+                    ..Holder::default()
+                };
+                add(channel.held, &holder);
+            }
         }
+        for lent in broker.connections().lenders().iter().flat_map(|lender| lender.lent(&wanted)) {
+            let until_ms = now_ms() + lent.left.as_millis() as u64;
+            let holder =
+                Holder { user: lent.user.as_str().into(), leased_until: Some(until_ms), ..Holder::default() };
+            add(lent.runs, &holder);
+        }
+        Ok(held)
     }
-    for lent in connections.lenders().iter().flat_map(|lender| lender.lent(&wanted)) {
-        let until_ms = now_ms() + lent.left.as_millis() as u64;
-        let holder =
-            Holder { user: lent.user.as_str().into(), leased_until: Some(until_ms), ..Holder::default() };
-        add(lent.runs, &holder);
-    }
-    Ok(held)
 }

@@ -7,8 +7,9 @@ use posthouse_model::ids::Seq;
 use posthouse_queue::stream::offsets::StoredOffset;
 use posthouse_queue::stream::publishers::KnownPublisher;
 use posthouse_storage::StorageError;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use crate::admin::relay::QueueCommand;
 use crate::admin::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
@@ -45,20 +46,11 @@ pub enum Tracked {
 /// # Errors
 /// When there is no such stream.
 pub fn stream_tracking(broker: &Broker, vhost: &str, name: &str, which: Tracked) -> Result<Vec<TrackingRow>> {
-    let queue = find_replica(broker, vhost, name)?;
-    let mut state = queue.lock();
-    let (mut offsets, mut publishers) = (Vec::new(), Vec::new());
-    if let Some(stream) = state.machine.stream() {
-        (offsets, publishers) = (stream.stored_offsets(), stream.known_publishers());
-    }
-    drop(state);
-    let row = |kind, name: &[u8], tracking_value| TrackingRow {
-        kind,
-        name: String::from_utf8_lossy(name).into_owned(),
-        tracking_value,
+    let Tracking { offsets, publishers, .. } = tracking(broker, vhost, name)?;
+    let rows = |kind, rows: Vec<(String, u64)>| {
+        rows.into_iter().map(move |(name, tracking_value)| TrackingRow { kind, name, tracking_value })
     };
-    let offsets = offsets.iter().map(|StoredOffset { name, next }| row("offset", name, *next));
-    let publishers = publishers.iter().map(|KnownPublisher { name, last_id }| row("writer", name, *last_id));
+    let (offsets, publishers) = (rows("offset", offsets), rows("writer", publishers));
     Ok(match which {
         Tracked::All => offsets.chain(publishers).collect(),
         Tracked::Offsets => offsets.collect(),
@@ -71,9 +63,7 @@ pub fn stream_tracking(broker: &Broker, vhost: &str, name: &str, which: Tracked)
 /// # Errors
 /// When there is no such stream.
 pub fn offsets(broker: &Broker, vhost: &str, name: &str) -> Result<Range<Seq>> {
-    let queue = find_replica(broker, vhost, name)?;
-    let mut state = queue.lock();
-    Ok(state.machine.stream().map_or(0..0, |stream| stream.floor()..stream.next_seq()))
+    Ok(tracking(broker, vhost, name)?.numbers)
 }
 
 /// Removes the offset that is stored for a name: its next consumer begins where its arguments say.
@@ -118,11 +108,43 @@ fn find_stream(
     Ok((host, queue.ok_or_else(no_stream)?))
 }
 
-/// Finds a stream whose messages are on this node, as leader or follower.
-fn find_replica(broker: &Broker, vhost: &str, name: &str) -> Result<Arc<QueueHandle>> {
+/// Reads what a stream tracks: from this node's replica, which needs no leader, or else from the leader.
+fn tracking(broker: &Broker, vhost: &str, name: &str) -> Result<Tracking> {
     let (host, queue) = find_stream(broker.vhosts(), vhost, name)?;
-    if !queue.has_stream_here || broker.lacks_replica(&queue) {
-        host.check_is_here(&queue)?;
+    match queue.has_stream_here && !broker.lacks_replica(&queue) {
+        true => ListTracking.run(broker, &host, &queue),
+        false => broker.on_leader(vhost, name, &ListTracking),
     }
-    Ok(queue)
+}
+
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct ListTracking;
+
+#[derive(Default, Serialize, Deserialize)]
+pub(in crate::admin) struct Tracking {
+    numbers: Range<Seq>,
+    offsets: Vec<(String, u64)>,
+    publishers: Vec<(String, u64)>,
+}
+
+impl QueueCommand for ListTracking {
+    const NAME: &str = "list_tracking";
+    type Output = Tracking;
+
+    fn run(&self, _: &Broker, _: &VirtualHost, queue: &Arc<QueueHandle>) -> Result<Tracking> {
+        let mut state = queue.lock();
+        let Some(stream) = state.machine.stream() else { return Ok(Tracking::default()) };
+        let numbers = stream.floor()..stream.next_seq();
+        let (offsets, publishers) = (stream.stored_offsets(), stream.known_publishers());
+        drop(state);
+        let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
+        Ok(Tracking {
+            numbers,
+            offsets: offsets.iter().map(|StoredOffset { name, next }| (text(name), *next)).collect(),
+            publishers: publishers
+                .iter()
+                .map(|KnownPublisher { name, last_id }| (text(name), *last_id))
+                .collect(),
+        })
+    }
 }

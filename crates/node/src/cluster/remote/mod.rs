@@ -17,7 +17,7 @@ mod serving;
 mod shard_client;
 mod threads;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -29,6 +29,7 @@ use posthouse_cluster::link::Frame;
 use posthouse_cluster::link::kind;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, MutexGuard, RwLock};
+use posthouse_queue::delivery::consumers::ConsumerId;
 use tokio::sync::oneshot;
 use tracing::warn;
 
@@ -52,6 +53,9 @@ const ELECTION_PAUSE: Duration = Duration::from_millis(10);
 
 /// Acknowledges a frame once it has been handled.
 type Done = oneshot::Sender<()>;
+
+/// For each consumer that a leader serves, by its id in its queue: the number of its session's node, and its id there.
+type Origins = Mutex<HashMap<ConsumerId, (u16, ConsumerId)>>;
 
 /// The transport to other nodes.
 pub trait Wire: Send + Sync + 'static {
@@ -92,6 +96,7 @@ pub(crate) struct Shard {
     waker: Arc<SessionWaker>,
     /// The batches taken from each node.
     receiver: Arc<Mutex<Receiver>>,
+    origins: Arc<Origins>,
     state: Mutex<State>,
 }
 
@@ -195,6 +200,26 @@ impl Shards {
         let nodes = self.nodes.read();
         let nodes: Vec<_> = nodes.values().cloned().collect();
         nodes.into_iter().chain(self.groups.values().cloned())
+    }
+
+    /// For a consumer of a queue that this node leads: its node's number and its id there, unless its session uses the
+    /// queue directly.
+    pub(crate) fn origin_of(&self, queue: &QueueHandle, id: ConsumerId) -> Option<(u16, ConsumerId)> {
+        let shard = match queue.definition.group {
+            Some(group) => self.group(group.get()).cloned(),
+            None => self.node(self.own),
+        };
+        shard?.origins.lock().get(&id).copied()
+    }
+
+    /// The sessions of those among these consumers that use a shard.
+    pub(crate) fn sessions_of(&self, consumers: &HashSet<ConsumerId>) -> Vec<Arc<SessionWaker>> {
+        let mut sessions = Vec::new();
+        for shard in self.all() {
+            let wakers = &shard.lock().wants.wakers;
+            sessions.extend(consumers.iter().filter_map(|id| Some(wakers.get(id)?.session().clone())));
+        }
+        sessions
     }
 
     /// Wakes all threads.

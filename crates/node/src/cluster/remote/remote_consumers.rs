@@ -10,6 +10,7 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::stream::progress::Progress;
 
 use super::reading::Reader;
+use super::{Origins, Shard};
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations;
@@ -24,6 +25,7 @@ pub(super) struct RemoteConsumers {
     free: Vec<u32>,
     /// By node and consumer.
     by_consumer: HashMap<(u64, ConsumerId), u32>,
+    origins: Arc<Origins>,
     /// Queues from which nodes hold or held messages.
     queues: HashMap<QueueId, Weak<QueueHandle>>,
     /// Consumers that may take messages.
@@ -59,10 +61,12 @@ pub(super) struct Changing<'a> {
 }
 
 impl RemoteConsumers {
-    /// Creates an empty list. Queues notify `waker`.
-    pub(super) fn new(waker: Arc<SessionWaker>) -> Self {
+    /// Creates an empty list, which replaces the shard's earlier one.
+    pub(super) fn new(shard: &Shard) -> Self {
+        shard.origins.lock().clear();
         Self {
-            waker,
+            waker: shard.waker.clone(),
+            origins: shard.origins.clone(),
             seats: Vec::new(),
             free: Vec::new(),
             by_consumer: HashMap::new(),
@@ -82,6 +86,7 @@ impl RemoteConsumers {
         let seat = self.seats.get_mut(slot as usize)?.take()?;
         self.free.push(slot);
         self.by_consumer.remove(&(seat.node, seat.consumer));
+        self.origins.lock().remove(&seat.id);
         if self.owners.get(&seat.queue.id).is_some_and(|owner| owner.slot == slot) {
             self.owners.remove(&seat.queue.id);
         }
@@ -152,6 +157,7 @@ impl Changing<'_> {
         };
         added.map_err(|error| error.to_string())?;
         self.seats.by_consumer.insert((node, consumer), slot);
+        self.seats.origins.lock().insert(id, (node as u16, consumer));
         if let Some(since) = since {
             self.seats.owners.insert(queue.id, Owner { slot, since });
         }

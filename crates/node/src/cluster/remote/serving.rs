@@ -58,7 +58,7 @@ impl Serving {
         Self {
             leads: None,
             leader: Leader::default(),
-            consumers: RemoteConsumers::new(shard.waker.clone()),
+            consumers: RemoteConsumers::new(shard),
             postponed: Vec::new(),
             entering: None,
             callers: BTreeMap::new(),
@@ -82,7 +82,7 @@ impl Serving {
         }
         self.leads = leads;
         // Its queues have forgotten their consumers.
-        self.consumers = RemoteConsumers::new(shard.waker.clone());
+        self.consumers = RemoteConsumers::new(shard);
         self.postponed.clear();
         (self.entering, self.leader, self.opens_at) = (None, Leader::default(), None);
         if leads.is_none() {

@@ -178,9 +178,7 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
         Command::ListQueues { vhost } => rows(listings::all_queues(broker, &vhost)?),
         Command::ListExchanges { vhost } => rows(listings::exchanges(broker.vhosts(), &vhost)?),
         Command::ListBindings { vhost } => rows(listings::bindings(broker.vhosts(), &vhost)?),
-        Command::ListConsumers { vhost } => {
-            rows(listings::consumers(broker.vhosts(), broker.connections(), &vhost)?)
-        }
+        Command::ListConsumers { vhost } => rows(listings::consumers(broker, &vhost)?),
         Command::ListConnections {} => rows(listings::connections(broker.connections(), broker.alarms())),
         Command::ListMqttBridges {} => rows(bridges::list(broker.vhosts(), broker.connections())),
         Command::ListMqttConnections {} => rows(sessions::connections(broker.vhosts(), broker.connections())),
@@ -191,13 +189,9 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
             rows(all)
         }
         Command::ListChannels {} => rows(listings::channels(broker.connections(), |_| true)?),
-        Command::BrowseQueue(which) => rows(browse::browse(
-            broker.vhosts(),
-            broker.services(),
-            &which.vhost,
-            &which.name,
-            &which.request()?,
-        )?),
+        Command::BrowseQueue(which) => {
+            rows(browse::browse(broker, &which.vhost, &which.name, &which.request()?)?)
+        }
         Command::ListUnacknowledged(which) => {
             rows(unacknowledged::list(broker, &which.vhost, &which.name, &which.request()?)?)
         }

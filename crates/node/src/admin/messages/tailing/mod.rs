@@ -1,17 +1,23 @@
 //! Live tails for operators: messages that pass an exchange or enter a queue, as they arrive. Nothing is bound, routed
 //! or stored for a tail, and publishers never wait; excess messages are only counted.
 
+pub(in crate::admin) mod relayed;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_model::errors::BrokerError;
+use serde::{Deserialize, Serialize};
 
 use crate::admin::AdminError;
 use crate::admin::messages::browse::{self, ContentRow};
 use crate::admin::messages::filter::MessageFilter;
+use crate::broker::Broker;
+use crate::cluster::of_cluster::OfCluster;
 use crate::monitoring::tail::Tail;
 use crate::queue::handle::QueueHandle;
 use crate::vhost::VirtualHost;
+use relayed::Fetched;
 
 /// Bytes of a body that are shown by default, and at most.
 pub const BODY_BYTES: usize = 1_000;
@@ -24,7 +30,7 @@ pub const RATE: u32 = 100;
 pub const RATE_MAX: u32 = 1_000;
 
 /// Which messages to show, and how much of them.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {
     /// Only messages that match all of these.
     pub filters: Vec<MessageFilter>,
@@ -35,7 +41,7 @@ pub struct Request {
 }
 
 /// Messages since the last poll.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Passed {
     /// The matching messages, in order.
     pub messages: Vec<ContentRow>,
@@ -48,6 +54,8 @@ pub struct Passed {
 pub struct Tailing {
     of: Of,
     tail: Arc<Tail>,
+    /// Replaces `tail` for a queue that is or may be led by another node.
+    fetched: OfCluster<Arc<Fetched>>,
     filters: Vec<MessageFilter>,
     rate: u32,
     /// The start of the current second, and the number of messages shown in it.
@@ -87,15 +95,32 @@ impl Tailing {
     }
 
     /// Shows messages that enter a queue.
-    pub fn of_queue(queue: &Arc<QueueHandle>, request: Request) -> Self {
-        let tailing = Self::new(Of::Queue(queue.clone()), request);
-        queue.lock().tails.add(tailing.tail.clone());
-        tailing
+    ///
+    /// # Errors
+    /// The queue's leader does not answer.
+    pub fn of_queue(
+        broker: &Arc<Broker>,
+        queue: &Arc<QueueHandle>,
+        request: Request,
+    ) -> Result<Self, AdminError> {
+        let tailing = Self::new(Of::Queue(queue.clone()), request.clone());
+        match broker.shards.get().and_then(|shards| shards.of(queue)) {
+            Some(_) => drop(tailing.fetched.set(relayed::start(broker, queue, request)?)),
+            None => queue.lock().tails.add(tailing.tail.clone()),
+        }
+        Ok(tailing)
     }
 
     fn new(of: Of, Request { filters, body_bytes, rate }: Request) -> Self {
         let tail = Arc::new(Tail::new(body_bytes.min(BODY_BYTES_MAX)));
-        Self { of, tail, filters, rate: rate.min(RATE_MAX), shown: (Instant::now(), 0) }
+        Self {
+            of,
+            tail,
+            fetched: OfCluster::new(),
+            filters,
+            rate: rate.min(RATE_MAX),
+            shown: (Instant::now(), 0),
+        }
     }
 
     /// Whether the exchange or queue has been deleted.
@@ -108,25 +133,44 @@ impl Tailing {
 
     /// Returns the messages that passed since the last call. Up to about 1,000 messages between two calls are examined.
     pub fn take(&mut self) -> Passed {
-        let caught = self.tail.take();
-        let mut passed = Passed { messages: Vec::new(), dropped: caught.missed };
         if self.shown.0.elapsed() >= Duration::from_secs(1) {
             self.shown = (Instant::now(), 0);
         }
+        let most = (self.rate - self.shown.1) as usize;
+        let passed = match self.fetched.get() {
+            Some(fetched) => std::mem::take(&mut *fetched.lock()).limited_to(most),
+            None => Passed::of(&self.tail, &self.filters, most),
+        };
+        self.shown.1 += passed.messages.len() as u32;
+        passed
+    }
+}
+
+impl Passed {
+    /// Empties a tail, and keeps the first messages that match, `most` at most.
+    fn of(tail: &Tail, filters: &[MessageFilter], most: usize) -> Self {
+        let caught = tail.take();
+        let mut passed = Self { messages: Vec::new(), dropped: caught.missed };
         for (record, size) in caught.chunk.records().zip(caught.sizes) {
-            if !self.filters.iter().all(|filter| filter.matches(&record)) {
+            if !filters.iter().all(|filter| filter.matches(&record)) {
                 continue;
             }
-            if self.shown.1 >= self.rate {
+            if passed.messages.len() >= most {
                 passed.dropped += 1;
                 continue;
             }
-            self.shown.1 += 1;
             let copied = browse::content(&record, usize::MAX);
             let truncated = copied.payload_bytes < size;
             passed.messages.push(ContentRow { payload_bytes: size, truncated, ..copied });
         }
         passed
+    }
+
+    /// Counts the messages after the first `most` as dropped.
+    fn limited_to(mut self, most: usize) -> Self {
+        self.dropped += self.messages.len().saturating_sub(most) as u64;
+        self.messages.truncate(most);
+        self
     }
 }
 

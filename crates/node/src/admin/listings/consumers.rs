@@ -1,0 +1,283 @@
+//! Listings of consumers. A queue knows a consumer's *seat*, and a session its *subscriber*; in a cluster these may be
+//! on two nodes.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+
+use posthouse_model::ids::{QueueId, Seq};
+use posthouse_queue::delivery::consumers::ConsumerId;
+use posthouse_queue::delivery::single_active::Activity;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::admin::find_vhost;
+use crate::admin::listings::channels::{ask, channel_pid};
+use crate::admin::listings::{Result, table_value};
+use crate::admin::relay::NodeQuery;
+use crate::broker::Broker;
+use crate::queue::handle::QueueHandle;
+use crate::session::connections::ConnectionInfo;
+use crate::session::survey::SessionReport;
+
+/// A consumer.
+#[derive(Clone, PartialEq, Debug, Serialize)]
+pub struct ConsumerRow {
+    /// Its queue.
+    pub queue_name: String,
+    /// The `pid` of its channel.
+    pub channel_pid: String,
+    /// Name of its connection.
+    pub connection: String,
+    /// The number of its channel.
+    pub channel: u16,
+    /// Its tag.
+    pub consumer_tag: String,
+    /// Whether its deliveries must be acknowledged.
+    pub ack_required: bool,
+    /// Limit of unacknowledged deliveries; 0 for no limit.
+    pub prefetch_count: u16,
+    /// Whether its queue delivers to it: not while another one is the single active consumer.
+    pub active: bool,
+    /// `up`, `single_active` or `waiting`
+    pub activity_status: String,
+    /// Whether it is the queue's exclusive consumer.
+    pub exclusive: bool,
+    /// `x-priority`
+    pub priority: i64,
+    /// Milliseconds it has to acknowledge a delivery; none for no limit.
+    pub consumer_timeout: Option<u64>,
+    /// As the client sent them.
+    pub arguments: Value,
+    /// Its number, unique on its node while that runs.
+    pub consumer: u64,
+    /// Its virtual host.
+    pub vhost: String,
+    /// The number of the next message that it reads of a stream; none where that depends on a time, and in queues.
+    #[serde(skip)]
+    pub next_offset: Option<Seq>,
+    /// The node of its connection.
+    #[serde(skip)]
+    pub node: String,
+    /// The user who logged in.
+    #[serde(skip)]
+    pub user: String,
+    /// The client's own name.
+    #[serde(skip)]
+    pub client: Option<String>,
+}
+
+/// A consumer, as its queue knows it.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct Seat {
+    queue: u64,
+    /// The number of its session's node, and its id there.
+    node: u16,
+    id: ConsumerId,
+    active: bool,
+    activity: String,
+    exclusive: bool,
+    priority: i64,
+    timeout_ms: Option<u64>,
+    next_offset: Option<Seq>,
+}
+
+/// A consumer, as its session knows it.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct Subscriber {
+    node: u16,
+    id: ConsumerId,
+    node_name: String,
+    connection: String,
+    user: String,
+    client: Option<String>,
+    channel: u16,
+    channel_pid: String,
+    tag: String,
+    ack_required: bool,
+    prefetch: u16,
+    timeout_ms: Option<u64>,
+    arguments: Value,
+}
+
+/// All consumers of a virtual host's queues; see [`consumers_of`].
+pub fn consumers(broker: &Broker, vhost: &str) -> Result<Vec<ConsumerRow>> {
+    consumers_of(broker, &find_vhost(broker.vhosts(), vhost)?.queues())
+}
+
+/// All consumers of these queues, on any node. Blocks until the sessions that have them have answered; consumers that
+/// began or ended meanwhile are omitted, and so are those that only an offline node knows.
+pub fn consumers_of(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Result<Vec<ConsumerRow>> {
+    let mut seats = own_seats(broker, queues);
+    let mut subscribers = Vec::new();
+    if broker.shards.get().is_some() {
+        seats.extend(seats_elsewhere(broker, queues)?);
+        for (number, node) in broker.nodes().others() {
+            let query = ListSubscribers::of(&seats, number.0);
+            if !query.consumers.is_empty() {
+                subscribers.extend(broker.query(node, &query)?);
+            }
+        }
+    }
+    let own = ListSubscribers::of(&seats, broker.nodes().own.0);
+    subscribers.extend(own_subscribers(broker, queues, &own.consumers)?);
+    let mut subscribers: HashMap<_, _> =
+        subscribers.into_iter().map(|one| ((one.node, one.id), one)).collect();
+    seats.sort_unstable_by_key(|seat| (seat.queue, seat.node, seat.id));
+    let mut rows = Vec::new();
+    for queue in queues {
+        let from = seats.partition_point(|seat| seat.queue < queue.id.0);
+        for seat in seats[from..].iter().take_while(|seat| seat.queue == queue.id.0) {
+            rows.extend(
+                subscribers.remove(&(seat.node, seat.id)).map(|subscriber| row(queue, seat, subscriber)),
+            );
+        }
+    }
+    Ok(rows)
+}
+
+fn row(queue: &QueueHandle, seat: &Seat, subscriber: Subscriber) -> ConsumerRow {
+    ConsumerRow {
+        queue_name: queue.definition.name.to_string(),
+        channel_pid: subscriber.channel_pid,
+        connection: subscriber.connection,
+        channel: subscriber.channel,
+        consumer_tag: subscriber.tag,
+        ack_required: subscriber.ack_required,
+        prefetch_count: subscriber.prefetch,
+        active: seat.active,
+        activity_status: seat.activity.clone(),
+        exclusive: seat.exclusive,
+        priority: seat.priority,
+        consumer_timeout: subscriber.timeout_ms.or(seat.timeout_ms).filter(|_| subscriber.ack_required),
+        arguments: subscriber.arguments,
+        consumer: seat.id,
+        vhost: queue.definition.vhost.to_string(),
+        next_offset: seat.next_offset,
+        node: subscriber.node_name,
+        user: subscriber.user,
+        client: subscriber.client,
+    }
+}
+
+/// The seats in those queues that this node leads.
+fn own_seats(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Vec<Seat> {
+    let (own, mut seats) = (broker.nodes().own.0, Vec::new());
+    for queue in queues {
+        let (from, state) = (seats.len(), queue.lock());
+        for (id, consumer) in state.machine.consumers().iter() {
+            let activity = state.machine.activity(id);
+            seats.push(Seat {
+                queue: queue.id.0,
+                node: own,
+                id,
+                active: activity != Activity::Waiting,
+                activity: activity.name().to_owned(),
+                exclusive: consumer.exclusive,
+                priority: consumer.priority,
+                timeout_ms: state.machine.consumer_timeout_ms(),
+                next_offset: state.machine.reads_from(id),
+            });
+        }
+        drop(state);
+        for seat in &mut seats[from..] {
+            let origin = broker.shards.get().and_then(|shards| shards.origin_of(queue, seat.id));
+            (seat.node, seat.id) = origin.unwrap_or((own, seat.id));
+        }
+    }
+    seats
+}
+
+/// The seats in those queues that other nodes lead.
+fn seats_elsewhere(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Result<Vec<Seat>> {
+    let mut by_leader: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+    for queue in queues {
+        let leader =
+            broker.vhost(&queue.definition.vhost).ok().and_then(|vhost| vhost.home_elsewhere(queue.id));
+        leader.inspect(|leader| by_leader.entry(leader.to_string()).or_default().push(queue.id.0));
+    }
+    let mut seats = Vec::new();
+    for (leader, queues) in by_leader {
+        seats.extend(broker.query(&leader, &ListSeats(queues))?);
+    }
+    Ok(seats)
+}
+
+/// Describes these consumers of this node's sessions, which consume from `queues`.
+fn own_subscribers(
+    broker: &Broker,
+    queues: &[Arc<QueueHandle>],
+    ids: &HashSet<ConsumerId>,
+) -> Result<Vec<Subscriber>> {
+    let through_leaders = broker.shards.get().map(|shards| shards.sessions_of(ids)).unwrap_or_default();
+    let mut sessions: HashSet<_> = through_leaders.iter().map(Arc::as_ptr).collect();
+    for queue in queues {
+        let state = queue.lock();
+        sessions.extend(
+            state.machine.consumers().iter().map(|(_, consumer)| Arc::as_ptr(consumer.waker.session())),
+        );
+    }
+    let is_asked = |info: &ConnectionInfo| sessions.contains(&Arc::as_ptr(&info.waker));
+    let (node, mut subscribers) = (broker.nodes().own.0, Vec::new());
+    for SessionReport { info, consumers, .. } in ask(broker.connections(), is_asked)? {
+        for consumer in consumers.into_iter().filter(|consumer| ids.contains(&consumer.id)) {
+            subscribers.push(Subscriber {
+                node,
+                id: consumer.id,
+                node_name: broker.settings().node_name.clone(),
+                connection: info.name.clone(),
+                user: info.user.clone(),
+                client: info.client_name(),
+                channel: consumer.channel,
+                channel_pid: channel_pid(&info, consumer.channel),
+                tag: consumer.tag,
+                ack_required: consumer.ack_required,
+                prefetch: consumer.prefetch,
+                timeout_ms: consumer.timeout_ms,
+                arguments: table_value(&consumer.arguments),
+            });
+        }
+    }
+    Ok(subscribers)
+}
+
+fn find_queues(broker: &Broker, ids: &[u64]) -> Vec<Arc<QueueHandle>> {
+    ids.iter().filter_map(|id| broker.vhosts().queue_by_id(QueueId(*id))).collect()
+}
+
+/// Lists the seats in the queues with these ids.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct ListSeats(Vec<u64>);
+
+impl NodeQuery for ListSeats {
+    const NAME: &str = "list_seats";
+    type Row = Seat;
+
+    fn run(&self, broker: &Broker) -> Result<Vec<Seat>> {
+        Ok(own_seats(broker, &find_queues(broker, &self.0)))
+    }
+}
+
+/// Describes consumers of a node's sessions.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct ListSubscribers {
+    queues: Vec<u64>,
+    consumers: HashSet<ConsumerId>,
+}
+
+impl ListSubscribers {
+    fn of(seats: &[Seat], node: u16) -> Self {
+        let of_node = seats.iter().filter(|seat| seat.node == node);
+        let (mut queues, consumers): (Vec<_>, _) = of_node.map(|seat| (seat.queue, seat.id)).unzip();
+        queues.dedup();
+        Self { queues, consumers }
+    }
+}
+
+impl NodeQuery for ListSubscribers {
+    const NAME: &str = "list_subscribers";
+    type Row = Subscriber;
+
+    fn run(&self, broker: &Broker) -> Result<Vec<Subscriber>> {
+        own_subscribers(broker, &find_queues(broker, &self.queues), &self.consumers)
+    }
+}

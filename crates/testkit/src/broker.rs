@@ -50,6 +50,8 @@ pub struct Options {
     pub open_files: Option<u32>,
     /// Whether it has the HTTP API.
     pub http: bool,
+    /// Whether it stays a single broker where tests run against clusters.
+    pub standalone: bool,
 }
 
 impl Options {
@@ -61,6 +63,7 @@ impl Options {
             listeners: Vec::new(),
             open_files: None,
             http: false,
+            standalone: false,
         }
     }
 
@@ -82,6 +85,13 @@ impl Options {
     #[must_use]
     pub fn http(mut self) -> Self {
         self.http = true;
+        self
+    }
+
+    /// Keeps it a single broker where tests run against clusters, for a test of what only such a broker does.
+    #[must_use]
+    pub fn standalone(mut self) -> Self {
+        self.standalone = true;
         self
     }
 

@@ -22,7 +22,7 @@ impl OtherNodes {
     /// Chooses their addresses, if a broker with these options is to have other nodes.
     pub(crate) fn wanted_for(options: &Options) -> Option<Self> {
         std::env::var_os(IN_CLUSTER)?;
-        if options.listeners.iter().any(|(flag, _)| *flag == "--cluster") {
+        if options.standalone || options.listeners.iter().any(|(flag, _)| *flag == "--cluster") {
             return None;
         }
         let secret = TempDir::new().expect("a temporary directory");

@@ -141,7 +141,8 @@ fn consumer_that_sends_without_reading_stays_connected() {
 #[test]
 fn throttled_publisher_may_be_silent() {
     repeat_if_slow(SILENCE_MS, |limit| {
-        let options = Options::memory().set("POSTHOUSE__MEMORY__WATERMARK", "16MiB");
+        // A node of a cluster has a log, and pages messages out instead.
+        let options = Options::memory().standalone().set("POSTHOUSE__MEMORY__WATERMARK", "16MiB");
         let broker = Broker::start(options.set("POSTHOUSE__MEMORY__BUDGET", "16MiB"));
         let (mut peer, interval) = beating(&broker, limit);
         peer.declare(1, &Queue::named("q"));

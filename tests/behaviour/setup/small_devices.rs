@@ -19,7 +19,9 @@ fn disk_bytes(folder: &Path) -> u64 {
 
 #[test]
 fn idle_broker_takes_little_memory_and_disk() {
-    let mut broker = Broker::start(Options::log().http().set("POSTHOUSE__SERVER__PROFILE", "edge"));
+    // The figures are those of a broker without links and replicas.
+    let mut broker =
+        Broker::start(Options::log().standalone().http().set("POSTHOUSE__SERVER__PROFILE", "edge"));
     drop(broker.peer());
     assert!(disk_bytes(broker.data_dir()) < 4_000_000);
     let status = format!("/proc/{}/status", broker.process().id());

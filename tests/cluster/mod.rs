@@ -1,5 +1,6 @@
 //! Brokers that are one cluster.
 
+mod any_node;
 mod bridges;
 mod consuming;
 mod converting;
@@ -196,11 +197,6 @@ fn classic_queue_receives_publishes_from_any_node() {
             (queues[0]["messages"] == 6 && queues[0]["node"] == "rabbit-1@test").then_some(())
         });
     }
-    // Commands that scan the messages are refused on other nodes, instead of seeing an empty queue.
-    for words in [&["purge_messages", "orders"][..], &["redrive_queue", "orders"]] {
-        let complaint = cluster.nodes[1].ctl_refused(words);
-        assert!(complaint.contains("rabbit-1@test"), "{complaint}");
-    }
     let http = cluster.nodes[1].http();
     let (_, leased) = http.send("POST", "queues/%2F/orders/leases", &json!({"wait": 30}));
     assert_eq!(leased["messages"].as_array().map(Vec::len), Some(1), "{leased}");
@@ -249,7 +245,11 @@ fn majority_continues_without_a_node_which_catches_up_on_return() {
     assert_eq!(nodes[0]["running"], Value::Bool(false), "{nodes}");
     assert_eq!(cluster.nodes[2].http().get("queues/%2F/orders")["state"], "down");
     let complaint = cluster.nodes[2].ctl_refused(&["delete_queue", "orders"]);
-    assert!(complaint.ends_with("is down or inaccessible"), "{complaint}");
+    let down = "home node 'rabbit-1@test' of durable queue 'orders' in vhost '/' is down or inaccessible";
+    assert_eq!(complaint, down);
+    assert_eq!(cluster.nodes[2].ctl_refused(&["browse_queue", "orders"]), down);
+    let passive = Queue::passive("orders");
+    cluster.nodes[2].peer().refused(1, &passive.method(), 404, &format!("NOT_FOUND - {down}"));
     // Messages published to its queue wait for its return.
     let mut peer = cluster.nodes[1].peer();
     publish(&mut peer, "", "orders", "patient");

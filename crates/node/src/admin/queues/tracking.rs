@@ -108,12 +108,14 @@ fn find_stream(
     Ok((host, queue.ok_or_else(no_stream)?))
 }
 
-/// Reads what a stream tracks: from this node's replica, which needs no leader, or else from the leader.
+/// Reads what a stream tracks from its leader, or without one from this node's replica, which may be behind.
 fn tracking(broker: &Broker, vhost: &str, name: &str) -> Result<Tracking> {
     let (host, queue) = find_stream(broker.vhosts(), vhost, name)?;
-    match queue.has_stream_here && !broker.lacks_replica(&queue) {
-        true => ListTracking.run(broker, &host, &queue),
-        false => broker.on_leader(vhost, name, &ListTracking),
+    let has_replica = queue.has_stream_here && !broker.lacks_replica(&queue);
+    let is_led = broker.leader_elsewhere(&host, &queue).is_some_and(|leader| broker.is_online(&leader));
+    match (is_led || !has_replica).then(|| broker.on_leader(vhost, name, &ListTracking)) {
+        Some(answer) if answer.is_ok() || !has_replica => answer,
+        _ => ListTracking.run(broker, &host, &queue),
     }
 }
 

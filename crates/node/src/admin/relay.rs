@@ -51,7 +51,7 @@ pub(super) struct Request<'a, A> {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Answer<T> {
     Done(T),
-    /// The node does not lead the queue, and has done nothing.
+    /// The node does not lead the queue yet or any more, and has done nothing.
     NotLeader,
     /// As [`AdminError::Blocked`].
     Blocked(String),
@@ -73,6 +73,10 @@ impl Broker {
             let host = find_vhost(self.vhosts(), vhost)?;
             let queue = host.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost, name))?;
             let Some(leader) = self.leader_elsewhere(&host, &queue) else {
+                if self.is_opening(&queue) && begun.elapsed() <= ELECTION_TIME {
+                    thread::sleep(PAUSE);
+                    continue;
+                }
                 return command.run(self, &host, &queue);
             };
             let target = Some((vhost.to_owned(), name.to_owned()));

@@ -43,7 +43,7 @@ fn command<C: QueueCommand>(broker: &Broker, request: &Request<'_, &RawValue>) -
     let (vhost, name) = request.queue.as_ref()?;
     let led = broker.vhost(vhost).ok().and_then(|vhost| {
         let queue = vhost.find_queue(name).filter(|queue| vhost.home_elsewhere(queue.id).is_none())?;
-        Some((vhost, queue))
+        (!broker.is_opening(&queue)).then_some((vhost, queue))
     });
     match led {
         Some((vhost, queue)) => answer(command.run(broker, &vhost, &queue)),

@@ -17,7 +17,7 @@ const COUNT_TIME: Duration = Duration::from_secs(3);
 /// How long it waits for messages that are buffered for a queue of another node. A full queue does not take them.
 const FORWARD_TIME: Duration = Duration::from_secs(1);
 
-/// The pause between two looks at messages that are on their way.
+/// The pause between two checks meanwhile.
 const PAUSE: Duration = Duration::from_millis(1);
 
 impl Broker {
@@ -35,7 +35,8 @@ impl Broker {
             return Ok(());
         }
         let is_led = tokio::task::block_in_place(|| {
-            if !shard.wait_for_leader() || !shard.reaches_leader() {
+            wait_until(COUNT_TIME, || shard.reaches_leader() || !self.can_elect(queue));
+            if !shard.reaches_leader() {
                 return false;
             }
             match queue.definition.group {

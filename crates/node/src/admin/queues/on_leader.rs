@@ -64,7 +64,8 @@ impl Broker {
             }
             About::Counts { vhost, queue } => {
                 let vhost = self.vhost(vhost).ok()?;
-                let queue = vhost.find_queue(queue).filter(|queue| vhost.check_is_here(queue).is_ok())?;
+                let queue = vhost.find_queue(queue).filter(|queue| vhost.check_is_here(queue).is_ok());
+                let queue = queue.filter(|queue| !self.is_opening(queue))?;
                 let Declared { messages, consumers, .. } = Declared::of(queue);
                 return Some(json!([messages, consumers]));
             }

@@ -118,6 +118,8 @@ struct State {
     /// Identifies the present leadership of this node; none while another one leads. It changes even within a term,
     /// because queues forget their consumers in between, and lanes forget their nodes.
     leadership: Option<u64>,
+    /// The last leadership in which the nodes have reported their consumers and holds.
+    opened: Option<u64>,
     /// The number of the next leadership.
     next_leadership: u64,
     wants: ShardClient,
@@ -249,6 +251,13 @@ impl Broker {
     #[inline]
     pub(crate) fn replicated_shard_of(&self, queue: &QueueHandle) -> Option<&Arc<Shard>> {
         queue.definition.group.and_then(|group| self.shards.get()?.group(group.get()))
+    }
+
+    /// Whether this node, as a replicated queue's new leader, does not know its consumers and deliveries yet.
+    #[inline]
+    pub(crate) fn is_opening(&self, queue: &QueueHandle) -> bool {
+        let state = self.replicated_shard_of(queue).map(|shard| shard.lock());
+        state.is_some_and(|state| state.leadership.is_none() || state.opened != state.leadership)
     }
 
     /// Receives a frame from another node. The result resolves once the frame has been handled.

@@ -54,6 +54,13 @@ impl Broker {
         replicated.is_some_and(|(group, groups)| !groups.has_replica(group))
     }
 
+    /// Whether a queue is replicated, and this node reaches enough of its replicas for an election.
+    pub(crate) fn can_elect(&self, queue: &QueueHandle) -> bool {
+        let replicated = queue.definition.group.zip(self.services().groups());
+        let nodes = replicated.map(|(group, groups)| groups.nodes_of(group.get()));
+        nodes.is_some_and(|nodes| self.count_online(&nodes) >= nodes.majority)
+    }
+
     /// Waits until this node has applied everything that a quorum queue had committed before the call. Returns false
     /// while the queue has no leader.
     pub fn catch_up_queue(&self, queue: &QueueHandle) -> bool {

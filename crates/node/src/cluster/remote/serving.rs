@@ -212,6 +212,7 @@ impl Serving {
             self.opens_at = None;
             GroupId::new(shard.group).into_iter().for_each(|group| broker.open_queues(group));
             self.consumers.list_all();
+            shard.lock().opened = self.leads;
         }
     }
 

@@ -309,6 +309,14 @@ impl MembershipManager {
         online < all && self.place.borrow().as_ref().is_some_and(|placement| placement.is_for(nodes))
     }
 
+    /// Wants the founders in the groups until the membership changes, so that any leader adds a replica again that an
+    /// earlier one has removed for its damage. The node must have caught up.
+    pub(super) fn want_founders(&self, founders: &BTreeSet<u64>) {
+        if !founders.is_empty() {
+            self.want.send_modify(|wanted| _ = wanted.get_or_insert_with(|| founders.clone()));
+        }
+    }
+
     /// Marks this node as a full member once its replicas are voters.
     pub(super) async fn settle(self: Arc<Self>) {
         let own = self.own();

@@ -239,6 +239,7 @@ impl Prepared {
         members.changed();
         let node = Node { runtime, peers, group, definitions, members, arrivals: Arc::default() };
         node.catch_up();
+        node.members.want_founders(&founders);
         if is_first || cluster.has_only_first_member() || options.definitions.is_some() {
             start::define_first(broker, options).map_err(text)?;
         }

@@ -265,8 +265,7 @@ pub fn set_permissions(broker: &Broker, user: &str, vhost: &str, patterns: [&str
 /// Removes a user's permissions in a virtual host; missing ones are no error.
 pub fn clear_permissions(broker: &Broker, user: &str, vhost: &str) -> Result<()> {
     check_vhost(broker.vhosts(), vhost)?;
-    let changes = broker.authorities().clear_permissions(user, vhost)?;
-    persist_auth(broker.store(), &changes)?;
+    clear_in_cluster(broker, || broker.authorities().clear_permissions(user, vhost))?;
     broker.events().emit("permission.deleted", |fields| fields.text("user", user).text("vhost", vhost));
     Ok(())
 }
@@ -325,8 +324,7 @@ pub fn clear_topic_permissions(
     exchange: Option<&str>,
 ) -> Result<()> {
     check_vhost(broker.vhosts(), vhost)?;
-    let changes = broker.authorities().clear_topic_permissions(user, vhost, exchange)?;
-    persist_auth(broker.store(), &changes)?;
+    clear_in_cluster(broker, || broker.authorities().clear_topic_permissions(user, vhost, exchange))?;
     broker.events().emit("topic.permission.deleted", |fields| fields.text("user", user).text("vhost", vhost));
     Ok(())
 }
@@ -430,6 +428,16 @@ pub(crate) fn find_queue(
     let queue = vhost.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost.name(), name))?;
     vhost.check_is_here(&queue)?;
     Ok((vhost, queue))
+}
+
+/// Removes permissions, including those that this node does not know yet.
+fn clear_in_cluster(
+    broker: &Broker,
+    clear: impl Fn() -> std::result::Result<Vec<AuthChange>, AuthError>,
+) -> Result<()> {
+    let cleared = broker
+        .find_in_cluster(|| Some(clear()).filter(|changes| !changes.as_ref().is_ok_and(Vec::is_empty)))?;
+    persist_auth(broker.store(), &cleared.transpose()?.unwrap_or_default())
 }
 
 fn persist_auth(store: &Store, changes: &[AuthChange]) -> Result<()> {

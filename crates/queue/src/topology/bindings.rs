@@ -49,6 +49,15 @@ impl Topology {
         Ok(Vec::from_iter(stored))
     }
 
+    /// Returns whether a binding exists.
+    pub fn has_binding(&self, binding: &BindingRecord) -> bool {
+        let source = self.exchange_id(&binding.source).and_then(|source| self.at(source));
+        let ends = source.zip(self.find_destination(&binding.destination).ok());
+        let sets = ends.and_then(|(source, to)| source.bindings.get(&(to, binding.routing_key.clone())));
+        let arguments = EncodedArguments::new(&sorted_arguments(binding.arguments.clone()));
+        sets.is_some_and(|sets| sets.get(&arguments).is_some())
+    }
+
     /// Removes a binding, and the source if it is auto-delete and that was its last. Anything missing is fine,
     /// the default exchange is refused.
     pub fn unbind(&mut self, binding: BindingRecord) -> Result<Vec<TopologyChange>, BrokerError> {

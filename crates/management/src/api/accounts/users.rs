@@ -129,7 +129,8 @@ fn delete_many(call: &Call<'_>) -> Answer {
     let users = users.ok_or_else(|| Refusal::bad_request("expected users to be a list of names"))?;
     for user in users.iter().filter_map(Value::as_str) {
         // A user who no longer exists counts as deleted.
-        if call.broker().authorities().identity(user).is_some() {
+        let found = call.broker().find_in_cluster(|| call.broker().authorities().identity(user));
+        if found.map_err(admin::AdminError::from)?.is_some() {
             admin::delete_user(call.broker(), user)?;
         }
     }

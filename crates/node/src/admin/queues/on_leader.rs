@@ -49,6 +49,8 @@ impl Broker {
             }
             About::Delete { vhost, queue, unused, empty } => {
                 let (vhost, when) = (self.vhost(vhost).ok()?, DeleteIf { unused: *unused, empty: *empty });
+                // The other node may know a declaration that this one does not.
+                self.find_in_cluster(|| vhost.find_queue(queue)).ok()?;
                 let deleted = self.delete_queue(&vhost, queue, when, None);
                 if deleted.is_ok() {
                     // The client may next declare a queue of the same name, which must be ordered after the deletion.

@@ -299,6 +299,23 @@ impl Broker {
         }
     }
 
+    /// Whether other nodes may have definitions that this one does not know yet.
+    #[inline]
+    pub fn shares_definitions(&self) -> bool {
+        self.shared.get().is_some()
+    }
+
+    /// Returns what `find` finds, if necessary once this node has all definitions that others have now. May block.
+    ///
+    /// # Errors
+    /// When no majority of the nodes answers in time.
+    pub fn find_in_cluster<T>(&self, find: impl Fn() -> Option<T>) -> Result<Option<T>, MetaError> {
+        match (find(), self.shared.get().and_then(Weak::upgrade)) {
+            (None, Some(definitions)) => definitions.catch_up().map(|()| find()),
+            (found, _) => Ok(found),
+        }
+    }
+
     /// Whether a definition is absent from the cluster, and this node has no pending change to it.
     fn is_deleted(&self, key: &Key) -> bool {
         let definitions = self.shared.get().and_then(Weak::upgrade);

@@ -10,7 +10,7 @@ use posthouse_queue::delivery::run::Run;
 use super::delivery_headers::with_attempts;
 use super::push_body;
 use crate::amqp::channel;
-use crate::amqp::session::{DeferredGet, Failure, Session};
+use crate::amqp::session::{Deferred, DeferredGet, Failure, Session};
 
 const GET_IDS: (u16, u16) = (60, 70);
 
@@ -23,7 +23,9 @@ impl Session {
         let (publishing, deliveries) = (&mut self.publishing, &mut channel.deliveries);
         match self.consuming.get(&self.client, publishing, deliveries, &queue, no_ack)? {
             Got::Nothing => self.send(number, &Method::BasicGetEmpty {}),
-            Got::NotYet => self.deferred = Some(DeferredGet { channel: number, queue: name, no_ack }),
+            Got::NotYet => {
+                self.deferred = Some(Deferred::Get(DeferredGet { channel: number, queue: name, no_ack }))
+            }
             Got::Message { run, tag, left } => self.write_get_ok(number, &run, tag, left),
         }
         Ok(())
@@ -41,8 +43,10 @@ impl Session {
     }
 
     /// Retries a `basic.get` that waited for its message to be paged in.
-    pub(crate) fn retry_deferred(&mut self) -> Result<(), Failure> {
-        let Some(DeferredGet { channel, queue, no_ack }) = self.deferred.take() else { return Ok(()) };
+    pub(crate) fn retry_get(
+        &mut self,
+        DeferredGet { channel, queue, no_ack }: DeferredGet,
+    ) -> Result<(), Failure> {
         match self.basic_get(channel, &queue, no_ack) {
             Ok(()) => Ok(()),
             Err(error) => self.fail(channel, Failure { error, ids: GET_IDS }),

@@ -257,7 +257,7 @@ impl Session {
 
     /// Ends a channel's consumers and requeues its outstanding deliveries.
     pub(crate) fn release_channel(&mut self, number: u16) {
-        self.deferred.take_if(|get| get.channel == number);
+        self.deferred.take_if(|deferred| deferred.channel() == number);
         self.publishing.forget_channel(number);
         let Some(channel) = channel::find(&mut self.channels, number) else { return };
         self.unfinished_bytes -= channel.incoming.take().map_or(0, |incoming| incoming.bytes());

@@ -71,7 +71,7 @@ impl Session {
     }
 }
 
-fn exchange_binding(
+pub(super) fn exchange_binding(
     source: &str,
     destination: &str,
     routing_key: &str,

@@ -101,7 +101,7 @@ impl Session {
         }
     }
 
-    fn queue_binding(
+    pub(super) fn queue_binding(
         &mut self,
         number: u16,
         queue: &str,

@@ -30,6 +30,7 @@ use posthouse_node::session::waker::Inbox;
 
 use super::channel::{self, Channel};
 use super::handshake::{Agreed, write_close};
+use super::methods::removals::DeferredRemoval;
 use crate::net::outbox::{Outbox, STOP_READING_BYTES};
 use crate::net::protocol::{self, FinalOutput, Session as _};
 
@@ -39,7 +40,24 @@ impl fmt::Display for Failure {
     }
 }
 
-/// A `basic.get` that waits for its message to be read from a segment. Later frames of the connection wait with it.
+/// A method that waits. Later frames of the connection wait with it.
+#[derive(Debug)]
+pub(crate) enum Deferred {
+    Get(DeferredGet),
+    Removal(DeferredRemoval),
+}
+
+impl Deferred {
+    pub(super) fn channel(&self) -> u16 {
+        match self {
+            Self::Get(DeferredGet { channel, .. }) | Self::Removal(DeferredRemoval { channel, .. }) => {
+                *channel
+            }
+        }
+    }
+}
+
+/// A `basic.get` that waits for its message to be read from a segment.
 #[derive(Debug)]
 pub(crate) struct DeferredGet {
     pub(super) channel: u16,
@@ -96,7 +114,7 @@ pub(crate) struct Session {
     /// Output is held until these positions have passed: replies promise durable definitions.
     pub(crate) gate: Positions,
     /// Stops the input while it waits.
-    pub(crate) deferred: Option<DeferredGet>,
+    pub(crate) deferred: Option<Deferred>,
     /// Exclusive queues of this connection.
     pub(crate) exclusive: Vec<Arc<QueueHandle>>,
     /// Bytes of messages that were received in part, on all channels.
@@ -171,19 +189,36 @@ impl Session {
             let (kind, payload) = (frame.kind as u8, Octets::snippet(frame.payload));
             return Err(Failure::general(FrameError::UnknownKind { kind, payload }.reply()));
         }
-        let method = Method::decode(frame.payload).map_err(|e| Failure { error: e.reply(), ids: e.ids() })?;
+        let method = decode(frame.payload)?;
         if number == 0 {
             self.on_connection_method(&method)?;
-            return Ok(0);
+        } else if self.removes_unknown(number, &method) {
+            self.defer_removal(number, frame.payload);
+        } else {
+            self.run_method(number, &method)?;
         }
-        match self.on_channel_method(number, &method) {
-            Ok(()) => Ok(0),
+        Ok(0)
+    }
+
+    /// Handles a method on a channel, and closes the channel if it fails.
+    #[inline]
+    pub(super) fn run_method(&mut self, number: u16, method: &Method<'_>) -> Result<(), Failure> {
+        match self.on_channel_method(number, method) {
+            Ok(()) => Ok(()),
             Err(error) => {
                 // The channel limit error names no method.
                 let blamed = error.code != ReplyCode::NotAllowed || !matches!(method, Method::ChannelOpen {});
                 let ids = if blamed { method.ids() } else { (0, 0) };
-                self.fail(number, Failure { error, ids }).map(|()| 0)
+                self.fail(number, Failure { error, ids })
             }
+        }
+    }
+
+    fn retry_deferred(&mut self) -> Result<(), Failure> {
+        match self.deferred.take() {
+            Some(Deferred::Get(get)) => self.retry_get(get),
+            Some(Deferred::Removal(removal)) => self.retry_removal(removal),
+            None => Ok(()),
         }
     }
 
@@ -391,6 +426,12 @@ impl protocol::Session for Session {
             find_answer: Box::new(move |input| find_close(input, frame_max)),
         }
     }
+}
+
+/// Decodes the payload of a method frame.
+#[inline]
+pub(super) fn decode(payload: &[u8]) -> Result<Method<'_>, Failure> {
+    Method::decode(payload).map_err(|e| Failure { error: e.reply(), ids: e.ids() })
 }
 
 /// Looks for `connection.close-ok`, or a `connection.close` that crossed ours. Returns the bytes consumed, and whether

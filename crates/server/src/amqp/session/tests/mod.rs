@@ -16,7 +16,7 @@ use posthouse_node::session::connections::ConnectionInfo;
 use posthouse_node::session::protocol::Protocol;
 use posthouse_node::session::waker::Inbox;
 
-use super::{DeferredGet, Failure, Peer, Session};
+use super::{Deferred, DeferredGet, Failure, Peer, Session};
 use crate::amqp::channel::Channel;
 use crate::amqp::handshake::Handshake;
 use crate::net::listen::task_bytes;
@@ -224,7 +224,7 @@ fn a_get_that_waits_ends_with_its_channel() {
     let mut session = session(&broker);
     send(&mut session, &[declare("q")]);
     publish(&mut session, "", "q", &Properties::default());
-    session.deferred = Some(DeferredGet { channel: 1, queue: "q".into(), no_ack: true });
+    session.deferred = Some(Deferred::Get(DeferredGet { channel: 1, queue: "q".into(), no_ack: true }));
     session.fail(1, Failure { error: errors::unknown_delivery_tag(1), ids: (60, 80) }).unwrap();
     session.retry_deferred().unwrap();
     assert_eq!(replies(&mut session), ["ChannelClose"]);

@@ -5,6 +5,7 @@ mod bridges;
 mod consuming;
 mod converting;
 mod copying;
+mod damage;
 mod deleting;
 mod first_member;
 mod health;

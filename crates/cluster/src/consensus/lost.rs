@@ -2,6 +2,10 @@
 //! replica promised: a vote, or entries counted towards a majority. It therefore stays silent until the group has
 //! removed it, and restarts with empty state behind a [fence](super::fence).
 //!
+//! A replica whose messages are damaged still has its log, and the group may need its vote. It first asks while it
+//! runs, with the body `1`, and is removed but not released. It then stops, and asks like any other. An older leader
+//! releases it both times, and removes it again if it has added it in between.
+//!
 //! The leader's answer has that fence, or is empty in protocols before 4:
 //!
 //! ```text
@@ -35,6 +39,9 @@ const ANSWER_TIME: Duration = Duration::from_secs(2);
 /// How long a request stays valid. A node that has crashed since may run its replica again.
 const REQUEST_LIFETIME: Duration = Duration::from_secs(30);
 
+/// The body of a request from a replica that still runs.
+const STILL_RUNS: &[u8] = &[1];
+
 /// The nodes that have reported a lost replica to the group's leader. Clones share the state.
 #[derive(Clone, Default)]
 pub(crate) struct Lost(Arc<Mutex<Nodes>>);
@@ -46,6 +53,8 @@ struct Nodes {
     /// Replicas to be removed, with the time of their last request. Cleared when the term ends: their nodes ask the
     /// next leader, and may have rejoined by the time this replica leads again.
     there: BTreeMap<u64, Instant>,
+    /// Like `there`, for damaged replicas that still run.
+    damaged: BTreeMap<u64, Instant>,
     /// Replicas that were removed and must be added again.
     out: BTreeSet<u64>,
 }
@@ -53,10 +62,27 @@ struct Nodes {
 impl Nodes {
     /// Clears the pending removals that have expired, or all if the term has changed.
     fn enter(&mut self, term: u64) {
-        if std::mem::replace(&mut self.term, term) != term {
-            self.there.clear();
+        let is_same_term = std::mem::replace(&mut self.term, term) == term;
+        for requests in [&mut self.there, &mut self.damaged] {
+            requests.retain(|_, asked| is_same_term && asked.elapsed() < REQUEST_LIFETIME);
         }
-        self.there.retain(|_, asked| asked.elapsed() < REQUEST_LIFETIME);
+    }
+
+    /// Records a node's request.
+    fn note(&mut self, node: u64, still_runs: bool, is_removed: bool) {
+        if still_runs {
+            self.damaged.insert(node, Instant::now());
+            self.out.insert(node);
+            return;
+        }
+        self.damaged.remove(&node);
+        if is_removed {
+            self.there.remove(&node);
+            self.out.insert(node);
+        } else {
+            self.out.remove(&node);
+            self.there.insert(node, Instant::now());
+        }
     }
 }
 
@@ -66,6 +92,7 @@ impl Lost {
     pub(super) async fn ask<M: RaftStateMachine<Types>>(
         self,
         node: u64,
+        body: Bytes,
         raft: Raft<Types, M>,
     ) -> Option<Bytes> {
         // A partitioned leader may have stale membership.
@@ -78,15 +105,17 @@ impl Lost {
         let mut lost = self.0.lock();
         lost.enter(metrics.current_term);
         // Not even as a learner: the leader would remember which entries it had.
-        if Some(fence) < *since || members.get_node(&node).is_some() {
-            lost.out.remove(&node);
-            lost.there.insert(node, Instant::now());
-            return None;
-        }
-        lost.there.remove(&node);
-        lost.out.insert(node);
+        let is_removed = Some(fence) >= *since && members.get_node(&node).is_none();
+        lost.note(node, body == STILL_RUNS, is_removed);
         let term = to_term(fence.leader_id.term).ok()?;
-        Some([&term.to_le_bytes()[..], &fence.index.to_le_bytes()].concat().into())
+        is_removed.then(|| [&term.to_le_bytes()[..], &fence.index.to_le_bytes()].concat().into())
+    }
+
+    /// The damaged replicas that have asked to be removed in this term.
+    pub(super) fn damaged(&self, term: u64) -> BTreeSet<u64> {
+        let mut lost = self.0.lock();
+        lost.enter(term);
+        lost.damaged.keys().copied().collect()
     }
 
     /// Returns the target membership for this term, based on `wanted` or else on the current voters; `None` if no
@@ -107,6 +136,8 @@ impl Lost {
             wanted.extend(voters);
         }
         wanted.retain(|node| !lost.there.contains_key(node));
+        // Damaged voters leave by a change of their own, which must hold up no other.
+        wanted.retain(|node| voters.contains(node) || !lost.damaged.contains_key(node));
         Some(wanted)
     }
 }
@@ -115,16 +146,28 @@ impl Lost {
 /// its fence.
 pub(crate) async fn wait_until_removed(peers: &Peers, group: u16) -> Option<EntryId> {
     loop {
-        for node in peers.connected() {
-            let question = Frame { kind: LOST, group, ..Frame::default() };
-            let asked = peers.ask(node.node, Purpose::Control, question);
-            if let Ok(Ok(mut answer)) = timeout(ANSWER_TIME, asked).await {
-                let term = answer.try_get_u32_le().ok()?;
-                return Some(EntryId { term, index: answer.try_get_u64_le().ok()? });
-            }
+        if let Some(mut answer) = ask_all(peers, group, &[]).await {
+            let term = answer.try_get_u32_le().ok()?;
+            return Some(EntryId { term, index: answer.try_get_u64_le().ok()? });
         }
-        sleep(PAUSE).await;
     }
+}
+
+/// Asks the group's leader to remove this node's replica, which keeps running. Returns whether it is removed.
+pub(crate) async fn ask_to_leave(peers: &Peers, group: u16) -> bool {
+    ask_all(peers, group, STILL_RUNS).await.is_some()
+}
+
+/// Asks each connected node until one answers. Pauses if none does.
+async fn ask_all(peers: &Peers, group: u16, body: &'static [u8]) -> Option<Bytes> {
+    for node in peers.connected() {
+        let question = Frame { kind: LOST, group, body: Bytes::from_static(body), ..Frame::default() };
+        if let Ok(Ok(answer)) = timeout(ANSWER_TIME, peers.ask(node.node, Purpose::Control, question)).await {
+            return Some(answer);
+        }
+    }
+    sleep(PAUSE).await;
+    None
 }
 
 #[cfg(test)]

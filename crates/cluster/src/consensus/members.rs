@@ -51,9 +51,12 @@ pub(crate) async fn follow<M>(
             let (all, voters) =
                 (members.nodes().map(|(node, ())| *node).collect(), members.voter_ids().collect());
             let wanted = lost.wanted(metrics.current_term, wanted().as_ref(), &voters);
-            wanted.as_ref().filter(|_| metrics.state == ServerState::Leader).and_then(|wanted| {
-                next(members.get_joint_config(), &all, wanted, |node| is_ready(&metrics, node))
-            })
+            if metrics.state != ServerState::Leader {
+                continue;
+            }
+            let (voters, is_ready) = (members.get_joint_config(), |node| is_ready(&metrics, node));
+            without(voters, &lost.damaged(metrics.current_term), is_ready)
+                .or_else(|| next(voters, &all, &wanted?, is_ready))
         };
         let Some(change) = change else { continue };
         let shown = change.to_string();
@@ -119,6 +122,25 @@ fn next(
     } else {
         return None;
     };
+    replace_voters(voters, next, is_ready)
+}
+
+/// Returns the change that removes the damaged voters. It waits for no learner: the leader may be damaged too, and then
+/// completes no snapshot before it is the only voter.
+fn without(
+    voters: &[BTreeSet<u64>],
+    damaged: &BTreeSet<u64>,
+    is_ready: impl Fn(u64) -> bool,
+) -> Option<Change> {
+    let [voters] = voters else { return None };
+    replace_voters(voters, voters - damaged, is_ready)
+}
+
+fn replace_voters(
+    voters: &BTreeSet<u64>,
+    next: BTreeSet<u64>,
+    is_ready: impl Fn(u64) -> bool,
+) -> Option<Change> {
     // From the start of the change, nothing is committed without a majority of the next voters.
     let has_majority = 2 * next.iter().filter(|node| is_ready(**node)).count() > next.len();
     (next != *voters && has_majority).then_some(Change::ReplaceAllVoters(next))

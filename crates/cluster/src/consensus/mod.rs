@@ -13,7 +13,7 @@ mod tests;
 
 pub(crate) use copies::{Arrivals, QueuesCopy};
 pub(crate) use fence::Fence;
-pub(crate) use lost::{Lost, wait_until_removed};
+pub(crate) use lost::{Lost, ask_to_leave, wait_until_removed};
 pub use members::Wanted;
 pub(crate) use members::{follow, is_of};
 pub(crate) use messages::{decode_members, encode_members};

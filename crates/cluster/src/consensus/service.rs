@@ -49,7 +49,7 @@ impl Groups {
     {
         let answer = move |from, question: Frame| -> Answer {
             match question.kind {
-                kind::LOST => Box::pin(lost.clone().ask(from, raft.clone())),
+                kind::LOST => Box::pin(lost.clone().ask(from, question.body, raft.clone())),
                 _ => Box::pin(answer(raft.clone(), arrivals.clone(), fence, question)),
             }
         };

@@ -25,7 +25,8 @@ pub const PART: u8 = 0x1a;
 pub const LOST: u8 = 0x1c;
 /// Up to which entry has the group committed its log? Only its leader answers.
 pub const READ: u8 = 0x1d;
-/// Is the node drained or troubled, so that it should not lead? Nodes that cannot be drained do not respond.
+/// Is the node drained or troubled, or its replica damaged, so that it should not lead the group? Nodes that cannot be
+/// drained do not respond.
 pub const DRAINED: u8 = 0x1e;
 /// Which groups does the node lead, and who has their replicas? Since protocol 4.
 pub const LEADING: u8 = 0x1f;

@@ -62,6 +62,10 @@ impl GroupRecovery for Replay {
         self.fences.extend(notes().filter_map(|(key, value)| copying::of_note_fence(key, value)));
     }
 
+    fn keeps_missing_blocks(&self) -> bool {
+        !self.options.is_alone
+    }
+
     fn begin(&mut self, start: Lsn) {
         self.start = start;
     }

@@ -2,7 +2,8 @@
 //! reaches fewer nodes than another, and in a healthy cluster to each group's preferred leader, which spreads the load.
 //!
 //! Only a node itself knows its state, so a leader asks before it hands over. A drained or troubled node still votes
-//! and stands for election, because its log may be the only one that can win; it then hands over again.
+//! and stands for election, because its log may be the only one that can win; it then hands over again. So does a
+//! [damaged](super::damage) replica, which hands over even to a drained node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
+use super::damage::Damaged;
 use super::machine::Machine;
 use super::{Placed, Replicas};
 use crate::consensus::{PartialCuts, ready_replicas};
@@ -29,12 +31,13 @@ const INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for a leadership transfer.
 const TRANSFER_TIME: Duration = Duration::from_secs(2);
 
-/// How unwilling a node is to lead, as it answers other nodes. Versions without `Troubled` take it for `Drained`.
+/// How unwilling a node is to lead, as it answers other nodes. Versions take an unknown answer for `Drained`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Reluctance {
     None,
     Troubled,
     Drained,
+    Damaged,
 }
 
 impl Reluctance {
@@ -43,11 +46,12 @@ impl Reluctance {
             Self::None => 0,
             Self::Drained => 1,
             Self::Troubled => 2,
+            Self::Damaged => 3,
         }
     }
 
     fn of_answer(answer: &[u8]) -> Self {
-        [Self::None, Self::Troubled]
+        [Self::None, Self::Troubled, Self::Damaged]
             .into_iter()
             .find(|known| answer == [known.code()])
             .unwrap_or(Self::Drained)
@@ -59,10 +63,14 @@ impl Reluctance {
 pub(super) struct Fitness {
     is_drained: AtomicBool,
     is_troubled: AtomicBool,
+    pub(super) damaged: Damaged,
 }
 
 impl Fitness {
-    fn reluctance(&self) -> Reluctance {
+    fn reluctance(&self, group: u16) -> Reluctance {
+        if self.damaged.contains(group) {
+            return Reluctance::Damaged;
+        }
         match (self.is_drained.load(Ordering::Acquire), self.is_troubled.load(Ordering::Acquire)) {
             (true, _) => Reluctance::Drained,
             (false, true) => Reluctance::Troubled,
@@ -72,8 +80,8 @@ impl Fitness {
 }
 
 impl Service for Fitness {
-    fn answer(&self, _: u64, _: Frame) -> Answer {
-        Box::pin(std::future::ready(Some(Bytes::from(vec![self.reluctance().code()]))))
+    fn answer(&self, _: u64, question: Frame) -> Answer {
+        Box::pin(std::future::ready(Some(Bytes::from(vec![self.reluctance(question.group).code()]))))
     }
 }
 
@@ -131,7 +139,7 @@ impl Balancer {
             if self.leader() == self.preferred() {
                 patience = self.timing.calm;
             }
-            if self.fitness.reluctance() > Reluctance::None {
+            if self.fitness.reluctance(self.group) > Reluctance::None {
                 self.hand_over().await;
             } else if !ready.is_some_and(|ready| self.raft.voter_ids().all(|voter| ready.contains(&voter))) {
                 self.bypass_cut(&mut cuts).await;
@@ -178,7 +186,7 @@ impl Balancer {
         let Some(ready) = ready_replicas(&self.raft, &self.timing) else { return false };
         if node == *self.raft.node_id() {
             self.chosen_in.store(self.term(), Ordering::Relaxed);
-            return self.fitness.reluctance() == Reluctance::None;
+            return self.fitness.reluctance(self.group) == Reluctance::None;
         }
         let can_lead = ready.contains(&node) && self.raft.voter_ids().any(|voter| voter == node);
         if can_lead && self.reluctance_of(node).await == Reluctance::None {
@@ -198,7 +206,7 @@ impl Balancer {
     async fn successor(&self) -> Option<u64> {
         let (own, preferred, ready) =
             (*self.raft.node_id(), self.preferred()?, ready_replicas(&self.raft, &self.timing)?);
-        let reluctance = self.fitness.reluctance();
+        let reluctance = self.fitness.reluctance(self.group);
         let is_wanted = |node: &u64| *node != own && (*node == preferred || reluctance > Reluctance::None);
         // Equally reluctant nodes would pass the group around for ever.
         let is_too_reluctant = |other| other >= reluctance.max(Reluctance::Troubled);
@@ -207,7 +215,7 @@ impl Balancer {
         for node in wanted {
             if ready.contains(&node)
                 && !is_too_reluctant(self.reluctance_of(node).await)
-                && (reluctance == Reluctance::Drained || self.reaches_as_far(node).await)
+                && (reluctance >= Reluctance::Drained || self.reaches_as_far(node).await)
             {
                 candidates.insert(node);
             }
@@ -217,7 +225,8 @@ impl Balancer {
 
     /// Asks another node. One that cannot be reached counts as drained.
     async fn reluctance_of(&self, node: u64) -> Reluctance {
-        let asked = self.peers.ask(node, Purpose::Control, Frame { kind: DRAINED, ..Frame::default() });
+        let question = Frame { kind: DRAINED, group: self.group, ..Frame::default() };
+        let asked = self.peers.ask(node, Purpose::Control, question);
         match timeout(self.timing.election.start, asked).await {
             Ok(Ok(answer)) => Reluctance::of_answer(&answer),
             Ok(Err(AskError::Unanswered)) => Reluctance::None,

@@ -5,6 +5,7 @@
 
 mod alone;
 mod catch_up;
+mod damage;
 mod leadership;
 mod machine;
 mod progress;

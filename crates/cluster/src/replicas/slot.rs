@@ -1,7 +1,7 @@
 //! A node's part in one group. It runs a replica while the group is placed on it, and otherwise only follows the
 //! group's leaders, so that its clients can reach the queues.
 //!
-//! The placement alone never ends a replica: the group must have removed it first.
+//! Neither the placement nor [damage](super::damage) alone ends a replica: the group must have removed it first.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -109,13 +109,12 @@ impl Slot {
     async fn follow_placement(&self, members: &Members) -> Result<(), ReplicasError> {
         loop {
             let had_replica = self.replica().is_some();
-            if had_replica {
-                // A cluster without a placement has nothing to poll for.
-                let mut placed = members.placed.clone();
-                if placed.wait_for(Option::is_some).await.is_err() {
-                    return Ok(());
+            if let Some(replica) = self.replica() {
+                tokio::select! {
+                    biased;
+                    () = self.wait_until_moved(members) => {}
+                    () = self.context.fitness.damaged.leave_group(&replica, &members.peers) => {}
                 }
-                wait_until(|| !self.is_placed_here(members) && self.is_removed(members)).await;
             }
             if !self.retire_replica().await {
                 return Ok(());
@@ -136,6 +135,15 @@ impl Slot {
             }
             self.start_replica().await?;
         }
+    }
+
+    /// Waits until the group is placed on other nodes, and has removed this one.
+    async fn wait_until_moved(&self, members: &Members) {
+        // A cluster without a placement has nothing to poll for.
+        if members.placed.clone().wait_for(Option::is_some).await.is_err() {
+            return std::future::pending().await;
+        }
+        wait_until(|| !self.is_placed_here(members) && self.is_removed(members)).await;
     }
 
     fn is_placed_here(&self, members: &Members) -> bool {
@@ -172,6 +180,7 @@ impl Slot {
             let from = context.logs.close(group)?;
             context.apply.begin_anew(group, from, fence).map_err(ReplicasError::of(group))?;
             context.logs.begin_anew(group, fence);
+            context.fitness.damaged.remove(group);
             Ok::<_, ReplicasError>(())
         };
         spawn_blocking(discard).await.map_err(ReplicasError::of(group))?

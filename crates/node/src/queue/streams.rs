@@ -144,8 +144,11 @@ pub(crate) fn page_in(
             read
         });
         let Some(read) = read.flatten() else { return false };
-        if carry_out(services, queue, segments, read) == Err(FailedRead::TryAgain) {
+        if let Err(FailedRead::TryAgain | FailedRead::OnOtherNodes) =
+            carry_out(services, queue, segments, read)
+        {
             stopping.pause(paging::READ_AGAIN_AFTER);
+            break;
         }
         if stopping.is_requested() {
             return false;
@@ -181,11 +184,12 @@ fn carry_out(
             // The block was moved to another segment, or removed, meanwhile.
             Err(_) if !stream.is_at(first_seq, location) => {}
             Err(problem) => {
-                let failed = paging::after_failed_read(&problem);
+                let failed = paging::note_failed_read(services, queue, &problem);
                 match failed {
                     FailedRead::TryAgain => {
                         error!(queue = %queue.definition.name, %problem, "cannot read messages, will retry");
                     }
+                    FailedRead::OnOtherNodes => {}
                     FailedRead::Damage => {
                         discard_unreadable(queue, stream, first_seq, &problem, &mut effects.consumers);
                     }

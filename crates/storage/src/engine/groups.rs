@@ -18,6 +18,12 @@ pub trait GroupRecovery {
     /// Inspects a queue's state in the checkpoint. Called before the other methods.
     fn state(&mut self, _: &QueueState) {}
 
+    /// Whether blocks whose files are missing or too short stay in their queues, because other nodes may have the
+    /// messages. Checkpoints then name them still, so every start finds the damage again.
+    fn keeps_missing_blocks(&self) -> bool {
+        false
+    }
+
     /// Reports that the log is read from position `start` on.
     fn begin(&mut self, start: Lsn);
 

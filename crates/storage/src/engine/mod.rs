@@ -281,7 +281,9 @@ impl MessageStore {
         presence.check(dir, next_id > 0)?;
         let segments = Arc::new(SegmentStore::open(Arc::clone(&disk), dir, next_id, options.segment_bytes)?);
         states.iter().for_each(|state| groups.state(state));
-        let mut replay = Replay::new(&segments, options.replay_bytes, options.shared_bytes, states);
+        let keeps_missing = groups.keeps_missing_blocks();
+        let mut replay =
+            Replay::new(&segments, options.replay_bytes, options.shared_bytes, states, keeps_missing);
         segments.delete_orphans()?;
         groups.begin(start);
         let mut is_clean = stopped_at.is_some();

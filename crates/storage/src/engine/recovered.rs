@@ -37,7 +37,8 @@ pub struct Recovered {
 pub struct RecoveredQueue {
     /// The queue.
     pub id: QueueId,
-    /// Messages that were in damaged or missing files, as far as is known.
+    /// Messages that were in damaged or missing files, as far as is known. The state has them only if
+    /// [`GroupRecovery::keeps_missing_blocks`](super::GroupRecovery::keeps_missing_blocks).
     pub lost: u64,
     /// Its state; every chunk has at least one message. Chunks in memory are also in the log: the owner passes them to
     /// `QueueOwner::collect` at the next checkpoint, whatever position that asks for.

@@ -42,16 +42,19 @@ pub(crate) struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    /// Starts from a checkpoint's states. Blocks that are missing are reported and left out.
+    /// Starts from a checkpoint's states. Blocks that are missing are reported, and left out unless `keeps_missing`.
     pub(super) fn new(
         segments: &'a SegmentStore,
         budget: usize,
         shared_bytes: usize,
         states: Vec<QueueState>,
+        keeps_missing: bool,
     ) -> Self {
         let mut damages = Vec::new();
-        let queues =
-            states.into_iter().map(|state| (state.id, adopt(segments, state, &mut damages))).collect();
+        let queues = states
+            .into_iter()
+            .map(|state| (state.id, adopt(segments, state, keeps_missing, &mut damages)))
+            .collect();
         let deleted = HashSet::new();
         let (counting, in_memory, records) = (false, 0, 0);
         Self { segments, budget, shared_bytes, counting, in_memory, queues, deleted, damages, records }
@@ -59,7 +62,7 @@ impl<'a> Replay<'a> {
 
     /// As [`Self::new`], for a read-only check: the resulting chunks may have no records.
     pub(crate) fn counting(segments: &'a SegmentStore, states: Vec<QueueState>) -> Self {
-        Self { counting: true, ..Self::new(segments, 64 << 20, usize::MAX, states) }
+        Self { counting: true, ..Self::new(segments, 64 << 20, usize::MAX, states, false) }
     }
 
     pub(crate) fn apply(&mut self, record: LogRecord<'_>) -> Result<(), StorageError> {
@@ -235,16 +238,23 @@ impl<'a> Replay<'a> {
     }
 }
 
-fn adopt(segments: &SegmentStore, state: QueueState, damages: &mut Vec<StorageError>) -> RecoveredQueue {
+fn adopt(
+    segments: &SegmentStore,
+    state: QueueState,
+    keeps_missing: bool,
+    damages: &mut Vec<StorageError>,
+) -> RecoveredQueue {
     let (id, mut lost) = (state.id, 0);
     let mut state = DurableQueue::from_checkpoint(state);
     state.retain(|chunk| {
         let Source::Block(location) = &chunk.source else { return true };
-        let adopted = segments.adopt(location);
-        if adopted.is_err() {
-            lost += u64::from(chunk.live());
+        let Err(damage) = segments.adopt(location) else { return true };
+        damages.push(damage);
+        lost += u64::from(chunk.live());
+        if keeps_missing {
+            segments.adopt_missing(location);
         }
-        adopted.map_err(|damage| damages.push(damage)).is_ok()
+        keeps_missing
     });
     RecoveredQueue { id, lost, state }
 }

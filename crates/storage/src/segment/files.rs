@@ -50,6 +50,15 @@ impl Files {
 
     /// Counts a live block, or one more reference to a shared one; a block just written also extends the file.
     pub(super) fn add(&mut self, location: &Location) {
+        if let Some(account) = self.accounts.get_mut(&location.file) {
+            let end = u64::from(location.offset) + u64::from(location.len);
+            account.total_bytes = account.total_bytes.max(end);
+        }
+        self.count(location);
+    }
+
+    /// As [`Self::add`], for a block that may lie beyond the end of its file.
+    pub(super) fn count(&mut self, location: &Location) {
         if location.shared {
             let references = self.shared.entry((location.file, location.offset)).or_default();
             *references += 1;
@@ -58,8 +67,6 @@ impl Files {
             }
         }
         if let Some(account) = self.accounts.get_mut(&location.file) {
-            let end = u64::from(location.offset) + u64::from(location.len);
-            account.total_bytes = account.total_bytes.max(end);
             account.live_bytes += u64::from(location.len);
             account.live_blocks += 1;
         }

@@ -192,6 +192,19 @@ impl SegmentStore {
         Ok(())
     }
 
+    /// Counts a block as live that [`Self::adopt`] has refused. Reading it reports the damage.
+    pub(crate) fn adopt_missing(&self, location: &Location) {
+        let mut files = self.files.lock();
+        if files.size(location.file).is_none() {
+            // An empty file stands in: a start is refused if the checkpoint names files and there is none at all. That
+            // refusal is also the worst that a failure here leads to.
+            let _ = self.disk.create(&self.path(location)).and_then(|_| self.disk.sync_dir(&self.dirs[0]));
+            files.found(location.file, 0);
+        }
+        files.set_aside(location.file);
+        files.count(location);
+    }
+
     /// Deletes durable files without a live block: what was written after the last checkpoint, whose messages are
     /// in the log. Only between the last [`Self::adopt`] and the first [`Self::write`].
     ///

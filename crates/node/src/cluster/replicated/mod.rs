@@ -6,12 +6,14 @@
 //!
 //! A standalone node is the only member and leader of its groups. In a cluster, all nodes share the groups, and `roles`
 //! switches queues between leading and following. A node that was away for too long gets a snapshot of the queues
-//! (`copying`). A node without a replica of a group (`placement`) has its queues as followers that stay empty.
+//! (`copying`). A node without a replica of a group (`placement`) has its queues as followers that stay empty. A
+//! replica with unreadable messages is replaced (`damage`).
 
 use std::num::NonZeroU16;
 
 pub(crate) mod apply;
 mod copying;
+mod damage;
 pub(crate) mod groups;
 pub(crate) mod joining;
 pub(crate) mod lanes;

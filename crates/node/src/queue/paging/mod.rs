@@ -11,7 +11,7 @@ use crate::queue::services::Services;
 use crate::queue::streams;
 use crate::session::waker::SessionWaker;
 
-pub(crate) use page_in::{FailedRead, READ_AGAIN_AFTER, Unread, after_failed_read, read_chunk};
+pub(crate) use page_in::{FailedRead, READ_AGAIN_AFTER, Unread, note_failed_read, read_chunk};
 pub use page_out::write_chunks;
 pub(crate) use page_out::{WRITE_BYTES, in_turns, note_written};
 

@@ -12,7 +12,7 @@ use posthouse_storage::segment::{Location, SegmentStore, is_gone};
 use tracing::error;
 
 use crate::queue::handle::{Machine, QueueHandle};
-use crate::queue::paging::survey;
+use crate::queue::paging::{request_page_in, survey};
 use crate::queue::services::Services;
 use crate::queue::update::update;
 use crate::queue::{expiry, streams};
@@ -67,10 +67,10 @@ pub(crate) fn survey_queue(
             let Some(machine) = state.machine.queue() else { return };
             match read {
                 Ok(chunk) => machine.surveyed(first_seq, &chunk),
-                Err(problem) => match after_failed_read(&problem) {
-                    // Moved to another segment, or settled, meanwhile.
-                    _ if !machine.lies_at(first_seq, location) => {}
-                    FailedRead::TryAgain => refused = true,
+                // Moved to another segment, or settled, meanwhile.
+                Err(_) if !machine.lies_at(first_seq, location) => {}
+                Err(problem) => match note_failed_read(services, queue, &problem) {
+                    FailedRead::TryAgain | FailedRead::OnOtherNodes => refused = true,
                     FailedRead::Damage => {
                         discard_unreadable(queue, machine, first_seq, &problem, &mut effects.consumers);
                     }
@@ -110,7 +110,7 @@ pub(crate) enum Unread {
     Later,
 }
 
-/// Reads one chunk from its segment. If that is damaged, its messages are removed.
+/// Reads one chunk from its segment. If that is damaged, its messages are removed, unless other nodes have them.
 pub(crate) fn read_chunk(
     services: &Services,
     queue: &Arc<QueueHandle>,
@@ -127,7 +127,7 @@ pub(crate) fn read_chunk(
             Machine::Queue(machine) => machine.lies_at(first_seq, location),
             Machine::Stream(stream) => stream.is_at(first_seq, location),
         };
-        if is_there && after_failed_read(&problem) == FailedRead::TryAgain {
+        if is_there && note_failed_read(services, queue, &problem) != FailedRead::Damage {
             return Some(Unread::Later);
         }
         match &mut state.machine {
@@ -161,15 +161,16 @@ fn read_planned(
         }
         Some(plan)
     });
-    let (mut again, mut refused) = (false, false);
+    let (mut again, mut refused, mut is_damaged) = (false, false, false);
     for (first_seq, location) in plan.flatten().unwrap_or_default() {
         let read = segments.read(&location, queue.id, first_seq);
         let done = update(services, queue, |state, effects| {
             let machine = state.machine.queue()?;
             match read {
                 Ok(chunk) => machine.loaded(first_seq, Arc::new(chunk), &mut effects.consumers),
-                Err(problem) => match after_failed_read(&problem) {
-                    _ if !machine.not_paged_in(first_seq, location) => again = true,
+                Err(_) if !machine.not_paged_in(first_seq, location) => again = true,
+                Err(problem) => match note_failed_read(services, queue, &problem) {
+                    FailedRead::OnOtherNodes => is_damaged = true,
                     FailedRead::TryAgain => {
                         error!(queue = %queue.definition.name, %problem, "cannot read messages, will retry");
                         refused = true;
@@ -179,6 +180,10 @@ fn read_planned(
                     }
                 },
             }
+            if is_damaged && !state.machine.is_following() {
+                // In a later turn, because replacing the replica waits for this one. It may become the only voter.
+                request_page_in(services, queue, state);
+            }
             effects.sessions.extend(state.getting.take());
             Some(())
         });
@@ -186,7 +191,7 @@ fn read_planned(
             return false;
         }
     }
-    if refused {
+    if refused || is_damaged {
         stopping.pause(READ_AGAIN_AFTER);
     }
     again || refused
@@ -197,11 +202,27 @@ fn read_planned(
 pub(crate) enum FailedRead {
     /// The messages are intact; the system lacks something, such as file descriptors.
     TryAgain,
+    /// The messages are damaged here, and stay in the queue until its replica is replaced.
+    OnOtherNodes,
     /// The messages are lost.
     Damage,
 }
 
-pub(crate) fn after_failed_read(problem: &StorageError) -> FailedRead {
+/// Judges a failed read of a block that the queue still has, and reports damage to its replication group. Called under
+/// the queue's lock, so that the report cannot concern a later replica.
+pub(crate) fn note_failed_read(
+    services: &Services,
+    queue: &QueueHandle,
+    problem: &StorageError,
+) -> FailedRead {
+    let is_replaced = || services.groups().is_some_and(|groups| groups.replace_damaged(queue, problem));
+    match after_failed_read(problem) {
+        FailedRead::Damage if is_replaced() => FailedRead::OnOtherNodes,
+        failed => failed,
+    }
+}
+
+pub(super) fn after_failed_read(problem: &StorageError) -> FailedRead {
     /// The error of a disk that cannot read a sector.
     const EIO: i32 = 5;
     match problem {

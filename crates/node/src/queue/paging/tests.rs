@@ -13,6 +13,7 @@ use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
 use crate::publish::Publisher;
 use crate::queue::drain::Drain;
 use crate::queue::operations;
+use crate::queue::paging::page_in::after_failed_read;
 use crate::queue::paging::*;
 use crate::session::waker::{ConsumerWaker, Inbox};
 

@@ -13,6 +13,7 @@ import subprocess
 import tempfile
 import threading
 import time
+from collections.abc import Iterator
 
 from install import Problem
 
@@ -130,34 +131,50 @@ def rabbitmq(root=pathlib.Path("/"), settings=""):
     `root` is the folder into which its packages are unpacked: this machine's root when they are installed.
     `settings` are lines for its rabbitmq.conf. The plugins that bring further exchange types are on.
     """
+    with rabbitmq_cluster(1, root, settings) as uri:
+        yield uri
+
+
+@contextlib.contextmanager
+def rabbitmq_cluster(count: int, root: pathlib.Path = pathlib.Path("/"), settings: str = "") -> Iterator[str]:
+    """Like `rabbitmq`, with several nodes; yields the URI of the first."""
     with tempfile.TemporaryDirectory(prefix="rabbitmq-compare-") as directory, contextlib.ExitStack() as stack:
-        amqp, distribution, epmd = free_ports(3)
-        [erlang] = root.glob("usr/lib/erlang/erts-*/bin")
-        environment = {
-            **os.environ,
-            "PATH": f"{root / 'usr/lib/rabbitmq/bin'}:{erlang}:{os.environ['PATH']}",
-            "HOME": directory,
-            "ERL_EPMD_ADDRESS": "127.0.0.1",
-            "ERL_EPMD_PORT": str(epmd),
-            "RABBITMQ_CONF_ENV_FILE": f"{directory}/none",
-            "RABBITMQ_CONFIG_FILE": f"{directory}/rabbitmq.conf",
-            "RABBITMQ_DIST_PORT": str(distribution),
-            "RABBITMQ_ENABLED_PLUGINS_FILE": f"{directory}/plugins",
-            "RABBITMQ_LOG_BASE": f"{directory}/log",
-            "RABBITMQ_MNESIA_BASE": f"{directory}/mnesia",
-            "RABBITMQ_NODENAME": f"compare{amqp}@localhost",
-            "RABBITMQ_NODE_IP_ADDRESS": "127.0.0.1",
-            "RABBITMQ_NODE_PORT": str(amqp),
-            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}",
-        }
-        _rabbitmq_environment.update(environment)
+        epmd, *ports = free_ports(1 + 2 * count)
+        if count > 1:
+            settings += "\ncluster_formation.peer_discovery_backend = classic_config\n"
+            settings += f"cluster_formation.classic_config.nodes.1 = compare{ports[0]}@localhost\n"
         pathlib.Path(f"{directory}/rabbitmq.conf").write_text(settings)
         pathlib.Path(f"{directory}/plugins").write_text(f"[{','.join(RABBITMQ_PLUGINS)}].")
         log = stack.enter_context(open(f"{directory}/output", "w+"))
-        stack.enter_context(_group(["epmd", "-port", str(epmd), "-address", "127.0.0.1"], environment, log))
-        server = stack.enter_context(_group(["rabbitmq-server"], environment, log))
-        _wait_for_amqp(server, amqp, log)
-        yield f"amqp://guest:guest@127.0.0.1:{amqp}/"
+        nodes = [_rabbitmq_node(root, directory, epmd, *ports[at : at + 2]) for at in range(0, len(ports), 2)]
+        _rabbitmq_environment.update(nodes[0])
+        stack.enter_context(_group(["epmd", "-port", str(epmd), "-address", "127.0.0.1"], nodes[0], log))
+        for environment in nodes:
+            server = stack.enter_context(_group(["rabbitmq-server"], environment, log))
+            _wait_for_amqp(server, int(environment["RABBITMQ_NODE_PORT"]), log)
+        yield f"amqp://guest:guest@127.0.0.1:{ports[0]}/"
+
+
+def _rabbitmq_node(root: pathlib.Path, directory: str, epmd: int, amqp: int, distribution: int) -> dict[str, str]:
+    """The environment of a node with these ports."""
+    [erlang] = root.glob("usr/lib/erlang/erts-*/bin")
+    return {
+        **os.environ,
+        "PATH": f"{root / 'usr/lib/rabbitmq/bin'}:{erlang}:{os.environ['PATH']}",
+        "HOME": directory,
+        "ERL_EPMD_ADDRESS": "127.0.0.1",
+        "ERL_EPMD_PORT": str(epmd),
+        "RABBITMQ_CONF_ENV_FILE": f"{directory}/none",
+        "RABBITMQ_CONFIG_FILE": f"{directory}/rabbitmq.conf",
+        "RABBITMQ_DIST_PORT": str(distribution),
+        "RABBITMQ_ENABLED_PLUGINS_FILE": f"{directory}/plugins",
+        "RABBITMQ_LOG_BASE": f"{directory}/log",
+        "RABBITMQ_MNESIA_BASE": f"{directory}/mnesia",
+        "RABBITMQ_NODENAME": f"compare{amqp}@localhost",
+        "RABBITMQ_NODE_IP_ADDRESS": "127.0.0.1",
+        "RABBITMQ_NODE_PORT": str(amqp),
+        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}",
+    }
 
 
 def rabbitmqctl(*words):

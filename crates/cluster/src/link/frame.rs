@@ -73,7 +73,8 @@ impl Frame {
         header
     }
 
-    /// Takes the first frame from `received`, if it is complete. Its body may have `limit` bytes.
+    /// Takes the first frame from `received`, if it is complete. Its body may have `limit` bytes. Otherwise makes
+    /// room for the rest of it and the next header, once its length is known.
     pub(crate) fn take(received: &mut BytesMut, limit: u32) -> Result<Option<Self>, BadFrame> {
         let Some(&header) = received.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let mut fields = &header[..];
@@ -84,7 +85,9 @@ impl Frame {
         }
         let bytes = HEADER_BYTES + length as usize;
         if received.len() < bytes {
-            received.reserve(bytes - received.len());
+            if received.capacity() < bytes {
+                received.reserve(bytes - received.len() + HEADER_BYTES);
+            }
             return Ok(None);
         }
         let mut body = received.split_to(bytes).freeze();
@@ -167,7 +170,7 @@ mod tests {
             let mut received = BytesMut::from(&bytes[..]);
             let taken = Frame::take(&mut received, 1000);
             prop_assert!(!matches!(taken, Ok(Some(_))), "four bytes of checksum are unlikely to fit");
-            prop_assert!(received.capacity() <= 4 * 1020);
+            prop_assert!(received.capacity() <= 4 * 1040);
         }
 
         #[test]

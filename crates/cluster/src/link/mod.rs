@@ -24,7 +24,7 @@ pub use hello::{Identity, Protocols, Purpose, Refusal, Secret};
 /// The handshake timeout.
 const HELLO_TIME: Duration = Duration::from_secs(5);
 
-/// Bytes read at once, at least.
+/// Bytes read at once, unless the length of the frame is known.
 const READ_BYTES: usize = 64 * 1024;
 
 /// Frame kinds used in the handshake.
@@ -284,7 +284,10 @@ impl<S: AsyncRead + Unpin> Link<S> {
             if let Some(frame) = Frame::take(&mut self.received, self.body_bytes_max)? {
                 return Ok(Some(frame));
             }
-            self.received.reserve(READ_BYTES.min(self.body_bytes_max as usize));
+            // A frame that has begun has its room. Growing that would copy the frame.
+            if self.received.len() < frame::HEADER_BYTES {
+                self.received.reserve(READ_BYTES.min(self.body_bytes_max as usize));
+            }
             let read = timeout(silence, self.socket.read_buf(&mut self.received));
             if read.await.map_err(|_| LinkError::Silent)?? == 0 {
                 let is_whole = self.received.is_empty();

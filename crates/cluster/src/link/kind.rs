@@ -57,3 +57,8 @@ pub const REQUESTS: u8 = 0x30;
 pub const DELIVERIES: u8 = 0x31;
 /// The results of consumer requests.
 pub const NOTICES: u8 = 0x32;
+
+/// Whether the response is only a receipt, for which nothing waits but the count of bytes in flight.
+pub(crate) fn has_receipt(kind: u8) -> bool {
+    (BATCH..=NOTICES).contains(&kind)
+}

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::coop::unconstrained;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
 use super::{Answer, Caller, SILENCE, Shared};
@@ -32,6 +32,8 @@ const HANDSHAKES_MAX: usize = 64;
 const OPEN_MAX: usize = 1024;
 /// Maximum responses queued for writing.
 const WRITTEN_MAX: usize = 1024;
+/// How long receipts wait for other responses. A write of its own for each would double a link's system calls.
+const RECEIPT_TIME: Duration = Duration::from_millis(2);
 
 /// Accepts connections for ever.
 pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
@@ -117,12 +119,14 @@ impl Shared {
 
     /// Serves a node's requests until its connection closes.
     async fn answer_all(&self, link: Link<Box<dyn Socket>>, node: u64) -> LinkError {
-        let (mut reader, mut writer) = link.split();
-        let (answers, mut ready) = mpsc::channel::<Frame>(WRITTEN_MAX);
+        let (mut reader, writer) = link.split();
+        let (answers, ready) = mpsc::channel::<Frame>(WRITTEN_MAX);
         let read = async {
             let mut open = FuturesUnordered::new();
             loop {
                 let answer = tokio::select! {
+                    biased;
+                    Some(answer) = open.next() => answer,
                     next = reader.next_within(SILENCE), if open.len() < OPEN_MAX => {
                         let question = match next {
                             Ok(Some(question)) => question,
@@ -142,28 +146,17 @@ impl Shared {
                             }
                         }
                     }
-                    Some(answer) = open.next() => answer,
                 };
                 if answers.send(answer).await.is_err() {
                     return LinkError::Io(io::ErrorKind::BrokenPipe.into());
                 }
             }
         };
-        let write = async {
-            while let Some(answer) = ready.recv().await {
-                writer.push(answer);
-                while let Ok(answer) = ready.try_recv() {
-                    writer.push(answer);
-                }
-                if let Err(error) = writer.flush().await {
-                    return LinkError::Io(error);
-                }
-            }
-            LinkError::Io(io::ErrorKind::BrokenPipe.into())
-        };
         tokio::select! {
+            // Writing ends soon, while requests may keep coming.
+            biased;
+            error = write_answers(writer, ready) => error,
             error = read => error,
-            error = write => error,
         }
     }
 
@@ -185,6 +178,26 @@ impl Shared {
             Some(problem) => warn!(node = name, address, %problem, "lost the connection to a node"),
         }
     }
+}
+
+/// Sends responses until the connection fails.
+async fn write_answers<S: AsyncWrite + Unpin>(mut writer: Link<S>, mut ready: mpsc::Receiver<Frame>) -> LinkError {
+    while let Some(first) = ready.recv().await {
+        let mut may_wait = link::kind::has_receipt(first.kind);
+        writer.push(first);
+        let due = Instant::now() + RECEIPT_TIME;
+        while may_wait && let Ok(Some(answer)) = timeout_at(due, ready.recv()).await {
+            may_wait = link::kind::has_receipt(answer.kind) && Instant::now() < due;
+            writer.push(answer);
+        }
+        while let Ok(answer) = ready.try_recv() {
+            writer.push(answer);
+        }
+        if let Err(error) = writer.flush().await {
+            return LinkError::Io(error);
+        }
+    }
+    LinkError::Io(io::ErrorKind::BrokenPipe.into())
 }
 
 fn frame(kind: u8, stream: u64, body: Option<bytes::Bytes>) -> Frame {

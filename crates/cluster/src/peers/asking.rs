@@ -173,8 +173,10 @@ impl RequestQueue {
             }
         };
         tokio::select! {
-            error = write => error,
+            // Reading ends soon, while requests may keep coming.
+            biased;
             error = read => error,
+            error = write => error,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::io;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
@@ -14,18 +15,23 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
-use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use openraft::{EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::copies::{self, StateCopy};
 use super::messages::{Copy, Message};
-use crate::group::Types;
+use crate::group::{Change, Types};
 use crate::link::kind;
 use crate::link::{Frame, Purpose};
 use crate::peers::Peers;
 
 /// Maximum append requests in flight per follower.
 const PIPELINE: usize = 16;
+
+/// Maximum bytes of entries in flight per follower, unless one request is larger. More would only queue up before the
+/// messages of a follower that is catching up, and leave its memory before it applies them.
+const PIPELINE_BYTES: usize = 4 << 20;
 
 /// Timeout for a follower to persist entries, generous enough for a slow disk.
 const APPEND_TIME: Duration = Duration::from_secs(10);
@@ -76,6 +82,14 @@ fn unreachable(problem: impl ToString) -> Unreachable<Types> {
     Unreachable::from_string(problem)
 }
 
+fn bytes_of(request: &AppendEntriesRequest<Types>) -> usize {
+    let bytes = request.entries.iter().map(|entry| match &entry.payload {
+        EntryPayload::Normal(Change(changes)) => changes.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    });
+    bytes.sum()
+}
+
 impl<D> Route<D> {
     /// Sends the request immediately; the returned future waits for the response.
     fn ask<Q: Message, A: Message>(
@@ -119,13 +133,19 @@ impl<D: StateCopy> RaftNetworkV2<Types> for Route<D> {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         let way = &*self;
-        let answers = input.map(move |request| {
+        let room = Arc::new(Semaphore::new(PIPELINE_BYTES));
+        let admitted = input.then(move |request| {
+            let permit = Arc::clone(&room).acquire_many_owned(bytes_of(&request).min(PIPELINE_BYTES) as u32);
+            async move { (request, permit.await) }
+        });
+        let answers = Box::pin(admitted).map(move |(request, permit)| {
             let before = request.prev_log_id;
             let last = request.entries.last().map(|entry| entry.log_id).or(before);
             // Sent here to preserve the order of the requests.
             let answer = way.ask((kind::APPEND, way.purpose), request, APPEND_TIME);
             async move {
                 let answer: AppendEntriesResponse<Types> = answer.await?;
+                drop(permit);
                 let is_whole = match &answer {
                     AppendEntriesResponse::Success => true,
                     AppendEntriesResponse::PartialSuccess(stored) => *stored == last,

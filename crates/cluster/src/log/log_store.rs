@@ -47,6 +47,7 @@ impl LogStore {
         let entries = match self.log.recent(range.clone(), limit) {
             Some(entries) => entries,
             None => {
+                let _turn = self.log.reading.lock().await;
                 let (log, mut bookmark) = (self.log.clone(), self.bookmark);
                 let read = move || (log.read(range, limit, &mut bookmark), bookmark);
                 let (entries, bookmark) = tokio::task::spawn_blocking(read).await?;

@@ -138,9 +138,9 @@ impl Replay {
         // On a standalone node, no other replica can have relied on the lost records.
         let lost = self.damage.filter(|_| !self.options.is_alone);
         let new = Mutex::default();
-        let (options, start) = (self.options, self.start);
+        let (options, start, reading) = (self.options, self.start, Arc::default());
         let copied = self.copied.into_iter().chain(self.removed_copies).collect();
-        Logs { wal, options, start, groups: Mutex::new(groups), copied, anew, lost, new }
+        Logs { wal, options, start, groups: Mutex::new(groups), copied, anew, lost, new, reading }
     }
 }
 
@@ -161,6 +161,9 @@ pub struct Logs {
     lost: Option<Range<Lsn>>,
     /// Groups whose next log starts empty despite any damage.
     new: Mutex<BTreeSet<u16>>,
+    /// Held while a group reads log files. One at a time, so that a node that catches up leaves processors and disk
+    /// to the clients.
+    reading: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Logs {
@@ -185,7 +188,7 @@ impl Logs {
             None => Ok(Arc::new(Mutex::new(GroupLog::new(group)))),
         };
         let log = groups.entry(group).or_insert_with(begin).clone()?;
-        Ok(Log { group, wal: Arc::clone(&self.wal), options: self.options, log })
+        Ok(Log { group, wal: Arc::clone(&self.wal), options: self.options, log, reading: Arc::clone(&self.reading) })
     }
 
     /// Creates the logs of groups that have no records, each beginning after the entry `id`. Damage is no obstacle: no
@@ -290,6 +293,8 @@ pub(crate) struct Log {
     wal: Arc<Wal>,
     options: LogOptions,
     log: SharedLog,
+    /// See [`Logs::reading`].
+    pub(super) reading: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Log {

@@ -21,7 +21,7 @@ use crate::wal::log_format::{
 };
 
 /// Bytes read at once: other records are passed over without being read when they are larger.
-const READ_BYTES: usize = 64 * 1024;
+const READ_BYTES: usize = 8 * 1024;
 
 /// Receives records with their positions, until it returns [`ControlFlow::Break`].
 type Visit<'a> = &'a mut dyn FnMut(Lsn, RaftHead, &[u8]) -> ControlFlow<()>;

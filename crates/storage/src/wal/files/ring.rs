@@ -227,7 +227,8 @@ impl Inner {
             Job::Create { number, bytes } => {
                 let may_take_time = || {
                     let ring = self.ring.lock();
-                    ring.need.is_none() && !ring.closing
+                    // A file beyond the ring is removed after one use: zeroing it would double the writes.
+                    ring.need.is_none() && !ring.closing && ring.sealed.len() < self.options.ring_files
                 };
                 let made = maker.create(number, bytes, &may_take_time);
                 if self.stays_small(bytes, made.as_ref().err()) {

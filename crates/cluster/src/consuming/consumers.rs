@@ -12,7 +12,7 @@ use posthouse_queue::delivery::run::{Limits, Run};
 
 use super::held::Held;
 use super::reading::Reading;
-use super::{Credit, Deliveries, Notices, Ranges, Request, Requests, Settlement, WINDOW_BYTES};
+use super::{Credit, Deliveries, Notices, Ranges, Request, Requests, Settlement, window_bytes};
 use crate::lanes::Epoch;
 
 /// Maximum requests per frame, and ranges per hold request. Small in tests, so that connections can break between
@@ -259,8 +259,9 @@ impl Consumers {
     }
 
     fn next_credit(&mut self) -> Option<Request> {
+        let window = window_bytes(self.consumers.len());
         while let Some(id) = self.creditors.pop_first() {
-            if let Some(credit) = self.consumers.get_mut(&id).and_then(Consumer::renew) {
+            if let Some(credit) = self.consumers.get_mut(&id).and_then(|consumer| consumer.renew(window)) {
                 return Some(Request::Credit { consumer: id, credit });
             }
         }
@@ -402,13 +403,13 @@ impl Consumer {
     }
 
     /// Grants more credit, if the increase is worth a request.
-    fn renew(&mut self) -> Option<Credit> {
+    fn renew(&mut self, window: u64) -> Option<Credit> {
         let messages = match self.wanted {
             u32::MAX => u64::MAX,
             wanted => self.taken.messages + u64::from(wanted),
         };
-        let bytes = self.taken.bytes + WINDOW_BYTES;
-        let is_awaited = messages > self.received.messages && bytes >= self.granted.bytes + WINDOW_BYTES / 4;
+        let bytes = self.granted.bytes.max(self.taken.bytes + window);
+        let is_awaited = messages > self.received.messages && bytes >= self.granted.bytes + window / 4;
         if messages <= self.granted.messages && !is_awaited {
             return None;
         }

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! * The leader's queue treats a remote consumer like a local one. It delivers within the consumer's credit: the
-//!   client's remaining prefetch, and never more than [`WINDOW_BYTES`] ahead of the client.
+//!   client's remaining prefetch, and never more than [`window_bytes`] ahead of the client.
 //! * Both sides track the messages that the node *holds*: delivered to its clients and not yet settled. After a
 //!   reconnect the node reports them again, keeps them, and resends unconfirmed settlements. The leader requeues
 //!   deliveries lost in transit.
@@ -43,8 +43,12 @@ pub use frames::{ConsumingFrame, Credit, Delivered, Deliveries, Notices, Request
 pub use leader::{Attached, Leader, Queues};
 pub use reading::read_progress;
 
-/// Maximum bytes of messages per consumer that are in flight or buffered on its node.
-pub const WINDOW_BYTES: u64 = 512 << 10;
+/// Maximum bytes of messages that are in flight or buffered on its node for each of so many consumers. A few consumers
+/// need large windows to keep a link busy; many need small ones to fit into memory.
+pub fn window_bytes(consumers: usize) -> u64 {
+    const SHARED_BYTES: u64 = 8 << 20;
+    (SHARED_BYTES / consumers.max(1) as u64).clamp(512 << 10, 2 << 20)
+}
 
 /// Inclusive ranges of messages' numbers.
 pub type Ranges = Arc<[(Seq, Seq)]>;

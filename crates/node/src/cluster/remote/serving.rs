@@ -26,8 +26,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a new leader waits for nodes to report the messages their clients hold, before it delivers the rest.
 const HOLD_TIME: Duration = Duration::from_millis(500);
 
-/// Bytes taken per consumer at once, so that consumers take turns.
-const TURN_BYTES: usize = 128 << 10;
+/// Bytes taken per consumer at once, so that consumers take turns. They fit into a pooled buffer of their node.
+const TURN_BYTES: usize = 192 << 10;
 
 pub(super) struct Serving {
     /// Identifies this node's current leadership; `None` while it does not lead.

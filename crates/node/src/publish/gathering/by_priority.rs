@@ -25,6 +25,8 @@ pub(crate) struct ByPriority {
     builders: Vec<ChunkBuilder>,
     /// The parts of the current batch, each with at least one message.
     parts: Vec<Part>,
+    /// The backlog of a large batch whose messages all have it. Its chunk becomes the only part.
+    whole: Option<u8>,
 }
 
 #[derive(Debug)]
@@ -49,7 +51,7 @@ impl ByPriority {
     }
 
     fn new(priorities: Priorities) -> Self {
-        Self { priorities, builders: Vec::new(), parts: Vec::new() }
+        Self { priorities, builders: Vec::new(), parts: Vec::new(), whole: None }
     }
 
     /// Whether the parts match a queue's priorities.
@@ -57,8 +59,16 @@ impl ByPriority {
         self.priorities == queue.settings().priorities()
     }
 
-    /// Splits a batch that goes to this many queues.
+    /// Splits a batch that goes to this many queues, unless it is [whole](Self::is_whole).
     pub(crate) fn split(&mut self, records: &[u8], queues: usize) {
+        if records.len() >= SHARE_BYTES_MIN {
+            let mut backlogs =
+                Records::new(records).map(|record| self.priorities.backlog_of(priority(record.header())));
+            self.whole = backlogs.next().filter(|first| backlogs.all(|backlog| backlog == *first));
+            if self.is_whole() {
+                return;
+            }
+        }
         let mut rest = records;
         for record in Records::new(records) {
             let (bytes, after) = rest.split_at(record.len());
@@ -76,6 +86,19 @@ impl ByPriority {
                 let shared = (builder.bytes().len() >= SHARE_BYTES_MIN).then(|| finish(builder, queues));
                 self.parts.push(Part { backlog, count, shared, logged: Places::default() });
             }
+        }
+    }
+
+    /// Whether the batch needs no copy, but must be [shared](Self::share).
+    pub(super) fn is_whole(&self) -> bool {
+        self.whole.is_some()
+    }
+
+    /// Takes the chunk of a batch that is whole.
+    pub(super) fn share(&mut self, chunk: &Arc<Chunk>) {
+        if let Some(backlog) = self.whole.take() {
+            let (count, shared) = (chunk.count(), Some(chunk.clone()));
+            self.parts.push(Part { backlog, count, shared, logged: Places::default() });
         }
     }
 
@@ -121,7 +144,7 @@ impl ByPriority {
 
     /// Prepares for the next batch.
     pub(crate) fn finish(&mut self) {
-        for part in self.parts.drain(..) {
+        for part in self.parts.drain(..).filter(|part| part.shared.is_none()) {
             self.builders[usize::from(part.backlog)].clear();
         }
     }

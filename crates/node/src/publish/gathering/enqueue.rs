@@ -128,8 +128,7 @@ impl Enqueuer {
     ) -> Option<Arc<QueueHandle>> {
         let lsn = recorder.as_ref().map_or(0, |recorder| recorder.position());
         let count = slot.builder.count();
-        let share = slot.builder.bytes().len() >= SHARE_BYTES_MIN && slot.any_plain;
-        let shared = share.then(|| finish(&mut slot.builder, slot.targets.len()));
+        let shared = (slot.builder.bytes().len() >= SHARE_BYTES_MIN).then(|| slot.share()).flatten();
         let mut pressed = None;
         let mut missed: SmallVec<[Target; 1]> = SmallVec::new();
         let mut any_place = false;

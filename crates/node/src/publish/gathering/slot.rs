@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::queue_settings::durability::Durability;
 use smallvec::SmallVec;
 
 use crate::publish::gathering::Origin;
 use crate::publish::gathering::by_priority::ByPriority;
+use crate::publish::gathering::enqueue::finish;
 use crate::publish::gathering::waiting::Waits;
 use crate::queue::handle::QueueHandle;
 use crate::vhost::deduplication::EntriesOfBatch;
@@ -127,6 +128,14 @@ impl Slot {
         for by_priority in &mut self.by_priority {
             by_priority.split(self.builder.bytes(), self.targets.len());
         }
+    }
+
+    /// Takes the messages as a chunk, if any queue takes them as they are.
+    pub(super) fn share(&mut self) -> Option<Arc<Chunk>> {
+        let is_wanted = self.any_plain || self.by_priority.iter().any(ByPriority::is_whole);
+        let chunk = is_wanted.then(|| finish(&mut self.builder, self.targets.len()))?;
+        self.by_priority.iter_mut().for_each(|parts| parts.share(&chunk));
+        Some(chunk)
     }
 
     /// Prepares for the next batch.

@@ -9,7 +9,7 @@
 //! 0x23 call:    boot number u32 |
 //!
 //! epoch:        term u32 | connection u32 |
-//! answers:      flags u8 (1 closed) | after u64 | through u64 | refusals u32 | (number u64 | refused) x refusals |
+//! answers:      flags u8 (none) | after u64 | through u64 | refusals u32 | (number u64 | refused) x refusals |
 //!               changes u32 | (queue u64 | pressed u8) x changes |
 //! ```
 
@@ -25,7 +25,6 @@ use crate::link::kind;
 const NUMBERED: u8 = 1;
 const MUST_ENTER: u8 = 2;
 const FAILED: u8 = 4;
-const CLOSED: u8 = 1;
 
 /// Minimum size of a part without its records, of a refusal, and of a queue whose pressure changed.
 const PART_BYTES: usize = 13;
@@ -69,8 +68,6 @@ pub struct Answers {
     pub refused: Vec<(u64, Refused)>,
     /// Queues whose publishers are throttled (true) because the queue is too long, or resumed (false).
     pub pressed: Vec<(QueueId, bool)>,
-    /// The leader accepts no more batches for now: it is short of memory or disk space.
-    pub is_closed: bool,
 }
 
 /// A frame of lanes.
@@ -215,7 +212,7 @@ pub(crate) fn check_records(records: &[u8], count: u32) -> Result<(), Malformed>
 
 impl Answers {
     fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u8(if self.is_closed { CLOSED } else { 0 });
+        out.put_u8(0);
         out.put_u64_le(self.after);
         out.put_u64_le(self.through);
         write_refusals(out, self.refused.iter());
@@ -227,9 +224,9 @@ impl Answers {
     }
 
     fn decode(epoch: Epoch, from: &mut impl Buf) -> Result<Self, Malformed> {
+        let _flags = from.try_get_u8()?;
         Ok(Self {
             epoch,
-            is_closed: from.try_get_u8()? & CLOSED != 0,
             after: from.try_get_u64_le()?,
             through: from.try_get_u64_le()?,
             refused: read_refusals(from)?,
@@ -288,11 +285,11 @@ mod tests {
     fn answers() -> impl Strategy<Value = Answers> {
         let refused = prop::collection::vec((any::<u64>(), prop::collection::vec(0..50u32, 1..9)), 0..4);
         let pressed = prop::collection::vec((any::<u64>().prop_map(QueueId), any::<bool>()), 0..4);
-        (any::<(u64, u64, bool)>(), refused, pressed).prop_map(
-            |((after, through, is_closed), refused, pressed)| {
+        (any::<(u64, u64)>(), refused, pressed).prop_map(
+            |((after, through), refused, pressed)| {
                 let refused =
                     refused.into_iter().map(|(number, at)| (number, at.into_iter().collect())).collect();
-                Answers { epoch: EPOCH, after, through, refused, pressed, is_closed }
+                Answers { epoch: EPOCH, after, through, refused, pressed }
             },
         )
     }
@@ -330,10 +327,10 @@ mod tests {
 
         let refused = vec![(7, [1].into_iter().collect())];
         let pressed = vec![(QueueId(9), true)];
-        let answers = Answers { epoch: EPOCH, after: 6, through: 8, refused, pressed, is_closed: true };
+        let answers = Answers { epoch: EPOCH, after: 6, through: 8, refused, pressed };
         let frame = whole(LaneFrame::Answers(answers.clone()).encode(6));
         let body = [
-            &b"\x02\0\0\0\x03\0\0\0\x01\x06\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0"[..],
+            &b"\x02\0\0\0\x03\0\0\0\0\x06\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0"[..],
             b"\x01\0\0\0\x07\0\0\0\0\0\0\0\x01\0\0\0\x01\0\0\0\x01\0\0\0\x01\0\0\0\x09\0\0\0\0\0\0\0\x01",
         ];
         assert_eq!((frame.kind, &frame.body[..]), (0x22, &body.concat()[..]));

@@ -13,8 +13,6 @@ pub struct Receiver {
     leading: Option<Leading>,
     /// The newest connection that was welcomed.
     newest: Epoch,
-    /// Whether this node is short of memory or disk space.
-    is_closed: bool,
 }
 
 /// State that exists only on the leader.
@@ -37,8 +35,6 @@ struct Node {
     pressed: BTreeSet<QueueId>,
     /// Changes to `pressed` not yet sent to the node.
     changed: Vec<(QueueId, bool)>,
-    /// The value of `is_closed` last sent to the node.
-    is_closed: bool,
 }
 
 /// The next batch in order. Its messages and its mark must be proposed in one entry, and in the order of
@@ -110,10 +106,8 @@ impl Receiver {
             through: applied,
             refused: lane.map(|lane| lane.refused.iter().cloned().collect()).unwrap_or_default(),
             pressed: pressed.iter().map(|&queue| (queue, true)).collect(),
-            is_closed: self.is_closed,
         };
-        let (answered, changed, is_closed) = (applied, Vec::new(), self.is_closed);
-        leading.nodes.insert(node, Node { boot, epoch, taken, answered, pressed, changed, is_closed });
+        leading.nodes.insert(node, Node { boot, epoch, taken, answered: applied, pressed, changed: Vec::new() });
         Some(Welcome { epoch, taken, answers })
     }
 
@@ -154,11 +148,6 @@ impl Receiver {
         }
     }
 
-    /// Stops or resumes all lanes, because this node is short of memory or disk space, or no longer.
-    pub fn close(&mut self, is_closed: bool) {
-        self.is_closed = is_closed;
-    }
-
     /// Returns the answers due to each node since the last call, for applied entries and flow control changes.
     pub fn answers(&mut self) -> Vec<(u64, Answers)> {
         let Some(leading) = &mut self.leading else { return Vec::new() };
@@ -166,15 +155,14 @@ impl Receiver {
         for (&id, node) in &mut leading.nodes {
             let lane = self.taken.lane(id).filter(|lane| lane.boot == node.boot);
             let (after, through) = (node.answered, lane.map_or(0, |lane| lane.last));
-            if after == through && node.changed.is_empty() && node.is_closed == self.is_closed {
+            if after == through && node.changed.is_empty() {
                 continue;
             }
             let refused = lane.iter().flat_map(|lane| &lane.refused).filter(|(number, _)| *number > after);
             let refused = refused.cloned().collect();
             let pressed = std::mem::take(&mut node.changed);
-            (node.answered, node.is_closed) = (through, self.is_closed);
-            let is_closed = self.is_closed;
-            answers.push((id, Answers { epoch: node.epoch, after, through, refused, pressed, is_closed }));
+            node.answered = through;
+            answers.push((id, Answers { epoch: node.epoch, after, through, refused, pressed }));
         }
         answers
     }

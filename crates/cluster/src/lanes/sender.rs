@@ -24,7 +24,6 @@ pub struct Sender<T> {
     /// The newest epoch announced by a leader.
     epoch: Epoch,
     is_connected: bool,
-    is_closed: bool,
     /// Batches that have numbers, the oldest first.
     unanswered: VecDeque<Vec<Part<T>>>,
     /// The number of the first of them, or of the next one.
@@ -49,7 +48,6 @@ impl<T> Default for Sender<T> {
         Self {
             epoch: Epoch::default(),
             is_connected: false,
-            is_closed: false,
             unanswered: VecDeque::new(),
             oldest: 1,
             next: 1,
@@ -85,7 +83,7 @@ impl<T> Sender<T> {
     /// The next batch for the connection that the lane was welcomed on. Call it until there is none, after each push,
     /// welcome and answer, as long as the connection takes more.
     pub fn next_batch(&mut self) -> Option<Batch> {
-        if !self.is_connected || self.is_closed {
+        if !self.is_connected {
             return None;
         }
         let index = (self.next - self.oldest) as usize;
@@ -156,7 +154,6 @@ impl<T> Sender<T> {
             }
             self.oldest += 1;
         }
-        self.is_closed = from.is_closed;
         for (queue, is_throttling) in from.pressed {
             if is_throttling {
                 self.pressed.insert(queue)

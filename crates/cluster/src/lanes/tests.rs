@@ -95,13 +95,11 @@ fn no_more_batches_are_sent_than_replicas_remember() {
 }
 
 #[test]
-fn closed_leader_gets_no_batches_and_throttled_queues_are_reported() {
+fn throttled_queues_are_reported() {
     let (mut receiver, mut sender) = connected();
-    receiver.close(true);
     receiver.press(NODE, QUEUE);
     assert_eq!(answer(&mut receiver, &mut sender), []);
-    sender.push(messages(1, 10), 1);
-    assert!(sender.is_throttling(QUEUE) && sender.next_batch().is_none());
+    assert!(sender.is_throttling(QUEUE));
     // Throttling carries over to the next connection, and answers from the old connection are stale.
     receiver.press(NODE, QueueId(2));
     let (_, late) = receiver.answers().remove(0);
@@ -109,11 +107,10 @@ fn closed_leader_gets_no_batches_and_throttled_queues_are_reported() {
     greet(&mut receiver, &mut sender).unwrap();
     assert_eq!(sender.answer(late, &mut Vec::new()), Ok(()));
     assert!(!sender.is_throttling(QueueId(2)));
-    assert!(sender.is_throttling(QUEUE) && sender.next_batch().is_none());
-    receiver.close(false);
+    assert!(sender.is_throttling(QUEUE));
     receiver.relieve(QUEUE);
     assert_eq!(answer(&mut receiver, &mut sender), []);
-    assert!(!sender.is_throttling(QUEUE) && sender.next_batch().is_some());
+    assert!(!sender.is_throttling(QUEUE));
 }
 
 #[test]

@@ -288,17 +288,16 @@ impl Replica {
     /// Throttles, stops or resumes publishers at random.
     pub(super) fn change_pressure(&mut self, random: &mut Random) {
         let queue = QueueId(random.below(QUEUES) as u64);
-        match random.below(4) {
-            0 => self.lanes.press(random.below(4) as u64, queue),
-            1 => self.lanes.relieve(queue),
-            which => self.lanes.close(which == 2),
+        if random.once_in(2) {
+            self.lanes.press(random.below(NODES) as u64, queue);
+        } else {
+            self.lanes.relieve(queue);
         }
     }
 
     /// Resumes all publishers.
     pub(super) fn relieve(&mut self) {
         (0..QUEUES as u64).for_each(|queue| self.lanes.relieve(QueueId(queue)));
-        self.lanes.close(false);
     }
 
     /// Sends the answers that are due.

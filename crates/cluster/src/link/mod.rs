@@ -27,6 +27,9 @@ const HELLO_TIME: Duration = Duration::from_secs(5);
 /// Bytes read at once, unless the length of the frame is known.
 const READ_BYTES: usize = 64 * 1024;
 
+/// A buffer is used until it has less room than this. A small frame that is kept, as entries are, keeps all of it.
+const SPARE_BYTES_MIN: usize = 1024;
+
 /// Frame kinds used in the handshake.
 const HELLO: u8 = 1;
 const PROOF: u8 = 2;
@@ -285,7 +288,7 @@ impl<S: AsyncRead + Unpin> Link<S> {
                 return Ok(Some(frame));
             }
             // A frame that has begun has its room. Growing that would copy the frame.
-            if self.received.len() < frame::HEADER_BYTES {
+            if self.received.len() < frame::HEADER_BYTES && self.received.capacity() < SPARE_BYTES_MIN {
                 self.received.reserve(READ_BYTES.min(self.body_bytes_max as usize));
             }
             let read = timeout(silence, self.socket.read_buf(&mut self.received));

@@ -72,9 +72,7 @@ impl LogWriter {
 
     fn write_all(&mut self) -> Result<(), StorageError> {
         while self.next_buffer() {
-            self.inner.check_running()?;
             self.write_buffer()?;
-            self.inner.written.raise(self.written, &mut self.due);
             if !self.postpone_sync() {
                 self.sync()?;
             }
@@ -83,6 +81,19 @@ impl LogWriter {
             self.sync()?;
         }
         self.write_end()
+    }
+
+    /// Syncs what is written, or else writes what is staged. Never waits.
+    pub(super) fn turn(&mut self) -> Result<(), StorageError> {
+        if self.is_unsynced() {
+            return self.sync();
+        }
+        if self.inner.staging.lock().buffer.is_empty() {
+            return Ok(());
+        }
+        self.inner.hurry();
+        self.next_buffer();
+        self.write_buffer()
     }
 
     /// Waits for staged records and takes them, or none when written ones must be synced. Returns `false` when the log
@@ -154,6 +165,7 @@ impl LogWriter {
     }
 
     fn write_buffer(&mut self) -> Result<(), StorageError> {
+        self.inner.check_running()?;
         // Records that fit into an ordinary file together are not made into a batch that does not.
         let limit = self.inner.options.batch_bytes.min(batch_limit(self.inner.options.file_bytes));
         let mut from = self.buffer.start();
@@ -173,6 +185,7 @@ impl LogWriter {
             self.write_batch(&header, from, to)?;
             from = to;
         }
+        self.inner.written.raise(self.written, &mut self.due);
         Ok(())
     }
 

@@ -16,6 +16,7 @@ mod read;
 mod staging;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod unproven;
 mod waiters;
 
@@ -44,6 +45,7 @@ use crate::disk::Disk;
 use crate::error::StorageError;
 use files::log_file::LogFileFactory;
 use files::ring::Ring;
+use log_writer::LogWriter;
 use staging::Staging;
 use waiters::Watermark;
 
@@ -70,12 +72,15 @@ pub trait WalEvents: Send + Sync {
 pub struct Wal {
     inner: Arc<Inner>,
     threads: Mutex<Vec<JoinHandle<()>>>,
+    /// Present if there are no threads.
+    writer: Option<Mutex<LogWriter>>,
 }
 
 /// State shared by the log's threads.
 struct Inner {
     options: WalOptions,
     events: Arc<dyn WalEvents>,
+    maker: LogFileFactory,
     staging: Mutex<Staging>,
     /// Wakes the writer thread after staging.
     staged: Condvar,
@@ -139,12 +144,16 @@ impl Wal {
             }
         };
         ring.current = Some(file.clone());
-        let inner = Arc::new(Inner::new(options, events, position, ring));
-        let log_writer = log_writer::LogWriter::new(Arc::clone(&inner), file, position, found.next_batch);
-        let wal = Arc::new(Self { inner: Arc::clone(&inner), threads: Mutex::default() });
-        wal.spawn("posthouse-log", move || log_writer.run())?;
-        wal.spawn("posthouse-files", move || inner.keep_files(&maker))?;
-        Ok((wal, found.report))
+        let inner = Arc::new(Inner::new(options, events, maker, position, ring));
+        let writer = LogWriter::new(Arc::clone(&inner), file, position, found.next_batch);
+        let mut wal = Self { inner: Arc::clone(&inner), threads: Mutex::default(), writer: None };
+        if inner.options.has_threads {
+            wal.spawn("posthouse-log", move || writer.run())?;
+            wal.spawn("posthouse-files", move || inner.keep_files())?;
+        } else {
+            wal.writer = Some(Mutex::new(writer));
+        }
+        Ok((Arc::new(wal), found.report))
     }
 
     /// Returns the numbers of writes and syncs since it was opened.
@@ -211,6 +220,7 @@ impl Wal {
     /// The log stopped before.
     pub fn sync(&self) -> Result<(), StorageError> {
         let lsn = self.appended();
+        self.turn_until(lsn);
         self.inner.hurry();
         self.inner.durable.wait(lsn, || self.inner.stopped.load(Ordering::Acquire));
         if self.durable() < lsn { self.inner.check_running() } else { Ok(()) }
@@ -337,10 +347,11 @@ impl Drop for StopOnPanic {
 }
 
 impl Inner {
-    fn new(options: WalOptions, events: Arc<dyn WalEvents>, position: Lsn, ring: Ring) -> Self {
+    fn new(options: WalOptions, events: Arc<dyn WalEvents>, maker: LogFileFactory, position: Lsn, ring: Ring) -> Self {
         Self {
             options,
             events,
+            maker,
             staging: Mutex::new(Staging::new(position)),
             staged: Condvar::new(),
             appended: AtomicU64::new(position),

@@ -33,6 +33,8 @@ pub struct WalOptions {
     pub retry: Duration,
     /// Source of the files' salts.
     pub salt_seed: u64,
+    /// Whether threads write the log. Without them, as in simulations, its owner calls [`Wal::turn`](super::Wal::turn).
+    pub has_threads: bool,
 }
 
 impl Default for WalOptions {
@@ -50,6 +52,7 @@ impl Default for WalOptions {
             sync_delay: Duration::from_millis(100),
             retry: Duration::from_secs(1),
             salt_seed: RandomState::new().build_hasher().finish(),
+            has_threads: true,
         }
     }
 }

@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use posthouse_model::ids::Lsn;
 
-use super::log_file::{LogFile, LogFileFactory};
+use super::log_file::LogFile;
 use super::shortage::{Shortage, Shortages};
 use crate::error::StorageError;
 use crate::wal::Inner;
@@ -144,7 +144,13 @@ impl Inner {
                 self.note_stuck(&ring);
                 self.ring_changed.notify_all();
             }
-            ring = self.ring_changed.wait(ring);
+            if self.options.has_threads {
+                ring = self.ring_changed.wait(ring);
+            } else {
+                drop(ring);
+                self.keep_files_now()?;
+                ring = self.ring.lock();
+            }
         }
     }
 
@@ -192,13 +198,18 @@ impl Inner {
     }
 
     /// Runs the keeper thread.
-    pub(in crate::wal) fn keep_files(&self, maker: &LogFileFactory) {
+    pub(in crate::wal) fn keep_files(&self) {
         while let Some(job) = self.next_job() {
-            if let Err(error) = self.do_job(maker, job) {
+            if let Err(error) = self.do_job(job) {
                 self.stop(error);
                 return;
             }
         }
+    }
+
+    /// Does the keeper's work, in a log without threads.
+    pub(in crate::wal) fn keep_files_now(&self) -> Result<(), StorageError> {
+        std::iter::from_fn(|| self.ring.lock().job(self)).try_for_each(|job| self.do_job(job))
     }
 
     fn next_job(&self) -> Option<Job> {
@@ -217,11 +228,11 @@ impl Inner {
         }
     }
 
-    fn do_job(&self, maker: &LogFileFactory, job: Job) -> Result<(), StorageError> {
-        let reused = matches!(job, Job::Reuse { .. });
+    fn do_job(&self, job: Job) -> Result<(), StorageError> {
+        let (maker, reused) = (&self.maker, matches!(job, Job::Reuse { .. }));
         let made = match job {
             Job::Remove(file) => {
-                self.remove(maker, &file);
+                self.remove(&file);
                 return Ok(());
             }
             Job::Create { number, bytes } => {
@@ -292,8 +303,8 @@ impl Inner {
         false
     }
 
-    fn remove(&self, maker: &LogFileFactory, file: &LogFile) {
-        if let Err(error) = maker.disk.remove(&file.path) {
+    fn remove(&self, file: &LogFile) {
+        if let Err(error) = self.maker.disk.remove(&file.path) {
             tracing::warn!(path = %file.path.display(), %error, "cannot remove an unused log file");
         }
         let mut ring = self.ring.lock();

@@ -47,6 +47,7 @@ impl Wal {
     /// # Errors
     /// The log stopped before.
     pub fn sync_unless_stuck(&self, lsn: Lsn) -> Result<(), StorageError> {
+        self.turn_until(lsn);
         let log = &self.inner;
         log.hurry();
         log.durable.wait(lsn, || log.stopped.load(Ordering::Acquire) || log.stuck.load(Ordering::SeqCst));

@@ -189,6 +189,7 @@ fn small() -> WalOptions {
         sync_delay: Duration::from_millis(5),
         retry: Duration::from_millis(2),
         salt_seed: 42,
+        has_threads: true,
     }
 }
 

@@ -18,7 +18,7 @@ openraft::declare_raft_types!(
         R = (),
         Node = (),
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
-        AsyncRuntime = openraft_rt_tokio::TokioRuntime,
+        AsyncRuntime = crate::tasks::RaftRuntime,
 );
 
 /// A change of the state that a group replicates. Only its leader makes them.

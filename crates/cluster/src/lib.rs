@@ -17,6 +17,7 @@ pub mod peers;
 pub mod placement;
 mod replicas;
 pub mod shared;
+mod tasks;
 #[cfg(test)]
 mod tests;
 

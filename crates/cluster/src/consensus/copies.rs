@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -23,6 +22,7 @@ use crate::copying::{Incoming, Outgoing};
 use crate::link::kind;
 use crate::link::{Frame, Purpose};
 use crate::peers::{AskError, Peers};
+use crate::tasks::spawn_blocking;
 
 /// Maximum bytes of parts in flight, unless a single part is larger.
 const IN_FLIGHT_BYTES: usize = 8 << 20;

@@ -210,6 +210,7 @@ impl<D: StateCopy> RaftNetworkV2<Types> for Route<D> {
             self.ask((kind::COPY, D::PURPOSE), copy, COPY_TIME).await
         };
         tokio::select! {
+            biased;
             closed = cancel => Err(closed.into()),
             answer = send => Ok(SnapshotResponse::new(answer?)),
         }

@@ -285,13 +285,11 @@ mod tests {
     fn answers() -> impl Strategy<Value = Answers> {
         let refused = prop::collection::vec((any::<u64>(), prop::collection::vec(0..50u32, 1..9)), 0..4);
         let pressed = prop::collection::vec((any::<u64>().prop_map(QueueId), any::<bool>()), 0..4);
-        (any::<(u64, u64)>(), refused, pressed).prop_map(
-            |((after, through), refused, pressed)| {
-                let refused =
-                    refused.into_iter().map(|(number, at)| (number, at.into_iter().collect())).collect();
-                Answers { epoch: EPOCH, after, through, refused, pressed }
-            },
-        )
+        (any::<(u64, u64)>(), refused, pressed).prop_map(|((after, through), refused, pressed)| {
+            let refused =
+                refused.into_iter().map(|(number, at)| (number, at.into_iter().collect())).collect();
+            Answers { epoch: EPOCH, after, through, refused, pressed }
+        })
     }
 
     fn lane_frame() -> impl Strategy<Value = LaneFrame> {

@@ -107,7 +107,9 @@ impl Receiver {
             refused: lane.map(|lane| lane.refused.iter().cloned().collect()).unwrap_or_default(),
             pressed: pressed.iter().map(|&queue| (queue, true)).collect(),
         };
-        leading.nodes.insert(node, Node { boot, epoch, taken, answered: applied, pressed, changed: Vec::new() });
+        leading
+            .nodes
+            .insert(node, Node { boot, epoch, taken, answered: applied, pressed, changed: Vec::new() });
         Some(Welcome { epoch, taken, answers })
     }
 

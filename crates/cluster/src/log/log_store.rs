@@ -20,6 +20,7 @@ use crate::consensus::{decode_members, encode_members};
 use crate::group::{Change, Types};
 use crate::log::entry::{Entry, EntryId, EntryKind, Vote};
 use crate::log::logs::Log;
+use crate::tasks::spawn_blocking;
 
 type RaftEntry = openraft::type_config::alias::EntryOf<Types>;
 type RaftLogId = openraft::type_config::alias::LogIdOf<Types>;
@@ -50,7 +51,7 @@ impl LogStore {
                 let _turn = self.log.reading.lock().await;
                 let (log, mut bookmark) = (self.log.clone(), self.bookmark);
                 let read = move || (log.read(range, limit, &mut bookmark), bookmark);
-                let (entries, bookmark) = tokio::task::spawn_blocking(read).await?;
+                let (entries, bookmark) = spawn_blocking(read).await?;
                 self.bookmark = bookmark;
                 entries?
             }

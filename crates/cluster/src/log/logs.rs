@@ -188,7 +188,13 @@ impl Logs {
             None => Ok(Arc::new(Mutex::new(GroupLog::new(group)))),
         };
         let log = groups.entry(group).or_insert_with(begin).clone()?;
-        Ok(Log { group, wal: Arc::clone(&self.wal), options: self.options, log, reading: Arc::clone(&self.reading) })
+        Ok(Log {
+            group,
+            wal: Arc::clone(&self.wal),
+            options: self.options,
+            log,
+            reading: Arc::clone(&self.reading),
+        })
     }
 
     /// Creates the logs of groups that have no records, each beginning after the entry `id`. Damage is no obstacle: no

@@ -106,8 +106,17 @@ impl Shared {
                 return Err(Refusal::Encryption.into());
             }
         };
+        self.shake_hands(socket, binding.as_ref().map_or(&[], |binding| binding)).await
+    }
+
+    /// Authenticates and admits the caller. See [`End`](link::End) for `binding`.
+    pub(super) async fn shake_hands(
+        self: &Arc<Self>,
+        socket: Box<dyn Socket>,
+        binding: &[u8],
+    ) -> Result<(Link<Box<dyn Socket>>, Peer, Option<Caller>), LinkError> {
         let host = self.host.lock().clone();
-        let end = self.end(binding.as_ref().map_or(&[], |binding| binding))?;
+        let end = self.end(binding)?;
         let mut caller = None;
         let admit = |peer: &Peer| {
             caller = Some(self.admit(peer)?);
@@ -118,7 +127,7 @@ impl Shared {
     }
 
     /// Serves a node's requests until its connection closes.
-    async fn answer_all(&self, link: Link<Box<dyn Socket>>, node: u64) -> LinkError {
+    pub(super) async fn answer_all(&self, link: Link<Box<dyn Socket>>, node: u64) -> LinkError {
         let (mut reader, writer) = link.split();
         let (answers, ready) = mpsc::channel::<Frame>(WRITTEN_MAX);
         let read = async {
@@ -181,7 +190,10 @@ impl Shared {
 }
 
 /// Sends responses until the connection fails.
-async fn write_answers<S: AsyncWrite + Unpin>(mut writer: Link<S>, mut ready: mpsc::Receiver<Frame>) -> LinkError {
+async fn write_answers<S: AsyncWrite + Unpin>(
+    mut writer: Link<S>,
+    mut ready: mpsc::Receiver<Frame>,
+) -> LinkError {
     while let Some(first) = ready.recv().await {
         let mut may_wait = link::kind::has_receipt(first.kind);
         writer.push(first);

@@ -9,6 +9,8 @@ pub mod conditions;
 mod dialing;
 mod reaching;
 #[cfg(test)]
+mod simulated;
+#[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -125,11 +127,19 @@ impl Peers {
     /// # Errors
     /// The system has no random numbers.
     pub fn start(options: Options, listener: TcpListener) -> io::Result<Self> {
+        let addresses = options.peers.clone();
+        let peers = Self::unconnected(options, listener.local_addr()?.port())?;
+        tokio::spawn(answering::accept(peers.0.clone(), listener));
+        tokio::spawn(dialing::follow(peers.0.clone(), addresses));
+        Ok(peers)
+    }
+
+    /// The links of a node that listens on `port`, before it accepts or opens any.
+    pub(crate) fn unconnected(options: Options, port: u16) -> io::Result<Self> {
         let mut process = [0; 8];
         getrandom::fill(&mut process).map_err(io::Error::other)?;
         let Options { identity, secret, tls, peers } = options;
-        let (protocols, port) = (PROTOCOLS, listener.local_addr()?.port());
-        let host = Host { identity, protocols, secret, port, body_bytes_max: BODY_BYTES_MAX };
+        let host = Host { identity, protocols: PROTOCOLS, secret, port, body_bytes_max: BODY_BYTES_MAX };
         let shared = Arc::new(Shared {
             host: Mutex::new(host),
             process,
@@ -138,7 +148,7 @@ impl Peers {
             spoken: Mutex::default(),
             services: RwLock::default(),
             groups: Groups::default(),
-            called: Mutex::new(peers.iter().map(|name| (name.clone(), Vec::new())).collect()),
+            called: Mutex::new(peers.into_iter().map(|name| (name, Vec::new())).collect()),
             reached: Mutex::default(),
             known: Mutex::default(),
             forgotten: Mutex::default(),
@@ -148,8 +158,6 @@ impl Peers {
             changes: watch::Sender::new(0),
             told: Mutex::default(),
         });
-        tokio::spawn(answering::accept(shared.clone(), listener));
-        tokio::spawn(dialing::follow(shared.clone(), peers));
         let peers = Self(shared);
         for kind in KINDS {
             peers.serve(kind, Arc::new(peers.0.groups.clone()));

@@ -11,7 +11,6 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{EntryPayload, Membership, OptionalSend, Snapshot, StoredMembership};
 use posthouse_storage::meta::MetaError;
-use tokio::task::spawn_blocking;
 
 use super::Apply;
 use super::progress::Progress;
@@ -21,6 +20,7 @@ use crate::group::{Change, Types};
 use crate::log::entry::EntryId;
 use crate::log::log_store::{to_log_id, to_term};
 use crate::log::logs::Log;
+use crate::tasks::spawn_blocking;
 
 pub(super) struct Machine {
     group: u16,

@@ -42,6 +42,7 @@ use crate::log::group_log::ReplicaLost;
 use crate::log::logs::Logs;
 use crate::peers::Peers;
 use crate::placement::Placement;
+use crate::tasks::spawn;
 use leadership::Fitness;
 use replica::Replica;
 pub use reports::GroupMembers;
@@ -150,7 +151,7 @@ impl Members {
 pub struct Replicas {
     context: Arc<Context>,
     slots: Arc<Slots>,
-    /// Present until this is dropped.
+    /// Their own threads, until this is dropped.
     runtime: Option<Runtime>,
 }
 
@@ -204,6 +205,18 @@ impl Replicas {
             .thread_name("replication")
             .enable_time()
             .build()?;
+        let mut replicas = runtime.block_on(Self::start_here(logs, groups, apply, members))?;
+        replicas.runtime = Some(runtime);
+        Ok(replicas)
+    }
+
+    /// Starts replicas among the caller's tasks. The methods that block do nothing then.
+    pub(crate) async fn start_here(
+        logs: Arc<Logs>,
+        groups: impl IntoIterator<Item = u16>,
+        apply: &Arc<dyn Apply>,
+        members: Option<&Members>,
+    ) -> Result<Self, ReplicasError> {
         let (apply, fitness, reports) = (Arc::clone(apply), Arc::default(), Reports::default());
         let context = Arc::new(Context { logs, apply, members: members.cloned(), fitness, reports });
         let slots: BTreeMap<_, _> =
@@ -212,11 +225,11 @@ impl Replicas {
         if let Some(members) = members {
             members.peers.serve(DRAINED, context.fitness.clone());
             members.peers.serve(LEADING, slots.clone());
-            runtime.spawn(reports::collect(Arc::clone(&context), members.clone(), slots.clone()));
+            spawn(reports::collect(Arc::clone(&context), members.clone(), slots.clone()));
         }
         // Concurrently, so that they share syncs.
-        runtime.block_on(try_join_all(slots.0.values().map(Slot::start)))?;
-        Ok(Self { context, slots, runtime: Some(runtime) })
+        try_join_all(slots.0.values().map(Slot::start)).await?;
+        Ok(Self { context, slots, runtime: None })
     }
 
     /// This node's replica of a group, if it has one.
@@ -270,9 +283,15 @@ impl Replicas {
 
     /// Transfers leadership of a group to another node. That node may refuse, and a third may be elected.
     pub fn transfer(&self, group: u16, to: u64) {
-        if let (Some(replica), Some(runtime)) = (self.replica(group), &self.runtime) {
+        if let Some(runtime) = &self.runtime {
+            runtime.block_on(self.begin_transfer(group, to));
+        }
+    }
+
+    pub(crate) async fn begin_transfer(&self, group: u16, to: u64) {
+        if let Some(replica) = self.replica(group) {
             // An error means that the replica has ended.
-            let _ = runtime.block_on(replica.raft.trigger().transfer_leader(to));
+            let _ = replica.raft.trigger().transfer_leader(to).await;
         }
     }
 
@@ -316,13 +335,18 @@ impl Replicas {
     /// [`QueueOwner::checkpoint_written`](posthouse_storage::engine::QueueOwner::checkpoint_written). Blocks for some
     /// syncs.
     pub fn checkpoint_written(&self) {
-        let Some(runtime) = &self.runtime else { return };
+        if let Some(runtime) = &self.runtime {
+            runtime.block_on(self.purge_covered());
+        }
+    }
+
+    pub(crate) async fn purge_covered(&self) {
         let purged = self.slots.replicas().filter_map(|replica| {
             let covered = replica.covered.lock().take();
             covered.map(|index| async move { replica.purge(index).await })
         });
         // An error means that a replica has ended: then the log has stopped, and that is reported.
-        let _ = runtime.block_on(join_all(purged));
+        let _ = join_all(purged).await;
     }
 }
 

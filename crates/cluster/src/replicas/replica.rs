@@ -28,6 +28,7 @@ use crate::link::kind::FLOOR;
 use crate::link::{Frame, Purpose};
 use crate::log::logs::Log;
 use crate::peers::Peers;
+use crate::tasks::spawn;
 
 /// The replica id of a standalone node.
 const ALONE: u64 = 1;
@@ -89,7 +90,7 @@ impl Replica {
                 raft.initialize(founders).await.map_err(ReplicasError::of(group))?;
             }
             false if founders.contains(&own) && !logs.has_begun_anew(group) => {
-                tokio::spawn(begin_later(raft.clone(), founders));
+                spawn(begin_later(raft.clone(), founders));
             }
             _ => {}
         }
@@ -98,17 +99,17 @@ impl Replica {
         }
         let (proposals, receiver) = mpsc::unbounded_channel();
         let refused = Arc::<Notify>::default();
-        tokio::spawn(propose_all(raft.clone(), receiver, Arc::clone(&refused)));
+        spawn(propose_all(raft.clone(), receiver, Arc::clone(&refused)));
         let balancer = members.map(|members| {
             let (Members { peers, placed, timing, .. }, members) = (members.clone(), members.clone());
-            tokio::spawn(follow(raft.clone(), move || members.wanted_in(group), lost, group.to_string()));
+            spawn(follow(raft.clone(), move || members.wanted_in(group), lost, group.to_string()));
             let (apply, progress) = (Arc::clone(apply), Arc::clone(&progress));
-            tokio::spawn(
+            spawn(
                 Watch { group, raft: raft.clone(), apply, progress, refused, timing: timing.clone() }.run(),
             );
             let (raft, fitness, chosen_in) = (raft.clone(), Arc::clone(fitness), 0.into());
             let balancer = Arc::new(Balancer { group, raft, peers, placed, fitness, timing, chosen_in });
-            tokio::spawn(balancer.clone().run());
+            spawn(balancer.clone().run());
             balancer
         });
         let peers = members.map(|members| members.peers.clone());
@@ -193,6 +194,7 @@ impl Replica {
             Ok(())
         };
         tokio::select! {
+            biased;
             purged = purge => purged,
             // The installation may be waiting for the checkpoint that this purge belongs to.
             () = self.progress.installs() => Ok(()),
@@ -219,7 +221,7 @@ async fn start_raft(
     let raft = Raft::new(peers.identity().node, config, network, store, machine).await;
     let (raft, apply) = (raft.map_err(ReplicasError::of(group))?, Arc::clone(apply));
     peers.groups().add(group, raft.clone(), Arrivals::new(group, move || apply.receive(group)), lost, fence);
-    tokio::spawn(fence.enable_elections(raft.clone()));
+    spawn(fence.enable_elections(raft.clone()));
     Ok(raft)
 }
 
@@ -251,7 +253,7 @@ async fn propose_all(
     while let Some(changes) = proposals.recv().await {
         let Ok(mut written) = raft.client_write_many([Change(changes)]).await else { return };
         let refused = Arc::clone(&refused);
-        tokio::spawn(async move {
+        spawn(async move {
             if let Some(Ok(Err(_))) = written.next().await {
                 refused.notify_one();
             }

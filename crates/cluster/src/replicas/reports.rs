@@ -10,13 +10,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use posthouse_model::sync::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::replica::Replica;
 use super::role::has_lease;
@@ -26,6 +26,7 @@ use crate::group::Timing;
 use crate::link::kind::LEADING;
 use crate::link::{Frame, Purpose};
 use crate::peers::{Answer, Service};
+use crate::tasks::spawn;
 
 /// A group without a report for this long has no leader. A new leader's report replaces the old one at once.
 const LIFETIME: Duration = Duration::from_secs(3);
@@ -102,7 +103,7 @@ pub(super) async fn collect(context: Arc<Context>, mut members: Members, slots: 
             let (asked, context) =
                 (members.peers.ask(node.node, Purpose::Control, question), Arc::clone(&context));
             // A node that hangs must not delay the reports of others.
-            tokio::spawn(async move {
+            spawn(async move {
                 let Ok(Ok(mut answer)) = timeout(LIFETIME, asked).await else { return };
                 while let Some(report) = Report::decode(node.node, &mut answer) {
                     context.reports.note(report);

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
@@ -17,6 +16,7 @@ use super::reports::Report;
 use super::role::Role;
 use super::{Context, Members, ReplicasError};
 use crate::consensus::wait_until_removed;
+use crate::tasks::{spawn, spawn_blocking};
 
 /// How often the placement and the leaders' reports are checked.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -69,7 +69,7 @@ impl Slot {
             self.start_replica().await?;
         }
         let (slot, members) = (Arc::clone(self), members.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             if let Err(problem) = slot.follow_placement(&members).await
                 && !*slot.has_ended.lock().await
             {

@@ -10,7 +10,7 @@ mod recovery;
 mod replicas;
 mod simulated_disk;
 #[cfg(test)]
-mod simulation;
+pub(crate) mod simulation;
 mod suite;
 
 /// How many random runs a property test makes.

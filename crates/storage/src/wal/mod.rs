@@ -347,7 +347,13 @@ impl Drop for StopOnPanic {
 }
 
 impl Inner {
-    fn new(options: WalOptions, events: Arc<dyn WalEvents>, maker: LogFileFactory, position: Lsn, ring: Ring) -> Self {
+    fn new(
+        options: WalOptions,
+        events: Arc<dyn WalEvents>,
+        maker: LogFileFactory,
+        position: Lsn,
+        ring: Ring,
+    ) -> Self {
         Self {
             options,
             events,

@@ -1,8 +1,9 @@
-//! Connections between nodes. Within one, frames arrive in order. When it is cut, each side still gets some of the
-//! frames in flight, possibly after frames of the next connection.
+//! Connections for lanes and consumers, which fail apart from the wires that carry Raft. Within one, frames arrive in
+//! order. When it is cut, each side still gets some of the frames in flight, possibly after frames of the next one.
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::NODES;
 use super::random::Random;
 use crate::link::Frame;
 
@@ -93,12 +94,16 @@ impl Network {
         self.connections.keys().copied().collect()
     }
 
-    /// The next event of one of the connections: the node that gets it, its end, and the node at the other end.
-    pub(super) fn next_event(&mut self, random: &mut Random) -> Option<(usize, End, usize, Event)> {
+    /// The next event for a node that is awake: the node that gets it, its end, and the node at the other end.
+    pub(super) fn next_event(
+        &mut self,
+        awake: [bool; NODES],
+        random: &mut Random,
+    ) -> Option<(usize, End, usize, Event)> {
         self.connections
             .retain(|_, connection| connection.events.iter().any(|e| !e.is_empty()) || !connection.is_cut);
         let waiting = self.connections.iter().flat_map(|(&connection, state)| {
-            let sides = (0..2).filter(move |&side| !state.events[side].is_empty());
+            let sides = (0..2).filter(move |&side| awake[state.ends[side]] && !state.events[side].is_empty());
             sides.map(move |side| End { connection, side })
         });
         let waiting: Vec<End> = waiting.collect();

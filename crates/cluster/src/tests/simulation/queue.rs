@@ -13,9 +13,11 @@ use super::publishing::Message;
 #[derive(Clone, Default, Debug)]
 pub(super) struct Queue {
     /// Messages that have entered and are not removed, and when: the same on all replicas.
-    messages: BTreeMap<Seq, (Message, i64)>,
-    next_seq: Seq,
-    /// Leader-only state: messages that are delivered, or about to be removed;
+    pub(super) messages: BTreeMap<Seq, (Message, i64)>,
+    pub(super) next_seq: Seq,
+    /// Leader-only state: the number of the next message that is proposed;
+    promised: Seq,
+    /// messages that are delivered, or about to be removed;
     busy: BTreeSet<Seq>,
     /// to be removed;
     to_remove: BTreeSet<Seq>,
@@ -26,9 +28,10 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn enter(&mut self, message: Message, at: i64) {
-        self.messages.insert(self.next_seq, (message, at));
-        self.next_seq += 1;
+    /// Returns the number of a message that is about to be proposed.
+    pub(super) fn promise(&mut self) -> Seq {
+        self.promised += 1;
+        self.promised - 1
     }
 
     pub(super) fn remove(&mut self, seq: Seq) {
@@ -37,17 +40,12 @@ impl Queue {
         self.to_remove.remove(&seq);
     }
 
-    /// Returns the state that a follower has.
-    pub(super) fn copy(&self) -> Self {
-        Self { messages: self.messages.clone(), next_seq: self.next_seq, ..Self::default() }
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.messages.is_empty()
     }
 
     pub(super) fn lead(&mut self) {
-        self.redelivered_below = self.next_seq;
+        (self.promised, self.redelivered_below) = (self.next_seq, self.next_seq);
         self.busy.clear();
         self.to_remove.clear();
         self.returned.clear();

@@ -1,4 +1,4 @@
-//! A replica of the group: the leader's decisions, and the state that follows from the log.
+//! A replica of a group: the leader's decisions, and the state that follows from the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,240 +8,189 @@ use posthouse_model::message::chunk::Records;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
 
-use super::group::{Entry, Group};
+use super::change::{Change, Fact};
 use super::network::{End, Network};
 use super::publishing::Message;
 use super::queue::Queue;
 use super::random::Random;
 use super::{NODES, QUEUES};
 use crate::consuming::{Attached, ConsumingFrame, Leader, Queues, Requests, Settlement};
-use crate::lanes::{Batch, LaneFrame, Mark, Receiver, Taken};
-
-/// The content of an entry.
-#[derive(Clone, Default, Debug)]
-pub(super) struct Change {
-    /// Of a lane.
-    mark: Option<Mark>,
-    pub(super) entered: Vec<(QueueId, Message)>,
-    /// When, by the leader's clock.
-    at: i64,
-    removed: Vec<(QueueId, Seq)>,
-    /// The removed messages that had expired.
-    pub(super) expired: Vec<(QueueId, Seq)>,
-    /// Messages that clients have requeued, which counts as an attempt.
-    pub(super) requeued: Vec<(QueueId, Seq)>,
-}
+use crate::lanes::{Batch, LaneFrame, Receiver};
 
 #[derive(Default, Debug)]
 pub(super) struct Replica {
     lanes: Receiver,
     consumers: Leader,
     queues: BTreeMap<QueueId, Queue>,
-    /// Entries that it has applied.
-    applied: usize,
-    checkpoint: Checkpoint,
+    /// The position of the last change that it has applied.
+    applied: u64,
     leads: Option<Leads>,
     /// The newest connection of each node, and the node's boot number.
     peers: BTreeMap<usize, (End, u32)>,
-    /// Consumers that can take messages.
-    served: BTreeSet<(u64, ConsumerId, QueueId)>,
 }
 
-/// The state after some entries.
-#[derive(Clone, Default, Debug)]
-struct Checkpoint {
-    applied: usize,
-    lanes: Vec<Mark>,
-    queues: BTreeMap<QueueId, Queue>,
-}
-
-#[derive(Clone, Copy, Debug)]
+#[derive(Default, Debug)]
 struct Leads {
     term: u32,
-    /// For a deposed leader: the number of entries it can still see.
-    hears: usize,
+    /// The next entry. As in a broker, it waits until the one before is applied.
+    next: Change,
+    is_proposing: bool,
+    has_welcomed: bool,
+    /// Consumers that can take messages.
+    served: BTreeSet<(u64, ConsumerId, QueueId)>,
 }
 
 /// The queues as the leader's consumers use them.
 struct Led<'a> {
     queues: &'a mut BTreeMap<QueueId, Queue>,
-    served: &'a mut BTreeSet<(u64, ConsumerId, QueueId)>,
-    group: &'a mut Group<Change>,
-    term: u32,
+    leads: &'a mut Leads,
 }
 
 impl Replica {
-    /// Starts again from the last checkpoint.
-    pub(super) fn restart(self) -> Self {
-        let Checkpoint { applied, lanes, queues } = self.checkpoint.clone();
-        let lanes = Receiver::new(lanes.into_iter().collect());
-        Self { lanes, queues, applied, checkpoint: self.checkpoint, ..Self::default() }
+    /// A follower with the state of a checkpoint or snapshot.
+    pub(super) fn of(facts: Vec<Fact>) -> Self {
+        let (mut replica, mut marks) = (Self::default(), Vec::new());
+        for fact in facts {
+            match fact {
+                Fact::Taken(mark) => marks.push(mark),
+                other => replica.put(&other),
+            }
+        }
+        Self { lanes: Receiver::new(marks.into_iter().collect()), ..replica }
     }
 
-    pub(super) fn write_checkpoint(&mut self) {
-        let lanes = self.lanes.taken().marks().collect();
-        self.checkpoint = Checkpoint { applied: self.applied, lanes, queues: self.queues.clone() };
+    /// The replicated state. The last fact is its position.
+    pub(super) fn facts(&self) -> Vec<Fact> {
+        let mut facts: Vec<Fact> = self.lanes.taken().marks().map(Fact::Taken).collect();
+        for (&id, queue) in self.queues.iter().filter(|(_, queue)| queue.next_seq > 0) {
+            facts.push(Fact::Next(id, queue.next_seq));
+            facts.extend(
+                queue.messages.iter().map(|(&seq, &(message, at))| Fact::Entered(id, seq, message, at)),
+            );
+        }
+        facts.push(Fact::Entry { position: self.applied, proposal: 0, padding: 0 });
+        facts
     }
 
-    /// Installs and persists a snapshot from a leader that is further ahead, in place of purged entries or the whole
-    /// log.
-    pub(super) fn install(&mut self, leader: &Self) {
-        let lanes: Vec<Mark> = leader.lanes.taken().marks().collect();
-        let copied = leader.queues.iter().map(|(&id, queue)| (id, queue.copy())).collect();
-        self.checkpoint = Checkpoint { applied: leader.applied, lanes: lanes.clone(), queues: copied };
-        (self.applied, self.queues) = (leader.applied, self.checkpoint.queues.clone());
-        self.lanes = Receiver::new(lanes.into_iter().collect());
-        self.follow();
+    pub(super) fn replace(&mut self, facts: Vec<Fact>) {
+        *self = Self { peers: std::mem::take(&mut self.peers), ..Self::of(facts) };
     }
 
-    /// Whether it leads in this term, as far as it knows.
-    pub(super) fn leads_in(&self, term: u32) -> bool {
-        self.leads.is_some_and(|leads| leads.term == term)
+    /// Applies an entry. After a restart it may have applied that one before.
+    pub(super) fn apply(&mut self, facts: &[Fact]) {
+        let before = self.applied;
+        facts.iter().for_each(|fact| self.put(fact));
+        assert!(self.applied <= before + 1, "change {} is applied after {before}", self.applied);
+        self.leads.iter_mut().for_each(|leads| leads.is_proposing = false);
+        self.consumers.apply(self.applied);
     }
 
-    /// Like [`Self::leads_in`], if it has also applied more than `other`.
-    pub(super) fn is_ahead(&self, other: &Self, term: u32) -> bool {
-        self.leads_in(term) && self.applied > other.applied
-    }
-
-    /// Another leader was elected. This one does not know it yet, but its lease has run out.
-    pub(super) fn depose(&mut self, committed: usize) {
-        if let Some(leads) = &mut self.leads {
-            leads.hears = leads.hears.min(committed);
+    fn put(&mut self, fact: &Fact) {
+        match *fact {
+            Fact::Entry { position, .. } => self.applied = position,
+            Fact::Taken(ref mark) => self.lanes.apply(mark),
+            Fact::Next(id, seq) => self.queues.entry(id).or_default().next_seq = seq,
+            Fact::Entered(id, seq, message, at) => {
+                self.queues.entry(id).or_default().messages.insert(seq, (message, at));
+            }
+            Fact::Removed(id, seq) => self.queues.entry(id).or_default().remove(seq),
         }
     }
 
-    /// Steps down on learning of a new leader.
+    pub(super) fn lead(&mut self, term: u32) {
+        self.leads = Some(Leads { term, ..Leads::default() });
+        self.lanes.lead(term);
+        self.queues.values_mut().for_each(Queue::lead);
+        self.consumers = Leader::lead(0..NODES as u64);
+    }
+
     pub(super) fn follow(&mut self) {
         self.leads = None;
         self.lanes.follow();
         self.consumers = Leader::default();
-        self.served.clear();
     }
 
     /// Whether it leads in an older term than this.
     pub(super) fn is_deposed(&self, term: u32) -> bool {
-        self.leads.is_some_and(|leads| leads.term < term)
+        self.leads.as_ref().is_some_and(|leads| leads.term < term)
+    }
+
+    /// Takes the next entry and the position before it, if one can be proposed; an empty one only if `always`.
+    pub(super) fn next_change(&mut self, always: bool) -> Option<(Change, u64)> {
+        let leads =
+            self.leads.as_mut().filter(|leads| !leads.is_proposing && (always || !leads.next.is_empty()))?;
+        leads.is_proposing = true;
+        Some((std::mem::take(&mut leads.next), self.applied))
     }
 
     /// The leader's end for consumers, and its queues; none for a follower.
-    fn led<'a>(&'a mut self, group: &'a mut Group<Change>) -> Option<(&'a mut Leader, Led<'a>)> {
-        let term = self.leads?.term;
-        Some((&mut self.consumers, Led { queues: &mut self.queues, served: &mut self.served, group, term }))
+    fn led(&mut self) -> Option<(&mut Leader, Led<'_>)> {
+        Some((&mut self.consumers, Led { queues: &mut self.queues, leads: self.leads.as_mut()? }))
     }
 
-    pub(super) fn open(
-        &mut self,
-        from: usize,
-        end: End,
-        boot: u32,
-        group: &mut Group<Change>,
-        network: &mut Network,
-    ) {
+    pub(super) fn open(&mut self, from: usize, end: End, boot: u32, network: &mut Network) {
         if self.peers.get(&from).is_none_or(|(newest, _)| newest.connection < end.connection) {
             self.peers.insert(from, (end, boot));
-            self.welcome(from, end, boot, group, network);
+            self.welcome(from, end, boot, network);
         }
     }
 
-    pub(super) fn close(&mut self, from: usize, end: End, group: &mut Group<Change>) {
+    pub(super) fn close(&mut self, from: usize, end: End) {
         if self.peers.get(&from).is_some_and(|(newest, _)| *newest == end) {
             self.peers.remove(&from);
-            if let Some((consumers, mut queues)) = self.led(group) {
+            if let Some((consumers, mut queues)) = self.led() {
                 consumers.disconnect(from as u64, &mut queues);
             }
         }
     }
 
-    fn welcome(
-        &mut self,
-        node: usize,
-        end: End,
-        boot: u32,
-        group: &mut Group<Change>,
-        network: &mut Network,
-    ) {
+    fn welcome(&mut self, node: usize, end: End, boot: u32, network: &mut Network) {
         let Some(welcome) = self.lanes.welcome(node as u64, boot) else { return };
-        if let Some((consumers, mut queues)) = self.led(group) {
+        if let Some((consumers, mut queues)) = self.led() {
             consumers.welcome(node as u64, boot, welcome.epoch, &mut queues);
         }
         network.send(end, LaneFrame::Welcome(welcome).encode(1));
     }
 
-    /// Applies the next entry. Returns whether there was one.
-    pub(super) fn apply(&mut self, node: usize, group: &mut Group<Change>, network: &mut Network) -> bool {
-        let known = self.leads.map_or(usize::MAX, |leads| leads.hears).min(group.committed().len());
-        let Some(entry) = group.committed()[..known].get(self.applied).cloned() else { return false };
-        self.applied += 1;
-        match entry {
-            Entry::Begin { leader, term } if leader == node && term == group.term() => {
-                self.leads = Some(Leads { term, hears: usize::MAX });
-                self.lanes.lead(term);
-                self.queues.values_mut().for_each(Queue::lead);
-                self.consumers = Leader::lead(0..NODES as u64);
-                for (node, (end, boot)) in self.peers.clone() {
-                    self.welcome(node, end, boot, group, network);
-                }
+    /// Decides on a batch at a time. Some messages are refused.
+    pub(super) fn take(&mut self, from: usize, batch: &Batch, at: i64, random: &mut Random) {
+        let (Some(turn), Some(leads)) = (self.lanes.take(from as u64, batch).unwrap(), &mut self.leads)
+        else {
+            return;
+        };
+        let (is_full, mut refused) = (random.once_in(3), Vec::new());
+        let messages =
+            batch.parts.iter().flat_map(|part| Records::new(&part.records).map(move |record| (part, record)));
+        for (position, (part, record)) in (0..).zip(messages) {
+            if is_full && random.once_in(2) {
+                refused.push(position);
+                continue;
             }
-            Entry::Begin { .. } => {}
-            Entry::Change(Change { mark, entered, at, removed, .. }) => {
-                for (queue, message) in entered {
-                    self.queues.entry(queue).or_default().enter(message, at);
-                }
-                for (queue, seq) in removed {
-                    self.queues.entry(queue).or_default().remove(seq);
-                }
-                mark.iter().for_each(|mark| self.lanes.apply(mark));
+            for &id in &*part.queues {
+                let seq = self.queues.entry(id).or_default().promise();
+                leads
+                    .next
+                    .facts
+                    .extend([Fact::Entered(id, seq, Message::of(&record), at), Fact::Next(id, seq + 1)]);
             }
         }
-        self.consumers.apply(self.applied as u64);
-        true
+        leads.next.facts.push(Fact::Taken(turn.mark(refused.into_iter().collect())));
     }
 
-    /// Decides on a batch, and proposes what enters. Some messages are refused.
-    pub(super) fn take(
-        &mut self,
-        from: usize,
-        (batch, at): (&Batch, i64),
-        group: &mut Group<Change>,
-        random: &mut Random,
-    ) {
-        let Some(turn) = self.lanes.take(from as u64, batch).unwrap() else { return };
-        let is_full = random.once_in(3);
-        let (mut refused, mut entered, mut position) = (Vec::new(), Vec::new(), 0);
-        for part in &batch.parts {
-            for record in Records::new(&part.records) {
-                if is_full && random.once_in(2) {
-                    refused.push(position);
-                } else {
-                    entered.extend(part.queues.iter().map(|&queue| (queue, Message::of(&record))));
-                }
-                position += 1;
-            }
-        }
-        let mark = Some(turn.mark(refused.into_iter().collect()));
-        if let Some(leads) = self.leads {
-            group.propose(leads.term, Change { mark, entered, at, ..Change::default() });
-        }
-    }
-
-    /// Handles the requests of another node's consumers.
-    pub(super) fn receive(&mut self, from: usize, requests: Requests, group: &mut Group<Change>) {
-        let applied = self.applied as u64;
-        if let Some((consumers, mut queues)) = self.led(group) {
+    /// Handles the requests of a node's consumers.
+    pub(super) fn receive(&mut self, from: usize, requests: Requests) {
+        let applied = self.applied;
+        if let Some((consumers, mut queues)) = self.led() {
             consumers.receive(from as u64, requests, &mut queues);
-            let position = queues.group.position(queues.term);
-            consumers.propose(position);
+            let Leads { next, is_proposing, .. } = queues.leads;
+            consumers.propose(applied + u64::from(*is_proposing) + u64::from(!next.is_empty()));
             consumers.apply(applied);
         }
     }
 
-    /// Delivers to consumers, as long as the lease holds.
+    /// Delivers to consumers.
     pub(super) fn deliver(&mut self, network: &mut Network) {
-        if !self.is_sure() {
-            return;
-        }
-        for (node, consumer, queue) in self.served.clone() {
+        for &(node, consumer, queue) in self.leads.iter().flat_map(|leads| &leads.served) {
             let Some(limits) = self.consumers.limits(node, consumer) else { continue };
             let runs = self.queues.entry(queue).or_default().take(limits);
             if runs.is_empty() {
@@ -255,20 +204,16 @@ impl Replica {
     }
 
     /// Removes messages that have entered before this time, unless clients may have them.
-    pub(super) fn expire(&mut self, before: i64, group: &mut Group<Change>) {
-        if self.is_sure() && self.consumers.is_open() {
-            let term = self.leads.map_or(0, |leads| leads.term);
-            let ids = |(&id, queue): (&QueueId, &mut Queue)| {
-                queue.expire(before).into_iter().map(move |seq| (id, seq))
-            };
-            let expired: Vec<_> = self.queues.iter_mut().flat_map(ids).collect();
-            group.propose(term, Change { removed: expired.clone(), expired, ..Change::default() });
+    pub(super) fn expire(&mut self, before: i64) {
+        let Some(Leads { next, .. }) = self.leads.as_mut().filter(|_| self.consumers.is_open()) else {
+            return;
+        };
+        for (&id, queue) in &mut self.queues {
+            for seq in queue.expire(before) {
+                next.facts.push(Fact::Removed(id, seq));
+                next.expired.push((id, seq));
+            }
         }
-    }
-
-    /// Whether it leads, and its lease holds.
-    fn is_sure(&self) -> bool {
-        self.leads.is_some_and(|leads| leads.hears == usize::MAX)
     }
 
     /// Stops waiting for nodes to report their holds.
@@ -277,9 +222,9 @@ impl Replica {
     }
 
     /// Waits no longer for a node that is not connected.
-    pub(super) fn lose(&mut self, node: usize, group: &mut Group<Change>) {
+    pub(super) fn lose(&mut self, node: usize) {
         if !self.peers.contains_key(&node)
-            && let Some((consumers, mut queues)) = self.led(group)
+            && let Some((consumers, mut queues)) = self.led()
         {
             consumers.lose(node as u64, &mut queues);
         }
@@ -300,8 +245,14 @@ impl Replica {
         (0..QUEUES as u64).for_each(|queue| self.lanes.relieve(QueueId(queue)));
     }
 
-    /// Sends the answers that are due.
+    /// Sends the welcomes and answers that are due.
     pub(super) fn answer(&mut self, network: &mut Network) {
+        if self.leads.as_mut().is_some_and(|leads| !std::mem::replace(&mut leads.has_welcomed, true)) {
+            self.peers
+                .clone()
+                .into_iter()
+                .for_each(|(node, (end, boot))| self.welcome(node, end, boot, network));
+        }
         let answers =
             self.lanes.answers().into_iter().map(|(node, it)| (node, LaneFrame::Answers(it).encode(1)));
         let notices = self.consumers.notices().into_iter();
@@ -313,13 +264,10 @@ impl Replica {
         }
     }
 
-    pub(super) fn taken(&self) -> &Taken {
-        self.lanes.taken()
-    }
-
-    /// Whether it has applied so many entries, and nothing is left in the queues.
-    pub(super) fn is_drained(&self, entries: usize) -> bool {
-        self.applied == entries && self.queues.values().all(Queue::is_empty)
+    /// Whether it has applied so many changes, proposes none, and has nothing left in its queues.
+    pub(super) fn is_drained(&self, changes: u64) -> bool {
+        let is_idle = self.leads.as_ref().is_none_or(|leads| !leads.is_proposing && leads.next.is_empty());
+        is_idle && self.applied == changes && self.queues.values().all(Queue::is_empty)
     }
 }
 
@@ -334,11 +282,11 @@ impl Queues for Led<'_> {
     }
 
     fn detach(&mut self, node: u64, consumer: ConsumerId, queue: QueueId) {
-        self.served.remove(&(node, consumer, queue));
+        self.leads.served.remove(&(node, consumer, queue));
     }
 
     fn serve(&mut self, node: u64, consumer: ConsumerId, queue: QueueId) {
-        self.served.insert((node, consumer, queue));
+        self.leads.served.insert((node, consumer, queue));
     }
 
     fn claim(&mut self, queue: QueueId, ranges: &[(Seq, Seq)]) -> Vec<(Seq, Seq)> {
@@ -348,22 +296,18 @@ impl Queues for Led<'_> {
     }
 
     fn settle(&mut self, id: QueueId, ranges: &[(Seq, Seq)], how: Settlement) {
-        let queue = self.queues.entry(id).or_default();
-        let (mut removed, mut requeued) = (Vec::new(), Vec::new());
+        let (queue, next) = (self.queues.entry(id).or_default(), &mut self.leads.next);
         for seq in ranges.iter().flat_map(|&(first, last)| first..=last) {
             match how {
                 Settlement::Requeued(why) => {
                     queue.requeue(seq);
-                    requeued.extend((why == Return::Nacked).then_some((id, seq)));
+                    next.requeued.extend((why == Return::Nacked).then_some((id, seq)));
                 }
                 Settlement::Acknowledged | Settlement::Rejected(_) => {
                     queue.settle(seq);
-                    removed.push((id, seq));
+                    next.facts.push(Fact::Removed(id, seq));
                 }
             }
-        }
-        if !removed.is_empty() || !requeued.is_empty() {
-            self.group.propose(self.term, Change { removed, requeued, ..Change::default() });
         }
     }
 }

@@ -48,10 +48,11 @@ pub(crate) async fn follow<M>(
                 return;
             }
             let members = metrics.membership_config.membership();
-            let (all, voters) =
+            let (all, voters): (_, BTreeSet<u64>) =
                 (members.nodes().map(|(node, ())| *node).collect(), members.voter_ids().collect());
             let wanted = lost.wanted(metrics.current_term, wanted().as_ref(), &voters);
-            if metrics.state != ServerState::Leader {
+            // A leader that has removed itself leads a moment longer, but openraft expects no change from it.
+            if metrics.state != ServerState::Leader || !voters.contains(&metrics.id) {
                 continue;
             }
             let (voters, is_ready) = (members.get_joint_config(), |node| is_ready(&metrics, node));

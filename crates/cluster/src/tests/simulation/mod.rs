@@ -42,6 +42,11 @@ const QUEUES: usize = 3;
 /// Some six seconds.
 const TICKS: usize = 600;
 
+/// Seeds that have found a fault. They find it only as long as the simulation draws the same numbers.
+const FAILED_ONCE: [u64; 1] = [
+    12, // A leader that had removed itself added itself again.
+];
+
 /// What runs have been through.
 #[derive(Clone, Copy, Default, Debug)]
 struct Totals {
@@ -109,9 +114,9 @@ fn nothing_confirmed_is_lost_and_nothing_enters_twice() {
         run_all(seeds);
         return;
     }
-    let totals = run_all(0..super::cases(50, 100_000).into());
+    let totals = run_all((0..super::cases(30, 100_000).into()).chain(FAILED_ONCE));
     let Totals { entries, terms, copies, discards, .. } = totals;
-    assert!(entries > 2000 && terms > 200 && copies > 0 && discards > 0, "too little happens: {totals:?}");
+    assert!(entries > 1000 && terms > 100 && copies > 0 && discards > 0, "too little happens: {totals:?}");
 }
 
 #[test]

@@ -274,13 +274,11 @@ impl Consumers {
             return;
         }
         self.disconnect();
-        if epoch.term != self.epoch.term {
-            // These may already have counted as attempts. Messages that no client holds are ready in the new leader's
-            // queue.
-            let was_requeued =
-                |settled: &&mut Settled| settled.was_sent && matches!(settled.how, Settlement::Requeued(_));
-            self.settled.iter_mut().filter(was_requeued).for_each(|settled| settled.ranges = Arc::default());
-        }
+        // These may have been carried out by a leader that has forgotten it, in this term too, and the messages may be
+        // with a client again. They need no repeating: a leader requeues all that the node does not report as held.
+        let was_requeued =
+            |settled: &&mut Settled| settled.was_sent && matches!(settled.how, Settlement::Requeued(_));
+        self.settled.iter_mut().filter(was_requeued).for_each(|settled| settled.ranges = Arc::default());
         self.epoch = epoch;
         self.is_connected = true;
         self.sent = 0;

@@ -19,8 +19,8 @@
 //!   delivered again as redelivered.
 //! * Stream readers hold nothing, since other readers get the same messages. Their node reports where they resume
 //!   ([`read_progress`]).
-//! * A requeue just before a leader change may or may not count as an attempt. It never counts twice, so no message is
-//!   dead-lettered too early.
+//! * A requeue just before a leader change or a lost connection may or may not count as an attempt. It never counts
+//!   twice, so no message is dead-lettered too early.
 //!
 //! Both sides are pure state machines, without sockets, clocks or threads.
 

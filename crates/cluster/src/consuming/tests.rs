@@ -271,6 +271,25 @@ fn settlements_may_be_answered_before_they_are_repeated() {
 }
 
 #[test]
+fn requeue_is_not_repeated_to_a_leader_that_leads_again_in_its_term() {
+    let mut pair = Pair::new(10);
+    for requeues in [true, false] {
+        let deliveries = pair.deliver(0, 1);
+        pair.node.receive(&deliveries).unwrap();
+        assert_eq!(pair.take(), [(0, 0)]);
+        if requeues {
+            pair.node.settle(QUEUE, &[(0, 0)], Settlement::Requeued(Return::Nacked));
+            let requests = pair.node.next_requests().unwrap();
+            pair.leader.receive(NODE, requests, &mut pair.queues);
+        }
+    }
+    (pair.leader, pair.queues.ready) = (Leader::lead([NODE]), vec![0]);
+    pair.connect();
+    pair.exchange();
+    assert_eq!(pair.queues.settled, [(0, 0, Settlement::Requeued(Return::Nacked))], "the client has it again");
+}
+
+#[test]
 fn deliveries_to_a_consumer_that_has_ended_are_requeued() {
     let mut pair = Pair::new(10);
     let (arrived, late) = (pair.deliver(0, 2), pair.deliver(2, 2));

@@ -43,8 +43,10 @@ const QUEUES: usize = 3;
 const TICKS: usize = 600;
 
 /// Seeds that have found a fault. They find it only as long as the simulation draws the same numbers.
-const FAILED_ONCE: [u64; 1] = [
-    12, // A leader that had removed itself added itself again.
+const FAILED_ONCE: [u64; 3] = [
+    12,  // A leader that had removed itself added itself again.
+    114, // A requeue was repeated to a leader of the same term, and took the message from its next client,
+    123, // or counted twice.
 ];
 
 /// What runs have been through.

@@ -63,7 +63,7 @@ impl Cluster {
             members: GROUPS.map(|group| (group, (0..FOUNDERS.len()).collect())).into(),
             wires: Arc::default(),
             network: Network::default(),
-            faults: Faults::new(&mut random),
+            faults: Faults::new(seed, &mut random),
             histories: Arc::new(GROUPS.map(|group| (group, Default::default())).into()),
             published: Published::default(),
             delivered: Delivered::new(random.once_in(2)),

@@ -21,6 +21,8 @@ pub(super) struct Faults {
     lasting: Vec<(i64, Lasting)>,
     /// Whether a node has lost data. A second one could take a majority with it.
     has_lost_data: bool,
+    /// Whether replicas find damaged segments instead, any number of them.
+    has_bad_segments: bool,
 }
 
 enum Lasting {
@@ -32,8 +34,9 @@ enum Lasting {
 }
 
 impl Faults {
-    pub(super) fn new(random: &mut Random) -> Self {
-        Self { calm: [8, 20, 50][random.below(3)], count: 0, lasting: Vec::new(), has_lost_data: false }
+    pub(super) fn new(seed: u64, random: &mut Random) -> Self {
+        let (calm, has_bad_segments) = ([8, 20, 50][random.below(3)], seed.is_multiple_of(5));
+        Self { calm, count: 0, lasting: Vec::new(), has_lost_data: false, has_bad_segments }
     }
 }
 
@@ -62,6 +65,7 @@ impl Cluster {
                 self.set_drained(node, true);
                 self.last(Lasting::Drained(node));
             }
+            18 if self.faults.has_bad_segments => self.find_bad_segment(node, group),
             18..=19 if self.is_placed => self.move_replica(group),
             18 => self.lose_data(node),
             19 if self.random.once_in(2) => {
@@ -176,6 +180,13 @@ impl Cluster {
         let members = self.members.get_mut(&group).unwrap();
         let new = (0..NODES).find(|node| !members.contains(node)).unwrap();
         members[self.random.below(FOUNDERS.len())] = new;
+    }
+
+    fn find_bad_segment(&self, node: usize, group: u16) {
+        let replicas = self.nodes[node].awake().and_then(|process| process.replicas.get());
+        if let Some(replicas) = replicas.filter(|_| self.members[&group].contains(&node)) {
+            replicas.replace_damaged(group, "queue", &"a flipped bit");
+        }
     }
 
     /// Replaces a node's disk by an empty one, or changes a bit in its log.

@@ -60,6 +60,9 @@ pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
                     if peer.port > 0 {
                         shared.know(node, SocketAddr::new(address.ip(), peer.port));
                     }
+                    if !shared.lines.lock().contains_key(&(node, peer.purpose)) {
+                        shared.returns.send_replace(());
+                    }
                     debug!(node = %name, purpose = ?peer.purpose, "accepted a connection from a node");
                     let ended = shared.answer_all(link, node).await;
                     debug!(node = %name, purpose = ?peer.purpose, problem = %ended, "connection from a node closed");

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::{TcpStream, lookup_host};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -65,7 +66,7 @@ pub(super) async fn follow(shared: Arc<Shared>, peers: Vec<String>) {
 
 /// Maintains one connection, until it turns out that the address is this node's own.
 async fn call(shared: Arc<Shared>, address: SocketAddr, purpose: Purpose) {
-    let mut pause = PAUSES.0;
+    let (mut pause, mut returns) = (PAUSES.0, shared.returns.subscribe());
     loop {
         match shared.connect(address, purpose).await {
             Ok((link, peer)) => {
@@ -76,18 +77,23 @@ async fn call(shared: Arc<Shared>, address: SocketAddr, purpose: Purpose) {
             Err(LinkError::Refused(Refusal::Itself)) => return shared.reach(address),
             Err(problem) => shared.report(address, purpose, &problem),
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(PAUSES.1);
+        pause = wait(pause, &mut returns).await;
     }
+}
+
+/// Pauses between two attempts, but only briefly once a node has returned. Returns the next pause.
+async fn wait(pause: Duration, returns: &mut watch::Receiver<()>) -> Duration {
+    sleep(PAUSES.0).await;
+    let _ = timeout(pause.saturating_sub(PAUSES.0), returns.changed()).await;
+    (pause * 2).min(PAUSES.1)
 }
 
 /// Maintains a connection to a node's advertised address, unless the node is connected at another address.
 async fn call_back(shared: Arc<Shared>, node: u64, purpose: Purpose) {
-    let mut pause = PAUSES.0;
+    let (mut pause, mut returns) = (PAUSES.0, shared.returns.subscribe());
     loop {
         // Wait first, because the node may also be a configured peer.
-        sleep(pause).await;
-        pause = (pause * 2).min(PAUSES.1);
+        pause = wait(pause, &mut returns).await;
         let Some(address) = shared.known.lock().get(&node).copied() else { return };
         if shared.lines.lock().contains_key(&(node, purpose)) {
             continue;

@@ -117,6 +117,8 @@ struct Shared {
     runtime: Handle,
     /// Counts changes of `lines`.
     changes: watch::Sender<u64>,
+    /// Signals a call from a node that this one has no connection to.
+    returns: watch::Sender<()>,
     /// The last problem with each address.
     told: Mutex<BTreeMap<String, String>>,
 }
@@ -156,6 +158,7 @@ impl Peers {
             final_refusal: watch::Sender::new(None),
             runtime: Handle::current(),
             changes: watch::Sender::new(0),
+            returns: watch::Sender::new(()),
             told: Mutex::default(),
         });
         let peers = Self(shared);

@@ -286,7 +286,11 @@ fn requeue_is_not_repeated_to_a_leader_that_leads_again_in_its_term() {
     (pair.leader, pair.queues.ready) = (Leader::lead([NODE]), vec![0]);
     pair.connect();
     pair.exchange();
-    assert_eq!(pair.queues.settled, [(0, 0, Settlement::Requeued(Return::Nacked))], "the client has it again");
+    assert_eq!(
+        pair.queues.settled,
+        [(0, 0, Settlement::Requeued(Return::Nacked))],
+        "the client has it again"
+    );
 }
 
 #[test]

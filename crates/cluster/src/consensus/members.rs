@@ -4,6 +4,7 @@
 //! ready. So a node and its replacement are never voters at the same time, and a group that moves keeps its size.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -11,7 +12,7 @@ use openraft::metrics::RaftMetrics;
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::LogIdOf;
 use openraft::{ChangeMembers, Instant, Raft, ServerState};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -28,12 +29,28 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// How many entries a learner may lag when it is promoted.
 const LAG: u64 = 100;
 
+/// Keeps a transfer of leadership and a change of membership apart. openraft cannot end a transfer, so a leader that had
+/// just removed its successor, and was the only voter, would refuse entries for ever. Clones share the lock.
+#[derive(Clone, Default)]
+pub(crate) struct Changing(Arc<Mutex<()>>);
+
+impl Changing {
+    /// Begins to transfer the leadership, unless the membership is changing or the node has no vote. Returns whether
+    /// it has begun.
+    pub(crate) async fn transfer<M: RaftStateMachine<Types>>(&self, raft: &Raft<Types, M>, to: u64) -> bool {
+        let Ok(_changing) = self.0.try_lock() else { return false };
+        to != *raft.node_id()
+            && raft.voter_ids().any(|voter| voter == to)
+            && raft.trigger().transfer_leader(to).await.is_ok()
+    }
+}
+
 /// Applies membership changes for as long as this replica runs. `wanted` returns the target, as in [`Wanted`]. `lost`
 /// replicas are removed, then added again. `what` names the group in log lines.
 pub(crate) async fn follow<M>(
     raft: Raft<Types, M>,
     wanted: impl Fn() -> Option<BTreeSet<u64>>,
-    lost: Lost,
+    (lost, changing): (Lost, Changing),
     what: String,
 ) where
     M: RaftStateMachine<Types>,
@@ -60,7 +77,7 @@ pub(crate) async fn follow<M>(
                 .or_else(|| next(voters, &all, &wanted?, is_ready))
         };
         let Some(change) = change else { continue };
-        let shown = change.to_string();
+        let (shown, _changing) = (change.to_string(), changing.0.lock().await);
         match raft.change_membership(change, false).await {
             Ok(_) => info!(group = what, change = shown, "replication group membership changed"),
             // Another node leads, or the previous change is still in progress.

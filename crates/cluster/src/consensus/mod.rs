@@ -15,7 +15,7 @@ pub(crate) use copies::{Arrivals, QueuesCopy};
 pub(crate) use fence::Fence;
 pub(crate) use lost::{Lost, ask_to_leave, wait_until_removed};
 pub use members::Wanted;
-pub(crate) use members::{follow, is_of};
+pub(crate) use members::{Changing, follow, is_of};
 pub(crate) use messages::{decode_members, encode_members};
 pub(crate) use network::Network;
 pub(crate) use partial_cuts::{PartialCuts, ready_replicas};

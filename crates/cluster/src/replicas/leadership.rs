@@ -20,7 +20,7 @@ use tracing::info;
 use super::damage::Damaged;
 use super::machine::Machine;
 use super::{Placed, Replicas};
-use crate::consensus::{PartialCuts, ready_replicas};
+use crate::consensus::{Changing, PartialCuts, ready_replicas};
 use crate::group::{Timing, Types};
 use crate::link::kind::DRAINED;
 use crate::link::{Frame, Purpose};
@@ -124,6 +124,7 @@ pub(super) struct Balancer {
     pub(super) placed: Placed,
     pub(super) fitness: Arc<Fitness>,
     pub(super) timing: Timing,
+    pub(super) changing: Changing,
     /// The term for which an operator has chosen this node.
     pub(super) chosen_in: AtomicU64,
 }
@@ -196,10 +197,9 @@ impl Balancer {
     }
 
     async fn transfer(&self, to: u64) -> bool {
-        // An error means that the replica has ended.
-        let _ = self.raft.trigger().transfer_leader(to).await;
         let wait = self.raft.wait(Some(TRANSFER_TIME));
-        wait.current_leader(to, "a transfer of leadership").await.is_ok()
+        self.changing.transfer(&self.raft, to).await
+            && wait.current_leader(to, "a transfer of leadership").await.is_ok()
     }
 
     /// Returns the node that should lead instead of this one, if this one leads.

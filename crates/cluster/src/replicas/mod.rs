@@ -289,9 +289,8 @@ impl Replicas {
     }
 
     pub(crate) async fn begin_transfer(&self, group: u16, to: u64) {
-        if let Some(replica) = self.replica(group) {
-            // An error means that the replica has ended.
-            let _ = replica.raft.trigger().transfer_leader(to).await;
+        if let Some(balancer) = self.replica(group).and_then(|replica| replica.balancer.clone()) {
+            balancer.changing.transfer(&balancer.raft, to).await;
         }
     }
 

@@ -22,7 +22,7 @@ use super::progress::Progress;
 use super::role::Watch;
 use super::stored_members::Stored;
 use super::{Context, Members, ReplicasError};
-use crate::consensus::{Arrivals, Fence, Lost, Network, QueuesCopy, floor, follow};
+use crate::consensus::{Arrivals, Changing, Fence, Lost, Network, QueuesCopy, floor, follow};
 use crate::group::{Change, Types, config};
 use crate::link::kind::FLOOR;
 use crate::link::{Frame, Purpose};
@@ -102,13 +102,15 @@ impl Replica {
         spawn(propose_all(raft.clone(), receiver, Arc::clone(&refused)));
         let balancer = members.map(|members| {
             let (Members { peers, placed, timing, .. }, members) = (members.clone(), members.clone());
-            spawn(follow(raft.clone(), move || members.wanted_in(group), lost, group.to_string()));
+            let (wanted, changing) = (move || members.wanted_in(group), Changing::default());
+            spawn(follow(raft.clone(), wanted, (lost, changing.clone()), group.to_string()));
             let (apply, progress) = (Arc::clone(apply), Arc::clone(&progress));
             spawn(
                 Watch { group, raft: raft.clone(), apply, progress, refused, timing: timing.clone() }.run(),
             );
             let (raft, fitness, chosen_in) = (raft.clone(), Arc::clone(fitness), 0.into());
-            let balancer = Arc::new(Balancer { group, raft, peers, placed, fitness, timing, chosen_in });
+            let balancer =
+                Arc::new(Balancer { group, raft, peers, placed, fitness, timing, changing, chosen_in });
             spawn(balancer.clone().run());
             balancer
         });

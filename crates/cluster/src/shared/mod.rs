@@ -24,7 +24,7 @@ use posthouse_storage::meta::{MetaError, MetaOp, MetaPos, MetaStore, MetaTable};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{sleep, timeout};
 
-use crate::consensus::{Fence, Lost, Network, PartialCuts, Wanted, follow, is_of};
+use crate::consensus::{Changing, Fence, Lost, Network, PartialCuts, Wanted, follow, is_of};
 use crate::group::{Timing, Types, config};
 use crate::membership::first_member;
 use crate::peers::Peers;
@@ -128,12 +128,13 @@ impl Shared {
         peers.groups().add(GROUP, raft.clone(), (), Lost::default(), Fence::default());
         proposals::serve(peers, raft.clone());
         tokio::spawn(bound(raft.clone(), log));
-        tokio::spawn(bypass_cuts(raft.clone(), peers.clone(), timing.clone()));
+        let changing = Changing::default();
+        tokio::spawn(bypass_cuts(raft.clone(), peers.clone(), timing.clone(), changing.clone()));
         let wanted = wanted.clone();
         tokio::spawn(follow(
             raft.clone(),
             move || wanted.borrow().clone(),
-            Lost::default(),
+            (Lost::default(), changing),
             "definitions".to_owned(),
         ));
         let (changes, receiver) = unbounded_channel();
@@ -248,13 +249,12 @@ pub fn continue_alone(store: &Arc<MetaStore>, own: u64) -> Result<(), SharedErro
 }
 
 /// Transfers the leadership whenever another node reaches more voters than this one.
-async fn bypass_cuts(raft: Raft<Types, Machine>, peers: Peers, timing: Timing) {
+async fn bypass_cuts(raft: Raft<Types, Machine>, peers: Peers, timing: Timing, changing: Changing) {
     let mut cuts = PartialCuts::default();
     while raft.metrics().borrow_watched().running_state.is_ok() {
         sleep(timing.election.start).await;
         if let Some(&better) = cuts.better_leaders(&raft, &peers, &timing).await.first() {
-            // An error means that the replica has ended.
-            let _ = raft.trigger().transfer_leader(better).await;
+            changing.transfer(&raft, better).await;
         }
     }
 }

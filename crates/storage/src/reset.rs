@@ -1,7 +1,9 @@
 //! Empties the data directory of a stopped broker.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::datadir::{DataDirError, shown, sync_directory, take_lock};
@@ -9,9 +11,17 @@ use crate::datadir::{DataDirError, shown, sync_directory, take_lock};
 /// The content of `FORMAT` meanwhile. Every version refuses it and prints it, so none starts with a part of its data.
 const UNFINISHED: &str = "reset was interrupted: run posthouse ctl reset again\n";
 
-/// The beginnings of the names of a broker's files.
-const FILES: [&str; 6] =
-    ["FORMAT.new", "NODE", "meta.redb", "checkpoint", "console-sessions.", "control.sock"];
+/// The names of a broker's files, besides its checkpoints. An operator's copies of them have other names.
+const FILES: [&str; 8] = [
+    "FORMAT.new",
+    "NODE",
+    "NODE.new",
+    "meta.redb",
+    "checkpoint.new",
+    "console-sessions.json",
+    "console-sessions.new",
+    "control.sock",
+];
 const DIRECTORIES: [&str; 3] = ["wal", "segments", "spill"];
 /// These stay, `FORMAT` until the end.
 const KEPT: [&str; 3] = ["FORMAT", "LOCK", "lost+found"];
@@ -24,7 +34,7 @@ const KEPT: [&str; 3] = ["FORMAT", "LOCK", "lost+found"];
 pub fn empty(path: &Path) -> Result<(), DataDirError> {
     let unusable = |action| move |source| DataDirError::Unusable { path: shown(path), action, source };
     let list = || fs::read_dir(path)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>();
-    let is_among = |names: &[&str], name: &std::ffi::OsStr| names.iter().any(|known| name == *known);
+    let is_among = |names: &[&str], name: &OsStr| names.iter().any(|known| name == *known);
     if !path.join("FORMAT").exists() {
         let is_empty = list().map_err(unusable("listing it"))?.iter().all(|name| is_among(&KEPT, name));
         return if is_empty { Ok(()) } else { Err(DataDirError::Missing { path: shown(path) }) };
@@ -33,10 +43,13 @@ pub fn empty(path: &Path) -> Result<(), DataDirError> {
     take_lock(path, &mut lock)?;
     let mut names = list().map_err(unusable("listing it"))?;
     names.retain(|name| !is_among(&KEPT, name));
-    let is_file = |name: &str| FILES.iter().any(|known| name.starts_with(known));
-    if let Some(other) =
-        names.iter().find(|name| !is_among(&DIRECTORIES, name) && !name.to_str().is_some_and(is_file))
-    {
+    let device = path.metadata().map_err(unusable("listing it"))?.dev();
+    // Neither a mount point nor what a link leads to would be deleted.
+    let is_here =
+        |name: &OsStr| path.join(name).symlink_metadata().is_ok_and(|it| it.is_dir() && it.dev() == device);
+    let is_own =
+        |name: &OsStr| is_among(&DIRECTORIES, name) && is_here(name) || name.to_str().is_some_and(is_file);
+    if let Some(other) = names.iter().find(|name| !is_own(name.as_os_str())) {
         return Err(DataDirError::Shared { path: shown(path), found: other.to_string_lossy().into_owned() });
     }
     let delete = || {
@@ -55,4 +68,33 @@ pub fn empty(path: &Path) -> Result<(), DataDirError> {
         sync_directory(path)
     };
     delete().map_err(unusable("deleting its files"))
+}
+
+fn is_file(name: &str) -> bool {
+    let is_number =
+        |digits: &str| digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+    FILES.contains(&name) || name.strip_prefix("checkpoint-").is_some_and(is_number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::datadir::DataDir;
+
+    #[test]
+    fn copies_of_files_and_links_to_other_disks_are_refused() {
+        let (dir, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        drop(DataDir::open(dir.path()).unwrap());
+        for name in ["meta.redb.bak", "NODE.orig", "checkpoint-backup.tar", "spill"] {
+            let path = dir.path().join(name);
+            let _ = fs::remove_dir(&path);
+            std::os::unix::fs::symlink(elsewhere.path(), &path).unwrap();
+            let refusal = empty(dir.path()).unwrap_err().to_string();
+            assert!(refusal.contains(name), "{refusal}");
+            fs::remove_file(path).unwrap();
+        }
+        fs::write(dir.path().join("checkpoint-000000000000002a"), "").unwrap();
+        empty(dir.path()).unwrap();
+        assert!(!dir.path().join("FORMAT").exists());
+    }
 }

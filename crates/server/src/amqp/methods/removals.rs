@@ -3,12 +3,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use posthouse_amqp::method::Method;
+use posthouse_model::errors::BrokerError;
 use posthouse_model::name::strip_cr_lf;
 
 use super::exchange::exchange_binding;
 use crate::amqp::session::{Deferred, Failure, Session, decode};
+
+/// After this time the client may have given up, and declared the name through another node. What is found is then kept.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A method that waits for the definitions of other nodes.
 #[derive(Debug)]
@@ -17,6 +22,7 @@ pub(crate) struct DeferredRemoval {
     /// The payload of its frame.
     method: Box<[u8]>,
     has_caught_up: Arc<AtomicBool>,
+    since: Instant,
 }
 
 impl Session {
@@ -51,8 +57,12 @@ impl Session {
     pub(crate) fn defer_removal(&mut self, channel: u16, method: &[u8]) {
         let has_caught_up = Arc::<AtomicBool>::default();
         let (done, waker) = (Arc::clone(&has_caught_up), Arc::clone(self.client.waker()));
-        self.deferred =
-            Some(Deferred::Removal(DeferredRemoval { channel, method: method.into(), has_caught_up }));
+        self.deferred = Some(Deferred::Removal(DeferredRemoval {
+            channel,
+            method: method.into(),
+            has_caught_up,
+            since: Instant::now(),
+        }));
         self.client.broker.catch_up_then(Box::new(move || {
             done.store(true, Ordering::Release);
             waker.resume();
@@ -65,6 +75,12 @@ impl Session {
             self.deferred = Some(Deferred::Removal(removal));
             return Ok(());
         }
-        self.run_method(removal.channel, &decode(&removal.method)?)
+        let method = decode(&removal.method)?;
+        if removal.since.elapsed() > PATIENCE && !self.removes_unknown(removal.channel, &method) {
+            self.forced = true;
+            let why = "the node was cut off from its cluster: repeat the deletion".to_owned();
+            return Err(Failure::general(BrokerError::ClosedByOperator(why).into()));
+        }
+        self.run_method(removal.channel, &method)
     }
 }

@@ -62,6 +62,10 @@ impl Export {
         while let Some(progress) = self.progress.take().filter(|_| self.left > 0) {
             let part = ExportPart { filters: self.filters.clone(), count: self.left, progress };
             let Lines { text, count, next } = self.broker.on_leader(vhost, name, &part)?;
+            if self.queue.lock().is_replaced() {
+                let reason = format!("queue '{name}' was converted during the export: export it again");
+                return Err(AdminError::OnNode { node: self.broker.settings().node_name.clone(), reason });
+            }
             if self.queue.lock().deleted {
                 return Err(BrokerError::no_queue(vhost, name).into());
             }

@@ -46,7 +46,9 @@ impl Broker {
             if when.unused && !state.machine.consumers().is_empty() {
                 return Err(BrokerError::InUse(resource.into()));
             }
-            if when.empty && state.machine.ready() + state.machine.delayed() > 0 {
+            // The remainders of a converted queue may still have messages.
+            let is_filling = state.converting && self.shares_definitions();
+            if when.empty && (is_filling || state.machine.ready() + state.machine.delayed() > 0) {
                 return Err(BrokerError::NotEmpty(resource.into()));
             }
             Ok(true)

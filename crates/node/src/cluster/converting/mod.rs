@@ -60,6 +60,8 @@ impl Broker {
         };
         inner.topology.replace_queue(id, successor.id);
         inner.remainders.insert(id);
+        // To its clients it is a quorum queue from now on.
+        former.queue.set_persists_all(true);
         let mut state = former.queue.lock();
         // Neither consumers nor the forwarding thread get further messages.
         (state.intake, state.setup.paused) = (Intake::Draining, true);

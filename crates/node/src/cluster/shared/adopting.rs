@@ -186,7 +186,10 @@ fn put_replicated_queue(
             apply_policies::apply_settings(broker.services(), &known);
             return Ok(());
         }
-        Some(known) if replaced.as_ref().is_some_and(|(id, ..)| *id == known.id) => former = Some(known),
+        // Its id is another one if this node has lost a concurrent declaration.
+        Some(known) if replaced.is_some() && known.definition.durable && known.definition.group.is_none() => {
+            former = Some(known);
+        }
         Some(known) if !known.definition.durable => {
             warn!(
                 vhost = %vhost_name, queue = %name,

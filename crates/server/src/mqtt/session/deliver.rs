@@ -149,6 +149,9 @@ impl Session {
 
     /// Handles the loss of a consumer's queue. The connection ends, because the session would miss messages.
     pub(in crate::mqtt) fn on_queue_gone(&mut self, slot: u32) -> Result<(), Failure> {
+        if self.consuming.follow_conversion(&self.client, slot) {
+            return Ok(());
+        }
         let Some(Consumer { id, queue, .. }) = self.consuming.consumer(slot) else { return Ok(()) };
         if !self.client.broker.has_ended(queue, *id) {
             // The slot was taken by another consumer since.

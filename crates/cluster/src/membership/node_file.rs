@@ -19,6 +19,7 @@
 //! ```
 //!
 //! Format 3 has the lines of either format. It marks a node that may lack replicas, which older versions cannot run.
+//! So has format 5, for a node that may have messages of a converted queue, which they would delete.
 //!
 //! Format 4 lasts as long as a [forced start](super::survivor) does. A file of another format follows its two lines:
 //!
@@ -44,12 +45,14 @@ use crate::membership::survivor::Forced;
 /// The first line of the file.
 const HEADING: &str = "posthouse node, format ";
 /// The newest format that is read.
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
 /// The first lines during a forced start.
 const FORCED: [(Forced, &str); 2] = [
     (Forced::Requested, "posthouse node, format 4\nforce_standalone_boot requested\n"),
     (Forced::Begun, "posthouse node, format 4\nforce_standalone_boot begun\n"),
 ];
+/// The format of a node that may have messages of a queue that was converted.
+const FORMAT_CONVERTED: u32 = 5;
 /// The format of a node that may lack replicas.
 const FORMAT_PLACED: u32 = 3;
 /// The format with nodes that have joined or left.
@@ -176,7 +179,8 @@ pub struct NodeFile {
     id: u64,
     boot: u32,
     cluster: Option<Cluster>,
-    is_placed: bool,
+    /// The format that keeps older versions out, if one is needed.
+    required: Option<u32>,
     forced: Option<Forced>,
 }
 
@@ -192,7 +196,7 @@ impl NodeFile {
                 let path = dir.join(FILE);
                 let failed = |problem| NodeFileError::File { path: path.display().to_string(), problem };
                 let id = random_id().map_err(failed)?;
-                Self { id, path, boot: 0, cluster: None, is_placed: false, forced: None }
+                Self { id, path, boot: 0, cluster: None, required: None, forced: None }
             }
         };
         file.boot = file.boot.saturating_add(1);
@@ -221,7 +225,7 @@ impl NodeFile {
             id: identity.node,
             boot: identity.boot,
             cluster: Some(cluster),
-            is_placed: false,
+            required: None,
             forced: None,
         }
         .store()
@@ -281,7 +285,23 @@ impl NodeFile {
     /// # Errors
     /// The file cannot be written.
     pub fn require_placement(&mut self) -> Result<(), NodeFileError> {
-        if std::mem::replace(&mut self.is_placed, true) { Ok(()) } else { self.store() }
+        self.require(FORMAT_PLACED)
+    }
+
+    /// Like [`Self::require_placement`], for versions that cannot replicate a converted queue.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn require_conversions(&mut self) -> Result<(), NodeFileError> {
+        self.require(FORMAT_CONVERTED)
+    }
+
+    fn require(&mut self, format: u32) -> Result<(), NodeFileError> {
+        if self.required >= Some(format) {
+            return Ok(());
+        }
+        self.required = Some(format);
+        self.store()
     }
 
     /// How far a forced start has come, if there is one.
@@ -328,10 +348,10 @@ impl NodeFile {
     fn text(&self) -> String {
         let cluster = self.cluster.as_ref().map(Cluster::text).unwrap_or_default();
         let is_as_made = self.cluster.as_ref().is_none_or(|cluster| cluster.is_as_made);
-        let format = match (self.is_placed, is_as_made) {
-            (true, _) => FORMAT_PLACED,
-            (false, true) => FORMAT_AS_MADE,
-            (false, false) => FORMAT_CHANGED,
+        let format = match (self.required, is_as_made) {
+            (Some(format), _) => format,
+            (None, true) => FORMAT_AS_MADE,
+            (None, false) => FORMAT_CHANGED,
         };
         let forced =
             FORCED.iter().find(|(stage, _)| Some(*stage) == self.forced).map_or("", |(_, lines)| lines);
@@ -371,9 +391,9 @@ fn read(path: &Path, text: &str) -> Result<NodeFile, NodeFileError> {
         got: cut(got),
     };
     let format = field(HEADING, "a heading with the format")?;
-    let is_placed = match u32::from_str(&format) {
-        Ok(FORMAT_AS_MADE | FORMAT_CHANGED) => false,
-        Ok(FORMAT_PLACED) => true,
+    let required = match u32::from_str(&format) {
+        Ok(FORMAT_AS_MADE | FORMAT_CHANGED) => None,
+        Ok(format @ (FORMAT_PLACED | FORMAT_CONVERTED)) => Some(format),
         Ok(got) if got > FORMAT => {
             return Err(NodeFileError::Newer { path: path.display().to_string(), got });
         }
@@ -384,7 +404,7 @@ fn read(path: &Path, text: &str) -> Result<NodeFile, NodeFileError> {
     let boot = field("boot ", "the number of starts")?;
     let boot = u32::from_str(&boot).map_err(|_| damaged("a number of starts", &boot))?;
     let cluster = Cluster::read(lines).map_err(|(expected, line)| damaged(expected, line))?;
-    Ok(NodeFile { path: path.to_owned(), id, boot, cluster, is_placed, forced })
+    Ok(NodeFile { path: path.to_owned(), id, boot, cluster, required, forced })
 }
 
 fn member(line: &str) -> Option<Member> {
@@ -447,7 +467,7 @@ mod tests {
             id: 0xab,
             boot: 3,
             cluster: Some(cluster.clone()),
-            is_placed: false,
+            required: None,
             forced: None,
         };
         let text = "posthouse node, format 1\nid 00000000000000ab\nboot 3\n\
@@ -459,8 +479,10 @@ mod tests {
                     former 2 1\n";
         assert_eq!(file(&cluster).text(), text);
         let text = text.replace("format 2", "format 3");
-        assert_eq!(NodeFile { is_placed: true, ..file(&cluster) }.text(), text);
+        assert_eq!(NodeFile { required: Some(FORMAT_PLACED), ..file(&cluster) }.text(), text);
         assert_eq!(read(Path::new("NODE"), &text).unwrap().text(), text);
+        let converted = text.replace("format 3", "format 5");
+        assert_eq!(read(Path::new("NODE"), &converted).unwrap().text(), converted);
         let text = format!("posthouse node, format 4\nforce_standalone_boot begun\n{text}");
         let forced = read(Path::new("NODE"), &text).unwrap();
         assert_eq!((forced.forced(), forced.text()), (Some(Forced::Begun), text));
@@ -478,8 +500,8 @@ mod tests {
         let good = "posthouse node, format 1\nid ab\nboot 3\n";
         assert_eq!(error(""), "NODE is damaged: expected a heading with the format, got \"\"");
         assert_eq!(
-            error("posthouse node, format 5\n"),
-            "NODE has format 5, this version reads formats up to 4: use a newer version"
+            error("posthouse node, format 6\n"),
+            "NODE has format 6, this version reads formats up to 5: use a newer version"
         );
         assert_eq!(
             error(&good.replace("ab", "x")),

@@ -343,6 +343,9 @@ impl Membership for MembershipManager {
         self.adopt_placement();
         if self.definitions.has_conversions() {
             self.peers.require(CONVERSIONS);
+            if let Err(problem) = self.file.lock().require_conversions() {
+                tracing::error!(%problem, "cannot persist cluster membership");
+            }
         }
         let members = self.definitions.members();
         let cluster = self.cluster(&members);

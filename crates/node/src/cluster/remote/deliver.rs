@@ -1,7 +1,6 @@
 //! As [`crate::queue::operations`], for queues of any node.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use posthouse_cluster::consuming::Settlement;
 use posthouse_model::errors::BrokerError;
@@ -149,8 +148,8 @@ pub(crate) fn get(
         return operations::get(broker.services(), queue, no_ack, session);
     };
     let (end, run) = shard.get(broker, queue, no_ack, session);
-    let left = match run.as_ref().and_then(|_| broker.counts_of_leader(queue, Duration::ZERO).ok()) {
-        Some((ready, _)) => ready,
+    let left = match run.as_ref().and_then(|_| broker.ready_on_leader(queue)) {
+        Some(ready) => ready,
         None => queue.lock().machine.ready().saturating_sub(run.iter().len() as u64),
     };
     (end, run, left)

@@ -97,6 +97,8 @@ pub(crate) struct Shard {
     /// The batches taken from each node.
     receiver: Arc<Mutex<Receiver>>,
     origins: Arc<Origins>,
+    /// When a client last waited in vain for this node's buffered messages to arrive.
+    pub(crate) forwarded_late: Mutex<Option<Instant>>,
     state: Mutex<State>,
 }
 

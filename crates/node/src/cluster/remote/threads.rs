@@ -43,7 +43,17 @@ impl Shards {
         let leadership = leader.filter(|leader| *leader == own).map(|_| 0);
         let state = Mutex::new(State { leader, leadership, must_call: true, ..State::default() });
         let (nodes, waker, wire) = (RwLock::default(), Arc::default(), self.wire.clone());
-        Arc::new(Shard { group, own, nodes, wire, waker, receiver, origins: Arc::default(), state })
+        Arc::new(Shard {
+            group,
+            own,
+            nodes,
+            wire,
+            waker,
+            receiver,
+            origins: Arc::default(),
+            forwarded_late: Mutex::default(),
+            state,
+        })
     }
 
     /// Creates and removes shards so that there is one for each of these nodes.

@@ -52,6 +52,17 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
+    /// Whether the chunk that begins at `first_seq` is still stored at this location.
+    pub fn lies_at(&self, first_seq: Seq, location: L) -> bool
+    where
+        L: PartialEq,
+    {
+        match self {
+            Self::Queue(queue) => queue.lies_at(first_seq, location),
+            Self::Stream(stream) => stream.is_at(first_seq, location),
+        }
+    }
+
     /// Returns the stream; none for other queues.
     #[inline]
     pub fn stream(&mut self) -> Option<&mut Stream<L, W>> {

@@ -23,6 +23,7 @@ use crate::admin::messages::filter::MessageFilter;
 use crate::admin::relay::QueueCommand;
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
+use crate::queue::paging::note_failed_read;
 use crate::queue::services::Services;
 use crate::vhost::VirtualHost;
 
@@ -266,7 +267,13 @@ fn read(
         (None, None) => return Ok(None),
     };
     let Some(location) = chunk_view.page_state.location() else { return Ok(None) };
-    segments.read(&location, queue.id, chunk_view.first_seq).map(|chunk| Some(Arc::new(chunk)))
+    let read = segments.read(&location, queue.id, chunk_view.first_seq).inspect_err(|problem| {
+        let state = queue.lock();
+        if state.machine.lies_at(chunk_view.first_seq, location) {
+            note_failed_read(services, queue, problem);
+        }
+    });
+    read.map(|chunk| Some(Arc::new(chunk)))
 }
 
 /// The result so far.

@@ -123,10 +123,7 @@ pub(crate) fn read_chunk(
         Err(problem) => problem,
     };
     let unread = update(services, queue, |state, effects| {
-        let is_there = match &state.machine {
-            Machine::Queue(machine) => machine.lies_at(first_seq, location),
-            Machine::Stream(stream) => stream.is_at(first_seq, location),
-        };
+        let is_there = state.machine.lies_at(first_seq, location);
         if is_there && note_failed_read(services, queue, &problem) != FailedRead::Damage {
             return Some(Unread::Later);
         }

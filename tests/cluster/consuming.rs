@@ -2,6 +2,7 @@
 
 use posthouse_testkit::calls::{Consume, persistent};
 use posthouse_testkit::{FieldValue, Method, Peer, Properties, Publish, Queue, expect_method, table, text};
+use rustix::process::Signal;
 
 use super::Cluster;
 
@@ -109,4 +110,32 @@ fn deaths_are_counted_in_a_retry_loop_over_two_nodes() {
 fn count_of(death: &FieldValue) -> i64 {
     let FieldValue::Table(death) = death else { panic!("{death:?}") };
     death.get("count").and_then(FieldValue::as_int).unwrap()
+}
+
+#[test]
+fn queue_that_two_nodes_declare_at_once_is_one_queue() {
+    let mut cluster = Cluster::start();
+    for queue in [Queue::durable("durable"), Queue::named("transient")] {
+        let (name, mut peers) = (queue.queue, [0, 1].map(|node| cluster.nodes[node].peer()));
+        // Both wake up with a declaration to read, and a commit takes longer than that.
+        (0..2).for_each(|node| cluster.nodes[node].process().signal(Signal::STOP));
+        for (node, peer) in peers.iter_mut().enumerate() {
+            peer.send(1, &queue.method());
+            peer.publish(1, "", name, &format!("early {node}"));
+        }
+        (0..2).for_each(|node| cluster.nodes[node].process().signal(Signal::CONT));
+        peers.iter_mut().for_each(|peer| _ = peer.method(1));
+        let mut publisher = cluster.nodes[2].peer();
+        publisher.await_counts(1, name, (2, 0));
+        let mut early = publisher.drain(1, name);
+        early.sort();
+        assert_eq!(early, ["early 0", "early 1"]);
+        for peer in &mut peers {
+            let tag = peer.consume(1, &Consume::no_ack(name));
+            publisher.publish(1, "", name, "late");
+            assert_eq!(peer.message(1).text(), "late");
+            peer.cancel(1, &tag);
+            publisher.await_counts(1, name, (0, 0));
+        }
+    }
 }

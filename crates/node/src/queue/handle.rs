@@ -112,7 +112,7 @@ pub struct QueueState {
     memory_counted: usize,
 }
 
-/// How a queue treats publishers. That changes only when a replicated queue replaces it (`cluster/converting`).
+/// How a queue treats publishers. That changes only when another queue replaces it (`cluster/converting`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Intake {
     /// It takes their messages.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use posthouse_cluster::lanes::Messages;
 use posthouse_model::ids::{Seq, join};
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, FLAG_MOVED, Record, stamp};
@@ -19,7 +20,9 @@ use tracing::{info, warn};
 use super::{Former, Remainder};
 use crate::admin::messages::browse;
 use crate::broker::Broker;
+use crate::clock::now_ms;
 use crate::cluster::remote::Outgoing;
+use crate::publish::Publisher;
 use crate::queue::handle::{Intake, QueueHandle, QueueState};
 use crate::queue::paging;
 use crate::queue::update::{Effects, update};
@@ -84,7 +87,7 @@ impl Filling {
     }
 
     /// Does what can be done now. Returns whether the remainder still exists.
-    fn turn(&mut self, broker: &Broker, stopping: &Stopping) -> bool {
+    fn turn(&mut self, broker: &Arc<Broker>, stopping: &Stopping) -> bool {
         if self.successor.lock().deleted {
             self.delete(broker);
             return false;
@@ -133,7 +136,7 @@ impl Filling {
 
     /// Gives the successor copies of the deliveries that are not settled in time: they may yet be requeued, and this
     /// node may be lost by then. Returns `None` while some are neither settled nor copied.
-    fn copy_unsettled(&mut self, broker: &Broker, stopping: &Stopping) -> Option<()> {
+    fn copy_unsettled(&mut self, broker: &Arc<Broker>, stopping: &Stopping) -> Option<()> {
         let mut state = self.former.lock();
         let (mut next, count) = (self.first_uncopied(&mut state), state.machine.unacked());
         drop(state);
@@ -165,7 +168,7 @@ impl Filling {
     }
 
     /// Moves the ready and delayed messages. Returns `None` if some are left.
-    fn move_ready(&mut self, broker: &Broker, stopping: &Stopping) -> Option<()> {
+    fn move_ready(&mut self, broker: &Arc<Broker>, stopping: &Stopping) -> Option<()> {
         let mut left_before = u64::MAX;
         loop {
             let mut state = self.former.lock();
@@ -181,7 +184,7 @@ impl Filling {
     }
 
     /// Moves the messages of the next chunks. Returns `None` if the next step must wait.
-    fn move_step(&mut self, broker: &Broker, from: Seq, stopping: &Stopping) -> Option<()> {
+    fn move_step(&mut self, broker: &Arc<Broker>, from: Seq, stopping: &Stopping) -> Option<()> {
         let (mut records, mut ranges, mut claimed) = (ChunkBuilder::default(), Vec::new(), Vec::new());
         let walked =
             browse::walk(broker.services(), &self.former, Which::Ready, from, &mut |seq, run, record| {
@@ -215,12 +218,15 @@ impl Filling {
 
     /// Sends messages to the successor's leader, and waits until they are committed. Returns `None` if the broker is
     /// stopping, or the successor was deleted.
-    fn hand_over(&self, broker: &Broker, records: &ChunkBuilder, stopping: &Stopping) -> Option<()> {
-        let shard = broker.replicated_shard_of(&self.successor)?;
+    fn hand_over(&self, broker: &Arc<Broker>, records: &ChunkBuilder, stopping: &Stopping) -> Option<()> {
         let goes_on = || (!stopping.is_requested() && !self.successor.lock().deleted).then_some(());
         if records.is_empty() {
             return goes_on();
         }
+        let Some(shard) = broker.replicated_shard_of(&self.successor) else {
+            self.put_into_proxy(broker, records);
+            return goes_on();
+        };
         let messages = Outgoing {
             queues: vec![self.successor.clone()],
             is_numbered: false,
@@ -238,6 +244,25 @@ impl Filling {
             session.wait_at_most(PAUSE);
         }
         Some(())
+    }
+
+    /// Enqueues messages for another node's queue. The log has them before their removal from the remainder.
+    fn put_into_proxy(&self, broker: &Arc<Broker>, records: &ChunkBuilder) {
+        let mut publisher = Publisher::of_leader(broker.clone(), Arc::default());
+        let Some(slot) = publisher.slot(&[self.successor.id], |_| Some(self.successor.clone())) else {
+            return;
+        };
+        let messages = Messages {
+            queues: Arc::default(),
+            is_numbered: false,
+            must_enter: true,
+            failures: 0,
+            count: records.count(),
+            records: Bytes::copy_from_slice(records.bytes()),
+        };
+        publisher.received_ms = now_ms();
+        publisher.append_records(slot, &messages, 0);
+        publisher.flush();
     }
 
     /// Handles a chunk that cannot be read. One that has moved to another segment is found at the next turn.

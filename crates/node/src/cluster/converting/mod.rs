@@ -5,6 +5,8 @@
 //! successor (`filling.rs`). Until a remainder is empty, the node's publishers go on using it, so that they overtake no
 //! earlier message.
 //!
+//! A queue that has lost a concurrent declaration is replaced in the same way, by the proxy for the winner's.
+//!
 //! An emptied remainder stays until the node stops, or the successor is deleted: clients may still hold deliveries from
 //! it, and a dead letter may be on its way there.
 
@@ -60,8 +62,8 @@ impl Broker {
         };
         inner.topology.replace_queue(id, successor.id);
         inner.remainders.insert(id);
-        // To its clients it is a quorum queue from now on.
-        former.queue.set_persists_all(true);
+        // Its clients have the successor's promise from now on.
+        former.queue.set_persists_all(successor.persists_all());
         let mut state = former.queue.lock();
         // Neither consumers nor the forwarding thread get further messages.
         (state.intake, state.setup.paused) = (Intake::Draining, true);
@@ -84,7 +86,7 @@ impl Broker {
     /// Returns where this node's publishers put messages for a queue, and the id under which these keep their order.
     #[inline]
     pub(crate) fn entrance_of(&self, queue: Arc<QueueHandle>) -> (QueueId, Arc<QueueHandle>) {
-        let remainders = self.remainders.get().filter(|_| queue.definition.group.is_some());
+        let remainders = self.remainders.get();
         let former = remainders.and_then(|all| Some(all.by_id.lock().get(&queue.id)?.former.queue.clone()));
         match former {
             Some(former) if former.lock().has_intake(Intake::Closed) => (former.id, queue),

@@ -18,6 +18,7 @@ use crate::admin::{close_for_deleted_user, put_limits};
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
 use crate::cluster::converting::Former;
+use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::groups::Groups;
 use crate::definitions::records::{self, LIMITS, RecordError, VHOST_LIMITS};
 use crate::lifecycle::start::{StartError, restore_empty};
@@ -150,6 +151,16 @@ fn put_queue(broker: &Arc<Broker>, key: &[u8], value: &[u8]) -> Result<(), Probl
     if known.id == id {
         // Only the queue on the owning node is paused.
         known.lock().setup = QueueSetup { paused: false, ..setup };
+    } else if can_give_way(broker, &known) {
+        if (known.definition.durable, &known.lock().setup.arguments) != (definition.durable, &setup.arguments)
+        {
+            warn!(
+                vhost = %vhost_name, queue = %name, node = %home,
+                "conflicting queue declaration: another node declared it first and owns it"
+            );
+        }
+        let former = Former { queue: known, is_resumed: false };
+        broker.forward(restore_empty(broker, &vhost, id, (definition, setup), Some(former))?, &home);
     } else if known.definition.durable {
         warn!(
             vhost = %vhost_name, queue = %name, node = %home,
@@ -165,6 +176,13 @@ fn put_queue(broker: &Arc<Broker>, key: &[u8], value: &[u8]) -> Result<(), Probl
         );
     }
     Ok(())
+}
+
+/// Whether a queue of this node can pass its messages and consumers to one that another node has declared first.
+fn can_give_way(broker: &Broker, queue: &QueueHandle) -> bool {
+    let QueueDefinition { owner, group, .. } = &queue.definition;
+    let is_own = NodeNumber::of(queue.id) == broker.nodes().own;
+    is_own && owner.is_none() && group.is_none() && !queue.is_stream && broker.stores(&queue.definition)
 }
 
 /// Adopts a queue of a replication group, which every node has.

@@ -17,16 +17,7 @@ use crate::definitions::records;
 use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
 use crate::queue::mqtt_names;
 use crate::queue::setup::QueueSetup;
-use crate::vhost::{Inner, REPLY_QUEUE_PREFIX, VirtualHost};
-
-impl Inner {
-    /// Adds the proxy for another node's queue.
-    pub(crate) fn add_elsewhere(&mut self, queue: Arc<QueueHandle>, home: Name) {
-        self.topology.add_queue(queue.definition.name.clone(), queue.id, true);
-        self.elsewhere.insert(queue.id, home);
-        self.queues.insert(queue.id, queue);
-    }
-}
+use crate::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
 
 impl VirtualHost {
     /// Returns the node that owns a queue, unless it is this node.

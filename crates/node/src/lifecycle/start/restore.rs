@@ -279,17 +279,13 @@ pub(super) fn restore_queue(
         None => Arc::new(QueueHandle::new(id, definition, setup, machine, broker.memory().clone())),
     };
     queue.lock().policy = applied;
-    vhost.change(|inner| match home {
-        Some(home) => inner.add_elsewhere(queue.clone(), home),
-        None => {
-            if !former.is_some_and(|former| broker.replace_queue(inner, former, &queue)) {
-                inner.topology.add_queue(queue.definition.name.clone(), id, true);
-            }
-            inner.queues.insert(id, queue.clone());
-            if let Some((group, groups)) = group.filter(|_| follows) {
-                inner.elsewhere.insert(id, groups.leader(group));
-            }
+    vhost.change(|inner| {
+        if !former.is_some_and(|former| broker.replace_queue(inner, former, &queue)) {
+            inner.topology.add_queue(queue.definition.name.clone(), id, true);
         }
+        inner.queues.insert(id, queue.clone());
+        let leader = group.filter(|_| follows).map(|(group, groups)| groups.leader(group));
+        inner.elsewhere.extend(home.or(leader).map(|node| (id, node)));
     });
     if let Some((group, groups)) = group
         && groups.leads(group) == follows

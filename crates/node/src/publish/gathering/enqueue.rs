@@ -145,7 +145,7 @@ impl Enqueuer {
             let mut state = queue.lock();
             if state.deleted || state.has_intake(Intake::Closed) {
                 cold_path();
-                any_place |= self.redirect(queue);
+                any_place |= self.redirect(target, &mut missed);
                 continue;
             }
             if recorder.is_none() && services.wal().is_some() && queue.logs(&state, false) {
@@ -199,8 +199,13 @@ impl Enqueuer {
     }
 
     /// Sends a slot's messages to the successor of a queue that takes none any more. Returns whether it has one.
-    fn redirect(&mut self, queue: &QueueHandle) -> bool {
-        self.broker.successor_of(queue).map(|successor| self.led.push(successor)).is_some()
+    fn redirect(&mut self, target: &Target, missed: &mut SmallVec<[Target; 1]>) -> bool {
+        let Some(queue) = self.broker.successor_of(&target.queue) else { return false };
+        match queue.definition.group {
+            Some(_) => self.led.push(queue),
+            None => missed.push(Target { queue, ..*target }),
+        }
+        true
     }
 
     /// Appends a slot's messages to one of its queues, counts them, and shows them to live tails.

@@ -29,8 +29,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// How many entries a learner may lag when it is promoted.
 const LAG: u64 = 100;
 
-/// Keeps a transfer of leadership and a change of membership apart. openraft cannot end a transfer, so a leader that had
-/// just removed its successor, and was the only voter, would refuse entries for ever. Clones share the lock.
+/// Keeps a transfer of leadership and a change of membership apart. openraft cannot end a transfer, so a leader that
+/// had just removed its successor, and was the only voter, would refuse entries for ever. Clones share the lock.
 #[derive(Clone, Default)]
 pub(crate) struct Changing(Arc<Mutex<()>>);
 

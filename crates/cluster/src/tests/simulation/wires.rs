@@ -1,5 +1,5 @@
-//! What TCP is to the links of simulated nodes. Bytes arrive in order and after a while. In a direction that is cut they
-//! wait, as they would be sent again, and so does the news that a connection has closed.
+//! What TCP is to the links of simulated nodes. Bytes arrive in order and after a while. In a direction that is cut
+//! they wait, as they would be sent again, and so does the news that a connection has closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;

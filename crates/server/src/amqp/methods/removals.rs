@@ -12,7 +12,7 @@ use posthouse_model::name::strip_cr_lf;
 use super::exchange::exchange_binding;
 use crate::amqp::session::{Deferred, Failure, Session, decode};
 
-/// After this time the client may have given up, and declared the name through another node. What is found is then kept.
+/// After this time the client may have given up, and declared the name through another node: it is kept.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A method that waits for the definitions of other nodes.

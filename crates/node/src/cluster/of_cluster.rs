@@ -13,6 +13,7 @@ mod absent {
     use std::marker::PhantomData;
 
     /// Like a `OnceLock` that is never set.
+    #[derive(Debug)]
     pub(crate) struct OfCluster<T>(PhantomData<fn() -> T>);
 
     impl<T> OfCluster<T> {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
+use posthouse_testkit::calls::Consume;
 use posthouse_testkit::process::Process;
 use posthouse_testkit::{Broker, Options, Peer, Queue, TIMEOUT, free_address, program};
 
@@ -118,6 +119,19 @@ fn fourth_node_joins_while_clients_publish() {
     cluster.nodes[3].restart();
     cluster.wait_for_members(&[2, 3], &all);
     cluster.nodes[2].ctl(&["await_online_nodes", "4"]);
+}
+
+#[test]
+fn deliveries_to_a_node_that_is_replaced_at_once_are_requeued() {
+    let mut cluster = Cluster::start();
+    let (mut home, mut worker) = (cluster.nodes[0].peer(), cluster.nodes[2].peer());
+    home.declare(1, &Queue::durable("orders"));
+    publish(&mut home, "held");
+    worker.consume(1, &Consume::from("orders"));
+    assert_eq!(worker.message(1).text(), "held");
+    cluster.nodes[2].kill();
+    cluster.nodes[2] = Broker::start(cluster.options[2].clone());
+    home.await_counts(1, "orders", (1, 0));
 }
 
 #[test]

@@ -406,7 +406,8 @@ impl Shard {
         if node == self.own {
             return self.handle_message(node, said, None);
         }
-        let Some(neighbour) = self.neighbour(node) else { return };
+        // A node that has left the cluster is given up like one that does not answer.
+        let Some(neighbour) = self.neighbour(node) else { return self.lost(node) };
         let frame = said.encode(self.group);
         let (shard, bytes, name) = (self.clone(), frame.body_bytes(), neighbour.name.clone());
         neighbour.sent.fetch_add(bytes, Ordering::Relaxed);

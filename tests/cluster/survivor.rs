@@ -153,14 +153,13 @@ fn reset_deletes_only_the_data_of_a_stopped_broker() {
     std::fs::remove_file(notes).unwrap();
     assert!(broker.check().contains("durable queues: 1"));
 
-    // A file in the place of a directory interrupts it.
-    let spill = broker.data_dir().join("spill");
-    std::fs::remove_dir(&spill).unwrap();
-    std::fs::write(&spill, "").unwrap();
+    // A directory in the place of a file interrupts it.
+    let obstacle = broker.data_dir().join("NODE.new");
+    std::fs::create_dir(&obstacle).unwrap();
     assert!(broker.ctl_refused(&["reset"]).contains("deleting its files"));
     let said = failed_start(broker.data_dir(), &Options::log());
     assert!(said.contains("run posthouse ctl reset again"), "{said}");
-    std::fs::remove_file(spill).unwrap();
+    std::fs::remove_dir(obstacle).unwrap();
     broker.ctl(&["reset"]);
     broker.start_again();
     assert_eq!(broker.ctl(&["list_queues"]), "");

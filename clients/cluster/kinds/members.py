@@ -50,10 +50,7 @@ def forgotten(scene: Scene) -> None:
     node = scene.node
     scene.cluster.forget(node, at=scene.other())
     scene.others_go_on(1)
-    told = node.listen_for("this node was removed from the cluster")
-    node.start()
-    node.await_exit(1)
-    true(told(), "expected the removed node to say why it exits")
+    node.start_in_vain("this node was removed from the cluster")
     node.wipe()
     scene.cluster.join(node)
 

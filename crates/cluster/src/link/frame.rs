@@ -170,7 +170,7 @@ mod tests {
             let mut received = BytesMut::from(&bytes[..]);
             let taken = Frame::take(&mut received, 1000);
             prop_assert!(!matches!(taken, Ok(Some(_))), "four bytes of checksum are unlikely to fit");
-            prop_assert!(received.capacity() <= 4 * 1040);
+            prop_assert!(received.capacity() <= 4 * 1020);
         }
 
         #[test]

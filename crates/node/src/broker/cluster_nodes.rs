@@ -16,13 +16,15 @@ impl Broker {
     }
 
     /// Whether the broker is a node of a cluster.
+    #[inline]
     pub fn is_in_cluster(&self) -> bool {
-        self.nodes.read().is_some()
+        // The constant lets the linker drop the callers' branches for clusters.
+        cfg!(feature = "cluster") && self.nodes.read().is_some()
     }
 
     /// The nodes of the cluster, if the broker is in one.
     pub fn nodes(&self) -> Nodes {
-        self.nodes.read().clone().unwrap_or_default()
+        self.is_in_cluster().then(|| self.nodes.read().clone()).flatten().unwrap_or_default()
     }
 
     /// Sets the handler of cluster membership changes.

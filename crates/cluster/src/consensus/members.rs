@@ -13,11 +13,11 @@ use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::LogIdOf;
 use openraft::{ChangeMembers, Instant, Raft, ServerState};
 use tokio::sync::{Mutex, watch};
-use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::lost::Lost;
 use crate::group::{Timing, Types};
+use crate::tasks::Beat;
 
 /// The ids of the nodes that should have replicas; `None` keeps the current membership.
 pub type Wanted = watch::Receiver<Option<BTreeSet<u64>>>;
@@ -51,6 +51,7 @@ pub(crate) async fn follow<M>(
     raft: Raft<Types, M>,
     wanted: impl Fn() -> Option<BTreeSet<u64>>,
     (lost, changing): (Lost, Changing),
+    beat: Beat,
     what: String,
 ) where
     M: RaftStateMachine<Types>,
@@ -58,7 +59,7 @@ pub(crate) async fn follow<M>(
     let metrics = raft.metrics();
     let mut said = String::new();
     loop {
-        sleep(INTERVAL).await;
+        beat.next(INTERVAL).await;
         let change = {
             let metrics = metrics.borrow_watched();
             if metrics.running_state.is_err() {

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tracing::info;
 
 use super::damage::Damaged;
@@ -25,6 +25,7 @@ use crate::group::{Timing, Types};
 use crate::link::kind::DRAINED;
 use crate::link::{Frame, Purpose};
 use crate::peers::{Answer, AskError, Peers, Service};
+use crate::tasks::Beat;
 
 /// How often a leader checks whether another node should lead.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -131,11 +132,11 @@ pub(super) struct Balancer {
 
 impl Balancer {
     /// Runs as long as the replica does.
-    pub(super) async fn run(self: Arc<Self>) {
+    pub(super) async fn run(self: Arc<Self>, beat: Beat) {
         let (mut calm_since, mut patience) = (Instant::now(), self.timing.calm);
         let mut cuts = PartialCuts::default();
         while self.raft.metrics().borrow_watched().running_state.is_ok() {
-            sleep(INTERVAL).await;
+            beat.next(INTERVAL).await;
             let ready = ready_replicas(&self.raft, &self.timing);
             if self.leader() == self.preferred() {
                 patience = self.timing.calm;

@@ -42,7 +42,7 @@ use crate::log::group_log::ReplicaLost;
 use crate::log::logs::Logs;
 use crate::peers::Peers;
 use crate::placement::Placement;
-use crate::tasks::spawn;
+use crate::tasks::{Beat, spawn};
 use leadership::Fitness;
 use replica::Replica;
 pub use reports::GroupMembers;
@@ -163,6 +163,7 @@ struct Context {
     members: Option<Members>,
     fitness: Arc<Fitness>,
     reports: Reports,
+    beat: Beat,
 }
 
 impl Replicas {
@@ -218,7 +219,8 @@ impl Replicas {
         members: Option<&Members>,
     ) -> Result<Self, ReplicasError> {
         let (apply, fitness, reports) = (Arc::clone(apply), Arc::default(), Reports::default());
-        let context = Arc::new(Context { logs, apply, members: members.cloned(), fitness, reports });
+        let beat = Beat::new();
+        let context = Arc::new(Context { logs, apply, members: members.cloned(), fitness, reports, beat });
         let slots: BTreeMap<_, _> =
             groups.into_iter().map(|group| (group, Slot::new(&context, group))).collect();
         let slots = Arc::new(Slots(slots));

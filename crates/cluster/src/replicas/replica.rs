@@ -103,15 +103,14 @@ impl Replica {
         let balancer = members.map(|members| {
             let (Members { peers, placed, timing, .. }, members) = (members.clone(), members.clone());
             let (wanted, changing) = (move || members.wanted_in(group), Changing::default());
-            spawn(follow(raft.clone(), wanted, (lost, changing.clone()), group.to_string()));
+            spawn(follow(raft.clone(), wanted, (lost, changing.clone()), context.beat, group.to_string()));
             let (apply, progress) = (Arc::clone(apply), Arc::clone(&progress));
-            spawn(
-                Watch { group, raft: raft.clone(), apply, progress, refused, timing: timing.clone() }.run(),
-            );
+            let watch = Watch { group, raft: raft.clone(), apply, progress, refused, timing: timing.clone() };
+            spawn(watch.run(context.beat));
             let (raft, fitness, chosen_in) = (raft.clone(), Arc::clone(fitness), 0.into());
             let balancer =
                 Arc::new(Balancer { group, raft, peers, placed, fitness, timing, changing, chosen_in });
-            spawn(balancer.clone().run());
+            spawn(balancer.clone().run(context.beat));
             balancer
         });
         let peers = members.map(|members| members.peers.clone());

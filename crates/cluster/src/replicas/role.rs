@@ -11,12 +11,13 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftMetrics;
 use openraft::{Instant, Raft};
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 
 use super::Apply;
 use super::machine::Machine;
 use super::progress::Progress;
 use crate::group::{Timing, Types};
+use crate::tasks::Beat;
 
 /// How often a replica checks its role.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -49,11 +50,12 @@ pub(super) struct Watch {
 
 impl Watch {
     /// Reports each role change to the node, for as long as the replica runs.
-    pub(super) async fn run(self) {
+    pub(super) async fn run(self, beat: Beat) {
         let metrics = self.raft.metrics();
         let mut role = Role::Follows { leader: None };
         loop {
-            let was_refused = timeout(INTERVAL, self.refused.notified()).await.is_ok();
+            let was_refused =
+                timeout_at(beat.next(INTERVAL).deadline(), self.refused.notified()).await.is_ok();
             let next = {
                 let metrics = metrics.borrow_watched();
                 if metrics.running_state.is_err() {

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
-use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use super::replica::Replica;
@@ -124,7 +123,7 @@ impl Slot {
                     self.discard(members).await?;
                     info!(group = self.group, "replica removed: its messages are on other nodes");
                 }
-                wait_until(|| self.is_placed_here(members)).await;
+                self.wait_until(|| self.is_placed_here(members)).await;
                 Ok::<_, ReplicasError>(())
             };
             tokio::select! {
@@ -143,7 +142,7 @@ impl Slot {
         if members.placed.clone().wait_for(Option::is_some).await.is_err() {
             return std::future::pending().await;
         }
-        wait_until(|| !self.is_placed_here(members) && self.is_removed(members)).await;
+        self.wait_until(|| !self.is_placed_here(members) && self.is_removed(members)).await;
     }
 
     fn is_placed_here(&self, members: &Members) -> bool {
@@ -167,7 +166,7 @@ impl Slot {
             if role.replace(next) != Some(next) {
                 self.context.apply.change_role(self.group, next);
             }
-            sleep(INTERVAL).await;
+            self.context.beat.next(INTERVAL).await;
         }
     }
 
@@ -185,10 +184,10 @@ impl Slot {
         };
         spawn_blocking(discard).await.map_err(ReplicasError::of(group))?
     }
-}
 
-async fn wait_until(condition: impl Fn() -> bool) {
-    while !condition() {
-        sleep(INTERVAL).await;
+    async fn wait_until(&self, condition: impl Fn() -> bool) {
+        while !condition() {
+            self.context.beat.next(INTERVAL).await;
+        }
     }
 }

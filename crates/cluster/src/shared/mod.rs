@@ -28,6 +28,7 @@ use crate::consensus::{Changing, Fence, Lost, Network, PartialCuts, Wanted, foll
 use crate::group::{Timing, Types, config};
 use crate::membership::first_member;
 use crate::peers::Peers;
+use crate::tasks::Beat;
 pub use changes::{Applied, Origin};
 use log::SharedLog;
 pub(crate) use log::store_and_wait;
@@ -135,6 +136,7 @@ impl Shared {
             raft.clone(),
             move || wanted.borrow().clone(),
             (Lost::default(), changing),
+            Beat::new(),
             "definitions".to_owned(),
         ));
         let (changes, receiver) = unbounded_channel();

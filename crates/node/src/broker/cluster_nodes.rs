@@ -31,7 +31,7 @@ impl Broker {
     pub fn set_membership(&self, membership: Arc<dyn Membership>) {
         // Only the first call has an effect.
         let _ = self.membership.set(membership);
-        if self.vhosts().all_queues().any(|queue| queue.has_stream_here && queue.definition.group.is_some()) {
+        if self.vhosts().streams_here().any(|queue| queue.definition.group.is_some()) {
             self.replicates_streams();
         }
     }

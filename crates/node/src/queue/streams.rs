@@ -216,9 +216,9 @@ pub(super) fn discard_unreadable(
 }
 
 /// Removes messages beyond the limits on size and age from all streams.
-pub(crate) fn retain_all(services: &Services, queues: impl IntoIterator<Item = Arc<QueueHandle>>) {
+pub(crate) fn retain_all(services: &Services, streams: impl IntoIterator<Item = Arc<QueueHandle>>) {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |age| age.as_millis() as u64);
-    for queue in queues.into_iter().filter(|queue| queue.has_stream_here) {
+    for queue in streams {
         update(services, &queue, |state, effects| {
             if let Some(stream) = state.machine.stream() {
                 stream.retain(now_ms, &mut effects.consumers);

@@ -40,6 +40,15 @@ impl VirtualHosts {
         self.list().into_iter().flat_map(|vhost| vhost.all_queues())
     }
 
+    /// Returns the streams whose messages this node has.
+    pub(crate) fn streams_here(&self) -> impl Iterator<Item = Arc<QueueHandle>> {
+        self.list().into_iter().flat_map(|vhost| {
+            vhost.look(|inner| {
+                inner.queues.values().filter(|queue| queue.has_stream_here).cloned().collect::<Vec<_>>()
+            })
+        })
+    }
+
     /// Returns the queue with that id.
     pub(crate) fn queue_by_id(&self, id: QueueId) -> Option<Arc<QueueHandle>> {
         self.list().iter().find_map(|vhost| vhost.queue_by_id(id))

@@ -128,7 +128,7 @@ pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
             stored.look(&broker, WATCH_PERIOD);
             if retained.elapsed() >= streams::RETENTION_PERIOD {
                 retained = Instant::now();
-                streams::retain_all(broker.services(), broker.vhosts().all_queues());
+                streams::retain_all(broker.services(), broker.vhosts().streams_here());
             }
             drop(broker);
             if !stopping.pause(WATCH_PERIOD) {

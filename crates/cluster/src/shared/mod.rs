@@ -24,7 +24,7 @@ use posthouse_storage::meta::{MetaError, MetaOp, MetaPos, MetaStore, MetaTable};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{sleep, timeout};
 
-use crate::consensus::{Changing, Fence, Lost, Network, PartialCuts, Wanted, follow, is_of};
+use crate::consensus::{Changing, Fence, Lost, Network, PartialCuts, Wanted, follow, is_of, ready_replicas};
 use crate::group::{Timing, Types, config};
 use crate::membership::first_member;
 use crate::peers::Peers;
@@ -100,6 +100,8 @@ pub struct Shared {
     raft: Raft<Types, Machine>,
     changes: UnboundedSender<Bytes>,
     spreading: Spreading,
+    changing: Changing,
+    timing: Timing,
 }
 
 impl Shared {
@@ -135,13 +137,13 @@ impl Shared {
         tokio::spawn(follow(
             raft.clone(),
             move || wanted.borrow().clone(),
-            (Lost::default(), changing),
+            (Lost::default(), changing.clone()),
             Beat::new(),
             "definitions".to_owned(),
         ));
         let (changes, receiver) = unbounded_channel();
         tokio::spawn(proposals::propose_all(raft.clone(), peers.clone(), receiver));
-        Ok(Self { raft, changes, spreading: Spreading::start(peers) })
+        Ok(Self { raft, changes, spreading: Spreading::start(peers), changing, timing: timing.clone() })
     }
 
     /// Initializes the group with these nodes. Only one node does so, once in the group's life; later calls do nothing.
@@ -202,10 +204,12 @@ impl Shared {
         // It has no clients any more, so other nodes need not wait for it.
         self.note_adopted(u64::MAX);
         let own = Some(*self.raft.node_id());
-        let other = self.raft.voter_ids().find(|node| Some(*node) != own);
-        if let Some(other) = other.filter(|_| self.leader() == own) {
-            // On failure, the other nodes hold a normal election.
-            let _ = self.raft.trigger().transfer_leader(other).await;
+        let ready = ready_replicas(&self.raft, &self.timing).unwrap_or_default();
+        let other = self.raft.voter_ids().find(|node| Some(*node) != own && ready.contains(node));
+        // Otherwise the other nodes hold a normal election.
+        if let Some(other) = other
+            && self.changing.transfer(&self.raft, other).await
+        {
             let mut metrics = self.raft.metrics();
             let given = metrics.wait_until(|metrics| metrics.current_leader != own);
             let _ = timeout(TRANSFER_TIME, given).await.map(drop);

@@ -283,13 +283,15 @@ impl Replicas {
         runtime.block_on(wait.metrics(is_led, "a leader")).ok()?.current_leader
     }
 
-    /// Transfers leadership of a group to another node. That node may refuse, and a third may be elected.
-    pub fn transfer(&self, group: u16, to: u64) {
+    /// Transfers leadership of a group to another node, fit for it or not. A third may be elected.
+    #[cfg(test)]
+    pub(crate) fn transfer(&self, group: u16, to: u64) {
         if let Some(runtime) = &self.runtime {
             runtime.block_on(self.begin_transfer(group, to));
         }
     }
 
+    #[cfg(test)]
     pub(crate) async fn begin_transfer(&self, group: u16, to: u64) {
         if let Some(balancer) = self.replica(group).and_then(|replica| replica.balancer.clone()) {
             balancer.changing.transfer(&balancer.raft, to).await;

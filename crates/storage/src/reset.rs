@@ -6,18 +6,18 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use crate::checkpoint;
 use crate::datadir::{DataDirError, shown, sync_directory, take_lock};
 
 /// The content of `FORMAT` meanwhile. Every version refuses it and prints it, so none starts with a part of its data.
 const UNFINISHED: &str = "reset was interrupted: run posthouse ctl reset again\n";
 
 /// The names of a broker's files, besides its checkpoints. An operator's copies of them have other names.
-const FILES: [&str; 8] = [
+const FILES: [&str; 7] = [
     "FORMAT.new",
     "NODE",
     "NODE.new",
     "meta.redb",
-    "checkpoint.new",
     "console-sessions.json",
     "console-sessions.new",
     "control.sock",
@@ -71,9 +71,7 @@ pub fn empty(path: &Path) -> Result<(), DataDirError> {
 }
 
 fn is_file(name: &str) -> bool {
-    let is_number =
-        |digits: &str| digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-    FILES.contains(&name) || name.strip_prefix("checkpoint-").is_some_and(is_number)
+    FILES.contains(&name) || checkpoint::is_file_name(name)
 }
 
 #[cfg(test)]

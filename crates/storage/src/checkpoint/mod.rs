@@ -295,11 +295,17 @@ pub fn recycle_older(disk: &dyn Disk, dir: &Path, number: u64) -> Result<(), Sto
 /// When the directory cannot be listed.
 pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, StorageError> {
     let names = disk.list(dir).map_err(io("list", dir))?;
-    let number = |name: &String| {
-        let digits = name.strip_prefix("checkpoint-").filter(|digits| digits.len() == 16)?;
-        u64::from_str_radix(digits, 16).ok()
-    };
-    Ok(names.iter().filter_map(number).collect())
+    Ok(names.iter().filter_map(|name| number_in(name)).collect())
+}
+
+/// Whether a file of this name is a checkpoint, finished or not.
+pub(crate) fn is_file_name(name: &str) -> bool {
+    name == TEMPORARY || number_in(name).is_some()
+}
+
+fn number_in(name: &str) -> Option<u64> {
+    let digits = name.strip_prefix("checkpoint-").filter(|digits| digits.len() == 16)?;
+    u64::from_str_radix(digits, 16).ok()
 }
 
 fn file_name(number: u64) -> String {

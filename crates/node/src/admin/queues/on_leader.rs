@@ -23,7 +23,7 @@ use crate::vhost::VirtualHost;
 /// How long the nodes may take to agree on a new leader.
 pub(in crate::admin) const ELECTION_TIME: Duration = Duration::from_secs(10);
 
-/// The pause before a leader is looked for again.
+/// The pause before other nodes are asked again.
 pub(in crate::admin) const PAUSE: Duration = Duration::from_millis(50);
 
 /// The result of a command sent to a queue's leader.

@@ -2,7 +2,6 @@
 //! the definitions, and the nodes do the rest by themselves (`cluster/converting`).
 
 use std::thread;
-use std::time::Duration;
 
 use posthouse_model::args::QueueArguments;
 use posthouse_model::errors::{BrokerError, Resource};
@@ -10,17 +9,15 @@ use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use serde_json::Value;
 
+use super::on_leader::PAUSE;
 use crate::admin::AdminError;
 use crate::broker::Broker;
 use crate::cluster::nodes::About;
 use crate::cluster::shared::Definitions;
-use crate::cluster::shared::conversions::Conversion;
+use crate::cluster::shared::conversions::{Conversion, Stored};
 use crate::monitoring::events::declarations::queue_fields;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::queue::setup::QueueSetup;
-
-/// The polling interval while the nodes move messages.
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// Makes a queue a replicated quorum queue, and returns the type that it had once the running nodes have moved their
 /// messages. Returns `None` where that takes no other queue: outside a cluster, and for a queue that is replicated but
@@ -31,13 +28,14 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub(super) fn replicate(broker: &Broker, vhost: &str, name: &str) -> Result<Option<QueueKind>, AdminError> {
     let Some(definitions) = broker.shared_definitions() else { return Ok(None) };
     definitions.catch_up()?;
-    let Some((_, definition, setup)) = definitions.queue(vhost, name) else { return Ok(None) };
+    let Some(former) = definitions.queue(vhost, name) else { return Ok(None) };
+    let (_, definition, setup) = &former;
     let (from, is_replicated) = (setup.kind(), definition.group.is_some());
     if !definition.durable || from == QueueKind::Stream || is_replicated && from == QueueKind::Classic {
         return Ok(None);
     }
     if !is_replicated {
-        begin(broker, &definitions, vhost, name)?;
+        begin(broker, &definitions, &former)?;
     }
     let queue = broker.vhost(vhost)?.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost, name))?;
     if queue.definition.group.is_none() {
@@ -55,12 +53,12 @@ pub(super) fn replicate(broker: &Broker, vhost: &str, name: &str) -> Result<Opti
 }
 
 /// Proposes the queue's replacement, and waits until this node has adopted the decision.
-fn begin(broker: &Broker, definitions: &Definitions, vhost: &str, name: &str) -> Result<(), AdminError> {
-    let cluster = broker.services().groups().zip(broker.membership());
-    let Some(((groups, membership), former)) = cluster.zip(definitions.queue(vhost, name)) else {
+fn begin(broker: &Broker, definitions: &Definitions, former: &Stored) -> Result<(), AdminError> {
+    let Some((groups, membership)) = broker.services().groups().zip(broker.membership()) else {
         return Ok(());
     };
-    let (id, definition, setup) = &former;
+    let (id, definition, setup) = former;
+    let (vhost, name) = (&*definition.vhost, &*definition.name);
     let arguments = setup.arguments_of(QueueKind::Quorum);
     QueueArguments::parse(arguments.clone(), Resource::queue(vhost, name))?;
     if let Some(home) = broker.nodes().home_of(*id).filter(|home| !broker.is_online(home)) {
@@ -73,7 +71,7 @@ fn begin(broker: &Broker, definitions: &Definitions, vhost: &str, name: &str) ->
         QueueDefinition { group, ..definition.clone() },
         QueueSetup { paused: setup.paused, ..QueueSetup::declared(arguments) },
     );
-    broker.store().persist(vec![Conversion::new(&former, &successor).put()]);
+    broker.store().persist(vec![Conversion::new(former, &successor).put()]);
     Ok(definitions.catch_up()?)
 }
 

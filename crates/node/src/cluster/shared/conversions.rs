@@ -30,7 +30,7 @@ pub(super) const PREFIX: &[u8] = br#"["converted","#;
 const VERSION: u32 = 1;
 
 /// A queue as it is stored.
-type Stored = (QueueId, QueueDefinition, QueueSetup);
+pub(crate) type Stored = (QueueId, QueueDefinition, QueueSetup);
 
 /// The replacement of a queue.
 #[derive(Clone, Debug, Serialize, Deserialize)]

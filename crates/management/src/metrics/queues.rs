@@ -141,7 +141,7 @@ const TERM: &str = "Raft terms: one for each election in a replication group of 
 const COMMIT: &str = "How long it takes until a change of a quorum queue is committed";
 
 fn committed(counts: &Counts) -> u64 {
-    counts.publish + counts.departed()
+    counts.publish + counts.departed() + counts.followed
 }
 
 fn snapshot(counts: &Counts) -> u64 {

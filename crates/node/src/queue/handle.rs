@@ -144,6 +144,8 @@ pub struct QueueCounters {
     pub got_nothing: u64,
     /// Messages acknowledged.
     pub acknowledged: u64,
+    /// Arrivals and removals that were copied from a leader on another node.
+    pub followed: u64,
     /// Dead letters that were dropped.
     pub dead_letters_dropped: DroppedLetters,
 }
@@ -171,6 +173,7 @@ impl Unchanged for QueueCounters {
         got_without_ack: 0,
         got_nothing: 0,
         acknowledged: 0,
+        followed: 0,
         dead_letters_dropped: DroppedLetters { no_exchange: 0, unroutable: 0, cycle: 0, full: 0 },
     };
 }

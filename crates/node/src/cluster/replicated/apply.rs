@@ -125,10 +125,15 @@ impl Apply for Applier {
                 continue;
             }
             for record in records {
-                if let QueueRecord::Removed(ranges) = &record
-                    && state.machine.is_following()
-                {
-                    state.drain.follow(ranges.iter().map(|(first, last)| last - first + 1).sum());
+                match &record {
+                    _ if !state.machine.is_following() => {}
+                    QueueRecord::Enqueued { count, .. } => state.counters.followed += u64::from(*count),
+                    QueueRecord::Removed(ranges) => {
+                        let removed = ranges.iter().map(|(first, last)| last - first + 1).sum();
+                        state.drain.follow(removed);
+                        state.counters.followed += removed;
+                    }
+                    _ => {}
                 }
                 state.machine.apply(record, lsn, &mut effects.consumers);
             }

@@ -33,6 +33,8 @@ pub struct Counts {
     pub redeliver: u64,
     /// Acknowledged.
     pub ack: u64,
+    /// Arrivals and removals that were copied from a leader on another node.
+    pub followed: u64,
     /// Messages that were removed without having been acknowledged.
     pub removed: Removed,
 }
@@ -108,6 +110,7 @@ impl Counts {
             get_empty: counters.got_nothing,
             redeliver: counters.redelivered,
             ack: counters.acknowledged,
+            followed: counters.followed,
             removed: Removed {
                 max_length: removed.max_length,
                 expired: removed.expired,
@@ -170,8 +173,19 @@ impl Counts {
         self
     }
 
-    fn events(&mut self) -> [&mut u64; 8] {
-        let Self { publish, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack, .. } = self;
-        [publish, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack]
+    fn events(&mut self) -> [&mut u64; 9] {
+        let Self {
+            publish,
+            deliver,
+            deliver_no_ack,
+            get,
+            get_no_ack,
+            get_empty,
+            redeliver,
+            ack,
+            followed,
+            ..
+        } = self;
+        [publish, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack, followed]
     }
 }

@@ -60,6 +60,7 @@ QUICK: list[Fault] = [
 SLOW: list[Fault] = [
     processes.paused_for_long,
     network.misses_a_declaration,
+    network.deletes_too_late,
     network.ring_of_cuts,
     disks.disk_slow,
     disks.away_for_longer_than_the_log,

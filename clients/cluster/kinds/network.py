@@ -1,6 +1,7 @@
 """Links between nodes that are cut, lossy or slow. Clients still reach every node."""
 
 import contextlib
+import threading
 import time
 from collections.abc import Iterable, Iterator
 
@@ -78,6 +79,36 @@ def misses_a_redeclaration(scene: Scene) -> None:
         # Once the node knows a later definition, it knows the new queue.
         with scene.queue():
             equal(take_all(behind, queue), ["new"], "messages of a queue that was declared again")
+
+
+def deletes_too_late(scene: Scene) -> None:
+    """A client gives up its deletion at the node, and repeats it at another. The first one spares the next queue,
+    whether the node has led the queue or has asked its leader."""
+    cluster, connected, is_cut = scene.cluster, threading.Event(), threading.Event()
+
+    def delete() -> None:
+        with cluster.channel(scene.node) as behind:
+            connected.set()
+            is_cut.wait()
+            behind.queue_delete(queue)
+
+    with scene.queue() as queue:
+        scene.node = scene.choose.choice([cluster.leader(queue), scene.node])
+        deleted = scene.aside(delete)
+        connected.wait(PATIENCE_SECONDS)
+        with cluster.channel(scene.other()) as ahead, isolated(scene):
+            is_cut.set()
+            # Until its links are given up, but not its attempts to reach the leader.
+            scene.others_go_on(LONG_PAUSE_SECONDS - 1)
+            ahead.queue_delete(queue)
+            ahead.queue_declare(queue, durable=True, arguments=QUORUM)
+            ahead.queue_bind(queue, "amq.direct", queue)
+            publish(ahead, queue, ["new"])
+        # It may fail: then its client cannot know whether it was made.
+        deleted.exception(PATIENCE_SECONDS)
+        with scene.queue(), cluster.channel(scene.node) as behind:
+            behind.basic_publish("amq.direct", queue, "bound")
+        scene.expect_in_replica(queue, ["new", "bound"], "messages of a queue that is newer than a deletion")
 
 
 def not_heard(scene: Scene) -> None:

@@ -1,5 +1,6 @@
 //! Raft between nodes: carries openraft's requests and responses as frames over the links.
 
+mod catching_up;
 mod copies;
 mod fence;
 mod lost;
@@ -11,6 +12,7 @@ mod service;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use catching_up::catch_up;
 pub(crate) use copies::{Arrivals, QueuesCopy};
 pub(crate) use fence::Fence;
 pub(crate) use lost::{Lost, ask_to_leave, wait_until_removed};
@@ -19,4 +21,4 @@ pub(crate) use members::{Changing, follow, is_of};
 pub(crate) use messages::{decode_members, encode_members};
 pub(crate) use network::Network;
 pub(crate) use partial_cuts::{PartialCuts, ready_replicas};
-pub(crate) use service::{Groups, KINDS, committed, floor};
+pub(crate) use service::{Groups, KINDS, floor};

@@ -82,7 +82,7 @@ pub(crate) fn floor<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>) -> Option
 }
 
 /// Returns the last committed entry; `None` unless this replica is certain to be the leader.
-pub(crate) async fn committed<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>) -> Option<u64> {
+pub(super) async fn committed<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>) -> Option<u64> {
     let (read, _) = raft.get_read_log_id(ReadPolicy::LeaseRead).await.ok()?;
     Some(read.index())
 }

@@ -4,7 +4,6 @@
 //! openraft runs on a thread of its own, so that busy sessions delay no election.
 
 mod alone;
-mod catch_up;
 mod damage;
 mod leadership;
 mod machine;
@@ -32,8 +31,9 @@ use posthouse_storage::StorageError;
 use posthouse_storage::meta::{MetaError, MetaStore};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
-use crate::consensus::{Wanted, is_of};
+use crate::consensus::{Wanted, catch_up, is_of};
 use crate::copying::{Incoming, Outgoing};
 use crate::group::{Timing, Types};
 use crate::link::kind::{DRAINED, LEADING};
@@ -281,6 +281,20 @@ impl Replicas {
         let wait = replica.raft.wait(Some(patience));
         let is_led = |metrics: &RaftMetrics<Types>| metrics.current_leader.is_some_and(&is_wanted);
         runtime.block_on(wait.metrics(is_led, "a leader")).ok()?.current_leader
+    }
+
+    /// Waits until this node has applied everything that a group had committed before the call. Returns false after
+    /// `patience`, which includes the wait for a replica.
+    pub fn catch_up(&self, group: u16, patience: Duration) -> bool {
+        let Some((slot, runtime)) = self.slots.0.get(&group).zip(self.runtime.as_ref()) else {
+            return false;
+        };
+        let caught_up = async {
+            if let Some(replica) = slot.wait_for_replica().await {
+                catch_up(&replica.raft, group, replica.peers.as_ref()).await;
+            }
+        };
+        runtime.block_on(async { timeout(patience, caught_up).await }).is_ok()
     }
 
     /// Transfers leadership of a group to another node, fit for it or not. A third may be elected.

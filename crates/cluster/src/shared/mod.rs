@@ -45,6 +45,10 @@ const LOG_BYTES: usize = 64 << 20;
 /// How long an orderly stop may take to transfer leadership.
 const TRANSFER_TIME: Duration = Duration::from_secs(2);
 
+/// Revises a node's next changes before each attempt to propose them, because other nodes may have overtaken them.
+/// After a failed attempt, the node catches up first. An earlier attempt may still be the one that counts.
+pub type Revise = Box<dyn Fn(&mut [Bytes]) + Send>;
+
 /// The state that is shared. Called on one thread.
 pub trait State: Send + Sync + 'static {
     /// Applies a change that the group has committed. Returns what it changes in the store. Must be deterministic, and
@@ -54,6 +58,9 @@ pub trait State: Send + Sync + 'static {
     /// Reports that everything applied or replaced since the last call is durable once the store reaches this position,
     /// and must not be relied on earlier. `entry` is the index of the last log entry included.
     fn stored_at(&mut self, position: MetaPos, entry: u64);
+
+    /// Returns the function that revises this node's changes.
+    fn reviser(&self) -> Revise;
 
     /// Returns a snapshot of the state for a node that is far behind.
     fn copy(&self) -> Bytes;
@@ -123,6 +130,7 @@ impl Shared {
             ..(*config(timing).map_err(|error| failed(&error))?).clone()
         };
         let (log, marks) = SharedLog::open(store.clone())?;
+        let revise = state.reviser();
         let machine = Machine::open(store, state, &marks)?;
         let identity = peers.identity();
         let network = Network::<Bytes>::new(peers.clone(), GROUP);
@@ -142,7 +150,7 @@ impl Shared {
             "definitions".to_owned(),
         ));
         let (changes, receiver) = unbounded_channel();
-        tokio::spawn(proposals::propose_all(raft.clone(), peers.clone(), receiver));
+        tokio::spawn(proposals::propose_all(raft.clone(), peers.clone(), receiver, revise));
         Ok(Self { raft, changes, spreading: Spreading::start(peers), changing, timing: timing.clone() })
     }
 

@@ -11,6 +11,8 @@ use tokio::time::{sleep, timeout};
 
 use super::changes::{self, Origin};
 use super::machine::Machine;
+use super::{GROUP, Revise};
+use crate::consensus::catch_up;
 use crate::group::{Change, Types};
 use crate::link::kind::PROPOSE;
 use crate::link::{Frame, Purpose};
@@ -26,7 +28,12 @@ const PAUSE: Duration = Duration::from_millis(20);
 type Replica = Raft<Types, Machine>;
 
 /// Proposes changes until the channel closes. Changes that arrive during a proposal are batched into the next.
-pub(super) async fn propose_all(raft: Replica, peers: Peers, mut changes: UnboundedReceiver<Bytes>) {
+pub(super) async fn propose_all(
+    raft: Replica,
+    peers: Peers,
+    mut changes: UnboundedReceiver<Bytes>,
+    revise: Revise,
+) {
     let (own, mut number) = (peers.identity(), 1);
     while let Some(first) = changes.recv().await {
         let (mut bytes, mut together) = (first.len(), vec![first]);
@@ -36,10 +43,16 @@ pub(super) async fn propose_all(raft: Replica, peers: Peers, mut changes: Unboun
             bytes += next.len();
             together.push(next);
         }
-        let entry = changes::encode(Origin { node: own.node, boot: own.boot, number }, &together);
+        let origin = Origin { node: own.node, boot: own.boot, number };
         number += together.len() as u64;
-        while !propose(&raft, &peers, own.node, entry.clone()).await {
+        loop {
+            revise(&mut together);
+            if propose(&raft, &peers, own.node, changes::encode(origin, &together)).await {
+                break;
+            }
             sleep(PAUSE).await;
+            // The entry that a leader names may be lost with it.
+            while timeout(PATIENCE, catch_up(&raft, GROUP, Some(&peers))).await.is_err() {}
         }
     }
 }

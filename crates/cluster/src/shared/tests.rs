@@ -37,6 +37,10 @@ impl State for List {
         put(&self.0.borrow())
     }
 
+    fn reviser(&self) -> Revise {
+        Box::new(|_| {})
+    }
+
     fn copy(&self) -> Bytes {
         text(&self.0.borrow()).into()
     }

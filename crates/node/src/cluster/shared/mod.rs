@@ -26,7 +26,7 @@ use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use posthouse_cluster::shared::{Applied, Origin, Shared, State};
+use posthouse_cluster::shared::{Applied, Origin, Revise, Shared, State};
 use posthouse_model::sync::{Condvar, Mutex};
 use posthouse_storage::meta::{Consensus, MetaError, MetaOp, MetaPos, MetaStore, MetaTable, MetaWaiter};
 use tracing::error;
@@ -245,23 +245,36 @@ impl Definitions {
             return Default::default();
         };
         let (mut tables, mut done, mut made) = (self.tables.lock(), Vec::new(), HashMap::new());
+        let mut created = Vec::new();
         for op in ops {
-            done.append(&mut tables.apply(op.clone()));
             let value = if let MetaOp::Put { value, .. } = &op { Some(value.clone()) } else { None };
+            let key = key_of(op.clone());
+            created.extend(tables.get(&key).is_none().then(|| key.clone()));
+            done.append(&mut tables.apply(op));
             // The last change of a definition counts.
-            made.insert(key_of(op), value);
+            made.insert(key, value);
         }
+        created.retain(|key| tables.get(key).is_some());
         let changed = done.iter().cloned().map(key_of);
         if (origin.node, origin.boot) != self.own {
-            let changed = changed.collect();
-            return (done, None, self.progress.lock().changed_by_others(changed));
+            let (changed, mut progress) = (changed.collect(), self.progress.lock());
+            progress.note_overtaking(deleted(&done), created);
+            return (done, None, progress.changed_by_others(changed));
         }
         let besides = changed.filter(|key| !made.contains_key(key)).collect();
         let made = made.into_iter().map(|(key, value)| {
             let is_as_made = tables.get(&key) == value.as_ref();
             (key, is_as_made)
         });
-        let (position, changed) = self.progress.lock().decide(made.collect(), besides);
+        let mut progress = self.progress.lock();
+        progress.note_overtaking(deleted(&done), Vec::new());
+        // These could not be adopted while this node lacked what they belong to.
+        let dependents: Vec<_> = progress.overtaken().iter().flat_map(|(table, key)| tables.dependents(*table, key)).collect();
+        let (position, mut changed) = progress.decide(made.collect(), besides);
+        if !dependents.is_empty() {
+            changed.extend(progress.changed_by_others(dependents));
+            changed.sort_by_key(|(table, _)| tables::depth(*table));
+        }
         (done, position, changed)
     }
 
@@ -354,6 +367,11 @@ fn key_of(op: MetaOp) -> Key {
     (table, key)
 }
 
+/// The definitions that these changes delete.
+fn deleted(ops: &[MetaOp]) -> impl Iterator<Item = Key> {
+    ops.iter().filter(|op| matches!(op, MetaOp::Delete { .. })).cloned().map(key_of)
+}
+
 /// Adopts changed definitions until the broker or the definitions are dropped.
 fn adopt_all(definitions: &Weak<Definitions>, broker: &Weak<Broker>, work: &Receiver<Work>) {
     events::repeat_other_nodes();
@@ -417,6 +435,15 @@ impl State for Replicated {
         });
     }
 
+    fn reviser(&self) -> Revise {
+        let definitions = self.definitions.clone();
+        Box::new(move |changes| {
+            if let Some(definitions) = definitions.upgrade() {
+                definitions.progress.lock().withdraw_overtaken(changes);
+            }
+        })
+    }
+
     fn copy(&self) -> Bytes {
         self.definitions
             .upgrade()
@@ -425,8 +452,12 @@ impl State for Replicated {
 
     fn replace(&mut self, copy: Bytes, applied: &Applied) -> Option<Vec<MetaOp>> {
         let definitions = self.definitions.upgrade()?;
-        let ops = definitions.tables.lock().replace(Tables::decode(&copy)?);
+        let (new, mut tables) = (Tables::decode(&copy)?, definitions.tables.lock());
+        let created = tables.created_in(&new);
+        let ops = tables.replace(new);
+        drop(tables);
         let mut progress = definitions.progress.lock();
+        progress.note_overtaking(deleted(&ops), created);
         let (decided, changed) =
             progress.decide_through(applied.last_of(definitions.own.0, definitions.own.1));
         self.decided.extend(decided);

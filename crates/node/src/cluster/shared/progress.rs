@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
-use posthouse_storage::meta::{MetaPos, MetaWaiter};
+use bytes::Bytes;
+use posthouse_storage::meta::{MetaOp, MetaPos, MetaWaiter};
 
 use super::changes_early;
-use super::ops::Key;
+use super::ops::{self, Key};
 
 /// Positions start this far after the last known one, since more may have been assigned meanwhile.
 const GAP: u64 = 1 << 32;
@@ -18,8 +19,8 @@ pub(super) struct Progress {
     open: BTreeMap<u64, u8>,
     /// Positions of changes that other nodes have yet to adopt.
     unspread: BTreeSet<u64>,
-    /// Positions of the changes proposed to the group, in order, with their sizes.
-    proposed: VecDeque<(u64, usize)>,
+    /// Positions of the changes proposed to the group, in order, with their sizes and definitions.
+    proposed: VecDeque<(u64, usize, Vec<Key>)>,
     undecided_bytes: usize,
     /// How many changes the group has decided on.
     decisions: u64,
@@ -49,6 +50,8 @@ struct Changing {
     last: u64,
     /// Another node has changed it, too: it must be adopted when this is decided.
     needs_adoption: bool,
+    /// What has its name now was created by another node after the last change.
+    is_overtaken: bool,
 }
 
 impl Progress {
@@ -101,15 +104,16 @@ impl Progress {
 
     /// Records a proposed change to these definitions.
     pub(super) fn propose(&mut self, position: u64, keys: impl Iterator<Item = Key>, bytes: usize) {
-        for key in keys {
+        let keys: Vec<_> = keys.collect();
+        for key in keys.iter().cloned() {
             self.unspread.insert(position);
             let was_disturbed = self.changing.get(&key).is_some_and(|before| before.needs_adoption);
             // An adoption in progress may overwrite the change.
             let needs_adoption =
                 was_disturbed || self.adopting.as_ref() == Some(&key) || changes_early(key.0);
-            self.changing.insert(key, Changing { last: position, needs_adoption });
+            self.changing.insert(key, Changing { last: position, needs_adoption, is_overtaken: false });
         }
-        self.proposed.push_back((position, bytes));
+        self.proposed.push_back((position, bytes, keys));
         self.undecided_bytes += bytes;
         self.open(position);
     }
@@ -118,16 +122,19 @@ impl Progress {
     /// out as proposed; `besides` lists others that changed as a result. Returns its position and the definitions to
     /// adopt.
     pub(super) fn decide(&mut self, made: Vec<(Key, bool)>, besides: Vec<Key>) -> (Option<u64>, Vec<Key>) {
-        let Some((position, bytes)) = self.proposed.pop_front() else { return (None, besides) };
+        let Some((position, bytes, keys)) = self.proposed.pop_front() else { return (None, besides) };
         self.undecided_bytes -= bytes;
         self.decisions += 1;
         let mut adopted = self.changed_by_others(besides);
         for (key, is_as_made) in made {
             let Some(changing) = self.changing.get_mut(&key) else { continue };
             changing.needs_adoption |= !is_as_made;
-            if changing.last == position {
-                let needs_adoption = changing.needs_adoption;
-                self.changing.remove(&key);
+        }
+        // These include definitions whose changes were withdrawn.
+        for key in keys {
+            if self.changing.get(&key).is_some_and(|changing| changing.last == position) {
+                let needs_adoption =
+                    self.changing.remove(&key).is_some_and(|changing| changing.needs_adoption);
                 adopted.extend(needs_adoption.then_some(key));
             }
         }
@@ -139,7 +146,7 @@ impl Progress {
     pub(super) fn decide_through(&mut self, number: u64) -> (Vec<u64>, Vec<Key>) {
         let mut positions = Vec::new();
         while self.decisions < number
-            && let Some((position, bytes)) = self.proposed.pop_front()
+            && let Some((position, bytes, _)) = self.proposed.pop_front()
         {
             self.undecided_bytes -= bytes;
             self.decisions += 1;
@@ -171,6 +178,41 @@ impl Progress {
             None => true,
         });
         keys
+    }
+
+    /// Records that definitions were deleted, and then that other nodes have created some.
+    pub(super) fn note_overtaking(&mut self, deleted: impl Iterator<Item = Key>, created: Vec<Key>) {
+        let all = deleted.map(|key| (key, false)).chain(created.into_iter().map(|key| (key, true)));
+        for (key, is_overtaken) in all {
+            if let Some(changing) = self.changing.get_mut(&key) {
+                changing.is_overtaken = is_overtaken;
+            }
+        }
+    }
+
+    /// The definitions of the next local change that other nodes have created since it was made.
+    pub(super) fn overtaken(&self) -> Vec<Key> {
+        let keys = self.proposed.front().into_iter().flat_map(|(_, _, keys)| keys);
+        keys.filter(|key| self.is_overtaken(key)).cloned().collect()
+    }
+
+    fn is_overtaken(&self, key: &Key) -> bool {
+        self.changing.get(key).is_some_and(|changing| changing.is_overtaken)
+    }
+
+    /// Withdraws those deletions among local changes that would hit something newer than they meant. A queue of that
+    /// name may have confirmed messages.
+    pub(super) fn withdraw_overtaken(&self, changes: &mut [Bytes]) {
+        for change in changes {
+            let Some(mut ops) = ops::decode(change) else { continue };
+            let is_late = |op: &mut MetaOp| match op {
+                MetaOp::Delete { table, key } => self.is_overtaken(&(*table, key.clone())),
+                MetaOp::Put { .. } => false,
+            };
+            if ops.extract_if(.., is_late).count() > 0 {
+                *change = ops::encode(&ops).into();
+            }
+        }
     }
 
     /// Whether a definition has a pending local change.
@@ -307,5 +349,28 @@ mod tests {
         );
         propose(&mut progress, "a");
         assert_eq!(progress.decide(vec![(key("a"), false)], Vec::new()).1, [key("a")], "others were first");
+    }
+
+    #[test]
+    fn deletion_of_what_another_node_has_created_since_is_withdrawn() {
+        let (table, mut progress) = (MetaTable::Queues, Progress::after(MetaPos(0)));
+        let key = |name: &str| (table, name.as_bytes().to_vec());
+        let delete = |name: &str| MetaOp::Delete { table, key: name.into() };
+        let put = MetaOp::Put { table, key: b"both".into(), value: Vec::new() };
+        let made = [vec![delete("again"), delete("gone")], vec![put.clone(), delete("both")]];
+        for keys in [vec![key("again"), key("gone")], vec![key("both")]] {
+            let position = progress.begin();
+            progress.propose(position, keys.into_iter(), 0);
+        }
+        progress.note_overtaking([key("again")].into_iter(), vec![key("again"), key("gone"), key("both")]);
+        progress.note_overtaking([key("gone")].into_iter(), Vec::new());
+        assert_eq!(progress.changed_by_others(vec![key("again")]), []);
+
+        let mut changes = made.map(|ops| Bytes::from(ops::encode(&ops)));
+        progress.withdraw_overtaken(&mut changes);
+        assert_eq!(changes.map(|change| ops::decode(&change).unwrap()), [vec![delete("gone")], vec![put]]);
+        assert_eq!(progress.overtaken(), [key("again")]);
+        assert_eq!(progress.decide(vec![(key("gone"), true)], Vec::new()).1, [key("again")]);
+        assert!(!progress.is_changing(&key("again")));
     }
 }

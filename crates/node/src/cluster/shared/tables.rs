@@ -206,6 +206,22 @@ impl Tables {
         gone.into_iter().flat_map(delete).collect()
     }
 
+    /// Returns the definitions that were created between these tables and `new`, as far as that shows.
+    pub(super) fn created_in(&self, new: &Self) -> Vec<Key> {
+        let mut created = Vec::new();
+        for (known_as @ (table, key), value) in &new.all {
+            match self.get(known_as) {
+                None => created.push(known_as.clone()),
+                Some(old) if *table == MetaTable::Queues && old != value && id_of(key, old) != id_of(key, value) => {
+                    created.push(known_as.clone());
+                    created.extend(new.bindings_to("queue", key));
+                }
+                Some(_) => {}
+            }
+        }
+        created
+    }
+
     /// Replaces all definitions. Returns the resulting changes.
     pub(super) fn replace(&mut self, new: Self) -> Vec<MetaOp> {
         let gone = self.all.keys().filter(|key| !new.all.contains_key(*key)).cloned();
@@ -314,7 +330,7 @@ impl Tables {
     }
 
     /// Returns the definitions that are deleted along with this one.
-    fn dependents(&self, table: MetaTable, key: &[u8]) -> Vec<Key> {
+    pub(super) fn dependents(&self, table: MetaTable, key: &[u8]) -> Vec<Key> {
         match table {
             MetaTable::Vhosts => {
                 let inside =
@@ -378,6 +394,15 @@ impl Tables {
         from.take_while(|(found, _)| *found == to)
             .map(|(_, binding)| (MetaTable::Bindings, binding.clone()))
             .collect()
+    }
+}
+
+/// Orders tables so that definitions come after those that they belong to.
+pub(super) fn depth(table: MetaTable) -> u8 {
+    match table {
+        MetaTable::Vhosts | MetaTable::Users => 0,
+        MetaTable::Exchanges | MetaTable::Queues => 1,
+        _ => 2,
     }
 }
 

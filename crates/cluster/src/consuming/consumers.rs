@@ -56,6 +56,8 @@ struct Consumer {
     /// How many more messages the consumer can take.
     wanted: u32,
     arrived: VecDeque<Run>,
+    /// As in the last [`Deliveries`].
+    left: Option<u64>,
     /// Counted since the consumer was attached on this connection: received, taken by the client, and granted.
     received: Credit,
     taken: Credit,
@@ -123,6 +125,7 @@ impl Consumers {
             is_accepted: false,
             wanted: 0,
             arrived: VecDeque::new(),
+            left: None,
             received: Credit::default(),
             taken: Credit::default(),
             granted: Credit::default(),
@@ -191,6 +194,11 @@ impl Consumers {
             }
         }
         has_more
+    }
+
+    /// The ready messages that a consumer's queue had left after its last delivery, if the leader has counted them.
+    pub fn left(&self, id: ConsumerId) -> Option<u64> {
+        self.consumers.get(&id)?.left
     }
 
     /// Acknowledges messages that no client holds, because they were delivered to the client on another node.
@@ -329,6 +337,7 @@ impl Consumers {
             consumer.received.bytes += run.records.len() as u64;
         }
         consumer.arrived.extend(arrived);
+        consumer.left = deliveries.left;
         let (expected, got) = (consumer.granted, consumer.received);
         if got.messages > expected.messages || before.bytes >= expected.bytes {
             return Err(ConsumerError::Overrun { consumer: id, expected, got });

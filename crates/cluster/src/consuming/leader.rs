@@ -219,7 +219,7 @@ impl Leader {
             known.sent.messages += u64::from(run.count);
             known.sent.bytes += run.records.len() as u64;
         }
-        Some(Deliveries { epoch: *epoch, consumer, queue: known.queue, runs })
+        Some(Deliveries { epoch: *epoch, consumer, queue: known.queue, runs, left: None })
     }
 
     /// Cancels a consumer because its queue was deleted or moved.

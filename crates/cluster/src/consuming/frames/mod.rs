@@ -11,6 +11,7 @@
 //!   credit         6 u8 | consumer u64 | messages u64 | bytes u64 |
 //!   read           7 u8 | consumer u64 | how u8 | ranges |
 //! 0x31 deliveries: epoch | consumer u64 | queue u64 | runs u32 | run x runs | records of all runs |
+//!                  messages left u64, if the consumer has asked for that
 //!   run            first number u64 | messages u32 | redelivered u8 | failed u32 | acquired u32 |
 //!                  bytes of records u32 |
 //! 0x32 notices:    epoch | settled through u64 | attached u32 | consumer u64 x attached |
@@ -150,6 +151,8 @@ pub struct Deliveries {
     pub queue: QueueId,
     /// The messages.
     pub runs: Vec<Delivered>,
+    /// The ready messages that the queue has left. Only for consumers that ask, because older versions refuse it.
+    pub left: Option<u64>,
 }
 
 /// Notifications from the leader, other than deliveries.
@@ -192,6 +195,7 @@ impl ConsumingFrame {
             Self::Deliveries(deliveries) => {
                 deliveries.encode(&mut body);
                 rest.extend(deliveries.runs.iter().map(|run| run.records.clone()));
+                rest.extend(deliveries.left.map(|left| Bytes::copy_from_slice(&left.to_le_bytes())));
                 kind::DELIVERIES
             }
             Self::Notices(notices) => {
@@ -333,7 +337,8 @@ impl Deliveries {
             check_records(&records, head.count)?;
             runs.push(Delivered { records, ..head });
         }
-        Ok(Self { epoch, consumer, queue, runs })
+        let left = from.has_remaining().then(|| from.try_get_u64_le()).transpose()?;
+        Ok(Self { epoch, consumer, queue, runs, left })
     }
 }
 

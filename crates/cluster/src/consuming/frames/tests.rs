@@ -58,11 +58,15 @@ fn consuming_frame() -> impl Strategy<Value = ConsumingFrame> {
     prop_oneof![
         prop::collection::vec(request(), 0..6)
             .prop_map(|requests| ConsumingFrame::Requests(Requests { epoch: EPOCH, requests })),
-        (any::<u64>(), any::<u64>().prop_map(QueueId), prop::collection::vec(delivered(), 0..4)).prop_map(
-            |(consumer, queue, runs)| {
-                ConsumingFrame::Deliveries(Deliveries { epoch: EPOCH, consumer, queue, runs })
-            }
-        ),
+        (
+            any::<u64>(),
+            any::<u64>().prop_map(QueueId),
+            prop::collection::vec(delivered(), 0..4),
+            any::<Option<u64>>()
+        )
+            .prop_map(|(consumer, queue, runs, left)| {
+                ConsumingFrame::Deliveries(Deliveries { epoch: EPOCH, consumer, queue, runs, left })
+            }),
         (any::<u64>(), prop::collection::vec(any::<u64>(), 0..4), ended, begun).prop_map(
             |(settled, attached, ended, begun)| {
                 ConsumingFrame::Notices(Notices { epoch: EPOCH, settled, attached, ended, begun })
@@ -102,14 +106,16 @@ fn encoding_is_stable() {
     let records = Bytes::copy_from_slice(chunk.bytes());
     let attempts = Attempts { failed: 1, acquired: 2 };
     let runs = vec![Delivered { first: 5, count: 1, redelivered: true, attempts, records }];
-    let deliveries = ConsumingFrame::Deliveries(Deliveries { epoch: EPOCH, consumer, queue, runs });
+    let deliveries = Deliveries { epoch: EPOCH, consumer, queue, runs, left: None };
     let body = [
         &b"\x02\0\0\0\x03\0\0\0\x08\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x01\0\0\0"[..],
         b"\x05\0\0\0\0\0\0\0\x01\0\0\0\x01\x01\0\0\0\x02\0\0\0\x19\0\0\0",
         chunk.bytes(),
     ];
-    let frame = whole(deliveries.encode(1));
+    let frame = whole(ConsumingFrame::Deliveries(deliveries.clone()).encode(1));
     assert_eq!((frame.kind, &frame.body[..]), (0x31, &body.concat()[..]));
+    let frame = whole(ConsumingFrame::Deliveries(Deliveries { left: Some(3), ..deliveries }).encode(1));
+    assert_eq!(frame.body[..], [&body.concat()[..], b"\x03\0\0\0\0\0\0\0"].concat());
 
     let ended = vec![(8, Bytes::from_static(b"r"))];
     let notices = Notices { epoch: EPOCH, settled: 4, attached: vec![7], ended, begun: Vec::new() };

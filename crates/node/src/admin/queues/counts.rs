@@ -61,18 +61,8 @@ impl Broker {
         Ok(())
     }
 
-    /// The ready messages of a queue, if its leader is known and answers.
-    pub(crate) fn ready_on_leader(&self, queue: &QueueHandle) -> Option<u64> {
-        let _waiting = WAITING.try_acquire().ok()?;
-        self.counts_of_leader(queue, Duration::ZERO).ok().map(|(ready, _)| ready)
-    }
-
     /// Asks the leader for the ready messages and the consumers of a queue.
-    pub(crate) fn counts_of_leader(
-        &self,
-        queue: &QueueHandle,
-        patience: Duration,
-    ) -> Result<(u64, usize), BrokerError> {
+    fn counts_of_leader(&self, queue: &QueueHandle, patience: Duration) -> Result<(u64, usize), BrokerError> {
         let (vhost, name) = (queue.definition.vhost.to_string(), queue.definition.name.to_string());
         self.ask_leader(queue, &About::Counts { vhost, queue: name }, patience)
     }

@@ -42,7 +42,7 @@ pub(crate) fn attach(
         return operations::add_consumer(queue, consumer, waker, priority, others != Others::Allowed);
     };
     let vhost = queue.definition.vhost.to_string();
-    let arguments = Arguments { priority, others, gets: false, vhost };
+    let arguments = Arguments { priority, others, gets: None, vhost };
     shard.attach(broker.store(), queue, consumer, waker, arguments.encode());
     Ok(())
 }
@@ -137,7 +137,7 @@ pub(crate) fn block(broker: &Broker, queue: &Arc<QueueHandle>, consumer: Consume
 }
 
 /// Takes one message for `basic.get`, as [`operations::get`]. The remaining count is the leader's, or that of this
-/// node's replica if the leader has failed since.
+/// node's replica if the leader runs an older version.
 pub(crate) fn get(
     broker: &Broker,
     queue: &Arc<QueueHandle>,
@@ -147,11 +147,8 @@ pub(crate) fn get(
     let Some(shard) = remote(&broker.shards, queue) else {
         return operations::get(broker.services(), queue, no_ack, session);
     };
-    let (end, run) = shard.get(broker, queue, no_ack, session);
-    let left = match run.as_ref().and_then(|_| broker.ready_on_leader(queue)) {
-        Some(ready) => ready,
-        None => queue.lock().machine.ready().saturating_sub(run.iter().len() as u64),
-    };
+    let (end, run, left) = shard.get(broker, queue, no_ack, session);
+    let left = left.unwrap_or_else(|| queue.lock().machine.ready().saturating_sub(run.iter().len() as u64));
     (end, run, left)
 }
 

@@ -43,10 +43,18 @@ pub(super) struct RemoteConsumer {
     /// The consumer's id on its node, and here.
     pub(super) consumer: ConsumerId,
     pub(super) id: ConsumerId,
-    /// A `basic.get`: takes at most one message now, and does not count as a consumer of the queue.
-    pub(super) gets: bool,
+    pub(super) gets: Option<Get>,
     vhost: Arc<VirtualHost>,
     pub(super) queue: Arc<QueueHandle>,
+}
+
+/// A `basic.get`: takes at most one message now, and does not count as a consumer of the queue.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Get {
+    /// Its node runs an older version, which asks for the count separately.
+    Uncounted,
+    /// The delivery says how many messages are left.
+    Counted,
 }
 
 struct Owner {
@@ -147,7 +155,7 @@ impl Changing<'_> {
         let waker = ConsumerWaker::new(self.seats.waker.clone(), slot, 0, "".into());
         let (gets, mut attached) = (terms.gets(), Attached::default());
         let added = match terms {
-            Terms::Consumer(_) if gets => Ok(()),
+            Terms::Consumer(_) if gets.is_some() => Ok(()),
             Terms::Consumer(Arguments { priority, others, .. }) => {
                 operations::add_consumer(&queue, id, waker, priority, others != Others::Allowed)
             }
@@ -184,7 +192,7 @@ impl Queues for Changing<'_> {
     fn detach(&mut self, node: u64, consumer: ConsumerId, _: QueueId) {
         let slot = self.seats.by_consumer.get(&(node, consumer)).copied();
         let seat = slot.and_then(|slot| self.seats.remove(slot));
-        if let Some(RemoteConsumer { id, vhost, queue, .. }) = seat.filter(|seat| !seat.gets) {
+        if let Some(RemoteConsumer { id, vhost, queue, .. }) = seat.filter(|seat| seat.gets.is_none()) {
             self.broker.remove_consumer(&vhost, &queue, id);
         }
     }
@@ -248,22 +256,25 @@ impl Terms {
         }
     }
 
-    fn gets(&self) -> bool {
-        matches!(self, Self::Consumer(arguments) if arguments.gets)
+    fn gets(&self) -> Option<Get> {
+        match self {
+            Self::Consumer(arguments) => arguments.gets,
+            Self::Reader(..) => None,
+        }
     }
 }
 
 /// The arguments of a remote consumer of a queue other than a stream.
 ///
 /// ```text
-/// | priority i64 | flags u8 (1 exclusive, 2 gets a single message, 4 takes the queue over) | virtual host |
+/// | priority i64 | flags u8 (1 exclusive, 2 gets one message, 4 takes the queue over, 8 counts) | virtual host |
 /// ```
 ///
 /// A consumer that takes the queue over sends its session's start time in place of the priority.
 pub(super) struct Arguments {
     pub(super) priority: i64,
     pub(super) others: Others,
-    pub(super) gets: bool,
+    pub(super) gets: Option<Get>,
     pub(super) vhost: String,
 }
 
@@ -271,6 +282,8 @@ const EXCLUSIVE: u8 = 1;
 const GETS: u8 = 2;
 /// Always sent with [`EXCLUSIVE`]: alone it is the flag of a stream's reader.
 const TAKES_OVER: u8 = 4;
+/// Older versions ignore it.
+const COUNTS: u8 = 8;
 
 impl Arguments {
     pub(super) fn encode(&self) -> Bytes {
@@ -281,7 +294,8 @@ impl Arguments {
             Others::Ended { since } => (since as i64, EXCLUSIVE | TAKES_OVER),
         };
         out.put_i64_le(priority);
-        out.put_u8(exclusive | if self.gets { GETS } else { 0 });
+        let gets = self.gets.map_or(0, |get| if get == Get::Counted { GETS | COUNTS } else { GETS });
+        out.put_u8(exclusive | gets);
         out.put_slice(self.vhost.as_bytes());
         out.into()
     }
@@ -296,7 +310,11 @@ impl Arguments {
         Some(Self {
             priority,
             others,
-            gets: flags & GETS != 0,
+            gets: (flags & GETS != 0).then_some(if flags & COUNTS != 0 {
+                Get::Counted
+            } else {
+                Get::Uncounted
+            }),
             vhost: String::from_utf8(from.to_vec()).ok()?,
         })
     }

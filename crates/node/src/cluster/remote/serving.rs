@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use posthouse_cluster::consuming::{ConsumingFrame, Leader};
+use posthouse_cluster::consuming::{ConsumingFrame, Deliveries, Leader};
 use posthouse_cluster::lanes::LaneFrame;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::run::{Limits, TakeEnd};
 
 use super::entering::BatchPublisher;
-use super::remote_consumers::{Changing, RemoteConsumer, RemoteConsumers};
+use super::remote_consumers::{Changing, Get, RemoteConsumer, RemoteConsumers};
 use super::{Arrived, Done, PeerMessage, Shard, answer};
 use crate::broker::Broker;
 use crate::cluster::nodes::NodeNumber;
@@ -225,12 +225,15 @@ impl Serving {
             return self.postponed.push(slot);
         }
         let (limits, services) = (self.leader.limits(node, consumer), services);
-        let mut runs = Vec::new();
+        let (mut runs, mut left) = (Vec::new(), None);
         match limits {
-            None if *gets => {}
+            None if gets.is_some() => {}
             None => return operations::block(services, &queue, *id),
-            Some(_) if *gets => match operations::get(services, &queue, false, &shard.waker) {
-                (_, Some(run), _) => runs.push(run),
+            Some(_) if gets.is_some() => match operations::get(services, &queue, false, &shard.waker) {
+                (_, Some(run), ready) => {
+                    runs.push(run);
+                    left = (*gets == Some(Get::Counted)).then_some(ready);
+                }
                 (TakeEnd::NeedsPageIn, ..) => self.postponed.push(slot),
                 _ => {
                     self.consumers.remove(slot);
@@ -250,10 +253,8 @@ impl Serving {
         }
         match self.leader.deliver(node, consumer, &runs) {
             Some(deliveries) => {
-                shard.send(
-                    NodeNumber(node as u16),
-                    PeerMessage::Consuming(ConsumingFrame::Deliveries(deliveries)),
-                );
+                let deliveries = ConsumingFrame::Deliveries(Deliveries { left, ..deliveries });
+                shard.send(NodeNumber(node as u16), PeerMessage::Consuming(deliveries));
             }
             // The consumer has just ended.
             None => {

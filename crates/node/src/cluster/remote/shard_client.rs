@@ -11,7 +11,7 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use tracing::debug;
 
-use super::remote_consumers::Arguments;
+use super::remote_consumers::{Arguments, Get};
 use super::{PeerMessage, Shard};
 use crate::broker::Broker;
 use crate::publish::Origin;
@@ -347,14 +347,15 @@ impl Shard {
         })
     }
 
-    /// Takes one message, or asks the leader for it: then the session is woken, and must call again.
+    /// Takes one message, or asks the leader for it: then the session is woken, and must call again. Returns also
+    /// how many are left, if the leader has counted them.
     pub(super) fn get(
         &self,
         broker: &Broker,
         queue: &QueueHandle,
         no_ack: bool,
         session: &Arc<SessionWaker>,
-    ) -> (TakeEnd, Option<Run>) {
+    ) -> (TakeEnd, Option<Run>, Option<u64>) {
         /// The session has no consumer in this slot.
         const NO_SLOT: u32 = u32::MAX;
         let address = Arc::as_ptr(session).addr();
@@ -362,26 +363,27 @@ impl Shard {
             let id = broker.next_consumer_id();
             let waker = ConsumerWaker::new(session.clone(), NO_SLOT, 0, "".into());
             let vhost = queue.definition.vhost.to_string();
-            let arguments = Arguments { priority: 0, others: Others::Allowed, gets: true, vhost };
+            let arguments =
+                Arguments { priority: 0, others: Others::Allowed, gets: Some(Get::Counted), vhost };
             self.attach(broker.store(), queue, id, waker, arguments.encode());
             self.change(|state| {
                 state.wants.gets.insert(address, id);
                 state.wants.consumers.want(id, 1);
             });
-            return (TakeEnd::NeedsPageIn, None);
+            return (TakeEnd::NeedsPageIn, None, None);
         };
         let (mut runs, one) = (Vec::new(), Limits { messages: 1, bytes: usize::MAX });
-        let has_ended = self.change(|state| {
+        let (has_ended, left) = self.change(|state| {
             // Its demand was not recorded while its queue was not yet defined on all nodes.
             state.wants.consumers.want(id, 1);
             state.wants.consumers.take(id, one, no_ack, &mut runs);
-            !state.wants.wakers.contains_key(&id)
+            (!state.wants.wakers.contains_key(&id), state.wants.consumers.left(id))
         });
         if runs.is_empty() && !has_ended {
-            return (TakeEnd::NeedsPageIn, None);
+            return (TakeEnd::NeedsPageIn, None, None);
         }
         self.give_up_get(session);
-        (TakeEnd::Parked, runs.pop())
+        (TakeEnd::Parked, runs.pop(), left)
     }
 
     /// Ends a session's `basic.get`, whether completed or abandoned.

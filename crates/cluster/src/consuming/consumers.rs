@@ -448,8 +448,9 @@ fn runs_of(deliveries: &Deliveries) -> impl Iterator<Item = Run> {
 
 /// Takes as many messages from the front of a run as the limits allow, at least one. Returns them with their bytes.
 fn split_front(run: &mut Run, limits: &mut Limits) -> (Run, u64) {
-    let (mut count, mut bytes) = (0, 0);
-    for (_, record) in run.records() {
+    let whole = (run.count <= limits.messages).then(|| run.bytes()).filter(|bytes| *bytes <= limits.bytes);
+    let (mut count, mut bytes) = whole.map_or((0, 0), |bytes| (run.count, bytes));
+    for (_, record) in run.records().take_while(|_| whole.is_none()) {
         if count > 0 && (count == limits.messages || bytes + record.len() > limits.bytes) {
             break;
         }

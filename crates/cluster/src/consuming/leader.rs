@@ -325,13 +325,12 @@ impl Node {
 
 /// Converts a run without copying its records.
 fn delivered(run: &Run) -> Delivered {
-    let bytes: usize = run.records().map(|(_, record)| record.len()).sum();
     let start = run.offset as usize;
     Delivered {
         first: run.first_seq,
         count: run.count,
         redelivered: run.redelivered,
         attempts: run.attempts,
-        records: bytes_of(run.chunk.clone()).slice(start..start + bytes),
+        records: bytes_of(run.chunk.clone()).slice(start..start + run.bytes()),
     }
 }

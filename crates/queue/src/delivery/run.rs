@@ -30,6 +30,11 @@ impl Run {
         self.first_seq + Seq::from(self.count) - 1
     }
 
+    /// Returns the bytes of the messages' records.
+    pub fn bytes(&self) -> usize {
+        self.chunk.bytes_of(self.offset, self.count)
+    }
+
     /// Returns the messages and their numbers.
     pub fn records(&self) -> impl Iterator<Item = (Seq, Record<'_>)> {
         let mut offset = self.offset;

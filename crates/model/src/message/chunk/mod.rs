@@ -142,6 +142,20 @@ impl Chunk {
         }
     }
 
+    /// Returns the bytes of `count` records without holes, from the one that starts at `offset`.
+    pub fn bytes_of(&self, offset: u32, count: u32) -> usize {
+        let rest = self.bytes.get(offset as usize..).unwrap_or_default();
+        if count == self.count {
+            return rest.len();
+        }
+        match Record::parse(rest).filter(|_| count > INDEX_EVERY) {
+            Some(first) => {
+                self.find(first.delta() + count).map_or(rest.len(), |end| (end.offset - offset) as usize)
+            }
+            None => Records::new(rest).take(count as usize).map(|record| record.len()).sum(),
+        }
+    }
+
     /// Returns the record that starts at `offset`; `None` at the end of the chunk.
     #[inline]
     pub fn record_at(&self, offset: u32) -> Option<Record<'_>> {
@@ -381,6 +395,25 @@ mod tests {
             assert_eq!(chunk.record_at(place.offset).unwrap().body(), delta.to_le_bytes());
         }
         assert_eq!(chunk.find(300), None);
+    }
+
+    #[test]
+    fn bytes_of_runs_are_those_of_their_records() {
+        let mut holes = SeqBitmap::default();
+        (200..210).for_each(|delta| _ = holes.set(delta));
+        let (whole, record_bytes) = (build(300), build(1).bytes().len());
+        let with_holes = whole.without(&holes);
+        let runs = [
+            (&whole, 0, 300),
+            (&whole, 7, 3),
+            (&whole, 7, 293),
+            (&with_holes, 1, 199),
+            (&with_holes, 210, 70),
+        ];
+        for (chunk, first, count) in runs {
+            let offset = chunk.find(first).unwrap().offset;
+            assert_eq!(chunk.bytes_of(offset, count), count as usize * record_bytes, "{count} from {first}");
+        }
     }
 
     #[test]

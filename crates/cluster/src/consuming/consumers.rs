@@ -240,6 +240,14 @@ impl Consumers {
         (!requests.is_empty()).then_some(Requests { epoch: self.epoch, requests })
     }
 
+    /// Whether there are [requests](Self::next_requests) after a consumer has wanted or taken messages.
+    pub fn has_requests(&self, id: ConsumerId) -> bool {
+        let window = window_bytes(self.consumers.len());
+        let needs_credit =
+            self.consumers.get(&id).is_some_and(|consumer| consumer.next_credit(window).is_some());
+        needs_credit || self.sent < self.settled.len()
+    }
+
     /// Returns a frame that changes nothing; `None` until a leader has been told of all consumers.
     pub fn no_requests(&self) -> Option<Requests> {
         (self.is_connected && !self.is_holding).then(|| Requests { epoch: self.epoch, requests: Vec::new() })
@@ -269,7 +277,10 @@ impl Consumers {
     fn next_credit(&mut self) -> Option<Request> {
         let window = window_bytes(self.consumers.len());
         while let Some(id) = self.creditors.pop_first() {
-            if let Some(credit) = self.consumers.get_mut(&id).and_then(|consumer| consumer.renew(window)) {
+            if let Some(consumer) = self.consumers.get_mut(&id)
+                && let Some(credit) = consumer.next_credit(window)
+            {
+                consumer.granted = credit;
                 return Some(Request::Credit { consumer: id, credit });
             }
         }
@@ -409,8 +420,8 @@ impl Consumer {
             .collect()
     }
 
-    /// Grants more credit, if the increase is worth a request.
-    fn renew(&mut self, window: u64) -> Option<Credit> {
+    /// Returns more credit, if the increase is worth a request.
+    fn next_credit(&self, window: u64) -> Option<Credit> {
         let messages = match self.wanted {
             u32::MAX => u64::MAX,
             wanted => self.taken.messages + u64::from(wanted),
@@ -420,8 +431,7 @@ impl Consumer {
         if messages <= self.granted.messages && !is_awaited {
             return None;
         }
-        self.granted = Credit { messages: messages.max(self.granted.messages), bytes };
-        Some(self.granted)
+        Some(Credit { messages: messages.max(self.granted.messages), bytes })
     }
 }
 

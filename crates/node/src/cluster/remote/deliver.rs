@@ -68,10 +68,14 @@ pub(crate) fn take(
         return operations::take(broker.services(), queue, consumer, limits, no_ack, runs);
     };
     let from = runs.len();
-    let has_more = shard.change(|state| {
-        state.wants.consumers.want(consumer, limits.messages);
-        state.wants.consumers.take(consumer, limits, no_ack, runs)
-    });
+    let (has_more, has_requests) = {
+        let consumers = &mut shard.lock().wants.consumers;
+        consumers.want(consumer, limits.messages);
+        (consumers.take(consumer, limits, no_ack, runs), consumers.has_requests(consumer))
+    };
+    if has_requests {
+        shard.waker.resume();
+    }
     let taken: u32 = runs[from..].iter().map(|run| run.count).sum();
     // A consumer that ran out of credit must be notified, so that it asks again when it has more.
     let is_limit = has_more || taken == limits.messages;

@@ -130,12 +130,15 @@ impl SimDisk {
     pub fn crash(&self) -> Self {
         let state = self.state.lock();
         let seed = mix(state.seed, 0xc5a5);
-        let files: Vec<File> = state.files.iter().map(|file| file.after_crash(seed)).collect();
         let mut names = state.synced_names.clone();
         for (at, entry) in state.pending.iter().enumerate() {
             if mix(mix(seed, entry.tag()), at as u64).is_multiple_of(2) {
                 entry.apply(&mut names);
             }
+        }
+        let mut files = vec![File::default(); state.files.len()];
+        for &index in names.values() {
+            files[index] = state.files[index].after_crash(seed);
         }
         let after = Self::new(mix(seed, 1));
         {

@@ -110,6 +110,9 @@ pub enum About {
         vhost: String,
         /// Its name.
         queue: String,
+        /// Its id: the request may come late, when a newer queue has the name. Older versions send none.
+        #[serde(default)]
+        id: Option<u64>,
     },
     /// Deletes a queue, and returns its message count.
     Delete {
@@ -117,6 +120,9 @@ pub enum About {
         vhost: String,
         /// Its name.
         queue: String,
+        /// Its id: the request may come late, when a newer queue has the name. Older versions send none.
+        #[serde(default)]
+        id: Option<u64>,
         /// Only without consumers.
         unused: bool,
         /// Only without messages.

@@ -5,6 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use posthouse_model::errors::{BrokerError, Resource};
+use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,7 @@ use crate::admin::{AdminError, cluster};
 use crate::broker::Broker;
 use crate::broker::declare::{Declared, DeleteIf};
 use crate::cluster::nodes::About;
+use crate::cluster::shared::conversions::Stored;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations;
 use crate::vhost::VirtualHost;
@@ -43,11 +45,13 @@ impl Broker {
     /// query.
     pub fn execute_command(&self, about: &About) -> Option<Value> {
         let outcome = match about {
-            About::Purge { vhost, queue } => {
+            About::Purge { vhost, queue, id: Some(id) } | About::Delete { vhost, queue, id: Some(id), .. }
+                if self.is_gone(vhost, queue, QueueId(*id))? => Ok(0),
+            About::Purge { vhost, queue, .. } => {
                 let queue = self.vhost(vhost).ok()?.find_queue(queue)?;
                 operations::purge(self.services(), &queue)
             }
-            About::Delete { vhost, queue, unused, empty } => {
+            About::Delete { vhost, queue, unused, empty, .. } => {
                 let (vhost, when) = (self.vhost(vhost).ok()?, DeleteIf { unused: *unused, empty: *empty });
                 // The other node may know a declaration that this one does not.
                 self.find_in_cluster(|| vhost.find_queue(queue)).ok()?;
@@ -101,13 +105,31 @@ impl Broker {
         serde_json::to_value(outcome).ok()
     }
 
+    /// The id by which all nodes know a queue, if its declaration is decided.
+    fn shared_id(&self, vhost: &str, name: &str) -> Option<u64> {
+        self.shared_definitions()?.queue(vhost, name).map(|(id, ..)| id.0)
+    }
+
+    /// Whether the queue with this id has lost its name, other than to its successor. `None` without a majority.
+    fn is_gone(&self, vhost: &str, name: &str, meant: QueueId) -> Option<bool> {
+        let definitions = self.shared_definitions()?;
+        let is_meant = |(id, definition, _): &Stored| {
+            let former = || self.conversion_to(*id, definition)?.former();
+            *id == meant || former().is_some_and(|(id, ..)| id == meant)
+        };
+        // This node may be the one that is behind.
+        let found = self.find_in_cluster(|| definitions.queue(vhost, name).filter(is_meant)).ok()?;
+        Some(found.is_none())
+    }
+
     /// Removes the ready messages of a queue, wherever it is led. Returns their number.
     pub(crate) fn purge(&self, vhost: &VirtualHost, queue: &Arc<QueueHandle>) -> Result<u64, BrokerError> {
         if queue.is_stream || vhost.home_elsewhere(queue.id).is_none() {
             return operations::purge(self.services(), queue);
         }
         let (vhost, name) = (queue.definition.vhost.to_string(), queue.definition.name.to_string());
-        self.order(queue, &About::Purge { vhost, queue: name })
+        let id = self.shared_id(&vhost, &name);
+        self.order(queue, &About::Purge { vhost, queue: name, id })
     }
 
     /// Deletes a queue on its leader. Returns the number of its messages.
@@ -117,7 +139,8 @@ impl Broker {
         DeleteIf { unused, empty }: DeleteIf,
     ) -> Result<u64, BrokerError> {
         let (vhost, name) = (queue.definition.vhost.to_string(), queue.definition.name.to_string());
-        let messages = self.order(queue, &About::Delete { vhost, queue: name, unused, empty })?;
+        let id = self.shared_id(&vhost, &name);
+        let messages = self.order(queue, &About::Delete { vhost, queue: name, id, unused, empty })?;
         // Otherwise this node would learn of the deletion later, and mistake the next declaration for a redeclaration.
         tokio::task::block_in_place(|| self.adopt_deletion(queue));
         Ok(messages)

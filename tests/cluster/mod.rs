@@ -15,6 +15,7 @@ mod mqtt;
 mod placement;
 mod replica_commands;
 mod replicated;
+mod schedules;
 mod streams;
 mod survivor;
 mod transient;

@@ -59,6 +59,9 @@ fn scheduled(report: &mut CheckReport) -> HashSet<QueueId> {
             Err(problem) => report.damages.push(problem.to_string()),
         }
     }
+    let queues = report.meta.iter().flat_map(|meta| &meta.queues);
+    let queues = queues.filter_map(|(key, value)| records::read_queue(key, value).ok());
+    scheduled.extend(queues.filter(|(_, definition, _)| definition.is_shared_schedule()).map(|(id, ..)| id));
     scheduled
 }
 

@@ -19,7 +19,8 @@
 //! ```
 //!
 //! Format 3 has the lines of either format. It marks a node that may lack replicas, which older versions cannot run.
-//! So has format 5, for a node that may have messages of a converted queue, which they would delete.
+//! So has format 5, for a node that may have messages of a converted queue, which they would delete,
+//! and format 6, for one with replicated scheduled messages, which they would take for an ordinary queue.
 //!
 //! Format 4 lasts as long as a [forced start](super::survivor) does. A file of another format follows its two lines:
 //!
@@ -45,12 +46,14 @@ use crate::membership::survivor::Forced;
 /// The first line of the file.
 const HEADING: &str = "posthouse node, format ";
 /// The newest format that is read.
-const FORMAT: u32 = 5;
+const FORMAT: u32 = 6;
 /// The first lines during a forced start.
 const FORCED: [(Forced, &str); 2] = [
     (Forced::Requested, "posthouse node, format 4\nforce_standalone_boot requested\n"),
     (Forced::Begun, "posthouse node, format 4\nforce_standalone_boot begun\n"),
 ];
+/// The format of a node that may have replicated scheduled messages.
+const FORMAT_SCHEDULES: u32 = 6;
 /// The format of a node that may have messages of a queue that was converted.
 const FORMAT_CONVERTED: u32 = 5;
 /// The format of a node that may lack replicas.
@@ -296,6 +299,14 @@ impl NodeFile {
         self.require(FORMAT_CONVERTED)
     }
 
+    /// Like [`Self::require_placement`], for versions that cannot replicate scheduled messages.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn require_schedules(&mut self) -> Result<(), NodeFileError> {
+        self.require(FORMAT_SCHEDULES)
+    }
+
     fn require(&mut self, format: u32) -> Result<(), NodeFileError> {
         if self.required >= Some(format) {
             return Ok(());
@@ -393,7 +404,7 @@ fn read(path: &Path, text: &str) -> Result<NodeFile, NodeFileError> {
     let format = field(HEADING, "a heading with the format")?;
     let required = match u32::from_str(&format) {
         Ok(FORMAT_AS_MADE | FORMAT_CHANGED) => None,
-        Ok(format @ (FORMAT_PLACED | FORMAT_CONVERTED)) => Some(format),
+        Ok(format @ (FORMAT_PLACED | FORMAT_CONVERTED | FORMAT_SCHEDULES)) => Some(format),
         Ok(got) if got > FORMAT => {
             return Err(NodeFileError::Newer { path: path.display().to_string(), got });
         }
@@ -481,8 +492,9 @@ mod tests {
         let text = text.replace("format 2", "format 3");
         assert_eq!(NodeFile { required: Some(FORMAT_PLACED), ..file(&cluster) }.text(), text);
         assert_eq!(read(Path::new("NODE"), &text).unwrap().text(), text);
-        let converted = text.replace("format 3", "format 5");
-        assert_eq!(read(Path::new("NODE"), &converted).unwrap().text(), converted);
+        for later in ["format 5", "format 6"].map(|format| text.replace("format 3", format)) {
+            assert_eq!(read(Path::new("NODE"), &later).unwrap().text(), later);
+        }
         let text = format!("posthouse node, format 4\nforce_standalone_boot begun\n{text}");
         let forced = read(Path::new("NODE"), &text).unwrap();
         assert_eq!((forced.forced(), forced.text()), (Some(Forced::Begun), text));
@@ -500,8 +512,8 @@ mod tests {
         let good = "posthouse node, format 1\nid ab\nboot 3\n";
         assert_eq!(error(""), "NODE is damaged: expected a heading with the format, got \"\"");
         assert_eq!(
-            error("posthouse node, format 6\n"),
-            "NODE has format 6, this version reads formats up to 5: use a newer version"
+            error("posthouse node, format 7\n"),
+            "NODE has format 7, this version reads formats up to 6: use a newer version"
         );
         assert_eq!(
             error(&good.replace("ab", "x")),

@@ -36,7 +36,7 @@ use asking::Line;
 pub(crate) use dialing::RECONNECT_TIME;
 
 /// The supported inter-node protocol versions.
-const PROTOCOLS: Protocols = Protocols { lowest: 1, highest: 6 };
+const PROTOCOLS: Protocols = Protocols { lowest: 1, highest: 7 };
 
 /// The first version that supports membership changes.
 pub const CHANGING_MEMBERS: u16 = 2;
@@ -55,6 +55,9 @@ pub const CONVERSIONS: u16 = 5;
 
 /// The first version whose lanes carry the failed deliveries of dead letters.
 pub const FAILURES: u16 = 6;
+
+/// The first version whose nodes can replicate scheduled messages.
+pub const SCHEDULES: u16 = 7;
 
 /// Maximum size of a request or response in bytes.
 const BODY_BYTES_MAX: u32 = 1 << 30;

@@ -27,6 +27,11 @@ pub(super) trait QueueCommand: Serialize + DeserializeOwned {
     const IS_REPEATABLE: bool = true;
     type Output: Serialize + DeserializeOwned;
 
+    /// The queue that it is for.
+    fn find(vhost: &VirtualHost, name: &str) -> Option<Arc<QueueHandle>> {
+        vhost.find_queue(name)
+    }
+
     fn run(&self, broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>) -> Result<Self::Output>;
 }
 
@@ -71,7 +76,7 @@ impl Broker {
         let begun = Instant::now();
         loop {
             let host = find_vhost(self.vhosts(), vhost)?;
-            let queue = host.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost, name))?;
+            let queue = C::find(&host, name).ok_or_else(|| BrokerError::no_queue(vhost, name))?;
             let Some(leader) = self.leader_elsewhere(&host, &queue) else {
                 if self.is_opening(&queue) && begun.elapsed() <= ELECTION_TIME {
                     thread::sleep(PAUSE);

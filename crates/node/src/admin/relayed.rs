@@ -7,6 +7,7 @@ use crate::admin::listings::consumers::{ListSeats, ListSubscribers};
 use crate::admin::messages::browse::Browse;
 use crate::admin::messages::export_lines::{BeginExport, ExportPart};
 use crate::admin::messages::relocate::Step;
+use crate::admin::messages::scheduled::{CancelScheduled, ListScheduled};
 use crate::admin::messages::tailing::relayed::Catch;
 use crate::admin::messages::unacknowledged::{ListHolders, ListUnacknowledged};
 use crate::admin::queues::pause::SetPaused;
@@ -24,6 +25,8 @@ const COMMANDS: &[(&str, Serve)] = &[
     (Step::NAME, command::<Step>),
     (Catch::NAME, command::<Catch>),
     (ListUnacknowledged::NAME, command::<ListUnacknowledged>),
+    (ListScheduled::NAME, command::<ListScheduled>),
+    (CancelScheduled::NAME, command::<CancelScheduled>),
     (SetPaused::NAME, command::<SetPaused>),
     (ListTracking::NAME, command::<ListTracking>),
     (ListHolders::NAME, query::<ListHolders>),
@@ -42,7 +45,7 @@ fn command<C: QueueCommand>(broker: &Broker, request: &Request<'_, &RawValue>) -
     let command: C = serde_json::from_str(request.arguments.get()).ok()?;
     let (vhost, name) = request.queue.as_ref()?;
     let led = broker.vhost(vhost).ok().and_then(|vhost| {
-        let queue = vhost.find_queue(name).filter(|queue| vhost.home_elsewhere(queue.id).is_none())?;
+        let queue = C::find(&vhost, name).filter(|queue| vhost.home_elsewhere(queue.id).is_none())?;
         (!broker.is_opening(&queue)).then_some((vhost, queue))
     });
     match led {

@@ -34,6 +34,9 @@ impl Broker {
         if self.vhosts().streams_here().any(|queue| queue.definition.group.is_some()) {
             self.replicates_streams();
         }
+        if self.vhosts().list().iter().any(|vhost| vhost.shared_schedule().is_some()) {
+            self.membership().inspect(|membership| membership.require_shared_schedules());
+        }
     }
 
     /// The handler of cluster membership changes; `None` while the broker is not in a cluster.

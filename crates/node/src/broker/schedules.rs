@@ -5,22 +5,28 @@ use std::sync::Arc;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
+use tracing::warn;
 
 use crate::broker::Broker;
+use crate::clock::now_ms;
+use crate::cluster::replicated::GroupId;
 use crate::definitions::records;
-use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
+use crate::queue::handle::{Machine, QueueDefinition, QueueHandle, SHARED_SCHEDULE};
 use crate::queue::setup::QueueSetup;
 use crate::transfer::schedule::{QUEUE_NAME, Schedule};
 use crate::vhost::{Inner, VirtualHost};
 
 impl Broker {
-    /// Returns the schedule of a virtual host, which is created with its first message.
+    /// Returns the schedule for new messages of a virtual host, which is created with the first one.
     ///
     /// # Errors
     /// When the virtual host is deleted.
     pub(crate) fn schedule_of(&self, vhost: &VirtualHost) -> Result<Arc<Schedule>, BrokerError> {
-        if let Some(schedule) = vhost.schedule() {
+        if let Some(schedule) = self.shared_schedule_of(vhost)?.or_else(|| vhost.schedule()) {
             return Ok(schedule);
+        }
+        if self.is_in_cluster() {
+            warn!(vhost = %vhost.name(), "scheduled messages are not replicated until all nodes run this version");
         }
         vhost.change(|inner| {
             inner.check_not_deleted(vhost.name())?;
@@ -31,6 +37,47 @@ impl Broker {
             self.store().persist(vec![records::put_schedule(vhost.name(), id)]);
             Ok(self.add_schedule(inner, vhost.name(), id, Machine::default()))
         })
+    }
+
+    /// Returns the replicated schedule of a virtual host, unless some node could not have one.
+    fn shared_schedule_of(&self, vhost: &VirtualHost) -> Result<Option<Arc<Schedule>>, BrokerError> {
+        let Some((groups, membership)) = self.services().groups().zip(self.membership()) else {
+            return Ok(None);
+        };
+        let known = vhost.shared_schedule();
+        if known.is_some() || !membership.can_share_schedules() {
+            return Ok(known);
+        }
+        membership.require_shared_schedules();
+        vhost.change(|inner| {
+            inner.check_not_deleted(vhost.name())?;
+            if inner.shared_schedule.is_none() {
+                let (id, name) = (self.store().next_queue_id(), Name::truncated(SHARED_SCHEDULE));
+                let (group, mut machine) = (groups.of_new_queue(vhost.name(), &name), Machine::default());
+                if !groups.leads(group) {
+                    machine.follow(now_ms());
+                    inner.elsewhere.insert(id, groups.leader(group));
+                }
+                let (definition, setup) =
+                    (definition(vhost.name(), name, Some(group)), QueueSetup::default());
+                self.store().persist(vec![records::put_queue(id, &definition, &setup)]);
+                let queue = Arc::new(QueueHandle::new(id, definition, setup, machine, self.memory().clone()));
+                queue.set_defined_at(self.store().applied());
+                inner.queues.insert(id, queue.clone());
+                self.add_shared_schedule(inner, queue);
+            }
+            Ok(inner.shared_schedule.clone())
+        })
+    }
+
+    /// Makes a queue the replicated schedule. One that this node has created at the same time gives way.
+    pub(crate) fn add_shared_schedule(&self, inner: &mut Inner, queue: Arc<QueueHandle>) {
+        if let Some(lost) = inner.shared_schedule.replace(Schedule::new(queue, self.schedule_waker().clone()))
+        {
+            lost.queue().lock().deleted = true;
+            inner.queues.remove(&lost.queue().id);
+            inner.elsewhere.remove(&lost.queue().id);
+        }
     }
 
     /// Restores the schedule of a virtual host after a restart.
@@ -48,14 +95,7 @@ impl Broker {
         if let Some(machine) = machine.queue() {
             machine.order_backlogs_by_time();
         }
-        let definition = QueueDefinition {
-            vhost: vhost.clone(),
-            name: Name::truncated(QUEUE_NAME),
-            durable: true,
-            auto_delete: false,
-            owner: None,
-            group: None,
-        };
+        let definition = definition(vhost, Name::truncated(QUEUE_NAME), None);
         let queue =
             Arc::new(QueueHandle::new(id, definition, QueueSetup::default(), machine, self.memory().clone()));
         queue.set_defined_at(self.store().applied());
@@ -64,4 +104,8 @@ impl Broker {
         inner.schedule = Some(schedule.clone());
         schedule
     }
+}
+
+fn definition(vhost: &Name, name: Name, group: Option<GroupId>) -> QueueDefinition {
+    QueueDefinition { vhost: vhost.clone(), name, durable: true, auto_delete: false, owner: None, group }
 }

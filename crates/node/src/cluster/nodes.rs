@@ -181,6 +181,12 @@ pub trait Membership: Send + Sync + 'static {
     /// One may not; the reason is one line.
     fn check_conversions(&self) -> Result<(), String>;
 
+    /// Whether all nodes are known to be able to replicate scheduled messages.
+    fn can_share_schedules(&self) -> bool;
+
+    /// Refuses versions from now on that cannot, as other nodes and on this data directory.
+    fn require_shared_schedules(&self);
+
     /// Whether the named node is still receiving its replicas.
     fn is_joining(&self, node: &str) -> bool;
 

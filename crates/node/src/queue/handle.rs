@@ -42,6 +42,17 @@ pub struct QueueDefinition {
     pub group: Option<GroupId>,
 }
 
+/// The name of the hidden queue in which a cluster replicates the scheduled messages of a virtual host.
+pub(crate) const SHARED_SCHEDULE: &str = "amq.posthouse.schedule.cluster";
+
+impl QueueDefinition {
+    /// Whether the queue holds the scheduled messages of all nodes.
+    #[inline]
+    pub fn is_shared_schedule(&self) -> bool {
+        cfg!(feature = "cluster") && self.group.is_some() && *self.name == *SHARED_SCHEDULE
+    }
+}
+
 /// A live queue.
 #[derive(Debug)]
 pub struct QueueHandle {
@@ -328,6 +339,12 @@ impl QueueHandle {
     /// Sets [`Self::defined_at`], before publishers find the queue.
     pub(crate) fn set_defined_at(&self, position: u64) {
         self.defined_at.store(position, Ordering::Release);
+    }
+
+    /// Whether it holds the scheduled messages of all nodes.
+    #[inline]
+    pub(crate) fn is_shared_schedule(&self) -> bool {
+        self.definition.is_shared_schedule()
     }
 
     /// The queue's type.

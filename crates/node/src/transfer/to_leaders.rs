@@ -18,6 +18,10 @@ impl Transfer<'_> {
     /// targets remain in the group. Returns false if the broker is stopping: the next start moves the messages again.
     pub(super) fn hand_to_leaders(&self, group: &mut Group) -> bool {
         let mut led = Vec::new();
+        if group.targets.iter().any(|(queue, _)| queue.is_shared_schedule()) {
+            // Only its leader moves messages there, from one slot to another.
+            return true;
+        }
         group.targets.retain(|(queue, _)| match self.mover.replicated_shard_of(queue) {
             Some(shard) => {
                 led.push((shard.clone(), queue.clone()));

@@ -6,6 +6,7 @@ use posthouse_model::policy::Object;
 use posthouse_model::queue_kind::QueueKind;
 
 use crate::queue::handle::QueueHandle;
+use crate::queue::handle::SHARED_SCHEDULE;
 use crate::queue::mqtt_names;
 use crate::queue::services::Services;
 use crate::queue::update::update;
@@ -77,10 +78,11 @@ impl Inner {
         }
     }
 
-    /// The policies that apply to a queue; none for those behind `amq.rabbitmq.reply-to`, that of the schedule, and
+    /// The policies that apply to a queue; none for those behind `amq.rabbitmq.reply-to`, those of schedules, and
     /// internal MQTT queues whose messages must not be lost, such as retained messages.
     pub(crate) fn queue_policy(&mut self, kind: QueueKind, name: &str) -> Option<Arc<AppliedPolicy>> {
-        let is_of_broker = name == schedule::QUEUE_NAME || mqtt_names::is_internal(name);
+        let is_of_broker =
+            [schedule::QUEUE_NAME, SHARED_SCHEDULE].contains(&name) || mqtt_names::is_internal(name);
         if is_of_broker || name.starts_with(REPLY_QUEUE_PREFIX) {
             return None;
         }

@@ -29,7 +29,7 @@ use crate::cluster::nodes::NodeNumber;
 use crate::monitoring::events::{self, Events};
 use crate::monitoring::statistics::totals::Unsampled;
 use crate::publish::quotas::account::Account;
-use crate::queue::handle::QueueHandle;
+use crate::queue::handle::{QueueHandle, SHARED_SCHEDULE};
 use crate::session::waker::SessionWaker;
 use crate::transfer::schedule::Schedule;
 use crate::vhost::activity::Activity;
@@ -74,6 +74,8 @@ pub(crate) struct Inner {
     pub(crate) parameters: BTreeMap<(String, String), Value>,
     /// Scheduled messages; none until there was one. Their queue is among the others, but no limit counts it.
     pub(crate) schedule: Option<Arc<Schedule>>,
+    /// The same for those that a cluster replicates. Its queue has a definition, but no client finds it by name.
+    pub(crate) shared_schedule: Option<Arc<Schedule>>,
     /// Number of queues behind `amq.rabbitmq.reply-to`, which no limit counts.
     pub(crate) reply_queues: usize,
     /// Live tails of exchanges.
@@ -99,9 +101,14 @@ impl Inner {
         cfg!(feature = "cluster") && !self.remainders.is_empty() && self.remainders.contains(&queue.id)
     }
 
-    /// How many queues there are, without remainders, those behind `amq.rabbitmq.reply-to` and that of the schedule.
+    /// How many queues there are, without remainders, those behind `amq.rabbitmq.reply-to` and those of schedules.
     fn queue_count(&self) -> usize {
-        self.queues.len() - self.remainders.len() - self.reply_queues - usize::from(self.schedule.is_some())
+        let schedules = self.schedules().filter(|schedule| self.queues.contains_key(&schedule.queue().id));
+        self.queues.len() - self.remainders.len() - self.reply_queues - schedules.count()
+    }
+
+    fn schedules(&self) -> impl Iterator<Item = &Arc<Schedule>> {
+        self.schedule.iter().chain(&self.shared_schedule)
     }
 
     /// Refuses another queue when the queue limit is reached.
@@ -132,6 +139,7 @@ impl VirtualHost {
             limits: VhostLimits::default(),
             parameters: BTreeMap::new(),
             schedule: None,
+            shared_schedule: None,
             reply_queues: 0,
             replies: Vec::new(),
             tails: ExchangeTails::default(),
@@ -251,7 +259,7 @@ impl VirtualHost {
         }
     }
 
-    /// All queues by name, without remainders, those behind `amq.rabbitmq.reply-to` and that of the schedule.
+    /// All queues by name, without remainders, those behind `amq.rabbitmq.reply-to` and those of schedules.
     pub fn queues(&self) -> Vec<Arc<QueueHandle>> {
         self.queues_where(|_| true)
     }
@@ -286,9 +294,26 @@ impl VirtualHost {
         self.inner.read().queues.values().cloned().collect()
     }
 
-    /// Scheduled messages; none until there was one.
+    /// The scheduled messages of this node alone; none until there was one.
     pub(crate) fn schedule(&self) -> Option<Arc<Schedule>> {
         self.inner.read().schedule.clone()
+    }
+
+    /// The scheduled messages that the cluster replicates; none until there was one.
+    #[inline]
+    pub(crate) fn shared_schedule(&self) -> Option<Arc<Schedule>> {
+        cfg!(feature = "cluster").then(|| self.inner.read().shared_schedule.clone()).flatten()
+    }
+
+    /// Both kinds of schedules.
+    pub(crate) fn schedules(&self) -> Vec<Arc<Schedule>> {
+        self.inner.read().schedules().cloned().collect()
+    }
+
+    /// Like [`Self::find_queue`], for a name that nodes use among themselves.
+    pub(crate) fn find_shared_queue(&self, name: &str) -> Option<Arc<QueueHandle>> {
+        let schedule = || self.shared_schedule().map(|schedule| schedule.queue().clone());
+        if name == SHARED_SCHEDULE { schedule() } else { self.find_queue(name) }
     }
 
     /// Refuses a session that begins when the virtual host is deleted already.
@@ -380,8 +405,9 @@ impl VirtualHost {
     }
 }
 
-/// Whether a queue is behind `amq.rabbitmq.reply-to`, or that of its virtual host's schedule.
+/// Whether a queue is behind `amq.rabbitmq.reply-to`, or that of a schedule.
 pub(crate) fn is_hidden(queue: &Arc<QueueHandle>, schedule: Option<&Schedule>) -> bool {
     schedule.is_some_and(|schedule| Arc::ptr_eq(schedule.queue(), queue))
+        || queue.is_shared_schedule()
         || queue.definition.name.starts_with(REPLY_QUEUE_PREFIX)
 }

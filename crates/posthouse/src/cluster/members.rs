@@ -10,7 +10,9 @@ use posthouse_cluster::link::{Frame, Purpose};
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::membership::joining::{self, Newcomer, Reply, Request};
 use posthouse_cluster::membership::node_file::{self, Cluster, NodeFile};
-use posthouse_cluster::peers::{Answer, CHANGING_MEMBERS, CONVERSIONS, PLACEMENT, Peers, STREAMS, Service};
+use posthouse_cluster::peers::{
+    Answer, CHANGING_MEMBERS, CONVERSIONS, PLACEMENT, Peers, SCHEDULES, STREAMS, Service,
+};
 use posthouse_cluster::placement::Placement;
 use posthouse_cluster::shared::Shared;
 use posthouse_model::sync::Mutex;
@@ -398,6 +400,20 @@ impl Membership for MembershipManager {
                 Err(format!("the version of node {} is unknown: start it first", unknown.name))
             }
             Some(old) => Err(format!("node {} runs an older version: upgrade it first", old.name)),
+        }
+    }
+
+    fn can_share_schedules(&self) -> bool {
+        self.nodes
+            .ids()
+            .iter()
+            .all(|&node| node == self.own() || self.peers.known_protocol(node) >= SCHEDULES)
+    }
+
+    fn require_shared_schedules(&self) {
+        self.peers.require(SCHEDULES);
+        if let Err(problem) = self.file.lock().require_schedules() {
+            tracing::error!(%problem, "cannot persist cluster membership");
         }
     }
 

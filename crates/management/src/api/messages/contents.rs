@@ -362,7 +362,7 @@ fn which(call: &Call<'_>, id: Option<&str>) -> Result<scheduled::Which, Refusal>
         id: id.map(scheduled::parse_id).transpose().map_err(Refusal::bad_request)?,
         due_ms: due_ms.map_err(|_| Refusal::bad_request("expected due_at to be a number"))?,
         filters: filters(call.request.queries("filter"))?,
-        queue: queue.map(|queue| queue.id),
+        queue: queue.map(|queue| queue.id.0),
     })
 }
 
@@ -374,7 +374,7 @@ fn list_scheduled(call: &Call<'_>) -> Answer {
         return Err(Refusal::not_allowed("Not monitor user"));
     }
     let broker = call.broker();
-    let rows = scheduled::list(broker.vhosts(), broker.services(), vhost.name(), &which(call, None)?, count)?;
+    let rows = scheduled::list(broker, vhost.name(), &which(call, None)?, count)?;
     Ok(Reply::Json(serde_json::to_value(rows).unwrap_or_default()))
 }
 
@@ -389,6 +389,6 @@ fn cancel(call: &Call<'_>) -> Answer {
         return Err(Refusal::bad_request("expected queue to be a name, got an empty text"));
     }
     let broker = call.broker();
-    let cancelled = scheduled::cancel(broker.vhosts(), broker.services(), vhost.name(), &which)?;
+    let cancelled = scheduled::cancel(broker, vhost.name(), &which)?;
     Ok(Reply::Json(json!({"messages": cancelled})))
 }

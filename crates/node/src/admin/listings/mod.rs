@@ -18,7 +18,6 @@ use serde_json::Value;
 use crate::admin::{self, AdminError};
 use crate::broker::alarms::Alarms;
 use crate::session::connections::{self, ConnectionInfo, ConnectionState, Connections};
-use crate::transfer::schedule::Schedule;
 use crate::vhost::REPLY_QUEUE_PREFIX;
 use crate::vhost::all::VirtualHosts;
 use crate::vhost::policies::AppliedPolicy;
@@ -198,8 +197,7 @@ pub struct ConnectionRow {
 pub fn vhosts(vhosts: &VirtualHosts) -> Vec<VhostRow> {
     let vhosts = vhosts.list();
     let rows = vhosts.iter().map(|vhost| {
-        let (metadata, schedule) = (vhost.metadata(), vhost.schedule());
-        let schedule = schedule.as_deref();
+        let (metadata, schedules) = (vhost.metadata(), vhost.schedules());
         VhostRow {
             name: vhost.name().to_string(),
             description: metadata.description,
@@ -207,8 +205,8 @@ pub fn vhosts(vhosts: &VirtualHosts) -> Vec<VhostRow> {
             default_queue_type: metadata.default_queue_type.map_or("", QueueKind::name),
             protected_from_deletion: metadata.protected_from_deletion,
             tracing: vhost.is_traced(),
-            messages_scheduled: schedule.map_or(0, Schedule::messages),
-            messages_scheduled_dropped: schedule.map_or(0, Schedule::messages_dropped),
+            messages_scheduled: schedules.iter().map(|schedule| schedule.messages()).sum(),
+            messages_scheduled_dropped: schedules.iter().map(|schedule| schedule.messages_dropped()).sum(),
         }
     });
     rows.collect()

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::headers::delay;
@@ -11,26 +12,29 @@ use posthouse_queue::queue::browse::ChunkView;
 use posthouse_queue::schedule::Waiting;
 use posthouse_queue::topology::Routed;
 use posthouse_storage::segment::Location;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use smallvec::SmallVec;
 
 use crate::admin::messages::browse::properties;
 use crate::admin::messages::filter::MessageFilter;
+use crate::admin::queues::on_leader::out_of_reach;
+use crate::admin::relay::QueueCommand;
 use crate::admin::{self, AdminError};
+use crate::broker::Broker;
+use crate::queue::handle::{QueueHandle, SHARED_SCHEDULE};
 use crate::queue::operations;
 use crate::queue::services::Services;
 use crate::transfer::extra_keys;
 use crate::transfer::schedule::Schedule;
 use crate::transfer::schedule::walk::walk;
 use crate::vhost::VirtualHost;
-use crate::vhost::all::VirtualHosts;
 
 /// Limit of messages listed.
 pub const COUNT_MAX: usize = 10_000;
 
 /// Selects scheduled messages, by all of these.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Which {
     /// Their id.
     pub id: Option<u64>,
@@ -38,8 +42,8 @@ pub struct Which {
     pub due_ms: Option<u64>,
     /// Filters that they match.
     pub filters: Vec<MessageFilter>,
-    /// A queue that they would enter if they were due now.
-    pub queue: Option<QueueId>,
+    /// The id of a queue that they would enter if they were due now.
+    pub queue: Option<u64>,
 }
 
 impl Which {
@@ -47,7 +51,7 @@ impl Which {
         self.id.is_none_or(|id| id == waiting.id)
             && self.due_ms.is_none_or(|due_ms| due_ms == waiting.due_ms)
             && self.filters.iter().all(|filter| filter.matches(record))
-            && self.queue.is_none_or(|queue| queues_of(vhost, record).contains(&queue))
+            && self.queue.is_none_or(|queue| queues_of(vhost, record).contains(&QueueId(queue)))
     }
 
     /// Whether a selected message may be in this chunk, judging by the times in it.
@@ -58,7 +62,7 @@ impl Which {
 }
 
 /// A scheduled message in a listing.
-#[derive(Clone, PartialEq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ScheduledRow {
     /// Its id, by which it is cancelled: 16 hexadecimal digits.
     pub id: String,
@@ -87,29 +91,74 @@ pub fn parse_id(text: &str) -> Result<u64, String> {
 /// Lists the first `count` scheduled messages of a virtual host, in the order in which they are due.
 ///
 /// # Errors
-/// There is no such virtual host.
+/// There is no such virtual host, or the leader of its schedule does not answer.
 pub fn list(
-    vhosts: &VirtualHosts,
-    services: &Services,
+    broker: &Broker,
     vhost: &str,
     which: &Which,
     count: usize,
 ) -> Result<Vec<ScheduledRow>, AdminError> {
-    let vhost = admin::find_vhost(vhosts, vhost)?;
-    let Some(schedule) = vhost.schedule() else { return Ok(Vec::new()) };
+    let host = admin::find_vhost(broker.vhosts(), vhost)?;
+    let own = host.schedule().map(|schedule| list_in(broker.services(), &host, &schedule, which, count));
+    let mut rows = own.unwrap_or_default();
+    if host.shared_schedule().is_some() {
+        rows.extend(broker.on_leader(
+            vhost,
+            SHARED_SCHEDULE,
+            &ListScheduled { which: which.clone(), count },
+        )?);
+        rows.sort_by_key(|row| row.due_at);
+        rows.truncate(count);
+    }
+    Ok(rows)
+}
+
+/// Lists the messages of a replicated schedule.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct ListScheduled {
+    which: Which,
+    count: usize,
+}
+
+impl QueueCommand for ListScheduled {
+    const NAME: &str = "list_scheduled";
+    type Output = Vec<ScheduledRow>;
+
+    fn find(vhost: &VirtualHost, name: &str) -> Option<Arc<QueueHandle>> {
+        vhost.find_shared_queue(name)
+    }
+
+    fn run(
+        &self,
+        broker: &Broker,
+        vhost: &VirtualHost,
+        _: &Arc<QueueHandle>,
+    ) -> Result<Self::Output, AdminError> {
+        let list = |schedule: Arc<_>| list_in(broker.services(), vhost, &schedule, &self.which, self.count);
+        Ok(vhost.shared_schedule().map(list).unwrap_or_default())
+    }
+}
+
+fn list_in(
+    services: &Services,
+    vhost: &VirtualHost,
+    schedule: &Schedule,
+    which: &Which,
+    count: usize,
+) -> Vec<ScheduledRow> {
     let mut first = BTreeMap::new();
     let is_of_interest = |first: &BTreeMap<Waiting, ScheduledRow>, due_ms: u64| {
         first.len() < count || first.last_key_value().is_some_and(|(last, _)| due_ms < last.due_ms)
     };
     let mut seen = BTreeMap::new();
-    walk(services, &schedule, |chunk_view, records| {
+    walk(services, schedule, |chunk_view, records| {
         let Some(records) = records else {
             return ControlFlow::Continue(
                 which.may_be_in(chunk_view) && is_of_interest(&first, chunk_view.received.first_ms),
             );
         };
         for (waiting, record) in records {
-            if !is_of_interest(&first, waiting.due_ms) || !which.matches(&vhost, waiting, record) {
+            if !is_of_interest(&first, waiting.due_ms) || !which.matches(vhost, waiting, record) {
                 continue;
             }
             // A message that was moved meanwhile is visited again.
@@ -125,31 +174,52 @@ pub fn list(
         }
         ControlFlow::Continue(true)
     });
-    Ok(first.into_values().collect())
+    first.into_values().collect()
 }
 
 /// Cancels scheduled messages of a virtual host. Returns their number.
 ///
 /// # Errors
-/// There is no such virtual host or no scheduled message with the id that is selected, or the log has failed.
-pub fn cancel(
-    vhosts: &VirtualHosts,
-    services: &Services,
-    vhost: &str,
-    which: &Which,
-) -> Result<u64, AdminError> {
-    let vhost = admin::find_vhost(vhosts, vhost)?;
-    let mut cancelled = 0;
-    if let Some(schedule) = vhost.schedule() {
-        cancelled = cancel_in(services, &vhost, &schedule, which);
-    }
-    if let Some(id) = which.id.filter(|_| cancelled == 0) {
-        return Err(AdminError::NotScheduled { id, vhost: vhost.name().to_string() });
-    }
+/// There is no such virtual host or no scheduled message with the id that is selected, the leader of the schedule does
+/// not answer, or the log has failed.
+pub fn cancel(broker: &Broker, vhost: &str, which: &Which) -> Result<u64, AdminError> {
+    let host = admin::find_vhost(broker.vhosts(), vhost)?;
+    let mut cancelled =
+        host.schedule().map_or(0, |schedule| cancel_in(broker.services(), &host, &schedule, which));
     if cancelled > 0 {
-        services.sync().map_err(AdminError::Unreadable)?;
+        broker.services().sync().map_err(AdminError::Unreadable)?;
     }
-    Ok(cancelled)
+    if host.shared_schedule().is_some() && (cancelled == 0 || which.id.is_none()) {
+        cancelled += broker.on_leader(vhost, SHARED_SCHEDULE, &CancelScheduled(which.clone()))?;
+    }
+    match which.id.filter(|_| cancelled == 0) {
+        Some(id) => Err(AdminError::NotScheduled { id, vhost: vhost.to_owned() }),
+        None => Ok(cancelled),
+    }
+}
+
+/// Cancels messages of a replicated schedule.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct CancelScheduled(Which);
+
+impl QueueCommand for CancelScheduled {
+    const NAME: &str = "cancel_scheduled";
+    const IS_REPEATABLE: bool = false;
+    type Output = u64;
+
+    fn find(vhost: &VirtualHost, name: &str) -> Option<Arc<QueueHandle>> {
+        vhost.find_shared_queue(name)
+    }
+
+    fn run(&self, broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>) -> Result<u64, AdminError> {
+        let (services, term) = (broker.services(), broker.term_of(queue));
+        let cancelled =
+            vhost.shared_schedule().map_or(0, |schedule| cancel_in(services, vhost, &schedule, &self.0));
+        services.sync().map_err(AdminError::Unreadable)?;
+        // The next leader may not have the removals.
+        let is_deposed = queue.lock().machine.is_following() || broker.term_of(queue) != term;
+        if is_deposed { Err(out_of_reach(queue, "").into()) } else { Ok(cancelled) }
+    }
 }
 
 fn cancel_in(services: &Services, vhost: &VirtualHost, schedule: &Schedule, which: &Which) -> u64 {
@@ -218,8 +288,8 @@ mod tests {
             ControlFlow::Continue(records.is_none() && which.may_be_in(chunk_view))
         });
         assert_eq!(read, 1);
-        assert_eq!(cancel(broker.vhosts(), broker.services(), "/", &which).unwrap(), 1);
-        let gone = cancel(broker.vhosts(), broker.services(), "/", &which).unwrap_err().to_string();
+        assert_eq!(cancel(&broker, "/", &which).unwrap(), 1);
+        let gone = cancel(&broker, "/", &which).unwrap_err().to_string();
         assert_eq!(gone, "no scheduled message with id 0000000000000007 in vhost '/'");
         assert_eq!(schedule.messages(), 19);
     }

@@ -38,6 +38,8 @@ enum Outcome {
     InUse,
     /// The queue has messages.
     NotEmpty,
+    /// Another queue has its name. Only for requests with an id.
+    Replaced,
 }
 
 impl Broker {
@@ -45,8 +47,12 @@ impl Broker {
     /// query.
     pub fn execute_command(&self, about: &About) -> Option<Value> {
         let outcome = match about {
-            About::Purge { vhost, queue, id: Some(id) } | About::Delete { vhost, queue, id: Some(id), .. }
-                if self.is_gone(vhost, queue, QueueId(*id))? => Ok(0),
+            About::Purge { vhost, queue, id: Some(id) }
+            | About::Delete { vhost, queue, id: Some(id), .. }
+                if self.is_replaced(vhost, queue, QueueId(*id))? =>
+            {
+                return serde_json::to_value(Outcome::Replaced).ok();
+            }
             About::Purge { vhost, queue, .. } => {
                 let queue = self.vhost(vhost).ok()?.find_queue(queue)?;
                 operations::purge(self.services(), &queue)
@@ -110,8 +116,8 @@ impl Broker {
         self.shared_definitions()?.queue(vhost, name).map(|(id, ..)| id.0)
     }
 
-    /// Whether the queue with this id has lost its name, other than to its successor. `None` without a majority.
-    fn is_gone(&self, vhost: &str, name: &str, meant: QueueId) -> Option<bool> {
+    /// Whether a name is that of another queue than the one with this id, or its successor. `None` without a majority.
+    fn is_replaced(&self, vhost: &str, name: &str, meant: QueueId) -> Option<bool> {
         let definitions = self.shared_definitions()?;
         let is_meant = |(id, definition, _): &Stored| {
             let former = || self.conversion_to(*id, definition)?.former();
@@ -119,7 +125,7 @@ impl Broker {
         };
         // This node may be the one that is behind.
         let found = self.find_in_cluster(|| definitions.queue(vhost, name).filter(is_meant)).ok()?;
-        Some(found.is_none())
+        Some(found.is_none() && definitions.queue(vhost, name).is_some())
     }
 
     /// Removes the ready messages of a queue, wherever it is led. Returns their number.
@@ -170,6 +176,10 @@ impl Broker {
             Outcome::Messages(messages) => Ok(messages),
             Outcome::InUse => Err(BrokerError::InUse(resource.into())),
             Outcome::NotEmpty => Err(BrokerError::NotEmpty(resource.into())),
+            Outcome::Replaced => {
+                let why = "the queue was declared again while this node was behind: repeat the request";
+                Err(BrokerError::ClosedByOperator(why.to_owned()))
+            }
         }
     }
 

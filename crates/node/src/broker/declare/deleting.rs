@@ -77,6 +77,7 @@ impl Broker {
             drop(state);
             inner.queues.remove(&queue.id);
             inner.elsewhere.remove(&queue.id);
+            inner.shared_schedule.take_if(|schedule| Arc::ptr_eq(schedule.queue(), queue));
             let behind_reply_to = queue.definition.name.starts_with(crate::vhost::REPLY_QUEUE_PREFIX);
             inner.reply_queues -= usize::from(behind_reply_to);
             vhost.activity().count(Protocol::default(), Counted::QueueDeleted, u64::from(!behind_reply_to));

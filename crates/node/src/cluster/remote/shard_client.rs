@@ -237,7 +237,8 @@ impl Broker {
     /// The id by which all nodes know a queue. It has another one if two nodes declared it at the same time.
     fn defined_id(&self, queue: &QueueHandle) -> QueueId {
         let definition = &queue.definition;
-        let defined = self.vhost(&definition.vhost).ok().and_then(|vhost| vhost.find_queue(&definition.name));
+        let defined =
+            self.vhost(&definition.vhost).ok().and_then(|vhost| vhost.find_shared_queue(&definition.name));
         defined
             .filter(|defined| defined.definition.group == definition.group)
             .map_or(queue.id, |defined| defined.id)

@@ -30,10 +30,11 @@ use crate::cluster::replicated::groups::Groups;
 use crate::cluster::replicated::{GroupId, lanes};
 use crate::lifecycle::start::SegmentsOfQueue;
 use crate::publish::SHARE_BYTES_MIN;
-use crate::queue::handle::QueueHandle;
+use crate::queue::handle::{QueueGuard, QueueHandle};
 use crate::queue::paging;
 use crate::queue::paging::pager::Pager;
 use crate::queue::update::Effects;
+use crate::transfer::schedule;
 
 pub(crate) struct Applier {
     pub(super) broker: Weak<Broker>,
@@ -124,21 +125,24 @@ impl Apply for Applier {
             if state.deleted {
                 continue;
             }
+            let is_led_schedule = queue.is_shared_schedule() && !state.machine.is_following();
+            let places: Vec<_> =
+                records.iter().filter(|_| is_led_schedule).filter_map(schedule::place_of).collect();
             for record in records {
-                match &record {
-                    _ if !state.machine.is_following() => {}
-                    QueueRecord::Enqueued { count, .. } => state.counters.followed += u64::from(*count),
-                    QueueRecord::Removed(ranges) => {
-                        let removed = ranges.iter().map(|(first, last)| last - first + 1).sum();
-                        state.drain.follow(removed);
-                        state.counters.followed += removed;
-                    }
-                    _ => {}
+                if state.machine.is_following() {
+                    count_followed(&mut state, &record);
                 }
                 state.machine.apply(record, lsn, &mut effects.consumers);
             }
             effects.finish_push(services, &queue, &mut state, now_ms);
             effects.sessions.extend(state.getting.take());
+            drop(state);
+            if is_led_schedule
+                && let Some(schedule) =
+                    broker.vhost(&queue.definition.vhost).ok().and_then(|vhost| vhost.shared_schedule())
+            {
+                places.into_iter().for_each(|place| schedule.arrived(place));
+            }
         }
         if !changes.deleted.is_empty() {
             let mut queues = self.queues.lock();
@@ -229,6 +233,19 @@ impl Applier {
         })?;
         info!(group, entry = last.index, "installed a snapshot of a replication group's queues");
         Ok(())
+    }
+}
+
+/// Counts a change that a leader on another node has made.
+fn count_followed(state: &mut QueueGuard<'_>, record: &QueueRecord<'_>) {
+    match record {
+        QueueRecord::Enqueued { count, .. } => state.counters.followed += u64::from(*count),
+        QueueRecord::Removed(ranges) => {
+            let removed = ranges.iter().map(|(first, last)| last - first + 1).sum();
+            state.drain.follow(removed);
+            state.counters.followed += removed;
+        }
+        _ => {}
     }
 }
 

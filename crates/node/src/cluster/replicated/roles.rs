@@ -104,6 +104,7 @@ impl Broker {
                 }
             });
         }
+        self.schedule_waker().note_role(group);
     }
 }
 

@@ -198,12 +198,13 @@ fn put_replicated_queue(
     let is_filling =
         conversion.as_ref().is_some_and(|conversion| conversion.filler(&broker.nodes()).is_some());
     let replaced = conversion.and_then(|conversion| conversion.former());
-    match vhost.find_queue(&name) {
+    match vhost.find_shared_queue(&name) {
         Some(known) if known.id == id => {
             known.lock().setup = setup;
             apply_policies::apply_settings(broker.services(), &known);
             return Ok(());
         }
+        Some(known) if known.is_shared_schedule() => {}
         // Its id is another one if this node has lost a concurrent declaration.
         Some(known) if replaced.is_some() && known.definition.durable && known.definition.group.is_none() => {
             former = Some(known);
@@ -240,6 +241,9 @@ fn put_replicated_queue(
     let queue = restore_empty(broker, vhost, id, (definition, setup), former)?;
     if queue.has_stream_here {
         broker.replicates_streams();
+    }
+    if queue.is_shared_schedule() {
+        broker.membership().inspect(|membership| membership.require_shared_schedules());
     }
     vhost.change(|inner| {
         for binding in bindings {
@@ -316,7 +320,9 @@ fn delete(broker: &Broker, table: MetaTable, key: &[u8]) -> Result<(), Problem> 
         MetaTable::Queues => {
             let [vhost, name] = two()?;
             let Ok(vhost) = broker.vhost(&vhost) else { return Ok(()) };
-            if let Some(queue) = vhost.find_queue(&name).filter(|queue| broker.stores(&queue.definition)) {
+            if let Some(queue) =
+                vhost.find_shared_queue(&name).filter(|queue| broker.stores(&queue.definition))
+            {
                 // The queue may have been declared here again since.
                 let is_deleted = || broker.is_deleted(&(table, key.to_vec()));
                 broker.remove_queue_if(&vhost, &queue, |_, _| Ok(is_deleted()))?;

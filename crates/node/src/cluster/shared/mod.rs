@@ -269,7 +269,8 @@ impl Definitions {
         let mut progress = self.progress.lock();
         progress.note_overtaking(deleted(&done), Vec::new());
         // These could not be adopted while this node lacked what they belong to.
-        let dependents: Vec<_> = progress.overtaken().iter().flat_map(|(table, key)| tables.dependents(*table, key)).collect();
+        let dependents: Vec<_> =
+            progress.overtaken().iter().flat_map(|(table, key)| tables.dependents(*table, key)).collect();
         let (position, mut changed) = progress.decide(made.collect(), besides);
         if !dependents.is_empty() {
             changed.extend(progress.changed_by_others(dependents));

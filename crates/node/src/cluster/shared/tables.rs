@@ -212,7 +212,11 @@ impl Tables {
         for (known_as @ (table, key), value) in &new.all {
             match self.get(known_as) {
                 None => created.push(known_as.clone()),
-                Some(old) if *table == MetaTable::Queues && old != value && id_of(key, old) != id_of(key, value) => {
+                Some(old)
+                    if *table == MetaTable::Queues
+                        && old != value
+                        && id_of(key, old) != id_of(key, value) =>
+                {
                     created.push(known_as.clone());
                     created.extend(new.bindings_to("queue", key));
                 }

@@ -280,7 +280,9 @@ pub(super) fn restore_queue(
     };
     queue.lock().policy = applied;
     vhost.change(|inner| {
-        if !former.is_some_and(|former| broker.replace_queue(inner, former, &queue)) {
+        if queue.is_shared_schedule() {
+            broker.add_shared_schedule(inner, queue.clone());
+        } else if !former.is_some_and(|former| broker.replace_queue(inner, former, &queue)) {
             inner.topology.add_queue(queue.definition.name.clone(), id, true);
         }
         inner.queues.insert(id, queue.clone());

@@ -268,7 +268,11 @@ impl Enqueuer {
             let batch = Batch { records, logged, may_refuse: slot.tracked && !self.must_enter, now_ms };
             self.admit(queue, machine, batch);
         } else if let Some(waits) = &slot.waits {
-            waits.refuse(machine.ready(), count, &mut self.left_out);
+            waits.refuse(
+                machine.queue().map_or(0, |queue| queue.ready_or_entering()),
+                count,
+                &mut self.left_out,
+            );
         } else if slot.tracked && !self.must_enter {
             machine.refuse(records, count, &mut self.left_out);
         }

@@ -86,6 +86,10 @@ impl Publisher {
             (enqueuer.must_enter, enqueuer.failures) = (messages.must_enter, messages.failures);
             self.enqueuer = Some(enqueuer);
         }
+        let first_target = self.slots.get(id as usize).and_then(|slot| slot.targets.first());
+        if let Some(target) = first_target.filter(|target| target.queue.is_shared_schedule()) {
+            return self.append_waiting(&target.queue.clone(), &messages.records, first);
+        }
         let mut rest = &messages.records[..];
         for (position, record) in (first..).zip(Records::new(&messages.records)) {
             let (bytes, after) = rest.split_at(record.len());

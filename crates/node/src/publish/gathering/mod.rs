@@ -149,6 +149,7 @@ impl Publisher {
     /// many.
     pub fn forget_routes(&mut self) {
         self.flush();
+        self.schedule = None;
         self.slots.clear();
         self.slot_by_queues.clear();
         self.targets = 0;

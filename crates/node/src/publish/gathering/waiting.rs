@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::{QueueId, first_of_backlog};
+use posthouse_model::message::chunk::Records;
 use posthouse_model::message::record::{self, FLAG_PERSISTENT};
 use posthouse_queue::chunks::times::NEVER_MS;
 use posthouse_queue::schedule::wheel::{self, Place};
 
 use super::{BATCH_BYTES_MAX, Publisher, Slot, SlotId};
-use crate::transfer::schedule::{Schedule, route_with_id};
+use crate::queue::handle::QueueHandle;
+use crate::transfer::schedule::{Schedule, route_of, route_with_id};
 use crate::vhost::VirtualHost;
 
 /// The schedule's part of a slot.
@@ -60,24 +62,66 @@ impl Publisher {
             Some(schedule) => schedule.clone(),
             None => self.schedule.insert(self.broker.schedule_of(vhost)?).clone(),
         };
-        let Place { slot: backlog, start_ms } = wheel::place(self.received_ms, later.due_ms);
-        let id = self.schedule_slot(vhost, &schedule, backlog, later.also);
+        let stamp = record::stamp(later.due_ms, self.user);
+        Ok(self.gather_waiting((vhost, &schedule), later, stamp, route, header, body))
+    }
+
+    /// Gathers, on the leader of a replicated schedule, a batch that a session has gathered for it. Their origins are
+    /// their positions, from `first` on.
+    pub(super) fn append_waiting(&mut self, queue: &QueueHandle, records: &[u8], first: u64) {
+        let Ok(vhost) = self.broker.vhost(&queue.definition.vhost) else { return };
+        let Some(schedule) = vhost.shared_schedule() else { return };
+        let most = vhost.max_scheduled_messages();
+        for (position, record) in (first..).zip(Records::new(records)) {
+            // The slot and the id are those of this node's clock.
+            let route = route_of(&record);
+            let (route, hidden_keys) = route.split_at(record.route().len());
+            let later = Later {
+                due_ms: record.received_ms(),
+                persistent: record.persistent(),
+                hidden_keys,
+                also: None,
+            };
+            let stamp = record::stamp(later.due_ms, record.publisher());
+            let id =
+                self.gather_waiting((&vhost, &schedule), later, stamp, route, record.header(), record.body());
+            let slot = &mut self.slots[id as usize];
+            slot.origins.push((0, position));
+            // This publisher outlives the epochs of virtual hosts.
+            slot.waits.iter_mut().for_each(|waits| waits.most = most);
+        }
+    }
+
+    fn gather_waiting(
+        &mut self,
+        (vhost, schedule): (&VirtualHost, &Arc<Schedule>),
+        later: Later<'_>,
+        stamp: u64,
+        route: &[u8],
+        header: &[u8],
+        body: &[u8],
+    ) -> SlotId {
+        let Place { slot: backlog, start_ms } = match self.shard_of(schedule.queue()) {
+            // Its leader sorts them into slots.
+            Some(_) => Place { slot: 0, start_ms: NEVER_MS },
+            None => wheel::place(self.received_ms, later.due_ms),
+        };
+        let id = self.schedule_slot(vhost, schedule, backlog, later.also);
         let route = route_with_id(route, schedule.next_id(self.received_ms), later.hidden_keys);
-        let Some(slot) = self.slots.get(id as usize) else { return Ok(id) };
+        let slot = &self.slots[id as usize];
         let record = record::FIXED_BYTES + route.len() + header.len() + body.len();
         let full = slot.builder.bytes().len() + record > BATCH_BYTES_MAX;
         let flips = slot.persistent != later.persistent;
         if slot.builder.is_empty() || full || flips {
             self.prepare(id, later.persistent, full || flips);
         }
-        let stamp = record::stamp(later.due_ms, self.user);
         let slot = &mut self.slots[id as usize];
         let flags = if later.persistent { FLAG_PERSISTENT } else { 0 };
         slot.builder.push(flags, stamp, &route, header, body);
         if let Some(waits) = &mut slot.waits {
             waits.start_ms = start_ms.min(waits.start_ms);
         }
-        Ok(id)
+        id
     }
 
     /// Whether a queue of a target set persists all messages.
@@ -95,8 +139,8 @@ impl Publisher {
     ) -> SlotId {
         // The log's id of the backlog.
         let known_as: QueueId = schedule.queue().id.with_backlog_of(first_of_backlog(backlog));
-        let ids = [known_as, also.unwrap_or(known_as)];
-        let ids = &ids[..1 + usize::from(also.is_some())];
+        // No set of target queues has one twice.
+        let ids = &[known_as, also.unwrap_or(known_as)][..];
         if let Some(&slot) = self.slot_by_queues.get(ids) {
             return slot;
         }
@@ -106,11 +150,12 @@ impl Publisher {
         let most = vhost.max_scheduled_messages();
         let waits = Waits { schedule: schedule.clone(), start_ms: NEVER_MS, most };
         let slot = self.add_slot(ids, std::iter::once(target).chain(marks).collect(), backlog, Some(waits));
-        self.slots[slot as usize].tracked = most.is_some();
+        self.slots[slot as usize].tracked |= most.is_some();
         slot
     }
 
-    /// Notifies the schedule of its new messages. Called without a lock.
+    /// Notifies the schedule of its new messages; a replicated one learns of them when they are applied. Called without
+    /// a lock.
     pub(super) fn notify_schedule(&mut self, ids: &[SlotId]) {
         if self.schedule.is_none() {
             return;

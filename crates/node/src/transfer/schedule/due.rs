@@ -224,7 +224,12 @@ pub(super) fn add_move(
 /// former places are settled, 0 for none.
 pub(super) fn commit(schedule: &Schedule, transfer: Transfer<'_>) -> Lsn {
     let mut moves = schedule.moves.lock();
+    let Mover { services, workers, .. } = transfer.mover;
     let done = transfer.commit();
+    if let Some(groups) = services.groups().filter(|_| schedule.queue.is_shared_schedule()) {
+        // Until then they are in neither slot: later messages would overtake them, and a walk would miss them.
+        groups.wait_until_applied(done.until, || workers.are_stopping());
+    }
     *moves += u64::from(done.moved > 0);
     done.until
 }

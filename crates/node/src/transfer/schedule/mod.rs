@@ -13,18 +13,24 @@
 //! * it cannot expire: its time to live begins when it enters a queue.
 //!
 //! It is routed when it is due, by the bindings of that time.
+//!
+//! In a cluster the queue is replicated, and its leader does all of this. Nodes send it their messages like those of a
+//! quorum queue. A node keeps a schedule of its own for messages from before all nodes could do that.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use posthouse_model::ids::QueueId;
+use posthouse_model::ids::{QueueId, backlog_of};
+use posthouse_model::message::chunk::Records;
 use posthouse_model::message::record::Record;
+use posthouse_model::queue_record::{Payload, QueueRecord};
 use posthouse_model::sync::{Condvar, Mutex};
 use posthouse_queue::schedule::Agenda;
-use posthouse_queue::schedule::wheel::{Place, lead_ms};
+use posthouse_queue::schedule::wheel::{Place, lead_ms, on_wheel_of};
 
 use crate::clock::now_ms;
+use crate::cluster::replicated::GroupId;
 use crate::queue::capacity::AwaitsCapacity;
 use crate::queue::handle::QueueHandle;
 
@@ -45,12 +51,15 @@ pub struct Schedule {
     /// How often messages were moved within the queue; locked while some are.
     moves: Mutex<u64>,
     last_id: AtomicU64,
+    /// The agenda is outdated, because the queue is replicated and its leader has changed.
+    has_new_role: AtomicBool,
     waker: Arc<ScheduleWaker>,
 }
 
 impl Schedule {
     pub(crate) fn new(queue: Arc<QueueHandle>, waker: Arc<ScheduleWaker>) -> Arc<Self> {
         let schedule = Arc::new(Self {
+            has_new_role: queue.is_shared_schedule().into(),
             queue,
             agenda: Mutex::default(),
             moves: Mutex::default(),
@@ -100,6 +109,38 @@ impl Schedule {
             agenda.found(slot, first_ms);
         }
     }
+
+    /// Whether this node moves the messages. After a change of leaders, it begins like after a restart.
+    fn is_led_here(&self) -> bool {
+        if !self.queue.is_shared_schedule() {
+            return true;
+        }
+        let has_new_role = self.has_new_role.swap(false, Ordering::AcqRel);
+        let leads = !self.queue.lock().machine.is_following();
+        if has_new_role {
+            *self.agenda.lock() = Agenda::default();
+        }
+        if has_new_role && leads {
+            self.queue
+                .lock()
+                .machine
+                .queue()
+                .into_iter()
+                .for_each(|machine| machine.order_backlogs_by_time());
+            self.note_recovered();
+        }
+        leads
+    }
+}
+
+/// The slot that a record of a replicated schedule adds messages to, if any.
+pub(crate) fn place_of(record: &QueueRecord<'_>) -> Option<Place> {
+    let QueueRecord::Enqueued { first, messages, .. } = record else { return None };
+    let first_ms = match messages {
+        Payload::Shared(chunk) => chunk.received().first_ms,
+        Payload::Copy(records) => Records::new(records).map(|record| record.received_ms()).min()?,
+    };
+    Some(on_wheel_of(backlog_of(*first), first_ms))
 }
 
 /// Scheduled messages that wait for the capacity of a queue.
@@ -131,7 +172,7 @@ fn id_of(record: &Record<'_>) -> u64 {
 }
 
 /// The exchange, the routing key and the keys of a `BCC` header, without the id between them.
-fn route_of(record: &Record<'_>) -> Vec<u8> {
+pub(crate) fn route_of(record: &Record<'_>) -> Vec<u8> {
     let mut route = record.route().to_vec();
     for key in record.hidden_keys().skip(1) {
         route.push(key.len() as u8);
@@ -177,6 +218,15 @@ impl ScheduleWaker {
         if at_ms < state.sleeps_until_ms || state.sleeps_until_ms == 0 {
             state.is_woken = true;
             self.woken.notify_one();
+        }
+    }
+
+    /// Reports that this node may have begun or ceased to lead a group, once its queues know.
+    pub(crate) fn note_role(&self, group: GroupId) {
+        let all = self.schedules().into_iter().flatten();
+        for schedule in all.filter(|schedule| schedule.queue.definition.group == Some(group)) {
+            schedule.has_new_role.store(true, Ordering::Release);
+            self.wake_by(0);
         }
     }
 

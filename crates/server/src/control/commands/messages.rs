@@ -170,7 +170,7 @@ fn cancel(broker: &Broker, scheduled: &Scheduled) -> Result<Value, Failure> {
         return Err(Failure::usage("expected an id or a filter, got neither"));
     }
     let which = which(id.as_deref(), *due_at, filter.as_deref())?;
-    Ok(json!({"messages": scheduled::cancel(broker.vhosts(), broker.services(), vhost, &which)?}))
+    Ok(json!({"messages": scheduled::cancel(broker, vhost, &which)?}))
 }
 
 fn publish(broker: &Arc<Broker>, publish: Publish, payload: &[u8]) -> Result<Value, Failure> {

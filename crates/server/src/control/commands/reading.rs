@@ -198,7 +198,7 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
         Command::ListScheduled { vhost, count, due_at, filter } => {
             check_count(count, scheduled::COUNT_MAX)?;
             let which = which(None, due_at, filter.as_deref())?;
-            rows(scheduled::list(broker.vhosts(), broker.services(), &vhost, &which, count)?)
+            rows(scheduled::list(broker, &vhost, &which, count)?)
         }
         Command::ListPolicies { vhost } => {
             rows(listings::policies(broker.vhosts(), &vhost, PolicyKind::User)?)

@@ -103,8 +103,9 @@ impl Session {
             Qos::ExactlyOnce if self.is_durable => Some(self.marks_queue()?),
             _ => None,
         };
-        // The schedule is in no replication group, so it shares no record with replicated marks.
-        let also = also.filter(|marks| delay_ms.is_none() || marks.definition.group.is_none());
+        // In a cluster, the schedule and the marks share no log.
+        let is_alone = !self.client.broker.is_in_cluster();
+        let also = also.filter(|marks| delay_ms.is_none() || is_alone && marks.definition.group.is_none());
         let also = also.map(|marks| marks.id);
         self.published.publish += 1;
         let is_bridge = self.is_any_bridge();

@@ -1,0 +1,103 @@
+//! Scheduled messages, which the nodes replicate.
+
+use std::collections::BTreeSet;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use posthouse_testkit::calls::{Consume, persistent};
+use posthouse_testkit::{FieldValue, Method, Peer, Properties, Publish, Queue, expect_method, table};
+
+use super::Cluster;
+use super::replicated::quorum;
+
+const ALL: [usize; 3] = [0, 1, 2];
+const HOUR_MS: u64 = 3_600_000;
+
+fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
+}
+
+fn schedule(peer: &mut Peer, queue: &str, due_ms: u64, body: &str) {
+    let headers = Some(table([("x-deliver-at", FieldValue::I64(due_ms as i64))]));
+    let properties = Properties { headers, ..persistent() };
+    peer.publish_with(1, &Publish { properties, body: body.as_bytes(), ..Publish::to("", queue) });
+}
+
+fn confirming(cluster: &Cluster, node: usize) -> Peer {
+    let mut peer = cluster.nodes[node].peer();
+    peer.select_confirms(1);
+    peer
+}
+
+#[test]
+fn scheduled_messages_outlive_each_node_and_come_once_when_they_are_due() {
+    let mut cluster = Cluster::start();
+    cluster.nodes[0].peer().declare(1, &quorum("orders"));
+    for lost in ALL {
+        let (mut peer, other) = (confirming(&cluster, lost), (lost + 1) % 3);
+        let due_ms = now_ms() + 2000;
+        // They are in several slots, and come in the opposite order.
+        (0..50).for_each(|number| {
+            schedule(&mut peer, "orders", due_ms + 10 * (49 - number), &number.to_string())
+        });
+        schedule(&mut peer, "orders", due_ms + HOUR_MS, "much later");
+        peer.confirmed_up_to(1, 51);
+        cluster.nodes[lost].kill();
+
+        let mut consumer = cluster.nodes[other].peer();
+        consumer.consume(1, &Consume::no_ack("orders"));
+        let mut seen = BTreeSet::new();
+        while seen.len() < 50 {
+            let message = consumer.message(1);
+            assert!(now_ms() >= due_ms, "it is early");
+            assert!(seen.insert(message.text()) || message.redelivered, "{} came twice", message.text());
+        }
+        consumer.close();
+        cluster.nodes[lost].start_again();
+        cluster.all_print(&ALL, &["list_vhosts", "messages_scheduled"], &(lost + 1).to_string());
+        cluster.nodes[other].ctl(&["purge_queue", "orders"]);
+    }
+    cluster.nodes[0].stop();
+    assert!(cluster.nodes[0].check().contains("of them scheduled for later: 3"));
+}
+
+#[test]
+fn nodes_that_schedule_at_once_share_one_schedule_that_any_node_lists_and_cancels() {
+    let cluster = Cluster::start();
+    let mut peers = ALL.map(|node| confirming(&cluster, node));
+    peers[1].declare(1, &Queue::durable("classic"));
+    let due_ms = now_ms() + HOUR_MS;
+    (0..).zip(&mut peers).for_each(|(later, peer)| schedule(peer, "classic", due_ms + later, "waits"));
+    peers.iter_mut().for_each(|peer| peer.confirmed_up_to(1, 1));
+    let listed = |node: usize| cluster.nodes[node].ctl(&["list_scheduled", "id"]);
+    let ids = listed(0);
+    assert_eq!(ids.lines().collect::<BTreeSet<_>>().len(), 3, "{ids}");
+    assert_eq!([listed(1), listed(2)], [ids.clone(), ids.clone()]);
+    assert_eq!(cluster.nodes[0].ctl(&["list_queues", "name"]).trim(), "classic");
+
+    cluster.nodes[0].ctl(&["set_vhost_limits", r#"{"max-scheduled-messages":3}"#]);
+    for peer in &mut peers {
+        schedule(peer, "classic", due_ms, "too many");
+        expect_method!(peer, 1, Method::BasicNack { .. });
+    }
+    for (node, id) in cluster.nodes.iter().zip(ids.lines()) {
+        node.ctl(&["cancel_scheduled", "--id", id]);
+        assert!(node.ctl_refused(&["cancel_scheduled", "--id", id]).contains("no scheduled message"));
+    }
+    assert_eq!(listed(1), "");
+
+    let soon_ms = now_ms() + 500;
+    (0..)
+        .zip(&mut peers)
+        .for_each(|(number, peer)| schedule(peer, "classic", soon_ms + 100 * number, &number.to_string()));
+    let mut other = confirming(&cluster, 0);
+    other.await_counts(1, "classic", (3, 0));
+    let mut due = other.drain(1, "classic");
+    due.sort_unstable();
+    assert_eq!(due, ["0", "1", "2"]);
+
+    schedule(&mut other, "classic", due_ms, "goes with its virtual host");
+    other.confirmed_up_to(1, 1);
+    cluster.nodes[2].ctl(&["delete_vhost", "/"]);
+    cluster.nodes[1].ctl(&["add_vhost", "/"]);
+    assert_eq!(ALL.map(listed), ["", "", ""]);
+}

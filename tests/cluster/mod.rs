@@ -9,6 +9,7 @@ mod damage;
 mod deleting;
 mod first_member;
 mod health;
+mod links;
 mod maintenance;
 mod members;
 mod mqtt;

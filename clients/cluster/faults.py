@@ -1,7 +1,7 @@
 """Disturbs a cluster in every way that machines, networks and operators do, while clients publish to quorum queues and
-a stream, consume from them, and declare and delete queues. Checks that nothing confirmed is lost, that whatever comes
-twice says so, that order is kept, that a term has one leader, that all nodes have the same queues and messages, and
-that nobody has to help.
+a stream, at once and for later, consume from them and their dead letters, and declare and delete queues. Checks that
+nothing confirmed is lost, that whatever comes twice says so, that order is kept, that a term has one leader, that all
+nodes have the same queues and messages, and that nobody has to help.
 
 The broker's binary is in POSTHOUSE, and another release in POSTHOUSE_EARLIER, if there is one. Without options a sample
 of the quick faults is run, and with POSTHOUSE_LONG each fault once. Prints the seed, and after each fault the longest
@@ -71,8 +71,9 @@ SLOW: list[Fault] = [
     members.forgotten,
     members.grows_and_shrinks,
 ]
+UPGRADES: list[Fault] = [members.other_release, members.rolling_upgrade]
 if "POSTHOUSE_EARLIER" in os.environ:
-    SLOW += [members.other_release, members.rolling_upgrade]
+    SLOW += UPGRADES
 SAMPLE_ROUNDS = 10
 ROUNDS_PER_AUDIT = 5
 # After which a client that waits for an answer is taken to wait for ever.
@@ -146,7 +147,9 @@ def give_up(*_: object) -> None:
 
 
 def run(cluster: Cluster, options: argparse.Namespace) -> None:
-    clients = Clients(cluster, random.Random(options.seed), options.pace)
+    upgrades = any(fault in UPGRADES for fault in options.faults)
+    print("with upgrades, without scheduled messages" if upgrades else "without upgrades", flush=True)
+    clients = Clients(cluster, random.Random(options.seed), options.pace, schedules=not upgrades)
     summary, rounds = Summary(cluster, clients), schedule(options)
     try:
         clients.start()

@@ -15,7 +15,7 @@ REMEMBERED = 1000
 
 
 class Message(NamedTuple):
-    """A publisher sends its next message when the last one is confirmed, or its connection has failed."""
+    """A publisher numbers its messages from 1."""
 
     publisher: str
     number: int
@@ -40,9 +40,13 @@ class Ledger:
         # By queue and publisher, of the deliveries that were not marked as redelivered.
         self.newest: collections.Counter[tuple[str, str]] = collections.Counter()
         self.confirmed = self.copies = 0
+        # Publishers that never reconnect, so that unconfirmed messages keep their order too.
+        self.of_one_connection: set[str] = set()
 
-    def send(self, publisher: str) -> Message:
+    def send(self, publisher: str, is_one_connection: bool = False) -> Message:
         with self.lock:
+            if is_one_connection:
+                self.of_one_connection.add(publisher)
             self.sent[publisher] += 1
             message = Message(publisher, self.sent[publisher])
             self.unconfirmed.add(message)
@@ -55,17 +59,17 @@ class Ledger:
             self.confirmed += message in self.unconfirmed
             self.unconfirmed.discard(message)
 
-    def receive(self, queue: str, message: Message, redelivered: bool) -> None:
+    def receive(self, queue: str, message: Message, redelivered: bool, is_ordered: bool = True) -> None:
         with self.lock:
             true(0 < message.number <= self.sent[message.publisher], f"{queue} had {message}, which nobody sent")
             if message not in self.awaited[queue]:
                 true(redelivered, f"{queue} had a second copy of {message} that does not say so")
                 self.copies += 1
-            elif not redelivered:
+            elif is_ordered and not redelivered:
                 newest = self.newest[queue, message.publisher]
                 # One without a confirm may have waited at a node that its publisher has left.
-                in_order = message.number > newest or message in self.unconfirmed
-                true(in_order, f"{queue} had {message} after number {newest}")
+                may_be_late = message in self.unconfirmed and message.publisher not in self.of_one_connection
+                true(message.number > newest or may_be_late, f"{queue} had {message} after number {newest}")
                 self.newest[queue, message.publisher] = max(newest, message.number)
             self.awaited[queue].discard(message)
 

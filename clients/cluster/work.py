@@ -9,11 +9,12 @@ import time
 from collections.abc import Callable, Iterator
 
 import pika
-from checks import Failed
+from checks import Failed, true
 from cluster import Cluster
 from ledger import Ledger, Message, Offsets, Unique
 from nodes import FAILURES, PATIENCE_SECONDS, Node, Refused
 from pika.adapters.blocking_connection import BlockingChannel
+from pika.frame import Method
 from pika.spec import Basic, BasicProperties
 
 EXCHANGE, QUEUE, STREAM = "shop", "orders", "events"
@@ -23,6 +24,12 @@ STREAM_BYTES = 16 << 20
 KEPT, KEPT_MESSAGES = "archive", 900
 # Drops what a publisher repeats.
 NUMBERED = "payments"
+# Gets the same as dead letters of a queue in another group, which has room for none.
+FULL, DEAD = "brim", "spilled"
+# Gets messages that were scheduled.
+REMINDERS, REMINDER_SECONDS = "reminders", 3
+# Unconfirmed messages of the publisher that does not wait for each confirm.
+WINDOW = 20
 # The beginning of the names of queues that are declared and deleted all the time, and how many of them stay.
 PASSING, PASSING_QUEUES = "passing-", 10
 MESSAGES_PER_VISIT = 200
@@ -34,10 +41,13 @@ Take = Callable[[Basic.Deliver, BasicProperties, str], None]
 
 def declare(channel: BlockingChannel) -> None:
     channel.exchange_declare(EXCHANGE, "fanout", durable=True)
+    for queue in (DEAD, REMINDERS):
+        channel.queue_declare(queue, durable=True, arguments=QUORUM)
     for queue, arguments in {
         QUEUE: QUORUM,
         KEPT: {**QUORUM, "x-max-length": KEPT_MESSAGES, "x-overflow": "drop-head"},
         STREAM: {"x-queue-type": "stream", "x-max-length-bytes": STREAM_BYTES},
+        FULL: {**QUORUM, "x-max-length": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": DEAD},
     }.items():
         channel.queue_declare(queue, durable=True, arguments=arguments)
         channel.queue_bind(queue, EXCHANGE)
@@ -61,11 +71,12 @@ class Pulse:
 
 
 class Clients:
-    """What is published is confirmed one by one, and what is received is acknowledged one by one."""
+    """With `schedules` they schedule messages too, after which earlier releases are refused."""
 
-    def __init__(self, cluster: Cluster, choose: random.Random, pace: float | None) -> None:
+    def __init__(self, cluster: Cluster, choose: random.Random, pace: float | None, schedules: bool) -> None:
         self.cluster, self.choose, self.interval = cluster, choose, 1 / pace if pace else 0
-        self.ledger, self.offsets = Ledger(QUEUE, STREAM), Offsets()
+        self.ledger, self.offsets = Ledger(QUEUE, STREAM, DEAD), Offsets()
+        self.bursts, self.reminders, self.schedules = itertools.count(), Ledger(REMINDERS), schedules
         self.numbered, self.attempts = Ledger(NUMBERED), itertools.count()
         self.last_numbered = self.numbered.send("till")
         self.stored_attempts = Unique("the stored attempt of the numbered message")
@@ -86,6 +97,8 @@ class Clients:
         self.repeat(self.ended, self.consume, QUEUE, self.receive)
         self.repeat(self.ended, self.consume, STREAM, self.read)
         self.repeat(self.ended, self.consume, NUMBERED, self.receive_numbered)
+        self.repeat(self.ended, self.consume, DEAD, self.receive_dead)
+        self.repeat(self.ended, self.consume, REMINDERS, self.receive_reminder)
         self.repeat(self.ended, self.watch_leaders)
 
     def end(self) -> None:
@@ -97,7 +110,8 @@ class Clients:
         """Meanwhile messages are published, and queues are declared and deleted."""
         self.resting.clear()
         threads = [self.repeat(self.resting, self.publish, home) for home in self.confirms]
-        threads += [self.repeat(self.resting, work) for work in (self.publish_numbered, self.declare_and_delete)]
+        others = [self.publish_numbered, self.publish_ahead, self.declare_and_delete]
+        threads += [self.repeat(self.resting, work) for work in others + [self.schedule] * self.schedules]
         yield
         self.resting.set()
         self.cluster.until(lambda: not any(thread.is_alive() for thread in threads), "answers to all publishers")
@@ -142,6 +156,38 @@ class Clients:
                 self.ledger.confirm(message)
                 self.confirms[home].beat()
 
+    def publish_ahead(self) -> None:
+        """Sends a window of messages at a time, which must keep their order whether they are confirmed or not."""
+        name, sent = f"ahead{next(self.bursts)}", collections.deque[Message]()
+
+        def confirmed(frame: Method) -> None:
+            true(isinstance(frame.method, Basic.Ack), f"{name} got {frame.method}")
+            while sent and sent[0].number <= frame.method.delivery_tag:
+                self.ledger.confirm(sent.popleft())
+
+        with self.visit() as channel:
+            # The blocking channel would wait for each confirm.
+            ahead = channel._impl
+            ahead.confirm_delivery(confirmed)
+            for _ in self.paced(MESSAGES_PER_VISIT // WINDOW, WINDOW * self.interval):
+                for _ in range(WINDOW):
+                    sent.append(self.ledger.send(name, is_one_connection=True))
+                    ahead.basic_publish(EXCHANGE, "", str(sent[-1]), PERSISTENT)
+                while sent:
+                    channel.connection.process_data_events(0.02)
+                    if channel.is_closed:
+                        return
+
+    def schedule(self) -> None:
+        """By this machine's clock, because the nodes' clocks are disturbed."""
+        with self.visit() as channel:
+            channel.confirm_delivery()
+            for _ in self.paced(MESSAGES_PER_VISIT, self.interval):
+                message, due = self.reminders.send("calendar"), time.time() + self.choose.uniform(0, REMINDER_SECONDS)
+                properties = BasicProperties(delivery_mode=2, headers={"x-deliver-at": int(1000 * due)})
+                channel.basic_publish("", REMINDERS, str(message), properties)
+                self.reminders.confirm(message)
+
     def publish_numbered(self) -> None:
         """Begins each visit by repeating its last message, confirmed or not. Attempts differ in a header, which tells
         one that was stored twice from one that is delivered twice."""
@@ -182,13 +228,20 @@ class Clients:
             for method, properties, body in channel.consume(queue, arguments=arguments, inactivity_timeout=0.5):
                 if method:
                     take(method, properties, body.decode())
-                    self.deliveries[queue].beat()
+                    if queue in self.deliveries:
+                        self.deliveries[queue].beat()
                     channel.basic_ack(method.delivery_tag)
                 if self.ended.is_set():
                     break
 
     def receive(self, method: Basic.Deliver, _: BasicProperties, body: str) -> None:
         self.ledger.receive(QUEUE, Message.parse(body), method.redelivered)
+
+    def receive_dead(self, method: Basic.Deliver, _: BasicProperties, body: str) -> None:
+        self.ledger.receive(DEAD, Message.parse(body), method.redelivered)
+
+    def receive_reminder(self, method: Basic.Deliver, _: BasicProperties, body: str) -> None:
+        self.reminders.receive(REMINDERS, Message.parse(body), method.redelivered, is_ordered=False)
 
     def read(self, _: Basic.Deliver, properties: BasicProperties, body: str) -> None:
         self.offsets.read(properties.headers["x-stream-offset"], body)
@@ -227,4 +280,4 @@ class Clients:
                 raise Failed(f"{len(missing)} confirmed messages are lost or stuck: {first}")
 
     def missing(self) -> set[tuple[str, Message]]:
-        return self.ledger.missing() | self.numbered.missing()
+        return self.ledger.missing() | self.numbered.missing() | self.reminders.missing()

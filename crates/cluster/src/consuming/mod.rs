@@ -47,7 +47,7 @@ pub use reading::read_progress;
 /// need large windows to keep a link busy; many need small ones to fit into memory.
 pub fn window_bytes(consumers: usize) -> u64 {
     const SHARED_BYTES: u64 = 8 << 20;
-    (SHARED_BYTES / consumers.max(1) as u64).clamp(512 << 10, 2 << 20)
+    (SHARED_BYTES / consumers.max(1) as u64).max(512 << 10)
 }
 
 /// Inclusive ranges of messages' numbers.

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! 0x20 batch:   epoch | number u64 | oldest unanswered u64 | parts u32 | part x parts | records of all parts |
-//! part:         flags u8 (1 numbered, 2 must enter, 4 failed) | messages u32 | bytes of records u32 | queues u32 |
-//!               queue u64 x queues | failures u32, if failed; since protocol 6 |
+//! part:         flags u8 (1 numbered, 2 must enter, 4 failed, 8 moved) | messages u32 | bytes of records u32 |
+//!               queues u32 | queue u64 x queues | failures u32, if failed; since protocol 6 |
+//!               group u16 | term u32, if moved; since protocol 7 |
 //! 0x21 welcome: epoch | last batch taken u64 | answers |
 //! 0x22 answers: epoch | answers |
 //! 0x23 call:    boot number u32 |
@@ -17,7 +18,7 @@ use bytes::{Buf, BufMut, Bytes};
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::chunk::Records;
 
-use super::{Epoch, Messages, Refused};
+use super::{Epoch, Messages, Refused, Source};
 use crate::link::Frame;
 use crate::link::body::{self, Malformed};
 use crate::link::kind;
@@ -25,6 +26,7 @@ use crate::link::kind;
 const NUMBERED: u8 = 1;
 const MUST_ENTER: u8 = 2;
 const FAILED: u8 = 4;
+const MOVED: u8 = 8;
 
 /// Minimum size of a part without its records, of a refusal, and of a queue whose pressure changed.
 const PART_BYTES: usize = 13;
@@ -156,13 +158,18 @@ impl Batch {
         for part in &self.parts {
             let numbered = if part.is_numbered { NUMBERED } else { 0 };
             let failed = if part.failures > 0 { FAILED } else { 0 };
-            out.put_u8(numbered | failed | if part.must_enter { MUST_ENTER } else { 0 });
+            let moved = if part.source.is_some() { MOVED } else { 0 };
+            out.put_u8(numbered | failed | moved | if part.must_enter { MUST_ENTER } else { 0 });
             out.put_u32_le(part.count);
             out.put_u32_le(part.records.len() as u32);
             out.put_u32_le(part.queues.len() as u32);
             part.queues.iter().for_each(|queue| out.put_u64_le(queue.0));
             if part.failures > 0 {
                 out.put_u32_le(part.failures);
+            }
+            if let Some(Source { group, term }) = part.source {
+                out.put_u16_le(group);
+                out.put_u32_le(term);
             }
         }
     }
@@ -174,10 +181,14 @@ impl Batch {
             let (flags, count, bytes) = (from.try_get_u8()?, from.try_get_u32_le()?, from.try_get_u32_le()?);
             let queues = body::list(from, 8, |from| Ok(QueueId(from.try_get_u64_le()?)))?;
             let failures = if flags & FAILED != 0 { from.try_get_u32_le()? } else { 0 };
-            Ok((flags, count, bytes as usize, queues, failures))
+            let source = match flags & MOVED {
+                0 => None,
+                _ => Some(Source { group: from.try_get_u16_le()?, term: from.try_get_u32_le()? }),
+            };
+            Ok((flags, count, bytes as usize, queues, failures, source))
         })?;
         let mut parts = Vec::with_capacity(heads.len());
-        for (flags, count, bytes, queues, failures) in heads {
+        for (flags, count, bytes, queues, failures, source) in heads {
             if bytes > from.remaining() {
                 return Err(Malformed("more bytes"));
             }
@@ -188,6 +199,7 @@ impl Batch {
                 is_numbered: flags & NUMBERED != 0,
                 must_enter: flags & MUST_ENTER != 0,
                 failures,
+                source,
                 count,
                 records,
             });
@@ -266,8 +278,9 @@ mod tests {
 
     fn messages() -> impl Strategy<Value = Messages> {
         let bodies = prop::collection::vec(prop::collection::vec(any::<u8>(), 0..20), 0..5);
-        (prop::collection::vec(any::<u64>(), 0..4), any::<(bool, bool)>(), 0..3u32, bodies).prop_map(
-            |(queues, (is_numbered, must_enter), failures, bodies)| {
+        let terms = any::<(bool, bool, Option<(u16, u32)>)>();
+        (prop::collection::vec(any::<u64>(), 0..4), terms, 0..3u32, bodies).prop_map(
+            |(queues, (is_numbered, must_enter, source), failures, bodies)| {
                 let mut chunk = ChunkBuilder::default();
                 bodies.iter().for_each(|body| chunk.push(0, 0, b"\0\x01q", b"h", body));
                 Messages {
@@ -275,6 +288,7 @@ mod tests {
                     is_numbered,
                     must_enter,
                     failures,
+                    source: source.map(|(group, term)| Source { group, term }),
                     count: chunk.count(),
                     records: Bytes::copy_from_slice(chunk.bytes()),
                 }
@@ -313,10 +327,7 @@ mod tests {
     fn encoding_is_stable() {
         let mut chunk = ChunkBuilder::default();
         chunk.push(0, 0, b"", b"h", b"");
-        let records = Messages::records_of(std::sync::Arc::new(chunk.finish()));
-        let queues = [QueueId(9)].into();
-        let parts =
-            vec![Messages { queues, is_numbered: true, must_enter: false, failures: 0, count: 1, records }];
+        let parts = vec![Messages::of_chunk([QueueId(9)].into(), true, chunk.finish().into())];
         let frame = whole(LaneFrame::Batch(Batch { epoch: EPOCH, number: 5, oldest: 4, parts }).encode(6));
         let head = b"\x02\0\0\0\x03\0\0\0\x05\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x01\0\0\0\
                      \x01\x01\0\0\0\x19\0\0\0\x01\0\0\0\x09\0\0\0\0\0\0\0";

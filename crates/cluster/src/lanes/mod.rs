@@ -74,10 +74,21 @@ pub struct Messages {
     pub must_enter: bool,
     /// How often their delivery has failed in the queue that dead-lettered them.
     pub failures: u32,
+    /// Present if they are moved out of a replicated queue.
+    pub source: Option<Source>,
     /// How many messages.
     pub count: u32,
     /// Their records, as in a [`Chunk`].
     pub records: Bytes,
+}
+
+/// The leadership that has decided to move messages. If it ends first, the next leader moves them too.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Source {
+    /// The group of the queue that they leave.
+    pub group: u16,
+    /// Its term; 0 if the leadership was over already.
+    pub term: u32,
 }
 
 impl Messages {
@@ -85,7 +96,7 @@ impl Messages {
     #[cfg(test)]
     pub(crate) fn of_chunk(queues: Arc<[QueueId]>, is_numbered: bool, chunk: Arc<Chunk>) -> Self {
         let (count, records) = (chunk.count(), Self::records_of(chunk));
-        Self { queues, is_numbered, must_enter: false, failures: 0, count, records }
+        Self { queues, is_numbered, must_enter: false, failures: 0, source: None, count, records }
     }
 
     /// Returns a chunk's records without copying them.

@@ -59,6 +59,9 @@ pub const FAILURES: u16 = 6;
 /// The first version whose nodes can replicate scheduled messages.
 pub const SCHEDULES: u16 = 7;
 
+/// The first version whose lanes say which leadership has moved messages.
+pub const SOURCES: u16 = 7;
+
 /// Maximum size of a request or response in bytes.
 const BODY_BYTES_MAX: u32 = 1 << 30;
 

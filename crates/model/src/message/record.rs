@@ -289,6 +289,16 @@ fn replace_old_tags(record: &mut [u8]) {
     }
 }
 
+/// Returns a copy of whole records, each with these `FLAG_*` bits besides its own.
+pub fn with_flags(records: &[u8], flags: u16) -> Vec<u8> {
+    let (mut copy, mut at) = (records.to_vec(), 0);
+    while let Some(record) = Record::parse(&records[at..]) {
+        copy[at + 8..at + 10].copy_from_slice(&(record.flags() | flags).to_le_bytes());
+        at += record.len();
+    }
+    copy
+}
+
 /// Overwrites a record's `delta` in place.
 #[inline]
 pub fn set_delta(record: &mut [u8], delta: u32) {

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use posthouse_cluster::lanes::Source;
 use posthouse_model::ids::{Lsn, QueueId, Seq, backlog_of, join};
 use posthouse_model::message::headers::delivery_time;
 use posthouse_model::message::props::{HeaderView, has_expiration};
@@ -115,6 +116,8 @@ pub(crate) struct Outcome {
 pub(crate) struct Transfer<'a> {
     mover: Mover<'a>,
     source: &'a Arc<QueueHandle>,
+    /// This node's leadership of the source when the transfer began, in a cluster.
+    leadership: Option<Source>,
     mode: Mode,
     groups: VecDeque<Group>,
     /// Queues that no further message may enter: they lacked capacity for some, which others must not overtake. With
@@ -140,6 +143,10 @@ pub(crate) struct Transfer<'a> {
 impl<'a> Transfer<'a> {
     /// Creates an empty transfer; `now_ms` is in milliseconds since the Unix epoch.
     pub(crate) fn new(mover: Mover<'a>, source: &'a Arc<QueueHandle>, mode: Mode, now_ms: u64) -> Self {
+        let group = source.definition.group.filter(|_| mover.shards.get().is_some() && mode != Mode::Copied);
+        let led = group.zip(mover.services.groups());
+        let leadership =
+            led.map(|(group, groups)| Source { group: group.get(), term: groups.led_term(group) });
         let (mut full, mut before_start) = (BTreeMap::new(), SmallVec::new());
         if let Some(machine) = source.lock().machine.queue()
             && mode != Mode::Copied
@@ -153,6 +160,7 @@ impl<'a> Transfer<'a> {
         Self {
             mover,
             source,
+            leadership,
             mode,
             groups: VecDeque::new(),
             full,

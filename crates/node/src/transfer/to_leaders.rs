@@ -40,6 +40,7 @@ impl Transfer<'_> {
                 is_numbered: false,
                 must_enter: true,
                 failures: group.failures,
+                source: self.leadership,
                 count: group.builder.count(),
                 records: records.clone(),
                 origins: Vec::new(),

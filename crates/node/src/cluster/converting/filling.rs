@@ -232,6 +232,7 @@ impl Filling {
             is_numbered: false,
             must_enter: true,
             failures: 0,
+            source: None,
             count: records.count(),
             records: Bytes::copy_from_slice(records.bytes()),
             origins: Vec::new(),
@@ -257,6 +258,7 @@ impl Filling {
             is_numbered: false,
             must_enter: true,
             failures: 0,
+            source: None,
             count: records.count(),
             records: Bytes::copy_from_slice(records.bytes()),
         };

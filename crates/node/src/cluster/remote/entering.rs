@@ -1,14 +1,17 @@
 //! Enqueues, on a replication group's leader, the messages that nodes have published.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use posthouse_cluster::lanes::{Batch, Turn};
+use posthouse_cluster::lanes::{Batch, Messages, Source, Turn};
 use posthouse_model::ids::QueueId;
+use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, with_flags};
 
 use super::Shard;
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::cluster::replicated::GroupId;
+use crate::cluster::replicated::groups::Groups;
 use crate::publish::Publisher;
 
 pub(super) struct BatchPublisher {
@@ -16,12 +19,14 @@ pub(super) struct BatchPublisher {
     publisher: Publisher,
     /// The overlong queue for which publishers are throttled.
     pressed: Option<QueueId>,
+    /// The latest term in which each group has moved messages here.
+    terms: BTreeMap<u16, u32>,
 }
 
 impl BatchPublisher {
     pub(super) fn new(broker: &Arc<Broker>, shard: &Shard, group: GroupId) -> Self {
         let publisher = Publisher::of_leader(broker.clone(), shard.waker.clone());
-        Self { group, publisher, pressed: None }
+        Self { group, publisher, pressed: None, terms: BTreeMap::new() }
     }
 
     /// Publishes a node's batch. The entry with its messages also records the batch's mark and refusals.
@@ -43,8 +48,13 @@ impl BatchPublisher {
         let mut position = 0;
         for (part, slot) in batch.parts.iter().zip(slots) {
             // Messages for deleted queues are dropped.
-            if let Some(slot) = slot {
-                self.publisher.append_records(slot, part, position);
+            match slot {
+                Some(slot) if part.source.is_some_and(|source| self.is_deposed(groups, source)) => {
+                    let records = with_flags(&part.records, FLAG_MAYBE_DELIVERED).into();
+                    self.publisher.append_records(slot, &Messages { records, ..part.clone() }, position);
+                }
+                Some(slot) => self.publisher.append_records(slot, part, position),
+                None => {}
             }
             position += u64::from(part.count);
         }
@@ -58,6 +68,13 @@ impl BatchPublisher {
             shard.receiver().press(node, queue);
             self.pressed = Some(queue);
         }
+    }
+
+    /// Whether a later leader may have moved the same messages, while these were on their way.
+    fn is_deposed(&mut self, groups: &Groups, Source { group, term }: Source) -> bool {
+        let latest = self.terms.entry(group).or_default();
+        *latest = term.max(*latest);
+        term < *latest || GroupId::new(group).and_then(|group| groups.term(group)) > Some(term.into())
     }
 
     /// Resumes publishers once their queue has capacity.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use posthouse_cluster::consuming::{Consumers, ConsumingFrame, Event};
-use posthouse_cluster::lanes::{Answer, Batch, LaneError, LaneFrame, Messages, Refused, Sender, Welcome};
+use posthouse_cluster::lanes::{
+    Answer, Batch, LaneError, LaneFrame, Messages, Refused, Sender, Source, Welcome,
+};
 use posthouse_model::ids::QueueId;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
@@ -55,6 +57,8 @@ pub(crate) struct Outgoing {
     pub(crate) must_enter: bool,
     /// See [`Messages`].
     pub(crate) failures: u32,
+    /// See [`Messages`].
+    pub(crate) source: Option<Source>,
     /// How many messages.
     pub(crate) count: u32,
     /// Their records.
@@ -252,9 +256,9 @@ impl Shard {
         let (defined, next) = self.lock().wants.take_defined(position);
         // Virtual hosts may be locked for long. Publishers wait for this shard's lock with the log's staging lock held.
         let defined = defined.into_iter().map(|PendingPublish { messages, ticket }| {
-            let Outgoing { queues, is_numbered, must_enter, failures, count, records, .. } = messages;
+            let Outgoing { queues, is_numbered, must_enter, failures, source, count, records, .. } = messages;
             let queues = queues.iter().map(|queue| broker.defined_id(queue)).collect();
-            (Messages { queues, is_numbered, must_enter, failures, count, records }, ticket)
+            (Messages { queues, is_numbered, must_enter, failures, source, count, records }, ticket)
         });
         let defined: Vec<_> = defined.collect();
         if !defined.is_empty() {

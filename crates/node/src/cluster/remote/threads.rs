@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_cluster::consuming::ConsumingFrame;
 use posthouse_cluster::lanes::{LaneFrame, Receiver};
-use posthouse_cluster::peers::FAILURES;
+use posthouse_cluster::peers::{FAILURES, SOURCES};
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::{Mutex, RwLock};
 use posthouse_queue::delivery::consumers::ConsumerId;
@@ -193,10 +193,13 @@ impl Shard {
         loop {
             let batch = self.lock().wants.next_batch();
             let Some(mut batch) = batch else { break };
-            for part in batch.parts.iter_mut().filter(|part| part.failures > 0) {
-                if leader != self.own && self.wire.protocol(&self.name(leader)) < Some(FAILURES) {
+            let lacks =
+                |version| leader != self.own && self.wire.protocol(&self.name(leader)) < Some(version);
+            for part in &mut batch.parts {
+                if part.failures > 0 && lacks(FAILURES) {
                     part.failures = 0;
                 }
+                part.source.take_if(|_| lacks(SOURCES));
             }
             self.send(leader, PeerMessage::Lane(LaneFrame::Batch(batch)));
         }

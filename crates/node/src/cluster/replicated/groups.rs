@@ -272,6 +272,11 @@ impl Groups {
         self.gates.lock().by_group.get(&group.get()).is_none_or(|gate| !gate.follows)
     }
 
+    /// The term in which this node leads a group; 0 while it does not.
+    pub(crate) fn led_term(&self, group: GroupId) -> u32 {
+        self.gates.lock().by_group.get(&group.get()).map_or(0, |gate| gate.term)
+    }
+
     /// Whether this node led a group before `term`.
     pub(super) fn is_deposed(&self, group: u16, term: u32) -> bool {
         self.are_shared()

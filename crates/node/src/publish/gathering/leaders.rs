@@ -41,6 +41,7 @@ impl Enqueuer {
                 // Messages for a queue that was replaced since have no origins: a refusal would go unnoticed.
                 must_enter: !slot.tracked,
                 failures: 0,
+                source: None,
                 count,
                 records: records.clone(),
                 origins: slot.origins.clone(),

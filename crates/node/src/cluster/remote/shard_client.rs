@@ -241,6 +241,12 @@ impl Broker {
     /// The id by which all nodes know a queue. It has another one if two nodes declared it at the same time.
     fn defined_id(&self, queue: &QueueHandle) -> QueueId {
         let definition = &queue.definition;
+        if let Some(definitions) = self.shared_definitions().filter(|definitions| definitions.is_adopting())
+            && let Some((id, decided, _)) = definitions.queue(&definition.vhost, &definition.name)
+            && decided.group == definition.group
+        {
+            return id;
+        }
         let defined =
             self.vhost(&definition.vhost).ok().and_then(|vhost| vhost.find_shared_queue(&definition.name));
         defined

@@ -19,7 +19,7 @@ pub(crate) mod replies;
 mod tables;
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread::{self, ThreadId};
@@ -75,6 +75,8 @@ pub struct Definitions {
     /// The last entry of its log that has changed anything here.
     entry: AtomicU64,
     work: Sender<Work>,
+    /// How many lists of changed definitions are yet to be adopted.
+    unadopted: AtomicUsize,
     /// The adopting thread, whose changes are already decided.
     adopter: OnceLock<ThreadId>,
 }
@@ -100,6 +102,7 @@ impl Definitions {
             group: OnceLock::new(),
             entry: AtomicU64::new(0),
             work,
+            unadopted: AtomicUsize::new(0),
             adopter: OnceLock::new(),
         });
         let (theirs, broker_of, broker) = (definitions.itself.clone(), broker, Arc::downgrade(broker));
@@ -128,6 +131,11 @@ impl Definitions {
     /// Whether the cluster has no definitions yet.
     pub fn is_empty(&self) -> bool {
         self.tables.lock().is_empty()
+    }
+
+    /// Whether the broker may still lack some of the decisions that are stored.
+    pub(crate) fn is_adopting(&self) -> bool {
+        self.unadopted.load(Ordering::SeqCst) > 0
     }
 
     /// Waits until the broker has everything that was decided before the call.
@@ -281,6 +289,7 @@ impl Definitions {
 
     fn adopt(&self, changed: Vec<Key>) {
         if !changed.is_empty() {
+            self.unadopted.fetch_add(1, Ordering::SeqCst);
             // Without the thread, the process is ending.
             let _ = self.work.send(Work::Adopt(changed));
         }
@@ -401,6 +410,7 @@ fn adopt_all(definitions: &Weak<Definitions>, broker: &Weak<Broker>, work: &Rece
                 definitions.progress.lock().end_adopting();
             }
         }
+        definitions.unadopted.fetch_sub(1, Ordering::SeqCst);
     }
 }
 

@@ -9,7 +9,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use posthouse_cluster::lanes::Source;
 use posthouse_model::ids::{Lsn, QueueId, Seq, backlog_of, join};
 use posthouse_model::message::headers::delivery_time;
 use posthouse_model::message::props::{HeaderView, has_expiration};
@@ -23,6 +22,7 @@ use smallvec::SmallVec;
 
 use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::remote::{Shard, Shards};
+use crate::cluster::replicated::groups::Leadership;
 use crate::queue::capacity::{AwaitsCapacity, Reservations, await_capacity};
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
@@ -62,6 +62,11 @@ impl<'a> Mover<'a> {
     /// The shard of a replicated queue, if its messages must go to the leader.
     fn replicated_shard_of(self, queue: &QueueHandle) -> Option<&'a Arc<Shard>> {
         self.shards.get()?.group(queue.definition.group?.get())
+    }
+
+    /// This node's leadership of a queue, if that is replicated in a cluster and led here.
+    fn leadership_of(self, queue: &QueueHandle) -> Option<Leadership> {
+        self.shards.get().and(self.services.groups())?.leadership(queue.definition.group?)
     }
 }
 
@@ -117,7 +122,7 @@ pub(crate) struct Transfer<'a> {
     mover: Mover<'a>,
     source: &'a Arc<QueueHandle>,
     /// This node's leadership of the source when the transfer began, in a cluster.
-    leadership: Option<Source>,
+    leadership: Option<Leadership>,
     mode: Mode,
     groups: VecDeque<Group>,
     /// Queues that no further message may enter: they lacked capacity for some, which others must not overtake. With
@@ -143,10 +148,7 @@ pub(crate) struct Transfer<'a> {
 impl<'a> Transfer<'a> {
     /// Creates an empty transfer; `now_ms` is in milliseconds since the Unix epoch.
     pub(crate) fn new(mover: Mover<'a>, source: &'a Arc<QueueHandle>, mode: Mode, now_ms: u64) -> Self {
-        let group = source.definition.group.filter(|_| mover.shards.get().is_some() && mode != Mode::Copied);
-        let led = group.zip(mover.services.groups());
-        let leadership =
-            led.map(|(group, groups)| Source { group: group.get(), term: groups.led_term(group) });
+        let leadership = mover.leadership_of(source);
         let (mut full, mut before_start) = (BTreeMap::new(), SmallVec::new());
         if let Some(machine) = source.lock().machine.queue()
             && mode != Mode::Copied
@@ -281,6 +283,10 @@ impl<'a> Transfer<'a> {
         let mut done = Done::default();
         {
             let mut recorder = services.recorder();
+            if self.source.is_shared_schedule() && self.mover.leadership_of(self.source) != self.leadership {
+                // Their claims have ended with the leadership, so the messages would be in two slots.
+                entering.retain(|group| group.targets.iter().all(|(queue, _)| !queue.is_shared_schedule()));
+            }
             for group in &mut entering {
                 done.moved += count(&group.ranges);
                 done.until = self.commit_group(group, recorder.as_mut()).max(done.until);

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use posthouse_cluster::lanes::Source;
 
-use super::Transfer;
 use super::group::Group;
+use super::{Mode, Transfer};
 use crate::cluster::remote::Outgoing;
 use crate::session::waker::SessionWaker;
 
@@ -34,13 +35,16 @@ impl Transfer<'_> {
         }
         let (session, mut last) = (Arc::<SessionWaker>::default(), 0);
         let records = Bytes::copy_from_slice(group.builder.bytes());
+        let term = self.leadership.map_or(0, |leadership| leadership.term);
+        let left = self.source.definition.group.filter(|_| self.mode != Mode::Copied);
+        let source = left.map(|group| Source { group: group.get(), term });
         for (shard, queue) in led {
             let messages = Outgoing {
                 queues: vec![queue],
                 is_numbered: false,
                 must_enter: true,
                 failures: group.failures,
-                source: self.leadership,
+                source,
                 count: group.builder.count(),
                 records: records.clone(),
                 origins: Vec::new(),

@@ -68,6 +68,8 @@ pub(crate) struct Groups {
 /// The changes that are not applied yet, and the sessions that wait for them.
 #[derive(Default)]
 pub(super) struct Gates {
+    /// How often this node has begun to lead a group.
+    leaderships: u64,
     by_group: BTreeMap<u16, Gate>,
     sessions: BTreeMap<Lsn, Vec<Arc<SessionWaker>>>,
 }
@@ -79,6 +81,8 @@ struct Gate {
     follows: bool,
     /// The term in which this node leads a group that several nodes have.
     term: u32,
+    /// See [`Leadership`].
+    leadership: u64,
     /// Keeps the entry open, because a batch must be in a single entry.
     is_held: bool,
     /// Entries begun, and entries applied.
@@ -97,6 +101,13 @@ struct Proposed {
     /// Where the log was when the entry got its first change.
     since: Lsn,
     bytes: u64,
+}
+
+/// One time of leading a group. A node may step down and lead again in the same term.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Leadership {
+    pub(crate) term: u32,
+    number: u64,
 }
 
 impl Gates {
@@ -272,9 +283,11 @@ impl Groups {
         self.gates.lock().by_group.get(&group.get()).is_none_or(|gate| !gate.follows)
     }
 
-    /// The term in which this node leads a group; 0 while it does not.
-    pub(crate) fn led_term(&self, group: GroupId) -> u32 {
-        self.gates.lock().by_group.get(&group.get()).map_or(0, |gate| gate.term)
+    /// This node's leadership of a group, if it leads.
+    pub(crate) fn leadership(&self, group: GroupId) -> Option<Leadership> {
+        let gates = self.gates.lock();
+        let gate = gates.by_group.get(&group.get()).filter(|gate| !gate.follows)?;
+        Some(Leadership { term: gate.term, number: gate.leadership })
     }
 
     /// Whether this node led a group before `term`.
@@ -287,7 +300,9 @@ impl Groups {
     pub(super) fn lead(&self, group: u16, term: u32) {
         let mut gates = self.gates.lock();
         let begun = gates.by_group.get(&group).map_or(0, |gate| gate.begun);
-        gates.by_group.insert(group, Gate { term, begun, applied: begun, ..Gate::default() });
+        gates.leaderships += 1;
+        let leadership = gates.leaderships;
+        gates.by_group.insert(group, Gate { term, leadership, begun, applied: begun, ..Gate::default() });
     }
 
     /// Records no changes of a group any more, and forgets those that are not applied. Returns the sessions to notify;

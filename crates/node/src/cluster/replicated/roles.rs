@@ -130,7 +130,11 @@ impl Applier {
         let Nodes { own, names, .. } = broker.nodes();
         let leader = leader.and_then(|leader| self.number_of(leader)).filter(|leader| *leader != own);
         let name = names.into_iter().find(|(node, _)| Some(*node) == leader).map(|(_, name)| name);
-        if let Some(sessions) = groups.follow(group) {
+        // Whoever holds the staging lock has a leadership for all of its changes, or for none.
+        let staging = broker.services().recorder();
+        let sessions = groups.follow(group);
+        drop(staging);
+        if let Some(sessions) = sessions {
             groups.lanes().change_term(group, None);
             self.in_all_queues(broker, group, follow);
             sessions.iter().for_each(|session| session.position_passed());

@@ -56,8 +56,8 @@ impl Wire for Links {
         self.peers.connected().into_iter().map(|node| node.name).collect()
     }
 
-    fn protocol(&self, node: &Name) -> Option<u16> {
-        self.peers.protocol(self.nodes.id_of(node)?)
+    fn may_speak(&self, node: &Name, protocol: u16) -> bool {
+        self.nodes.id_of(node).is_none_or(|id| self.peers.may_speak(id, protocol))
     }
 }
 

@@ -66,8 +66,8 @@ pub trait Wire: Send + Sync + 'static {
     /// The nodes with which this one is connected.
     fn connected(&self) -> Vec<String>;
 
-    /// The version of the protocol that is spoken with a node; `None` without a connection.
-    fn protocol(&self, node: &Name) -> Option<u16>;
+    /// Whether a node supports a version of the protocol, judging by its last connection of any kind.
+    fn may_speak(&self, node: &Name, protocol: u16) -> bool;
 }
 
 /// All shards.

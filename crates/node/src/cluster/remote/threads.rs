@@ -193,8 +193,7 @@ impl Shard {
         loop {
             let batch = self.lock().wants.next_batch();
             let Some(mut batch) = batch else { break };
-            let lacks =
-                |version| leader != self.own && self.wire.protocol(&self.name(leader)) < Some(version);
+            let lacks = |version| leader != self.own && !self.wire.may_speak(&self.name(leader), version);
             for part in &mut batch.parts {
                 if part.failures > 0 && lacks(FAILURES) {
                     part.failures = 0;

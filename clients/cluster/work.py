@@ -238,7 +238,7 @@ class Clients:
         self.ledger.receive(QUEUE, Message.parse(body), method.redelivered)
 
     def receive_dead(self, method: Basic.Deliver, _: BasicProperties, body: str) -> None:
-        self.ledger.receive(DEAD, Message.parse(body), method.redelivered)
+        self.ledger.receive(DEAD, Message.parse(body), method.redelivered, is_ordered=False)
 
     def receive_reminder(self, method: Basic.Deliver, _: BasicProperties, body: str) -> None:
         self.reminders.receive(REMINDERS, Message.parse(body), method.redelivered, is_ordered=False)

@@ -41,7 +41,9 @@ impl Shards {
         let own = self.own;
         // A node leads its own queues as long as it runs.
         let leadership = leader.filter(|leader| *leader == own).map(|_| 0);
-        let state = Mutex::new(State { leader, leadership, must_call: true, ..State::default() });
+        let leaderless_since = leader.is_none().then(Instant::now);
+        let state =
+            Mutex::new(State { leader, leaderless_since, leadership, must_call: true, ..State::default() });
         let (nodes, waker, wire) = (RwLock::default(), Arc::default(), self.wire.clone());
         Arc::new(Shard {
             group,

@@ -189,7 +189,7 @@ fn consumer_never_exceeds_its_credit() {
 fn consumer_without_prefetch_gets_a_window_of_bytes() {
     let mut pair = Pair::new(u32::MAX);
     assert_eq!(pair.leader.limits(NODE, 1).unwrap().bytes as u64, window_bytes(1));
-    let deliveries = pair.leader.deliver(NODE, 1, &[run(0, 10, 240_000)]).unwrap();
+    let deliveries = pair.leader.deliver(NODE, 1, &[run(0, 10, window_bytes(1) as usize / 9)]).unwrap();
     assert!(pair.leader.limits(NODE, 1).is_none());
     pair.node.receive(&deliveries).unwrap();
     pair.exchange();

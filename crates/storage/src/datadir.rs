@@ -27,6 +27,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use tracing::warn;
 
@@ -236,7 +237,14 @@ fn make(path: &Path) -> io::Result<bool> {
 }
 
 pub(crate) fn take_lock(path: &Path, lock: &mut File) -> Result<(), DataDirError> {
-    match lock.try_lock() {
+    /// A broker that has answered `stop` has the lock until its process has ended.
+    const PATIENCE: Duration = Duration::from_millis(500);
+    let (begun, mut locked) = (Instant::now(), lock.try_lock());
+    while matches!(locked, Err(TryLockError::WouldBlock)) && begun.elapsed() < PATIENCE {
+        std::thread::sleep(PATIENCE / 50);
+        locked = lock.try_lock();
+    }
+    match locked {
         Ok(()) => Ok(()),
         Err(TryLockError::WouldBlock) => {
             let mut pid = String::new();

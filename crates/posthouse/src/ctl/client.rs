@@ -108,6 +108,9 @@ impl Connection {
         let shown = cli::absolute(path);
         let socket = UnixStream::connect(path).map_err(|error| {
             let cure = match error.kind() {
+                ErrorKind::NotFound | ErrorKind::ConnectionRefused if path.with_file_name("NODE").exists() => {
+                    "; the node is stopped, or is waiting for other nodes of its cluster: its log says for which"
+                }
                 ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
                     "; start the broker, or specify its data directory: --data-dir DIR"
                 }

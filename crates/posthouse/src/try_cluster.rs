@@ -17,6 +17,9 @@ use crate::process::signals::StopSignals;
 
 /// How many nodes there are.
 const NODES: usize = 3;
+
+/// The flags of the listeners that each node has for clients.
+const LISTENERS: [&str; 3] = ["--amqp", "--http", "--mqtt"];
 /// How long nodes may take to stop before they are killed.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
 /// How often the node processes are checked.
@@ -39,6 +42,8 @@ struct Trial {
     secret: PathBuf,
     /// Their addresses for each other.
     peers: Vec<String>,
+    /// The addresses of the [`LISTENERS`], node by node.
+    listeners: Vec<String>,
 }
 
 /// One of the nodes.
@@ -66,9 +71,10 @@ async fn run_nodes(dir: &Path) -> Result<(), String> {
     fs::create_dir_all(dir).map_err(unusable)?;
     let secret = dir.join("secret");
     make_secret(&secret).map_err(unusable)?;
-    let ports = free_ports().map_err(|error| format!("no free ports: {error}"))?;
-    let peers = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-    let trial = Trial { dir: dir.to_owned(), secret, peers };
+    let count = NODES * (1 + LISTENERS.len());
+    let mut peers = free_addresses(count).map_err(|error| format!("no free ports: {error}"))?;
+    let listeners = peers.split_off(NODES);
+    let trial = Trial { dir: dir.to_owned(), secret, peers, listeners };
     let (mut nodes, mut outputs) = (Vec::new(), Vec::new());
     for index in 0..NODES {
         let (node, output) = trial.start(index)?;
@@ -129,11 +135,11 @@ fn make_secret(path: &Path) -> io::Result<()> {
     writeln!(file, "{:032x}", u128::from_le_bytes(random))
 }
 
-/// Finds free ports for the links, which every node must know in advance.
-fn free_ports() -> io::Result<Vec<u16>> {
+/// Finds free ports in advance: nodes must know each other's, and clients need the same ones after a restart.
+fn free_addresses(count: usize) -> io::Result<Vec<String>> {
     // All are held until the last one is known.
-    let held = (0..NODES).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<io::Result<Vec<_>>>()?;
-    held.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
+    let held = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<io::Result<Vec<_>>>()?;
+    held.iter().map(|listener| Ok(listener.local_addr()?.to_string())).collect()
 }
 
 impl Trial {
@@ -147,11 +153,12 @@ impl Trial {
     fn spawn(&self, index: usize, name: &str, number: &str) -> io::Result<(Node, ChildStdout)> {
         let log =
             OpenOptions::new().create(true).append(true).open(self.dir.join(format!("{number}.log")))?;
+        let addresses = &self.listeners[index * LISTENERS.len()..];
         let mut process = Command::new(std::env::current_exe()?)
             .arg("serve")
             .arg("--data-dir")
             .arg(self.dir.join(number))
-            .args(["--amqp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--mqtt", "127.0.0.1:0"])
+            .args(LISTENERS.iter().zip(addresses).flat_map(|(flag, address)| [*flag, address.as_str()]))
             .args(["--metrics", "off", "--web-mqtt", "off"])
             .args(["--node-name", name, "--cluster", &self.peers[index]])
             .args(["--cluster-peers", &self.peers.join(",")])

@@ -114,9 +114,12 @@ fn clients_of_a_node_without_a_replica_survive_the_loss_of_a_zone() {
     (0..5).filter(|node| ZONES[*node] == lost).for_each(|node| cluster.nodes[node].kill());
     let online: Vec<_> = members.iter().copied().filter(|node| ZONES[*node] != lost).collect();
     let critical =
-        |node: usize| cluster.nodes[node].http().ask("GET", "health/checks/node-is-quorum-critical").0;
-    eventually(|| (critical(online[0]) == 503).then_some(()));
-    assert_eq!(critical(home), 200);
+        |node: usize| cluster.nodes[node].http().ask("GET", "health/checks/node-is-quorum-critical");
+    eventually(|| (critical(online[0]).0 == 503).then_some(()));
+    // The schedule is in another group, which this node may have.
+    let (_, answer) = critical(home);
+    let mut needing = answer["queues"].as_array().into_iter().flatten();
+    assert!(needing.all(|queue| queue["name"] == "amq.posthouse.schedule.cluster"), "{answer}");
     eventually(|| {
         let shown = cluster.nodes[home].http().get("queues/%2F/orders");
         shown["online"].as_array()?.iter().map(index).eq(online.iter().copied()).then_some(())

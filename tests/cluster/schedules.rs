@@ -64,19 +64,26 @@ fn scheduled_messages_outlive_each_node_and_come_once_when_they_are_due() {
 fn nodes_that_schedule_at_once_share_one_schedule_that_any_node_lists_and_cancels() {
     let cluster = Cluster::start();
     let mut peers = ALL.map(|node| confirming(&cluster, node));
-    peers[1].declare(1, &Queue::durable("classic"));
+    peers[1].declare(1, &quorum("orders"));
     let due_ms = now_ms() + HOUR_MS;
-    (0..).zip(&mut peers).for_each(|(later, peer)| schedule(peer, "classic", due_ms + later, "waits"));
+    (0..).zip(&mut peers).for_each(|(later, peer)| schedule(peer, "orders", due_ms + later, "waits"));
     peers.iter_mut().for_each(|peer| peer.confirmed_up_to(1, 1));
     let listed = |node: usize| cluster.nodes[node].ctl(&["list_scheduled", "id"]);
     let ids = listed(0);
     assert_eq!(ids.lines().collect::<BTreeSet<_>>().len(), 3, "{ids}");
     assert_eq!([listed(1), listed(2)], [ids.clone(), ids.clone()]);
-    assert_eq!(cluster.nodes[0].ctl(&["list_queues", "name"]).trim(), "classic");
+    assert_eq!(cluster.nodes[0].ctl(&["list_queues", "name"]).trim(), "orders");
+
+    let mut own = confirming(&cluster, 2);
+    own.declare(1, &Queue::durable("classic"));
+    schedule(&mut own, "classic", due_ms, "stays on its node");
+    own.confirmed_up_to(1, 1);
+    assert_eq!([0, 2].map(|node| listed(node).lines().count()), [3, 4]);
+    cluster.nodes[2].ctl(&["cancel_scheduled", "--filter", "routing_key=classic"]);
 
     cluster.nodes[0].ctl(&["set_vhost_limits", r#"{"max-scheduled-messages":3}"#]);
     for peer in &mut peers {
-        schedule(peer, "classic", due_ms, "too many");
+        schedule(peer, "orders", due_ms, "too many");
         expect_method!(peer, 1, Method::BasicNack { .. });
     }
     for (node, id) in cluster.nodes.iter().zip(ids.lines()) {
@@ -88,14 +95,14 @@ fn nodes_that_schedule_at_once_share_one_schedule_that_any_node_lists_and_cancel
     let soon_ms = now_ms() + 500;
     (0..)
         .zip(&mut peers)
-        .for_each(|(number, peer)| schedule(peer, "classic", soon_ms + 100 * number, &number.to_string()));
+        .for_each(|(number, peer)| schedule(peer, "orders", soon_ms + 100 * number, &number.to_string()));
     let mut other = confirming(&cluster, 0);
-    other.await_counts(1, "classic", (3, 0));
-    let mut due = other.drain(1, "classic");
+    other.await_counts(1, "orders", (3, 0));
+    let mut due = other.drain(1, "orders");
     due.sort_unstable();
     assert_eq!(due, ["0", "1", "2"]);
 
-    schedule(&mut other, "classic", due_ms, "goes with its virtual host");
+    schedule(&mut other, "orders", due_ms, "goes with its virtual host");
     other.confirmed_up_to(1, 1);
     cluster.nodes[2].ctl(&["delete_vhost", "/"]);
     cluster.nodes[1].ctl(&["add_vhost", "/"]);

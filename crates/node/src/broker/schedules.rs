@@ -5,7 +5,6 @@ use std::sync::Arc;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
-use tracing::warn;
 
 use crate::broker::Broker;
 use crate::clock::now_ms;
@@ -17,16 +16,13 @@ use crate::transfer::schedule::{QUEUE_NAME, Schedule};
 use crate::vhost::{Inner, VirtualHost};
 
 impl Broker {
-    /// Returns the schedule for new messages of a virtual host, which is created with the first one.
+    /// Returns this node's own schedule of a virtual host, which is created with its first message.
     ///
     /// # Errors
     /// When the virtual host is deleted.
     pub(crate) fn schedule_of(&self, vhost: &VirtualHost) -> Result<Arc<Schedule>, BrokerError> {
-        if let Some(schedule) = self.shared_schedule_of(vhost)?.or_else(|| vhost.schedule()) {
+        if let Some(schedule) = vhost.schedule() {
             return Ok(schedule);
-        }
-        if self.is_in_cluster() {
-            warn!(vhost = %vhost.name(), "scheduled messages are not replicated until all nodes run this version");
         }
         vhost.change(|inner| {
             inner.check_not_deleted(vhost.name())?;
@@ -39,8 +35,14 @@ impl Broker {
         })
     }
 
-    /// Returns the replicated schedule of a virtual host, unless some node could not have one.
-    fn shared_schedule_of(&self, vhost: &VirtualHost) -> Result<Option<Arc<Schedule>>, BrokerError> {
+    /// Like [`Self::schedule_of`], for the replicated schedule; `None` unless all nodes of a cluster can have one.
+    ///
+    /// # Errors
+    /// When the virtual host is deleted.
+    pub(crate) fn shared_schedule_of(
+        &self,
+        vhost: &VirtualHost,
+    ) -> Result<Option<Arc<Schedule>>, BrokerError> {
         let Some((groups, membership)) = self.services().groups().zip(self.membership()) else {
             return Ok(None);
         };

@@ -42,7 +42,7 @@ pub struct QueueDefinition {
     pub group: Option<GroupId>,
 }
 
-/// The name of the hidden queue in which a cluster replicates the scheduled messages of a virtual host.
+/// The name of the hidden queue in which a cluster replicates scheduled messages of a virtual host.
 pub(crate) const SHARED_SCHEDULE: &str = "amq.posthouse.schedule.cluster";
 
 impl QueueDefinition {

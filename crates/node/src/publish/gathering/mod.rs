@@ -92,6 +92,8 @@ pub struct Publisher {
     pressed: Option<Arc<QueueHandle>>,
     /// The schedule, after the first scheduled message.
     schedule: Option<Arc<Schedule>>,
+    /// The replicated one, after the first such message for a replicated queue.
+    shared_schedule: Option<Arc<Schedule>>,
     /// The virtual host, after the first message that a deduplication exchange compared.
     compared_in: Option<Arc<VirtualHost>>,
     /// Whether it enqueues on behalf of a replication group that this node leads.
@@ -139,6 +141,7 @@ impl Publisher {
             published: Published::default(),
             pressed: None,
             schedule: None,
+            shared_schedule: None,
             compared_in: None,
             received_ms: 0,
             user: UserNumber::NONE,
@@ -149,7 +152,7 @@ impl Publisher {
     /// many.
     pub fn forget_routes(&mut self) {
         self.flush();
-        self.schedule = None;
+        self.shared_schedule = None;
         self.slots.clear();
         self.slot_by_queues.clear();
         self.targets = 0;

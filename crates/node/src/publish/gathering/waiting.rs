@@ -39,6 +39,8 @@ pub struct Later<'a> {
     pub due_ms: u64,
     /// Whether it must survive a restart until then.
     pub persistent: bool,
+    /// Whether it must survive the loss of this node until then.
+    pub replicated: bool,
     /// The keys of its `BCC` header, as short strings.
     pub hidden_keys: &'a [u8],
     /// The publisher's queue of marks, which gets the message at once, in the same log record as the schedule.
@@ -58,10 +60,14 @@ impl Publisher {
         header: &[u8],
         body: &[u8],
     ) -> Result<SlotId, BrokerError> {
-        let schedule = match &self.schedule {
-            Some(schedule) => schedule.clone(),
-            None => self.schedule.insert(self.broker.schedule_of(vhost)?).clone(),
-        };
+        if later.replicated && self.shared_schedule.is_none() {
+            self.shared_schedule = self.broker.shared_schedule_of(vhost)?;
+        }
+        let schedule =
+            match self.shared_schedule.as_ref().filter(|_| later.replicated).or(self.schedule.as_ref()) {
+                Some(schedule) => schedule.clone(),
+                None => self.schedule.insert(self.broker.schedule_of(vhost)?).clone(),
+            };
         let stamp = record::stamp(later.due_ms, self.user);
         Ok(self.gather_waiting((vhost, &schedule), later, stamp, route, header, body))
     }
@@ -76,12 +82,8 @@ impl Publisher {
             // The slot and the id are those of this node's clock.
             let route = route_of(&record);
             let (route, hidden_keys) = route.split_at(record.route().len());
-            let later = Later {
-                due_ms: record.received_ms(),
-                persistent: record.persistent(),
-                hidden_keys,
-                also: None,
-            };
+            let (due_ms, persistent) = (record.received_ms(), record.persistent());
+            let later = Later { due_ms, persistent, replicated: true, hidden_keys, also: None };
             let stamp = record::stamp(later.due_ms, record.publisher());
             let id =
                 self.gather_waiting((&vhost, &schedule), later, stamp, route, record.header(), record.body());
@@ -127,6 +129,11 @@ impl Publisher {
     /// Whether a queue of a target set persists all messages.
     pub fn persists_all(&self, id: SlotId) -> bool {
         self.slots.get(id as usize).is_some_and(Slot::persists_all)
+    }
+
+    /// Whether a queue of a target set is replicated among the nodes of a cluster.
+    pub fn has_replicated(&self, id: SlotId) -> bool {
+        self.slots.get(id as usize).is_some_and(|slot| slot.targets.iter().any(|target| target.is_led))
     }
 
     /// Returns the slot for a backlog of the schedule. It has the limits of the virtual host's present epoch.

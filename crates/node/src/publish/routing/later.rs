@@ -50,7 +50,9 @@ impl Publishing {
             return Ok(route.no_queue(true));
         }
         let persistent = header.is_persistent() || slot.is_some_and(|slot| self.publisher.persists_all(slot));
-        let later = Later { due_ms, persistent, hidden_keys: &special.hidden_keys, also: route.also };
+        let replicated = slot.is_some_and(|slot| self.publisher.has_replicated(slot));
+        let later =
+            Later { due_ms, persistent, replicated, hidden_keys: &special.hidden_keys, also: route.also };
         let kept = special.header_to_store(header);
         let slot = self.publisher.append_later(vhost, later, &route.bytes, kept, body)?;
         if self.publisher.may_refuse(slot) {

@@ -14,8 +14,8 @@
 //!
 //! It is routed when it is due, by the bindings of that time.
 //!
-//! In a cluster the queue is replicated, and its leader does all of this. Nodes send it their messages like those of a
-//! quorum queue. A node keeps a schedule of its own for messages from before all nodes could do that.
+//! A cluster has a second schedule, which is replicated, for messages that are bound for replicated queues. Nodes send
+//! them to its leader like those of a quorum queue, and the leader does all of this.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};

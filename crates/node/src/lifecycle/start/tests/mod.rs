@@ -194,8 +194,10 @@ impl Node {
         let due_ms = publisher.received_ms + 3_600_000;
         let vhost = self.broker.vhost("/").unwrap();
         for number in numbers {
-            let (later, body) =
-                (Later { due_ms, persistent: true, hidden_keys: &[], also: None }, body(number));
+            let (later, body) = (
+                Later { due_ms, persistent: true, replicated: false, hidden_keys: &[], also: None },
+                body(number),
+            );
             publisher.append_later(&vhost, later, b"\0\x01a", &header(&body), &body).unwrap();
         }
         publisher.flush();

@@ -291,8 +291,10 @@ impl World {
         let vhost = self.node.broker.vhost("/").unwrap();
         for _ in 0..count {
             self.published += 1;
-            let (later, body) =
-                (Later { due_ms, persistent: true, hidden_keys: &[], also: None }, body(self.published));
+            let (later, body) = (
+                Later { due_ms, persistent: true, replicated: false, hidden_keys: &[], also: None },
+                body(self.published),
+            );
             publisher.append_later(&vhost, later, b"\0\x04dead", &header(&body), &body).unwrap();
         }
         publisher.flush();

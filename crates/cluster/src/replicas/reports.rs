@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
+use openraft::{RaftMetrics, ServerState};
 use posthouse_model::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -22,7 +22,7 @@ use super::replica::Replica;
 use super::role::has_lease;
 use super::slot::Slots;
 use super::{Context, Members, Replicas};
-use crate::group::Timing;
+use crate::group::{Timing, Types};
 use crate::link::kind::LEADING;
 use crate::link::{Frame, Purpose};
 use crate::peers::{Answer, Service};
@@ -38,6 +38,13 @@ pub struct GroupMembers {
     pub voters: BTreeSet<u64>,
     /// The nodes whose replicas are still catching up.
     pub learners: BTreeSet<u64>,
+}
+
+impl GroupMembers {
+    fn of(metrics: &RaftMetrics<Types>) -> Self {
+        let all = metrics.membership_config.membership();
+        Self { voters: all.voter_ids().collect(), learners: all.learner_ids().collect() }
+    }
 }
 
 /// A leader's description of its group.
@@ -77,8 +84,17 @@ impl Reports {
 }
 
 impl Replicas {
-    /// The nodes that have replicas of a group, as last reported, or else as placed; `None` without a placement.
+    /// The nodes that have replicas of a group, as last reported, or else as placed. Without a placement they are those
+    /// that this node's replica knows, and `None` until it knows any.
     pub fn members(&self, group: u16) -> Option<GroupMembers> {
+        self.placed_members(group).or_else(|| {
+            let metrics = self.replica(group)?.raft.metrics();
+            let members = GroupMembers::of(&metrics.borrow_watched());
+            (!members.voters.is_empty()).then_some(members)
+        })
+    }
+
+    fn placed_members(&self, group: u16) -> Option<GroupMembers> {
         let placed = self.context.members.as_ref()?.placed_in(group)?;
         let reported = self.context.reports.last(group).map(|report| report.members);
         Some(reported.unwrap_or(GroupMembers { voters: placed, learners: BTreeSet::new() }))
@@ -86,7 +102,7 @@ impl Replicas {
 
     /// Whether this node is a voter of a group; true without a placement.
     pub fn has_vote(&self, group: u16) -> bool {
-        let placed = self.members(group).zip(self.context.members.as_ref());
+        let placed = self.placed_members(group).zip(self.context.members.as_ref());
         placed.is_none_or(|(group, members)| group.voters.contains(&members.peers.identity().node))
     }
 }
@@ -138,15 +154,13 @@ impl Report {
             return None;
         }
         let (since, all) = (metrics.membership_config.log_id(), metrics.membership_config.membership());
-        let members =
-            GroupMembers { voters: all.voter_ids().collect(), learners: all.learner_ids().collect() };
         let is_settled = metrics.last_applied >= *since && all.get_joint_config().len() == 1;
         Some(Self {
             group: replica.group,
             leader: metrics.id,
             term: metrics.current_term,
             is_settled,
-            members,
+            members: GroupMembers::of(&metrics),
         })
     }
 

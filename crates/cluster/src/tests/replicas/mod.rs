@@ -505,6 +505,17 @@ fn new_node_takes_the_place_of_a_lost_one() {
 }
 
 #[test]
+fn node_that_has_not_caught_up_is_no_voter() {
+    let (nodes, _absent, want) = changing(Duration::from_secs(3600));
+    commit_on_all(&nodes, 1, 0..1);
+    want.send_replace(Some([1, 2, 3, 4].into()));
+    commit_on_all(&nodes, 1, 1..2);
+    for node in &nodes {
+        assert_eq!(node.node().replicas.members(1).map(|members| members.voters), Some([1, 2, 3].into()));
+    }
+}
+
+#[test]
 fn groups_initialize_without_the_designated_node() {
     let (mut nodes, ..) = stopped(Timing::default().calm);
     nodes[1..].iter_mut().for_each(Linked::start);

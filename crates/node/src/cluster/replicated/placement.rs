@@ -48,7 +48,7 @@ impl Placing {
         self.nodes.get()?.id_of(node)
     }
 
-    /// Names the members of a placed group. Any other group is on all nodes.
+    /// Names the members of a group. As long as they are unknown, it counts as being on all nodes.
     pub(super) fn name(&self, members: Option<GroupMembers>) -> ReplicaNodes {
         let Some(nodes) = self.nodes.get() else { return ReplicaNodes::default() };
         let all = || GroupMembers { voters: nodes.ids(), learners: BTreeSet::new() };

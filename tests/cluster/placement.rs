@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use posthouse_mqtt::packet::{Connect, Kind, PublishHead, Qos, Version};
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{
-    Broker, Consume, FieldValue, Method, MqttPeer, Options, Properties, Publish, Queue, table, text,
+    Broker, Consume, FieldValue, Method, MqttPeer, Options, Properties, Publish, Queue, expect_method, table,
+    text,
 };
 use serde_json::{Value, json};
 
@@ -192,6 +193,27 @@ fn node_is_not_forgotten_while_a_group_needs_it_for_a_majority() {
             .flatten()
             .all(|replica| index(&replica["node"]) != one)
     );
+}
+
+#[test]
+fn group_without_a_majority_is_reported_although_the_cluster_has_one() {
+    const REASON: &str = "this node cannot reach a majority of a replication group";
+    let mut cluster = Cluster::start_nodes(5, |_, options| three_replicas(options));
+    (0..5).for_each(|node| _ = await_three_replicas(&cluster.nodes[node]));
+    cluster.nodes[0].peer().declare(1, &quorum("orders"));
+    let members = await_members(&cluster.nodes[0], "orders");
+    let home = (0..5).find(|node| !members.contains(node)).unwrap();
+    members[1..].iter().for_each(|node| cluster.nodes[*node].kill());
+    eventually(|| cluster.nodes[home].process().stderr().contains(REASON).then_some(()));
+    assert_eq!(cluster.nodes[home].http().ask("GET", "health/checks/is-in-service").0, 200);
+
+    let mut peer = cluster.nodes[home].peer();
+    peer.select_confirms(1);
+    publish(&mut peer, "", "orders", "patient");
+    expect_method!(peer, 0, Method::ConnectionBlocked { reason: REASON });
+    cluster.nodes[members[1]].start_again();
+    expect_method!(peer, 0, Method::ConnectionUnblocked {});
+    await_confirm(&mut peer, 1);
 }
 
 #[test]

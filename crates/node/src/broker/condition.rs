@@ -1,6 +1,5 @@
 //! Whether a node can do its part in its cluster: it may be short of a resource, or cut off from the majority.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use posthouse_model::sync::Mutex;
@@ -16,13 +15,29 @@ const SLOW_SYNC: Duration = Duration::from_secs(2);
 /// resumed, and leadership must not follow each time.
 const AFTERMATH: Duration = Duration::from_secs(10);
 
-/// The reason that `connection.blocked` and health checks give in a minority.
-pub const NO_MAJORITY: &str = "this node cannot reach a majority of the cluster";
+/// The majority that a node cannot reach.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Minority {
+    /// That of the cluster's nodes.
+    InCluster,
+    /// Only that of a group which has fewer replicas than there are nodes.
+    InGroup,
+}
+
+impl Minority {
+    /// The reason that the log, `connection.blocked` and health checks give.
+    pub const fn reason(self) -> &'static str {
+        match self {
+            Self::InCluster => "this node cannot reach a majority of the cluster",
+            Self::InGroup => "this node cannot reach a majority of a replication group",
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Condition {
     trouble: Mutex<Trouble>,
-    is_in_minority: AtomicBool,
+    minority: Mutex<Option<Minority>>,
 }
 
 #[derive(Debug, Default)]
@@ -72,17 +87,16 @@ impl Broker {
         }
     }
 
-    /// Whether this node cannot reach a majority of its cluster.
-    pub fn is_in_minority(&self) -> bool {
-        self.condition.is_in_minority.load(Ordering::Relaxed)
+    /// The majority that this node cannot reach, if any.
+    pub fn minority(&self) -> Option<Minority> {
+        *self.condition.minority.lock()
     }
 
-    /// Sets [`Self::is_in_minority`], and returns whether it has changed. In a minority, publishers are blocked while
-    /// their messages go unanswered from one call to the next: groups with fewer replicas than nodes may still work.
-    pub fn set_in_minority(&self, is_in_minority: bool) -> bool {
-        let has_changed =
-            self.condition.is_in_minority.swap(is_in_minority, Ordering::Relaxed) != is_in_minority;
-        if has_changed || is_in_minority {
+    /// Sets [`Self::minority`], and returns whether it has changed. In a minority, publishers are blocked while their
+    /// messages go unanswered from one call to the next: groups with fewer replicas than nodes may still work.
+    pub fn set_minority(&self, minority: Option<Minority>) -> bool {
+        let has_changed = std::mem::replace(&mut *self.condition.minority.lock(), minority) != minority;
+        if has_changed || minority.is_some() {
             let connections = self.connections.list();
             let concerned = connections.iter().filter(|info| info.waker.check_stall() || has_changed);
             concerned.for_each(|info| info.waker.alarms_changed());

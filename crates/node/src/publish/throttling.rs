@@ -4,7 +4,7 @@ use std::hint::cold_path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::broker::condition::NO_MAJORITY;
+use crate::broker::condition::Minority;
 use crate::clock::{monotonic_us, now_ms};
 use crate::publish::publishing::{Publishing, Unroutable};
 use crate::publish::quotas::Quota;
@@ -189,8 +189,8 @@ impl Publishing {
     /// Returns the alarm that begins or ceases to block the client.
     pub fn check_alarms(&mut self, client: &Client) -> Option<Alarm> {
         let throttle = &mut self.throttle;
-        let is_stalled = || client.broker.is_in_minority() && client.waker().is_stalled();
-        match client.broker.alarms().reason().or_else(|| is_stalled().then_some(NO_MAJORITY)) {
+        let stalled = || client.waker().is_stalled().then(|| client.broker.minority())?.map(Minority::reason);
+        match client.broker.alarms().reason().or_else(stalled) {
             Some(reason) if throttle.publishes && !throttle.is_blocked => {
                 throttle.is_blocked = true;
                 Some(Alarm::Raised(reason))

@@ -7,7 +7,7 @@ use posthouse_cluster::link::{Frame, kind};
 use posthouse_cluster::peers::conditions::{self, Condition};
 use posthouse_cluster::peers::{Answer, Service};
 use posthouse_node::broker::Broker;
-use posthouse_node::broker::condition::NO_MAJORITY;
+use posthouse_node::broker::condition::Minority;
 use posthouse_node::clock::now_ms;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -31,15 +31,16 @@ async fn watch(members: Arc<MembershipManager>) {
     let mut cut_off_since = None;
     while let Some(broker) = members.broker.upgrade() {
         broker.watch_trouble();
-        let missing = members.missing_for_majority();
-        cut_off_since = missing.is_some().then(|| cut_off_since.unwrap_or_else(Instant::now));
-        let is_in_minority = cut_off_since.is_some_and(|since| since.elapsed() > PATIENCE);
-        if broker.set_in_minority(is_in_minority) {
-            match missing {
-                Some(missing) => warn!(
+        let lack = lacking_majority(&members, &broker);
+        cut_off_since = lack.is_some().then(|| cut_off_since.unwrap_or_else(Instant::now));
+        let lack = lack.filter(|_| cut_off_since.is_some_and(|since| since.elapsed() > PATIENCE));
+        if broker.set_minority(lack.as_ref().map(|(minority, _)| *minority)) {
+            match lack {
+                Some((minority, missing)) => warn!(
                     ?missing,
-                    "{NO_MAJORITY}, so queues that need one neither confirm nor deliver: start the missing nodes, or \
-                     repair the network"
+                    "{}, so queues that need one neither confirm nor deliver: start the missing nodes, or repair the \
+                     network",
+                    minority.reason()
                 ),
                 None => info!("this node reaches a majority of the cluster again"),
             }
@@ -47,6 +48,15 @@ async fn watch(members: Arc<MembershipManager>) {
         drop(broker);
         sleep(INTERVAL).await;
     }
+}
+
+/// The majority that is out of reach now, and the nodes that it lacks.
+fn lacking_majority(members: &MembershipManager, broker: &Broker) -> Option<(Minority, Vec<String>)> {
+    if let Some(missing) = members.missing_for_majority() {
+        return Some((Minority::InCluster, missing));
+    }
+    let missing = Vec::from_iter(broker.voters_needed());
+    (!missing.is_empty()).then_some((Minority::InGroup, missing))
 }
 
 /// Answers other nodes with this one's condition.

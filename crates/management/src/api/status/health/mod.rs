@@ -2,7 +2,7 @@
 
 mod quorum;
 
-use posthouse_node::broker::condition::NO_MAJORITY;
+use posthouse_node::broker::condition::Minority;
 use serde_json::{Value, json};
 
 use super::nodes;
@@ -85,10 +85,11 @@ fn failed(reason: &str, mut more: Value) -> Answer {
 }
 
 fn in_service(call: &Call<'_>) -> Answer {
-    match (call.broker().connections().is_drained(), call.broker().is_in_minority()) {
+    match (call.broker().connections().is_drained(), call.broker().minority()) {
         (true, _) => failed("this node is drained for maintenance", json!({})),
-        (false, true) => failed(NO_MAJORITY, json!({})),
-        (false, false) => healthy(call),
+        (false, Some(minority @ Minority::InCluster)) => failed(minority.reason(), json!({})),
+        // Another node would serve that group no better.
+        (false, Some(Minority::InGroup) | None) => healthy(call),
     }
 }
 

@@ -86,13 +86,13 @@ impl Schedule {
     }
 
     /// Returns an id for a message that is published now. Later ids are greater, after a restart too unless the clock
-    /// was set back.
+    /// was set back. Those of a replicated schedule are odd and the others even, as commands look for an id in both.
     pub(crate) fn next_id(&self, now_ms: u64) -> u64 {
         /// The ids available per millisecond without running ahead of the clock, in bits.
         const PER_MS_BITS: u32 = 16;
-        let next = |last: u64| Some((last + 1).max(now_ms << PER_MS_BITS));
+        let next = |last: u64| Some((last + 2).max(now_ms << PER_MS_BITS));
         let last = self.last_id.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
-        last.ok().and_then(next).unwrap_or_default()
+        last.ok().and_then(next).unwrap_or_default() | u64::from(self.queue.is_shared_schedule())
     }
 
     /// Notes that messages have entered a slot, and wakes the thread in time for it.

@@ -8,6 +8,7 @@ use posthouse_testkit::{FieldValue, Method, Peer, Properties, Publish, Queue, ex
 
 use super::Cluster;
 use super::replicated::quorum;
+use crate::management::eventually;
 
 const ALL: [usize; 3] = [0, 1, 2];
 const HOUR_MS: u64 = 3_600_000;
@@ -53,7 +54,10 @@ fn scheduled_messages_outlive_each_node_and_come_once_when_they_are_due() {
         }
         consumer.close();
         cluster.nodes[lost].start_again();
-        cluster.all_print(&ALL, &["list_vhosts", "messages_scheduled"], &(lost + 1).to_string());
+        for node in &cluster.nodes {
+            let waiting = || node.ctl(&["list_vhosts", "messages_scheduled"]).trim().parse();
+            eventually(|| (waiting() == Ok(lost + 1)).then_some(()));
+        }
         cluster.nodes[other].ctl(&["purge_queue", "orders"]);
     }
     cluster.nodes[0].stop();

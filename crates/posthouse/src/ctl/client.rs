@@ -23,6 +23,8 @@ pub(crate) enum CtlError {
     Usage(String),
     /// The broker does not run, or its state forbids it.
     State(String),
+    /// The broker has stopped waiting for something that may still happen.
+    Pending(String),
     /// The definitions have several errors.
     Mistakes(Vec<String>),
 }
@@ -36,9 +38,22 @@ pub(crate) struct Target {
     pub(crate) timeout: Option<Duration>,
 }
 
-/// Sends a request, followed by `payload`, and returns the answer.
+/// Sends a request, followed by `payload`, and returns the answer. A request that waits for something is repeated until
+/// a timeout expires, because the broker waits for less than two minutes at a time.
 pub(crate) fn ask(broker: &Target, command: &str, args: Value, payload: &[u8]) -> Result<Value, CtlError> {
-    ask_while(&broker.socket, command, args, payload, broker.timeout.unwrap_or(PATIENCE), &mut || false)
+    let ask = |args, patience| ask_while(&broker.socket, command, args, payload, patience, &mut || false);
+    let Some(timeout) = broker.timeout else { return ask(args, PATIENCE) };
+    let began = Instant::now();
+    let left = || timeout.checked_sub(began.elapsed()).filter(|left| !left.is_zero());
+    let mut answer = ask(args.clone(), timeout);
+    while let (Err(CtlError::Pending(_)), Some(patience)) = (&answer, left()) {
+        match ask(args.clone(), patience) {
+            // The answer before says more than a timeout.
+            Err(_) if left().is_none() => break,
+            newer => answer = newer,
+        }
+    }
+    answer
 }
 
 /// Waits until the broker has started, or the timeout expires.
@@ -180,6 +195,7 @@ fn read_answer(line: &[u8]) -> Result<Value, CtlError> {
         }
         return Err(match answer["kind"].as_str() {
             Some("usage") => CtlError::Usage(error),
+            _ if answer["pending"] == true => CtlError::Pending(error),
             _ => CtlError::State(error),
         });
     }
@@ -227,6 +243,25 @@ mod tests {
             (Err(CtlError::State(said)), 3) => assert!(said.contains("did not answer"), "{said}"),
             other => panic!("{other:?}"),
         }
+    }
+
+    #[test]
+    fn wait_is_repeated_only_with_a_timeout() {
+        const PENDING: &str = r#"{"v":1,"error":"not yet","kind":"state","pending":true}"#;
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("s");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let broker = std::thread::spawn(move || {
+            for answer in [PENDING, PENDING, PENDING, r#"{"v":1,"ok":7}"#] {
+                let (mut peer, _) = listener.accept().unwrap();
+                BufReader::new(&peer).read_line(&mut String::new()).unwrap();
+                writeln!(peer, "{answer}").unwrap();
+            }
+        });
+        let asked = |timeout| ask(&Target { socket: socket.clone(), timeout }, "c", Value::Null, &[]);
+        assert!(matches!(asked(None), Err(CtlError::Pending(said)) if said == "not yet"));
+        assert_eq!(asked(Some(PATIENCE)).unwrap(), json!(7));
+        broker.join().unwrap();
     }
 
     #[test]

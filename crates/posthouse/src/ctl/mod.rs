@@ -54,7 +54,9 @@ pub(crate) fn run(args: CtlArgs) -> ExitCode {
     match done {
         Ok(text) => cli::print(&text),
         Err(CtlError::Usage(problem)) => cli::fail(cli::USAGE, format_args!("ctl: {problem}")),
-        Err(CtlError::State(problem)) => cli::fail(cli::STATE, format_args!("ctl: {problem}")),
+        Err(CtlError::State(problem) | CtlError::Pending(problem)) => {
+            cli::fail(cli::STATE, format_args!("ctl: {problem}"))
+        }
         Err(CtlError::Mistakes(mistakes)) => {
             for mistake in &mistakes {
                 cli::warn(format_args!("ctl: {mistake}"));

@@ -8,6 +8,7 @@
 //! answer    {"v":1,"ok":[{"name":"orders","messages":3,..},..]}
 //!           {"v":1,"error":"user 'x' does not exist","kind":"state"}     kind: "state" or "usage"
 //!                                                                       "mistakes":[..] when there are several
+//!                                                                       "pending":true when a wait may be repeated
 //! ```
 //!
 //! After the lines of `import_definitions`, `publish` and `import_messages` come as many bytes as their argument

@@ -115,7 +115,7 @@ fn join_cluster(shared: &Shared, node: &str) -> Result<Value, Failure> {
     let (own, since) = (&shared.broker.settings().node_name, Instant::now());
     while members.is_joining(own) {
         if since.elapsed() > PATIENCE {
-            return Err(Failure::state(format!("{own} is still joining: it has not caught up yet")));
+            return Err(Failure::pending(format!("{own} is still joining: it has not caught up yet")));
         }
         std::thread::sleep(PAUSE);
     }
@@ -153,7 +153,7 @@ fn await_online_nodes(shared: &Shared, count: &str) -> Result<Value, Failure> {
             return Ok(json!({"online": online}));
         }
         if since.elapsed() > PATIENCE {
-            return Err(Failure::state(format!("expected {wanted} nodes online, got {online}")));
+            return Err(Failure::pending(format!("expected {wanted} nodes online, got {online}")));
         }
         std::thread::sleep(PAUSE);
     }

@@ -137,17 +137,24 @@ pub struct Failure {
     text: String,
     /// Every mistake in a line of its own, where there can be several.
     mistakes: Vec<String>,
+    /// The command has waited in vain, and can be repeated to wait longer.
+    is_pending: bool,
 }
 
 impl Failure {
     /// The request is wrong.
     pub(crate) fn usage(text: impl Into<String>) -> Self {
-        Self { kind: "usage", text: text.into(), mistakes: Vec::new() }
+        Self { kind: "usage", text: text.into(), mistakes: Vec::new(), is_pending: false }
     }
 
     /// The broker's state forbids it.
     pub(crate) fn state(text: impl Into<String>) -> Self {
-        Self { kind: "state", text: text.into(), mistakes: Vec::new() }
+        Self { kind: "state", text: text.into(), mistakes: Vec::new(), is_pending: false }
+    }
+
+    /// What the command waits for has not happened yet.
+    fn pending(text: String) -> Self {
+        Self { is_pending: true, ..Self::state(text) }
     }
 }
 
@@ -166,10 +173,13 @@ pub(crate) fn encode(outcome: &Result<Outcome, Failure>) -> String {
     let answer = match outcome {
         Ok(Outcome::Done(value)) => json!({"v": VERSION, "ok": value}),
         Ok(Outcome::Stop) => json!({"v": VERSION, "ok": {"pid": std::process::id()}}),
-        Err(Failure { kind, text, mistakes }) if mistakes.len() < 2 => {
+        Err(Failure { kind, text, is_pending: true, .. }) => {
+            json!({"v": VERSION, "error": text, "kind": kind, "pending": true})
+        }
+        Err(Failure { kind, text, mistakes, .. }) if mistakes.len() < 2 => {
             json!({"v": VERSION, "error": text, "kind": kind})
         }
-        Err(Failure { kind, text, mistakes }) => {
+        Err(Failure { kind, text, mistakes, .. }) => {
             json!({"v": VERSION, "error": text, "kind": kind, "mistakes": mistakes})
         }
     };

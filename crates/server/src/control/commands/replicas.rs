@@ -133,7 +133,7 @@ fn await_votes(
                 ),
             };
             if since.elapsed() > PATIENCE {
-                return Err(Failure::state(problem));
+                return Err(Failure::pending(problem));
             }
             std::thread::sleep(PAUSE);
         }

@@ -60,10 +60,10 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "forget_cluster_node",
         positional: &["node"],
         answer: Answer::Done(
-            "{node} is no longer a node of the cluster. Classic queues and streams deleted with it: {queues}",
+            "{node} is no longer a node of the cluster. Queues without replicas deleted with it: {queues}",
         ),
         about: "remove a permanently stopped node from the cluster",
-        details: "Its classic queues and streams are deleted, with what other nodes hold for them. To keep these \
+        details: "Its queues without replicas are deleted, with what other nodes hold for them. To keep these \
                   queues, without the messages that only the lost node had, start a node of the same name with an \
                   empty data directory instead.",
         ..DONE

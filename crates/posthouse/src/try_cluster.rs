@@ -3,6 +3,7 @@
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write as _};
 use std::net::TcpListener;
+use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, ExitCode, Stdio};
@@ -20,6 +21,8 @@ const NODES: usize = 3;
 
 /// The flags of the listeners that each node has for clients.
 const LISTENERS: [&str; 3] = ["--amqp", "--http", "--mqtt"];
+/// Below the ports that the system hands out, one of which another program could get while a node is down.
+const PORTS: Range<u16> = 7000..10_000;
 /// How long nodes may take to stop before they are killed.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
 /// How often the node processes are checked.
@@ -137,9 +140,14 @@ fn make_secret(path: &Path) -> io::Result<()> {
 
 /// Finds free ports in advance: nodes must know each other's, and clients need the same ones after a restart.
 fn free_addresses(count: usize) -> io::Result<Vec<String>> {
-    // All are held until the last one is known.
-    let held = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<io::Result<Vec<_>>>()?;
-    held.iter().map(|listener| Ok(listener.local_addr()?.to_string())).collect()
+    // Trials that start together search in different places.
+    let first = getrandom::u32().map_err(io::Error::other)? as usize % PORTS.len();
+    let addresses = PORTS.cycle().skip(first).take(PORTS.len()).map(|port| format!("127.0.0.1:{port}"));
+    let free: Vec<_> = addresses.filter(|address| TcpListener::bind(address).is_ok()).take(count).collect();
+    if free.len() < count {
+        return Err(io::Error::other(format!("expected {count} in {PORTS:?}, got {}", free.len())));
+    }
+    Ok(free)
 }
 
 impl Trial {

@@ -20,6 +20,7 @@ mod schedules;
 mod streams;
 mod survivor;
 mod transient;
+mod versions;
 
 use std::collections::BTreeSet;
 use std::process::Stdio;

@@ -13,11 +13,11 @@ use crate::management::eventually;
 const ALL: [usize; 3] = [0, 1, 2];
 const HOUR_MS: u64 = 3_600_000;
 
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
 }
 
-fn schedule(peer: &mut Peer, queue: &str, due_ms: u64, body: &str) {
+pub(super) fn schedule(peer: &mut Peer, queue: &str, due_ms: u64, body: &str) {
     let headers = Some(table([("x-deliver-at", FieldValue::I64(due_ms as i64))]));
     let properties = Properties { headers, ..persistent() };
     peer.publish_with(1, &Publish { properties, body: body.as_bytes(), ..Publish::to("", queue) });
@@ -82,7 +82,7 @@ fn nodes_that_schedule_at_once_share_one_schedule_that_any_node_lists_and_cancel
     own.declare(1, &Queue::durable("classic"));
     schedule(&mut own, "classic", due_ms, "stays on its node");
     own.confirmed_up_to(1, 1);
-    let odd = |node| listed(node).lines().filter(|id| id.parse::<u64>().unwrap() % 2 == 1).count();
+    let odd = |node| listed(node).lines().filter(|id| u64::from_str_radix(id, 16).unwrap() % 2 == 1).count();
     assert_eq!([0, 2].map(|node| (listed(node).lines().count(), odd(node))), [(3, 3), (4, 3)]);
     cluster.nodes[2].ctl(&["cancel_scheduled", "--filter", "routing_key=classic"]);
 

@@ -83,6 +83,8 @@ pub struct Options {
     /// `HOST:PORT` of other nodes. A host may have several addresses, and this node may be among them. This node also
     /// connects back to nodes that connect to it.
     pub peers: Vec<String>,
+    /// Offers no later protocol version than this, as an earlier release does.
+    pub protocol_max: Option<u16>,
 }
 
 /// A future response; `None` if the request cannot be served.
@@ -146,8 +148,10 @@ impl Peers {
     pub(crate) fn unconnected(options: Options, port: u16) -> io::Result<Self> {
         let mut process = [0; 8];
         getrandom::fill(&mut process).map_err(io::Error::other)?;
-        let Options { identity, secret, tls, peers } = options;
-        let host = Host { identity, protocols: PROTOCOLS, secret, port, body_bytes_max: BODY_BYTES_MAX };
+        let Options { identity, secret, tls, peers, protocol_max } = options;
+        let highest = protocol_max.map_or(PROTOCOLS.highest, |most| most.min(PROTOCOLS.highest));
+        let protocols = Protocols { highest, ..PROTOCOLS };
+        let host = Host { identity, protocols, secret, port, body_bytes_max: BODY_BYTES_MAX };
         let shared = Arc::new(Shared {
             host: Mutex::new(host),
             process,

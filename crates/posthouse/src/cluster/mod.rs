@@ -289,11 +289,18 @@ impl Prepared {
     /// Starts the links to the other nodes, on the current runtime.
     fn link(&self, identity: Identity, tls: Option<Arc<Tls>>) -> Result<Peers, String> {
         let tls = tls.map(NodeTls::new).transpose().map_err(|error| format!("tls: {error}"))?;
-        let options =
-            Options { identity, secret: self.secret.clone(), tls, peers: self.settings.peers.clone() };
+        let (secret, peers) = (self.secret.clone(), self.settings.peers.clone());
+        let options = Options { identity, secret, tls, peers, protocol_max: protocol_max()? };
         let listener = self.listener.try_clone().and_then(tokio::net::TcpListener::from_std).map_err(text)?;
         Peers::start(options, listener).map_err(text)
     }
+}
+
+/// The protocol version with which tests make a node pass for an earlier release; it has no use in production.
+fn protocol_max() -> Result<Option<u16>, String> {
+    const VARIABLE: &str = "POSTHOUSE_PROTOCOL_MAX";
+    let Ok(given) = std::env::var(VARIABLE) else { return Ok(None) };
+    given.parse().map(Some).map_err(|_| format!("{VARIABLE}: expected a version, got {given:?}"))
 }
 
 fn has_no_cluster(data_dir: &Path) -> String {

@@ -354,8 +354,13 @@ impl Linked {
             boot: self.boot,
             name: format!("rabbit@{}", self.id),
         };
-        let options =
-            Options { identity, secret: Secret::new("secret"), tls: None, peers: self.addresses.clone() };
+        let options = Options {
+            identity,
+            secret: Secret::new("secret"),
+            tls: None,
+            peers: self.addresses.clone(),
+            protocol_max: None,
+        };
         let address = &self.address;
         let peers = links.block_on(async {
             let listener = loop {
@@ -506,12 +511,15 @@ fn new_node_takes_the_place_of_a_lost_one() {
 
 #[test]
 fn node_that_has_not_caught_up_is_no_voter() {
-    let (nodes, _absent, want) = changing(Duration::from_secs(3600));
-    commit_on_all(&nodes, 1, 0..1);
+    let (nodes, _absent, want) = changing(Timing::default().calm);
+    commit_on_all(&nodes, GROUPS[0], 0..1);
     want.send_replace(Some([1, 2, 3, 4].into()));
-    commit_on_all(&nodes, 1, 1..2);
+    commit_on_all(&nodes, GROUPS[0], 1..2);
     for node in &nodes {
-        assert_eq!(node.node().replicas.members(1).map(|members| members.voters), Some([1, 2, 3].into()));
+        assert_eq!(
+            node.node().replicas.members(GROUPS[0]).map(|members| members.voters),
+            Some([1, 2, 3].into())
+        );
     }
 }
 

@@ -81,7 +81,13 @@ impl Cluster {
         }
         node.boot += 1;
         let identity = Identity { cluster: [1; 16], node: node.id, boot: node.boot, name: at.to_string() };
-        let options = Options { identity, secret: Secret::new("secret"), tls: None, peers: Vec::new() };
+        let options = Options {
+            identity,
+            secret: Secret::new("secret"),
+            tls: None,
+            peers: Vec::new(),
+            protocol_max: None,
+        };
         let members = Members {
             peers: Peers::unconnected(options, 0).unwrap(),
             founders: if FOUNDERS.contains(&node.id) { FOUNDERS.into() } else { BTreeSet::new() },

@@ -23,7 +23,7 @@ fn in_service(node: &Broker) -> u16 {
 /// Waits until each node leads two of the six groups.
 fn rebalance(node: &Broker) {
     eventually(|| {
-        node.ctl(&["rebalance"]);
+        assert_eq!(node.http().ask("POST", "rebalance/queues").0, 204);
         (leaders(node) == [2, 2, 2]).then_some(())
     });
 }

@@ -152,7 +152,7 @@ const scenarios = {
       await page.goto(`${broker.url}#/${path}`);
       await page.locator('main h1').waitFor();
       // A page may read several things at a time.
-      await page.waitForFunction(() => !document.body.innerText.includes('读取中'));
+      await page.waitForFunction(() => !document.body.innerText.includes('读取中') && !document.querySelector('[aria-busy=true]'));
       const width = await page.evaluate(() => document.documentElement.scrollWidth);
       assert.ok(width <= 390, `${path} is ${width} wide`);
       // Names are those of before. Colours are others, but the same on most pages.
@@ -229,14 +229,19 @@ const scenarios = {
     await page.setViewportSize({ width: 390, height: 844 });
     await page.goto(`${broker.url}#/queues/%2F/many/messages`);
     const row = page.getByRole('row').filter({ hasText: 'number 40' });
-    const isInSight = (of) => of.evaluate((element) => element.getBoundingClientRect().top >= 0 && element.getBoundingClientRect().bottom <= innerHeight);
+    const isInSight = (element) => element.getBoundingClientRect().top >= 0 && element.getBoundingClientRect().bottom <= innerHeight;
+    const comesIntoSight = async (of) => {
+      // The page scrolls a frame after it has changed.
+      for (let tries = 0; !(await of.evaluate(isInSight)); tries += 1) {
+        assert.ok(tries < 100, `${of} is out of sight`);
+        await setTimeout(100);
+      }
+    };
     await row.getByRole('button').click();
-    const body = page.locator('pre', { hasText: 'number 40' });
-    await body.waitFor();
-    assert.ok(await isInSight(body));
+    await comesIntoSight(page.locator('pre', { hasText: 'number 40' }));
     await page.getByRole('button', { name: 'Close' }).click();
     await row.waitFor();
-    assert.ok(await isInSight(row));
+    await comesIntoSight(row);
     await page.setViewportSize({ width: 1280, height: 800 });
     await broker.call('DELETE', 'queues/%2F/many');
   },
@@ -609,7 +614,8 @@ const browser = await chromium.launch({
 });
 try {
   await fill(broker);
-  const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, locale: 'en-GB' });
+  // Text that is fading in has too little contrast for axe.
+  const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, locale: 'en-GB', reducedMotion: 'reduce' });
   page.setDefaultTimeout(30_000);
   const complaints = watch(page);
   for (const [name, scenario] of Object.entries(scenarios)) {

@@ -2,7 +2,7 @@
 
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtemp, rm } from 'node:fs/promises';
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -28,6 +28,18 @@ export class Broker {
     const broker = new Broker(binary, await mkdtemp(join(tmpdir(), 'posthouse-console-')), await freePort(), settings);
     await broker.run();
     return broker;
+  }
+
+  /** Starts the nodes of a cluster. */
+  static async startCluster(binary, count) {
+    const directory = await mkdtemp(join(tmpdir(), 'posthouse-console-'));
+    const secret = join(directory, 'secret');
+    await writeFile(secret, 'a secret that all nodes have', { mode: 0o600 });
+    const addresses = await Promise.all(Array.from({ length: count }, async () => `127.0.0.1:${await freePort()}`));
+    const nodes = await Promise.all(addresses.map((address) => Broker.start(binary, {
+      POSTHOUSE__CLUSTER__LISTEN: address, POSTHOUSE__CLUSTER__PEERS: addresses.join(), POSTHOUSE__CLUSTER__SECRET_FILE: secret })));
+    await rm(directory, { recursive: true });
+    return nodes;
   }
 
   async run() {

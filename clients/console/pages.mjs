@@ -354,6 +354,29 @@ const scenarios = {
     assert.deepEqual(await barriers(page, 'with a colour'), []);
   },
 
+  async 'a cluster shows its leaders, and a node that is down'({ page }) {
+    const nodes = await Broker.startCluster(process.env.POSTHOUSE, 3);
+    // In a browser of its own, because ports share their cookies.
+    const own = await page.context().browser().newPage({ locale: 'en-GB', reducedMotion: 'reduce' });
+    try {
+      const complaints = watch(own);
+      const shows = (text, times) => own.getByText(text, { exact: true }).nth(times - 1).waitFor({ timeout: 60_000 });
+      await own.goto(`${nodes[0].url}#/cluster`);
+      await logIn(own, 'guest', 'guest');
+      await shows('serves clients', 3);
+      await shows('leader', 6);
+      await shows('follower', 12);
+      await nodes.pop().remove();
+      // The node, and its replica of each group.
+      await shows('down', 7);
+      await shows('leader', 6);
+      assert.deepEqual([...await barriers(own, 'cluster'), ...complaints], []);
+    } finally {
+      await own.close();
+      await Promise.all(nodes.map((node) => node.remove()));
+    }
+  },
+
   async 'a policy shows what it matches before it is saved'({ page, broker }) {
     await page.goto(`${broker.url}#/policies`);
     await page.getByRole('button', { name: 'Create a policy' }).click();

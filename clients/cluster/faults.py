@@ -198,7 +198,7 @@ def disturb(cluster: Cluster, clients: Clients, fault: Fault, choose: random.Ran
         remark = fault(scene)
         clients.await_confirms()
         scene.wait()
-        clients.await_deliveries()
+        clients.await_deliveries(scheduled_too=False)  # They take seconds, and the audit waits for them.
         check_nodes(cluster)
     except BaseException as error:
         print(f"FAIL {kind} of {scene.node.name}, begun at {began}: {type(error).__name__}: {error}", flush=True)

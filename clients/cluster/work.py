@@ -267,9 +267,11 @@ class Clients:
             where = home.name if home else "any node"
             self.cluster.until(lambda: self.confirms[home].last > since, f"confirms at {where}")
 
-    def await_deliveries(self) -> None:
+    def await_deliveries(self, scheduled_too: bool = True) -> None:
         """Returns when everything that is confirmed by now has arrived. It is lost if none of it does for long."""
         missing, since = self.missing(), time.monotonic()
+        if not scheduled_too:
+            missing = {(queue, message) for queue, message in missing if queue != REMINDERS}
         while missing:
             time.sleep(0.1)
             self.cluster.check()

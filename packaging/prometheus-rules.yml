@@ -7,6 +7,12 @@ groups:
         for: 1m
         annotations:
           summary: "{{ $labels.instance }} does not answer"
+      - alert: PosthouseGroupWithoutLeader
+        # With several clusters, add the label that tells them apart.
+        expr: sum by (job, group) (posthouse_replica_leader) == 0
+        for: 1m
+        annotations:
+          summary: "The quorum queues and streams of replication group {{ $labels.group }} neither confirm nor deliver"
       - alert: PosthousePublishersBlocked
         expr: >-
           rabbitmq_alarms_memory_used_watermark == 1 or rabbitmq_alarms_free_disk_space_watermark == 1

@@ -73,6 +73,17 @@ spec:
             - {name: cluster, containerPort: 25672}
           readinessProbe:
             httpGet: {path: /api/health/checks/ready-to-serve-clients, port: http}
+          lifecycle:
+            preStop:
+              exec:
+                # A pod is ready before its replicas are complete, so the next one waits here while it is needed.
+                command:
+                  - sh
+                  - -c
+                  - |
+                    posthouse ctl ping || exit 0
+                    timeout 240 sh -c 'until posthouse ctl check_if_node_is_quorum_critical; do sleep 2; done'
+                    posthouse ctl drain
           volumeMounts:
             - {name: data, mountPath: /var/lib/posthouse}
             - {name: secret, mountPath: /run/secrets/posthouse, readOnly: true}

@@ -1,55 +1,121 @@
-"""The settings of the containers in `packaging/` are settings of the broker.
+"""The containers in `packaging/` form a cluster, each on a host of its own with the settings that it is given there.
 
 clients/cluster/containers.py     with the broker's binary in POSTHOUSE
+
+Neither Docker nor Kubernetes runs: this program takes their part, with names, secrets, the probe and the hook.
 """
 
+import contextlib
 import os
 import pathlib
 import re
 import subprocess
 import sys
+import tempfile
+import urllib.request
+from collections.abc import Iterator
+from typing import Any
 
 import yaml
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
-from checks import equal  # noqa: E402
+import hosts  # noqa: E402
+from checks import equal, true, until  # noqa: E402
+from nodes import PATIENCE_SECONDS  # noqa: E402
 
 PACKAGING = pathlib.Path(__file__).resolve().parent.parent.parent / "packaging"
+IN_IMAGE = dict(re.findall(r"(POSTHOUSE__\w+)=(\S+)", (PACKAGING / "Dockerfile").read_text()))
 
 
-def in_compose():
-    """The environment of each service."""
+class Container:
+    """The image's broker with a host name and settings. Only the places of its files differ."""
+
+    def __init__(self, host: hosts.Host, name: str, settings: dict[str, str]) -> None:
+        self.host, self.name = host, name
+        volume = pathlib.Path(tempfile.mkdtemp(dir=host.disk))
+        (volume / "secret").write_text("a secret that all nodes have")
+        (volume / "posthouse").symlink_to(os.path.abspath(os.environ["POSTHOUSE"]))
+        settings = {**IN_IMAGE, **settings}
+        for key, file in {"POSTHOUSE__SERVER__DATA_DIR": "data", "POSTHOUSE__CLUSTER__SECRET_FILE": "secret"}.items():
+            true(key in settings, f"expected {key} for {name}")
+            settings[key] = str(volume / file)
+        self.environment = {"PATH": f"{volume}:{os.environ['PATH']}", **settings}
+        known = re.findall(r"# env (\w+);", self.run("posthouse", "config"))
+        equal(sorted(known), sorted(settings), f"settings of {name}")
+
+    def spawn(self, *command: str) -> subprocess.Popen[str]:
+        named = ["unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', self.name, *command]
+        return subprocess.Popen(self.host.inside(*named), env=self.environment, stdout=subprocess.PIPE, text=True)
+
+    def run(self, *command: str) -> str:
+        with self.spawn(*command) as process:
+            printed, _ = process.communicate()
+        equal(process.returncode, 0, f"exit code of {command} in {self.name}")
+        return printed
+
+    def state(self) -> str:
+        status = self.run("posthouse", "ctl", "--silent", "cluster_status", "name", "state")
+        return dict(line.split("\t") for line in status.splitlines())[f"rabbit@{self.name}"]
+
+
+@contextlib.contextmanager
+def running(containers: list[Container], names: list[str]) -> Iterator[None]:
+    """Meanwhile the containers are a cluster, and their addresses have these names."""
+    lines = (f"{container.host.address} {name}\n" for container, name in zip(containers, names, strict=True))
+    with tempfile.NamedTemporaryFile("w") as file, contextlib.ExitStack() as stack:
+        file.writelines(lines)
+        file.flush()
+        hosts.run("mount", "--bind", file.name, "/etc/hosts")
+        stack.callback(hosts.run, "umount", "/etc/hosts")
+        for container in containers:
+            # Otherwise a name in that file has only its first address.
+            process = stack.enter_context(container.spawn("env", "RESOLV_MULTI=on", "posthouse"))
+            stack.callback(process.kill)
+        for container in containers:
+            container.run("posthouse", "ctl", "await_online_nodes", str(len(containers)))
+            equal(container.state(), "member", f"state of {container.name}")
+        yield
+
+
+def compose(machines: list[hosts.Host]) -> None:
     services = yaml.safe_load((PACKAGING / "compose.yml").read_text())["services"]
-    return {name: service["environment"] for name, service in services.items()}
+    placed = zip(machines, services.values(), strict=True)
+    with running([Container(host, one["hostname"], one["environment"]) for host, one in placed], list(services)):
+        print("ok compose")
 
 
-def in_kubernetes():
-    """The environment of each container of a pod."""
+def kubernetes(machines: list[hosts.Host]) -> None:
     documents = yaml.safe_load_all((PACKAGING / "kubernetes.yml").read_text())
-    pods = [document["spec"]["template"]["spec"] for document in documents if document["kind"] == "StatefulSet"]
-    containers = [container for pod in pods for container in pod["containers"]]
-    return {
-        container["name"]: {one["name"]: one.get("value", "of a secret") for one in container["env"]}
-        for container in containers
-    }
+    [pods] = [document["spec"] for document in documents if document["kind"] == "StatefulSet"]
+    [spec] = pods["template"]["spec"]["containers"]
+    settings = {one["name"]: one.get("value", "of a secret") for one in spec["env"]}
+    containers = [Container(machines[at], f"posthouse-{at}", settings) for at in range(pods["replicas"])]
+    with running(containers, [pods["serviceName"]] * len(containers)):
+        first = containers[0]
+        until(lambda: is_ready(first, spec), "a ready pod", seconds=PATIENCE_SECONDS)
+        first.run(*spec["lifecycle"]["preStop"]["exec"]["command"])
+        equal((first.state(), is_ready(first, spec)), ("drained", False), "a pod that is about to stop")
+        print("ok kubernetes")
 
 
-def in_image():
-    """The environment that the image sets."""
-    return dict(re.findall(r"(POSTHOUSE__\w+)=(\S+)", (PACKAGING / "Dockerfile").read_text()))
+def is_ready(container: Container, spec: dict[str, Any]) -> bool:
+    probe = spec["readinessProbe"]["httpGet"]
+    [port] = [one["containerPort"] for one in spec["ports"] if one["name"] == probe["port"]]
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with contextlib.suppress(OSError), direct.open(f"http://{container.host.address}:{port}{probe['path']}"):
+        return True
+    return False
 
 
-def main():
-    """Asks the broker for the settings that it would run with."""
-    for place, containers in {"compose": in_compose(), "kubernetes": in_kubernetes()}.items():
-        for name, settings in containers.items():
-            environment = {**in_image(), **settings}
-            shown = subprocess.run(
-                [os.environ["POSTHOUSE"], "config"], env=environment, capture_output=True, text=True, check=True
-            )
-            equal(shown.stderr, "", f"warnings about {name}")
-            equal(sorted(re.findall(r"# env (\w+);", shown.stdout)), sorted(environment), f"settings of {name}")
-            print(f"ok {place}: {name}")
+def main() -> None:
+    hosts.isolate()
+    hosts.connect()
+    with tempfile.TemporaryDirectory(prefix="posthouse-containers-") as directory, contextlib.ExitStack() as stack:
+        machines = [hosts.Host(number, pathlib.Path(directory)) for number in (1, 2, 3)]
+        for host in machines:
+            stack.callback(host.close)
+        compose(machines)
+        kubernetes(machines)
 
 
 if __name__ == "__main__":

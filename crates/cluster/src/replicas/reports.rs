@@ -84,17 +84,16 @@ impl Reports {
 }
 
 impl Replicas {
-    /// The nodes that have replicas of a group, as last reported, or else as placed. Without a placement they are those
-    /// that this node's replica knows, and `None` until it knows any.
-    pub fn members(&self, group: u16) -> Option<GroupMembers> {
-        self.placed_members(group).or_else(|| {
-            let metrics = self.replica(group)?.raft.metrics();
-            let members = GroupMembers::of(&metrics.borrow_watched());
-            (!members.voters.is_empty()).then_some(members)
-        })
+    /// The voters of a group as this node's replica knows them; `None` until that has learnt of its own membership.
+    pub fn voters(&self, group: u16) -> Option<BTreeSet<u64>> {
+        let metrics = self.replica(group)?.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let GroupMembers { voters, learners } = GroupMembers::of(&metrics);
+        (voters.contains(&metrics.id) || learners.contains(&metrics.id)).then_some(voters)
     }
 
-    fn placed_members(&self, group: u16) -> Option<GroupMembers> {
+    /// The nodes that have replicas of a group, as last reported, or else as placed; `None` without a placement.
+    pub fn members(&self, group: u16) -> Option<GroupMembers> {
         let placed = self.context.members.as_ref()?.placed_in(group)?;
         let reported = self.context.reports.last(group).map(|report| report.members);
         Some(reported.unwrap_or(GroupMembers { voters: placed, learners: BTreeSet::new() }))
@@ -102,7 +101,7 @@ impl Replicas {
 
     /// Whether this node is a voter of a group; true without a placement.
     pub fn has_vote(&self, group: u16) -> bool {
-        let placed = self.placed_members(group).zip(self.context.members.as_ref());
+        let placed = self.members(group).zip(self.context.members.as_ref());
         placed.is_none_or(|(group, members)| group.voters.contains(&members.peers.identity().node))
     }
 }

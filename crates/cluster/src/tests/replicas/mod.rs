@@ -516,10 +516,7 @@ fn node_that_has_not_caught_up_is_no_voter() {
     want.send_replace(Some([1, 2, 3, 4].into()));
     commit_on_all(&nodes, GROUPS[0], 1..2);
     for node in &nodes {
-        assert_eq!(
-            node.node().replicas.members(GROUPS[0]).map(|members| members.voters),
-            Some([1, 2, 3].into())
-        );
+        assert_eq!(node.node().replicas.voters(GROUPS[0]), Some([1, 2, 3].into()));
     }
 }
 

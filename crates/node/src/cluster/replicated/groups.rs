@@ -208,7 +208,9 @@ impl Groups {
 
     /// The nodes that have replicas of a group, as far as this node knows.
     pub(crate) fn nodes_of(&self, group: u16) -> ReplicaNodes {
-        self.placing.name(self.replicas.get().and_then(|replicas| replicas.members(group)))
+        let replicas = self.replicas.get();
+        let placed = replicas.and_then(|replicas| replicas.members(group));
+        self.placing.name(placed, || replicas?.voters(group))
     }
 
     /// Whether this node has a complete replica of a group, or the groups are not placed.

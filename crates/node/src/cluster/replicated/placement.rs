@@ -48,11 +48,19 @@ impl Placing {
         self.nodes.get()?.id_of(node)
     }
 
-    /// Names the members of a group. As long as they are unknown, it counts as being on all nodes.
-    pub(super) fn name(&self, members: Option<GroupMembers>) -> ReplicaNodes {
+    /// Names the members of a placed group. Any other group is on all nodes, of which only `voters` count, if known.
+    pub(super) fn name(
+        &self,
+        placed: Option<GroupMembers>,
+        voters: impl FnOnce() -> Option<BTreeSet<u64>>,
+    ) -> ReplicaNodes {
         let Some(nodes) = self.nodes.get() else { return ReplicaNodes::default() };
-        let all = || GroupMembers { voters: nodes.ids(), learners: BTreeSet::new() };
-        let (GroupMembers { voters, learners }, cluster) = (members.unwrap_or_else(all), nodes.cluster());
+        let all = || {
+            let ids = nodes.ids();
+            let voters = voters().unwrap_or_else(|| ids.clone());
+            GroupMembers { learners: &ids - &voters, voters }
+        };
+        let (GroupMembers { voters, learners }, cluster) = (placed.unwrap_or_else(all), nodes.cluster());
         let names = |ids: &BTreeSet<u64>| -> Vec<String> {
             let members = cluster.members.iter().filter(|member| ids.contains(&member.id));
             members.map(|member| member.name.clone()).collect()

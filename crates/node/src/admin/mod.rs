@@ -453,6 +453,7 @@ pub mod mqtt;
 mod parameters;
 pub mod preview;
 pub mod queues;
+pub mod quorum_critical;
 mod relay;
 pub mod relayed;
 mod set_policy;

@@ -20,11 +20,17 @@ impl Broker {
         })
     }
 
-    /// The quorum queues that would have no leader without this node.
-    pub fn queues_that_need_this_node(&self) -> Vec<Arc<QueueHandle>> {
+    /// The quorum queues that would have no majority without this node and the replicas that are behind.
+    pub(crate) fn queues_that_need_this_node(
+        &self,
+        is_behind: impl Fn(u16, &str) -> bool,
+    ) -> Vec<Arc<QueueHandle>> {
+        let own = &self.settings().node_name;
         self.replicated_queues(|groups, group| {
             let nodes = groups.nodes_of(group.get());
-            nodes.voters.contains(&self.settings().node_name) && self.count_online(&nodes) <= nodes.majority
+            let takes_over =
+                |node: &&String| *node != own && self.is_online(node) && !is_behind(group.get(), node);
+            nodes.voters.contains(own) && nodes.voters.iter().filter(takes_over).count() < nodes.majority
         })
     }
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::admin::{AdminError, cluster};
+use posthouse_node::admin::{AdminError, cluster, quorum_critical};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -48,7 +48,7 @@ pub(super) fn run(shared: &Shared, command: &Command) -> Result<Value, Failure> 
         Command::AwaitOnlineNodes { count } => await_online_nodes(shared, count)?,
         Command::JoinCluster { node } => join_cluster(shared, node)?,
         Command::ForgetClusterNode { node } => forget_cluster_node(shared, node)?,
-        Command::CheckIfNodeIsQuorumCritical {} => match shared.broker.queues_that_need_this_node().len() {
+        Command::CheckIfNodeIsQuorumCritical {} => match quorum_critical::queues(broker).len() {
             0 => Value::Null,
             queues => {
                 let problem =

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use posthouse_model::text::pattern::Pattern;
+use posthouse_node::admin::quorum_critical;
 use posthouse_node::queue::handle::{QueueDefinition, QueueHandle};
 use serde_json::{Value, json};
 
@@ -14,7 +15,7 @@ const NEEDED: &str = "There are quorum queues that would lose their quorum if th
 const NOT_LED: &str = "There are quorum queues without an elected leader";
 
 pub(super) fn needed(call: &Call<'_>) -> Answer {
-    fails_for(call, NEEDED, &call.broker().queues_that_need_this_node())
+    fails_for(call, NEEDED, &quorum_critical::queues(call.broker()))
 }
 
 pub(super) fn led(call: &Call<'_>) -> Answer {

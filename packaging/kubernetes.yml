@@ -48,7 +48,8 @@ spec:
     metadata:
       labels: {app: posthouse}
     spec:
-      terminationGracePeriodSeconds: 300
+      # Half of it for the hook below.
+      terminationGracePeriodSeconds: 600
       # Its variables look like settings.
       enableServiceLinks: false
       securityContext: {runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001}

@@ -42,7 +42,7 @@ async fn watch(members: Arc<MembershipManager>) {
                      network",
                     minority.reason()
                 ),
-                None => info!("this node reaches a majority of the cluster again"),
+                None => info!("this node reaches a majority of the cluster and of each group again"),
             }
         }
         drop(broker);

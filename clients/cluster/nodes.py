@@ -142,7 +142,12 @@ class Node:
         """Unless it is patient, the client gives up a node that is silent or blocks it."""
         limits = {"heartbeat": 0} if patient else {"heartbeat": 5, "blocked_connection_timeout": 30}
         parameters = pika.ConnectionParameters(self.host.address, socket_timeout=2, stack_timeout=5, **limits)
-        return pika.BlockingConnection(parameters)
+        try:
+            return pika.BlockingConnection(parameters)
+        except ValueError as error:  # pika's word for a connection that is reset just after it was accepted.
+            if not isinstance(error.__context__, OSError):
+                raise
+            raise ConnectionResetError(str(error)) from error
 
     def serves(self) -> bool:
         with contextlib.suppress(*FAILURES), self.connect():

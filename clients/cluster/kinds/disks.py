@@ -58,7 +58,14 @@ def away_for_longer_than_the_log(scene: Scene) -> None:
         with cluster.channel(scene.other()) as channel:
             publish(channel, queue, bodies[40:])
             taken = [cluster.until(lambda: take_one(channel, queue), f"a message of {queue}") for _ in range(20)]
-            publish(channel, ballast, [BALLAST] * (5 * LOG_KEEP_BYTES // len(BALLAST)))
+            missed = [file for node in scene.others for file in (node.data / "wal").glob("*.log")]
+            true(missed, "expected files of the log")
+
+            def is_purged() -> bool:
+                publish(channel, ballast, [BALLAST] * (LOG_KEEP_BYTES // len(BALLAST)))
+                return not any(file.exists() for file in missed)
+
+            cluster.until(is_purged, "checkpoints to purge what the node has missed")
         copied = scene.node.listen_for("installed a snapshot")
         scene.node.start()
         cluster.until(copied, "a copy of the queues")

@@ -1,10 +1,13 @@
 //! Scheduled messages, which the nodes replicate.
 
 use std::collections::BTreeSet;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::thread;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use posthouse_testkit::calls::{Consume, persistent};
-use posthouse_testkit::{FieldValue, Method, Peer, Properties, Publish, Queue, expect_method, table};
+use posthouse_testkit::{
+    Broker, FieldValue, Method, Peer, Properties, Publish, Queue, expect_method, table, text,
+};
 
 use super::Cluster;
 use super::replicated::quorum;
@@ -112,4 +115,45 @@ fn nodes_that_schedule_at_once_share_one_schedule_that_any_node_lists_and_cancel
     cluster.nodes[2].ctl(&["delete_vhost", "/"]);
     cluster.nodes[1].ctl(&["add_vhost", "/"]);
     assert_eq!(ALL.map(listed), ["", "", ""]);
+}
+
+#[test]
+fn starting_node_moves_and_expires_nothing_before_it_has_joined() {
+    const DELAY_MS: u16 = 2000;
+    const UNUSED_MS: u16 = 8000;
+    let mut cluster = Cluster::start();
+    let mut peer = confirming(&cluster, 0);
+    peer.declare(1, &quorum("orders"));
+    let arguments = table([
+        ("x-message-ttl", FieldValue::I32(DELAY_MS.into())),
+        ("x-dead-letter-exchange", text("")),
+        ("x-dead-letter-routing-key", text("orders")),
+    ]);
+    peer.declare(1, &Queue { arguments, ..Queue::durable("classic") });
+    super::publish(&mut peer, "", "classic", "expired");
+    // It stays on its node, because the binding comes later.
+    let headers = Some(table([("x-delay", FieldValue::I32(DELAY_MS.into()))]));
+    let properties = Properties { headers, ..persistent() };
+    peer.publish_with(1, &Publish { properties, body: b"due", ..Publish::to("amq.direct", "late") });
+    peer.confirmed_up_to(1, 2);
+    peer.bind(1, "orders", "amq.direct", "late");
+    let arguments = table([("x-expires", FieldValue::I32(UNUSED_MS.into()))]);
+    peer.declare(1, &Queue { arguments, ..Queue::durable("unused") });
+    cluster.nodes.iter_mut().for_each(Broker::kill);
+    thread::sleep(Duration::from_millis(DELAY_MS.into()));
+
+    thread::scope(|scope| {
+        let (first, others) = cluster.nodes.split_first_mut().unwrap();
+        scope.spawn(|| {
+            first.start_again();
+            first.peer().declare(1, &Queue::passive("unused"));
+        });
+        thread::sleep(Duration::from_millis(UNUSED_MS.into()));
+        others.iter_mut().for_each(|node| _ = scope.spawn(|| node.start_again()));
+    });
+    let (mut consumer, mut found) = (cluster.nodes[1].peer(), BTreeSet::new());
+    eventually(|| {
+        found.extend(consumer.drain(1, "orders"));
+        found.iter().eq(["due", "expired"]).then_some(())
+    });
 }

@@ -1,9 +1,13 @@
 //! The nodes of the cluster that a broker belongs to.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use crate::broker::Broker;
 use crate::cluster::nodes::{Membership, Nodes};
+use crate::cluster::replicated::groups::Groups;
+use crate::queue::expiry;
+use crate::queue::update::update;
 
 impl Broker {
     /// Joins a cluster. The ids of new queues identify the node that created them.
@@ -13,6 +17,36 @@ impl Broker {
         for vhost in self.vhosts().list() {
             vhost.change(|inner| inner.topology.store_all());
         }
+    }
+
+    /// Lets messages and queues expire, and scheduled messages, dead letters and events move, at the end of a node's
+    /// start. No client could use a queue before, so the time until an unused one expires begins now.
+    pub fn finish_joining(&self) {
+        for queue in self.vhosts().all_queues().filter(|queue| queue.definition.group.is_none()) {
+            update(self.services(), &queue, |state, effects| expiry::begin_lease(effects, &queue, state));
+        }
+        // It is set once.
+        let _ = self.has_joined.set(());
+    }
+
+    /// Holds up a thread that changes queues by itself until [`Self::finish_joining`]. Until then routes are
+    /// outdated, and messages for a replicated queue would enter only this node's replica. Returns false if the broker
+    /// ends first.
+    pub(crate) fn await_cluster(broker: &Weak<Self>) -> bool {
+        const PAUSE: Duration = Duration::from_millis(20);
+        while let Some(broker) = broker.upgrade() {
+            if broker.has_joined.get().is_some()
+                || !broker.services().groups().is_some_and(Groups::are_shared)
+            {
+                return true;
+            }
+            if broker.workers().are_stopping() {
+                break;
+            }
+            drop(broker);
+            std::thread::sleep(PAUSE);
+        }
+        false
     }
 
     /// Whether the broker is a node of a cluster.

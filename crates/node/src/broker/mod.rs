@@ -113,6 +113,8 @@ pub struct Broker {
     pub(crate) remainders: OfCluster<Remainders>,
     /// Queues grouped by their leader, in a cluster.
     pub(crate) shards: OfCluster<Shards>,
+    /// Set when a starting node has the cluster's definitions, and its replicas run.
+    has_joined: OfCluster<()>,
     /// The definitions that all nodes have, in a cluster.
     pub(crate) shared: OfCluster<Weak<Definitions>>,
     /// Handles cluster membership changes.
@@ -170,6 +172,7 @@ impl Broker {
             forwarding: OfCluster::new(),
             remainders: OfCluster::new(),
             shards: OfCluster::new(),
+            has_joined: OfCluster::new(),
             membership: OfCluster::new(),
             shared: OfCluster::new(),
         }

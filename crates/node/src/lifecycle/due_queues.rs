@@ -22,6 +22,9 @@ const CONGESTED_PAUSE: Duration = Duration::from_millis(10);
 pub(crate) fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
     let (timers, weak) = (broker.services().timers().due(), Arc::downgrade(broker));
     broker.workers().spawn("expiry", move |stopping| {
+        if !Broker::await_cluster(&weak) {
+            return;
+        }
         while let Some(due) = timers.wait() {
             let Some(broker) = weak.upgrade() else { return };
             for queue in due {

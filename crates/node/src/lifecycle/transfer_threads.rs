@@ -15,6 +15,9 @@ const CONGESTED_PAUSE: Duration = Duration::from_millis(5);
 pub(super) fn start_dead_letters(broker: &Arc<Broker>, inbox: Receiver<Request>) -> std::io::Result<()> {
     let (weak, mut worker) = (Arc::downgrade(broker), dead_letters::Worker::new(inbox));
     let thread = std::thread::Builder::new().name("dead-letter".into()).spawn(move || {
+        if !Broker::await_cluster(&weak) {
+            return;
+        }
         while worker.take_requests() {
             let Some(broker) = weak.upgrade() else { return };
             if !worker.work(broker.mover()) {
@@ -34,6 +37,9 @@ pub(super) fn start_schedules(broker: &Arc<Broker>) -> std::io::Result<()> {
     let (weak, waker) = (Arc::downgrade(broker), broker.schedule_waker().clone());
     let mut worker = schedule::worker::Worker::new(broker.services());
     broker.workers().spawn("schedule", move |stopping| {
+        if !Broker::await_cluster(&weak) {
+            return;
+        }
         while let Some(schedules) = waker.schedules() {
             let Some(broker) = weak.upgrade() else { return };
             let may_step = || {

@@ -255,6 +255,7 @@ impl Prepared {
             wait_for_groups(broker);
         }
         broker.start_converting().map_err(text)?;
+        broker.finish_joining();
         node.serve_nodes(broker, NodeSettings { zone, replicas });
         tracing::info!(node = own_name, nodes = directory.ids().len(), "joined the cluster");
         Ok(node)

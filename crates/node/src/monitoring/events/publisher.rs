@@ -46,7 +46,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
     let (sender, receiver) = sync_channel(WAITING_MAX);
     let weak = Arc::downgrade(broker);
     let thread = std::thread::Builder::new().name("events".into()).spawn(move || {
-        let mut is_running = true;
+        let mut is_running = Broker::await_cluster(&weak);
         while is_running && let Ok(first) = receiver.recv() {
             let mut batch = Vec::new();
             for message in std::iter::once(first).chain(receiver.try_iter().take(BATCH_MAX - 1)) {

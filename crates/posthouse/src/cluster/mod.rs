@@ -215,6 +215,7 @@ impl Prepared {
         let (want, wanted) = watch::channel(None);
         let shared = SharedOptions::new(wanted.clone());
         let group = share_definitions(broker, &runtime, (&definitions, &shared), &peers, &file)?;
+        remote::serve(broker, &peers, &directory);
         // A node that has joined later initializes no groups.
         let founders = if cluster.is_as_made { directory.ids() } else { BTreeSet::new() };
         let is_first = founders.first() == Some(&file.id());

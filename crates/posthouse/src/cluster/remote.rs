@@ -24,14 +24,18 @@ pub(super) fn start(
 ) -> io::Result<()> {
     let wire: Arc<dyn Wire> =
         Arc::new(Links { handle: handle.clone(), peers: peers.clone(), nodes: nodes.clone() });
-    broker.start_shards(&wire, boot)?;
+    broker.start_shards(&wire, boot)
+}
+
+/// Lets other nodes use the queues of this one. Their requests may need to catch up on definitions, so those must be
+/// shared by now.
+pub(super) fn serve(broker: &Arc<Broker>, peers: &Peers, nodes: &Directory) {
     let arriving: Arc<dyn Service> =
         Arc::new(Arriving { broker: Arc::downgrade(broker), nodes: nodes.clone() });
     let of_lanes = [kind::CALL, kind::WELCOME, kind::BATCH, kind::ANSWERS];
     for kind in of_lanes.into_iter().chain([kind::REQUESTS, kind::DELIVERIES, kind::NOTICES]) {
         peers.serve(kind, arriving.clone());
     }
-    Ok(())
 }
 
 struct Links {

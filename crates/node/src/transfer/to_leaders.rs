@@ -16,7 +16,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 
 impl Transfer<'_> {
     /// Sends a group's messages to the leaders of its replicated targets and waits until they are accepted. The other
-    /// targets remain in the group. Returns false if the broker is stopping: the next start moves the messages again.
+    /// targets remain in the group. Returns false if the broker is stopping: the next start moves the messages again,
+    /// marked as redelivered.
     pub(super) fn hand_to_leaders(&self, group: &mut Group) -> bool {
         let mut led = Vec::new();
         if group.targets.iter().any(|(queue, _)| queue.is_shared_schedule()) {
@@ -54,6 +55,10 @@ impl Transfer<'_> {
         }
         while session.answered() < last {
             if !session.wait_at_most(INTERVAL) && self.mover.workers.are_stopping() {
+                if let Some(source) = self.source.lock().machine.queue().filter(|_| self.mode != Mode::Copied)
+                {
+                    group.ranges.iter().for_each(|&(_, last)| source.maybe_moved(last));
+                }
                 return false;
             }
         }

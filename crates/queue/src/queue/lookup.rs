@@ -90,6 +90,18 @@ mod tests {
     }
 
     #[test]
+    fn interrupted_move_counts_as_a_delivery_in_its_backlog_only() {
+        let mut queue = Queue::default();
+        push(&mut queue, 0, &[50]);
+        let first = push(&mut queue, 9, &[70, 60, 80]);
+        queue.claim(first, first + 1, &mut Vec::new());
+        assert_eq!(queue.delivered_before_start().count(), 0);
+        queue.maybe_moved(first + 1);
+        queue.maybe_moved(first);
+        assert!(queue.delivered_before_start().eq([first + 2]));
+    }
+
+    #[test]
     fn messages_of_each_backlog_are_found() {
         let mut queue = Queue::default();
         push(&mut queue, 0, &[50, 40]);

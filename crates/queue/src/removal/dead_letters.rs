@@ -136,6 +136,14 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.in_backlog(backlog_of(first), |backlog, common| backlog.claim(first, last, claimed, common));
     }
 
+    /// Notes that a move which a stop has interrupted may have reached its target. After the next start the messages up
+    /// to `last` count as [delivered before](Self::delivered_before_start).
+    pub fn maybe_moved(&mut self, last: Seq) {
+        self.in_backlog(backlog_of(last), |backlog, _| {
+            backlog.redelivered_below = backlog.redelivered_below.max(last + 1);
+        });
+    }
+
     /// Returns whether messages wait to be moved that were not tried yet.
     pub fn has_untried_dead_letters(&self) -> bool {
         self.has_in_line(Line::New)

@@ -40,8 +40,9 @@ class Container:
             true(key in settings, f"expected {key} for {name}")
             settings[key] = str(volume / file)
         self.environment = {"PATH": f"{volume}:{os.environ['PATH']}", **settings}
-        known = re.findall(r"# env (\w+);", self.run("posthouse", "config"))
-        equal(sorted(known), sorted(settings), f"settings of {name}")
+        shown = subprocess.run(["posthouse", "config"], env=self.environment, capture_output=True, text=True, check=True)
+        equal(shown.stderr, "", f"warnings about {name}")
+        equal(sorted(re.findall(r"# env (\w+);", shown.stdout)), sorted(settings), f"settings of {name}")
 
     def spawn(self, *command: str) -> subprocess.Popen[str]:
         named = ["unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', self.name, *command]

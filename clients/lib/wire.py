@@ -150,9 +150,9 @@ class Packet:
 class Peer:
     """A connection. `version` is the protocol level: 3, 4 or 5."""
 
-    def __init__(self, port, version=5):
+    def __init__(self, port, version=5, host="127.0.0.1", timeout=TIMEOUT_SECONDS):
         self.version = version
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT_SECONDS)
+        self.socket = socket.create_connection((host, port), timeout=timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.buffer = b""
 

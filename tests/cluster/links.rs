@@ -1,7 +1,6 @@
 //! How nodes find each other, and encrypt their links.
 
-use posthouse_testkit::process::Process;
-use posthouse_testkit::{Options, free_address, program};
+use posthouse_testkit::{Options, program};
 
 use super::Cluster;
 use super::replicated::{await_confirm, publish, quorum};
@@ -30,11 +29,7 @@ fn nodes_are_found_by_name_and_refuse_one_without_certificates() {
     await_confirm(&mut peer, 1);
     assert_eq!(cluster.nodes[1].peer().drain(1, "orders"), ["encrypted"]);
 
-    let mut command = program();
-    command.args(["serve", "--amqp", &free_address(), "--http", "off", "--mqtt", "off", "--metrics", "off"]);
-    command.arg("--data-dir").arg(directory.path().join("plain"));
-    let flags = cluster.options_of("rabbit-4@test", 0).listeners;
-    let plain = Process::spawn(command.args(flags.iter().flat_map(|(flag, value)| [flag, value.as_str()])));
+    let plain = cluster.start_stranger(&directory.path().join("plain"), &[]);
     let member = &*cluster.nodes[0].process();
     for (process, text) in [
         (&plain, "the other does not"),

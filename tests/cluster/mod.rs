@@ -23,6 +23,7 @@ mod transient;
 mod versions;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Stdio;
 use std::thread;
 
@@ -79,6 +80,25 @@ impl Cluster {
         let options = (1..).zip(&addresses).map(options).enumerate();
         let options: Vec<_> = options.map(|(node, options)| change(node, options)).collect();
         Self { nodes: start_all(&options), options, _secret: secret }
+    }
+
+    /// Starts a fourth node on the default settings, without waiting until it is accepted.
+    fn start_stranger(&self, data_dir: &Path, environment: &[(&str, &str)]) -> Process {
+        let mut command = program();
+        command.args([
+            "serve",
+            "--amqp",
+            &free_address(),
+            "--http",
+            "off",
+            "--mqtt",
+            "off",
+            "--metrics",
+            "off",
+        ]);
+        command.envs(environment.iter().copied()).arg("--data-dir").arg(data_dir);
+        let flags = self.options_of("rabbit-4@test", 0).listeners;
+        Process::spawn(command.args(flags.iter().flat_map(|(flag, value)| [flag, value.as_str()])))
     }
 
     /// Waits until the command prints a line with this text on every running node.

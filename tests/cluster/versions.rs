@@ -1,7 +1,6 @@
 //! Clusters in which a node speaks an earlier protocol version.
 
-use posthouse_testkit::process::Process;
-use posthouse_testkit::{Options, Queue, free_address, program};
+use posthouse_testkit::{Options, Queue};
 
 use super::Cluster;
 use super::replicated::{await_confirm, publish, quorum};
@@ -47,11 +46,8 @@ fn new_features_wait_for_the_last_upgrade_and_then_lock_out_earlier_versions() {
     await_confirm(&mut peer, 3);
     assert_eq!(scheduled(&cluster), [2, 1]);
 
-    let (directory, mut command) = (tempfile::tempdir().unwrap(), program());
-    command.args(["serve", "--amqp", &free_address(), "--http", "off", "--mqtt", "off", "--metrics", "off"]);
-    command.env(PROTOCOL_MAX, EARLIER).arg("--data-dir").arg(directory.path());
-    let flags = cluster.options_of("rabbit-4@test", 0).listeners;
-    let old = Process::spawn(command.args(flags.iter().flat_map(|(flag, value)| [flag, value.as_str()])));
+    let directory = tempfile::tempdir().unwrap();
+    let old = cluster.start_stranger(directory.path(), &[(PROTOCOL_MAX, EARLIER)]);
     for process in [&old, &*cluster.nodes[0].process()] {
         eventually(|| process.stderr().contains("too many versions apart").then_some(()));
     }

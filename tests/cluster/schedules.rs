@@ -118,6 +118,22 @@ fn nodes_that_schedule_at_once_share_one_schedule_that_any_node_lists_and_cancel
 }
 
 #[test]
+fn due_message_whose_queue_is_gone_is_dropped_and_holds_up_no_other() {
+    let cluster = Cluster::start();
+    let (mut peer, due_ms) = (confirming(&cluster, 0), now_ms() + 2000);
+    for queue in ["gone", "orders"] {
+        peer.declare(1, &quorum(queue));
+    }
+    schedule(&mut peer, "gone", due_ms, "dropped");
+    schedule(&mut peer, "orders", due_ms, "next");
+    peer.confirmed_up_to(1, 2);
+    peer.delete(1, "gone");
+    peer.consume(1, &Consume::no_ack("orders"));
+    assert_eq!(peer.message(1).text(), "next");
+    eventually(|| cluster.nodes[1].ctl(&["list_scheduled", "id"]).is_empty().then_some(()));
+}
+
+#[test]
 fn starting_node_moves_and_expires_nothing_before_it_has_joined() {
     const DELAY_MS: u16 = 2000;
     const UNUSED_MS: u16 = 8000;

@@ -279,7 +279,8 @@ impl Broker {
 
     /// The parts that move messages between queues.
     pub(crate) fn mover(&self) -> Mover<'_> {
-        Mover { services: &self.services, vhosts: &self.vhosts, shards: &self.shards, workers: &self.workers }
+        let Self { services, vhosts, shards, shared: definitions, workers, .. } = self;
+        Mover { services, vhosts, shards, definitions, workers }
     }
 
     /// Open connections.

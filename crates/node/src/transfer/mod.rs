@@ -7,7 +7,7 @@
 //! states without the log's tail, could contain only half of the move.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use posthouse_model::ids::{Lsn, QueueId, Seq, backlog_of, join};
 use posthouse_model::message::headers::delivery_time;
@@ -23,6 +23,7 @@ use smallvec::SmallVec;
 use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::remote::{Shard, Shards};
 use crate::cluster::replicated::groups::Leadership;
+use crate::cluster::shared::Definitions;
 use crate::queue::capacity::{AwaitsCapacity, Reservations, await_capacity};
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
@@ -54,6 +55,8 @@ pub(crate) struct Mover<'a> {
     pub(crate) vhosts: &'a VirtualHosts,
     /// The leaders of replicated targets, in a cluster.
     pub(crate) shards: &'a OfCluster<Shards>,
+    /// The definitions that all nodes have, in a cluster.
+    pub(crate) definitions: &'a OfCluster<Weak<Definitions>>,
     /// A stop ends the wait for a leader.
     pub(crate) workers: &'a Workers,
 }

@@ -149,6 +149,15 @@ impl Definitions {
         Ok(())
     }
 
+    /// Like [`Self::catch_up`], for as long as it takes, unless the broker stops.
+    pub(crate) fn catch_up_patiently(definitions: &Weak<Self>) {
+        while let Some(definitions) = definitions.upgrade() {
+            if definitions.catch_up().is_ok() || definitions.progress.lock().has_ended() {
+                return;
+            }
+        }
+    }
+
     /// Calls `done` when the broker has everything that was decided before the call.
     fn catch_up_then(&self, done: Notify) {
         let position = self.put(Vec::new(), true);
@@ -315,11 +324,7 @@ impl Definitions {
 impl Broker {
     /// Waits until this node has all definitions that others have now. Does nothing while the broker stops.
     pub(crate) fn catch_up_definitions(&self) {
-        while let Some(definitions) = self.shared.get().and_then(Weak::upgrade) {
-            if definitions.catch_up().is_ok() || definitions.progress.lock().has_ended() {
-                return;
-            }
-        }
+        self.shared.get().into_iter().for_each(Definitions::catch_up_patiently);
     }
 
     /// Whether other nodes may have definitions that this one does not know yet.

@@ -16,6 +16,7 @@ use posthouse_queue::schedule::wheel::place;
 use posthouse_queue::topology::Routed;
 use smallvec::SmallVec;
 
+use crate::cluster::shared::Definitions;
 use crate::queue::handle::DroppedLetters;
 use crate::queue::operations;
 use crate::queue::paging::{READ_AGAIN_AFTER, Unread};
@@ -61,6 +62,8 @@ pub(super) struct Handover<'a> {
     lost: Option<(Destination, DroppedLetters)>,
     /// The last route that other messages may share.
     known: Option<Route>,
+    /// Whether the messages may come from nodes that know later definitions.
+    may_lack_routes: bool,
 }
 
 /// The targets of messages with an exchange and a routing key.
@@ -96,6 +99,7 @@ impl<'a> Handover<'a> {
             unroutable: Vec::new(),
             lost: None,
             known: None,
+            may_lack_routes: schedule.queue.is_shared_schedule(),
         }
     }
 
@@ -181,6 +185,12 @@ impl<'a> Handover<'a> {
         let route = route_of(&record);
         let (targets, traces) = self.find_targets(&record, &route);
         if targets.is_empty() && traces.is_none() {
+            if let Some(definitions) = self.mover.definitions.get()
+                && std::mem::take(&mut self.may_lack_routes)
+            {
+                Definitions::catch_up_patiently(definitions);
+                return self.add(waiting, first_seq, chunk);
+            }
             self.unroutable.push((waiting.seq, waiting.seq));
             self.count_lost(&record);
             return record.len();

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use posthouse_mqtt::packet::{Ack, Connect, Kind, Login, Packet, Publish, PublishHead, Qos, Version, Will};
+use posthouse_mqtt::packet::{
+    Ack, Connect, Kind, Login, Packet, Publish, PublishHead, Qos, Version, Will,
+};
 use posthouse_mqtt::property::{Properties, Property, PropertyWriter};
 use posthouse_mqtt::reason::Reason;
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{Broker, MqttPeer};
 
 use super::Cluster;
+use super::replicated::quorum;
 use crate::management::eventually;
 use crate::mqtt::qos::sent_messages;
 use crate::mqtt::{client, expect};
@@ -211,6 +214,35 @@ fn wills_of_a_killed_node_are_published_once_by_another() {
     cluster.nodes[0].ctl(&["await_online_nodes", "3"]);
     watcher.publish("gone", b"nothing more", Qos::AtMostOnce, 0);
     expect(&mut watcher, "gone", "nothing more");
+}
+
+#[test]
+fn stop_of_a_node_waits_until_the_leaders_have_its_wills() {
+    let mut cluster = start();
+    let mut peer = cluster.nodes[1].peer();
+    // Different nodes lead them.
+    let queues = ["a", "b", "c", "d", "e", "f"];
+    for queue in queues {
+        peer.declare(1, &quorum(queue));
+        peer.bind(1, queue, "amq.topic", "gone");
+    }
+    let names: Vec<_> = (10..60).map(|number| format!("lamp-{number}")).collect();
+    let open = |name: &String| {
+        let (payload, properties) = (name.as_bytes(), Properties::default());
+        let will = Some(Will { topic: "gone", payload, qos: Qos::AtLeastOnce, retain: false, properties });
+        MqttPeer::open(
+            cluster.nodes[0].mqtt_address(),
+            &Connect { will, ..connect(name, Version::V311, true) },
+        )
+    };
+    let lamps: Vec<_> = names.iter().map(open).collect();
+    cluster.nodes[0].stop();
+    drop(lamps);
+    for queue in queues {
+        let mut wills = peer.drain(1, queue);
+        wills.sort_unstable();
+        assert_eq!(wills, names, "in {queue}");
+    }
 }
 
 #[test]

@@ -32,7 +32,7 @@ use crate::queue::services::Services;
 use crate::session::connections::{ConnectionInfo, Connections};
 use crate::session::consuming::deadlines::Deadlines;
 use crate::session::logins::Logins;
-use crate::session::positions::Positions;
+use crate::session::positions::{Awaited, Positions};
 use crate::session::waker::SessionWaker;
 use crate::store::Store;
 use crate::transfer::Mover;
@@ -375,6 +375,21 @@ impl Broker {
                 wal.notify_when_written(needs.written, waker.clone());
             }
             _ => self.store.meta().notify_when_committed(MetaPos(needs.meta), waker.clone()),
+        }
+    }
+
+    /// Waits until positions of a session are passed. The session must have ended: its waker serves only one task.
+    pub async fn until_passed(&self, session: &Arc<SessionWaker>, needs: Positions) {
+        let mut awaited = Awaited::default();
+        loop {
+            let passed = Positions { handed: session.answered(), ..self.passed() };
+            if needs.passed_by(passed) {
+                return;
+            }
+            if let Some(next) = awaited.next(needs, passed) {
+                self.notify_when_passed(next, session);
+            }
+            session.notified().await;
         }
     }
 

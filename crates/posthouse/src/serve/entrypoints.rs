@@ -63,7 +63,7 @@ impl Entrypoints {
             spans.stop(STOP_PATIENCE).await;
         }
         if let Some(mqtt) = mqtt {
-            mqtt.publish_wills();
+            mqtt.publish_wills().await;
             mqtt.broker().store_mqtt_absence();
         }
     }

@@ -17,6 +17,7 @@ use crate::mqtt::counts::Packets;
 use crate::mqtt::retained::{Limits, Retained};
 use crate::mqtt::sys_topics::SysTopics;
 use crate::mqtt::wills::delayed::DelayedWills;
+use crate::mqtt::wills::ending::Ending;
 use crate::mqtt::wills::replicated::ClusterWills;
 
 /// The MQTT settings.
@@ -101,6 +102,7 @@ pub struct Mqtt {
     pub(super) retained: Retained,
     pub(super) wills: DelayedWills,
     pub(super) cluster_wills: ClusterWills,
+    pub(super) ending: Ending,
     pub(super) packets: Packets,
     /// Connections since the broker started.
     pub(super) connects: AtomicU64,
@@ -115,7 +117,7 @@ impl Mqtt {
         let retained = Retained::load(&broker, limits);
         let (clients, newcomers, listeners, wills, packets, connects, sys_topics) = Default::default();
         let rules = Arc::new(settings.rules());
-        let cluster_wills = ClusterWills::default();
+        let (cluster_wills, ending) = Default::default();
         let mqtt = Arc::new(Self {
             broker,
             settings,
@@ -126,6 +128,7 @@ impl Mqtt {
             retained,
             wills,
             cluster_wills,
+            ending,
             packets,
             connects,
             sys_topics,
@@ -149,10 +152,13 @@ impl Mqtt {
         &self.broker
     }
 
-    /// Publishes the delayed wills at shutdown, after all sessions have ended.
-    pub fn publish_wills(&self) {
+    /// Publishes the delayed wills at shutdown, after all sessions have ended. In a cluster, waits for the leaders.
+    pub async fn publish_wills(&self) {
         for will in self.wills.take_all() {
             will.publish(self);
+        }
+        if self.broker.is_in_cluster() {
+            self.ending.finish().await;
         }
     }
 }

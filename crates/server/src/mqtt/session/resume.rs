@@ -345,11 +345,7 @@ impl Session {
         let connection = self.client.info.id;
         if self.stage != Stage::Waiting {
             self.consuming.flush(&self.client);
-            self.publish_will();
-            self.publishing.flush();
-            if let Some(stored) = self.stored_will.take() {
-                stored.remove(&self.client.broker);
-            }
+            self.end_will();
             for deliveries in
                 [Some(&mut self.deliveries), self.exactly_once.deliveries()].into_iter().flatten()
             {

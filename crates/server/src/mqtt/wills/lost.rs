@@ -65,7 +65,7 @@ impl Mqtt {
     fn place_of_lost(&self, key: &ClientKey) -> Option<(Seq, Box<str>)> {
         let all = self.cluster_wills.lock();
         let Latest { number, connection } = all.get(&key.0)?.latest.get(&key.1)?;
-        let is_lost = self.cluster_wills.is_lost(&self.broker, connection);
+        let is_lost = self.cluster_wills.is_lost(&self.broker, connection) && !self.ending.has(connection);
         is_lost.then(|| (*number, connection.clone()))
     }
 

@@ -5,6 +5,7 @@
 //! well.
 
 pub(super) mod delayed;
+pub(super) mod ending;
 mod lost;
 pub(super) mod replicated;
 pub(super) mod stored;
@@ -19,6 +20,7 @@ use posthouse_node::clock::now_ms;
 use posthouse_node::publish::publishing::Publishing;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::ConnectionInfo;
+use posthouse_node::session::positions::Positions;
 use posthouse_node::session::protocol::Protocol;
 use posthouse_node::vhost::VirtualHost;
 use tracing::warn;
@@ -44,23 +46,17 @@ impl DelayedWill {
         if self.is_lost && mqtt.lost_will(&self.key).is_none() {
             return;
         }
-        if let Err(failure) = self.try_to_publish(mqtt) {
+        let published = self.try_to_publish(mqtt);
+        if let Err(failure) = &published {
             warn!(client_id = &*self.key.1, %failure, "will not published");
         }
-        self.discard(mqtt);
-    }
-
-    /// Discards the will without publishing it.
-    fn discard(self, mqtt: &Mqtt) {
-        if let Some(stored) = self.stored {
-            stored.remove(&mqtt.broker);
-        }
+        mqtt.end_will(self.stored, published.as_ref().ok().map(|(client, needs)| (client, *needs)));
     }
 
     /// Handles the client's reconnect; `is_clean` if it asked for a clean start.
     pub(in crate::mqtt) fn client_returned(self, mqtt: &Mqtt, is_clean: bool) {
         // A clean start ends the will's session before the delay is over.
-        if is_clean || self.is_owed { self.publish(mqtt) } else { self.discard(mqtt) }
+        if is_clean || self.is_owed { self.publish(mqtt) } else { mqtt.end_will(self.stored, None) }
     }
 
     /// Schedules the will for publishing after `delay_s`, unless its client reconnects.
@@ -83,7 +79,8 @@ impl DelayedWill {
         });
     }
 
-    fn try_to_publish(&self, mqtt: &Mqtt) -> Result<(), Failure> {
+    /// Returns the client that has published it, and the positions at which it is safe.
+    fn try_to_publish(&self, mqtt: &Mqtt) -> Result<(Client, Positions), Failure> {
         let broker = &mqtt.broker;
         let vhost = broker.vhost(&self.key.0)?;
         let mut access = broker.authorities().access_of(&self.identity, vhost.name())?;
@@ -107,7 +104,7 @@ impl DelayedWill {
             )?;
         }
         publishing.flush();
-        Ok(())
+        Ok((client, publishing.needs()))
     }
 }
 
@@ -152,9 +149,17 @@ fn delay_of(connect: &Connect<'_>) -> u32 {
 }
 
 impl Session {
-    /// Publishes the will, now or later, unless the client has disconnected normally.
-    pub(in crate::mqtt) fn publish_will(&mut self) {
-        let Some(bytes) = self.connect.take() else { return };
+    /// Publishes the will, now or later, unless the client has disconnected normally. Enqueues all messages.
+    pub(in crate::mqtt) fn end_will(&mut self) {
+        let is_published = self.publish_will();
+        self.publishing.flush();
+        let published = is_published.then(|| (&self.client, self.publishing.needs()));
+        self.mqtt.end_will(self.stored_will.take(), published);
+    }
+
+    /// Returns whether a will was due at once.
+    fn publish_will(&mut self) -> bool {
+        let Some(bytes) = self.connect.take() else { return false };
         let mut delay_s = 0;
         if let Ok(connect) = bytes.read()
             && let Some(will) = &connect.will
@@ -182,6 +187,7 @@ impl Session {
             let will = DelayedWill { key, connection, connect: bytes, identity, stored, is_owed, is_lost };
             will.wait(&self.mqtt, delay_s);
         }
+        delay_s == 0
     }
 }
 

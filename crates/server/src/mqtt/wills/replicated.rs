@@ -16,6 +16,8 @@ use posthouse_node::publish::publishing::{Destination, Message, Publishing};
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::operations;
 use posthouse_node::session::client::Client;
+use posthouse_node::session::positions::Positions;
+use posthouse_node::session::waker::SessionWaker;
 use posthouse_node::vhost::VirtualHost;
 use tracing::warn;
 
@@ -108,10 +110,14 @@ impl Known {
     }
 }
 
-/// Cancels a will on all nodes, by storing a tombstone.
-pub(in crate::mqtt) fn end(broker: &Arc<Broker>, queue: &QueueHandle, client_id: &str, connection: &str) {
-    let Ok(vhost) = broker.vhost(&queue.definition.vhost) else { return };
-    let client = Client::operator(broker.clone(), vhost);
+/// Cancels a will on all nodes, by storing a tombstone. Returns its session, and the positions at which it is safe.
+pub(in crate::mqtt) fn end(
+    broker: &Arc<Broker>,
+    queue: &QueueHandle,
+    client_id: &str,
+    connection: &str,
+) -> Option<(Arc<SessionWaker>, Positions)> {
+    let client = Client::operator(broker.clone(), broker.vhost(&queue.definition.vhost).ok()?);
     let (mut header, mut publishing) = (Vec::new(), Publishing::new(&client));
     Properties { delivery_mode: Some(2), ..Properties::default() }.encode(0, &mut header);
     publishing.begin_batch(&client, now_ms());
@@ -121,4 +127,5 @@ pub(in crate::mqtt) fn end(broker: &Arc<Broker>, queue: &QueueHandle, client_id:
         let _ = publishing.store_into(&client, queue, named, Message { header, body: b"" });
     }
     publishing.flush();
+    Some((client.waker().clone(), publishing.needs()))
 }

@@ -20,6 +20,7 @@ use posthouse_node::queue::mqtt_names::WILLS as QUEUE;
 use posthouse_node::queue::operations;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::positions::Positions;
+use posthouse_node::session::waker::SessionWaker;
 use tracing::warn;
 
 use crate::mqtt::clients::ClientKey;
@@ -99,11 +100,20 @@ impl StoredWill {
         Self { queue, place: Place::OfAll(Box::new((client_id, connection))) }
     }
 
-    /// Removes it from the disk.
-    pub(in crate::mqtt) fn remove(self, broker: &Arc<Broker>) {
+    /// The connection of a will that all nodes have.
+    pub(in crate::mqtt) fn connection(&self) -> Option<&str> {
+        match &self.place {
+            Place::Number(_) => None,
+            Place::OfAll(of) => Some(&of.1),
+        }
+    }
+
+    /// Removes it from the disk. For a will that all nodes have, returns the session to wait with, and for what.
+    pub(in crate::mqtt) fn remove(self, broker: &Arc<Broker>) -> Option<(Arc<SessionWaker>, Positions)> {
         match self.place {
             Place::Number(number) => {
                 operations::remove(broker.services(), &self.queue, &[(number, number)]);
+                None
             }
             Place::OfAll(of) => replicated::end(broker, &self.queue, &of.0, &of.1),
         }
@@ -137,6 +147,6 @@ pub(in crate::mqtt) fn find_all(broker: &Arc<Broker>) -> Vec<FoundWill> {
             warn!(vhost = %vhost.name(), %problem, "cannot read some wills");
         }
     }
-    unwanted.into_iter().for_each(|stored| stored.remove(broker));
+    unwanted.into_iter().for_each(|stored| drop(stored.remove(broker)));
     latest.into_values().map(|(_, will)| will).collect()
 }

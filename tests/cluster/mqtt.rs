@@ -1,14 +1,16 @@
 //! MQTT clients of a cluster move between nodes.
 
 use std::collections::BTreeSet;
+use std::thread;
 
 use posthouse_mqtt::packet::{
-    Ack, Connect, Kind, Login, Packet, Publish, PublishHead, Qos, Version, Will,
+    Ack, Connect, Kind, Login, Packet, Publish, PublishHead, Qos, Version, Will, write_ping, write_publish,
 };
 use posthouse_mqtt::property::{Properties, Property, PropertyWriter};
 use posthouse_mqtt::reason::Reason;
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{Broker, MqttPeer};
+use rustix::process::Signal;
 
 use super::Cluster;
 use super::replicated::quorum;
@@ -117,6 +119,37 @@ fn message_that_is_sent_again_to_another_node_is_published_once() {
     writer.publish("t", &2u16.to_be_bytes(), Qos::ExactlyOnce, 5);
     writer.acknowledged(Kind::PubRec, 5);
     assert_eq!(take(&mut reader, 2), [1, 2]);
+}
+
+#[test]
+fn message_that_waited_at_an_unreachable_node_neither_comes_twice_nor_swallows_another() {
+    let mut cluster = start();
+    durable(&cluster.nodes[2], "reader").0.subscribe("t", Qos::AtLeastOnce);
+    let (mut left, _) = durable(&cluster.nodes[0], "writer");
+    publish_once(&mut left, "t", 1);
+    cluster.nodes[1..].iter_mut().for_each(Broker::kill);
+    let head = PublishHead { topic: "t", qos: Qos::ExactlyOnce, id: 2, retain: false, dup: false };
+    left.send(|out| {
+        write_publish(out, &head, Version::V311, &[], 2);
+        out.extend_from_slice(&2u16.to_be_bytes());
+        write_ping(out);
+    });
+    assert!(left.packet(|packet| matches!(packet, Packet::PingResp)));
+    cluster.nodes[0].process().signal(Signal::STOP);
+    thread::scope(|scope| {
+        cluster.nodes[1..].iter_mut().for_each(|node| _ = scope.spawn(|| node.start_again()))
+    });
+    let (mut writer, _) = durable(&cluster.nodes[1], "writer");
+    publish_once(&mut writer, "t", 2);
+    writer.disconnect();
+
+    cluster.nodes[0].process().signal(Signal::CONT);
+    assert_eq!(left.rest(), b"");
+    // On the same node, so that it follows the message that has waited.
+    let (mut writer, _) = durable(&cluster.nodes[0], "writer");
+    writer.publish("t", &3u16.to_be_bytes(), Qos::ExactlyOnce, 2);
+    writer.acknowledged(Kind::PubRec, 2);
+    assert_eq!(take(&mut durable(&cluster.nodes[2], "reader").0, 3), [1, 2, 3]);
 }
 
 #[test]

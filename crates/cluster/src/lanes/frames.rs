@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! 0x20 batch:   epoch | number u64 | oldest unanswered u64 | parts u32 | part x parts | records of all parts |
-//! part:         flags u8 (1 numbered, 2 must enter, 4 failed, 8 moved) | messages u32 | bytes of records u32 |
-//!               queues u32 | queue u64 x queues | failures u32, if failed; since protocol 6 |
-//!               group u16 | term u32, if moved; since protocol 7 |
+//! part:         flags u8 (1 numbered, 2 must enter, 4 failed, 8 moved, 16 connected) | messages u32 |
+//!               bytes of records u32 | queues u32 | queue u64 x queues | failures u32, if failed; since protocol 6 |
+//!               group u16 | term u32, if moved; since protocol 7 | entry u64, if connected; since protocol 8 |
 //! 0x21 welcome: epoch | last batch taken u64 | answers |
 //! 0x22 answers: epoch | answers |
 //! 0x23 call:    boot number u32 |
@@ -27,6 +27,7 @@ const NUMBERED: u8 = 1;
 const MUST_ENTER: u8 = 2;
 const FAILED: u8 = 4;
 const MOVED: u8 = 8;
+const CONNECTED: u8 = 16;
 
 /// Minimum size of a part without its records, of a refusal, and of a queue whose pressure changed.
 const PART_BYTES: usize = 13;
@@ -159,7 +160,8 @@ impl Batch {
             let numbered = if part.is_numbered { NUMBERED } else { 0 };
             let failed = if part.failures > 0 { FAILED } else { 0 };
             let moved = if part.source.is_some() { MOVED } else { 0 };
-            out.put_u8(numbered | failed | moved | if part.must_enter { MUST_ENTER } else { 0 });
+            let connected = if part.connected_at > 0 { CONNECTED } else { 0 };
+            out.put_u8(numbered | failed | moved | connected | if part.must_enter { MUST_ENTER } else { 0 });
             out.put_u32_le(part.count);
             out.put_u32_le(part.records.len() as u32);
             out.put_u32_le(part.queues.len() as u32);
@@ -170,6 +172,9 @@ impl Batch {
             if let Some(Source { group, term }) = part.source {
                 out.put_u16_le(group);
                 out.put_u32_le(term);
+            }
+            if part.connected_at > 0 {
+                out.put_u64_le(part.connected_at);
             }
         }
     }
@@ -185,10 +190,11 @@ impl Batch {
                 0 => None,
                 _ => Some(Source { group: from.try_get_u16_le()?, term: from.try_get_u32_le()? }),
             };
-            Ok((flags, count, bytes as usize, queues, failures, source))
+            let connected_at = if flags & CONNECTED != 0 { from.try_get_u64_le()? } else { 0 };
+            Ok((flags, count, bytes as usize, queues, failures, source, connected_at))
         })?;
         let mut parts = Vec::with_capacity(heads.len());
-        for (flags, count, bytes, queues, failures, source) in heads {
+        for (flags, count, bytes, queues, failures, source, connected_at) in heads {
             if bytes > from.remaining() {
                 return Err(Malformed("more bytes"));
             }
@@ -200,6 +206,7 @@ impl Batch {
                 must_enter: flags & MUST_ENTER != 0,
                 failures,
                 source,
+                connected_at,
                 count,
                 records,
             });
@@ -279,8 +286,8 @@ mod tests {
     fn messages() -> impl Strategy<Value = Messages> {
         let bodies = prop::collection::vec(prop::collection::vec(any::<u8>(), 0..20), 0..5);
         let terms = any::<(bool, bool, Option<(u16, u32)>)>();
-        (prop::collection::vec(any::<u64>(), 0..4), terms, 0..3u32, bodies).prop_map(
-            |(queues, (is_numbered, must_enter, source), failures, bodies)| {
+        (prop::collection::vec(any::<u64>(), 0..4), terms, 0..3u32, 0..3u64, bodies).prop_map(
+            |(queues, (is_numbered, must_enter, source), failures, connected_at, bodies)| {
                 let mut chunk = ChunkBuilder::default();
                 bodies.iter().for_each(|body| chunk.push(0, 0, b"\0\x01q", b"h", body));
                 Messages {
@@ -289,6 +296,7 @@ mod tests {
                     must_enter,
                     failures,
                     source: source.map(|(group, term)| Source { group, term }),
+                    connected_at,
                     count: chunk.count(),
                     records: Bytes::copy_from_slice(chunk.bytes()),
                 }

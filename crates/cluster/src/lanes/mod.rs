@@ -76,6 +76,8 @@ pub struct Messages {
     pub failures: u32,
     /// Present if they are moved out of a replicated queue.
     pub source: Option<Source>,
+    /// The entry of the definitions at which their MQTT client has connected, if it uses QoS 2; otherwise 0.
+    pub connected_at: u64,
     /// How many messages.
     pub count: u32,
     /// Their records, as in a [`Chunk`].
@@ -96,7 +98,8 @@ impl Messages {
     #[cfg(test)]
     pub(crate) fn of_chunk(queues: Arc<[QueueId]>, is_numbered: bool, chunk: Arc<Chunk>) -> Self {
         let (count, records) = (chunk.count(), Self::records_of(chunk));
-        Self { queues, is_numbered, must_enter: false, failures: 0, source: None, count, records }
+        let (must_enter, failures, source, connected_at) = Default::default();
+        Self { queues, is_numbered, must_enter, failures, source, connected_at, count, records }
     }
 
     /// Returns a chunk's records without copying them.

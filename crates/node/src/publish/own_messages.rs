@@ -112,7 +112,22 @@ impl Publishing {
         named: Destination<'_>,
         message: Message<'_>,
     ) -> Result<(), BrokerError> {
-        self.put_into(client, &[queue.id], named, message, (NO_ORIGIN, 0))?;
+        self.store_refusable(client, queue, named, message, NO_ORIGIN)
+    }
+
+    /// Like [`Self::store_into`], for a message that `origin` identifies among refused ones.
+    ///
+    /// # Errors
+    /// As [`Self::store_into`].
+    pub fn store_refusable(
+        &mut self,
+        client: &Client,
+        queue: &QueueHandle,
+        named: Destination<'_>,
+        message: Message<'_>,
+        origin: Origin,
+    ) -> Result<(), BrokerError> {
+        self.put_into(client, &[queue.id], named, message, (origin, 0))?;
         self.uncounted += 1;
         Ok(())
     }

@@ -147,6 +147,12 @@ impl Publishing {
         }
     }
 
+    /// Tells leaders at which entry of the definitions an MQTT client has connected. They refuse its messages with
+    /// QoS 2 after a later connection's [fence](crate::broker::Broker::fence_mqtt_session).
+    pub fn set_connected_at(&mut self, entry: u64) {
+        self.publisher.set_connected_at(entry);
+    }
+
     /// Forgets all routes, because permissions are to be checked again.
     pub fn forget_routes(&mut self) {
         self.routes.forget();

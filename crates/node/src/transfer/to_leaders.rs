@@ -46,6 +46,7 @@ impl Transfer<'_> {
                 must_enter: true,
                 failures: group.failures,
                 source,
+                connected_at: 0,
                 count: group.builder.count(),
                 records: records.clone(),
                 origins: Vec::new(),

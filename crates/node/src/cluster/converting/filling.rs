@@ -233,6 +233,7 @@ impl Filling {
             must_enter: true,
             failures: 0,
             source: None,
+            connected_at: 0,
             count: records.count(),
             records: Bytes::copy_from_slice(records.bytes()),
             origins: Vec::new(),
@@ -259,6 +260,7 @@ impl Filling {
             must_enter: true,
             failures: 0,
             source: None,
+            connected_at: 0,
             count: records.count(),
             records: Bytes::copy_from_slice(records.bytes()),
         };

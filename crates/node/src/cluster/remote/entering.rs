@@ -13,6 +13,7 @@ use crate::clock::now_ms;
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::groups::Groups;
 use crate::publish::Publisher;
+use crate::queue::handle::QueueHandle;
 
 pub(super) struct BatchPublisher {
     group: GroupId,
@@ -29,9 +30,16 @@ impl BatchPublisher {
         Self { group, publisher, pressed: None, terms: BTreeMap::new() }
     }
 
-    /// Publishes a node's batch. The entry with its messages also records the batch's mark and refusals.
-    pub(super) fn enter(&mut self, broker: &Broker, shard: &Shard, (node, turn): (u64, Turn), batch: &Batch) {
-        let Some(groups) = broker.services().groups() else { return };
+    /// Publishes a node's batch. The entry with its messages also records the batch's mark and refusals. Returns
+    /// the queues that have refused messages of an MQTT client's earlier connection.
+    pub(super) fn enter(
+        &mut self,
+        broker: &Broker,
+        shard: &Shard,
+        (node, turn): (u64, Turn),
+        batch: &Batch,
+    ) -> Vec<Arc<QueueHandle>> {
+        let Some(groups) = broker.services().groups() else { return Vec::new() };
         if self.publisher.is_crowded() {
             self.publisher.forget_routes();
         }
@@ -40,15 +48,16 @@ impl BatchPublisher {
             // In log order.
             let mut queues = part.queues.to_vec();
             queues.sort_unstable();
-            self.publisher.slot(&queues, |id| broker.defined_queue(id))
+            (self.publisher.slot(&queues, |id| broker.defined_queue(id)), fence_against(broker, part))
         });
         // Resolved first: waiting for a definition may take as long as an election.
         let slots: Vec<_> = slots.collect();
         groups.hold(self.group);
-        let mut position = 0;
-        for (part, slot) in batch.parts.iter().zip(slots) {
+        let (mut position, mut outdated, mut fences) = (0, Vec::new(), Vec::new());
+        for (part, (slot, fence)) in batch.parts.iter().zip(slots) {
             // Messages for deleted queues are dropped.
             match slot {
+                _ if fence.is_some() => outdated.extend((position as u32..).take(part.count as usize)),
                 Some(slot) if part.source.is_some_and(|source| self.is_deposed(groups, source)) => {
                     let records = with_flags(&part.records, FLAG_MAYBE_DELIVERED).into();
                     self.publisher.append_records(slot, &Messages { records, ..part.clone() }, position);
@@ -56,11 +65,12 @@ impl BatchPublisher {
                 Some(slot) => self.publisher.append_records(slot, part, position),
                 None => {}
             }
+            fences.extend(fence);
             position += u64::from(part.count);
         }
         self.publisher.flush();
         let refused = self.publisher.take_refused().into_iter().map(|(_, position)| position as u32);
-        let mark = turn.mark(refused.collect());
+        let mark = turn.mark(refused.chain(outdated).collect());
         if let Some(mut recorder) = broker.services().recorder() {
             recorder.end_batch(self.group, &mark);
         }
@@ -68,6 +78,7 @@ impl BatchPublisher {
             shard.receiver().press(node, queue);
             self.pressed = Some(queue);
         }
+        fences
     }
 
     /// Whether a later leader may have moved the same messages, while these were on their way.
@@ -84,4 +95,11 @@ impl BatchPublisher {
             self.pressed = None;
         }
     }
+}
+
+/// The queue of marks by which an MQTT client has taken its session from the connection that sent these messages.
+fn fence_against(broker: &Broker, part: &Messages) -> Option<Arc<QueueHandle>> {
+    let queues = (part.connected_at > 0).then_some(&part.queues)?;
+    let mut queues = queues.iter().filter_map(|&id| broker.vhosts().queue_by_id(id));
+    queues.find(|queue| broker.is_fenced_off(queue, part.connected_at))
 }

@@ -1,10 +1,18 @@
-//! An MQTT client ID is in use on only one node of a cluster: connecting to another node closes the earlier connection.
+//! An MQTT client ID is in use on only one node of a cluster: connecting to another node closes the earlier connection,
+//! and fences off what that has left on its way to the leader.
 
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
 
+use posthouse_model::field::FieldValue;
+
 use crate::broker::Broker;
 use crate::cluster::nodes::{About, ClientName};
+use crate::queue::handle::QueueHandle;
+use crate::vhost::VirtualHost;
+
+/// The argument of a session's queue of marks: the entry of the definitions at which its last connection began.
+const FENCE: &str = "x-mqtt-fence";
 
 /// Tracks the MQTT clients connected to this node.
 pub trait MqttClients: Debug + Send + Sync {
@@ -30,6 +38,24 @@ impl Broker {
             // An older node does not respond, and keeps its connections.
             let _ = self.ask_node(node, &order);
         }
+    }
+
+    /// Takes a session's queue of marks from the connections that began before this entry of the definitions. Their
+    /// messages with QoS 2 could arrive after the client has repeated them, and leave marks that swallow later ones.
+    pub fn fence_mqtt_session(&self, vhost: &VirtualHost, marks: &Arc<QueueHandle>, connected_at: u64) {
+        if !self.is_fenced_off(marks, connected_at) {
+            let fence = vec![(FENCE.to_owned(), FieldValue::I64(connected_at as i64))];
+            self.replace_arguments(vhost, marks, &[FENCE], fence);
+        }
+    }
+
+    /// Whether a queue was [taken](Self::fence_mqtt_session) from a connection that began at this entry.
+    pub(super) fn is_fenced_off(&self, queue: &QueueHandle, connected_at: u64) -> bool {
+        let fence = queue.has_marks.then(|| queue.lock().setup.arguments.get(FENCE)?.as_int()).flatten();
+        // One beyond the last entry was imported from another cluster.
+        fence
+            .map(i64::cast_unsigned)
+            .is_some_and(|fence| connected_at < fence && fence <= self.definitions_known())
     }
 
     /// Disconnects clients at another node's request.

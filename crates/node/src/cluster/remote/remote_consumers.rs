@@ -123,18 +123,32 @@ impl Changing<'_> {
     }
 
     /// Hands a queue over to a node's consumer, unless its current owner started later.
-    fn take_over(&mut self, queue: QueueId, node: u64, since: u64) -> Result<(), &'static str> {
-        if let Some(&Owner { slot, since: before }) = self.seats.owners.get(&queue) {
-            if before > since {
-                return Err("a later connection has its session");
-            }
-            if let Some(RemoteConsumer { node, consumer, id, vhost, queue, .. }) = self.seats.remove(slot) {
-                self.broker.remove_consumer(&vhost, &queue, id);
-                self.seats.displaced.push((node, consumer));
-            }
+    fn take_over(&mut self, queue: &QueueHandle, node: u64, since: u64) -> Result<(), &'static str> {
+        let has_later_owner = self.seats.owners.get(&queue.id).is_some_and(|owner| owner.since > since);
+        if has_later_owner || self.broker.is_fenced_off(queue, since) {
+            return Err("a later connection has its session");
         }
-        self.seats.taken_over.push((queue, node));
+        self.displace_owner(queue.id);
+        self.seats.taken_over.push((queue.id, node));
         Ok(())
+    }
+
+    /// Ends an owner that is fenced off. The later connection may never get so far as to take the queue over.
+    pub(super) fn enforce_fence(&mut self, queue: &QueueHandle) {
+        if self.seats.owners.get(&queue.id).is_some_and(|owner| self.broker.is_fenced_off(queue, owner.since))
+        {
+            self.displace_owner(queue.id);
+        }
+    }
+
+    fn displace_owner(&mut self, queue: QueueId) {
+        let owner = self.seats.owners.get(&queue).map(|owner| owner.slot);
+        if let Some(RemoteConsumer { node, consumer, id, vhost, queue, .. }) =
+            owner.and_then(|slot| self.seats.remove(slot))
+        {
+            self.broker.remove_consumer(&vhost, &queue, id);
+            self.seats.displaced.push((node, consumer));
+        }
     }
 
     fn add(
@@ -148,7 +162,7 @@ impl Changing<'_> {
         let vhost = self.broker.vhost(terms.vhost()).map_err(|error| error.to_string())?;
         let since = terms.owns_since();
         if let Some(since) = since {
-            self.take_over(queue.id, node, since)?;
+            self.take_over(&queue, node, since)?;
         }
         let slot = self.seats.free.last().copied().unwrap_or(self.seats.seats.len() as u32);
         let id = self.broker.next_consumer_id();

@@ -136,7 +136,11 @@ impl Serving {
             PeerMessage::Lane(LaneFrame::Batch(batch)) => {
                 let turn = shard.receiver().take(number, &batch);
                 match (turn, &mut self.entering) {
-                    (Ok(Some(turn)), Some(entering)) => entering.enter(broker, shard, (number, turn), &batch),
+                    (Ok(Some(turn)), Some(entering)) => {
+                        for marks in entering.enter(broker, shard, (number, turn), &batch) {
+                            Changing { broker, seats: &mut self.consumers }.enforce_fence(&marks);
+                        }
+                    }
                     // The batch came over an older connection, or too late.
                     (Ok(_), _) => {}
                     (Err(problem), _) => return shard.refuse(from, &problem),
@@ -148,15 +152,11 @@ impl Serving {
                 for (queue, node) in std::mem::take(&mut queues.seats.taken_over) {
                     self.leader.take_over(queue, node, &mut queues);
                 }
-                for (node, consumer) in std::mem::take(&mut queues.seats.displaced) {
-                    self.leader.end(
-                        node,
-                        consumer,
-                        Bytes::from_static(b"another connection has its session"),
-                    );
-                }
             }
             _ => {}
+        }
+        for (node, consumer) in self.consumers.displaced.drain(..) {
+            self.leader.end(node, consumer, Bytes::from_static(b"another connection has its session"));
         }
         if let Some(caller) = self.callers.get_mut(&from.0) {
             caller.lost_since = None;
@@ -235,6 +235,8 @@ impl Serving {
                     left = (*gets == Some(Get::Counted)).then_some(ready);
                 }
                 (TakeEnd::NeedsPageIn, ..) => self.postponed.push(slot),
+                // The leadership has just ended, so the queue only seems empty.
+                _ if queue.lock().machine.is_following() => self.postponed.push(slot),
                 _ => {
                     self.consumers.remove(slot);
                     self.leader.end(node, consumer, Bytes::from_static(b"the queue is empty"));

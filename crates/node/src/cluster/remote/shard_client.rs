@@ -59,6 +59,8 @@ pub(crate) struct Outgoing {
     pub(crate) failures: u32,
     /// See [`Messages`].
     pub(crate) source: Option<Source>,
+    /// See [`Messages`].
+    pub(crate) connected_at: u64,
     /// How many messages.
     pub(crate) count: u32,
     /// Their records.
@@ -262,9 +264,13 @@ impl Shard {
         let (defined, next) = self.lock().wants.take_defined(position);
         // Virtual hosts may be locked for long. Publishers wait for this shard's lock with the log's staging lock held.
         let defined = defined.into_iter().map(|PendingPublish { messages, ticket }| {
-            let Outgoing { queues, is_numbered, must_enter, failures, source, count, records, .. } = messages;
-            let queues = queues.iter().map(|queue| broker.defined_id(queue)).collect();
-            (Messages { queues, is_numbered, must_enter, failures, source, count, records }, ticket)
+            let Outgoing { is_numbered, must_enter, failures, source, connected_at, count, records, .. } =
+                messages;
+            let queues = messages.queues.iter().map(|queue| broker.defined_id(queue)).collect();
+            (
+                Messages { queues, is_numbered, must_enter, failures, source, connected_at, count, records },
+                ticket,
+            )
         });
         let defined: Vec<_> = defined.collect();
         if !defined.is_empty() {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_cluster::consuming::ConsumingFrame;
 use posthouse_cluster::lanes::{LaneFrame, Receiver};
-use posthouse_cluster::peers::{FAILURES, SOURCES};
+use posthouse_cluster::peers::{CONNECTIONS, FAILURES, SOURCES};
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::{Mutex, RwLock};
 use posthouse_queue::delivery::consumers::ConsumerId;
@@ -199,6 +199,9 @@ impl Shard {
             for part in &mut batch.parts {
                 if part.failures > 0 && lacks(FAILURES) {
                     part.failures = 0;
+                }
+                if part.connected_at > 0 && lacks(CONNECTIONS) {
+                    part.connected_at = 0;
                 }
                 part.source.take_if(|_| lacks(SOURCES));
             }

@@ -40,6 +40,8 @@ pub(super) struct Enqueuer {
     pub(super) must_enter: bool,
     /// How often the delivery of the messages has failed in other queues. Only a leader gets such messages.
     pub(super) failures: u32,
+    /// See [`posthouse_cluster::lanes::Messages::connected_at`].
+    pub(super) connected_at: u64,
     /// Effects on the queues, to be carried out when none is locked.
     pub(super) effects: Effects<'static>,
     /// Queues that log all of the messages.
@@ -99,6 +101,7 @@ impl Enqueuer {
             led: Vec::new(),
             must_enter: false,
             failures: 0,
+            connected_at: 0,
             effects: Effects::default(),
             targets: Places::default(),
             partial: Vec::new(),

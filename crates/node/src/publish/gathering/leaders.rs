@@ -42,6 +42,7 @@ impl Enqueuer {
                 must_enter: !slot.tracked,
                 failures: 0,
                 source: None,
+                connected_at: self.connected_at,
                 count,
                 records: records.clone(),
                 origins: slot.origins.clone(),
@@ -76,6 +77,13 @@ impl Publisher {
     /// Creates the publisher of a leader, which enqueues the messages of all sessions to the queues it leads.
     pub(crate) fn of_leader(broker: Arc<Broker>, waker: Arc<SessionWaker>) -> Self {
         Self { is_of_leader: true, ..Self::new(broker, waker) }
+    }
+
+    /// Sets [`Messages::connected_at`] for all later messages.
+    pub(crate) fn set_connected_at(&mut self, entry: u64) {
+        let mut enqueuer = self.take_enqueuer();
+        enqueuer.connected_at = entry;
+        self.enqueuer = Some(enqueuer);
     }
 
     /// Appends a batch that a session has gathered. Their origins are their positions, from `first` on.

@@ -15,6 +15,7 @@ use tracing::warn;
 
 use crate::mqtt::session::Session;
 use crate::mqtt::session::deliver::Delivering;
+use crate::mqtt::session::exactly_once::MARK;
 use crate::mqtt::trace;
 
 /// Pending acknowledgements at which reading from the client stops. It has used all packet identifiers by then.
@@ -168,11 +169,14 @@ impl Session {
         if std::mem::take(&mut self.answers.needs_log) {
             needs.lsn = needs.lsn.max(self.client.broker.appended());
         }
+        // A leader may have answered already.
+        let (passed, refused) = self.client.passed_and_refused();
+        self.note_refused(refused);
         let answers = &mut self.answers;
         let publishes = count_publishes(&answers.undecided);
         self.client.count(Counted::ConfirmWanted, publishes);
         let is_marked = !answers.undecided.iter().any(|answer| answer.needs_mark);
-        if is_marked && answers.decided.is_empty() && needs.passed_by(self.client.passed()) {
+        if is_marked && answers.decided.is_empty() && needs.passed_by(passed) {
             write(&mut self.out.bytes, self.version, &answers.undecided, &mut self.delivering);
             answers.undecided.clear();
             self.note_confirmed(publishes);
@@ -201,6 +205,12 @@ impl Session {
 
     /// Records that full queues refused these messages.
     fn note_refused(&mut self, refused: Vec<Origin>) {
+        if self.is_replicated && refused.contains(&MARK) {
+            // After PUBREL without a mark, the later connection would deliver the message a second time.
+            self.answers = Answers::default();
+            let why = "a later connection has the session".to_owned();
+            return self.client.waker().close(BrokerError::ClosedByOperator(why));
+        }
         // With QoS 0 there is no answer.
         for (_, id) in refused.into_iter().filter(|(_, id)| *id != 0) {
             self.answers.refuse(id as u16);

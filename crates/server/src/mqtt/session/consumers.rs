@@ -56,18 +56,19 @@ pub(in crate::mqtt) struct Delivered {
 /// A session's queue of marks for QoS 2; those of its subscriptions are 0 and 1.
 pub(in crate::mqtt) const MARKS: usize = 2;
 
-/// Begins to consume from a queue. Returns the consumer's slot.
+/// Begins to consume from a queue. `since` is the entry at which the client has connected. Returns the consumer's slot.
 pub(in crate::mqtt) fn consume(
     consuming: &mut Consuming<Feed>,
     client: &Client,
     deliveries: &mut Deliveries,
     (queue, tag): (Arc<QueueHandle>, &str),
     source: Source,
+    since: u64,
 ) -> Result<u32, BrokerError> {
     // Another node may still have the client's previous consumer.
     let is_of_session = !matches!(source, Source::Shared(_) | Source::Named(_));
     let others = match queue.definition.group {
-        Some(_) if is_of_session => Others::Ended { since: client.broker.definitions_known() },
+        Some(_) if is_of_session => Others::Ended { since },
         _ => Others::Allowed,
     };
     let subscription = Subscription {

@@ -18,6 +18,7 @@ use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::message::record::Record;
 use posthouse_mqtt::packet::Kind;
 use posthouse_mqtt::reason::Reason;
+use posthouse_node::publish::Origin;
 use posthouse_node::publish::publishing::{Destination, Message};
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::consuming::Got;
@@ -37,6 +38,9 @@ const RELEASED: &str = "x-mqtt-released";
 
 /// The channel of the marks' consumer, separate from the client's deliveries.
 pub(in crate::mqtt) const CHANNEL: u16 = 1;
+
+/// Identifies marks among refused messages.
+pub(in crate::mqtt) const MARK: Origin = (CHANNEL, 0);
 
 /// The tag of a mark that has not been delivered yet, or does not exist.
 const NO_TAG: u64 = 0;
@@ -155,6 +159,9 @@ impl Session {
             return Ok(queue.clone());
         }
         let queue = self.declare_queue(MARKS)?;
+        if self.client.broker.is_in_cluster() && self.is_replicated {
+            self.client.broker.fence_mqtt_session(&self.client.vhost, &queue, self.connected_at);
+        }
         self.consume_marks(queue)
     }
 
@@ -178,8 +185,18 @@ impl Session {
             // This replica may lag behind the leader.
             Some(_) => marks.is_reading = self.stage == Stage::Resuming,
         }
+        if self.is_replicated {
+            self.publishing.get(&self.client).set_connected_at(self.connected_at);
+        }
         let (consuming, deliveries) = (&mut self.consuming, &mut marks.deliveries);
-        let slot = consume(consuming, &self.client, deliveries, (queue.clone(), "marks"), Source::Marks)?;
+        let slot = consume(
+            consuming,
+            &self.client,
+            deliveries,
+            (queue.clone(), "marks"),
+            Source::Marks,
+            self.connected_at,
+        )?;
         marks.queue = Some((queue.clone(), slot));
         Ok(queue)
     }
@@ -321,8 +338,11 @@ impl Session {
         let Ok(header) = HeaderView::parse(&header) else { return false };
         let named = Destination { exchange: "", routing_key: "", mandatory: false };
         let message = Message { header, body: b"" };
-        let is_stored =
-            self.publishing.get(&self.client).store_into(&self.client, &queue, named, message).is_ok();
+        let is_stored = self
+            .publishing
+            .get(&self.client)
+            .store_refusable(&self.client, &queue, named, message, MARK)
+            .is_ok();
         self.exactly_once.marks().expected += u64::from(is_stored);
         is_stored
     }

@@ -66,7 +66,14 @@ impl Session {
         let terms = Terms { qos, retain_as_published, ids: Vec::from_iter(subscription.id) };
         let member = Member { terms, begins_with_wildcard: shared.filter.starts_with(['+', '#']) };
         let (client, deliveries) = (&self.client, &mut self.deliveries);
-        consume(&mut self.consuming, client, deliveries, (queue, filter), Source::Shared(Box::new(member)))?;
+        consume(
+            &mut self.consuming,
+            client,
+            deliveries,
+            (queue, filter),
+            Source::Shared(Box::new(member)),
+            self.connected_at,
+        )?;
         Ok(())
     }
 

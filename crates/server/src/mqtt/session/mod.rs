@@ -102,6 +102,8 @@ pub(crate) struct Session {
     pub(in crate::mqtt) is_durable: bool,
     /// Whether its queues are replicated.
     pub(in crate::mqtt) is_replicated: bool,
+    /// The entry of the cluster's definitions that orders it among the client's connections; 0 until that is known.
+    pub(in crate::mqtt) connected_at: u64,
     /// Whether it has asked other nodes to forward messages.
     pub(in crate::mqtt) listens: bool,
     pub(in crate::mqtt) publishing: LazyPublishing,
@@ -273,6 +275,7 @@ impl protocol::Session for Session {
             expiry_s: 0,
             is_durable: false,
             is_replicated: false,
+            connected_at: 0,
             listens: false,
             publishing: LazyPublishing::default(),
             headers: None,

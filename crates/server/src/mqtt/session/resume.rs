@@ -132,11 +132,20 @@ impl Session {
             self.mqtt.clients.note_asking(&self.key, true);
             self.gate = self.mqtt.introduce(key, stays, self.client.waker());
         }
-        let is_introduced = self.gate.passed_by(self.client.passed());
-        if is_introduced {
-            self.mqtt.clients.note_asking(&self.key, false);
+        if !self.client.has_passed(self.gate) {
+            return false;
         }
-        is_introduced
+        if self.connected_at == 0 {
+            self.mqtt.clients.note_asking(&self.key, false);
+            self.connected_at = self.client.broker.definitions_known();
+            let name = mqtt_names::of_cluster(mqtt_names::queue_name(&self.key.1, MARKS));
+            if let Some(marks) = self.client.vhost.find_queue(&name).filter(|_| !connect.clean) {
+                self.client.broker.fence_mqtt_session(&self.client.vhost, &marks, self.connected_at);
+                // The marks are read afterwards, so none of an earlier connection is missed.
+                self.wait_for_definitions();
+            }
+        }
+        self.client.has_passed(self.gate)
     }
 
     /// Finds the queues of an earlier connection. A clean start deletes them instead.
@@ -290,7 +299,14 @@ impl Session {
             0 => (Source::AtMostOnce, "qos0"),
             _ => (Source::Acknowledged, "qos1"),
         };
-        consume(&mut self.consuming, &self.client, &mut self.deliveries, (queue, tag), source)?;
+        consume(
+            &mut self.consuming,
+            &self.client,
+            &mut self.deliveries,
+            (queue, tag),
+            source,
+            self.connected_at,
+        )?;
         Ok(())
     }
 

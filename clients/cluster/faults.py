@@ -1,7 +1,7 @@
 """Disturbs a cluster in every way that machines, networks and operators do, while clients publish to quorum queues and
-a stream, at once and for later, consume from them and their dead letters, and declare and delete queues. Checks that
-nothing confirmed is lost, that whatever comes twice says so, that order is kept, that a term has one leader, that all
-nodes have the same queues and messages, and that nobody has to help.
+a stream, at once and for later, consume from them and their dead letters, declare and delete queues, and speak MQTT.
+Checks that nothing confirmed is lost, that whatever comes twice says so, that order is kept, that a term has one
+leader, that all nodes have the same queues and messages, and that nobody has to help.
 
 The broker's binary is in POSTHOUSE, and another release in POSTHOUSE_EARLIER, if there is one. Without options a sample
 of the quick faults is run, and with POSTHOUSE_LONG each fault once. Prints the seed, and after each fault the longest
@@ -28,7 +28,7 @@ from cluster import Cluster  # noqa: E402
 from kinds import disks, members, network, processes  # noqa: E402
 from scene import Scene  # noqa: E402
 from summary import Summary  # noqa: E402
-from work import QUEUE, Clients  # noqa: E402
+from work import OPTIONAL, QUEUE, Clients  # noqa: E402
 
 # It may return a remark on what happened.
 Fault = Callable[[Scene], str | None]
@@ -71,9 +71,8 @@ SLOW: list[Fault] = [
     members.forgotten,
     members.grows_and_shrinks,
 ]
-UPGRADES: list[Fault] = [members.other_release, members.rolling_upgrade]
 if "POSTHOUSE_EARLIER" in os.environ:
-    SLOW += UPGRADES
+    SLOW += [members.other_release, members.rolling_upgrade]
 SAMPLE_ROUNDS = 10
 ROUNDS_PER_AUDIT = 5
 # After which a client that waits for an answer is taken to wait for ever.
@@ -120,6 +119,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="decides the order of the faults")
     parser.add_argument("--only", nargs="+", choices=names, metavar="FAULT", help="run these faults only")
     parser.add_argument("--without", nargs="+", choices=names, metavar="FAULT", default=[], help="leave these out")
+    parser.add_argument("--without-load", nargs="+", choices=OPTIONAL, default=[], help="leave these clients out")
     parser.add_argument("--timed", action="store_true", help="limit pauses: for a release build on a quiet machine")
     options = parser.parse_args()
     is_sample = not (options.rounds or options.hours or options.only or os.environ.get("POSTHOUSE_LONG"))
@@ -147,9 +147,7 @@ def give_up(*_: object) -> None:
 
 
 def run(cluster: Cluster, options: argparse.Namespace) -> None:
-    upgrades = any(fault in UPGRADES for fault in options.faults)
-    print("with upgrades, without scheduled messages" if upgrades else "without upgrades", flush=True)
-    clients = Clients(cluster, random.Random(options.seed), options.pace, schedules=not upgrades)
+    clients = Clients(cluster, random.Random(options.seed), options.pace, options.without_load)
     summary, rounds = Summary(cluster, clients), schedule(options)
     try:
         clients.start()
@@ -198,7 +196,7 @@ def disturb(cluster: Cluster, clients: Clients, fault: Fault, choose: random.Ran
         remark = fault(scene)
         clients.await_confirms()
         scene.wait()
-        clients.await_deliveries(scheduled_too=False)  # They take seconds, and the audit waits for them.
+        clients.await_deliveries(delayed_too=False)  # The audit waits for the others.
         check_nodes(cluster)
     except BaseException as error:
         print(f"FAIL {kind} of {scene.node.name}, begun at {began}: {type(error).__name__}: {error}", flush=True)

@@ -14,7 +14,9 @@ from checks import Failed, equal, true
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
 FOUNDERS = 3
-LINKS = 25672
+LINKS, MQTT = 25672, 1883
+# After which a client gives up its node.
+SILENCE_SECONDS = 5
 # How long anything may take that must happen. It promises no speed: the machine may be busy.
 PATIENCE_SECONDS = 120
 LOG_KEEP_BYTES = 8 << 20
@@ -42,15 +44,23 @@ class Node:
         self.log = directory / f"log-{number}"
         self.log.touch()
         self.checked_bytes = 0
+        # How often its disk has lost something.
+        self.losses = 0
         self.binary = os.environ["POSTHOUSE"]
         self.process: subprocess.Popen[bytes] | None = None
+
+    @property
+    def life(self) -> str:
+        """A name that changes whenever messages which only this node has may be gone."""
+        return f"{self.host.name}-{self.losses}"
 
     def start(self, binary: str | None = None, name: str | None = None) -> None:
         self.binary = binary or os.environ["POSTHOUSE"]
         peers = ",".join(f"{hosts.ADDRESS.format(peer)}:{LINKS}" for peer in range(1, FOUNDERS + 1))
         command = self.host.controlled(
             *(self.binary, "serve", "--data-dir", str(self.data), "--node-name", name or self.name),
-            *("--amqp", f"{self.host.address}:5672", "--http", "off", "--metrics", "off", "--mqtt", "off"),
+            *("--amqp", f"{self.host.address}:5672", "--mqtt", f"{self.host.address}:{MQTT}"),
+            *("--http", "off", "--metrics", "off"),
             *("--cluster", self.host.address, "--cluster-peers", peers, "--cluster-secret-file", str(self.secret)),
         )
         with open(self.log, "a") as log:
@@ -89,6 +99,7 @@ class Node:
     def wipe(self) -> None:
         """The next start is that of a new node."""
         shutil.rmtree(self.data)
+        self.losses += 1
 
     def copy_data(self, to: pathlib.Path) -> None:
         shutil.copytree(self.data, to, ignore=shutil.ignore_patterns("control.sock"))
@@ -140,7 +151,7 @@ class Node:
 
     def connect(self, patient: bool = False) -> pika.BlockingConnection:
         """Unless it is patient, the client gives up a node that is silent or blocks it."""
-        limits = {"heartbeat": 0} if patient else {"heartbeat": 5, "blocked_connection_timeout": 30}
+        limits = {"heartbeat": 0} if patient else {"heartbeat": SILENCE_SECONDS, "blocked_connection_timeout": 30}
         parameters = pika.ConnectionParameters(self.host.address, socket_timeout=2, stack_timeout=5, **limits)
         try:
             return pika.BlockingConnection(parameters)

@@ -36,13 +36,14 @@ class Summary:
         print(f"\n{'fault':<30}{'rounds':>7}{'longest pause of confirms':>27}{'of deliveries':>15}")
         for kind, row in sorted(self.rows.items()):
             print(f"{kind:<30}{row.rounds:>7}{row.confirms:>25.1f} s{row.deliveries:>13.1f} s")
-        ledger, numbered, later = self.clients.ledger, self.clients.numbered, self.clients.reminders
+        print(f"\n{'messages':<30}{'confirmed':>10}{'copies':>10}")
+        for kind, ledger in self.clients.ledgers().items():
+            print(f"{kind:<30}{ledger.confirmed:>10}{ledger.copies:>10}")
         rounds, minutes = sum(row.rounds for row in self.rows.values()), (time.monotonic() - self.began) / 60
         own_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
         print(
-            f"{rounds} faults and {self.audits} comparisons of the replicas in {minutes:.1f} minutes\n"
-            f"{ledger.confirmed} messages, {numbered.confirmed} numbered and {later.confirmed} scheduled ones confirmed, "
-            f"{ledger.copies + numbered.copies + later.copies} redelivered; {self.clients.declarations} queues declared\n"
+            f"\n{rounds} faults and {self.audits} comparisons of the replicas in {minutes:.1f} minutes; "
+            f"{self.clients.declarations} queues declared\n"
             f"after a fault a node had at most {self.disk_bytes >> 20} MiB on disk and {self.memory_bytes >> 20} MiB "
             f"in memory; this program took {own_mib} MiB",
             flush=True,

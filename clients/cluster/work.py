@@ -2,15 +2,17 @@
 
 import collections
 import contextlib
+import functools
 import itertools
 import random
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 
 import pika
 from checks import Failed, true
 from cluster import Cluster
+from devices import READINGS, WILLS, Devices
 from ledger import Ledger, Message, Offsets, Unique
 from nodes import FAILURES, PATIENCE_SECONDS, Node, Refused
 from pika.adapters.blocking_connection import BlockingChannel
@@ -28,6 +30,10 @@ NUMBERED = "payments"
 FULL, DEAD = "brim", "spilled"
 # Gets messages that were scheduled.
 REMINDERS, REMINDER_SECONDS = "reminders", 3
+# Gets the dead letters of each founder's classic queue, which has room for none of the messages scheduled for it.
+RELAYED = "relayed"
+# Their messages take seconds.
+DELAYED = {REMINDERS, RELAYED, WILLS}
 # Unconfirmed messages of the publisher that does not wait for each confirm.
 WINDOW = 20
 # The beginning of the names of queues that are declared and deleted all the time, and how many of them stay.
@@ -35,19 +41,27 @@ PASSING, PASSING_QUEUES = "passing-", 10
 MESSAGES_PER_VISIT = 200
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 QUORUM = {"x-queue-type": "quorum"}
+# What can be left out, as for an earlier release that lacks it.
+OPTIONAL = ("schedules", "relays", "qos1", "qos2", "wills")
 
 Take = Callable[[Basic.Deliver, BasicProperties, str], None]
 
 
+def spilling_into(queue: str) -> dict[str, object]:
+    return {"x-max-length": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue}
+
+
 def declare(channel: BlockingChannel) -> None:
     channel.exchange_declare(EXCHANGE, "fanout", durable=True)
-    for queue in (DEAD, REMINDERS):
+    for queue in (DEAD, REMINDERS, RELAYED, READINGS, WILLS):
         channel.queue_declare(queue, durable=True, arguments=QUORUM)
+    for queue in (READINGS, WILLS):
+        channel.queue_bind(queue, "amq.topic", queue)
     for queue, arguments in {
         QUEUE: QUORUM,
         KEPT: {**QUORUM, "x-max-length": KEPT_MESSAGES, "x-overflow": "drop-head"},
         STREAM: {"x-queue-type": "stream", "x-max-length-bytes": STREAM_BYTES},
-        FULL: {**QUORUM, "x-max-length": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": DEAD},
+        FULL: {**QUORUM, **spilling_into(DEAD)},
     }.items():
         channel.queue_declare(queue, durable=True, arguments=arguments)
         channel.queue_bind(queue, EXCHANGE)
@@ -71,12 +85,11 @@ class Pulse:
 
 
 class Clients:
-    """With `schedules` they schedule messages too, after which earlier releases are refused."""
-
-    def __init__(self, cluster: Cluster, choose: random.Random, pace: float | None, schedules: bool) -> None:
+    def __init__(self, cluster: Cluster, choose: random.Random, pace: float | None, without: Collection[str]) -> None:
         self.cluster, self.choose, self.interval = cluster, choose, 1 / pace if pace else 0
         self.ledger, self.offsets = Ledger(QUEUE, STREAM, DEAD), Offsets()
-        self.bursts, self.reminders, self.schedules = itertools.count(), Ledger(REMINDERS), schedules
+        self.bursts, self.without, self.devices = itertools.count(), without, Devices(cluster, choose)
+        self.reminders, self.relayed = Ledger(REMINDERS), Ledger(RELAYED)
         self.numbered, self.attempts = Ledger(NUMBERED), itertools.count()
         self.last_numbered = self.numbered.send("till")
         self.stored_attempts = Unique("the stored attempt of the numbered message")
@@ -97,8 +110,13 @@ class Clients:
         self.repeat(self.ended, self.consume, QUEUE, self.receive)
         self.repeat(self.ended, self.consume, STREAM, self.read)
         self.repeat(self.ended, self.consume, NUMBERED, self.receive_numbered)
-        self.repeat(self.ended, self.consume, DEAD, self.receive_dead)
-        self.repeat(self.ended, self.consume, REMINDERS, self.receive_reminder)
+        for queue, ledger in {DEAD: self.ledger, REMINDERS: self.reminders, RELAYED: self.relayed}.items():
+            self.repeat(self.ended, self.consume, queue, functools.partial(receive_in_any_order, ledger, queue))
+        self.repeat(self.ended, self.consume, READINGS, self.receive_reading)
+        self.repeat(self.ended, self.consume, WILLS, self.receive_will)
+        if "qos2" not in self.without:
+            self.cluster.until(self.devices.subscribe, "the panel's subscription")
+            self.repeat(self.ended, self.devices.panel)
         self.repeat(self.ended, self.watch_leaders)
 
     def end(self) -> None:
@@ -111,10 +129,20 @@ class Clients:
         self.resting.clear()
         threads = [self.repeat(self.resting, self.publish, home) for home in self.confirms]
         others = [self.publish_numbered, self.publish_ahead, self.declare_and_delete]
-        threads += [self.repeat(self.resting, work) for work in others + [self.schedule] * self.schedules]
+        others += [work for name, works in self.optional().items() if name not in self.without for work in works]
+        threads += [self.repeat(self.resting, work) for work in others]
         yield
         self.resting.set()
         self.cluster.until(lambda: not any(thread.is_alive() for thread in threads), "answers to all publishers")
+
+    def optional(self) -> dict[str, list[Callable[[], None]]]:
+        return {
+            "schedules": [self.schedule],
+            "relays": [functools.partial(self.relay, home) for home in self.cluster.founders],
+            "qos1": [lambda: self.devices.sensor(self.paced(WINDOW, self.interval))],
+            "qos2": [lambda: self.devices.meter(self.paced(WINDOW, self.interval))],
+            "wills": [self.devices.lamp],
+        }
 
     def repeat(self, until: threading.Event, work: Callable[..., None], *arguments: object) -> threading.Thread:
         """Begins a thread that does the work again and again, also when its node has failed."""
@@ -179,14 +207,24 @@ class Clients:
                         return
 
     def schedule(self) -> None:
-        """By this machine's clock, because the nodes' clocks are disturbed."""
         with self.visit() as channel:
-            channel.confirm_delivery()
-            for _ in self.paced(MESSAGES_PER_VISIT, self.interval):
-                message, due = self.reminders.send("calendar"), time.time() + self.choose.uniform(0, REMINDER_SECONDS)
-                properties = BasicProperties(delivery_mode=2, headers={"x-deliver-at": int(1000 * due)})
-                channel.basic_publish("", REMINDERS, str(message), properties)
-                self.reminders.confirm(message)
+            self.publish_for_later(channel, REMINDERS, self.reminders, "calendar")
+
+    def relay(self, home: Node) -> None:
+        """Only this node has the messages until they are due, also while it is down."""
+        queue, publisher = f"relay-{home.host.name}", home.life
+        with self.visit(home) as channel:
+            channel.queue_declare(queue, durable=True, arguments=spilling_into(RELAYED))
+            self.publish_for_later(channel, queue, self.relayed, publisher)
+
+    def publish_for_later(self, channel: BlockingChannel, queue: str, ledger: Ledger, publisher: str) -> None:
+        """By this machine's clock, because the nodes' clocks are disturbed."""
+        channel.confirm_delivery()
+        for _ in self.paced(MESSAGES_PER_VISIT, self.interval):
+            message, due = ledger.send(publisher), time.time() + self.choose.uniform(0, REMINDER_SECONDS)
+            properties = BasicProperties(delivery_mode=2, headers={"x-deliver-at": int(1000 * due)})
+            channel.basic_publish("", queue, str(message), properties)
+            ledger.confirm(message)
 
     def publish_numbered(self) -> None:
         """Begins each visit by repeating its last message, confirmed or not. Attempts differ in a header, which tells
@@ -237,11 +275,12 @@ class Clients:
     def receive(self, method: Basic.Deliver, _: BasicProperties, body: str) -> None:
         self.ledger.receive(QUEUE, Message.parse(body), method.redelivered)
 
-    def receive_dead(self, method: Basic.Deliver, _: BasicProperties, body: str) -> None:
-        self.ledger.receive(DEAD, Message.parse(body), method.redelivered, is_ordered=False)
+    def receive_reading(self, method: Basic.Deliver, _: BasicProperties, body: str) -> None:
+        self.devices.readings.receive(READINGS, Message.parse(body), method.redelivered)
 
-    def receive_reminder(self, method: Basic.Deliver, _: BasicProperties, body: str) -> None:
-        self.reminders.receive(REMINDERS, Message.parse(body), method.redelivered, is_ordered=False)
+    def receive_will(self, _: Basic.Deliver, __: BasicProperties, body: str) -> None:
+        """A will may be published twice when its node fails, so copies are only counted."""
+        self.devices.wills.receive(WILLS, Message.parse(body), redelivered=True)
 
     def read(self, _: Basic.Deliver, properties: BasicProperties, body: str) -> None:
         self.offsets.read(properties.headers["x-stream-offset"], body)
@@ -267,11 +306,11 @@ class Clients:
             where = home.name if home else "any node"
             self.cluster.until(lambda: self.confirms[home].last > since, f"confirms at {where}")
 
-    def await_deliveries(self, scheduled_too: bool = True) -> None:
+    def await_deliveries(self, delayed_too: bool = True) -> None:
         """Returns when everything that is confirmed by now has arrived. It is lost if none of it does for long."""
         missing, since = self.missing(), time.monotonic()
-        if not scheduled_too:
-            missing = {(queue, message) for queue, message in missing if queue != REMINDERS}
+        if not delayed_too:
+            missing = {(queue, message) for queue, message in missing if queue not in DELAYED}
         while missing:
             time.sleep(0.1)
             self.cluster.check()
@@ -282,4 +321,21 @@ class Clients:
                 raise Failed(f"{len(missing)} confirmed messages are lost or stuck: {first}")
 
     def missing(self) -> set[tuple[str, Message]]:
-        return self.ledger.missing() | self.numbered.missing() | self.reminders.missing()
+        lives = {home.life for home in self.cluster.founders}
+        missing = (each for ledger in self.ledgers().values() for each in ledger.missing())
+        return {(queue, message) for queue, message in missing if queue != RELAYED or message.publisher in lives}
+
+    def ledgers(self) -> dict[str, Ledger]:
+        return {
+            "plain": self.ledger,
+            "numbered": self.numbered,
+            "scheduled": self.reminders,
+            "through classic queues": self.relayed,
+            "MQTT with QoS 1": self.devices.readings,
+            "MQTT with QoS 2": self.devices.counts,
+            "wills": self.devices.wills,
+        }
+
+
+def receive_in_any_order(ledger: Ledger, queue: str, method: Basic.Deliver, _: BasicProperties, body: str) -> None:
+    ledger.receive(queue, Message.parse(body), method.redelivered, is_ordered=False)

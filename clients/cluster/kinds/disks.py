@@ -89,6 +89,7 @@ def bit_flips_in_the_log(scene: Scene) -> str:
         scene.cluster.until(lambda: files_with(node.data, bodies[-1]), f"the messages on the disk of {node.name}")
         node.kill()
         flip_bit(scene, files_with(node.data / "wal", bodies[10]), bodies[10])
+        node.losses += 1
         noticed = node.listen_for("damage found")
         node.start()
         scene.cluster.await_members()

@@ -79,6 +79,6 @@ def grows_and_shrinks(scene: Scene) -> None:
         for node in both:
             node.stop()
         scene.clients.await_confirms([remaining])
-        scene.clients.await_deliveries()
+        scene.clients.await_deliveries(delayed_too=False)
         for node in both:
             node.start()

@@ -1,7 +1,7 @@
 //! Deletions at a node that has missed the declaration.
 
 use posthouse_testkit::calls::persistent;
-use posthouse_testkit::{Exchange, FieldTable, Method, Queue};
+use posthouse_testkit::{Exchange, FieldTable, Method, Peer, Queue};
 use rustix::process::Signal;
 
 use super::Cluster;
@@ -60,4 +60,27 @@ fn node_that_has_missed_declarations_deletes_them_under_the_usual_conditions() {
         cluster.none_prints(&[0, 1, 2], &[listing], "missed");
     }
     assert_eq!(ahead.drain(1, "full"), ["stays"]);
+}
+
+#[test]
+fn node_that_has_missed_a_deletion_uses_the_next_classic_queue_of_that_name() {
+    let mut cluster = Cluster::start();
+    let mut home = cluster.nodes[0].peer();
+    let declare = |home: &mut Peer| {
+        home.declare(1, &Queue::durable("orders"));
+        home.declare_exchange(
+            1,
+            &Exchange { durable: true, auto_delete: true, ..Exchange::named("shop", "fanout") },
+        );
+        home.bind(1, "orders", "shop", "");
+    };
+    declare(&mut home);
+    cluster.nodes[2].stop();
+    home.delete(1, "orders");
+    declare(&mut home);
+    cluster.nodes[2].start_again();
+    let mut behind = cluster.nodes[2].peer();
+    super::publish(&mut behind, "shop", "", "new");
+    home.await_counts(1, "orders", (1, 0));
+    assert_eq!(behind.drain(1, "orders"), ["new"]);
 }

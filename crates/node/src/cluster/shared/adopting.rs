@@ -137,9 +137,21 @@ fn put_queue(broker: &Arc<Broker>, key: &[u8], value: &[u8]) -> Result<(), Probl
         return put_replicated_queue(broker, &vhost, id, (definition, setup));
     }
     let home = broker.nodes().home_of(id);
-    let Some(known) = vhost.find_queue(&definition.name) else {
+    let known = vhost.find_queue(&definition.name);
+    let outdated = known.as_ref().filter(|known| is_outdated(broker, known, id));
+    let routes = outdated.map(|outdated| delete_outdated(broker, &vhost, outdated));
+    let Some(known) = known.filter(|_| routes.is_none()) else {
         // A queue of this node was declared before a crash, and the other nodes already knew it.
         let queue = restore_empty(broker, &vhost, id, (definition, setup), None)?;
+        vhost.change(|inner| {
+            for route in routes.iter().flatten() {
+                if inner.topology.restore(route)
+                    && let TopologyChange::PutExchange(exchange) = route
+                {
+                    inner.apply_exchange_policy(&exchange.name);
+                }
+            }
+        });
         home.inspect(|home| broker.forward(queue, home));
         return Ok(());
     };
@@ -176,6 +188,29 @@ fn put_queue(broker: &Arc<Broker>, key: &[u8], value: &[u8]) -> Result<(), Probl
         );
     }
     Ok(())
+}
+
+/// Whether a queue that another node had declared was deleted before its name got this id. A node that is behind
+/// adopts only the last state of a name, so it misses the deletion.
+fn is_outdated(broker: &Broker, known: &QueueHandle, id: QueueId) -> bool {
+    known.id != id && known.definition.group.is_none() && NodeNumber::of(known.id) != broker.nodes().own
+}
+
+/// Deletes such a queue. Returns its bindings, and before them the exchanges that went with them: the next queue may
+/// have the same, and their own deletions are adopted separately.
+fn delete_outdated(broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>) -> Vec<TopologyChange> {
+    let to = DestinationName::Queue(queue.definition.name.clone());
+    let (bindings, mut sources) = vhost.with_topology(|topology| {
+        let bindings = topology.bindings_to(&to);
+        let sources: Vec<_> =
+            bindings.iter().filter_map(|binding| topology.exchange(&binding.source).cloned()).collect();
+        (bindings, sources)
+    });
+    delete_queue(broker, queue);
+    sources.retain(|source| !vhost.has_exchange(&source.name));
+    sources.dedup();
+    let sources = sources.into_iter().map(TopologyChange::PutExchange);
+    sources.chain(bindings.into_iter().map(TopologyChange::PutBinding)).collect()
 }
 
 /// Whether a queue of this node can pass its messages and consumers to one that another node has declared first.

@@ -71,12 +71,8 @@ async function fill(broker) {
   await broker.device('pub', '-r', ...said);
   await broker.device('sub', '-i', EVIL, '--session', '3600', '-t', 'rooms/#', '-c', '1');
   await broker.device('pub', ...said);
-  await takeStatistics(broker, 'last');
-}
-
-/** With so many queues statistics are taken seldom, but anew when a list is asked for and there is another queue. */
-async function takeStatistics(broker, newQueue) {
-  await broker.call('PUT', `queues/%2F/${newQueue}`, { durable: true, arguments: {} });
+  // With so many queues statistics are taken seldom, but anew when a list is asked for and there is another queue.
+  await queue('last');
   await broker.call('GET', 'queues?page=1');
 }
 
@@ -437,7 +433,6 @@ const scenarios = {
     for (const payload of ['a', 'b']) {
       await broker.call('POST', `exchanges/%2F/${EVIL_IN_PATH}/publish`, { routing_key: 'nowhere', payload, payload_encoding: 'string', properties: {} });
     }
-    await takeStatistics(broker, 'after-unroutable');
     await page.goto(`${broker.url}#/`);
     const problem = page.getByRole('listitem').filter({ hasText: `2 messages to ${EVIL} found no queue` });
     await problem.getByRole('link', { name: 'Check its bindings' }).click();

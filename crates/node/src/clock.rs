@@ -2,7 +2,9 @@
 //! Threads that only wait use `Instant`.
 
 use std::sync::LazyLock;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use rustix::time::{ClockId, clock_gettime};
 
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
@@ -24,4 +26,9 @@ pub fn monotonic_us() -> u64 {
 /// Milliseconds of a monotonic clock, for measuring durations.
 pub fn uptime_ms() -> u64 {
     START.elapsed().as_millis() as u64
+}
+
+/// Processor time that the calling thread has used.
+pub(crate) fn thread_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }

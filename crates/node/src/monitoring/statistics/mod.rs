@@ -1,12 +1,12 @@
 //! Statistics of queues, connections and the process. A thread samples them periodically, so that requests for rates,
 //! totals and sorted lists need not lock every queue.
 //!
-//! The thread pauses a hundred times as long as the last sample took, at least a second, so it uses at most 1 % of a
-//! core.
+//! The thread pauses for a hundred times the processor time of the last sample, at least a second, so it uses at most
+//! 1 % of a core. Waiting for a core or a lock does not count, or a busy machine would have no statistics for minutes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::sync::Mutex;
@@ -37,7 +37,7 @@ pub use totals::{ByKind, KindStats, Totals};
 
 /// Shortest pause between two samples.
 const PERIOD: Duration = Duration::from_secs(1);
-/// Length of a pause, in durations of the sample before it.
+/// Length of a pause, as a multiple of the processor time of the sample before it.
 const PAUSE_FACTOR: u32 = 100;
 
 /// With more queues than this, a request does not wait for a new sample, which locks each of them.
@@ -165,10 +165,10 @@ pub(crate) fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
         let mut pause = PERIOD;
         while stopping.pause(pause) {
             let Some(broker) = sampled.upgrade() else { return };
-            let began = Instant::now();
+            let began = clock::thread_time();
             broker.statistics().sample(&broker);
             broker.statistics().forget_channels();
-            pause = (began.elapsed() * PAUSE_FACTOR).max(PERIOD);
+            pause = (clock::thread_time().saturating_sub(began) * PAUSE_FACTOR).max(PERIOD);
         }
     })
 }

@@ -1,4 +1,4 @@
-//! Deletions at a node that has missed the declaration.
+//! Deletions at a node that has missed the declaration, and declarations after a deletion that it has missed.
 
 use posthouse_testkit::calls::persistent;
 use posthouse_testkit::{Exchange, FieldTable, Method, Peer, Queue};
@@ -62,25 +62,61 @@ fn node_that_has_missed_declarations_deletes_them_under_the_usual_conditions() {
     assert_eq!(ahead.drain(1, "full"), ["stays"]);
 }
 
-#[test]
-fn node_that_has_missed_a_deletion_uses_the_next_classic_queue_of_that_name() {
+/// Declares a queue, and an exchange of the same name that is deleted with it.
+fn declare_bound(peer: &mut Peer, name: &str, kind: &str) {
+    peer.declare(1, &if kind == "quorum" { quorum(name) } else { Queue::durable(name) });
+    peer.declare_exchange(
+        1,
+        &Exchange { durable: true, auto_delete: true, ..Exchange::named(name, "fanout") },
+    );
+    peer.bind(1, name, name, "");
+}
+
+/// Replaces queues of all kinds, and an exchange, while a node is away. It also misses so many other changes.
+fn declare_again_while_a_node_is_away(other_changes: u32) {
     let mut cluster = Cluster::start();
-    let mut home = cluster.nodes[0].peer();
-    let declare = |home: &mut Peer| {
-        home.declare(1, &Queue::durable("orders"));
-        home.declare_exchange(
-            1,
-            &Exchange { durable: true, auto_delete: true, ..Exchange::named("shop", "fanout") },
-        );
-        home.bind(1, "orders", "shop", "");
+    let mut ahead = cluster.nodes[0].peer();
+    let kinds = [("classic", "classic"), ("classic", "quorum"), ("quorum", "classic"), ("quorum", "quorum")];
+    let queues = kinds.map(|(old, new)| (format!("{old}-then-{new}"), old, new));
+    for (name, old, _) in &queues {
+        declare_bound(&mut ahead, name, old);
+        super::publish(&mut ahead, name, "", "old");
+        ahead.await_counts(1, name, (1, 0));
+    }
+    ahead.declare(1, &Queue::durable("kept"));
+    let route = |peer: &mut Peer, kind| {
+        peer.declare_exchange(1, &Exchange { durable: true, ..Exchange::named("retyped", kind) });
+        peer.bind(1, "kept", "retyped", "");
     };
-    declare(&mut home);
+    route(&mut ahead, "direct");
     cluster.nodes[2].stop();
-    home.delete(1, "orders");
-    declare(&mut home);
+    for (name, _, new) in &queues {
+        ahead.delete(1, name);
+        declare_bound(&mut ahead, name, new);
+    }
+    ahead.call(1, &Method::ExchangeDelete { exchange: "retyped", if_unused: false, nowait: false });
+    route(&mut ahead, "fanout");
+    for _ in 0..other_changes / 2 {
+        ahead.bind(1, "kept", "amq.direct", "");
+        ahead.unbind(1, "kept", "amq.direct", "");
+    }
     cluster.nodes[2].start_again();
     let mut behind = cluster.nodes[2].peer();
-    super::publish(&mut behind, "shop", "", "new");
-    home.await_counts(1, "orders", (1, 0));
-    assert_eq!(behind.drain(1, "orders"), ["new"]);
+    let names = queues.iter().map(|(name, ..)| (&**name, &**name));
+    for (exchange, queue) in names.chain([("retyped", "kept")]) {
+        super::publish(&mut behind, exchange, "", "new");
+        ahead.await_counts(1, queue, (1, 0));
+        assert_eq!(behind.drain(1, queue), ["new"], "{queue}");
+    }
+}
+
+#[test]
+fn node_that_has_missed_deletions_uses_the_next_queues_of_those_names() {
+    declare_again_while_a_node_is_away(0);
+}
+
+#[test]
+fn node_that_gets_a_snapshot_uses_the_next_queues_of_deleted_names() {
+    // More than the log keeps.
+    declare_again_while_a_node_is_away(10_500);
 }

@@ -7,6 +7,7 @@
 //! change is left alone until that is decided.
 
 mod adopting;
+mod adopting_queues;
 pub(crate) mod conversions;
 pub(crate) mod forwarding;
 pub(crate) mod listeners;
@@ -280,15 +281,19 @@ impl Definitions {
         }
         let besides = changed.filter(|key| !made.contains_key(key)).collect();
         let made = made.into_iter().map(|(key, value)| {
+            if value.is_none() {
+                // This node has deleted it itself.
+                tables.forget_superseded(&key, |_| true);
+            }
             let is_as_made = tables.get(&key) == value.as_ref();
             (key, is_as_made)
         });
-        let mut progress = self.progress.lock();
+        let (made, mut progress) = (made.collect(), self.progress.lock());
         progress.note_overtaking(deleted(&done), Vec::new());
         // These could not be adopted while this node lacked what they belong to.
         let dependents: Vec<_> =
             progress.overtaken().iter().flat_map(|(table, key)| tables.dependents(*table, key)).collect();
-        let (position, mut changed) = progress.decide(made.collect(), besides);
+        let (position, mut changed) = progress.decide(made, besides);
         if !dependents.is_empty() {
             changed.extend(progress.changed_by_others(dependents));
             changed.sort_by_key(|(table, _)| tables::depth(*table));
@@ -301,6 +306,23 @@ impl Definitions {
             self.unadopted.fetch_add(1, Ordering::SeqCst);
             // Without the thread, the process is ending.
             let _ = self.work.send(Work::Adopt(changed));
+        }
+    }
+
+    /// Brings a definition of the broker in line with the tables, unless a local change to it is pending.
+    fn adopt_now(&self, broker: &Arc<Broker>, key: &Key) {
+        if !self.progress.lock().begin_adopting(key) {
+            return;
+        }
+        let tables = self.tables.lock();
+        let (value, superseded) = (tables.get(key).cloned(), tables.superseded(key));
+        drop(tables);
+        adopting::adopt(broker, key, value.as_deref(), &superseded);
+        self.progress.lock().end_adopting();
+        if !superseded.is_empty() {
+            // A deletion is skipped if the name is declared again meanwhile.
+            let kept = adopting_queues::known_queue(broker, &key.1).map(|(_, queue)| queue.id);
+            self.tables.lock().forget_superseded(key, |id| superseded.contains(id) && kept != Some(*id));
         }
     }
 
@@ -399,7 +421,7 @@ fn adopt_all(definitions: &Weak<Definitions>, broker: &Weak<Broker>, work: &Rece
                 continue;
             }
             Work::Delete(queue) => {
-                broker.upgrade().inspect(|broker| adopting::delete_queue(broker, &queue));
+                broker.upgrade().inspect(|broker| adopting_queues::delete_queue(broker, &queue));
                 continue;
             }
             Work::Notify(notify) => {
@@ -408,13 +430,7 @@ fn adopt_all(definitions: &Weak<Definitions>, broker: &Weak<Broker>, work: &Rece
             }
         };
         let (Some(definitions), Some(broker)) = (definitions.upgrade(), broker.upgrade()) else { return };
-        for key in keys {
-            if definitions.progress.lock().begin_adopting(&key) {
-                let value = definitions.tables.lock().get(&key).cloned();
-                adopting::adopt(&broker, &key, value.as_deref());
-                definitions.progress.lock().end_adopting();
-            }
-        }
+        keys.iter().for_each(|key| definitions.adopt_now(&broker, key));
         definitions.unadopted.fetch_sub(1, Ordering::SeqCst);
     }
 }
@@ -471,6 +487,9 @@ impl State for Replicated {
         let (new, mut tables) = (Tables::decode(&copy)?, definitions.tables.lock());
         let created = tables.created_in(&new);
         let ops = tables.replace(new);
+        let mut adopted: Vec<_> = ops.iter().cloned().map(key_of).collect();
+        // A copy does not show what was deleted and declared again. Deleting the rest can remove that here, too.
+        adopted.extend(tables.routes());
         drop(tables);
         let mut progress = definitions.progress.lock();
         progress.note_overtaking(deleted(&ops), created);
@@ -478,7 +497,7 @@ impl State for Replicated {
             progress.decide_through(applied.last_of(definitions.own.0, definitions.own.1));
         self.decided.extend(decided);
         self.changed.extend(changed);
-        self.changed.extend(progress.changed_by_others(ops.iter().cloned().map(key_of).collect()));
+        self.changed.extend(progress.changed_by_others(adopted));
         Some(ops)
     }
 }

@@ -9,7 +9,7 @@
 //! * A conversion replaces a queue, unless that has changed meanwhile.
 //! * Otherwise the last change wins.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 
 use posthouse_model::ids::QueueId;
@@ -60,7 +60,7 @@ pub(super) fn is_shared(table: MetaTable, key: &[u8]) -> bool {
 }
 
 /// Whether a definition may exist only on this node because an earlier release did not share it.
-fn was_own(table: MetaTable, key: &[u8]) -> bool {
+pub(super) fn was_own(table: MetaTable, key: &[u8]) -> bool {
     // Earlier releases had none of the cluster's sessions, of which there may be very many.
     let was_own = |queue: &str| queue.starts_with(FORMERLY_OWN) && !mqtt_names::is_of_cluster(queue);
     match table {
@@ -77,6 +77,9 @@ pub(super) struct Tables {
     all: BTreeMap<Key, Vec<u8>>,
     /// Bindings by the key of their destination: virtual host, kind and name.
     to: BTreeSet<(Vec<u8>, Vec<u8>)>,
+    /// Ids that the names of queues have lost, until that is adopted. A node that is behind adopts only the last state
+    /// of a name, and tells by these a deleted queue from one that has lost a concurrent declaration.
+    superseded: HashMap<Key, Vec<QueueId>>,
 }
 
 impl Tables {
@@ -107,6 +110,29 @@ impl Tables {
 
     pub(super) fn get(&self, key: &Key) -> Option<&Vec<u8>> {
         self.all.get(key)
+    }
+
+    /// Returns the ids that a queue's name has lost.
+    pub(super) fn superseded(&self, key: &Key) -> Vec<QueueId> {
+        self.superseded.get(key).cloned().unwrap_or_default()
+    }
+
+    /// Forgets those of them that the broker no longer has.
+    pub(super) fn forget_superseded(&mut self, key: &Key, is_gone: impl Fn(&QueueId) -> bool) {
+        if let Some(ids) = self.superseded.get_mut(key) {
+            ids.retain(|id| !is_gone(id));
+            if ids.is_empty() {
+                self.superseded.remove(key);
+            }
+        }
+    }
+
+    /// Notes that a definition with this value is gone.
+    fn supersede(&mut self, key: Key, value: &[u8]) {
+        if key.0 == MetaTable::Queues {
+            let id = id_of(&key.1, value);
+            self.superseded.entry(key).or_default().extend(id);
+        }
     }
 
     /// Applies a change. Returns its effects, which may be none or several.
@@ -153,8 +179,9 @@ impl Tables {
     fn replace_queue(&mut self, conversion: &Conversion) -> Option<MetaOp> {
         let (table, key) = (MetaTable::Queues, conversion.queue.clone());
         let value = self.all.get_mut(&(table, key.clone())).filter(|value| conversion.replaces(value))?;
-        *value = conversion.successor();
-        Some(MetaOp::Put { table, key, value: value.clone() })
+        let former = std::mem::replace(value, conversion.successor());
+        self.supersede((table, key.clone()), &former);
+        Some(MetaOp::Put { table, key, value: conversion.successor() })
     }
 
     /// The nodes of the cluster, and those that are gone.
@@ -236,8 +263,19 @@ impl Tables {
             key: key.clone(),
             value: value.clone(),
         }));
-        *self = new;
+        self.to = new.to;
+        for (key, old) in std::mem::replace(&mut self.all, new.all) {
+            if self.get(&key).is_none_or(|new| *new != old && id_of(&key.1, new) != id_of(&key.1, &old)) {
+                self.supersede(key, &old);
+            }
+        }
         ops
+    }
+
+    /// Returns all exchanges, and then all bindings.
+    pub(super) fn routes(&self) -> impl Iterator<Item = Key> {
+        let keys = |table| self.of_table(table).map(move |key| (table, key.to_vec()));
+        keys(MetaTable::Exchanges).chain(keys(MetaTable::Bindings))
     }
 
     /// Encodes all definitions as the changes that create them.
@@ -274,7 +312,8 @@ impl Tables {
         {
             self.to.remove(&(records::key(&[&vhost, &kind, &to]), key.to_vec()));
         }
-        self.all.remove(&(table, key.to_vec())).is_some()
+        let removed = self.all.remove_entry(&(table, key.to_vec()));
+        removed.map(|(key, value)| self.supersede(key, &value)).is_some()
     }
 
     /// Whether a definition may be created or changed, given earlier changes by other nodes.
@@ -500,7 +539,7 @@ mod tests {
         assert_eq!(tables.apply(binding("x")), [], "the exchange is gone");
         assert_eq!(tables.apply(binding("amq.topic")), [binding("amq.topic")]);
         tables.apply(deletion(&vhost()));
-        assert_eq!(tables, Tables::default());
+        assert!(tables.is_empty() && tables.to.is_empty());
         assert_eq!(tables.apply(queue(2)), [], "the virtual host is gone");
     }
 

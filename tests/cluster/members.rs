@@ -10,6 +10,7 @@ use std::thread::{self, JoinHandle};
 use posthouse_testkit::calls::Consume;
 use posthouse_testkit::process::Process;
 use posthouse_testkit::{Broker, Options, Peer, Queue, TIMEOUT, free_address, program};
+use rustix::process::Signal;
 
 use super::Cluster;
 use super::replicated::{await_confirm, publish, quorum};
@@ -211,13 +212,18 @@ fn node_that_is_gone_is_forgotten() {
     assert!(refused.ends_with("start others until most of them do, and try again"), "{refused}");
 }
 
-/// Starts a node on a data directory, and returns what it says before it exits with an error.
-pub(super) fn failed_start(data_dir: &Path, options: &Options) -> String {
+/// Starts a node on a data directory, without waiting for it.
+fn spawn(data_dir: &Path, options: &Options) -> Process {
     let mut command = program();
     command.args(["serve", "--amqp", "127.0.0.1:0", "--http", "off", "--mqtt", "off", "--metrics", "off"]);
     command.arg("--data-dir").arg(data_dir);
     command.args(options.listeners.iter().flat_map(|(flag, value)| [flag, value.as_str()]));
-    let mut process = Process::spawn(command.stdin(Stdio::null()));
+    Process::spawn(command.stdin(Stdio::null()))
+}
+
+/// Starts a node on a data directory, and returns what it says before it exits with an error.
+pub(super) fn failed_start(data_dir: &Path, options: &Options) -> String {
+    let mut process = spawn(data_dir, options);
     assert!(!process.wait(TIMEOUT).success());
     process.stderr()
 }
@@ -246,12 +252,21 @@ fn node_with_a_restored_data_directory_is_refused_however_often_it_starts() {
             .unwrap()
             .success()
     );
+    // Starts that reach no other node do not count either.
+    cluster.nodes[..2].iter_mut().for_each(|node| node.process().signal(Signal::STOP));
+    for _ in 0..2 {
+        let alone = spawn(backup.path(), &cluster.options[2]);
+        eventually(|| alone.stderr().contains("links between nodes are not encrypted").then_some(()));
+    }
+    cluster.nodes[..2].iter_mut().for_each(|node| node.process().signal(Signal::CONT));
     cluster.nodes[2].start_again();
     // Each node that answers it has met this start.
     cluster.nodes[2].ctl(&["await_online_nodes", "3"]);
-    cluster.nodes[2].stop();
 
     let reason = "data directory is an older copy";
+    let beside = failed_start(backup.path(), &cluster.options_of("rabbit-3@test", 0));
+    assert!(beside.contains(reason), "{beside}");
+    cluster.nodes[2].stop();
     for _ in 0..3 {
         let said = failed_start(backup.path(), &cluster.options[2]);
         assert!(said.contains(reason), "{said}");

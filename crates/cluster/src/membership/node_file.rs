@@ -193,6 +193,16 @@ impl NodeFile {
     /// # Errors
     /// The file cannot be read or written, or is damaged.
     pub fn open(dir: &Path) -> Result<Self, NodeFileError> {
+        let file = Self::begin(dir)?;
+        file.record_start()?;
+        Ok(file)
+    }
+
+    /// Like [`Self::open`], but leaves it to [`Self::record_start`] to write.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is damaged.
+    pub fn begin(dir: &Path) -> Result<Self, NodeFileError> {
         let mut file = match Self::load(dir)? {
             Some(file) => file,
             None => {
@@ -203,18 +213,34 @@ impl NodeFile {
             }
         };
         file.boot = file.boot.saturating_add(1);
-        file.store()?;
         Ok(file)
     }
 
-    /// Takes back the start that [`Self::open`] has recorded, so that an outdated directory does not come to look
+    /// Returns when this start is on the disk. Until then the node must make no request: the next start has the same
+    /// number.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn record_start(&self) -> Result<(), NodeFileError> {
+        self.store()
+    }
+
+    /// Fails if [`Self::record_start`] would, as on a full disk.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn check_writable(dir: &Path) -> Result<(), NodeFileError> {
+        Self::load(dir)?.map_or(Ok(()), |file| file.store())
+    }
+
+    /// Takes back the start with this number if it was recorded, so that an outdated directory does not come to look
     /// current by being started often.
     ///
     /// # Errors
     /// As [`Self::open`].
-    pub fn take_back_start(dir: &Path) -> Result<(), NodeFileError> {
-        let Some(mut file) = Self::load(dir)? else { return Ok(()) };
-        file.boot = file.boot.saturating_sub(1);
+    pub fn take_back_start(dir: &Path, boot: u32) -> Result<(), NodeFileError> {
+        let Some(mut file) = Self::load(dir)?.filter(|file| file.boot == boot) else { return Ok(()) };
+        file.boot = boot.saturating_sub(1);
         file.store()
     }
 

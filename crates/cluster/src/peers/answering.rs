@@ -134,7 +134,7 @@ impl Shared {
         let (mut reader, writer) = link.split();
         let (answers, ready) = mpsc::channel::<Frame>(WRITTEN_MAX);
         let read = async {
-            let mut open = FuturesUnordered::new();
+            let (mut open, mut has_asked) = (FuturesUnordered::new(), false);
             loop {
                 let answer = tokio::select! {
                     biased;
@@ -146,6 +146,9 @@ impl Shared {
                             Err(error) => return error,
                         };
                         let (kind, stream) = (question.kind, question.stream);
+                        if kind != PING && !std::mem::replace(&mut has_asked, true) {
+                            self.count_start(node);
+                        }
                         let mut answer = self.answer(node, question);
                         // Polled here so that requests start in order. Without `unconstrained`, tokio's cooperative
                         // budget could suspend this one and let the next overtake it.

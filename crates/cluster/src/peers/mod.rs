@@ -109,8 +109,8 @@ struct Shared {
     tls: Option<NodeTls>,
     /// Outgoing connections.
     lines: Mutex<BTreeMap<(u64, Purpose), Line>>,
-    /// The latest start of each node that has called this process.
-    starts: Mutex<BTreeMap<u64, Start>>,
+    /// The latest starts of each node that has called this process.
+    starts: Mutex<BTreeMap<u64, Starts>>,
     /// The protocol that each node spoke when it was connected last.
     spoken: Mutex<BTreeMap<u64, u16>>,
     services: RwLock<BTreeMap<u8, Arc<dyn Service>>>,
@@ -352,16 +352,21 @@ impl Shared {
             return Err(Refusal::Forgotten);
         }
         let mut starts = self.starts.lock();
-        let connections = match starts.get(&peer.identity.node) {
-            Some(latest) if latest.connections > 0 && latest.process != peer.process => {
+        let (connections, counted) = match starts.get(&peer.identity.node) {
+            Some(latest) if latest.outdates(peer) => return Err(Refusal::Outdated),
+            Some(latest) if latest.connections > 0 && latest.admitted.process != peer.process => {
                 return Err(Refusal::Twin);
             }
-            Some(latest) if latest.outdates(peer) => return Err(Refusal::Outdated),
-            latest => latest.map_or(0, |latest| latest.connections) + 1,
+            latest => latest.map_or((1, None), |latest| (latest.connections + 1, latest.counted)),
         };
-        let start = Start { boot: peer.identity.boot, process: peer.process, connections };
-        starts.insert(peer.identity.node, start);
+        let admitted = Start { boot: peer.identity.boot, process: peer.process };
+        starts.insert(peer.identity.node, Starts { admitted, connections, counted });
         Ok(Caller { node: peer.identity.node, of: Arc::clone(self) })
+    }
+
+    /// Notes that a connected node has made a request.
+    fn count_start(&self, node: u64) {
+        self.starts.lock().entry(node).and_modify(|latest| latest.counted = Some(latest.admitted));
     }
 
     fn dismiss(&self, node: u64) {
@@ -383,15 +388,23 @@ impl Shared {
 }
 
 /// One run of another node.
+#[derive(Clone, Copy)]
 struct Start {
     boot: u32,
     process: [u8; 8],
-    /// Its incoming connections.
-    connections: usize,
 }
 
-impl Start {
+/// The latest runs of another node.
+struct Starts {
+    admitted: Start,
+    /// Its incoming connections.
+    connections: usize,
+    /// The last one that has made a request. Before that, a node may not have recorded its start.
+    counted: Option<Start>,
+}
+
+impl Starts {
     fn outdates(&self, peer: &Peer) -> bool {
-        peer.identity.boot <= self.boot && peer.process != self.process
+        self.counted.is_some_and(|start| peer.identity.boot <= start.boot && peer.process != start.process)
     }
 }

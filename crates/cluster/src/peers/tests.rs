@@ -170,6 +170,23 @@ fn refused_node_receives_the_reason() {
 }
 
 #[test]
+fn start_outdates_others_only_once_it_has_made_a_request() {
+    let listener_of_one = listener();
+    let one = address(&listener_of_one);
+    let node = start(identity(1), "secret", (listener_of_one, &[]), None);
+    let start_two = |peers: &[String]| start(identity(2), "secret", (listener(), peers), None);
+    let unrecorded = start_two(std::slice::from_ref(&one));
+    unrecorded.wait_for(&[1]);
+    unrecorded.runtime.shutdown_background();
+    node.wait_for(&[]);
+
+    let recorded = start_two(std::slice::from_ref(&one));
+    recorded.wait_for(&[1]);
+    recorded.runtime.block_on(recorded.ask(1, "soon")).unwrap();
+    assert_eq!(start_two(&[]).refusal(&one), Refusal::Outdated);
+}
+
+#[test]
 fn node_that_is_called_calls_back_until_it_is_forgotten() {
     let listeners = [listener(), listener()];
     let addresses: Vec<_> = listeners.iter().map(address).collect();

@@ -194,7 +194,7 @@ impl Prepared {
         tls: Option<Arc<Tls>>,
     ) -> Result<Node, String> {
         let runtime = start_threads()?;
-        let mut file = NodeFile::open(&self.data_dir).map_err(text)?;
+        let mut file = NodeFile::begin(&self.data_dir).map_err(text)?;
         let (is_new, is_survivor) = (file.cluster().is_none(), file.forced() == Some(Forced::Begun));
         if is_new && !broker.vhosts().list().is_empty() {
             return Err(has_no_cluster(&self.data_dir));
@@ -280,11 +280,24 @@ impl Prepared {
             boot: file.boot(),
             name: own_name.to_owned(),
         };
+        // Of two nodes, one may still be joining.
+        let needs_others = file.cluster().is_some_and(|cluster| cluster.members.len() > 2);
+        // Earlier releases count a start as soon as they accept it.
+        if needs_others { NodeFile::check_writable(&self.data_dir) } else { file.record_start() }
+            .map_err(text)?;
         let peers = self.link(identity, tls)?;
-        tokio::spawn(exit_when_refused(peers.clone(), self.data_dir.clone()));
+        // Held while the file is written.
+        let data_dir = Arc::new(Mutex::new(self.data_dir.clone()));
+        tokio::spawn(exit_when_refused(peers.clone(), data_dir.clone()));
         file.cluster().inspect(|cluster| call_members(&peers, cluster));
         let cluster =
             forming::join(&peers, file, expected(&self.settings), say_waiting).await.map_err(text)?;
+        if needs_others {
+            // A copy of the data directory would otherwise overtake the original with starts that no node accepts.
+            wait_until_accepted(&peers, &cluster).await;
+            let _writing = data_dir.lock();
+            file.record_start().map_err(text)?;
+        }
         Ok((peers, cluster))
     }
 
@@ -317,6 +330,24 @@ fn call_members(peers: &Peers, cluster: &Cluster) {
     for member in &cluster.members {
         member.address.into_iter().for_each(|address| peers.know(member.id, address));
     }
+}
+
+/// Waits until another node of the cluster has accepted a connection from this one.
+async fn wait_until_accepted(peers: &Peers, cluster: &Cluster) {
+    let belongs = |peer: &Identity| peer.cluster == cluster.id || cluster.member(peer.node).is_some();
+    let (mut changes, mut logged_at) = (peers.changes(), Instant::now());
+    while !peers.connected().iter().any(belongs) {
+        if logged_at.elapsed() >= SAY_AGAIN {
+            say_no_majority(peers);
+            logged_at = Instant::now();
+        }
+        let _ = timeout(SAY_AGAIN, changes.changed()).await;
+    }
+}
+
+fn say_no_majority(peers: &Peers) {
+    let connected: Vec<_> = peers.connected().into_iter().map(|peer| peer.name).collect();
+    tracing::warn!(?connected, "waiting for a majority of the cluster's nodes");
 }
 
 /// Starts this node's replica of the definitions, and routes the broker's changes through it.
@@ -352,14 +383,16 @@ fn say_waiting(reason: &str) {
 
 /// Exits the process when another node refuses this one for good. It has nothing left to decide, and everything it
 /// confirmed is on its disk.
-async fn exit_when_refused(peers: Peers, data_dir: PathBuf) {
-    match peers.refused_for_good().await {
+async fn exit_when_refused(peers: Peers, data_dir: Arc<Mutex<PathBuf>>) {
+    let refusal = peers.refused_for_good().await;
+    let data_dir = data_dir.lock();
+    match refusal {
         Refusal::Forgotten => terminal::warn(format_args!(
             "this node was removed from the cluster: start it with an empty data directory to rejoin as a new node"
         )),
         superseded @ Refusal::Superseded => terminal::warn(format_args!("{superseded}")),
         outdated => {
-            if let Err(problem) = NodeFile::take_back_start(&data_dir) {
+            if let Err(problem) = NodeFile::take_back_start(&data_dir, peers.identity().boot) {
                 terminal::warn(format_args!("{problem}"));
             }
             terminal::warn(format_args!("{outdated}"));
@@ -412,8 +445,7 @@ impl Node {
     fn catch_up(&self) {
         let leader = async {
             while timeout(SAY_AGAIN, self.group.wait_for_leader()).await.is_err() {
-                let connected: Vec<_> = self.peers.connected().into_iter().map(|peer| peer.name).collect();
-                tracing::warn!(?connected, "waiting for a majority of the cluster's nodes");
+                say_no_majority(&self.peers);
             }
         };
         self.runtime.block_on(leader);

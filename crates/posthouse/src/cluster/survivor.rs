@@ -55,7 +55,7 @@ impl Prepared {
         if let Some(obstacle) = obstacle {
             file.set_forced(None).map_err(text)?;
             if matches!(obstacle, Obstacle::Refused(Refusal::Outdated)) {
-                NodeFile::take_back_start(&self.data_dir).map_err(text)?;
+                NodeFile::take_back_start(&self.data_dir, file.boot()).map_err(text)?;
             }
             return Err(format!("force_standalone_boot is cancelled, and has changed nothing: {obstacle}"));
         }

@@ -50,7 +50,7 @@ pub(super) fn put_queue(
     } else {
         put_queue_of_node(broker, &vhost, id, (definition, setup))?;
     }
-    restore_routes(&vhost, &routes);
+    restore_routes(broker, &vhost, &routes);
     Ok(())
 }
 
@@ -76,13 +76,14 @@ fn delete_for_successor(
 }
 
 /// Gives a queue the exchanges and bindings of the one that it has replaced.
-fn restore_routes(vhost: &VirtualHost, routes: &[TopologyChange]) {
+fn restore_routes(broker: &Broker, vhost: &VirtualHost, routes: &[TopologyChange]) {
     for route in routes {
         vhost.change(|inner| {
             if inner.topology.restore(route)
                 && let TopologyChange::PutExchange(exchange) = route
             {
                 inner.apply_exchange_policy(&exchange.name);
+                broker.store().persist(vhost.topology_ops(broker.store(), std::slice::from_ref(route)));
             }
         });
     }
@@ -205,7 +206,7 @@ fn put_replicated_queue(
     if queue.is_shared_schedule() {
         broker.membership().inspect(|membership| membership.require_shared_schedules());
     }
-    restore_routes(vhost, &routes);
+    restore_routes(broker, vhost, &routes);
     Ok(())
 }
 

@@ -23,6 +23,7 @@ mod tests;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -92,8 +93,9 @@ fn carry_out(mut request: Request) -> Result<String, CtlError> {
                 name @ "convert_queue" => {
                     client::ask_for_long(&broker, name, args, &mut || is_converting(&request, &broker))?
                 }
+                "await_online_nodes" => await_online_nodes(&broker, args)?,
                 name => {
-                    if matches!(name, "await_online_nodes" | "join_cluster") {
+                    if name == "join_cluster" {
                         client::wait_for_broker(&broker);
                     }
                     client::ask(&broker, name, args, &[])?
@@ -102,6 +104,20 @@ fn carry_out(mut request: Request) -> Result<String, CtlError> {
             Ok(show(&request, &answer))
         }
     }
+}
+
+/// Waits for the broker, and then for the nodes. The timeout may end the wait before the broker answers.
+fn await_online_nodes(broker: &Target, args: Value) -> Result<Value, CtlError> {
+    let ask = |broker, args| client::ask(broker, "await_online_nodes", args, &[]);
+    let briefly = Target { socket: broker.socket.clone(), timeout: Some(Duration::from_secs(1)) };
+    let wanted = args["count"].as_str().unwrap_or_default().to_owned();
+    client::wait_for_broker(broker);
+    ask(broker, args).map_err(|error| match (&error, ask(&briefly, json!({"count": "1"}))) {
+        (CtlError::State(_), Ok(now)) => {
+            CtlError::State(format!("expected {wanted} nodes online, got {}", now["online"]))
+        }
+        _ => error,
+    })
 }
 
 /// Returns whether the queue is still being converted. Conversion writes all messages that are not yet on disk, which

@@ -341,7 +341,12 @@ fn node_stops_while_messages_arrive_for_it() {
 fn declaration_without_a_majority_blocks_no_other_client() {
     let mut cluster = Cluster::start();
     let mut other = cluster.nodes[0].peer();
-    other.declare(1, &Queue::durable("known"));
+    let declare_known = |peer: &mut Peer| {
+        peer.declare(1, &Queue::durable("known"));
+        peer.declare_exchange(1, &Exchange { durable: true, ..Exchange::named("known", "fanout") });
+        peer.bind(1, "known", "known", "");
+    };
+    declare_known(&mut other);
     cluster.nodes[1].kill();
     cluster.nodes[2].kill();
     let mut peer = cluster.nodes[0].peer();
@@ -349,7 +354,11 @@ fn declaration_without_a_majority_blocks_no_other_client() {
     publish(&mut peer, "", "lonely", "unconfirmed");
     let http = cluster.nodes[0].http();
     eventually(|| (http.ask("GET", "queues/%2F/lonely").1["messages"] == 1).then_some(()));
-    // Queues that were declared before need no majority.
+    // What was declared before needs no majority.
+    eventually(|| (http.ask("GET", "health/checks/is-in-service").0 == 503).then_some(()));
+    declare_known(&mut other);
+    let refused = cluster.nodes[0].ctl_refused(&["--timeout", "3", "await_online_nodes", "3"]);
+    assert!(refused.ends_with("expected 3 nodes online, got 1"), "{refused}");
     other.select_confirms(1);
     publish(&mut other, "", "known", "confirmed");
     assert!(matches!(other.method(1).get(), Method::BasicAck { .. }));

@@ -10,6 +10,7 @@ mod adopting;
 mod adopting_queues;
 pub(crate) mod conversions;
 pub(crate) mod forwarding;
+pub mod known;
 pub(crate) mod listeners;
 pub mod members;
 mod ops;

@@ -38,11 +38,13 @@ const SHARED: [MetaTable; 10] = [
     MetaTable::System,
 ];
 
-/// Prefix of the names of exchanges that every virtual host has. They are not stored.
-const PREDECLARED: &str = "amq.";
-
 /// Prefix of names of queues that were each node's own in earlier releases, whatever they were for.
 const FORMERLY_OWN: &str = "mqtt-";
+
+/// Whether an exchange is one that every virtual host has. They are not stored.
+pub(super) fn is_predeclared(exchange: &str) -> bool {
+    exchange.is_empty() || exchange.starts_with("amq.")
+}
 
 /// Whether all nodes have a definition. Some queues of MQTT are each node's own.
 pub(super) fn is_shared(table: MetaTable, key: &[u8]) -> bool {
@@ -320,9 +322,8 @@ impl Tables {
     fn allows(&self, table: MetaTable, key: &[u8], value: &[u8]) -> bool {
         let has = |table, names: &[&str]| self.all.contains_key(&(table, records::key(names)));
         let has_vhost = |name: &str| has(MetaTable::Vhosts, &[name]);
-        let has_exchange = |vhost: &str, name: &str| {
-            name.is_empty() || name.starts_with(PREDECLARED) || has(MetaTable::Exchanges, &[vhost, name])
-        };
+        let has_exchange =
+            |vhost: &str, name: &str| is_predeclared(name) || has(MetaTable::Exchanges, &[vhost, name]);
         let current = self.all.get(&(table, key.to_vec()));
         match table {
             MetaTable::Permissions => names::<2>(key)

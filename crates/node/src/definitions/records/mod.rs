@@ -418,7 +418,8 @@ pub fn read_next_queue_id(value: &[u8]) -> Result<u64, RecordError> {
     text.parse().map_err(problem).map_err(|problem| RecordError { table: MetaTable::System.name(), problem })
 }
 
-fn binding_key(vhost: &str, binding: &BindingRecord) -> Vec<u8> {
+/// The key of a binding.
+pub(crate) fn binding_key(vhost: &str, binding: &BindingRecord) -> Vec<u8> {
     let kind = match binding.destination {
         DestinationName::Queue(_) => "queue",
         DestinationName::Exchange(_) => "exchange",

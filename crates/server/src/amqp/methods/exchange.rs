@@ -7,6 +7,7 @@ use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::{Name, strip_cr_lf};
+use posthouse_node::cluster::shared::known::Definition;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, sorted_arguments};
 
 use crate::amqp::session::Session;
@@ -22,7 +23,12 @@ impl Session {
                 } else {
                     self.exchange_declare(&name, method)?;
                 }
-                self.reply(number, *nowait, &Method::ExchangeDeclareOk {});
+                self.reply_declared(
+                    number,
+                    *nowait,
+                    &Method::ExchangeDeclareOk {},
+                    Definition::Exchange(&name),
+                );
             }
             Method::ExchangeDelete { exchange, if_unused, nowait } => {
                 self.client.delete_exchange(&strip_cr_lf(exchange), *if_unused)?;
@@ -30,8 +36,13 @@ impl Session {
             }
             Method::ExchangeBind { destination, source, routing_key, nowait, arguments } => {
                 let binding = exchange_binding(source, destination, routing_key, arguments);
-                self.client.bind(&mut self.publishing, binding)?;
-                self.reply(number, *nowait, &Method::ExchangeBindOk {});
+                self.client.bind(&mut self.publishing, binding.clone())?;
+                self.reply_declared(
+                    number,
+                    *nowait,
+                    &Method::ExchangeBindOk {},
+                    Definition::Binding(&binding),
+                );
             }
             Method::ExchangeUnbind { destination, source, routing_key, nowait, arguments } => {
                 let binding = exchange_binding(source, destination, routing_key, arguments);
@@ -60,6 +71,21 @@ impl Session {
             arguments: arguments.clone(),
         };
         self.client.declare_exchange(exchange)
+    }
+
+    /// Like [`Self::reply`], for a definition that may have been there before.
+    pub(super) fn reply_declared(
+        &mut self,
+        number: u16,
+        nowait: bool,
+        method: &Method<'_>,
+        what: Definition<'_>,
+    ) {
+        if !self.client.broker.answers_alone_for(self.client.vhost.name(), what) {
+            self.reply(number, nowait, method);
+        } else if !nowait {
+            self.send(number, method);
+        }
     }
 
     /// Sends the reply to a method that changed definitions. The reply is held until they are persisted.

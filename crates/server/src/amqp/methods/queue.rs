@@ -9,6 +9,7 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::{Name, strip_cr_lf};
 use posthouse_node::broker::declare::{Declared, DeleteIf, QueueDeclaration};
+use posthouse_node::cluster::shared::known::Definition;
 use posthouse_node::vhost::{REPLY_QUEUE, REPLY_QUEUE_PREFIX};
 use posthouse_queue::topology::{BindingRecord, DestinationName, sorted_arguments};
 
@@ -24,16 +25,13 @@ impl Session {
                 let name = declared.0;
                 self.remember_queue(number, &name);
                 let (message_count, consumer_count) = (saturate(declared.1), saturate(declared.2));
-                self.reply(
-                    number,
-                    *nowait,
-                    &Method::QueueDeclareOk { queue: &name, message_count, consumer_count },
-                );
+                let reply = Method::QueueDeclareOk { queue: &name, message_count, consumer_count };
+                self.reply_declared(number, *nowait, &reply, Definition::Queue(&name));
             }
             Method::QueueBind { queue, exchange, routing_key, nowait, arguments } => {
                 let binding = self.queue_binding(number, queue, exchange, routing_key, arguments)?;
-                self.client.bind(&mut self.publishing, binding)?;
-                self.reply(number, *nowait, &Method::QueueBindOk {});
+                self.client.bind(&mut self.publishing, binding.clone())?;
+                self.reply_declared(number, *nowait, &Method::QueueBindOk {}, Definition::Binding(&binding));
             }
             Method::QueueUnbind { queue, exchange, routing_key, arguments } => {
                 let binding = self.queue_binding(number, queue, exchange, routing_key, arguments)?;

@@ -643,6 +643,19 @@ mod tests {
         let copy = Tables::decode(&new.encode()).unwrap();
         assert_eq!(copy, new);
         assert_eq!(old.replace(copy), [deletion(&exchange(ExchangeKind::Fanout)), queue(2)]);
+        let name = (MetaTable::Queues, records::key(&["/", "q"]));
+        assert_eq!(old.superseded(&name), [QueueId(1)]);
+        old.forget_superseded(&name, |_| true);
         assert_eq!(old, new);
+    }
+
+    #[test]
+    fn ids_of_deleted_queues_are_noted_and_those_of_losers_are_not() {
+        let mut tables = tables(&[vhost(), queue(1)]);
+        for op in [queue(2), deletion(&queue(1)), queue(3), deletion(&vhost())] {
+            tables.apply(op);
+        }
+        let name = (MetaTable::Queues, records::key(&["/", "q"]));
+        assert_eq!(tables.superseded(&name), [QueueId(1), QueueId(3)]);
     }
 }

@@ -66,6 +66,7 @@ SLOW: list[Fault] = [
     disks.away_for_longer_than_the_log,
     disks.bit_flips_in_the_log,
     disks.bit_flips_in_a_segment,
+    disks.backup_starts_beside_it,
     disks.copy_starts_beside_it,
     disks.restored_from_a_backup,
     members.forgotten,

@@ -82,10 +82,10 @@ class Node:
         equal(self.process.wait(PATIENCE_SECONDS), code, f"exit code of {self.name}")
         self.process = None
 
-    def start_in_vain(self, reason: str) -> None:
+    def start_in_vain(self, reason: str, name: str | None = None) -> None:
         """Starts a node that must log this reason, and exit."""
         said = self.listen_for(reason)
-        self.start()
+        self.start(name=name)
         self.await_exit(1)
         true(said(), f"expected {self.name} to say why it exits: {reason}")
 

@@ -1,6 +1,7 @@
 """Disks that are full, slow, damaged, lost, or older than they should be."""
 
 import pathlib
+import signal
 import time
 
 from checks import true
@@ -131,12 +132,24 @@ def flip_bit(scene: Scene, files: list[pathlib.Path], body: str) -> None:
         file.write_bytes(file.read_bytes().replace(body.encode(), flipped))
 
 
-def copy_starts_beside_it(scene: Scene) -> None:
-    """On another host. The copy is told why it is refused, and serves nobody."""
+def backup_starts_beside_it(scene: Scene) -> None:
+    """On another host. It exits, however often it is started."""
     node, twin = scene.node, scene.cluster.spares[0]
     node.stop()
     node.copy_data(twin.data)
     node.start()
+    scene.cluster.await_members()
+    for _ in range(3):
+        twin.start_in_vain("data directory is an older copy", name=node.name)
+    twin.wipe()
+
+
+def copy_starts_beside_it(scene: Scene) -> None:
+    """A snapshot of a running node, on another host. It is told why it is refused, and serves nobody."""
+    node, twin = scene.node, scene.cluster.spares[0]
+    node.send(signal.SIGSTOP)
+    node.copy_data(twin.data)
+    node.send(signal.SIGCONT)
     scene.cluster.await_members()
     refused = twin.listen_for("one data directory is a copy of the other")
     twin.start(name=node.name)

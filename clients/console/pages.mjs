@@ -99,6 +99,11 @@ async function barriers(page, where, rules) {
   return violations.map(({ id, nodes }) => `${where}: ${id}: ${nodes.slice(0, 3).map(({ html }) => html).join(' ')}`);
 }
 
+/** A page for another broker, which must not share the cookies as ports do. */
+function newBrowser(page) {
+  return page.context().browser().newPage({ locale: 'en-GB', reducedMotion: 'reduce' });
+}
+
 async function logIn(page, user, password) {
   await page.getByLabel('User').fill(user);
   await page.getByLabel('Password').fill(password);
@@ -356,8 +361,7 @@ const scenarios = {
 
   async 'a cluster shows its leaders, and a node that is down'({ page }) {
     const nodes = await Broker.startCluster(process.env.POSTHOUSE, 3);
-    // In a browser of its own, because ports share their cookies.
-    const own = await page.context().browser().newPage({ locale: 'en-GB', reducedMotion: 'reduce' });
+    const own = await newBrowser(page);
     try {
       const complaints = watch(own);
       const shows = (text, times) => own.getByText(text, { exact: true }).nth(times - 1).waitFor({ timeout: 60_000 });
@@ -429,14 +433,28 @@ const scenarios = {
     await page.getByLabel('Colours').selectOption('');
   },
 
-  async 'the exchange is named whose messages find no queue'({ page, broker }) {
-    for (const payload of ['a', 'b']) {
-      await broker.call('POST', `exchanges/%2F/${EVIL_IN_PATH}/publish`, { routing_key: 'nowhere', payload, payload_encoding: 'string', properties: {} });
+  async 'the exchange is named whose messages find no queue'({ page }) {
+    // With few queues, so that statistics are taken every second.
+    const broker = await Broker.start(process.env.POSTHOUSE);
+    const own = await newBrowser(page);
+    try {
+      const complaints = watch(own);
+      // Without a queue, the overview shows the first steps instead.
+      await broker.call('PUT', 'queues/%2F/orders', { durable: true });
+      await broker.call('PUT', `exchanges/%2F/${EVIL_IN_PATH}`, { type: 'topic' });
+      await own.goto(broker.url);
+      await logIn(own, 'guest', 'guest');
+      for (const payload of ['a', 'b']) {
+        await broker.call('POST', `exchanges/%2F/${EVIL_IN_PATH}/publish`, { routing_key: 'nowhere', payload, payload_encoding: 'string', properties: {} });
+      }
+      const problem = own.getByRole('listitem').filter({ hasText: `2 messages to ${EVIL} found no queue` });
+      await problem.getByRole('link', { name: 'Check its bindings' }).click();
+      await own.getByRole('heading', { name: EVIL }).waitFor();
+      assert.deepEqual(complaints, []);
+    } finally {
+      await own.close();
+      await broker.remove();
     }
-    await page.goto(`${broker.url}#/`);
-    const problem = page.getByRole('listitem').filter({ hasText: `2 messages to ${EVIL} found no queue` });
-    await problem.getByRole('link', { name: 'Check its bindings' }).click();
-    await page.getByRole('heading', { name: EVIL }).waitFor();
   },
 
   async 'a device that vanishes again and again is told from one that left'({ page, broker }) {

@@ -540,7 +540,8 @@ mod tests {
         assert_eq!(tables.apply(binding("x")), [], "the exchange is gone");
         assert_eq!(tables.apply(binding("amq.topic")), [binding("amq.topic")]);
         tables.apply(deletion(&vhost()));
-        assert!(tables.is_empty() && tables.to.is_empty());
+        tables.forget_superseded(&(MetaTable::Queues, records::key(&["/", "q"])), |_| true);
+        assert_eq!(tables, Tables::default());
         assert_eq!(tables.apply(queue(2)), [], "the virtual host is gone");
     }
 

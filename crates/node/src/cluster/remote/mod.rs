@@ -97,6 +97,8 @@ pub(crate) struct Shard {
     /// The batches taken from each node.
     receiver: Arc<Mutex<Receiver>>,
     origins: Arc<Origins>,
+    /// Held by the thread during each turn as the leader.
+    leading: Mutex<()>,
     /// When a client last waited in vain for this node's buffered messages to arrive.
     pub(crate) forwarded_late: Mutex<Option<Instant>>,
     state: Mutex<State>,
@@ -325,6 +327,15 @@ impl Shard {
                 state.must_call = true;
             }
         });
+    }
+
+    /// Waits until the thread no longer acts for a leadership that has ended. What it does to queues that follow has no
+    /// effect, but under the next leadership it would take messages and batches that nobody accounts for.
+    pub(crate) fn await_abdication(&self) {
+        if self.leading.try_lock().is_none() {
+            // The turn may wait for definitions, which other tasks of this thread fetch.
+            tokio::task::block_in_place(|| drop(self.leading.lock()));
+        }
     }
 
     /// Handles a message from a node.

@@ -101,6 +101,14 @@ impl RemoteConsumers {
         Some(seat)
     }
 
+    /// Ends the list with its leadership. Queues forget their consumers when they begin to follow, but not those that
+    /// were added after that, before the shard's thread knew of it.
+    pub(super) fn dismiss(self, broker: &Broker) {
+        for RemoteConsumer { id, vhost, queue, .. } in self.seats.into_iter().flatten() {
+            broker.remove_consumer(&vhost, &queue, id);
+        }
+    }
+
     /// Marks all consumers as ready.
     pub(super) fn list_all(&mut self) {
         self.ready = (0..self.seats.len() as u32).collect();

@@ -81,8 +81,7 @@ impl Serving {
             return;
         }
         self.leads = leads;
-        // Its queues have forgotten their consumers.
-        self.consumers = RemoteConsumers::new(shard);
+        std::mem::replace(&mut self.consumers, RemoteConsumers::new(shard)).dismiss(broker);
         self.postponed.clear();
         (self.entering, self.leader, self.opens_at) = (None, Leader::default(), None);
         if leads.is_none() {
@@ -113,7 +112,8 @@ impl Serving {
             return;
         }
         queues.seats.forget_deleted_queues();
-        let welcome = shard.receiver().welcome(number, boot);
+        // The receiver leads a moment before this thread knows of it, and would take batches that enter no queue.
+        let welcome = self.leads.and_then(|_| shard.receiver().welcome(number, boot));
         if let Some(welcome) = welcome {
             self.leader.welcome(number, boot, welcome.epoch, &mut queues);
             // Sent to another boot, the welcome would answer for messages that this node never received from it.

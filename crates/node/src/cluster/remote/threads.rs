@@ -53,6 +53,7 @@ impl Shards {
             waker,
             receiver,
             origins: Arc::default(),
+            leading: Mutex::default(),
             forwarded_late: Mutex::default(),
             state,
         })
@@ -152,6 +153,7 @@ impl Shard {
     /// Runs one turn: calls the leader, welcomes nodes, serves their requests and sends this node's. Returns when to
     /// retry after a lost connection.
     fn turn(self: &Arc<Self>, broker: &Arc<Broker>, serving: &mut Serving, boot: u32) -> Option<Instant> {
+        let leading = self.leading.lock();
         let (call, must_greet, arrived, barriers, leads, retry_at) = {
             let mut state = self.lock();
             let retry_at = state.lost_at.map(|at| at + PAUSE).filter(|at| *at > Instant::now());
@@ -167,6 +169,7 @@ impl Shard {
                 (std::mem::take(&mut state.arrived), std::mem::take(&mut state.barriers));
             (call, must_greet, arrived, barriers, state.leadership, retry_at)
         };
+        let leading = leads.and(Some(leading));
         serving.change_role(broker, self, leads);
         if let Some(leader) = call {
             self.send(leader, PeerMessage::Lane(LaneFrame::Call { boot }));
@@ -178,6 +181,7 @@ impl Shard {
             serving.receive(broker, self, arrived);
         }
         serving.serve(broker, self);
+        drop(leading);
         self.send_pending(broker);
         self.advance(barriers);
         retry_at
@@ -212,5 +216,94 @@ impl Shard {
             let Some(requests) = requests else { return };
             self.send(leader, PeerMessage::Consuming(ConsumingFrame::Requests(requests)));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use posthouse_cluster::link::Frame;
+    use posthouse_model::name::Name;
+
+    use super::*;
+    use crate::broker::declare::QueueDeclaration;
+    use crate::cluster::remote::remote_consumers::Arguments;
+    use crate::lifecycle::start::{StorageMode, testing};
+    use crate::session::consuming::Others;
+    use crate::session::waker::ConsumerWaker;
+
+    struct Alone;
+
+    impl Wire for Alone {
+        fn send(&self, _: &Name, _: Option<u32>, _: Frame, ended: Box<dyn FnOnce(bool) + Send>) {
+            ended(false);
+        }
+
+        fn connected(&self) -> Vec<String> {
+            Vec::new()
+        }
+
+        fn may_speak(&self, _: &Name, _: u16) -> bool {
+            true
+        }
+    }
+
+    /// A shard without a thread that this node leads, and a queue that an MQTT session has asked to consume.
+    fn led_shard() -> (Arc<Broker>, Arc<Shard>, Arc<QueueHandle>) {
+        let broker = testing::broker(StorageMode::InMemory, testing::PLENTY_BYTES);
+        let declaration = QueueDeclaration { name: "session".to_owned(), ..QueueDeclaration::default() };
+        let queue = broker.declare_queue(&broker.vhost("/").unwrap(), declaration, 0).unwrap().queue;
+        let (own, nodes, groups, mqtt_clients) = Default::default();
+        let shards = Shards { own, boot: 1, wire: Arc::new(Alone), nodes, groups, mqtt_clients };
+        let shard = shards.shard(0, None, Arc::default());
+        shard.receiver().lead(1);
+        shard.change_leader(Some(own), true);
+        let others = Others::Ended { since: 1 };
+        let arguments = Arguments { priority: 0, others, gets: None, vhost: "/".to_owned() };
+        let waker = ConsumerWaker::new(Arc::default(), 0, 0, "".into());
+        shard.attach(broker.store(), &queue, 1, waker, arguments.encode());
+        (broker, shard, queue)
+    }
+
+    #[test]
+    fn consumer_that_a_queue_has_from_an_ended_leadership_does_not_keep_out_its_session() {
+        let (broker, shard, queue) = led_shard();
+        let mut serving = Serving::new(&shard);
+        for _ in 0..2 {
+            (0..5).for_each(|_| _ = shard.turn(&broker, &mut serving, 1));
+            assert!(shard.lock().wants.wakers.contains_key(&1), "the session was cancelled");
+            assert_eq!(queue.lock().machine.consumers().len(), 1);
+            shard.change_leader(Some(shard.own), true);
+        }
+    }
+
+    #[test]
+    fn no_node_is_welcomed_before_the_thread_leads() {
+        let (broker, shard, _queue) = led_shard();
+        let mut serving = Serving::new(&shard);
+        shard.change_leader(Some(shard.own), false);
+        (0..5).for_each(|_| _ = shard.turn(&broker, &mut serving, 1));
+        let welcome = shard.receiver().welcome(shard.own.0.into(), 1).unwrap();
+        assert_eq!(welcome.epoch.connection, 1, "this is not the first welcome");
+    }
+
+    #[test]
+    fn next_leadership_waits_for_a_turn_of_the_last() {
+        let (broker, shard, queue) = led_shard();
+        let mut serving = Serving::new(&shard);
+        while !shard.lock().arrived.iter().any(|arrived| matches!(arrived.said, PeerMessage::Consuming(_))) {
+            shard.turn(&broker, &mut serving, 1);
+        }
+        std::thread::scope(|scope| {
+            let obstacle = queue.lock();
+            scope.spawn(|| shard.turn(&broker, &mut serving, 1));
+            while !shard.lock().arrived.is_empty() {
+                std::thread::yield_now();
+            }
+            shard.change_leader(None, false);
+            let next = scope.spawn(|| shard.await_abdication());
+            std::thread::sleep(Duration::from_millis(50));
+            assert!(!next.is_finished());
+            drop(obstacle);
+        });
     }
 }

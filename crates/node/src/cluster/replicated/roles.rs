@@ -115,12 +115,14 @@ impl Applier {
             // It led in an earlier term, whose proposals may be lost.
             self.follow(broker, groups, group, None);
         }
+        let shard = broker.shards.get().and_then(|shards| shards.group(group));
+        shard.inspect(|shard| shard.await_abdication());
         groups.lead(group, term);
         self.in_all_queues(broker, group, lead);
         groups.lanes().change_term(group, Some(term));
         groups.note_leader(group, None);
         GroupId::new(group).into_iter().for_each(|group| broker.note_leader(groups, group));
-        if let Some(shard) = broker.shards.get().and_then(|shards| shards.group(group)) {
+        if let Some(shard) = shard {
             shard.change_leader(Some(broker.nodes().own), true);
         }
     }

@@ -82,6 +82,22 @@ fn minority_tells_publishers_operators_and_load_balancers() {
 }
 
 #[test]
+fn leader_without_a_majority_does_not_report_a_purge() {
+    let mut cluster = Cluster::start();
+    let mut peer = cluster.nodes[0].peer();
+    peer.declare(1, &quorum("orders"));
+    peer.select_confirms(1);
+    publish(&mut peer, "stays");
+    await_confirm(&mut peer, 1);
+    let leader = cluster.leader(&[0, 1, 2]);
+    let mut peer = cluster.nodes[leader].peer();
+    peer.await_counts(1, "orders", (1, 0));
+    [1, 2].into_iter().for_each(|more| cluster.nodes[(leader + more) % 3].kill());
+    let answer = peer.call(1, &Method::QueuePurge { queue: "orders", nowait: false });
+    assert!(matches!(answer.get(), Method::ChannelClose { reply_code: 404, .. }), "{answer:?}");
+}
+
+#[test]
 fn node_that_is_low_on_disk_leads_nothing_and_the_others_say_so() {
     let mut cluster = Cluster::start_nodes(3, |node, options| match node {
         0 => options.set("POSTHOUSE__DISK__FREE_LIMIT", 1_u64 << 50),

@@ -55,12 +55,15 @@ impl Broker {
             }
             About::Purge { vhost, queue, .. } => {
                 let queue = self.vhost(vhost).ok()?.find_queue(queue)?;
-                operations::purge(self.services(), &queue)
+                self.as_leader(&queue, || operations::purge(self.services(), &queue))?
             }
             About::Delete { vhost, queue, unused, empty, .. } => {
                 let (vhost, when) = (self.vhost(vhost).ok()?, DeleteIf { unused: *unused, empty: *empty });
                 // The other node may know a declaration that this one does not.
-                self.find_in_cluster(|| vhost.find_queue(queue)).ok()?;
+                let found = self.find_in_cluster(|| vhost.find_queue(queue)).ok()?;
+                if found.is_some_and(|queue| self.is_opening(&queue)) {
+                    return None;
+                }
                 let deleted = self.delete_queue(&vhost, queue, when, None);
                 if deleted.is_ok() {
                     // The client may next declare a queue of the same name, which must be ordered after the deletion.
@@ -72,7 +75,8 @@ impl Broker {
                 let vhost = self.vhost(vhost).ok()?;
                 let queue = vhost.find_queue(queue)?;
                 vhost.check_is_here(&queue).ok()?;
-                Ok(tracking::forget_own_offset(self.services(), &queue, reference).ok()?.into())
+                let forget = || tracking::forget_own_offset(self.services(), &queue, reference);
+                Ok(self.as_leader(&queue, forget)?.ok()?.into())
             }
             About::Counts { vhost, queue } => {
                 let vhost = self.vhost(vhost).ok()?;
@@ -111,6 +115,24 @@ impl Broker {
         serde_json::to_value(outcome).ok()
     }
 
+    /// Changes a queue of this node. If it is replicated, returns once a majority has the change; `None` if this node
+    /// does not lead it, or has lost the lead meanwhile, so that the change may be lost.
+    fn as_leader<T>(&self, queue: &QueueHandle, change: impl FnOnce() -> T) -> Option<T> {
+        let Some(group) = self.replicated_shard_of(queue).and(queue.definition.group) else {
+            return Some(change());
+        };
+        let leadership = || self.services().groups()?.leadership(group);
+        let before = leadership().filter(|_| !self.is_opening(queue))?;
+        let changed = change();
+        self.services().sync().ok()?;
+        (leadership() == Some(before)).then_some(changed)
+    }
+
+    /// Whether only this node can decide on a queue.
+    fn decides_alone(&self, vhost: &VirtualHost, queue: &QueueHandle) -> bool {
+        vhost.home_elsewhere(queue.id).is_none() && self.replicated_shard_of(queue).is_none()
+    }
+
     /// The id by which all nodes know a queue, if its declaration is decided.
     fn shared_id(&self, vhost: &str, name: &str) -> Option<u64> {
         self.shared_definitions()?.queue(vhost, name).map(|(id, ..)| id.0)
@@ -130,7 +152,7 @@ impl Broker {
 
     /// Removes the ready messages of a queue, wherever it is led. Returns their number.
     pub(crate) fn purge(&self, vhost: &VirtualHost, queue: &Arc<QueueHandle>) -> Result<u64, BrokerError> {
-        if queue.is_stream || vhost.home_elsewhere(queue.id).is_none() {
+        if queue.is_stream || self.decides_alone(vhost, queue) {
             return operations::purge(self.services(), queue);
         }
         let (vhost, name) = (queue.definition.vhost.to_string(), queue.definition.name.to_string());
@@ -162,7 +184,7 @@ impl Broker {
         queue: &Arc<QueueHandle>,
         reference: &str,
     ) -> Result<bool, AdminError> {
-        if vhost.home_elsewhere(queue.id).is_none() {
+        if self.decides_alone(vhost, queue) {
             return Ok(tracking::forget_own_offset(self.services(), queue, reference)?);
         }
         let (host, name) = (queue.definition.vhost.to_string(), queue.definition.name.to_string());
@@ -195,6 +217,10 @@ impl Broker {
             return Err(out_of_reach(queue, ""));
         }
         let begun = Instant::now();
+        // A deletion still needs its answer.
+        let is_moot = |vhost: &VirtualHost| {
+            !matches!(order, About::Delete { .. }) && vhost.find_queue(&queue.definition.name).is_none()
+        };
         loop {
             let vhost = self.vhost(&queue.definition.vhost)?;
             let leader =
@@ -206,7 +232,10 @@ impl Broker {
             });
             match answer.and_then(|answer| serde_json::from_value(answer).ok()) {
                 Some(answer) => return Ok(answer),
-                None if self.replicated_shard_of(queue).is_none() || begun.elapsed() > patience => {
+                None if self.replicated_shard_of(queue).is_none()
+                    || is_moot(&vhost)
+                    || begun.elapsed() > patience =>
+                {
                     return Err(out_of_reach(queue, &leader));
                 }
                 None => tokio::task::block_in_place(|| thread::sleep(PAUSE)),

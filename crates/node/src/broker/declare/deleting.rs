@@ -28,7 +28,7 @@ impl Broker {
         if let Some(connection) = connection {
             vhost.check_owner(&queue, connection)?;
         }
-        if vhost.home_elsewhere(queue.id).is_some() {
+        if vhost.home_elsewhere(queue.id).is_some() || self.is_opening(&queue) {
             return self.delete_there(&queue, when);
         }
         self.remove_queue(vhost, &queue, when)

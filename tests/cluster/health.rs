@@ -1,6 +1,6 @@
 //! Health checks and notices when cluster nodes are down or short of resources.
 
-use posthouse_testkit::{Broker, HttpClient, Method, Queue, expect_method};
+use posthouse_testkit::{Broker, Consume, HttpClient, Method, Queue, expect_method};
 
 use super::Cluster;
 use super::replicated::{await_confirm, publish, quorum};
@@ -79,6 +79,35 @@ fn minority_tells_publishers_operators_and_load_balancers() {
     await_status(&cluster.nodes[0], "ready-to-serve-clients", 200);
     expect_method!(waiting, 0, Method::ConnectionUnblocked {});
     await_confirm(&mut waiting, 1);
+}
+
+#[test]
+fn minority_tells_those_who_wait_for_messages() {
+    const REASON: &str = "this node cannot reach a majority of the cluster";
+    let mut cluster = Cluster::start();
+    let [mut early, mut late, mut getting, mut local] = [(); 4].map(|()| cluster.nodes[0].peer());
+    early.declare(1, &quorum("orders"));
+    early.consume(1, &Consume::from("orders"));
+    local.declare(1, &Queue::durable("classic"));
+    local.consume(1, &Consume::from("classic"));
+    cluster.nodes[1].kill();
+    cluster.nodes[2].kill();
+    expect_method!(early, 0, Method::ConnectionBlocked { reason: REASON });
+    late.consume(1, &Consume::from("orders"));
+    expect_method!(late, 0, Method::ConnectionBlocked { reason: REASON });
+    late.close_channel(1);
+    expect_method!(late, 0, Method::ConnectionUnblocked {});
+    getting.send(1, &Method::BasicGet { queue: "orders", no_ack: true });
+    expect_method!(getting, 0, Method::ConnectionBlocked { reason: REASON });
+    assert!(cluster.nodes[0].ctl_refused(&["rebalance"]).contains(REASON));
+    super::publish(&mut local, "", "classic", "needs no majority");
+    assert_eq!(local.message(1).text(), "needs no majority");
+
+    cluster.nodes[1].start_again();
+    expect_method!(getting, 1, Method::BasicGetEmpty {});
+    for mut peer in [early, getting] {
+        expect_method!(peer, 0, Method::ConnectionUnblocked {});
+    }
 }
 
 #[test]

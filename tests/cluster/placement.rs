@@ -210,9 +210,13 @@ fn group_without_a_majority_is_reported_although_the_cluster_has_one() {
     let mut peer = cluster.nodes[home].peer();
     peer.select_confirms(1);
     publish(&mut peer, "", "orders", "patient");
+    let mut consumer = cluster.nodes[home].peer();
+    consumer.consume(1, &Consume::from("orders"));
     expect_method!(peer, 0, Method::ConnectionBlocked { reason: REASON });
+    expect_method!(consumer, 0, Method::ConnectionBlocked { reason: REASON });
     cluster.nodes[members[1]].start_again();
     expect_method!(peer, 0, Method::ConnectionUnblocked {});
+    expect_method!(consumer, 0, Method::ConnectionUnblocked {});
     await_confirm(&mut peer, 1);
 }
 

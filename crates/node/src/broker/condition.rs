@@ -1,5 +1,6 @@
 //! Whether a node can do its part in its cluster: it may be short of a resource, or cut off from the majority.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use posthouse_model::sync::Mutex;
@@ -38,6 +39,8 @@ impl Minority {
 pub(super) struct Condition {
     trouble: Mutex<Trouble>,
     minority: Mutex<Option<Minority>>,
+    /// The nodes that groups lack in a minority.
+    needed: Mutex<BTreeSet<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -97,8 +100,12 @@ impl Broker {
     pub fn set_minority(&self, minority: Option<Minority>) -> bool {
         let has_changed = std::mem::replace(&mut *self.condition.minority.lock(), minority) != minority;
         if has_changed || minority.is_some() {
+            let needed = self.voters_needed();
+            let concerns_all = std::mem::replace(&mut *self.condition.needed.lock(), needed.clone())
+                != needed
+                || has_changed;
             let connections = self.connections.list();
-            let concerned = connections.iter().filter(|info| info.waker.check_stall() || has_changed);
+            let concerned = connections.iter().filter(|info| info.waker.check_stall() || concerns_all);
             concerned.for_each(|info| info.waker.alarms_changed());
         }
         has_changed

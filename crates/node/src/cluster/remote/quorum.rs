@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::broker::Broker;
+use crate::broker::condition::Minority;
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::groups::Groups;
 use crate::cluster::replicated::placement::ReplicaNodes;
@@ -65,6 +66,12 @@ impl Broker {
         let replicated = queue.definition.group.zip(self.services().groups());
         let nodes = replicated.map(|(group, groups)| groups.nodes_of(group.get()));
         nodes.is_some_and(|nodes| self.count_online(&nodes) >= nodes.majority)
+    }
+
+    /// The [minority](Self::minority) in which a replicated queue cannot deliver through this node.
+    pub fn minority_of(&self, queue: &QueueHandle) -> Option<Minority> {
+        self.replicated_shard_of(queue)?;
+        self.minority().filter(|_| !self.can_elect(queue))
     }
 
     /// Waits until this node has applied everything that a quorum queue had committed before the call. Returns false

@@ -24,7 +24,8 @@ impl Session {
         match self.consuming.get(&self.client, publishing, deliveries, &queue, no_ack)? {
             Got::Nothing => self.send(number, &Method::BasicGetEmpty {}),
             Got::NotYet => {
-                self.deferred = Some(Deferred::Get(DeferredGet { channel: number, queue: name, no_ack }))
+                self.deferred = Some(Deferred::Get(DeferredGet { channel: number, queue: name, no_ack }));
+                self.check_majority();
             }
             Got::Message { run, tag, left } => self.write_get_ok(number, &run, tag, left),
         }

@@ -93,6 +93,7 @@ impl Session {
         if !nowait {
             self.send(number, &Method::BasicConsumeOk { consumer_tag: &tag });
         }
+        self.check_majority();
         Ok(())
     }
 

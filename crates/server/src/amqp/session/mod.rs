@@ -3,6 +3,7 @@
 //! Work is done per batch: all input of one read is processed, then messages are enqueued, acknowledgements settled,
 //! confirms recorded, and consumers served, each once.
 
+mod blocked;
 pub(super) mod report;
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,6 @@ use posthouse_amqp::octets::Octets;
 use posthouse_amqp::reply::{ReplyCode, ReplyError, Scope};
 use posthouse_node::broker::declare::DeleteIf;
 use posthouse_node::publish::lazy::LazyPublishing;
-use posthouse_node::publish::throttling::Alarm;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::Place;
@@ -125,6 +125,8 @@ pub(crate) struct Session {
     pub(crate) acked: Vec<Outstanding>,
     /// The broker initiated the close, so requeued messages do not count as failed deliveries.
     pub(crate) forced: bool,
+    /// The client was told that a queue which it reads has no majority.
+    awaits_majority: bool,
     /// The client has closed the connection normally.
     is_closed: bool,
 }
@@ -149,6 +151,7 @@ impl Session {
             transaction_bytes: 0,
             acked: Vec::new(),
             forced: false,
+            awaits_majority: false,
             is_closed: false,
         }
     }
@@ -272,17 +275,6 @@ impl Session {
             let _ = self.client.broker.remove_queue(&vhost, &queue, DeleteIf::default());
         }
     }
-
-    /// Sends `connection.blocked` or `connection.unblocked` to a client with the capability.
-    pub(crate) fn notify_alarm(&mut self, alarm: Alarm) {
-        if !self.peer.connection_blocked {
-            return;
-        }
-        match alarm {
-            Alarm::Raised(reason) => self.send(0, &Method::ConnectionBlocked { reason }),
-            Alarm::Cleared => self.send(0, &Method::ConnectionUnblocked {}),
-        }
-    }
 }
 
 impl protocol::Session for Session {
@@ -354,6 +346,7 @@ impl protocol::Session for Session {
         self.consuming.flush(&self.client);
         self.publishing.flush();
         self.note_confirms();
+        self.review_majority();
         self.serve_waiting();
     }
 
@@ -377,15 +370,14 @@ impl protocol::Session for Session {
             self.publishing.flush();
             self.note_confirms();
         }
-        if inbox.alarms_changed
-            && let Some(alarm) = self.publishing.check_alarms(&self.client)
-        {
-            self.notify_alarm(alarm);
+        if inbox.alarms_changed {
+            self.check_alarms();
         }
         if inbox.overdue {
             self.end_overdue()?;
         }
         self.retry_deferred()?;
+        self.review_majority();
         for asker in inbox.asked.take() {
             asker.send(self.report(asker.wanted.as_deref()));
         }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use posthouse_model::errors::BrokerError;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::admin::{AdminError, cluster, quorum_critical};
+use posthouse_node::broker::condition::Minority;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -58,7 +59,12 @@ pub(super) fn run(shared: &Shared, command: &Command) -> Result<Value, Failure> 
         },
         Command::ListReplicas {} => rows(cluster::replicas(broker)),
         Command::QuorumStatus { vhost, queue } => quorum_status(shared, vhost, queue)?,
-        Command::Rebalance {} => json!({"groups": cluster::rebalance(broker)}),
+        Command::Rebalance {} => match broker.minority() {
+            Some(minority @ Minority::InCluster) => {
+                return Err(Failure::state(format!("rebalance: {}", minority.reason())));
+            }
+            Some(Minority::InGroup) | None => json!({"groups": cluster::rebalance(broker)}),
+        },
         Command::Drain {} => {
             let closed = cluster::drain(broker).map_err(|problem| Failure::state(problem.to_string()))?;
             json!({"connections": closed})

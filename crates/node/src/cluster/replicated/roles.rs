@@ -5,6 +5,7 @@ use std::sync::Arc;
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::{Apply, Members, Replicas, ReplicasError};
 use posthouse_model::ids::Lsn;
+use posthouse_model::name::Name;
 use posthouse_storage::StorageError;
 use posthouse_storage::engine::{MessageStore, QueueOwner};
 use tracing::info;
@@ -173,8 +174,31 @@ fn release_earlier_log(
     Ok(())
 }
 
+/// Gives a new queue the present role of its group, and returns the leader if that is another node. The caller holds
+/// the lock under which the queue becomes visible: a later change of role then finds it, and no batch finds it earlier.
+pub(crate) fn assume(
+    services: &Services,
+    queue: &QueueHandle,
+    group: GroupId,
+    groups: &Groups,
+) -> Option<Name> {
+    let leads = groups.leads(group);
+    let machine = &mut queue.lock().machine;
+    if !leads {
+        machine.follow(now_ms());
+        return Some(groups.leader(group));
+    }
+    if machine.is_following() {
+        let segments = services.segments().map(|all| &**all);
+        machine.lead(&mut SegmentsOfQueue::new(queue, segments), now_ms());
+        // The group may have opened its queues already.
+        machine.end_opening();
+    }
+    None
+}
+
 /// Makes a queue the leader: enforces its settings and lets it decide on changes.
-pub(crate) fn lead(services: &Services, queue: &Arc<QueueHandle>) {
+fn lead(services: &Services, queue: &Arc<QueueHandle>) {
     update(services, queue, |state, effects| {
         let segments = services.segments().map(|all| &**all);
         state.machine.lead(&mut SegmentsOfQueue::new(queue, segments), now_ms());
@@ -184,7 +208,7 @@ pub(crate) fn lead(services: &Services, queue: &Arc<QueueHandle>) {
 }
 
 /// Makes a queue a follower, which only applies its leader's changes.
-pub(crate) fn follow(services: &Services, queue: &Arc<QueueHandle>) {
+fn follow(services: &Services, queue: &Arc<QueueHandle>) {
     let mut effects = Effects::default();
     {
         let mut state = queue.lock();

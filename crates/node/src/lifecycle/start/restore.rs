@@ -280,26 +280,16 @@ pub(super) fn restore_queue(
     };
     queue.lock().policy = applied;
     vhost.change(|inner| {
+        let leader =
+            group.and_then(|(group, groups)| roles::assume(broker.services(), &queue, group, groups));
         if queue.is_shared_schedule() {
             broker.add_shared_schedule(inner, queue.clone());
         } else if !former.is_some_and(|former| broker.replace_queue(inner, former, &queue)) {
             inner.topology.add_queue(queue.definition.name.clone(), id, true);
         }
         inner.queues.insert(id, queue.clone());
-        let leader = group.filter(|_| follows).map(|(group, groups)| groups.leader(group));
         inner.elsewhere.extend(home.or(leader).map(|node| (id, node)));
     });
-    if let Some((group, groups)) = group
-        && groups.leads(group) == follows
-    {
-        // The role changed while the queue was being created, so the role change missed this queue.
-        if follows {
-            roles::lead(broker.services(), &queue)
-        } else {
-            roles::follow(broker.services(), &queue)
-        }
-        broker.note_leader(groups, group);
-    }
     Ok(queue)
 }
 

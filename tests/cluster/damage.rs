@@ -7,18 +7,14 @@ use std::thread;
 use posthouse_testkit::calls::Consume;
 use posthouse_testkit::{Broker, FieldTable, Queue, text};
 
-use super::Cluster;
 use super::copying::publish;
 use super::first_member::await_line;
 use super::replicated::quorum;
+use super::{Cluster, name};
 use crate::management::eventually;
 
 const FOUND: &str = "replica has a damaged segment";
 const DISCARDED: &str = "replica removed";
-
-fn name(node: usize) -> String {
-    format!("rabbit-{}@test", node + 1)
-}
 
 /// The segment file that has a message, and where its body begins.
 fn find_in_segments(node: &Broker, number: u32) -> (PathBuf, usize) {

@@ -54,6 +54,10 @@ fn start_all(options: &[Options]) -> Vec<Broker> {
     starting.into_iter().map(|broker| broker.join().unwrap()).collect()
 }
 
+fn name(node: usize) -> String {
+    format!("rabbit-{}@test", node + 1)
+}
+
 impl Cluster {
     fn start() -> Self {
         Self::start_with(|options| options)

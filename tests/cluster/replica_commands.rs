@@ -3,15 +3,11 @@
 use posthouse_testkit::calls::persistent;
 use posthouse_testkit::{Broker, HttpClient, Queue};
 
-use super::Cluster;
 use super::first_member::store;
 use super::placement::{await_members, await_three_replicas, three_replicas};
 use super::replicated::quorum;
+use super::{Cluster, name};
 use crate::management::eventually;
-
-fn name(node: usize) -> String {
-    format!("rabbit-{}@test", node + 1)
-}
 
 fn raft_metric(node: &Broker, name: &str) -> u64 {
     let (_, metrics) = HttpClient::stranger(node.metrics_address()).text("metrics");

@@ -19,6 +19,7 @@ use crate::definitions::records;
 use crate::lifecycle::start::restore_empty;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::queue::setup::QueueSetup;
+use crate::queue::update::Effects;
 use crate::vhost::{VirtualHost, apply_policies};
 
 /// Returns the broker's queue for a key of the table `queues`.
@@ -44,7 +45,8 @@ pub(super) fn put_queue(
         known.id != id && superseded.contains(&known.id) && !is_converted() && !was_unshared()
     };
     let deleted = vhost.find_shared_queue(&definition.name).filter(is_deleted);
-    let routes = deleted.map(|deleted| delete_for_successor(broker, &vhost, &deleted)).unwrap_or_default();
+    let delete = |queue: Arc<QueueHandle>| make_way(&vhost, &queue, || delete_queue(broker, &queue));
+    let routes = deleted.map(delete).unwrap_or_default();
     if definition.group.is_some() && broker.services().groups().is_some_and(Groups::are_shared) {
         put_replicated_queue(broker, &vhost, id, (definition, setup))?;
     } else {
@@ -54,13 +56,9 @@ pub(super) fn put_queue(
     Ok(())
 }
 
-/// Deletes a queue whose deletion this node has missed. Returns its bindings, and before them the exchanges that went
-/// with them: the next queue may have the same, and their own deletions are adopted separately.
-fn delete_for_successor(
-    broker: &Broker,
-    vhost: &VirtualHost,
-    queue: &Arc<QueueHandle>,
-) -> Vec<TopologyChange> {
+/// Removes a queue for the next one of its name. Returns its bindings, and before them the exchanges that went with
+/// them: the next queue may have the same, and their own deletions are adopted separately.
+fn make_way(vhost: &VirtualHost, queue: &QueueHandle, remove: impl FnOnce()) -> Vec<TopologyChange> {
     let to = DestinationName::Queue(queue.definition.name.clone());
     let (bindings, mut sources) = vhost.with_topology(|topology| {
         let bindings = topology.bindings_to(&to);
@@ -68,7 +66,7 @@ fn delete_for_successor(
             bindings.iter().filter_map(|binding| topology.exchange(&binding.source).cloned()).collect();
         (bindings, sources)
     });
-    delete_queue(broker, queue);
+    remove();
     sources.retain(|source| !vhost.has_exchange(&source.name));
     sources.dedup();
     let sources = sources.into_iter().map(TopologyChange::PutExchange);
@@ -169,27 +167,15 @@ fn put_replicated_queue(
         Some(known) if replaced.is_some() && known.definition.durable && known.definition.group.is_none() => {
             former = Some(known);
         }
-        Some(known) if !known.definition.durable => {
-            warn!(
-                vhost = %vhost_name, queue = %name,
-                "a replicated queue is shadowed by a local transient queue"
-            );
-            return Ok(());
-        }
         Some(known) => {
             warn!(
                 vhost = %vhost_name, queue = %name,
                 "conflicting queue declaration: another node's earlier queue replaces the local one"
             );
-            let to = DestinationName::Queue(name);
-            let bindings = vhost.with_topology(|topology| topology.bindings_to(&to));
-            routes.extend(bindings.into_iter().map(TopologyChange::PutBinding));
-            // Messages for this queue go to its replacement.
-            known.lock().deleted = true;
-            vhost.change(|inner| {
-                inner.queues.remove(&known.id);
-                inner.elsewhere.remove(&known.id);
-            });
+            match can_give_way(broker, &known) {
+                true => former = Some(known),
+                false => routes = make_way(vhost, &known, || evict(broker, vhost, &known)),
+            }
         }
         // A new node takes part like the others: it may have inherited the former queue.
         None => {
@@ -208,6 +194,23 @@ fn put_replicated_queue(
     }
     restore_routes(broker, vhost, &routes);
     Ok(())
+}
+
+/// Removes the loser of concurrent declarations from this node only. Every node needs the winner, even at the price of
+/// an exclusive queue: it may come to lead it.
+fn evict(broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>) {
+    let mut effects = Effects::default();
+    match queue.definition.group {
+        // Messages for this queue go to its replacement.
+        Some(_) => queue.lock().deleted = true,
+        None => broker.discard_queue(queue, &mut queue.lock(), &mut effects),
+    }
+    vhost.change(|inner| {
+        inner.queues.remove(&queue.id);
+        inner.elsewhere.remove(&queue.id);
+        inner.topology.remove_queue(queue.id);
+    });
+    effects.carry_out(broker.services());
 }
 
 /// Deletes a queue whose deletion is committed.

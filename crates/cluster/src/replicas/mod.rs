@@ -325,6 +325,7 @@ impl Replicas {
     /// committed. If the group refuses one, the node follows, and those after it may be committed or not.
     pub fn propose(&self, group: u16, changes: Bytes) {
         if let Some(replica) = self.replica(group) {
+            replica.progress.queued.fetch_add(1, Ordering::SeqCst);
             // Without a receiver the replica has ended, because the log has stopped.
             let _ = replica.proposals.send(changes);
         }

@@ -14,6 +14,8 @@ pub(super) struct Progress {
     is_retired: Turn<bool>,
     /// Entries that were applied, counted from index 0.
     pub(super) applied: AtomicU64,
+    /// Proposals that openraft has not been given yet.
+    pub(super) queued: AtomicU64,
     /// The replica is running and can serve snapshots.
     pub(super) has_started: AtomicBool,
     /// Number of snapshots being installed: one or none.

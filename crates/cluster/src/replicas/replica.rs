@@ -99,7 +99,7 @@ impl Replica {
         }
         let (proposals, receiver) = mpsc::unbounded_channel();
         let refused = Arc::<Notify>::default();
-        spawn(propose_all(raft.clone(), receiver, Arc::clone(&refused)));
+        spawn(propose_all(raft.clone(), receiver, Arc::clone(&progress), Arc::clone(&refused)));
         let balancer = members.map(|members| {
             let (Members { peers, placed, timing, .. }, members) = (members.clone(), members.clone());
             let (wanted, changing) = (move || members.wanted_in(group), Changing::default());
@@ -249,10 +249,12 @@ async fn begin_later(raft: Raft<Types, Machine>, founders: BTreeSet<u64>) {
 async fn propose_all(
     raft: Raft<Types, Machine>,
     mut proposals: UnboundedReceiver<Bytes>,
+    progress: Arc<Progress>,
     refused: Arc<Notify>,
 ) {
     while let Some(changes) = proposals.recv().await {
         let Ok(mut written) = raft.client_write_many([Change(changes)]).await else { return };
+        progress.queued.fetch_sub(1, Ordering::SeqCst);
         let refused = Arc::clone(&refused);
         spawn(async move {
             if let Some(Ok(Err(_))) = written.next().await {

@@ -4,6 +4,7 @@
 //! another leader may already exist.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::ServerState;
@@ -56,19 +57,29 @@ impl Watch {
         loop {
             let was_refused =
                 timeout_at(beat.next(INTERVAL).deadline(), self.refused.notified()).await.is_ok();
-            let next = {
+            let (next, applied) = {
                 let metrics = metrics.borrow_watched();
                 if metrics.running_state.is_err() {
                     return;
                 }
-                if was_refused { Role::Follows { leader: None } } else { self.role(&metrics, role) }
+                let next =
+                    if was_refused { Role::Follows { leader: None } } else { self.role(&metrics, role) };
+                (next, metrics.last_applied.map(|id| id.index))
             };
-            if next != role {
+            if next != role && (matches!(next, Role::Follows { .. }) || self.is_last(applied).await) {
                 let Ok(_turn) = self.progress.take_turn().await else { return };
                 self.apply.change_role(self.group, next);
                 role = next;
             }
         }
+    }
+
+    /// Whether no proposal of an earlier leadership can follow this entry. The metrics miss those that are on their way
+    /// to openraft, which would accept them as the new leadership's, with the same message numbers.
+    async fn is_last(&self, index: Option<u64>) -> bool {
+        // openraft answers after all that it was given before.
+        let last = || self.raft.with_raft_state(|state| state.log_ids.last().map(|id| id.index));
+        self.progress.queued.load(Ordering::SeqCst) == 0 && last().await.is_ok_and(|last| last == index)
     }
 
     fn role(&self, metrics: &RaftMetrics<Types>, before: Role) -> Role {
@@ -83,7 +94,12 @@ impl Watch {
         let has_applied_all = metrics.last_applied.is_some_and(|id| {
             id.leader_id.term == metrics.current_term && Some(id.index) == metrics.last_log_index
         });
-        if before == leads || has_applied_all { leads } else { follows }
+        match before {
+            Role::Follows { .. } if has_applied_all => leads,
+            Role::Leads { .. } if before == leads => leads,
+            // A leader of an earlier term must stop proposing first.
+            _ => follows,
+        }
     }
 }
 

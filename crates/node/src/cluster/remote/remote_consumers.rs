@@ -101,6 +101,16 @@ impl RemoteConsumers {
         Some(seat)
     }
 
+    /// Removes a consumer that its queue has cancelled, unless another one has got the slot meanwhile.
+    pub(super) fn remove_cancelled(&mut self, slot: u32) -> Option<RemoteConsumer> {
+        let RemoteConsumer { id, queue, gets, .. } = self.get(slot)?;
+        let state = queue.lock();
+        let is_cancelled = state.deleted
+            || gets.is_none() && state.machine.consumers().iter().all(|(known, _)| known != *id);
+        drop(state);
+        is_cancelled.then(|| self.remove(slot))?
+    }
+
     /// Ends the list with its leadership. Queues forget their consumers when they begin to follow, but not those that
     /// were added after that, before the shard's thread knew of it.
     pub(super) fn dismiss(self, broker: &Broker) {

@@ -95,6 +95,8 @@ impl Serving {
             drop(nodes);
             self.opens_at = Some(Instant::now() + HOLD_TIME);
         }
+        // Nobody has tried to reach them while this node followed.
+        self.callers.values_mut().for_each(|caller| caller.lost_since = None);
         for node in self.callers.keys().copied().collect::<Vec<_>>() {
             self.greet(broker, shard, NodeNumber(node));
         }
@@ -173,7 +175,7 @@ impl Serving {
         }
         self.consumers.ready.extend(inbox.ready.into_iter().chain(self.postponed.drain(..)));
         for slot in inbox.cancelled.take() {
-            if let Some(RemoteConsumer { node, consumer, .. }) = self.consumers.remove(slot) {
+            if let Some(RemoteConsumer { node, consumer, .. }) = self.consumers.remove_cancelled(slot) {
                 self.leader.end(node, consumer, Bytes::from_static(b"the queue was deleted"));
             }
         }
@@ -186,10 +188,11 @@ impl Serving {
         }
         // Settlements are in the log already, or will be in these entries of the group.
         let groups = broker.services().groups();
-        let (begun, applied) =
-            groups.zip(GroupId::new(shard.group)).map_or((0, 0), |(groups, group)| groups.progress(group));
-        self.leader.propose(begun);
-        self.leader.apply(applied);
+        let group = groups.zip(GroupId::new(shard.group));
+        if let Some((begun, applied)) = group.map_or(Some((0, 0)), |(groups, group)| groups.progress(group)) {
+            self.leader.propose(begun);
+            self.leader.apply(applied);
+        }
         for (node, notices) in self.leader.notices() {
             shard.send(NodeNumber(node as u16), PeerMessage::Consuming(ConsumingFrame::Notices(notices)));
         }

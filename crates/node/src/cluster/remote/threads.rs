@@ -277,6 +277,16 @@ mod tests {
     }
 
     #[test]
+    fn late_cancellation_spares_the_next_consumer_in_its_slot() {
+        let (broker, shard, _queue) = led_shard();
+        let mut serving = Serving::new(&shard);
+        (0..5).for_each(|_| _ = shard.turn(&broker, &mut serving, 1));
+        ConsumerWaker::new(shard.waker.clone(), 0, 0, "".into()).cancelled();
+        (0..5).for_each(|_| _ = shard.turn(&broker, &mut serving, 1));
+        assert!(shard.lock().wants.wakers.contains_key(&1), "the session was cancelled");
+    }
+
+    #[test]
     fn no_node_is_welcomed_before_the_thread_leads() {
         let (broker, shard, _queue) = led_shard();
         let mut serving = Serving::new(&shard);

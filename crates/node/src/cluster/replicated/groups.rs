@@ -327,9 +327,14 @@ impl Groups {
         }
     }
 
-    /// The number of the entry that has the last change of a group, and that of the last one that is applied.
-    pub(crate) fn progress(&self, group: GroupId) -> (u64, u64) {
-        self.gates.lock().by_group.get(&group.get()).map_or((0, 0), |gate| (gate.begun, gate.applied))
+    /// The number of the entry that has the last change of a group, and that of the last one that is applied. `None`
+    /// on a follower, whose changes are dropped.
+    pub(crate) fn progress(&self, group: GroupId) -> Option<(u64, u64)> {
+        let gates = self.gates.lock();
+        gates
+            .by_group
+            .get(&group.get())
+            .map_or(Some((0, 0)), |gate| (!gate.follows).then_some((gate.begun, gate.applied)))
     }
 
     /// Proposes the next entry of each group that can accept one.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use posthouse_model::ids::{QueueId, Seq, join};
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::message::chunk::{ChunkBuilder, Records};
-use posthouse_model::message::record::Record;
+use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, Record, with_flags};
 use posthouse_model::queue_settings::priorities::Priorities;
 use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::removal::removed::Reason;
@@ -127,6 +127,11 @@ pub(super) fn capacity_of(records: &[u8], count: u32) -> Capacity {
 }
 
 impl Group {
+    pub(super) fn mark_as_redelivered(&mut self) {
+        let records = with_flags(std::mem::take(&mut self.builder).bytes(), FLAG_MAYBE_DELIVERED);
+        self.builder.append_records(&records);
+    }
+
     /// Creates a group for the same queues, without messages.
     pub(super) fn another(&self) -> Self {
         let Self { from_backlog, persistent, reason, failures, .. } = *self;

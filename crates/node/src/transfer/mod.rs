@@ -261,6 +261,14 @@ impl<'a> Transfer<'a> {
         join(&mut self.dropped, run.first, run.last);
     }
 
+    /// Whether the source is replicated, and this node has not led it throughout.
+    fn is_deposed(&self) -> bool {
+        match self.leadership {
+            Some(_) => self.mover.leadership_of(self.source) != self.leadership,
+            None => self.mover.replicated_shard_of(self.source).is_some(),
+        }
+    }
+
     /// Carries out the transfer. The caller checks the memory watermark afterwards.
     pub(crate) fn commit(self) -> Done {
         self.commit_listing().done
@@ -286,9 +294,11 @@ impl<'a> Transfer<'a> {
         let mut done = Done::default();
         {
             let mut recorder = services.recorder();
-            if self.source.is_shared_schedule() && self.mover.leadership_of(self.source) != self.leadership {
-                // Their claims have ended with the leadership, so the messages would be in two slots.
+            if self.mode != Mode::Copied && self.is_deposed() {
+                // The claims have ended with the leadership: the next leader may have moved the same messages, and in a
+                // schedule they would be in two slots.
                 entering.retain(|group| group.targets.iter().all(|(queue, _)| !queue.is_shared_schedule()));
+                entering.iter_mut().for_each(Group::mark_as_redelivered);
             }
             for group in &mut entering {
                 done.moved += count(&group.ranges);

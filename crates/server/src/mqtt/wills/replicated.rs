@@ -35,6 +35,8 @@ pub(in crate::mqtt) struct ClusterWills {
 #[derive(Debug, Default)]
 pub(in crate::mqtt) struct Known {
     queue: Option<QueueId>,
+    /// Whether this node led the queue when it last indexed it.
+    leads: bool,
     /// The next message to index.
     next: Option<Seq>,
     /// The last will of each client.
@@ -77,9 +79,12 @@ impl ClusterWills {
 impl Known {
     /// Indexes new messages. The queue's leader removes outdated ones.
     pub(in crate::mqtt) fn follow(&mut self, broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>) {
-        if self.queue != Some(queue.id) {
+        let leads = vhost.home_elsewhere(queue.id).is_none();
+        // A new leader reads all again: its predecessor may have left outdated wills, which would be published later.
+        if self.queue != Some(queue.id) || leads && !self.leads {
             *self = Self { queue: Some(queue.id), ..Self::default() };
         }
+        self.leads = leads;
         let (mut next, mut outdated) = (self.next, Vec::new());
         let read = own_queue::read_from(broker, queue, self.next, &mut |number, record| {
             if next.is_some_and(|next| number < next) {
@@ -103,7 +108,7 @@ impl Known {
             warn!(vhost = %vhost.name(), %problem, "cannot read some wills");
         }
         self.next = next;
-        if !outdated.is_empty() && vhost.home_elsewhere(queue.id).is_none() {
+        if !outdated.is_empty() && leads {
             outdated.sort_unstable();
             operations::remove(broker.services(), queue, &outdated);
         }

@@ -208,8 +208,9 @@ impl Login {
             TOKEN_METHOD => LoggedIn::ByToken,
             _ => LoggedIn::AtOnce,
         };
-        let mqtt = self.mqtt.clone();
-        let agreed = Agreed { mqtt, connect, client_id: client_id.clone(), logged_in, signature, rules };
+        let (mqtt, version) = (self.mqtt.clone(), self.version);
+        let agreed =
+            Agreed { mqtt, connect, version, client_id: client_id.clone(), logged_in, signature, rules };
         let client_id = Some(client_id);
         Ok(Step::Open(Box::new(Opened { protocol, admitted, client_properties, client_id, terms, agreed })))
     }

@@ -59,6 +59,7 @@ pub(crate) struct Agreed {
     pub(in crate::mqtt) mqtt: Arc<Mqtt>,
     /// The CONNECT packet.
     pub(in crate::mqtt) connect: ConnectBytes,
+    pub(in crate::mqtt) version: Version,
     /// The client identifier.
     pub(in crate::mqtt) client_id: Arc<str>,
     pub(in crate::mqtt) logged_in: LoggedIn,
@@ -255,16 +256,16 @@ impl protocol::Session for Session {
     type Failure = Failure;
 
     fn begin(client: Client, place: Place, agreed: Agreed) -> Self {
-        let Agreed { mqtt, connect, client_id, logged_in, signature, rules } = agreed;
+        let Agreed { mqtt, connect, version, client_id, logged_in, signature, rules } = agreed;
         mqtt.connects.fetch_add(1, Ordering::Relaxed);
-        let delivering = Delivering::new(Version::V311, client.info.clone());
+        let delivering = Delivering::new(version, client.info.clone());
         // Setup continues in `on_inbox`, which can refuse the client.
         client.waker().resume();
         Self {
             key: (client.vhost.name().clone(), client_id),
             client,
             mqtt,
-            version: Version::V311,
+            version,
             stage: Stage::Waiting,
             rules,
             is_bridge: false,

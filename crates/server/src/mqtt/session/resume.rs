@@ -48,7 +48,7 @@ impl Session {
     }
 
     fn start_with(&mut self, connect: &Connect<'_>) -> Result<(), Failure> {
-        (self.version, self.is_bridge) = (connect.version, connect.is_bridge);
+        self.is_bridge = connect.is_bridge;
         if !self.mqtt.clients.take(&self.key, &self.client.info) {
             return Ok(());
         }

@@ -115,8 +115,10 @@ struct Neighbour {
 struct State {
     /// The node is permanently gone.
     has_ended: bool,
-    /// The node that leads the shard, as far as known.
+    /// The node that leads the shard, as far as known: the last one that was elected, or has welcomed this node.
     leader: Option<NodeNumber>,
+    /// The leader according to the election. A welcome may be newer than that, or come late from its predecessor.
+    elected: Option<NodeNumber>,
     /// Since when no leader has been known.
     leaderless_since: Option<Instant>,
     /// Identifies the present leadership of this node; none while another one leads. It changes even within a term,
@@ -129,8 +131,8 @@ struct State {
     wants: ShardClient,
     /// When a connection was lost: the next attempt waits.
     lost_at: Option<Instant>,
-    /// The thread must call the leader.
-    must_call: bool,
+    /// Nodes that the thread must call: a leader welcomes only those that have called it.
+    must_call: BTreeSet<NodeNumber>,
     /// Nodes to welcome again, because a connection in the other direction was lost.
     must_greet: BTreeSet<u16>,
     /// Requests from nodes, pending for the thread.
@@ -321,10 +323,11 @@ impl Shard {
             state.leaderless_since = (leader.is_none() && !leads).then_some(since);
             state.leadership = leads.then_some(state.next_leadership);
             state.next_leadership += 1;
+            state.elected = leader;
             if state.leader != leader || leads {
                 state.leader = leader;
                 state.wants.disconnect();
-                state.must_call = true;
+                state.must_call = leader.into_iter().collect();
             }
         });
     }
@@ -403,7 +406,9 @@ impl Shard {
             state.must_greet.insert(node.0);
             if state.leader == Some(node) {
                 state.wants.disconnect();
-                state.must_call = true;
+            }
+            if [state.leader, state.elected].contains(&Some(node)) {
+                state.must_call.insert(node);
             }
         });
     }

@@ -42,8 +42,15 @@ impl Shards {
         // A node leads its own queues as long as it runs.
         let leadership = leader.filter(|leader| *leader == own).map(|_| 0);
         let leaderless_since = leader.is_none().then(Instant::now);
-        let state =
-            Mutex::new(State { leader, leaderless_since, leadership, must_call: true, ..State::default() });
+        let (elected, must_call) = (leader, leader.into_iter().collect());
+        let state = Mutex::new(State {
+            leader,
+            elected,
+            leaderless_since,
+            leadership,
+            must_call,
+            ..State::default()
+        });
         let (nodes, waker, wire) = (RwLock::default(), Arc::default(), self.wire.clone());
         Arc::new(Shard {
             group,
@@ -154,24 +161,24 @@ impl Shard {
     /// retry after a lost connection.
     fn turn(self: &Arc<Self>, broker: &Arc<Broker>, serving: &mut Serving, boot: u32) -> Option<Instant> {
         let leading = self.leading.lock();
-        let (call, must_greet, arrived, barriers, leads, retry_at) = {
+        let (must_call, must_greet, arrived, barriers, leads, retry_at) = {
             let mut state = self.lock();
             let retry_at = state.lost_at.map(|at| at + PAUSE).filter(|at| *at > Instant::now());
-            let mut call = None;
-            let mut must_greet = BTreeSet::new();
+            let (mut must_call, mut must_greet) = (BTreeSet::new(), BTreeSet::new());
             if retry_at.is_none() {
                 state.lost_at = None;
-                call = state.leader.filter(|_| state.must_call && state.wants.is_used);
-                state.must_call &= call.is_none();
+                if state.wants.is_used {
+                    must_call = std::mem::take(&mut state.must_call);
+                }
                 must_greet = std::mem::take(&mut state.must_greet);
             }
             let (arrived, barriers) =
                 (std::mem::take(&mut state.arrived), std::mem::take(&mut state.barriers));
-            (call, must_greet, arrived, barriers, state.leadership, retry_at)
+            (must_call, must_greet, arrived, barriers, state.leadership, retry_at)
         };
         let leading = leads.and(Some(leading));
         serving.change_role(broker, self, leads);
-        if let Some(leader) = call {
+        for leader in must_call {
             self.send(leader, PeerMessage::Lane(LaneFrame::Call { boot }));
         }
         for node in must_greet {
@@ -255,7 +262,7 @@ mod tests {
         let (own, nodes, groups, mqtt_clients) = Default::default();
         let shards = Shards { own, boot: 1, wire: Arc::new(Alone), nodes, groups, mqtt_clients };
         let shard = shards.shard(0, None, Arc::default());
-        shard.receiver().lead(1);
+        shard.receiver().lead(2);
         shard.change_leader(Some(own), true);
         let others = Others::Ended { since: 1 };
         let arguments = Arguments { priority: 0, others, gets: None, vhost: "/".to_owned() };
@@ -294,6 +301,37 @@ mod tests {
         (0..5).for_each(|_| _ = shard.turn(&broker, &mut serving, 1));
         let welcome = shard.receiver().welcome(shard.own.0.into(), 1).unwrap();
         assert_eq!(welcome.epoch.connection, 1, "this is not the first welcome");
+    }
+
+    /// The welcome of a leader in the term before that of [`led_shard`].
+    fn welcome_late(shard: &Arc<Shard>) {
+        let mut former = Receiver::default();
+        former.lead(1);
+        let welcome = former.welcome(shard.own.0.into(), 1).unwrap();
+        shard.handle_message(NodeNumber(7), PeerMessage::Lane(LaneFrame::Welcome(welcome)), None);
+        assert_eq!(shard.lock().leader, Some(NodeNumber(7)));
+    }
+
+    #[test]
+    fn late_welcome_of_a_former_leader_does_not_keep_a_node_from_the_next() {
+        let (broker, shard, queue) = led_shard();
+        let mut serving = Serving::new(&shard);
+        welcome_late(&shard);
+        (0..5).for_each(|_| _ = shard.turn(&broker, &mut serving, 1));
+        assert_eq!(queue.lock().machine.consumers().len(), 1);
+    }
+
+    #[test]
+    fn lost_call_to_the_next_leader_is_repeated_after_a_late_welcome() {
+        let (broker, shard, queue) = led_shard();
+        let mut serving = Serving::new(&shard);
+        shard.turn(&broker, &mut serving, 1);
+        shard.lock().arrived.clear();
+        welcome_late(&shard);
+        shard.lost(shard.own);
+        std::thread::sleep(PAUSE);
+        (0..5).for_each(|_| _ = shard.turn(&broker, &mut serving, 1));
+        assert_eq!(queue.lock().machine.consumers().len(), 1);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_storage::meta::MetaPos;
 
 use super::serving::Serving;
-use super::{Neighbour, PeerMessage, Shard, Shards, State, Wire};
+use super::{Neighbour, PeerMessage, Shard, ShardClient, Shards, State, Wire};
 use crate::broker::Broker;
 use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::queue::handle::QueueHandle;
@@ -196,16 +196,14 @@ impl Shard {
 
     /// Sends this node's pending publishes and consumer requests to the leader.
     fn send_pending(self: &Arc<Self>, broker: &Broker) {
-        let (Some(leader), meta) = (self.lock().leader, broker.store().meta()) else { return };
+        let (Some(_), meta) = (self.lock().leader, broker.store().meta()) else { return };
         let committed = meta.committed().0;
         let messages = self.fill_lane(broker, committed);
         let consumers = self.lock().wants.attach_defined(committed);
         if let Some(position) = messages.into_iter().chain(consumers).min() {
             meta.notify_when_committed(MetaPos(position), self.waker.clone());
         }
-        loop {
-            let batch = self.lock().wants.next_batch();
-            let Some(mut batch) = batch else { break };
+        while let Some((leader, mut batch)) = self.next_for_leader(ShardClient::next_batch) {
             let lacks = |version| leader != self.own && !self.wire.may_speak(&self.name(leader), version);
             for part in &mut batch.parts {
                 if part.failures > 0 && lacks(FAILURES) {
@@ -218,16 +216,26 @@ impl Shard {
             }
             self.send(leader, PeerMessage::Lane(LaneFrame::Batch(batch)));
         }
-        loop {
-            let requests = self.lock().wants.consumers.next_requests();
-            let Some(requests) = requests else { return };
+        while let Some((leader, requests)) = self.next_for_leader(|wants| wants.consumers.next_requests()) {
             self.send(leader, PeerMessage::Consuming(ConsumingFrame::Requests(requests)));
         }
+    }
+
+    /// Takes something to send, and names the leader that it is for: another one may welcome this node at any time, and
+    /// the former would drop it.
+    fn next_for_leader<T>(
+        &self,
+        next: impl FnOnce(&mut ShardClient) -> Option<T>,
+    ) -> Option<(NodeNumber, T)> {
+        let mut state = self.lock();
+        Some((state.leader?, next(&mut state.wants)?))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc::{SyncSender, sync_channel};
+
     use posthouse_cluster::link::Frame;
     use posthouse_model::name::Name;
 
@@ -238,11 +246,12 @@ mod tests {
     use crate::session::consuming::Others;
     use crate::session::waker::ConsumerWaker;
 
-    struct Alone;
+    /// Passes on whom each frame is for, and waits until the test has taken that.
+    struct Watched(SyncSender<Name>);
 
-    impl Wire for Alone {
-        fn send(&self, _: &Name, _: Option<u32>, _: Frame, ended: Box<dyn FnOnce(bool) + Send>) {
-            ended(false);
+    impl Wire for Watched {
+        fn send(&self, node: &Name, _: Option<u32>, _: Frame, ended: Box<dyn FnOnce(bool) + Send>) {
+            ended(self.0.send(node.clone()).is_ok());
         }
 
         fn connected(&self) -> Vec<String> {
@@ -256,11 +265,15 @@ mod tests {
 
     /// A shard without a thread that this node leads, and a queue that an MQTT session has asked to consume.
     fn led_shard() -> (Arc<Broker>, Arc<Shard>, Arc<QueueHandle>) {
+        led_shard_with(Watched(sync_channel(0).0))
+    }
+
+    fn led_shard_with(wire: Watched) -> (Arc<Broker>, Arc<Shard>, Arc<QueueHandle>) {
         let broker = testing::broker(StorageMode::InMemory, testing::PLENTY_BYTES);
         let declaration = QueueDeclaration { name: "session".to_owned(), ..QueueDeclaration::default() };
         let queue = broker.declare_queue(&broker.vhost("/").unwrap(), declaration, 0).unwrap().queue;
         let (own, nodes, groups, mqtt_clients) = Default::default();
-        let shards = Shards { own, boot: 1, wire: Arc::new(Alone), nodes, groups, mqtt_clients };
+        let shards = Shards { own, boot: 1, wire: Arc::new(wire), nodes, groups, mqtt_clients };
         let shard = shards.shard(0, None, Arc::default());
         shard.receiver().lead(2);
         shard.change_leader(Some(own), true);
@@ -303,20 +316,36 @@ mod tests {
         assert_eq!(welcome.epoch.connection, 1, "this is not the first welcome");
     }
 
-    /// The welcome of a leader in the term before that of [`led_shard`].
-    fn welcome_late(shard: &Arc<Shard>) {
-        let mut former = Receiver::default();
-        former.lead(1);
-        let welcome = former.welcome(shard.own.0.into(), 1).unwrap();
-        shard.handle_message(NodeNumber(7), PeerMessage::Lane(LaneFrame::Welcome(welcome)), None);
-        assert_eq!(shard.lock().leader, Some(NodeNumber(7)));
+    /// Lets another node welcome this one, as the leader in `term`.
+    fn welcome(shard: &Arc<Shard>, node: u16, term: u32) {
+        let (name, mut receiver) = (Name::truncated(&node.to_string()), Receiver::default());
+        shard.nodes.write().insert(node, Arc::new(Neighbour { name, sent: AtomicUsize::new(0) }));
+        receiver.lead(term);
+        let welcome = receiver.welcome(shard.own.0.into(), 1).unwrap();
+        shard.handle_message(NodeNumber(node), PeerMessage::Lane(LaneFrame::Welcome(welcome)), None);
+        assert_eq!(shard.lock().leader, Some(NodeNumber(node)));
+    }
+
+    #[test]
+    fn requests_go_to_the_leader_that_has_welcomed_the_node_meanwhile() {
+        let (wire, sent) = sync_channel(0);
+        let (broker, shard, _queue) = led_shard_with(Watched(wire));
+        welcome(&shard, 7, 3);
+        std::thread::scope(|scope| {
+            scope.spawn(|| shard.send_pending(&broker));
+            while shard.lock().wants.consumers.no_requests().is_none() {
+                std::thread::yield_now();
+            }
+            welcome(&shard, 8, 4);
+            assert_eq!([sent.recv().unwrap(), sent.recv().unwrap()], ["7", "8"].map(Name::truncated));
+        });
     }
 
     #[test]
     fn late_welcome_of_a_former_leader_does_not_keep_a_node_from_the_next() {
         let (broker, shard, queue) = led_shard();
         let mut serving = Serving::new(&shard);
-        welcome_late(&shard);
+        welcome(&shard, 7, 1);
         (0..5).for_each(|_| _ = shard.turn(&broker, &mut serving, 1));
         assert_eq!(queue.lock().machine.consumers().len(), 1);
     }
@@ -327,7 +356,7 @@ mod tests {
         let mut serving = Serving::new(&shard);
         shard.turn(&broker, &mut serving, 1);
         shard.lock().arrived.clear();
-        welcome_late(&shard);
+        welcome(&shard, 7, 1);
         shard.lost(shard.own);
         std::thread::sleep(PAUSE);
         (0..5).for_each(|_| _ = shard.turn(&broker, &mut serving, 1));

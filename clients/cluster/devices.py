@@ -109,4 +109,5 @@ def success(peer: wire.Peer, kind: str) -> wire.Packet:
     equal(packet.kind, kind, "the next packet")
     if packet.codes[0] >= 0x80:
         raise ConnectionRefusedError(str(packet))
+    true(kind != "CONNACK" or packet.codes == [0], f"expected a code of MQTT 5.0, got {packet}")
     return packet

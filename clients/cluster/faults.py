@@ -69,6 +69,7 @@ SLOW: list[Fault] = [
     disks.backup_starts_beside_it,
     disks.copy_starts_beside_it,
     disks.restored_from_a_backup,
+    members.drained_in_turn,
     members.forgotten,
     members.grows_and_shrinks,
 ]

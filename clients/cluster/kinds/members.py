@@ -17,6 +17,21 @@ def drained(scene: Scene) -> None:
     scene.node.ctl("revive")
 
 
+def drained_in_turn(scene: Scene) -> None:
+    """A node that has just started meets leaders that it has never called. Clients are checked after each handover,
+    because the next one would free those that are stuck."""
+    cluster = scene.cluster
+    scene.node.stop()
+    scene.node.start()
+    cluster.await_members()
+    for node in scene.choose.sample(cluster.members, len(cluster.members)):
+        node.ctl("drain")
+        cluster.until(lambda: cluster.groups_led(node) == 0, "the drained node to lead nothing")
+        node.ctl("revive")
+        scene.clients.await_confirms()
+        scene.clients.await_deliveries(delayed_too=False)
+
+
 def other_release(scene: Scene) -> None:
     scene.node.stop()
     scene.node.start(os.environ["POSTHOUSE_EARLIER"])

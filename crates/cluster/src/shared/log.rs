@@ -134,7 +134,8 @@ pub(super) fn put_purged(id: EntryId) -> MetaOp {
     MetaOp::Put { table: TABLE, key: PURGED.to_vec(), value }
 }
 
-async fn wait(store: &MetaStore, stored: MetaPos) -> io::Result<()> {
+/// Returns once the store is durable up to this position.
+pub(super) async fn wait(store: &MetaStore, stored: MetaPos) -> io::Result<()> {
     let (sender, receiver) = oneshot::channel();
     store.notify_when_stored(stored, notice(move || _ = sender.send(())));
     receiver.await.map_err(|_| io::Error::other("the metadata store has stopped"))

@@ -14,10 +14,10 @@ use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{EntryPayload, OptionalSend, Snapshot, StoredMembership};
-use posthouse_storage::meta::{MetaOp, MetaStore, MetaTable};
+use posthouse_storage::meta::{MetaOp, MetaPos, MetaStore, MetaTable};
 
 use super::changes::{self, Applied};
-use super::log::Marks;
+use super::log::{Marks, wait};
 use super::{SharedError, State, damaged, other};
 use crate::consensus::{decode_members, encode_members};
 use crate::group::{Change, Types};
@@ -60,12 +60,12 @@ impl Machine {
         Ok(Self { applied, members, changes, ..new })
     }
 
-    /// Stores state changes together with the applied position.
-    fn store(&mut self, mut ops: Vec<MetaOp>) -> io::Result<()> {
+    /// Stores state changes together with the applied position. They are durable once the store reaches the result.
+    fn store(&mut self, mut ops: Vec<MetaOp>) -> io::Result<MetaPos> {
         ops.push(put_applied(self.applied, &self.members, &self.changes)?);
         let position = self.store.store(ops);
         self.state.stored_at(position, self.applied.map_or(0, |id| id.index));
-        Ok(())
+        Ok(position)
     }
 
     fn meta(&self) -> SnapshotMetaOf<Types> {
@@ -146,7 +146,9 @@ impl RaftStateMachine<Types> for Machine {
         self.changes = Applied::take(&mut copy).ok_or_else(unknown)?;
         let ops = self.state.replace(copy, &self.changes).ok_or_else(unknown)?;
         (self.applied, self.members) = (meta.last_log_id, meta.last_membership.clone());
-        self.store(ops)
+        let position = self.store(ops)?;
+        // The leader never sends again what this replica has acknowledged, and no log here can repeat it.
+        wait(&self.store, position).await
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Bytes>>> {

@@ -1,5 +1,7 @@
 //! Three nodes in one process, over loopback sockets.
 
+use openraft::storage::RaftStateMachine;
+use openraft::type_config::alias::SnapshotMetaOf;
 use posthouse_storage::meta::MetaTable;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
@@ -7,6 +9,8 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::link::{Identity, Secret};
+use crate::log::entry::EntryId;
+use crate::log::log_store::to_log_id;
 use crate::peers::Options;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -223,4 +227,21 @@ fn new_node_gets_a_snapshot_and_becomes_a_voter() {
     let leader = cluster.leader();
     cluster.nodes[leader].kill();
     cluster.propose(5);
+}
+
+#[tokio::test]
+async fn snapshot_is_on_the_disk_before_it_is_acknowledged() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Arc::new(MetaStore::open(&directory.path().join("meta"), Arc::new(|_| {})).unwrap());
+    let state = Box::new(List(watch::Sender::default()));
+    let mut machine = Machine::open(store.clone(), state, &log::Marks::new()).unwrap();
+    for index in 1..=20 {
+        let last_log_id = Some(to_log_id(EntryId { term: 1, index }));
+        let meta = SnapshotMetaOf::<Types> { last_log_id, ..Default::default() };
+        let (mut copy, changes) = (bytes::BytesMut::new(), text(&[index.to_string()]));
+        Applied::default().put(&mut copy);
+        copy.extend_from_slice(&changes);
+        machine.install_snapshot(&meta, copy.freeze()).await.unwrap();
+        assert_eq!(store.scan(MetaTable::Queues).unwrap(), [(b"all".to_vec(), changes)]);
+    }
 }

@@ -13,6 +13,8 @@ from pika.adapters.blocking_connection import BlockingChannel
 
 SPARES = 2
 GROUPS = 6
+# Nodes compact the log of definitions every 5,000 entries, and keep as many.
+CHANGES_UNTIL_COMPACTED = 10_200
 
 T = TypeVar("T")
 
@@ -93,6 +95,13 @@ class Cluster:
         channel.confirm_delivery()
         yield channel
         connection.close()
+
+    def compact_definitions(self) -> None:
+        """From now on a new node gets the definitions as a snapshot, as in any cluster that has run for a while."""
+        with self.channel(self.members[0]) as channel:
+            for _ in range(CHANGES_UNTIL_COMPACTED // 2):
+                channel.exchange_declare("passing", durable=True)
+                channel.exchange_delete("passing")
 
     def join(self, node: Node) -> None:
         node.start()

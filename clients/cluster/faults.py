@@ -63,6 +63,7 @@ SLOW: list[Fault] = [
     network.deletes_too_late,
     network.ring_of_cuts,
     disks.disk_slow,
+    disks.killed_after_a_snapshot,
     disks.away_for_longer_than_the_log,
     disks.bit_flips_in_the_log,
     disks.bit_flips_in_a_segment,
@@ -100,6 +101,8 @@ def main() -> None:
     cluster = Cluster(directory)
     try:
         cluster.start()
+        if disks.killed_after_a_snapshot in options.faults:
+            cluster.compact_definitions()
         run(cluster, options)
     except BaseException:
         keep_evidence(cluster, directory)

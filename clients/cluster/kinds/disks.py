@@ -11,6 +11,7 @@ from scene import PAUSE_SECONDS, Scene, publish
 
 # Nodes call a disk slow when a sync takes two seconds.
 SLOW_SYNC_MS = 3000
+SLUGGISH_SYNC_MS = 500
 BALLAST = "x" * (256 << 10)
 
 
@@ -49,6 +50,19 @@ def killed_while_copying(scene: Scene) -> None:
         time.sleep(scene.choose.uniform(0.1, 1))
         scene.node.kill()
     scene.cluster.join(scene.node)
+
+
+def killed_after_a_snapshot(scene: Scene) -> None:
+    """The leader sends nothing again that a node has acknowledged, so the definitions must be on its slow disk."""
+    node = scene.node
+    node.kill()
+    node.wipe()
+    promoted = [other.listen_for('group="definitions" change="ReplaceAllVoters') for other in scene.others]
+    with node.host.altered(sync_delay_ms=SLUGGISH_SYNC_MS):
+        node.start()
+        scene.cluster.until(lambda: any(logged() for logged in promoted), "the new node to get a vote")
+        node.kill()
+    scene.cluster.join(node)
 
 
 def away_for_longer_than_the_log(scene: Scene) -> None:

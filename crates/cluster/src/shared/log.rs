@@ -5,7 +5,7 @@
 //!             "vote"                  term u32 | replica u64 | made a leader u8
 //!             "purged"                term u32 | index u64: the last entry that was removed from the beginning
 //!             "applied"               see machine.rs
-//!             "members of group "..   see ../replicas/members.rs
+//!             "members of group "..   see ../replicas/stored_members.rs
 //! ```
 
 use std::collections::BTreeMap;
@@ -97,12 +97,16 @@ impl SharedLog {
         Ok((Self { store, state: Arc::new(Mutex::new(state)) }, marks))
     }
 
-    /// Returns the changes of the store that make a node the only voter.
-    pub(super) fn only_voter(&self, own: u64) -> io::Result<Vec<MetaOp>> {
+    /// Returns the changes of the store that make a node the only voter. `applied` is the state's last entry.
+    pub(super) fn only_voter(&self, own: u64, applied: Option<EntryId>) -> io::Result<Vec<MetaOp>> {
         let state = self.state.lock();
         let term = state.vote.map_or(Ok(0), |vote| to_term(vote.leader_id.term))?;
-        let (vote, entry) = survivor::only_voter(own, state.last(), term);
-        Ok(vec![put_vote(vote), put_entry(&entry)])
+        // The node was killed between installing a snapshot and purging the log that it replaces.
+        let snapshot = applied.filter(|applied| state.last().is_none_or(|last| last.index < applied.index));
+        let purge =
+            snapshot.into_iter().flat_map(|id| state.entries.keys().map(delete).chain([put_purged(id)]));
+        let (vote, entry) = survivor::only_voter(own, snapshot.or(state.last()), term);
+        Ok(purge.chain([put_vote(vote), put_entry(&entry)]).collect())
     }
 
     /// Bytes of its entries.

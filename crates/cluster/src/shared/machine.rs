@@ -50,7 +50,7 @@ impl Machine {
         };
         let Some(mut mark) = marks.get(APPLIED).cloned() else { return Ok(new) };
         let mut read = || {
-            let (applied, since) = (take_id(&mut mark)?, take_id(&mut mark)?);
+            let (applied, since) = (take_id(&mut mark)?.map(to_log_id), take_id(&mut mark)?.map(to_log_id));
             let length = mark.try_get_u32_le().ok()? as usize;
             let members = decode_members(mark.get(..length)?)?;
             mark.advance(length);
@@ -71,6 +71,12 @@ impl Machine {
     fn meta(&self) -> SnapshotMetaOf<Types> {
         SnapshotMetaOf::<Types> { last_log_id: self.applied, last_membership: self.members.clone() }
     }
+}
+
+/// The last entry that the stored state includes.
+pub(super) fn last_applied(marks: &Marks) -> Result<Option<EntryId>, SharedError> {
+    let Some(mut mark) = marks.get(APPLIED).cloned() else { return Ok(None) };
+    take_id(&mut mark).ok_or_else(damaged("the mark of applied changes"))
 }
 
 pub(super) fn put_applied(
@@ -95,10 +101,10 @@ fn put_id(out: &mut BytesMut, id: Option<LogIdOf<Types>>) -> io::Result<()> {
     Ok(())
 }
 
-fn take_id(bytes: &mut Bytes) -> Option<Option<LogIdOf<Types>>> {
+fn take_id(bytes: &mut Bytes) -> Option<Option<EntryId>> {
     let is_present = bytes.try_get_u8().ok()? == 1;
     let id = EntryId { term: bytes.try_get_u32_le().ok()?, index: bytes.try_get_u64_le().ok()? };
-    Some(is_present.then(|| to_log_id(id)))
+    Some(is_present.then_some(id))
 }
 
 impl RaftStateMachine<Types> for Machine {

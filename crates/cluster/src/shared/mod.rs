@@ -257,8 +257,9 @@ pub fn begin_with_data(store: &MetaStore, own: u64, mut more: Vec<MetaOp>) -> Re
 /// # Errors
 /// The store failed, or is damaged.
 pub fn continue_alone(store: &Arc<MetaStore>, own: u64) -> Result<(), SharedError> {
-    let (log, _) = SharedLog::open(store.clone())?;
-    store.store(log.only_voter(own).map_err(|problem| SharedError::Start(problem.to_string()))?);
+    let (log, marks) = SharedLog::open(store.clone())?;
+    let ops = log.only_voter(own, machine::last_applied(&marks)?);
+    store.store(ops.map_err(|problem| SharedError::Start(problem.to_string()))?);
     Ok(store.flush_stored()?)
 }
 

@@ -2,6 +2,7 @@
 
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::SnapshotMetaOf;
+use openraft::{Membership, StoredMembership};
 use posthouse_storage::meta::MetaTable;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
@@ -244,4 +245,19 @@ async fn snapshot_is_on_the_disk_before_it_is_acknowledged() {
         machine.install_snapshot(&meta, copy.freeze()).await.unwrap();
         assert_eq!(store.scan(MetaTable::Queues).unwrap(), [(b"all".to_vec(), changes)]);
     }
+}
+
+#[test]
+fn survivor_continues_from_a_snapshot_that_is_ahead_of_its_log() {
+    let mut cluster = Cluster::new();
+    let changes = cluster.propose(1);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let survivor = &mut cluster.nodes[0];
+    // What a kill leaves between installing a snapshot and purging the log.
+    let last = Some(to_log_id(EntryId { term: 100, index: 1000 }));
+    let members = StoredMembership::new(last, Membership::new_with_defaults(vec![NODES.into()], NODES));
+    survivor.store.store(vec![machine::put_applied(last, &members, &Applied::default()).unwrap()]);
+    continue_alone(&survivor.store, survivor.id).unwrap();
+    survivor.start(&cluster.addresses);
+    assert_eq!(cluster.propose(1), [changes, vec!["1:1".to_owned()]].concat());
 }

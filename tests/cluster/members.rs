@@ -123,6 +123,25 @@ fn fourth_node_joins_while_clients_publish() {
 }
 
 #[test]
+fn node_that_starts_with_a_queue_of_an_unlisted_node_forwards_to_it() {
+    let mut cluster = Cluster::start();
+    let node_file = cluster.nodes[2].data_dir().join("NODE");
+    let founders = std::fs::read(&node_file).unwrap();
+    cluster.nodes.push(Broker::start(cluster.options_of("rabbit-4@test", 1)));
+    let mut home = cluster.nodes[3].peer();
+    home.declare(1, &Queue::durable("orders"));
+    cluster.all_print(&[2], &["list_queues"], "orders");
+    // As if it were killed after it had stored the new definitions, and before it had acted on them.
+    cluster.nodes[2].kill();
+    std::fs::write(&node_file, founders).unwrap();
+    cluster.nodes[2].start_again();
+    let mut peer = cluster.nodes[2].peer();
+    publish(&mut peer, "forwarded");
+    home.await_counts(1, "orders", (1, 0));
+    cluster.all_print(&[2], &["list_queues", "name", "node"], "orders\trabbit-4@test");
+}
+
+#[test]
 fn deliveries_to_a_node_that_is_replaced_at_once_are_requeued() {
     let mut cluster = Cluster::start();
     let (mut home, mut worker) = (cluster.nodes[0].peer(), cluster.nodes[2].peer());

@@ -94,8 +94,11 @@ impl Broker {
     /// # Errors
     /// When the system cannot start threads.
     pub fn change_nodes(self: &Arc<Self>, nodes: Nodes) -> std::io::Result<()> {
-        *self.nodes.write() = Some(nodes.clone());
+        let before = self.nodes.write().replace(nodes.clone());
         self.forward_to_nodes()?;
+        if let Some(before) = before.filter(|before| *before != nodes) {
+            self.forward_to_new_homes(&before, &nodes);
+        }
         if let Some(shards) = self.shards.get() {
             shards.change_nodes(self, &nodes)?;
         }

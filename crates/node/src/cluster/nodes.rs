@@ -51,6 +51,11 @@ impl Nodes {
         self.names.len() == 1 && self.former == [(NodeNumber(STANDALONE), NodeNumber(FIRST))]
     }
 
+    /// Whether a node has this name.
+    pub(crate) fn has(&self, name: &Name) -> bool {
+        self.names.iter().any(|(_, known)| known == name)
+    }
+
     /// All nodes except this one.
     pub(crate) fn others(&self) -> impl Iterator<Item = &(NodeNumber, Name)> {
         self.names.iter().filter(|(number, _)| *number != self.own)

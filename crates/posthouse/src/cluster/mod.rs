@@ -32,7 +32,7 @@ use posthouse_node::admin::cluster::own_replicas;
 use posthouse_node::admin::forwarded::Arrivals;
 use posthouse_node::admin::listings;
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::nodes::{About, Carrier, Membership, NodeNumber, Nodes};
+use posthouse_node::cluster::nodes::{About, Carrier, NodeNumber, Nodes};
 use posthouse_node::cluster::shared::Definitions;
 use posthouse_node::cluster::shared::placement::NodeSettings;
 use posthouse_node::lifecycle::start::{self, StartOptions};
@@ -237,7 +237,7 @@ impl Prepared {
         });
         broker.set_membership(members.clone());
         // The node may have stopped before it had persisted the last change.
-        members.changed();
+        definitions.adopt_members(broker);
         let node = Node { runtime, peers, group, definitions, members, arrivals: Arc::default() };
         node.catch_up();
         node.members.want_founders(&founders);

@@ -13,12 +13,14 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable};
 use serde::{Deserialize, Serialize};
 
-use super::Definitions;
 use super::tables::names;
+use super::{Definitions, Work};
+use crate::broker::Broker;
 use crate::cluster::nodes::NodeNumber;
 use crate::definitions::records;
 
@@ -115,6 +117,15 @@ impl Definitions {
     /// Returns the current and removed nodes. Empty while the members are still the founders.
     pub fn members(&self) -> Members {
         self.tables.lock().members()
+    }
+
+    /// Has the broker follow the stored membership, as after a change. That happens between two adoptions, which rely
+    /// on its list of nodes. Blocks until it is done.
+    pub fn adopt_members(&self, broker: &Arc<Broker>) {
+        let broker = broker.clone();
+        // Without the thread, the process is ending.
+        let _ = self.work.send(Work::Notify(Box::new(move || broker.members_changed())));
+        self.wait_until_adopted();
     }
 
     /// Proposes a membership change. Returns once this node has the committed membership, which may differ.

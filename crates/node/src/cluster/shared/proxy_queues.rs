@@ -11,7 +11,7 @@ use posthouse_storage::meta::{MetaOp, MetaTable};
 use serde_json::Value;
 
 use crate::broker::Broker;
-use crate::cluster::nodes::{About, Carrier, Forwarding};
+use crate::cluster::nodes::{About, Carrier, Forwarding, Nodes};
 use crate::cluster::shared::forwarding;
 use crate::definitions::records;
 use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
@@ -71,6 +71,26 @@ impl Broker {
         let Some(forwarding) = self.forwarding.get() else { return Ok(()) };
         let others: Vec<_> = self.nodes().others().map(|(_, name)| name.clone()).collect();
         forwarding::serve(self, forwarding, &others)
+    }
+
+    /// Starts forwarding for the queues that this node has known before their nodes: it was killed after it had stored
+    /// both, but before it had updated the list of nodes that it starts with.
+    pub(crate) fn forward_to_new_homes(&self, before: &Nodes, now: &Nodes) {
+        for vhost in self.vhosts().list() {
+            let homeless: Vec<_> = vhost.look(|inner| {
+                let ids = inner.elsewhere.iter().filter(|(_, home)| !before.has(home)).map(|(id, _)| id);
+                let queues = ids.filter_map(|id| inner.queues.get(id));
+                queues.filter(|queue| queue.definition.group.is_none()).cloned().collect()
+            });
+            for queue in homeless {
+                if let Some(home) = now.home_of(queue.id).filter(|home| now.has(home)) {
+                    vhost.change(|inner| {
+                        _ = inner.elsewhere.entry(queue.id).and_modify(|old| *old = home.clone())
+                    });
+                    self.forward(queue, &home);
+                }
+            }
+        }
     }
 
     /// Returns the other nodes with their own descriptions; `None` for a node that is not serving clients. Blocks

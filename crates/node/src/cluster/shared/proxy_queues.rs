@@ -73,8 +73,8 @@ impl Broker {
         forwarding::serve(self, forwarding, &others)
     }
 
-    /// Starts forwarding for the queues that this node has known before their nodes: it was killed after it had stored
-    /// both, but before it had updated the list of nodes that it starts with.
+    /// Starts forwarding for the queues that this node has known before their nodes, for example because it was killed
+    /// after it had stored both, but before it had updated the list of nodes that it starts with.
     pub(crate) fn forward_to_new_homes(&self, before: &Nodes, now: &Nodes) {
         for vhost in self.vhosts().list() {
             let homeless: Vec<_> = vhost.look(|inner| {

@@ -36,7 +36,7 @@ use asking::Line;
 pub(crate) use dialing::RECONNECT_TIME;
 
 /// The supported inter-node protocol versions.
-const PROTOCOLS: Protocols = Protocols { lowest: 1, highest: 8 };
+const PROTOCOLS: Protocols = Protocols { lowest: 1, highest: 9 };
 
 /// The first version that supports membership changes.
 pub const CHANGING_MEMBERS: u16 = 2;
@@ -64,6 +64,9 @@ pub const SOURCES: u16 = 7;
 
 /// The first version whose lanes say when an MQTT client has connected.
 pub const CONNECTIONS: u16 = 8;
+
+/// The first version whose nodes take all messages through lanes, and all requests as typed commands.
+pub const ONE_PATH: u16 = 9;
 
 /// Maximum size of a request or response in bytes.
 const BODY_BYTES_MAX: u32 = 1 << 30;

@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use posthouse_cluster::membership::node_file::NodeFile;
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::nodes::{About, Nodes};
+use posthouse_node::cluster::nodes::Nodes;
 use posthouse_node::lifecycle::start::StartOptions;
 use posthouse_tls::server::Tls;
-use serde_json::Value;
 
 use crate::config::{Settings, Storage};
 use crate::output::terminal::absolute;
@@ -22,9 +21,6 @@ pub(crate) struct Prepared {
 
 /// Stub for a cluster node; never constructed.
 pub(crate) struct Node(Infallible);
-
-/// The handler for requests from other nodes.
-pub(crate) type Describe = Arc<dyn Fn(&About) -> Option<Value> + Send + Sync>;
 
 /// Checks that the data directory does not belong to a cluster node.
 ///
@@ -55,7 +51,7 @@ impl Prepared {
 }
 
 impl Node {
-    pub(crate) fn serve(&self, _: &Arc<Broker>, _: Option<Describe>) {
+    pub(crate) fn describe_without_http(&self, _: &Arc<Broker>) {
         match self.0 {}
     }
 

@@ -30,7 +30,7 @@ pub const READ: u8 = 0x1d;
 pub const DRAINED: u8 = 0x1e;
 /// Which groups does the node lead, and who has their replicas? Since protocol 4.
 pub const LEADING: u8 = 0x1f;
-/// Asks for the node's state. Only nodes that serve clients answer.
+/// Some commands of protocol 8, which are of the kind [`RELAY`] since.
 pub const DESCRIBE: u8 = 0x18;
 /// Adds or removes a cluster node: see `joining`. Since protocol 2.
 pub const JOIN: u8 = 0x1b;
@@ -40,7 +40,7 @@ pub const CONDITION: u8 = 0x40;
 pub const ADOPTED: u8 = 0x41;
 /// Which of some nodes does the node reach? Older nodes do not respond.
 pub const REACHED: u8 = 0x42;
-/// An operator's command for a queue that the node leads, or about its clients. Older nodes do not respond.
+/// A command for the node, or for a queue that it leads.
 pub const RELAY: u8 = 0x44;
 
 /// Messages for the leader of their queues; these and the next ones need no response.

@@ -27,7 +27,7 @@ use crate::http::response::live::{Live, STREAMS_MAX, Source};
 use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Route;
 
-pub(crate) use nodes::{describe, sync_seconds};
+pub(crate) use nodes::{serve_commands, sync_seconds};
 
 /// Routes of one subject, and its name.
 pub(crate) type Subject = (&'static str, &'static [Route]);

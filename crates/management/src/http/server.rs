@@ -16,14 +16,12 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use posthouse_model::sync::Mutex;
 use posthouse_node::admin::messages::import_lines::Imported;
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::nodes::About;
 use posthouse_node::monitoring::tally::LogRateLimiter;
 use posthouse_node::session::logins::pending::PendingLogin;
 use posthouse_node::session::survey::LeaseHolder;
 use posthouse_sockets::{Address, Listener, Source, Stream};
 use posthouse_tls::proxy;
 use posthouse_tls::server::Tls;
-use serde_json::Value;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, watch};
@@ -97,6 +95,7 @@ impl HttpServer {
             pending_logins: Arc::default(),
             turned_away: LogRateLimiter::default(),
         });
+        api::serve_commands(&shared);
         let stop = watch::Sender::new(false);
         let Listeners { api, secure, metrics, secure_metrics, web_sockets } = listeners;
         let tls = shared.facts.tls.clone();
@@ -115,12 +114,6 @@ impl HttpServer {
         let mut tasks: Vec<_> = all.map(begin).collect();
         tasks.push(tokio::spawn(end_leases(shared.clone())));
         Ok(Self { shared, tasks, stop })
-    }
-
-    /// Returns the handler for other nodes' requests for data to display.
-    pub fn describe(&self) -> impl Fn(&About) -> Option<Value> + Send + Sync + 'static {
-        let shared = self.shared.clone();
-        move |about| api::describe(&shared, about)
     }
 
     /// Stops accepting, and waits at most `patience` for pending requests to complete.

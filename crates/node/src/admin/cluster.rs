@@ -8,8 +8,9 @@ use posthouse_model::errors::BrokerError;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
+use crate::admin::relay::{BRIEF_TIME, Command};
 use crate::broker::Broker;
-use crate::cluster::nodes::{About, Membership};
+use crate::cluster::nodes::Membership;
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::placement::ReplicaNodes;
 use crate::queue::handle::QueueHandle;
@@ -86,22 +87,28 @@ pub fn own_replicas(broker: &Broker) -> Vec<ReplicaRow> {
     shared_replicas(broker.services()).into_iter().flat_map(Replicas::status).map(row).collect()
 }
 
+/// Asks another node for [`own_replicas`].
+#[derive(Serialize, Deserialize)]
+pub(super) struct ListReplicas;
+
+impl Command for ListReplicas {
+    const NAME: &str = "replicas";
+    const PATIENCE: Duration = BRIEF_TIME;
+    const IS_BULKY: bool = false;
+    type Output = Vec<ReplicaRow>;
+}
+
 /// Lists the replicas of all nodes, by group and node. Blocks while the other nodes are asked.
 pub fn replicas(broker: &Broker) -> Vec<ReplicaRow> {
     let mut rows = own_replicas(broker);
-    for (_, node) in broker.nodes().others() {
-        let answer = broker.ask_node(node, &About::Replicas);
-        rows.extend(answer.and_then(|rows| serde_json::from_value::<Vec<_>>(rows).ok()).unwrap_or_else(
-            || {
-                let state = if broker.is_online(node) { "unknown" } else { "noproc" };
-                let (zone, state) = (zone_of(broker.membership(), node), state.to_owned());
-                let silent = ReplicaRow { node: node.to_string(), zone, state, ..ReplicaRow::default() };
-                groups_on(broker.services(), node)
-                    .into_iter()
-                    .map(|group| ReplicaRow { group, ..silent.clone() })
-                    .collect()
-            },
-        ));
+    let answers = broker.call_others(&ListReplicas).wait();
+    rows.extend(answers.answered.into_iter().flat_map(|(_, rows)| rows));
+    for (node, _) in &answers.silent {
+        let state = if broker.is_online(node) { "unknown" } else { "noproc" };
+        let (zone, state) = (zone_of(broker.membership(), node), state.to_owned());
+        let silent = ReplicaRow { node: node.to_string(), zone, state, ..ReplicaRow::default() };
+        let groups = groups_on(broker.services(), node);
+        rows.extend(groups.into_iter().map(|group| ReplicaRow { group, ..silent.clone() }));
     }
     rows.sort_by(|a, b| (a.group, &a.node).cmp(&(b.group, &b.node)));
     rows
@@ -151,8 +158,19 @@ impl QueueReplicas {
 /// many groups have another leader.
 pub fn rebalance(broker: &Broker) -> u64 {
     let nodes = broker.nodes();
-    let of_others = nodes.others().filter_map(|(_, node)| broker.ask_node(node, &About::Rebalance)?.as_u64());
+    let of_others = nodes.others().filter_map(|(_, node)| broker.call(node, &Rebalance).wait().ok());
     of_others.sum::<u64>() + rebalance_here(broker.services())
+}
+
+/// Asks another node for [`rebalance_here`].
+#[derive(Serialize, Deserialize)]
+pub(super) struct Rebalance;
+
+impl Command for Rebalance {
+    const NAME: &str = "rebalance";
+    const PATIENCE: Duration = BRIEF_TIME;
+    const IS_BULKY: bool = false;
+    type Output = u64;
 }
 
 /// Does the part of [`rebalance`] that concerns the groups which this node leads.
@@ -171,7 +189,21 @@ pub fn ask_to_lead(broker: &Broker, leader: &str, group: u16, node: &str) -> boo
     if leader == broker.settings().node_name {
         return let_lead(broker.services(), group, node);
     }
-    broker.ask_node(leader, &About::Lead { group, node: node.to_owned() }).is_some_and(|keeps| keeps == true)
+    broker.call(leader, &Lead { group, node: node.to_owned() }).wait() == Ok(true)
+}
+
+/// Asks another node for [`let_lead`].
+#[derive(Serialize, Deserialize)]
+pub(super) struct Lead {
+    pub(super) group: u16,
+    pub(super) node: String,
+}
+
+impl Command for Lead {
+    const NAME: &str = "lead";
+    const PATIENCE: Duration = BRIEF_TIME;
+    const IS_BULKY: bool = false;
+    type Output = bool;
 }
 
 /// Does the leader's part of [`ask_to_lead`].

@@ -20,6 +20,7 @@ use posthouse_storage::meta::MetaError;
 use crate::broker::Broker;
 use crate::broker::accounts::Accounts;
 use crate::broker::declare::{DeleteIf, QueueDeclaration};
+use crate::cluster::requests::format::CallError;
 use crate::definitions::DefinitionsError;
 use crate::monitoring::events::declarations::{PURGED, purge_fields};
 use crate::monitoring::events::{self, Fields};
@@ -72,9 +73,14 @@ pub enum AdminError {
         /// Its error.
         reason: String,
     },
-    /// The leader of a queue did not answer: its link was lost, or its version is too old for the command.
-    #[error("node '{0}', which leads the queue, did not answer: run the command on that node")]
-    NodeSilent(String),
+    /// Another node was needed, and has given no result.
+    #[error("node '{node}' is not available: {why}")]
+    NodeSilent {
+        /// The node.
+        node: String,
+        /// The reason.
+        why: CallError,
+    },
     /// An MQTT session that holds the messages of a configured bridge would be deleted.
     #[error("session '{0}' is the buffer of a bridge; remove the bridge from the configuration first")]
     SessionOfBridge(String),
@@ -363,7 +369,7 @@ pub fn declare_queue(broker: &Broker, vhost: &str, declaration: QueueDeclaration
 pub fn purge_queue(broker: &Broker, vhost: &str, name: &str) -> Result<u64> {
     let vhost = find_vhost(broker.vhosts(), vhost)?;
     let queue = vhost.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost.name(), name))?;
-    let messages = broker.purge(&vhost, &queue)?;
+    let messages = broker.purge(&vhost, &queue, None).wait()?;
     broker.events().emit(PURGED, |fields| purge_fields(fields, (vhost.name(), name), messages));
     broker.services().sync()?;
     Ok(messages)
@@ -446,6 +452,7 @@ fn persist_auth(store: &Store, changes: &[AuthChange]) -> Result<()> {
 }
 
 pub mod cluster;
+pub mod descriptions;
 pub mod forwarded;
 pub mod listings;
 pub mod messages;
@@ -454,8 +461,8 @@ mod parameters;
 pub mod preview;
 pub mod queues;
 pub mod quorum_critical;
-mod relay;
-pub mod relayed;
+pub mod relay;
+mod relayed;
 mod set_policy;
 #[cfg(test)]
 mod tests;

@@ -1,26 +1,60 @@
-//! Runs operators' commands on the node that has what they need: the leader of a queue, or the node of a client.
+//! Runs commands on the node that has what they need: the leader of a queue, or the node of a client.
 //!
-//! The operator's node checks permissions and emits events, and the other node trusts it. Requests and answers are
-//! JSON, and `relayed.rs` serves them. A node leaves a command that it does not know unanswered, so a command whose
-//! fields change needs a new name.
+//! The caller's node checks permissions, and the other node trusts it. `cluster/requests` carries the commands, and
+//! `relayed.rs` serves them. A node leaves a command that it does not know unanswered, so a command whose fields
+//! change their meaning needs a new name.
 
 use std::sync::Arc;
-use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use posthouse_model::errors::BrokerError;
+use futures_util::future::join_all;
+use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::name::Name;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
 
-use crate::admin::queues::on_leader::{ELECTION_TIME, PAUSE, out_of_reach};
 use crate::admin::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
+pub use crate::cluster::requests::format::CallError;
+use crate::cluster::requests::format::{Output, Request, decode};
+use crate::cluster::requests::{Backoff, Requests};
 use crate::queue::handle::QueueHandle;
+pub use crate::session::reply::Reply;
 use crate::vhost::VirtualHost;
 
-/// A command for the leader of a queue.
-pub(super) trait QueueCommand: Serialize + DeserializeOwned {
+/// How long a silent node delays a question to all nodes.
+pub const SURVEY_TIME: Duration = Duration::from_millis(800);
+
+/// How long a node may take for a command that needs little work.
+pub(crate) const BRIEF_TIME: Duration = Duration::from_secs(2);
+
+/// How long a node may take for other commands, which may search millions of messages.
+const WORK_TIME: Duration = Duration::from_secs(50);
+
+/// How long the nodes may take to agree on a new leader.
+pub(super) const ELECTION_TIME: Duration = Duration::from_secs(10);
+
+/// How often a caller checks whether a silent leader has a successor.
+const SUCCESSOR_TIME: Duration = Duration::from_secs(1);
+
+/// The output of a command, or why there is none.
+pub type CallResult<T> = std::result::Result<T, CallError>;
+
+/// A command for a node, which has a [handler](Broker::serve_command) for it.
+pub trait Command: Serialize + DeserializeOwned + Send + 'static {
+    /// Its name between nodes.
+    const NAME: &str;
+    /// How long [`Broker::call`] waits.
+    const PATIENCE: Duration = WORK_TIME;
+    /// Whether it or its output may be large. It then shares a connection with snapshots, not with heartbeats.
+    const IS_BULKY: bool = true;
+    /// Its result.
+    type Output: Serialize + DeserializeOwned + Send + 'static;
+}
+
+/// An operator's command for the leader of a queue.
+pub(super) trait QueueCommand: Serialize + DeserializeOwned + 'static {
     /// Its name between nodes.
     const NAME: &str;
     /// Whether it may be sent again when its answer was lost.
@@ -36,7 +70,7 @@ pub(super) trait QueueCommand: Serialize + DeserializeOwned {
 }
 
 /// A question that any node answers for itself.
-pub(super) trait NodeQuery: Serialize + DeserializeOwned {
+pub(super) trait NodeQuery: Serialize + DeserializeOwned + 'static {
     /// Its name between nodes.
     const NAME: &str;
     type Row: Serialize + DeserializeOwned;
@@ -44,28 +78,79 @@ pub(super) trait NodeQuery: Serialize + DeserializeOwned {
     fn run(&self, broker: &Broker) -> Result<Vec<Self::Row>>;
 }
 
-#[derive(Serialize, Deserialize)]
-pub(super) struct Request<'a, A> {
-    pub(super) name: &'a str,
-    /// The virtual host and the queue of a [`QueueCommand`].
-    pub(super) queue: Option<(String, String)>,
-    pub(super) arguments: A,
+/// What the other nodes have said to one command.
+#[derive(Debug)]
+pub struct Answers<T> {
+    /// The nodes that have carried it out, with their outputs.
+    pub answered: Vec<(Name, T)>,
+    /// The remaining nodes, each with the reason.
+    pub silent: Vec<(Name, CallError)>,
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Answer<T> {
-    Done(T),
-    /// The node does not lead the queue yet or any more, and has done nothing.
-    NotLeader,
-    /// As [`AdminError::Blocked`].
-    Blocked(String),
-    /// Any other error.
-    Failed(String),
+impl CallError {
+    /// The error for the operator who has called `node`.
+    pub fn on(self, node: &str) -> AdminError {
+        let node = node.to_owned();
+        match self {
+            Self::Blocked(reason) => AdminError::Blocked(reason),
+            Self::Failed(reason) => AdminError::OnNode { node, reason },
+            why => AdminError::NodeSilent { node, why },
+        }
+    }
+}
+
+pub(super) fn request<C: Command>(command: &C) -> CallResult<Request> {
+    Ok(Request { is_bulky: C::IS_BULKY, ..Request::new(C::NAME, command)? })
 }
 
 impl Broker {
-    /// Runs a command on the leader of a queue, which may be this node. Waits for one election.
+    /// Sends a command to a node of the cluster. It is under way when this returns.
+    #[inline]
+    pub fn call<C: Command>(&self, node: &str, command: &C) -> Reply<CallResult<C::Output>> {
+        self.call_within(node, command, C::PATIENCE)
+    }
+
+    /// Like [`Self::call`], with another timeout than the command's.
+    #[inline]
+    pub fn call_within<C: Command>(
+        &self,
+        node: &str,
+        command: &C,
+        patience: Duration,
+    ) -> Reply<CallResult<C::Output>> {
+        let Some(requests) = self.requests.get() else { return Reply::ready(Err(CallError::UnknownNode)) };
+        begin_call(requests, node, request(command), patience).map(decode)
+    }
+
+    /// Sends a command to all other nodes at once, and gives them [`SURVEY_TIME`].
+    #[inline]
+    pub fn call_others<C: Command>(&self, command: &C) -> Reply<Answers<C::Output>> {
+        self.call_others_within(command, SURVEY_TIME)
+    }
+
+    /// Like [`Self::call_others`], with another timeout.
+    #[inline]
+    pub fn call_others_within<C: Command>(
+        &self,
+        command: &C,
+        patience: Duration,
+    ) -> Reply<Answers<C::Output>> {
+        let mut answers = Answers { answered: Vec::new(), silent: Vec::new() };
+        let Some(requests) = self.requests.get() else { return Reply::ready(answers) };
+        let (nodes, request) = (self.other_names(), request(command));
+        let calls = join_all(nodes.iter().map(|node| begin_call(requests, node, request.clone(), patience)));
+        Reply::new(async move {
+            for (node, result) in nodes.into_iter().zip(calls.await) {
+                match decode(result) {
+                    Ok(output) => answers.answered.push((node, output)),
+                    Err(why) => answers.silent.push((node, why)),
+                }
+            }
+            answers
+        })
+    }
+
+    /// Runs a command on the leader of a queue, which may be this node. Blocks, and waits for one election.
     #[inline]
     pub(super) fn on_leader<C: QueueCommand>(
         &self,
@@ -73,59 +158,137 @@ impl Broker {
         name: &str,
         command: &C,
     ) -> Result<C::Output> {
-        let begun = Instant::now();
-        loop {
-            let host = find_vhost(self.vhosts(), vhost)?;
-            let queue = C::find(&host, name).ok_or_else(|| BrokerError::no_queue(vhost, name))?;
-            let Some(leader) = self.leader_elsewhere(&host, &queue) else {
-                if self.is_opening(&queue) && begun.elapsed() <= ELECTION_TIME {
-                    thread::sleep(PAUSE);
-                    continue;
-                }
-                return command.run(self, &host, &queue);
-            };
-            let target = Some((vhost.to_owned(), name.to_owned()));
-            let request = Request { name: C::NAME, queue: target, arguments: command };
-            let node = leader.to_string();
-            let error = match self.is_online(&leader).then(|| self.relay(&leader, &request)) {
-                Some(Some(Answer::Done(output))) => return Ok(output),
-                Some(Some(Answer::Blocked(reason))) => return Err(AdminError::Blocked(reason)),
-                Some(Some(Answer::Failed(reason))) => return Err(AdminError::OnNode { node, reason }),
-                Some(None) if !C::IS_REPEATABLE => return Err(AdminError::NodeSilent(node)),
-                Some(None) => AdminError::NodeSilent(node),
-                Some(Some(Answer::NotLeader)) | None => out_of_reach(&queue, &leader).into(),
-            };
-            if queue.definition.group.is_none() || begun.elapsed() > ELECTION_TIME {
-                return Err(error);
+        let host = find_vhost(self.vhosts(), vhost)?;
+        let queue = C::find(&host, name).ok_or_else(|| BrokerError::no_queue(vhost, name))?;
+        let Some(requests) = self.requests.get().filter(|_| !self.serves(&host, &queue)) else {
+            return command.run(self, &host, &queue);
+        };
+        let target = Some((vhost.to_owned(), name.to_owned()));
+        let request = Request::new(C::NAME, command).map(|request| Request { queue: target, ..request });
+        let call = LeaderCall { is_repeatable: C::IS_REPEATABLE, ..LeaderCall::new(requests, &host, &queue) };
+        let (leader, result) = requests.begin(call.send(request, WORK_TIME)).wait();
+        decode(result).map_err(|error| match error {
+            CallError::NotLeader | CallError::Unreachable | CallError::UnknownNode => {
+                out_of_reach(&queue, &leader).into()
             }
-            thread::sleep(PAUSE);
-        }
+            error => error.on(&leader),
+        })
     }
 
-    /// Asks another node. One that is offline, or too old to know the question, has no rows.
+    /// Whether this node leads a queue, and knows its consumers.
+    #[inline]
+    pub(crate) fn serves(&self, vhost: &VirtualHost, queue: &QueueHandle) -> bool {
+        self.leader_elsewhere(vhost, queue).is_none() && !self.is_opening(queue)
+    }
+
+    /// Asks another node, and blocks. One that is offline, or too old to know the question, has no rows.
     pub(super) fn query<Q: NodeQuery>(&self, node: &str, query: &Q) -> Result<Vec<Q::Row>> {
-        match self.relay(node, &Request { name: Q::NAME, queue: None, arguments: query }) {
-            Some(Answer::Done(rows)) => Ok(rows),
-            Some(Answer::Failed(reason)) => Err(AdminError::OnNode { node: node.to_owned(), reason }),
-            _ => Ok(Vec::new()),
+        let Some(requests) = self.requests.get() else { return Ok(Vec::new()) };
+        match decode(begin_call(requests, node, Request::new(Q::NAME, query), WORK_TIME).wait()) {
+            Err(error @ CallError::Failed(_)) => Err(error.on(node)),
+            rows => Ok(rows.unwrap_or_default()),
         }
     }
 
     /// The other node that leads a queue; empty during an election. A build without clusters knows that there is none.
     #[inline]
     pub(super) fn leader_elsewhere(&self, vhost: &VirtualHost, queue: &QueueHandle) -> Option<Name> {
-        self.forwarding.get().and_then(|_| vhost.home_elsewhere(queue.id))
+        self.requests.get().and_then(|_| vhost.home_elsewhere(queue.id))
     }
 
     /// The names of the other nodes. A build without clusters knows that there are none.
     #[inline]
-    pub(super) fn other_names(&self) -> Vec<Name> {
+    pub fn other_names(&self) -> Vec<Name> {
         let names = |_| self.nodes().others().map(|(_, name)| name.clone()).collect();
-        self.forwarding.get().map(names).unwrap_or_default()
+        self.requests.get().map(names).unwrap_or_default()
+    }
+}
+
+fn begin_call(
+    requests: &Arc<Requests>,
+    node: &str,
+    request: CallResult<Request>,
+    patience: Duration,
+) -> Reply<CallResult<Output>> {
+    let (caller, node) = (requests.clone(), node.to_owned());
+    requests.begin(async move { caller.call(&node, &request?, patience).await })
+}
+
+/// A request that follows the leader of a queue through an election.
+pub(super) struct LeaderCall {
+    pub(super) requests: Arc<Requests>,
+    pub(super) vhost: Arc<VirtualHost>,
+    pub(super) queue: Arc<QueueHandle>,
+    /// Whether it may be sent again when its answer was lost.
+    pub(super) is_repeatable: bool,
+    /// It is not sent again after this.
+    pub(super) deadline: Instant,
+}
+
+impl LeaderCall {
+    pub(super) fn new(requests: &Arc<Requests>, vhost: &Arc<VirtualHost>, queue: &Arc<QueueHandle>) -> Self {
+        let (requests, vhost, queue) = (requests.clone(), vhost.clone(), queue.clone());
+        Self { requests, vhost, queue, is_repeatable: true, deadline: Instant::now() + ELECTION_TIME }
     }
 
-    fn relay<T: DeserializeOwned>(&self, node: &str, request: &impl Serialize) -> Option<Answer<T>> {
-        let carrier = &self.forwarding.get()?.carrier;
-        serde_json::from_slice(&carrier.relay(node, serde_json::to_vec(request).ok()?.into())?).ok()
+    /// Returns the node that was asked last, and its answer. Each attempt may take `patience`.
+    pub(super) async fn send(
+        self,
+        request: CallResult<Request>,
+        patience: Duration,
+    ) -> (Name, CallResult<Output>) {
+        let group = self.queue.definition.group;
+        let request = match request {
+            Ok(request) => Request { group: group.map_or(0, |group| group.get()), ..request },
+            Err(error) => return (self.leader(), Err(error)),
+        };
+        let mut backoff = Backoff::default();
+        loop {
+            // The answer to a deletion may be lost. This node then answers for the queue that is gone.
+            let is_gone = self.queue.lock().deleted;
+            let leader = self.leader();
+            let result = tokio::select! {
+                biased;
+                result = self.requests.call(&leader, &request, patience) => result,
+                () = self.until_succeeded(&leader), if self.is_repeatable => Err(CallError::NotLeader),
+            };
+            let may_repeat = match &result {
+                Ok(_) | Err(CallError::Blocked(_) | CallError::Failed(_) | CallError::Malformed(_)) => false,
+                Err(CallError::Lost | CallError::TimedOut(_) | CallError::Unsupported) => self.is_repeatable,
+                Err(_) => true,
+            };
+            if !may_repeat || is_gone || group.is_none() || Instant::now() >= self.deadline {
+                return (leader, result);
+            }
+            backoff.pause().await;
+        }
+    }
+
+    /// Empty during an election.
+    fn leader(&self) -> Name {
+        self.vhost.home_elsewhere(self.queue.id).unwrap_or_else(|| self.requests.own().clone())
+    }
+
+    /// Returns when the queue has another leader. A node that hangs keeps its links for longer than its groups.
+    async fn until_succeeded(&self, leader: &Name) {
+        while self.leader() == *leader || self.queue.lock().deleted {
+            sleep(SUCCESSOR_TIME).await;
+        }
+    }
+}
+
+/// Returns the error for a queue whose last known leader does not serve it.
+pub(super) fn out_of_reach(queue: &QueueHandle, leader: &str) -> BrokerError {
+    let definition = &queue.definition;
+    let resource = Resource::queue(&definition.vhost, &definition.name).into();
+    match definition.group {
+        _ if queue.lock().deleted => BrokerError::NotFound(resource),
+        // The node may run, and only have lost its lead.
+        Some(_) => BrokerError::QueueLeaderless(resource),
+        None => BrokerError::QueueNodeDown {
+            queue: resource,
+            node: leader.to_owned(),
+            durable: definition.durable,
+        },
     }
 }

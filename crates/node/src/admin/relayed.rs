@@ -1,8 +1,15 @@
-//! Serves the commands that operators have given to other nodes of the cluster (`relay.rs`).
+//! Serves the commands of other nodes of the cluster (`relay.rs`).
 
+use std::sync::Arc;
+
+use posthouse_model::name::Name;
 use serde::Serialize;
-use serde_json::value::RawValue;
+use serde::de::DeserializeOwned;
+use serde_json::value::to_raw_value;
+use tokio::runtime::Handle;
 
+use crate::admin::cluster::{self, Lead, ListReplicas, Rebalance};
+use crate::admin::descriptions::ListQueues;
 use crate::admin::listings::consumers::{ListSeats, ListSubscribers};
 use crate::admin::messages::browse::Browse;
 use crate::admin::messages::export_lines::{BeginExport, ExportPart};
@@ -10,59 +17,112 @@ use crate::admin::messages::relocate::Step;
 use crate::admin::messages::scheduled::{CancelScheduled, ListScheduled};
 use crate::admin::messages::tailing::relayed::Catch;
 use crate::admin::messages::unacknowledged::{ListHolders, ListUnacknowledged};
+use crate::admin::mqtt::sessions::{self, ReportSessions};
+use crate::admin::queues::as_leader::{Count, Delete, ForgetOffset, Purge};
 use crate::admin::queues::pause::SetPaused;
+use crate::admin::queues::replicate::{self, HasConverted};
 use crate::admin::queues::tracking::ListTracking;
-use crate::admin::relay::{Answer, NodeQuery, QueueCommand, Request};
-use crate::admin::{AdminError, Result};
+use crate::admin::relay::{CallError, CallResult, Command, NodeQuery, QueueCommand};
+use crate::admin::{AdminError, Result, listings};
 use crate::broker::Broker;
+use crate::cluster::remote::mqtt_clients::TakeMqttClients;
+use crate::cluster::requests::format::Request;
+use crate::cluster::requests::{Requests, Transport};
 
-type Serve = fn(&Broker, &Request<'_, &RawValue>) -> Option<Vec<u8>>;
-
-const COMMANDS: &[(&str, Serve)] = &[
-    (Browse::NAME, command::<Browse>),
-    (BeginExport::NAME, command::<BeginExport>),
-    (ExportPart::NAME, command::<ExportPart>),
-    (Step::NAME, command::<Step>),
-    (Catch::NAME, command::<Catch>),
-    (ListUnacknowledged::NAME, command::<ListUnacknowledged>),
-    (ListScheduled::NAME, command::<ListScheduled>),
-    (CancelScheduled::NAME, command::<CancelScheduled>),
-    (SetPaused::NAME, command::<SetPaused>),
-    (ListTracking::NAME, command::<ListTracking>),
-    (ListHolders::NAME, query::<ListHolders>),
-    (ListSeats::NAME, query::<ListSeats>),
-    (ListSubscribers::NAME, query::<ListSubscribers>),
-];
-
-/// Runs another node's request, and blocks as long as that takes. Returns the answer; `None` for an unknown command.
-pub fn serve(broker: &Broker, request: &[u8]) -> Option<Vec<u8>> {
-    let request: Request<'_, &RawValue> = serde_json::from_slice(request).ok()?;
-    let (_, serve) = COMMANDS.iter().find(|(name, _)| *name == request.name)?;
-    serve(broker, &request)
+/// Registers the handlers of this crate's commands.
+fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_queue_command::<Browse>();
+    broker.serve_queue_command::<BeginExport>();
+    broker.serve_queue_command::<ExportPart>();
+    broker.serve_queue_command::<Step>();
+    broker.serve_queue_command::<Catch>();
+    broker.serve_queue_command::<ListUnacknowledged>();
+    broker.serve_queue_command::<ListScheduled>();
+    broker.serve_queue_command::<CancelScheduled>();
+    broker.serve_queue_command::<SetPaused>();
+    broker.serve_queue_command::<ListTracking>();
+    broker.serve_as_leader(Count::run);
+    broker.serve_as_leader(Purge::run);
+    broker.serve_as_leader(Delete::run);
+    broker.serve_as_leader(ForgetOffset::run);
+    broker.serve_query::<ListHolders>();
+    broker.serve_query::<ListSeats>();
+    broker.serve_query::<ListSubscribers>();
+    broker.serve_command(|broker, ListQueues { vhost }| listings::own_queues(broker, &vhost));
+    broker.serve_command(|broker, ListReplicas| Ok(cluster::own_replicas(broker)));
+    broker.serve_command(|broker, Rebalance| Ok(cluster::rebalance_here(broker.services())));
+    broker
+        .serve_command(|broker, Lead { group, node }| Ok(cluster::let_lead(broker.services(), group, &node)));
+    broker.serve_command(|broker, HasConverted { vhost, queue }| {
+        Ok(replicate::has_converted(broker, &vhost, &queue))
+    });
+    broker.serve_command(|broker, ReportSessions { vhost, client }| {
+        sessions::own_reports(broker.vhosts(), broker.connections(), &vhost, &client)
+    });
+    broker.serve_command(|broker, TakeMqttClients { clients, to }| {
+        broker.give_up_mqtt_clients(&clients, &to);
+        Ok(true)
+    });
 }
 
-fn command<C: QueueCommand>(broker: &Broker, request: &Request<'_, &RawValue>) -> Option<Vec<u8>> {
-    let command: C = serde_json::from_str(request.arguments.get()).ok()?;
-    let (vhost, name) = request.queue.as_ref()?;
-    let led = broker.vhost(vhost).ok().and_then(|vhost| {
-        let queue = C::find(&vhost, name).filter(|queue| vhost.home_elsewhere(queue.id).is_none())?;
-        (!broker.is_opening(&queue)).then_some((vhost, queue))
-    });
-    match led {
-        Some((vhost, queue)) => answer(command.run(broker, &vhost, &queue)),
-        None => serde_json::to_vec(&Answer::<()>::NotLeader).ok(),
+impl Broker {
+    /// Lets the broker call other nodes. Their requests must be given to the result, which runs the handlers on the
+    /// blocking threads of `runtime`.
+    pub fn start_requests(self: &Arc<Self>, transport: Box<dyn Transport>, runtime: Handle) -> Arc<Requests> {
+        let requests =
+            Arc::new(Requests::new(Name::truncated(&self.settings().node_name), transport, runtime));
+        // A node joins its cluster once.
+        let _ = self.requests.set(requests.clone());
+        serve_commands(self);
+        requests
+    }
+
+    /// Sets the handler of a command, which may block. Does nothing on a standalone broker.
+    #[inline]
+    pub fn serve_command<C: Command>(
+        self: &Arc<Self>,
+        run: impl Fn(&Arc<Self>, C) -> Result<C::Output> + Send + Sync + 'static,
+    ) {
+        self.register(C::NAME, move |broker, command, _| run(broker, command).map_err(for_caller));
+    }
+
+    fn serve_query<Q: NodeQuery>(self: &Arc<Self>) {
+        self.register(Q::NAME, |broker, query: Q, _| query.run(broker).map_err(for_caller));
+    }
+
+    /// Sets a handler that returns `None` unless this node leads the command's queue.
+    fn serve_as_leader<C: Command>(self: &Arc<Self>, run: fn(C, &Self) -> Option<C::Output>) {
+        self.register(C::NAME, move |broker, command, _| run(command, broker).ok_or(CallError::NotLeader));
+    }
+
+    fn serve_queue_command<C: QueueCommand>(self: &Arc<Self>) {
+        self.register(C::NAME, |broker, command: C, request| {
+            let (vhost, name) = request.queue.as_ref().ok_or(CallError::Unsupported)?;
+            let vhost = broker.vhost(vhost).map_err(|_| CallError::NotLeader)?;
+            let queue = C::find(&vhost, name).filter(|queue| broker.serves(&vhost, queue));
+            command.run(broker, &vhost, &queue.ok_or(CallError::NotLeader)?).map_err(for_caller)
+        });
+    }
+
+    #[inline]
+    fn register<C: DeserializeOwned, T: Serialize>(
+        self: &Arc<Self>,
+        name: &'static str,
+        run: impl Fn(&Arc<Self>, C, &Request) -> CallResult<T> + Send + Sync + 'static,
+    ) {
+        let Some(requests) = self.requests.get() else { return };
+        let broker = Arc::downgrade(self);
+        let handler = move |request: &Request| {
+            let broker = broker.upgrade().ok_or(CallError::Unsupported)?;
+            Ok(to_raw_value(&run(&broker, serde_json::from_str(request.arguments.get())?, request)?)?)
+        };
+        requests.register(name, Arc::new(handler));
     }
 }
 
-fn query<Q: NodeQuery>(broker: &Broker, request: &Request<'_, &RawValue>) -> Option<Vec<u8>> {
-    answer(serde_json::from_str::<Q>(request.arguments.get()).ok()?.run(broker))
-}
-
-fn answer(result: Result<impl Serialize>) -> Option<Vec<u8>> {
-    let answer = match result {
-        Ok(output) => Answer::Done(output),
-        Err(AdminError::Blocked(reason)) => Answer::Blocked(reason),
-        Err(error) => Answer::Failed(error.to_string()),
-    };
-    serde_json::to_vec(&answer).ok()
+fn for_caller(error: AdminError) -> CallError {
+    match error {
+        AdminError::Blocked(reason) => CallError::Blocked(reason),
+        error => CallError::Failed(error.to_string()),
+    }
 }

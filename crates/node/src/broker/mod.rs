@@ -21,6 +21,7 @@ use crate::cluster::nodes::{Forwarding, Membership, Nodes};
 use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::remote::Shards;
 use crate::cluster::replicated::groups::Groups;
+use crate::cluster::requests::Requests;
 use crate::cluster::shared::Definitions;
 use crate::monitoring::events::Events;
 use crate::monitoring::spans::SpanSink;
@@ -113,6 +114,8 @@ pub struct Broker {
     pub(crate) remainders: OfCluster<Remainders>,
     /// Queues grouped by their leader, in a cluster.
     pub(crate) shards: OfCluster<Shards>,
+    /// Commands for other nodes and from them, in a cluster.
+    pub(crate) requests: OfCluster<Arc<Requests>>,
     /// Set when a starting node has the cluster's definitions, and its replicas run.
     has_joined: OfCluster<()>,
     /// The definitions that all nodes have, in a cluster.
@@ -172,6 +175,7 @@ impl Broker {
             forwarding: OfCluster::new(),
             remainders: OfCluster::new(),
             shards: OfCluster::new(),
+            requests: OfCluster::new(),
             has_joined: OfCluster::new(),
             membership: OfCluster::new(),
             shared: OfCluster::new(),

@@ -4,8 +4,10 @@
 pub(crate) mod converting;
 pub mod nodes;
 pub(crate) mod of_cluster;
+pub(crate) mod protocol_8;
 pub mod remote;
 pub mod replicated;
+pub mod requests;
 pub mod shared;
 
 /// Whether a broker of this build can be a node of a cluster.

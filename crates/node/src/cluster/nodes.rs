@@ -9,8 +9,6 @@ use posthouse_cluster::membership::first_member::{FIRST, STANDALONE};
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::queue::handle::QueueHandle;
 use crate::session::waker::SessionWaker;
@@ -80,98 +78,6 @@ impl Nodes {
 /// A virtual host, and the identifier of an MQTT client there.
 pub type ClientName = (String, String);
 
-/// A request from one node to another, on behalf of operators and clients.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum About {
-    /// The node, as its HTTP API shows it.
-    Node,
-    /// The state of the node's replicas.
-    Replicas,
-    /// Hands over the groups that another node should lead; returns their number.
-    Rebalance,
-    /// Asks a group's leader to let a node lead; returns whether that is the leader itself, which then keeps the group.
-    Lead {
-        /// The replication group.
-        group: u16,
-        /// The node that is to lead it.
-        node: String,
-    },
-    /// The node's own queues of a virtual host, as `posthouse ctl` lists them.
-    Queues {
-        /// The virtual host.
-        vhost: String,
-    },
-    /// Some of the node's own queues, as its HTTP API shows them.
-    ShownQueues {
-        /// Their virtual hosts and names.
-        queues: Vec<(String, String)>,
-        /// Without counts and rates.
-        defined_only: bool,
-    },
-    /// Purges the ready messages of a queue, and returns their count.
-    Purge {
-        /// Its virtual host.
-        vhost: String,
-        /// Its name.
-        queue: String,
-        /// Its id: the request may come late, when a newer queue has the name. Older versions send none.
-        #[serde(default)]
-        id: Option<u64>,
-    },
-    /// Deletes a queue, and returns its message count.
-    Delete {
-        /// Its virtual host.
-        vhost: String,
-        /// Its name.
-        queue: String,
-        /// Its id: the request may come late, when a newer queue has the name. Older versions send none.
-        #[serde(default)]
-        id: Option<u64>,
-        /// Only without consumers.
-        unused: bool,
-        /// Only without messages.
-        empty: bool,
-    },
-    /// Removes the offset that a stream has stored for a consumer's name.
-    ForgetOffset {
-        /// The stream's virtual host.
-        vhost: String,
-        /// The stream's name.
-        queue: String,
-        /// The consumer's name.
-        reference: String,
-    },
-    /// Counts the ready messages and the consumers of a queue, which counts as a declaration.
-    Counts {
-        /// Its virtual host.
-        vhost: String,
-        /// Its name.
-        queue: String,
-    },
-    /// Whether the node has moved all of its messages into a queue that was converted to a replicated one.
-    Converted {
-        /// Its virtual host.
-        vhost: String,
-        /// Its name.
-        queue: String,
-    },
-    /// The state of replicated MQTT sessions that only this node knows.
-    MqttSessions {
-        /// Their virtual host.
-        vhost: String,
-        /// Only clients with this in their identifier.
-        client: String,
-    },
-    /// Disconnects MQTT clients that have connected to another node.
-    TakeMqttClients {
-        /// Their virtual hosts and identifiers.
-        clients: Vec<ClientName>,
-        /// The node that they have connected to.
-        to: String,
-    },
-}
-
 /// Changes the nodes of the cluster.
 pub trait Membership: Send + Sync + 'static {
     /// Reports a committed change of members or placement: see [`members`](crate::cluster::shared::members).
@@ -207,14 +113,8 @@ pub trait Membership: Send + Sync + 'static {
 
 /// The transport to other nodes.
 pub trait Carrier: Send + Sync + 'static {
-    /// Sends a request to a node; `None` while it is not serving clients. Blocks briefly.
-    fn ask(&self, node: &str, about: &About) -> Option<Value>;
-
     /// Sends a batch of messages to a node and blocks for the response; `None` if there is none for now.
     fn carry(&self, node: &str, batch: Bytes) -> Option<Bytes>;
-
-    /// Sends an operator's command to a node and blocks for the response; `None` if there is none.
-    fn relay(&self, node: &str, request: Bytes) -> Option<Bytes>;
 }
 
 /// The threads that forward messages to the queues of other nodes, by node name.
@@ -246,11 +146,6 @@ impl Forwarding {
             gone.is_retired.store(true, Ordering::Release);
             gone.waker.resume();
         }
-    }
-
-    /// See [`Carrier::ask`].
-    pub(crate) fn ask(&self, node: &str, about: &About) -> Option<Value> {
-        self.carrier.ask(node, about)
     }
 
     /// Starts forwarding a queue's messages to `node`.

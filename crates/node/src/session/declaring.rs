@@ -7,11 +7,14 @@ use posthouse_model::field::FieldValue;
 use posthouse_model::name::strip_cr_lf;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
 
+use crate::admin::queues::on_leader::Removed;
 use crate::broker::declare::{Declared, DeleteIf, QueueDeclaration, name_prefix, unique_name};
+use crate::monitoring::events;
 use crate::monitoring::events::declarations::{PURGED, purge_fields};
 use crate::publish::lazy::LazyPublishing;
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
+use crate::session::reply::Reply;
 
 impl Client {
     /// The queue of that name, to read its messages.
@@ -27,11 +30,18 @@ impl Client {
     }
 
     /// Declares a queue, or checks that the existing one is equivalent.
-    pub fn declare_queue(&mut self, declaration: QueueDeclaration) -> Result<Declared, BrokerError> {
-        let mut declared = self.declare_queue_here(declaration)?;
-        // The queue can be published to without its leader.
-        let _ = self.broker.recount(&mut declared, self.waker());
-        Ok(declared)
+    pub fn declare_queue(&mut self, declaration: QueueDeclaration) -> Result<Reply<Declared>, BrokerError> {
+        let declared = self.declare_queue_here(declaration)?;
+        Ok(self.with_counts_of_leader(declared))
+    }
+
+    /// Replaces the counts of a declared queue with its leader's, if that answers.
+    pub fn with_counts_of_leader(&self, declared: Declared) -> Reply<Declared> {
+        self.recount(&declared).map(|counts| match counts {
+            Ok((messages, consumers)) => Declared { messages, consumers, ..declared },
+            // The queue can be published to without its leader.
+            Err(_) => declared,
+        })
     }
 
     /// Like [`Self::declare_queue`], with the counts that this node has: no other node is asked.
@@ -67,22 +77,26 @@ impl Client {
     }
 
     /// Returns an existing queue and its counts, which counts as a declaration.
-    pub fn look_up_queue(&mut self, name: &str) -> Result<Declared, BrokerError> {
+    pub fn look_up_queue(&mut self, name: &str) -> Result<Reply<Result<Declared, BrokerError>>, BrokerError> {
         self.check_any_access(ResourceKind::Queue, name)?;
-        let mut declared = Declared::of(self.vhost.queue_anywhere(name, self.info.id)?);
-        match self.broker.recount(&mut declared, self.waker()) {
+        let declared = Declared::of(self.vhost.queue_anywhere(name, self.info.id)?);
+        Ok(self.recount(&declared).map(|counts| match counts {
+            Ok((messages, consumers)) => Ok(Declared { messages, consumers, ..declared }),
             // During an election the counts are those of this node's replica.
-            Ok(()) | Err(BrokerError::QueueLeaderless(_)) => Ok(declared),
+            Err(BrokerError::QueueLeaderless(_)) => Ok(declared),
             Err(error) => Err(error),
-        }
+        }))
     }
 
     /// Removes the ready messages of a queue. Returns their number.
-    pub fn purge_queue(&mut self, name: &str) -> Result<u64, BrokerError> {
+    pub fn purge_queue(&mut self, name: &str) -> Result<Removed, BrokerError> {
         let queue = self.queue_to_consume(name)?;
-        let messages = self.broker.purge(&self.vhost, &queue)?;
-        self.emit_purge(name, messages);
-        Ok(messages)
+        let (user, sink) = (self.identity.user.clone(), self.broker.events().clone());
+        Ok(self.broker.purge(&self.vhost, &queue, Some(self)).map(move |purged| {
+            let (names, messages) = ((&*queue.definition.vhost, &*queue.definition.name), purged?);
+            events::acting(&user, || sink.emit(PURGED, |fields| purge_fields(fields, names, messages)));
+            Ok(messages)
+        }))
     }
 
     /// Emits that the user removed messages of a queue.
@@ -91,9 +105,11 @@ impl Client {
     }
 
     /// Deletes a queue. Returns the number of its ready and delayed messages. A missing queue is no error.
-    pub fn delete_queue(&mut self, name: &str, when: DeleteIf) -> Result<u64, BrokerError> {
+    pub fn delete_queue(&mut self, name: &str, when: DeleteIf) -> Result<Removed, BrokerError> {
         self.check_access(Permission::Configure, ResourceKind::Queue, name)?;
-        self.broker.delete_queue(&self.vhost, name, when, Some(self.info.id))
+        let Some(queue) = self.vhost.find_queue(name) else { return Ok(Reply::ready(Ok(0))) };
+        self.vhost.check_owner(&queue, self.info.id)?;
+        Ok(self.broker.delete_on_leader(&self.vhost, &queue, when, Some(self)))
     }
 
     /// Deletes a queue unconditionally, on whichever node leads it: the leader learns of it from the definitions.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use posthouse_model::sync::Mutex;
+use tokio::sync::oneshot;
 
 use crate::publish::Origin;
 
@@ -22,6 +23,8 @@ struct State {
     refused: Vec<Origin>,
     oldest_at_check: Option<u64>,
     is_stalled: bool,
+    /// Dropped when no batch is open.
+    waiter: Option<oneshot::Sender<()>>,
 }
 
 impl InFlightBatches {
@@ -41,6 +44,18 @@ impl InFlightBatches {
         state.open.remove(&number);
         let answered = state.open.first().map_or(state.last, |first| first - 1);
         self.answered.store(answered, Ordering::Release);
+        let waiter = if state.open.is_empty() { state.waiter.take() } else { None };
+        drop(state);
+        drop(waiter);
+    }
+
+    /// Waits until no batch is open. Only one caller may wait at a time.
+    pub(crate) async fn until_answered(&self) {
+        let (waiter, answered) = oneshot::channel();
+        self.state.lock().waiter = Some(waiter);
+        if self.has_open() {
+            let _ = answered.await;
+        }
     }
 
     /// All batches up to this one are answered.

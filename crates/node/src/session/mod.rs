@@ -12,5 +12,6 @@ mod in_flight_batches;
 pub mod logins;
 pub mod positions;
 pub mod protocol;
+pub mod reply;
 pub mod survey;
 pub mod waker;

@@ -29,17 +29,17 @@ use posthouse_cluster::shared::{self, Shared, SharedOptions};
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_node::admin::cluster::own_replicas;
+use posthouse_node::admin::descriptions::DescribeNode;
 use posthouse_node::admin::forwarded::Arrivals;
-use posthouse_node::admin::listings;
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::nodes::{About, Carrier, NodeNumber, Nodes};
+use posthouse_node::cluster::nodes::{Carrier, NodeNumber, Nodes};
 use posthouse_node::cluster::shared::Definitions;
 use posthouse_node::cluster::shared::placement::NodeSettings;
 use posthouse_node::lifecycle::start::{self, StartOptions};
 use posthouse_storage::datadir::{GROUP_FORMAT, format_of};
 use posthouse_tls::nodes::NodeTls;
 use posthouse_tls::server::Tls;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -54,12 +54,6 @@ use relayed::Relayed;
 const SECRET_MIN: usize = 16;
 /// How long a node may take to persist forwarded messages and respond.
 const FORWARD_TIME: Duration = Duration::from_secs(60);
-/// How long a node may take for an operator's command, which may search millions of messages.
-const RELAY_TIME: Duration = Duration::from_secs(50);
-/// How long a node may take to describe itself.
-const DESCRIBE_TIME: Duration = Duration::from_secs(2);
-/// How long a node may take to delete a queue: it waits for the other nodes, like any change of definitions.
-const DELETE_TIME: Duration = Duration::from_secs(6);
 /// How often a missing majority is logged.
 const SAY_AGAIN: Duration = Duration::from_secs(30);
 /// The polling interval while waiting for the cluster's first definitions.
@@ -209,6 +203,7 @@ impl Prepared {
         let directory = Directory::new(cluster.clone());
         let handle = runtime.handle().clone();
         broker.start_forwarding(&Links::carrier(&handle, &peers, &directory), file.boot()).map_err(text)?;
+        let relayed = Relayed::start(broker, &handle, &peers, &directory);
         remote::start(broker, &handle, &peers, &directory, file.boot()).map_err(text)?;
         let definitions = Definitions::new(broker, file.id(), file.boot()).map_err(text)?;
         // The founders remain the groups' members until a membership change is committed.
@@ -257,6 +252,7 @@ impl Prepared {
         }
         broker.start_converting().map_err(text)?;
         broker.finish_joining();
+        relayed.serve(&node.peers);
         node.serve_nodes(broker, NodeSettings { zone, replicas });
         tracing::info!(node = own_name, nodes = directory.ids().len(), "joined the cluster");
         Ok(node)
@@ -424,7 +420,6 @@ impl Node {
     fn serve_nodes(&self, broker: &Arc<Broker>, settings: NodeSettings) {
         let arriving = Arriving { broker: broker.clone(), arrivals: self.arrivals.clone() };
         self.peers.serve(kind::FORWARD, Arc::new(arriving));
-        self.peers.serve(kind::RELAY, Arc::new(Relayed(broker.clone())));
         self.peers.serve(kind::JOIN, self.members.clone());
         self.runtime.spawn(self.members.clone().settle());
         self.runtime.spawn(Placer { members: self.members.clone(), settings }.run());
@@ -454,24 +449,13 @@ impl Node {
         }
     }
 
-    /// Starts answering other nodes' status requests, with the data of this node's HTTP API. This signals that it
-    /// serves clients.
-    pub(crate) fn serve(&self, broker: &Arc<Broker>, describe: Option<Describe>) {
-        let (obeying, broker, name) = (broker.clone(), broker.clone(), self.peers.identity().name);
-        let without_http = move |about: &About| match about {
-            About::Node => {
-                let drained = broker.connections().is_drained();
-                Some(
-                    json!({"name": name, "type": "disc", "running": true, "being_drained": drained, "partitions": []}),
-                )
-            }
-            About::Queues { vhost } => listings::own_queues(&broker, vhost).ok().map(Value::Array),
-            _ => None,
-        };
-        let describe = describe.unwrap_or_else(|| Arc::new(without_http));
-        let describing =
-            Describing(Arc::new(move |about| obeying.execute_command(about).or_else(|| describe(about))));
-        self.peers.serve(kind::DESCRIBE, Arc::new(describing));
+    /// Tells other nodes that this one serves clients, which is otherwise the job of its HTTP API.
+    pub(crate) fn describe_without_http(&self, broker: &Arc<Broker>) {
+        let name = self.peers.identity().name;
+        broker.serve_command(move |broker, DescribeNode| {
+            let drained = broker.connections().is_drained();
+            Ok(json!({"name": name, "type": "disc", "running": true, "being_drained": drained, "partitions": []}))
+        });
     }
 
     /// Stops taking part in the cluster, transferring leadership to other nodes.
@@ -506,19 +490,6 @@ impl Carrier for Links {
         let question = Frame { kind: kind::FORWARD, body: batch, ..Frame::default() };
         self.send(node, Purpose::Data, question, FORWARD_TIME)
     }
-
-    fn relay(&self, node: &str, request: Bytes) -> Option<Bytes> {
-        // The answer may be large, and must delay neither heartbeats nor confirms.
-        let question = Frame { kind: kind::RELAY, body: request, ..Frame::default() };
-        self.send(node, Purpose::Copy, question, RELAY_TIME)
-    }
-
-    fn ask(&self, node: &str, about: &About) -> Option<Value> {
-        let body = serde_json::to_vec(about).ok()?.into();
-        let question = Frame { kind: kind::DESCRIBE, body, ..Frame::default() };
-        let patience = if matches!(about, About::Delete { .. }) { DELETE_TIME } else { DESCRIBE_TIME };
-        serde_json::from_slice(&self.send(node, Purpose::Control, question, patience)?).ok()
-    }
 }
 
 /// Receives messages forwarded by other nodes.
@@ -532,21 +503,5 @@ impl Service for Arriving {
         let (broker, arrivals) = (self.broker.clone(), self.arrivals.clone());
         let take = move || arrivals.take(&broker, from, question.body);
         Box::pin(async move { tokio::task::spawn_blocking(take).await.ok().flatten() })
-    }
-}
-
-/// Serves other nodes' requests for information about this one.
-pub(crate) type Describe = Arc<dyn Fn(&About) -> Option<Value> + Send + Sync>;
-
-struct Describing(Describe);
-
-impl Service for Describing {
-    fn answer(&self, _: u64, question: Frame) -> Answer {
-        let describe = self.0.clone();
-        let answer = move || {
-            let about = serde_json::from_slice(&question.body).ok()?;
-            Some(describe(&about)?.to_string().into())
-        };
-        Box::pin(async move { tokio::task::spawn_blocking(answer).await.ok().flatten() })
     }
 }

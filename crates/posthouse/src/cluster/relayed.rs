@@ -1,19 +1,53 @@
-//! Receives the commands that operators have given to other nodes.
+//! Carries commands between the broker and the links to other nodes.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use posthouse_cluster::link::Frame;
-use posthouse_cluster::peers::{Answer, Service};
-use posthouse_node::admin::relayed;
+use posthouse_cluster::link::{Frame, Purpose, kind};
+use posthouse_cluster::membership::directory::Directory;
+use posthouse_cluster::peers::{Answer, Peers, Service};
+use posthouse_node::admin::relay::CallError;
 use posthouse_node::broker::Broker;
+use posthouse_node::cluster::requests::{PendingAnswer, Requests, Transport};
+use tokio::runtime::Handle;
 
-pub(super) struct Relayed(pub(super) Arc<Broker>);
+/// Receives the commands of other nodes.
+#[derive(Clone)]
+pub(super) struct Relayed(Arc<Requests>);
+
+impl Relayed {
+    /// Lets the broker call other nodes from now on.
+    pub(super) fn start(broker: &Arc<Broker>, handle: &Handle, peers: &Peers, nodes: &Directory) -> Self {
+        let links = Links { peers: peers.clone(), nodes: nodes.clone() };
+        Self(broker.start_requests(Box::new(links), handle.clone()))
+    }
+
+    /// Lets other nodes call the broker from now on.
+    pub(super) fn serve(&self, peers: &Peers) {
+        for kind in [kind::RELAY, kind::DESCRIBE] {
+            peers.serve(kind, Arc::new(self.clone()));
+        }
+    }
+}
 
 impl Service for Relayed {
     fn answer(&self, _: u64, question: Frame) -> Answer {
-        let broker = self.0.clone();
-        let serve = move || relayed::serve(&broker, &question.body).map(Bytes::from);
-        Box::pin(async move { tokio::task::spawn_blocking(serve).await.ok().flatten() })
+        let requests = self.0.clone();
+        Box::pin(async move { requests.answer(question).await })
+    }
+}
+
+struct Links {
+    peers: Peers,
+    nodes: Directory,
+}
+
+impl Transport for Links {
+    fn send(&self, node: &str, purpose: Purpose, request: Frame) -> PendingAnswer {
+        let asked = self.nodes.id_of(node).map(|id| self.peers.ask(id, purpose, request));
+        Box::pin(async move { Ok(asked.ok_or(CallError::UnknownNode)?.await?) })
+    }
+
+    fn may_speak(&self, node: &str, protocol: u16) -> bool {
+        self.nodes.id_of(node).is_none_or(|id| self.peers.may_speak(id, protocol))
     }
 }

@@ -8,7 +8,6 @@ mod options;
 pub(super) mod tls;
 
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use posthouse_management::shared::SCRAPES_MAX;
 use posthouse_node::broker::Broker;
@@ -87,9 +86,8 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
         starting.abort();
         let ready = stop.and_then(|stop| Ok((stop, start_servers(&broker, loaded, (sockets, tls), places)?)));
         let (mut stop, doors) = ready.inspect_err(|_| start::abandon(&broker))?;
-        if let Some(node) = &node {
-            let http = doors.http.as_ref();
-            node.serve(&broker, http.map(|http| Arc::new(http.describe()) as cluster::Describe));
+        if let Some(node) = node.as_ref().filter(|_| doors.http.is_none()) {
+            node.describe_without_http(&broker);
         }
         report_users(&broker, settings, &first_user);
         tokio::select! {

@@ -9,13 +9,13 @@ use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::admin::AdminError;
 use posthouse_node::admin::cluster::{QueueReplicas, replicas_of};
+use posthouse_node::admin::descriptions::DescribeQueues;
 use posthouse_node::admin::listings::{self, QueueRow};
 use posthouse_node::admin::queues::effective;
 use posthouse_node::admin::queues::pause;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::clock;
-use posthouse_node::cluster::nodes::About;
 use posthouse_node::monitoring::statistics::counts::Counts;
 use posthouse_node::monitoring::statistics::history::History;
 use posthouse_node::monitoring::statistics::{QueueStats, Sample};
@@ -192,8 +192,8 @@ impl Objects for Queues {
                     (definition.vhost.to_string(), definition.name.to_string())
                 };
                 let queues = places.iter().map(name).collect();
-                let about = About::ShownQueues { queues, defined_only: self.detail == Detail::Definition };
-                let Some(Value::Array(rows)) = self.broker.ask_node(&node, &about) else { break };
+                let about = DescribeQueues { queues, defined_only: self.detail == Detail::Definition };
+                let Ok(rows) = self.broker.call(&node, &about).wait() else { break };
                 let known = places.iter().copied().zip(rows).filter(|(_, row)| row.is_object());
                 self.elsewhere.extend(known);
             }
@@ -211,7 +211,7 @@ fn home_of(vhosts: &VirtualHosts, queue: &QueueHandle) -> Option<Name> {
 }
 
 /// Describes local queues for another node; null for queues that no longer exist.
-pub(crate) fn described(broker: &Broker, queues: &[(String, String)], defined_only: bool) -> Value {
+pub(crate) fn described(broker: &Broker, queues: &[(String, String)], defined_only: bool) -> Vec<Value> {
     let (sample, connections) = (broker.statistics().latest(broker), broker.connections().list());
     let detail = if defined_only { Detail::Definition } else { Detail::Full };
     let row = |(vhost, name): &(String, String)| {
@@ -220,7 +220,7 @@ pub(crate) fn described(broker: &Broker, queues: &[(String, String)], defined_on
         let stats = seen.unwrap_or_else(|| QueueStats::new(queue));
         Some(value(broker, &stats, &connections, detail, Wanted::default()))
     };
-    queues.iter().map(row).collect()
+    queues.iter().map(row).map(Option::unwrap_or_default).collect()
 }
 
 fn value(
@@ -391,8 +391,9 @@ fn show(call: &Call<'_>) -> Answer {
     let series = Wanted::of(call.request)?;
     let there = home_of(call.broker().vhosts(), &queue).and_then(|home| {
         let queues = vec![(vhost.name().to_string(), call.part(1).to_owned())];
-        let answer = call.broker().ask_node(&home, &About::ShownQueues { queues, defined_only: false })?;
-        answer.get(0).filter(|row| row.is_object()).cloned()
+        let answer =
+            call.broker().call(&home, &DescribeQueues { queues, defined_only: false }).wait().ok()?;
+        answer.first().filter(|row| row.is_object()).cloned()
     });
     let here = || value(call.broker(), &stats, &connections, Detail::Full, series);
     let mut value = there.unwrap_or_else(here);
@@ -415,7 +416,7 @@ fn declare(call: &Call<'_>) -> Answer {
         arguments: table(&body)?,
     };
     let existed = vhost.find_queue(&name).is_some();
-    call.client(&vhost)?.declare_queue(declaration)?;
+    call.client(&vhost)?.declare_queue(declaration)?.wait();
     wait_until_persisted(call)?;
     Ok(if existed { Reply::Done } else { Reply::Created(None) })
 }
@@ -429,7 +430,7 @@ fn client(call: &Call<'_>) -> Result<Client, Refusal> {
 
 fn delete(call: &Call<'_>) -> Answer {
     let when = DeleteIf { unused: call.request.guard("if-unused")?, empty: call.request.guard("if-empty")? };
-    client(call)?.delete_queue(call.part(1), when)?;
+    client(call)?.delete_queue(call.part(1), when)?.wait()?;
     wait_until_persisted(call)?;
     Ok(Reply::Done)
 }
@@ -439,7 +440,7 @@ fn purge(call: &Call<'_>) -> Answer {
         let reason = format!("this call removes all ready messages; use POST messages/purge for {name:?}");
         return Err(Refusal::bad_request(reason));
     }
-    client(call)?.purge_queue(call.part(1))?;
+    client(call)?.purge_queue(call.part(1))?.wait()?;
     call.broker().services().sync().map_err(AdminError::from)?;
     Ok(Reply::Done)
 }

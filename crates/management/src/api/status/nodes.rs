@@ -1,10 +1,10 @@
 //! `nodes`: status and resources of nodes.
 
 use std::iter::once;
+use std::sync::Arc;
 
 use posthouse_auth::mechanism;
-use posthouse_node::admin::listings;
-use posthouse_node::cluster::nodes::About;
+use posthouse_node::admin::descriptions::{DescribeNode, DescribeQueues};
 use posthouse_node::monitoring::statistics::Sample;
 use posthouse_node::monitoring::statistics::counts::RATE_MS;
 use serde_json::{Map, Value, json};
@@ -102,26 +102,15 @@ fn other_node(name: &str, said: Option<Value>) -> Value {
     )
 }
 
-/// Handles another node's request for data to display.
-pub(crate) fn describe(shared: &Shared, about: &About) -> Option<Value> {
-    match about {
-        About::Node => Some(node(shared, &shared.broker.statistics().latest(&shared.broker), None)),
-        About::ShownQueues { queues, defined_only } => {
-            Some(queues::described(&shared.broker, queues, *defined_only))
-        }
-        About::Queues { vhost } => listings::own_queues(&shared.broker, vhost).ok().map(Value::Array),
-        // The broker handles requests that change state.
-        About::Replicas
-        | About::Rebalance
-        | About::Lead { .. }
-        | About::Converted { .. }
-        | About::Counts { .. }
-        | About::Purge { .. }
-        | About::Delete { .. }
-        | About::ForgetOffset { .. }
-        | About::MqttSessions { .. }
-        | About::TakeMqttClients { .. } => None,
-    }
+/// Answers other nodes' requests for data to display.
+pub(crate) fn serve_commands(shared: &Arc<Shared>) {
+    let own = shared.clone();
+    shared
+        .broker
+        .serve_command(move |broker, DescribeNode| Ok(node(&own, &broker.statistics().latest(broker), None)));
+    shared.broker.serve_command(|broker, DescribeQueues { queues, defined_only }| {
+        Ok(queues::described(broker, &queues, defined_only))
+    });
 }
 
 fn show(call: &Call<'_>) -> Answer {

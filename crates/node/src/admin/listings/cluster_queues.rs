@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use posthouse_model::name::Name;
 use serde_json::Value;
 
+use crate::admin::descriptions::ListQueues;
 use crate::admin::find_vhost;
 use crate::admin::listings::{Result, paced_queues};
 use crate::broker::Broker;
-use crate::cluster::nodes::About;
 
 /// The rows of this node's own queues of a virtual host.
 pub fn own_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
@@ -23,8 +23,7 @@ pub fn all_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
     let mut shown = |(home, mut row): (Option<Name>, Value)| {
         let Some(home) = home else { return row };
         let there = asked.entry(home.clone()).or_insert_with(|| {
-            let answer = broker.ask_node(&home, &About::Queues { vhost: vhost.to_owned() });
-            let Some(Value::Array(rows)) = answer else { return HashMap::new() };
+            let rows = broker.call(&home, &ListQueues { vhost: vhost.to_owned() }).wait().unwrap_or_default();
             rows.into_iter().filter_map(|row| Some((row["name"].as_str()?.to_owned(), row))).collect()
         });
         there.remove(row["name"].as_str().unwrap_or_default()).unwrap_or_else(|| {

@@ -18,8 +18,7 @@ use smallvec::SmallVec;
 
 use crate::admin::messages::browse::properties;
 use crate::admin::messages::filter::MessageFilter;
-use crate::admin::queues::on_leader::out_of_reach;
-use crate::admin::relay::QueueCommand;
+use crate::admin::relay::{QueueCommand, out_of_reach};
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
 use crate::queue::handle::{QueueHandle, SHARED_SCHEDULE};

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::mqtt::subscriptions::{self, SubscriptionRow};
 use crate::admin::queues::effective::{self, SettingRow};
+use crate::admin::relay::Command;
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
-use crate::cluster::nodes::About;
 use crate::monitoring::statistics::Sample;
 use crate::publish::quotas::stored_bytes;
 use crate::queue::handle::QueueHandle;
@@ -236,16 +236,28 @@ fn ask_other_nodes(broker: &Broker, vhost: &str, client: &str, sessions: &mut [S
     if !sessions.iter().any(Session::is_replicated) {
         return;
     }
-    let about = About::MqttSessions { vhost: vhost.to_owned(), client: client.to_owned() };
+    let question = ReportSessions { vhost: vhost.to_owned(), client: client.to_owned() };
     let mut reports: HashMap<String, Vec<SessionRow>> = HashMap::new();
-    for answer in broker.nodes().others().filter_map(|(_, node)| broker.ask_node(node, &about)) {
-        for row in Vec::<SessionRow>::deserialize(answer).unwrap_or_default() {
+    for (_, rows) in broker.call_others(&question).wait().answered {
+        for row in rows {
             reports.entry(row.client_id.clone()).or_default().push(row);
         }
     }
     for session in sessions.iter_mut().filter(|session| session.is_replicated()) {
         session.reports = reports.remove(session.client_id()).unwrap_or_default();
     }
+}
+
+/// Asks another node for [`own_reports`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReportSessions {
+    pub(crate) vhost: String,
+    pub(crate) client: String,
+}
+
+impl Command for ReportSessions {
+    const NAME: &str = "mqtt_sessions";
+    type Output = Vec<SessionRow>;
 }
 
 /// Lists the replicated sessions of which this node knows more than their replicas do.

@@ -1,10 +1,10 @@
 //! Operators' actions on queues and streams, apart from their messages.
 
+pub(super) mod as_leader;
 pub mod convert;
-mod counts;
 pub mod effective;
-pub(super) mod on_leader;
+pub(crate) mod on_leader;
 pub mod pause;
-mod replicate;
+pub(super) mod replicate;
 pub mod super_streams;
 pub mod tracking;

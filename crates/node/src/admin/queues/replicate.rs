@@ -2,22 +2,25 @@
 //! the definitions, and the nodes do the rest by themselves (`cluster/converting`).
 
 use std::thread;
+use std::time::Duration;
 
 use posthouse_model::args::QueueArguments;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
-use serde_json::Value;
+use serde::{Deserialize, Serialize};
 
-use super::on_leader::PAUSE;
 use crate::admin::AdminError;
+use crate::admin::relay::{BRIEF_TIME, Command};
 use crate::broker::Broker;
-use crate::cluster::nodes::About;
 use crate::cluster::shared::Definitions;
 use crate::cluster::shared::conversions::{Conversion, Stored};
 use crate::monitoring::events::declarations::queue_fields;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::queue::setup::QueueSetup;
+
+/// The pause before other nodes are asked again.
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// Makes a queue a replicated quorum queue, and returns the type that it had once the running nodes have moved their
 /// messages. Returns `None` where that takes no other queue: outside a cluster, and for a queue that is replicated but
@@ -90,16 +93,29 @@ fn is_unfinished(broker: &Broker, queue: &QueueHandle) -> Result<bool, AdminErro
     if broker.workers().are_stopping() {
         return Err(refused(name, "this node is stopping; the conversion goes on by itself"));
     }
-    let about = About::Converted { vhost: vhost.to_string(), queue: name.to_string() };
-    let is_busy =
-        |node: &str| broker.is_online(node) && broker.ask_node(node, &about) != Some(Value::Bool(true));
+    let question = HasConverted { vhost: vhost.to_string(), queue: name.to_string() };
+    let is_busy = |node: &str| broker.is_online(node) && broker.call(node, &question).wait() != Ok(true);
     Ok(filler.is_some()
         || !has_converted(broker, vhost, name)
         || nodes.others().any(|(_, node)| is_busy(node)))
 }
 
+/// Asks another node for [`has_converted`].
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct HasConverted {
+    pub(in crate::admin) vhost: String,
+    pub(in crate::admin) queue: String,
+}
+
+impl Command for HasConverted {
+    const NAME: &str = "converted";
+    const PATIENCE: Duration = BRIEF_TIME;
+    const IS_BULKY: bool = false;
+    type Output = bool;
+}
+
 /// Whether this node has no messages left to move into a converted queue.
-pub(super) fn has_converted(broker: &Broker, vhost: &str, name: &str) -> bool {
+pub(in crate::admin) fn has_converted(broker: &Broker, vhost: &str, name: &str) -> bool {
     let queue = broker.vhost(vhost).ok().and_then(|vhost| vhost.find_queue(name));
     let queue = queue.filter(|queue| queue.definition.durable);
     queue.is_none_or(|queue| queue.definition.group.is_some() && !queue.lock().converting)

@@ -17,6 +17,7 @@ use crate::vhost::{VirtualHost, is_hidden};
 
 impl Broker {
     /// Deletes a queue by name. Returns the number of its ready and delayed messages. A missing queue is no error.
+    /// Blocks if another node leads it.
     pub fn delete_queue(
         &self,
         vhost: &VirtualHost,
@@ -28,8 +29,8 @@ impl Broker {
         if let Some(connection) = connection {
             vhost.check_owner(&queue, connection)?;
         }
-        if vhost.home_elsewhere(queue.id).is_some() || self.is_opening(&queue) {
-            return self.delete_there(&queue, when);
+        if !self.serves(vhost, &queue) {
+            return self.delete_on_leader(vhost, &queue, when, None).wait();
         }
         self.remove_queue(vhost, &queue, when)
     }

@@ -3,24 +3,21 @@
 //! The leader handles a node's frames in order, and the link reports when it has handled one. So a barrier is a frame
 //! without requests.
 
-use std::sync::{Arc, Weak};
-use std::time::Duration;
-
 use posthouse_cluster::consuming::ConsumingFrame;
+use tokio::sync::oneshot;
 
 use super::{PeerMessage, Shard};
-use crate::session::waker::SessionWaker;
 
 pub(super) struct Barrier {
-    /// Gone when it has given up.
-    waiter: Weak<SessionWaker>,
+    /// Closed when it has given up.
+    waiter: oneshot::Sender<()>,
     /// The requests before it wait for this node's own thread, which handles them in its next turn.
     is_sent: bool,
 }
 
 impl Barrier {
     fn lift(self) {
-        self.waiter.upgrade().inspect(|waiter| waiter.resume());
+        let _ = self.waiter.send(());
     }
 }
 
@@ -33,20 +30,19 @@ impl Shard {
         })
     }
 
-    /// Blocks until the leader has handled what this node's consumers have done so far, or `patience` is over.
-    pub(crate) fn wait_until_handled(&self, patience: Duration) {
+    /// Waits until the leader has handled what this node's consumers have done so far.
+    pub(crate) async fn until_handled(&self) {
         if self.lock().wants.is_used {
-            let waiter = Arc::<SessionWaker>::default();
-            self.change(|state| {
-                state.barriers.push(Barrier { waiter: Arc::downgrade(&waiter), is_sent: false })
-            });
-            waiter.wait_at_most(patience);
+            let (waiter, lifted) = oneshot::channel();
+            self.change(|state| state.barriers.push(Barrier { waiter, is_sent: false }));
+            // An error means that the shard has ended.
+            let _ = lifted.await;
         }
     }
 
     /// Moves on the barriers that were there when the thread's turn began, at the end of that turn.
     pub(super) fn advance(&self, mut barriers: Vec<Barrier>) {
-        let is_over = |barrier: &mut Barrier| barrier.is_sent || barrier.waiter.strong_count() == 0;
+        let is_over = |barrier: &mut Barrier| barrier.is_sent || barrier.waiter.is_closed();
         barriers.extract_if(.., is_over).for_each(Barrier::lift);
         if barriers.is_empty() {
             return;

@@ -99,8 +99,6 @@ pub(crate) struct Shard {
     origins: Arc<Origins>,
     /// Held by the thread during each turn as the leader.
     leading: Mutex<()>,
-    /// When a client last waited in vain for this node's buffered messages to arrive.
-    pub(crate) forwarded_late: Mutex<Option<Instant>>,
     state: Mutex<State>,
 }
 

@@ -5,9 +5,11 @@ use std::fmt::Debug;
 use std::sync::{Arc, Weak};
 
 use posthouse_model::field::FieldValue;
+use serde::{Deserialize, Serialize};
 
+use crate::admin::relay::{BRIEF_TIME, Command};
 use crate::broker::Broker;
-use crate::cluster::nodes::{About, ClientName};
+use crate::cluster::nodes::ClientName;
 use crate::queue::handle::QueueHandle;
 use crate::vhost::VirtualHost;
 
@@ -19,6 +21,19 @@ pub trait MqttClients: Debug + Send + Sync {
     /// Ends the connections of clients that have connected to the node `to`. Returns when they have ended, or after a
     /// second.
     fn give_up(&self, clients: &[ClientName], to: &str);
+}
+
+/// Disconnects clients that have connected to the node `to`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct TakeMqttClients {
+    pub(crate) clients: Vec<ClientName>,
+    pub(crate) to: String,
+}
+
+impl Command for TakeMqttClients {
+    const NAME: &str = "take_mqtt_clients";
+    const IS_BULKY: bool = false;
+    type Output = bool;
 }
 
 impl Broker {
@@ -33,11 +48,8 @@ impl Broker {
     /// Asks the other nodes to disconnect clients that have now connected to this one, and blocks until they have.
     /// Unreachable nodes are assumed to have lost their clients.
     pub fn take_mqtt_clients(&self, clients: Vec<ClientName>) {
-        let order = About::TakeMqttClients { clients, to: self.settings().node_name.clone() };
-        for (_, node) in self.nodes().others() {
-            // An older node does not respond, and keeps its connections.
-            let _ = self.ask_node(node, &order);
-        }
+        let order = TakeMqttClients { clients, to: self.settings().node_name.clone() };
+        self.call_others_within(&order, BRIEF_TIME).wait();
     }
 
     /// Takes a session's queue of marks from the connections that began before this entry of the definitions. Their

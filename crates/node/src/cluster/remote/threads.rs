@@ -61,7 +61,6 @@ impl Shards {
             receiver,
             origins: Arc::default(),
             leading: Mutex::default(),
-            forwarded_late: Mutex::default(),
             state,
         })
     }

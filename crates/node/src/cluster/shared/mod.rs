@@ -375,12 +375,16 @@ impl Broker {
         })
     }
 
-    /// Deletes a queue here whose deletion the nodes have agreed on.
-    pub(crate) fn adopt_deletion(&self, queue: &Arc<QueueHandle>) {
-        if let Some(definitions) = self.shared.get().and_then(Weak::upgrade) {
+    /// Once awaited, deletes a queue here whose deletion the nodes have agreed on.
+    pub(crate) fn adopt_deletion(&self, queue: &Arc<QueueHandle>) -> impl Future<Output = ()> + use<> {
+        let (definitions, queue) = (self.shared.get().cloned(), queue.clone());
+        async move {
+            let Some(definitions) = definitions.as_ref().and_then(Weak::upgrade) else { return };
+            let (notify, adopted) = tokio::sync::oneshot::channel();
             // Without the thread, the process is ending.
-            let _ = definitions.work.send(Work::Delete(queue.clone()));
-            definitions.wait_until_adopted();
+            let _ = definitions.work.send(Work::Delete(queue));
+            let _ = definitions.work.send(Work::Notify(Box::new(move || _ = notify.send(()))));
+            let _ = adopted.await;
         }
     }
 

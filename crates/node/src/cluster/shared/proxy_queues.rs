@@ -8,10 +8,9 @@ use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_storage::meta::{MetaOp, MetaTable};
-use serde_json::Value;
 
 use crate::broker::Broker;
-use crate::cluster::nodes::{About, Carrier, Forwarding, Nodes};
+use crate::cluster::nodes::{Carrier, Forwarding, Nodes};
 use crate::cluster::shared::forwarding;
 use crate::definitions::records;
 use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
@@ -93,13 +92,6 @@ impl Broker {
         }
     }
 
-    /// Returns the other nodes with their own descriptions; `None` for a node that is not serving clients. Blocks
-    /// briefly.
-    pub fn other_nodes(&self) -> Vec<(Name, Option<Value>)> {
-        let nodes = self.nodes();
-        nodes.others().map(|(_, name)| (name.clone(), self.ask_node(name, &About::Node))).collect()
-    }
-
     /// Counts the known queues that exist only on `node`.
     pub fn queues_at(&self, node: &str) -> usize {
         let is_there = |vhost: &VirtualHost| {
@@ -111,11 +103,6 @@ impl Broker {
             })
         };
         self.vhosts().list().iter().map(|vhost| is_there(vhost)).sum()
-    }
-
-    /// Sends a request to another node; `None` if it is not serving clients. Blocks briefly.
-    pub fn ask_node(&self, node: &str, about: &About) -> Option<Value> {
-        self.forwarding.get()?.ask(node, about)
     }
 
     /// Starts forwarding a queue's messages to `home`.

@@ -49,6 +49,11 @@ pub fn acting<T>(user: &Name, act: impl FnOnce() -> T) -> T {
     outcome
 }
 
+/// The user on whose behalf this thread is acting.
+pub(crate) fn actor() -> Option<Name> {
+    ACTOR.with_borrow(Clone::clone)
+}
+
 /// The headers of an event. They are encoded at once: there is an event for every queue and connection, and few are
 /// read.
 #[derive(Debug, Default)]
@@ -194,7 +199,7 @@ impl Events {
         if !self.is_wanted(key, at_ms) {
             return;
         }
-        let (actor, fields) = (ACTOR.with_borrow(Clone::clone), capture());
+        let (actor, fields) = (actor(), capture());
         let write = move || fields(Fields::default()).end(actor.as_deref(), at_ms).0;
         let bytes = bytes + size_of_val(&write);
         self.add(key, at_ms, Headers::Later(Arc::new(write), bytes));

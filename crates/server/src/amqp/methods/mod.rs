@@ -4,6 +4,7 @@ pub(super) mod consume;
 pub(super) mod exchange;
 pub(super) mod queue;
 pub(super) mod removals;
+pub(super) mod replies;
 pub(super) mod secret;
 pub(super) mod tx;
 

@@ -10,23 +10,29 @@ use posthouse_model::field::FieldTable;
 use posthouse_model::name::{Name, strip_cr_lf};
 use posthouse_node::broker::declare::{Declared, DeleteIf, QueueDeclaration};
 use posthouse_node::cluster::shared::known::Definition;
+use posthouse_node::session::reply::Reply;
 use posthouse_node::vhost::{REPLY_QUEUE, REPLY_QUEUE_PREFIX};
 use posthouse_queue::topology::{BindingRecord, DestinationName, sorted_arguments};
 
 use crate::amqp::session::Session;
+
+/// A queue's name, and its counts of ready messages and consumers.
+type Counts = (String, u64, u64);
 
 impl Session {
     /// Handles a queue method.
     pub(crate) fn on_queue_method(&mut self, number: u16, method: &Method<'_>) -> Result<(), ReplyError> {
         match method {
             Method::QueueDeclare { queue, nowait, .. } => {
-                let name = strip_cr_lf(queue);
-                let declared = self.queue_declare(number, &name, method)?;
-                let name = declared.0;
-                self.remember_queue(number, &name);
-                let (message_count, consumer_count) = (saturate(declared.1), saturate(declared.2));
-                let reply = Method::QueueDeclareOk { queue: &name, message_count, consumer_count };
-                self.reply_declared(number, *nowait, &reply, Definition::Queue(&name));
+                let (declared, nowait) = (self.queue_declare(number, &strip_cr_lf(queue), method)?, *nowait);
+                self.finish_with(number, method.ids(), declared, move |session, declared| {
+                    let (name, messages, consumers) = declared?;
+                    session.remember_queue(number, &name);
+                    let (message_count, consumer_count) = (saturate(messages), saturate(consumers));
+                    let reply = Method::QueueDeclareOk { queue: &name, message_count, consumer_count };
+                    session.reply_declared(number, nowait, &reply, Definition::Queue(&name));
+                    Ok(())
+                })?;
             }
             Method::QueueBind { queue, exchange, routing_key, nowait, arguments } => {
                 let binding = self.queue_binding(number, queue, exchange, routing_key, arguments)?;
@@ -40,15 +46,22 @@ impl Session {
             }
             Method::QueuePurge { queue, nowait } => {
                 let name = self.queue_name(number, queue)?;
-                let message_count = saturate(self.client.purge_queue(&name)?);
-                self.reply(number, *nowait, &Method::QueuePurgeOk { message_count });
+                let (purged, nowait) = (self.client.purge_queue(&name)?, *nowait);
+                self.finish_with(number, method.ids(), purged, move |session, purged| {
+                    session.reply(number, nowait, &Method::QueuePurgeOk { message_count: saturate(purged?) });
+                    Ok(())
+                })?;
             }
             Method::QueueDelete { queue, if_unused, if_empty, nowait } => {
                 let name = self.queue_name(number, queue)?;
                 let when = DeleteIf { unused: *if_unused, empty: *if_empty };
-                let deleted = self.client.delete_queue(&name, when)?;
-                self.forget_exclusive(&name);
-                self.reply(number, *nowait, &Method::QueueDeleteOk { message_count: saturate(deleted) });
+                let (deleted, nowait) = (self.client.delete_queue(&name, when)?, *nowait);
+                self.finish_with(number, method.ids(), deleted, move |session, deleted| {
+                    let message_count = saturate(deleted?);
+                    session.forget_exclusive(&name);
+                    session.reply(number, nowait, &Method::QueueDeleteOk { message_count });
+                    Ok(())
+                })?;
             }
             _ => return Err(errors::unimplemented_method()),
         }
@@ -61,16 +74,16 @@ impl Session {
         number: u16,
         name: &str,
         method: &Method<'_>,
-    ) -> Result<(String, u64, u64), ReplyError> {
+    ) -> Result<Reply<Result<Counts, BrokerError>>, ReplyError> {
         let Method::QueueDeclare { passive, durable, exclusive, auto_delete, arguments, .. } = method else {
             return Err(errors::internal_error());
         };
         if name == REPLY_QUEUE || name.starts_with(REPLY_QUEUE_PREFIX) {
-            return Ok(self.check_reply_queue(name)?);
+            return Ok(Reply::ready(self.check_reply_queue(name)));
         }
         if *passive {
             let name = self.queue_name(number, name)?;
-            return Ok(counts(self.client.look_up_queue(&name)?));
+            return Ok(self.client.look_up_queue(&name)?.map(|found| found.map(counts)));
         }
         let declaration = QueueDeclaration {
             name: name.to_owned(),
@@ -79,7 +92,7 @@ impl Session {
             auto_delete: *auto_delete,
             arguments: arguments.clone(),
         };
-        let declared = self.client.declare_queue(declaration)?;
+        let declared = self.client.declare_queue_here(declaration)?;
         if *exclusive && !self.exclusive.iter().any(|queue| Arc::ptr_eq(queue, &declared.queue)) {
             if self.exclusive.len() == self.exclusive.capacity() {
                 // Queues deleted in other ways, such as with their last consumer, must not accumulate.
@@ -87,7 +100,7 @@ impl Session {
             }
             self.exclusive.push(declared.queue.clone());
         }
-        Ok(counts(declared))
+        Ok(self.client.with_counts_of_leader(declared).map(|declared| Ok(counts(declared))))
     }
 
     /// Handles the declaration of a reply queue, which only checks that it exists. The channel's own always does.
@@ -132,7 +145,7 @@ impl Session {
     }
 }
 
-fn counts(declared: Declared) -> (String, u64, u64) {
+fn counts(declared: Declared) -> Counts {
     (declared.queue.definition.name.to_string(), declared.messages, declared.consumers as u64)
 }
 

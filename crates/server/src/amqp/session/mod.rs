@@ -31,6 +31,7 @@ use posthouse_node::session::waker::Inbox;
 use super::channel::{self, Channel};
 use super::handshake::{Agreed, write_close};
 use super::methods::removals::DeferredRemoval;
+use super::methods::replies::DeferredReply;
 use crate::net::outbox::{Outbox, STOP_READING_BYTES};
 use crate::net::protocol::{self, FinalOutput, Session as _};
 
@@ -45,14 +46,15 @@ impl fmt::Display for Failure {
 pub(crate) enum Deferred {
     Get(DeferredGet),
     Removal(DeferredRemoval),
+    Reply(DeferredReply),
 }
 
 impl Deferred {
     pub(super) fn channel(&self) -> u16 {
         match self {
-            Self::Get(DeferredGet { channel, .. }) | Self::Removal(DeferredRemoval { channel, .. }) => {
-                *channel
-            }
+            Self::Get(DeferredGet { channel, .. })
+            | Self::Removal(DeferredRemoval { channel, .. })
+            | Self::Reply(DeferredReply { channel, .. }) => *channel,
         }
     }
 }
@@ -221,6 +223,7 @@ impl Session {
         match self.deferred.take() {
             Some(Deferred::Get(get)) => self.retry_get(get),
             Some(Deferred::Removal(removal)) => self.retry_removal(removal),
+            Some(Deferred::Reply(reply)) => self.retry_reply(reply),
             None => Ok(()),
         }
     }

@@ -1,0 +1,61 @@
+//! Commands with which a node describes itself and its queues to the operators of other nodes.
+
+use std::time::Duration;
+
+use posthouse_model::name::Name;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::admin::relay::{Answers, BRIEF_TIME, Command};
+use crate::broker::Broker;
+
+/// Asks for the node, as its HTTP API shows it. Only a node that serves clients answers.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DescribeNode;
+
+impl Command for DescribeNode {
+    const NAME: &str = "node";
+    const PATIENCE: Duration = BRIEF_TIME;
+    const IS_BULKY: bool = false;
+    type Output = Value;
+}
+
+/// Asks for some of the node's own queues, as its HTTP API shows them; null for those that are gone.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DescribeQueues {
+    /// Their virtual hosts and names.
+    pub queues: Vec<(String, String)>,
+    /// Without counts and rates.
+    pub defined_only: bool,
+}
+
+impl Command for DescribeQueues {
+    const NAME: &str = "shown_queues";
+    const PATIENCE: Duration = BRIEF_TIME;
+    type Output = Vec<Value>;
+}
+
+/// Asks for the node's own queues of a virtual host, as `posthouse ctl` lists them.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ListQueues {
+    /// The virtual host.
+    pub vhost: String,
+}
+
+impl Command for ListQueues {
+    const NAME: &str = "queues";
+    const PATIENCE: Duration = BRIEF_TIME;
+    type Output = Vec<Value>;
+}
+
+impl Broker {
+    /// Returns the other nodes by name, with their own descriptions; `None` for a node that is not serving clients.
+    /// Blocks briefly.
+    pub fn other_nodes(&self) -> Vec<(Name, Option<Value>)> {
+        let Answers { answered, silent } = self.call_others(&DescribeNode).wait();
+        let mut nodes: Vec<_> = answered.into_iter().map(|(node, said)| (node, Some(said))).collect();
+        nodes.extend(silent.into_iter().map(|(node, _)| (node, None)));
+        nodes.sort_by(|(a, _), (b, _)| a.cmp(b));
+        nodes
+    }
+}

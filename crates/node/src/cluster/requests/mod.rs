@@ -1,0 +1,178 @@
+//! Carries requests to other nodes, and runs the handlers of those that arrive. `admin/relay.rs` gives them types.
+//!
+//! A request waits on the node that makes it, as a future. The node that serves it runs a bounded number of handlers,
+//! on threads that no client needs, and tells further callers to come back. If it kept their requests, they would fill
+//! the link, and hold up the heartbeats behind them.
+
+pub(crate) mod format;
+
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use posthouse_cluster::link::{Frame, Purpose, kind};
+use posthouse_cluster::peers::ONE_PATH;
+use posthouse_model::name::Name;
+use posthouse_model::sync::{Mutex, RwLock};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::protocol_8;
+use crate::session::reply::Reply;
+use format::{CallError, Output, Request};
+
+/// Handlers that run at once: fewer than the runtime's 512 blocking threads, and than the open requests of a link.
+const RUNNING_MAX: usize = 448;
+
+/// Handlers of one command for one replication group, so that a group without a majority holds up no other request.
+const ALIKE_MAX: usize = 24;
+
+/// An answer that is under way.
+pub type PendingAnswer = BoxFuture<'static, Result<Bytes, CallError>>;
+
+/// The links to other nodes.
+pub trait Transport: Send + Sync + 'static {
+    /// Sends a request. There is no timeout while the connection lasts.
+    fn send(&self, node: &str, purpose: Purpose, request: Frame) -> PendingAnswer;
+
+    /// Whether a node supports a version of the protocol, judging by its last connection.
+    fn may_speak(&self, node: &str, protocol: u16) -> bool;
+}
+
+/// Carries out a request, and may block.
+type Handler = Arc<dyn Fn(&Request) -> Result<Output, CallError> + Send + Sync>;
+
+/// A node's end of all requests.
+pub struct Requests {
+    own: Name,
+    transport: Box<dyn Transport>,
+    /// Has the timers of callers and the threads of handlers.
+    runtime: Handle,
+    handlers: RwLock<HashMap<&'static str, Handler>>,
+    running: Arc<Semaphore>,
+    /// By command and replication group.
+    running_alike: Mutex<HashMap<(&'static str, u16), Arc<Semaphore>>>,
+}
+
+impl Requests {
+    pub(crate) fn new(own: Name, transport: Box<dyn Transport>, runtime: Handle) -> Self {
+        let running = Arc::new(Semaphore::new(RUNNING_MAX));
+        Self {
+            own,
+            transport,
+            runtime,
+            handlers: RwLock::default(),
+            running,
+            running_alike: Mutex::default(),
+        }
+    }
+
+    /// The name of this node.
+    pub(crate) fn own(&self) -> &Name {
+        &self.own
+    }
+
+    pub(crate) fn register(&self, name: &'static str, handler: Handler) {
+        self.handlers.write().insert(name, handler);
+    }
+
+    /// Runs a future up to its first wait. It may use timers, whichever thread goes on with it.
+    pub(crate) fn begin<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Reply<T> {
+        let (runtime, mut work) = (self.runtime.clone(), Box::pin(work));
+        let mut reply = Reply::new(poll_fn(move |context| {
+            let _timers = runtime.enter();
+            work.as_mut().poll(context)
+        }));
+        (&mut reply).now_or_never().map_or(reply, Reply::ready)
+    }
+
+    /// Has a node carry out a request. That may be this node.
+    pub(crate) async fn call(
+        &self,
+        node: &str,
+        request: &Request,
+        patience: Duration,
+    ) -> Result<Output, CallError> {
+        let until_taken = async {
+            let mut backoff = Backoff::default();
+            loop {
+                match self.call_once(node, request).await {
+                    Err(CallError::Busy) => backoff.pause().await,
+                    result => return result,
+                }
+            }
+        };
+        timeout(patience, until_taken).await.unwrap_or(Err(CallError::TimedOut(patience)))
+    }
+
+    async fn call_once(&self, node: &str, request: &Request) -> Result<Output, CallError> {
+        if *node == *self.own {
+            return self.run(request.clone()).await;
+        }
+        if !self.transport.may_speak(node, ONE_PATH)
+            && let Some(frame) = protocol_8::requests::encode(request)
+        {
+            return protocol_8::requests::read_answer(
+                &self.transport.send(node, Purpose::Control, frame).await?,
+            );
+        }
+        let body = Bytes::from(serde_json::to_vec(request)?);
+        let send = |purpose| {
+            self.transport.send(
+                node,
+                purpose,
+                Frame { kind: kind::RELAY, body: body.clone(), ..Frame::default() },
+            )
+        };
+        let answer = match send(if request.is_bulky { Purpose::Copy } else { Purpose::Control }).await {
+            // A node counts as online before all of its connections are open.
+            Err(CallError::Unreachable) if request.is_bulky => send(Purpose::Control).await,
+            answer => answer,
+        };
+        format::read_answer(&answer?)
+    }
+
+    /// Serves another node's request. Returns the answer; `None` for an unknown command.
+    pub async fn answer(&self, frame: Frame) -> Option<Bytes> {
+        if frame.kind == kind::DESCRIBE {
+            let request = protocol_8::requests::decode(&frame.body)?;
+            let result = self.call(&self.own, &request, protocol_8::requests::PATIENCE).await;
+            return protocol_8::requests::write_answer(result);
+        }
+        format::write_answer(self.run(serde_json::from_slice(&frame.body).ok()?).await)
+    }
+
+    async fn run(&self, request: Request) -> Result<Output, CallError> {
+        let found =
+            self.handlers.read().get_key_value(&*request.name).map(|(name, run)| (*name, run.clone()));
+        let (name, handler) = found.ok_or(CallError::Unsupported)?;
+        let unused = || Arc::new(Semaphore::new(ALIKE_MAX));
+        let alike = self.running_alike.lock().entry((name, request.group)).or_insert_with(unused).clone();
+        let permits = alike.try_acquire_owned().ok().zip(self.running.clone().try_acquire_owned().ok());
+        let permits = permits.ok_or(CallError::Busy)?;
+        let running = self.runtime.spawn_blocking(move || {
+            let _permits = permits;
+            handler(&request)
+        });
+        running.await.unwrap_or_else(|ended| Err(CallError::Failed(ended.to_string())))
+    }
+}
+
+/// Growing pauses between attempts, so that thousands of waiting clients cost little.
+#[derive(Default)]
+pub(crate) struct Backoff(Duration);
+
+impl Backoff {
+    pub(crate) async fn pause(&mut self) {
+        self.0 = (self.0 * 2).clamp(Duration::from_millis(4), Duration::from_millis(250));
+        sleep(self.0).await;
+    }
+}

@@ -10,6 +10,7 @@ import re
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import threading
 import time
@@ -18,6 +19,9 @@ from collections.abc import Iterator
 from install import Problem
 
 LISTENING = re.compile(r"listening for AMQP 0-9-1 on (\S+:\d+)")
+# Set to have every Posthouse be three nodes behind a load balancer.
+IN_CLUSTER = "POSTHOUSE_TEST_CLUSTER"
+POSTHOUSE_START_SECONDS = 60
 RABBITMQ_START_SECONDS = 120
 # Variables by which rabbitmqctl finds the RabbitMQ that was started last.
 _rabbitmq_environment = {}
@@ -65,6 +69,8 @@ def start_posthouse(binary, data, address, log, *options):
     """Starts a Posthouse and waits until it listens; returns its process and its URI."""
     off = [word for flag in _default_listeners(binary) if flag not in options for word in (flag, "off")]
     arguments = [binary, "serve", "--data-dir", data, "--amqp", address, *options, *off]
+    if IN_CLUSTER in os.environ:
+        arguments = [sys.executable, pathlib.Path(__file__).with_name("balanced.py"), *arguments]
     directory = pathlib.Path(log.name).parent
     try:
         process = subprocess.Popen(
@@ -110,9 +116,9 @@ def _address(process, log):
     threading.Thread(target=read, daemon=True).start()
     while True:
         try:
-            line = lines.get(timeout=15)
+            line = lines.get(timeout=POSTHOUSE_START_SECONDS)
         except queue.Empty:
-            raise Problem("the broker did not say within 15 s where it listens") from None
+            raise Problem(f"the broker did not say within {POSTHOUSE_START_SECONDS} s where it listens") from None
         if line is None:
             raise Problem(f"the broker ended before it listened; its log ends:\n{_tail(log)}")
         if found := LISTENING.search(line):

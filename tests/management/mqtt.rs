@@ -222,7 +222,7 @@ fn metrics_tell_versions_of_mqtt_from_amqp() {
         new.publish("t", b"12345", Qos::AtMostOnce, 0);
         old.message();
     }
-    let metrics = HttpClient::stranger(broker.metrics_address());
+    let metrics = broker.metrics();
     for line in [
         "rabbitmq_global_messages_received_total{protocol=\"mqtt50\"} 3",
         "rabbitmq_global_messages_received_total{protocol=\"amqp091\"} 0",

@@ -147,9 +147,8 @@ fn unroutable_messages_are_not_returned_faster_than_they_are_read() {
 
 #[test]
 fn endless_publishing_is_blocked_at_the_memory_watermark() {
-    // A node of a cluster has a log, and pages messages out instead.
     let options = Options::memory()
-        .standalone()
+        .standalone("a node of a cluster has a log, and pages messages out instead")
         .set("POSTHOUSE__MEMORY__BUDGET", "16MiB")
         .set("POSTHOUSE__MEMORY__WATERMARK", "48MiB");
     let mut broker = Broker::start(options);
@@ -212,9 +211,8 @@ fn endless_publishing_fills_the_disk_and_not_the_memory() {
 
 #[test]
 fn blocked_publisher_that_disconnects_clears_the_alarm() {
-    // A node of a cluster has a log, and pages messages out instead.
     let options = Options::memory()
-        .standalone()
+        .standalone("a node of a cluster has a log, and pages messages out instead")
         .set("POSTHOUSE__MEMORY__BUDGET", "16MiB")
         .set("POSTHOUSE__MEMORY__WATERMARK", "16MiB");
     let mut broker = Broker::start(options);

@@ -7,11 +7,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::balanced::{Balancer, Membership, NODES, QueueHome};
 use crate::handshake::Handshake;
 use crate::http::HttpClient;
-use crate::other_nodes::OtherNodes;
 use crate::peer::Peer;
 use crate::process::Process;
+use crate::relay::Relay;
+use crate::scraper::Scraper;
 use crate::{TIMEOUT, binary};
 
 /// Names the `IP:PORT` of a broker that runs already, RabbitMQ for example, to run tests against.
@@ -88,9 +90,10 @@ impl Options {
         self
     }
 
-    /// Keeps it a single broker where tests run against clusters, for a test of what only such a broker does.
+    /// Keeps it a single broker where tests run against clusters. The reason tells the reader why the test is
+    /// about one process.
     #[must_use]
-    pub fn standalone(mut self) -> Self {
+    pub fn standalone(mut self, _reason: &str) -> Self {
         self.standalone = true;
         self
     }
@@ -131,14 +134,18 @@ struct HttpAddresses {
 }
 
 /// A running broker. Its standard error is shown when the test fails.
+///
+/// With `POSTHOUSE_TEST_CLUSTER` set it is three nodes behind a load balancer, which stop and start together. Its
+/// process, data directory and address for metrics are then those of the first node.
 pub struct Broker {
     options: Options,
-    data_dir: TempDir,
-    addresses: Addresses,
-    /// `None` when the broker is external or stopped.
-    process: Option<Process>,
+    /// Empty when the broker is external or stopped. They end before their directories are deleted.
+    processes: Vec<Process>,
+    data_dirs: Vec<TempDir>,
+    addresses: Vec<Addresses>,
     external: bool,
-    other_nodes: Option<OtherNodes>,
+    membership: Option<Membership>,
+    balancer: Option<Balancer>,
 }
 
 impl Broker {
@@ -147,11 +154,16 @@ impl Broker {
         match std::env::var(EXTERNAL) {
             Ok(address) => Self {
                 options: Options::memory(),
-                data_dir: TempDir::new().expect("a temporary directory"),
-                addresses: Addresses { amqp: address.parse().expect("IP:PORT"), mqtt: None, http: None },
-                process: None,
+                processes: Vec::new(),
+                data_dirs: vec![TempDir::new().expect("a temporary directory")],
+                addresses: vec![Addresses {
+                    amqp: address.parse().expect("IP:PORT"),
+                    mqtt: None,
+                    http: None,
+                }],
                 external: true,
-                other_nodes: None,
+                membership: None,
+                balancer: None,
             },
             Err(_) => Self::start(Options::memory()),
         }
@@ -159,33 +171,50 @@ impl Broker {
 
     /// Starts a broker and waits until it listens.
     pub fn start(options: Options) -> Self {
-        let data_dir = TempDir::new().expect("a temporary directory");
-        let mut other_nodes = OtherNodes::wanted_for(&options);
-        let (process, addresses) = match &mut other_nodes {
-            Some(others) => others.start(&options, |options| launch(options, &data_dir)),
-            None => launch(&options, &data_dir),
-        };
-        Self { options, data_dir, addresses, process: Some(process), external: false, other_nodes }
+        let membership = Membership::wanted_for(&options);
+        let nodes = if membership.is_some() { NODES } else { 1 };
+        let data_dirs: Vec<_> = (0..nodes).map(|_| TempDir::new().expect("a temporary directory")).collect();
+        let (processes, addresses, balancer) = launch_all(&options, &data_dirs, membership.as_ref());
+        let broker = Self { options, processes, data_dirs, addresses, external: false, membership, balancer };
+        broker.await_nodes();
+        broker
+    }
+
+    /// Waits until each node of a cluster knows that the others serve clients.
+    fn await_nodes(&self) {
+        if self.balancer.is_some() {
+            for _ in 0..NODES {
+                self.ctl(&["await_online_nodes", &NODES.to_string()]);
+            }
+        }
     }
 
     /// Returns the address it listens on.
     pub fn address(&self) -> SocketAddr {
-        self.addresses.amqp
+        self.balancer.as_ref().map_or(self.addresses[0].amqp, |balancer| balancer.amqp.address())
     }
 
     /// Returns the address where it speaks MQTT.
     pub fn mqtt_address(&self) -> SocketAddr {
-        self.addresses.mqtt.expect("the broker is not external")
+        let own = self.addresses[0].mqtt.expect("the broker is not external");
+        self.balancer.as_ref().map_or(own, |balancer| balancer.mqtt.address())
     }
 
     /// Returns the address of its HTTP API.
     pub fn http_address(&self) -> SocketAddr {
-        self.addresses.http.expect("started with the HTTP API").api
+        let own = self.addresses[0].http.expect("started with the HTTP API").api;
+        self.balancer.as_ref().and_then(|balancer| balancer.http.as_ref()).map_or(own, Relay::address)
     }
 
     /// Returns the address where it serves metrics without a login.
     pub fn metrics_address(&self) -> SocketAddr {
-        self.addresses.http.expect("started with the HTTP API").metrics
+        self.addresses[0].http.expect("started with the HTTP API").metrics
+    }
+
+    /// Returns a client of its metrics.
+    pub fn metrics(&self) -> Scraper {
+        let nodes = self.addresses.iter().map(|node| node.http.expect("started with the HTTP API"));
+        Scraper(nodes.map(|node| HttpClient::stranger(node.metrics)).collect())
     }
 
     /// Returns a client of its HTTP API that logs in as guest.
@@ -195,7 +224,7 @@ impl Broker {
 
     /// Returns its data directory.
     pub fn data_dir(&self) -> &std::path::Path {
-        self.data_dir.path()
+        self.data_dirs[0].path()
     }
 
     /// Returns a name that no other test uses: `base` itself unless the broker is external.
@@ -216,7 +245,17 @@ impl Broker {
     pub fn peer_with(&self, handshake: &Handshake) -> Peer {
         let mut peer = Peer::open(self.address(), handshake);
         peer.open_channel(1);
+        peer.queue_home = self.balancer.as_ref().map(|balancer| {
+            let address = balancer.amqp.node_before(peer.stream().local_addr().expect("it is connected"));
+            Box::new(QueueHome::new(address, handshake))
+        });
         peer
+    }
+
+    /// Returns the peer's address and the broker's, as the broker sees them: behind a load balancer they are others.
+    pub fn addresses_of(&self, peer: &Peer) -> (SocketAddr, SocketAddr) {
+        let own = peer.stream().local_addr().expect("it is connected");
+        self.balancer.as_ref().map_or((own, self.address()), |balancer| balancer.amqp.onward_connection(own))
     }
 
     /// Opens a socket and sends nothing.
@@ -226,25 +265,41 @@ impl Broker {
 
     /// Stops the broker, which must exit with success.
     pub fn stop(&mut self) {
-        let mut process = self.process.take().expect("the broker runs");
-        process.signal(Signal::TERM);
-        let status = process.wait(TIMEOUT);
-        assert!(status.success(), "the broker exited with {status}; it wrote\n{}", process.stderr());
+        self.stop_for_log();
+    }
+
+    /// Like [`Self::stop`], and returns all that it has logged.
+    pub fn stop_for_log(&mut self) -> String {
+        let logs = self.signal(Signal::TERM).into_iter().map(|mut process| {
+            let status = process.wait(TIMEOUT);
+            assert!(status.success(), "the broker exited with {status}; it wrote\n{}", process.stderr());
+            process.stderr()
+        });
+        logs.collect()
     }
 
     /// Kills the broker, as a crash would.
     pub fn kill(&mut self) {
-        let mut process = self.process.take().expect("the broker runs");
-        process.signal(Signal::KILL);
-        process.wait(TIMEOUT);
+        for mut process in self.signal(Signal::KILL) {
+            process.wait(TIMEOUT);
+        }
+    }
+
+    /// Sends a signal that ends the broker, and returns the processes to wait for.
+    fn signal(&mut self, signal: Signal) -> Vec<Process> {
+        assert!(!self.processes.is_empty(), "the broker does not run");
+        for process in &self.processes {
+            process.signal(signal);
+        }
+        std::mem::take(&mut self.processes)
     }
 
     /// Starts it again after [`Self::stop`] or [`Self::kill`], with the same data on another port.
     pub fn start_again(&mut self) {
-        assert!(self.process.is_none(), "the broker runs");
-        let of_node = self.other_nodes.as_ref().map(|others| others.options_of(0, &self.options));
-        let (process, addresses) = launch(of_node.as_ref().unwrap_or(&self.options), &self.data_dir);
-        (self.process, self.addresses) = (Some(process), addresses);
+        assert!(self.processes.is_empty(), "the broker runs");
+        (self.processes, self.addresses, self.balancer) =
+            launch_all(&self.options, &self.data_dirs, self.membership.as_ref());
+        self.await_nodes();
     }
 
     /// Starts it again with other settings.
@@ -278,8 +333,9 @@ impl Broker {
     }
 
     fn run_ctl(&self, words: &[&str]) -> std::process::Output {
+        let node = self.balancer.as_ref().map_or(0, Balancer::next_for_command);
         let mut command = program();
-        command.args(["ctl", "-s", "--data-dir"]).arg(self.data_dir()).args(words);
+        command.args(["ctl", "-s", "--data-dir"]).arg(self.data_dirs[node].path()).args(words);
         command.output().expect("the program runs")
     }
 
@@ -297,19 +353,46 @@ impl Broker {
 
     /// Returns its process.
     pub fn process(&mut self) -> &mut Process {
-        self.process.as_mut().expect("the broker runs, and is not external")
+        self.processes.first_mut().expect("the broker runs, and is not external")
+    }
+
+    /// Returns what it has logged since its start.
+    pub fn log(&self) -> String {
+        self.processes.iter().map(Process::stderr).collect()
     }
 }
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        if let Some(process) = self.process.as_ref().filter(|_| std::thread::panicking()) {
+        for process in self.processes.iter().filter(|_| std::thread::panicking()) {
             eprintln!("--- the broker wrote ---\n{}---", process.stderr());
         }
     }
 }
 
-fn launch(options: &Options, data_dir: &TempDir) -> (Process, Addresses) {
+/// Starts a process on each directory, and waits until all listen.
+fn launch_all(
+    options: &Options,
+    data_dirs: &[TempDir],
+    membership: Option<&Membership>,
+) -> (Vec<Process>, Vec<Addresses>, Option<Balancer>) {
+    let launch_node = |(node, data_dir)| match membership {
+        Some(membership) => launch(&membership.options_of(node, options), data_dir),
+        None => launch(options, data_dir),
+    };
+    let processes: Vec<_> = data_dirs.iter().enumerate().map(launch_node).collect();
+    let nodes: Vec<_> = processes.iter().map(|process| addresses(process, options)).collect();
+    let balancer = membership.map(|_| {
+        Balancer::start(
+            nodes.iter().map(|node| node.amqp).collect(),
+            nodes.iter().filter_map(|node| node.mqtt).collect(),
+            nodes.iter().map(|node| Some(node.http?.api)).collect(),
+        )
+    });
+    (processes, nodes, balancer)
+}
+
+fn launch(options: &Options, data_dir: &TempDir) -> Process {
     let storage = match options.storage {
         Storage::Memory => "memory",
         Storage::Log => "log",
@@ -331,13 +414,17 @@ fn launch(options: &Options, data_dir: &TempDir) -> (Process, Addresses) {
     command.args(["--http", or_off, "--metrics", or_off, "--mqtt", "127.0.0.1:0", "--web-mqtt", "off"]);
     command.args(options.listeners.iter().flat_map(|(flag, address)| [flag, address.as_str()]));
     command.envs(options.settings.iter().map(|(variable, value)| (variable, value)));
-    let process = Process::spawn(&mut command);
-    let (amqp, mqtt) = (listening(&process, LISTENING), listening(&process, LISTENING_FOR_MQTT));
+    Process::spawn(&mut command)
+}
+
+/// Waits until the broker listens.
+fn addresses(process: &Process, options: &Options) -> Addresses {
+    let (amqp, mqtt) = (listening(process, LISTENING), listening(process, LISTENING_FOR_MQTT));
     let http = options.http.then(|| HttpAddresses {
-        api: listening(&process, LISTENING_FOR_HTTP),
-        metrics: listening(&process, LISTENING_FOR_METRICS),
+        api: listening(process, LISTENING_FOR_HTTP),
+        metrics: listening(process, LISTENING_FOR_METRICS),
     });
-    (process, Addresses { amqp, mqtt: Some(mqtt), http })
+    Addresses { amqp, mqtt: Some(mqtt), http }
 }
 
 /// Waits until the broker prints its listening address.

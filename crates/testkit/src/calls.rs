@@ -189,15 +189,27 @@ impl Peer {
     }
 
     /// Declares a queue and returns its name, ready messages and consumers.
+    ///
+    /// Where tests run against clusters, a new classic queue gets its home on another node than this connection. For
+    /// that, it is never exclusive.
     #[track_caller]
     pub fn declare(&mut self, channel: u16, queue: &Queue<'_>) -> (String, u32, u32) {
+        match self.queue_home.as_mut().and_then(|home| home.declare(queue)) {
+            Some(name) => self.declare_here(channel, &Queue::passive(&name)),
+            None => self.declare_here(channel, queue),
+        }
+    }
+
+    /// Like [`Self::declare`], but always by this connection alone: for tests of exclusiveness and of the declaration.
+    #[track_caller]
+    pub fn declare_here(&mut self, channel: u16, queue: &Queue<'_>) -> (String, u32, u32) {
         self.send(channel, &queue.method());
         expect_method!(self, channel, Method::QueueDeclareOk { queue, message_count, consumer_count } => {
             (queue.to_owned(), message_count, consumer_count)
         })
     }
 
-    /// Declares an exclusive queue that the broker names.
+    /// Declares a scratch queue that the broker names.
     #[track_caller]
     pub fn server_named(&mut self, channel: u16) -> String {
         self.declare(channel, &Queue::exclusive("")).0

@@ -5,6 +5,7 @@
 
 #![allow(clippy::print_stderr, reason = "a failing test shows what its broker wrote")]
 
+mod balanced;
 mod binary;
 pub mod broker;
 pub mod calls;
@@ -14,10 +15,11 @@ pub mod expect;
 pub mod handshake;
 pub mod http;
 pub mod mqtt;
-mod other_nodes;
 pub mod peer;
 pub mod ports;
 pub mod process;
+mod relay;
+mod scraper;
 mod time_limit;
 
 use std::time::Duration;
@@ -35,6 +37,7 @@ pub use posthouse_amqp::method::Method;
 pub use posthouse_model::field::{FieldTable, FieldValue};
 pub use posthouse_model::message::props::Properties;
 pub use process::Process;
+pub use scraper::Scraper;
 pub use time_limit::{TimeLimit, repeat_if_slow};
 
 /// The limit of every wait: far more than an event takes, also for a cluster beside two builds.

@@ -10,6 +10,7 @@ use posthouse_amqp::messages::content::max_payload;
 use posthouse_amqp::method::{Method, write_method};
 
 use crate::TIMEOUT;
+use crate::balanced::QueueHome;
 
 /// A raw peer.
 pub struct Peer {
@@ -21,6 +22,8 @@ pub struct Peer {
     aside: VecDeque<OwnedFrame>,
     /// The frame-max agreed; 0 before.
     pub frame_max: u32,
+    /// `None` unless tests run against clusters.
+    pub(crate) queue_home: Option<Box<QueueHome>>,
 }
 
 /// An event of the socket.
@@ -64,7 +67,7 @@ impl Peer {
         let stream = TcpStream::connect_timeout(&address, TIMEOUT).expect("the broker accepts connections");
         stream.set_nodelay(true).expect("a socket option");
         stream.set_write_timeout(Some(TIMEOUT)).expect("a socket option");
-        Self { stream, buf: Vec::new(), taken: 0, aside: VecDeque::new(), frame_max: 0 }
+        Self { stream, buf: Vec::new(), taken: 0, aside: VecDeque::new(), frame_max: 0, queue_home: None }
     }
 
     /// The socket.
@@ -95,7 +98,8 @@ impl Peer {
     #[track_caller]
     pub fn send(&mut self, channel: u16, method: &Method<'_>) {
         let mut out = Vec::new();
-        write_method(&mut out, channel, method);
+        let adapted = self.queue_home.as_ref().map(|home| home.adapt(method));
+        write_method(&mut out, channel, adapted.as_ref().unwrap_or(method));
         self.send_bytes(&out);
     }
 

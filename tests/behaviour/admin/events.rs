@@ -124,12 +124,12 @@ fn connections_channels_and_consumers_emit_events() {
     );
     let created = expect_key(&mut events, "connection.created");
     assert_eq!((created.get("user"), created.get("vhost")), (Some(&text("guest")), Some(&text("/"))));
-    let port = peer.stream().local_addr().expect("connected").port();
+    let port = broker.addresses_of(&peer).0.port();
     assert_eq!(created.get("peer_port"), Some(&FieldValue::I64(port.into())));
     let pid = created.get("pid").expect("a number").clone();
     let channel = expect_key(&mut events, "channel.created");
     assert_eq!((channel.get("number"), channel.get("connection")), (Some(&FieldValue::I64(1)), Some(&pid)));
-    let queue = peer.server_named(1);
+    let queue = peer.declare_here(1, &Queue::exclusive("")).0;
     let tag = peer.consume(1, &Consume::from(&queue));
     peer.cancel(1, &tag);
     let consumer = expect_key(&mut events, "consumer.created");

@@ -61,7 +61,8 @@ fn traced_copies_describe_publishes_and_deliveries() {
     expect_header(&copy, "channel", FieldValue::I32(1));
     expect_header(&copy, "vhost", text("/"));
     expect_header(&copy, "user", text("guest"));
-    let name = format!("{} -> {}", peer.stream().local_addr().unwrap(), broker.address());
+    let (from, to) = broker.addresses_of(&peer);
+    let name = format!("{from} -> {to}");
     expect_header(&copy, "connection", text(&name));
     let Some(FieldValue::Table(traced)) = headers(&copy).get("properties").cloned() else {
         panic!("{copy:?}")

@@ -4,7 +4,11 @@ use posthouse_testkit::{Broker, Consume, Handshake, Method, Options, Publish, ex
 
 #[test]
 fn connections_beyond_the_limit_are_refused() {
-    let broker = Broker::start(Options::memory().set("POSTHOUSE__AMQP__MAX_CONNECTIONS", 2));
+    let broker = Broker::start(
+        Options::memory()
+            .standalone("the setting limits one node")
+            .set("POSTHOUSE__AMQP__MAX_CONNECTIONS", 2),
+    );
     let (first, _second) = (broker.peer(), broker.peer());
     let mut third = broker.socket();
     let handshake = Handshake::default();
@@ -70,7 +74,9 @@ fn stopping_closes_all_connections_with_320() {
 
 #[test]
 fn publishers_are_blocked_by_the_memory_alarm() {
-    let options = Options::memory().set("POSTHOUSE__MEMORY__WATERMARK", "16MiB");
+    let options = Options::memory()
+        .standalone("a node of a cluster has a log, and pages messages out instead")
+        .set("POSTHOUSE__MEMORY__WATERMARK", "16MiB");
     let broker = Broker::start(options);
     let (mut publisher, mut consumer) = (broker.peer(), broker.peer());
     let mut untold = broker.peer_with(&Handshake::default().without_capabilities());

@@ -63,7 +63,7 @@ fn the_next_lower_priority_applies_to_types_without_a_key() {
 
 #[test]
 fn converted_queue_gets_the_policy_for_its_new_type() {
-    let broker = Broker::start(Options::log().standalone());
+    let broker = Broker::start(Options::log());
     let mut peer = broker.peer();
     peer.declare(1, &Queue::durable("q"));
     broker.ctl(&["set_policy", "length", "", r#"{"max-length":5}"#]);

@@ -9,7 +9,7 @@ use posthouse_testkit::{
 
 /// Polls until a connection is in that state.
 fn await_state(broker: &Broker, peer: &Peer, expected: &str) {
-    let name = peer.stream().local_addr().expect("connected").to_string();
+    let name = broker.addresses_of(peer).0.to_string();
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let rows = broker.ctl(&["list_connections", "-s", "name", "state"]);

@@ -71,7 +71,8 @@ fn connection_with_heartbeats_stays_open() {
 fn is_kept_alive(broker: &Broker, peer: &Peer) -> bool {
     const KEEPALIVE_TIMER: &str = "02:";
     let port = |address: std::net::SocketAddr| format!(":{:04X}", address.port());
-    let ours = (port(broker.address()), port(peer.stream().local_addr().unwrap()));
+    let (from, to) = broker.addresses_of(peer);
+    let ours = (port(to), port(from));
     let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
     let rows = table.lines().map(|row| row.split_whitespace().collect::<Vec<_>>());
     let mut of_ours = rows.filter(|row| row[1].ends_with(&ours.0) && row[2].ends_with(&ours.1));
@@ -141,8 +142,9 @@ fn consumer_that_sends_without_reading_stays_connected() {
 #[test]
 fn throttled_publisher_may_be_silent() {
     repeat_if_slow(SILENCE_MS, |limit| {
-        // A node of a cluster has a log, and pages messages out instead.
-        let options = Options::memory().standalone().set("POSTHOUSE__MEMORY__WATERMARK", "16MiB");
+        let options = Options::memory()
+            .standalone("a node of a cluster has a log, and pages messages out instead")
+            .set("POSTHOUSE__MEMORY__WATERMARK", "16MiB");
         let broker = Broker::start(options.set("POSTHOUSE__MEMORY__BUDGET", "16MiB"));
         let (mut peer, interval) = beating(&broker, limit);
         peer.declare(1, &Queue::named("q"));

@@ -4,7 +4,6 @@
 use std::time::Instant;
 
 use posthouse_testkit::calls::persistent;
-use posthouse_testkit::process::Signal;
 use posthouse_testkit::{
     Broker, Consume, Exchange, FieldTable, FieldValue, Handshake, Method, Options, Peer, Properties, Publish,
     Queue, Received, TIMEOUT, table, text,
@@ -411,9 +410,7 @@ fn dropped_dead_letters_are_counted_by_reason_and_logged() {
         }
         assert!(Instant::now() < patience, "{listed}");
     }
-    broker.process().signal(Signal::TERM);
-    broker.process().wait(TIMEOUT);
-    let log = broker.process().stderr();
+    let log = broker.stop_for_log();
     for (queue, reason) in [("lost", "no_exchange="), ("unbound", "unroutable="), ("circle", "cycle=")] {
         let named = format!("queue={queue} ");
         let lines: Vec<&str> = log

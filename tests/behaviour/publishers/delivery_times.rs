@@ -2,10 +2,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use posthouse_testkit::process::Signal;
 use posthouse_testkit::{
     Broker, Consume, Exchange, FieldTable, FieldValue, Method, Options, Peer, Properties, Publish, Queue,
-    TIMEOUT, expect_method, repeat_if_slow, table, text,
+    expect_method, repeat_if_slow, table, text,
 };
 
 use crate::behaviour::{broker, unique};
@@ -177,9 +176,7 @@ fn times_in_seconds_deliver_at_once_and_are_logged_once_per_connection() {
         publish(&mut peer, &queue, at(FieldValue::I64(now_ms() / 1_000 + 60)), "x");
     }
     assert_eq!(peer.counts(1, &queue), (2, 0));
-    broker.process().signal(Signal::TERM);
-    broker.process().wait(TIMEOUT);
-    let log = broker.process().stderr();
+    let log = broker.stop_for_log();
     assert_eq!(log.matches("x-opt-delivery-time is in seconds").count(), 1, "{log}");
 }
 

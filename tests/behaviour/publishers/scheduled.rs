@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use posthouse_testkit::process::Signal;
 use posthouse_testkit::{
     Broker, Consume, Exchange, FieldValue, Method, Options, Peer, Properties, Publish, Queue, TIMEOUT,
     expect_method, repeat_if_slow, table, text,
@@ -323,9 +322,7 @@ fn due_messages_without_a_queue_are_counted_and_logged() {
     while broker.ctl(&["list_vhosts", "-s", "messages_scheduled_dropped"]).trim() != "3" {
         assert!(Instant::now() < patience, "they are not counted");
     }
-    broker.process().signal(Signal::TERM);
-    broker.process().wait(TIMEOUT);
-    let log = broker.process().stderr();
+    let log = broker.stop_for_log();
     let lines = log.lines().filter(|line| line.contains("scheduled messages dropped"));
     let counts = lines.map(|line| {
         assert!(line.contains("routing_key=gone "), "{line}");

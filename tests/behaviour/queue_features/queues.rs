@@ -123,7 +123,7 @@ fn line_ends_are_removed_from_declared_names() {
     let mut peer = broker().peer();
     let name = unique("q");
     let broken = format!("{name}\r\n");
-    assert_eq!(peer.declare(1, &Queue::exclusive(&broken)).0, name);
+    assert_eq!(peer.declare_here(1, &Queue::exclusive(&broken)).0, name);
     peer.declare(1, &Queue::passive(&name));
 }
 
@@ -131,7 +131,7 @@ fn line_ends_are_removed_from_declared_names() {
 fn exclusive_queue_is_locked_for_other_connections() {
     let broker = broker();
     let (mut owner, mut other) = (broker.peer(), broker.peer());
-    let queue = &owner.server_named(1);
+    let queue = &owner.declare_here(1, &Queue::exclusive("")).0;
     let arguments = posthouse_testkit::FieldTable::default;
     let (exchange, routing_key) = ("amq.direct", "");
     for method in [
@@ -161,7 +161,7 @@ fn exclusive_queues_are_deleted_when_the_connection_breaks() {
     let broker = broker();
     let (mut owner, mut other) = (broker.peer(), broker.peer());
     let name = unique("q");
-    owner.declare(1, &Queue { durable: true, ..Queue::exclusive(&name) });
+    owner.declare_here(1, &Queue { durable: true, ..Queue::exclusive(&name) });
     drop(owner);
     // The name is free once the queue is deleted. A refusal means that the broker has not noticed the end of the
     // connection yet.

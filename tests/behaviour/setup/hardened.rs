@@ -5,8 +5,9 @@ use posthouse_testkit::{Broker, Handshake, Options, TIMEOUT};
 
 #[test]
 fn first_password_is_shown_once_and_there_is_no_guest() {
-    // In a cluster, any one of the nodes makes the password and shows it.
-    let options = Options::log().standalone().set("POSTHOUSE__SERVER__PROFILE", "hardened");
+    let options = Options::log()
+        .standalone("in a cluster, any one of the nodes makes the password and shows it")
+        .set("POSTHOUSE__SERVER__PROFILE", "hardened");
     let mut broker = Broker::start(options);
     let told = loop {
         let line = broker.process().line(TIMEOUT).expect("a line with the password");

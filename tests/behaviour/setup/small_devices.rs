@@ -19,9 +19,12 @@ fn disk_bytes(folder: &Path) -> u64 {
 
 #[test]
 fn idle_broker_takes_little_memory_and_disk() {
-    // The figures are those of a broker without links and replicas.
-    let mut broker =
-        Broker::start(Options::log().standalone().http().set("POSTHOUSE__SERVER__PROFILE", "edge"));
+    let mut broker = Broker::start(
+        Options::log()
+            .standalone("the figures are those of a broker without links and replicas")
+            .http()
+            .set("POSTHOUSE__SERVER__PROFILE", "edge"),
+    );
     drop(broker.peer());
     assert!(disk_bytes(broker.data_dir()) < 4_000_000);
     let status = format!("/proc/{}/status", broker.process().id());

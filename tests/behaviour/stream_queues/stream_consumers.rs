@@ -1,10 +1,7 @@
 //! Streams with stored offsets, single active consumers and deduplication of publishers.
 
 use posthouse_testkit::calls::persistent;
-use posthouse_testkit::process::Signal;
-use posthouse_testkit::{
-    Broker, Consume, FieldValue, Method, Options, Peer, Properties, Publish, TIMEOUT, text,
-};
+use posthouse_testkit::{Broker, Consume, FieldValue, Method, Options, Peer, Properties, Publish, text};
 
 use super::streams::{self, table};
 use crate::behaviour::broker;
@@ -296,9 +293,7 @@ fn consumer_with_an_offset_beyond_the_end_is_logged() {
         let arguments = table(&[("x-stream-offset", FieldValue::I64(offset))]);
         peer.consume(channel, &Consume { arguments, ..Consume::from(&stream) });
     }
-    broker.process().signal(Signal::TERM);
-    broker.process().wait(TIMEOUT);
-    let log = broker.process().stderr();
+    let log = broker.stop_for_log();
     let lines: Vec<&str> = log.lines().filter(|line| line.contains("beyond the end")).collect();
     assert!(lines.len() == 1 && lines[0].contains("offset=1790000000000 next_offset=3"), "{log}");
 }

@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use posthouse_testkit::{Broker, HttpClient, Options};
+use posthouse_testkit::{Broker, Options};
 use serde_json::json;
 
 use crate::management::{broker, eventually};
@@ -153,7 +153,7 @@ fn message_for_no_queue_is_refused_and_counted() {
     let (status, refusal) = http.send("POST", "exchanges/%2F/amq.default/messages", &messages);
     assert_eq!((status, &refusal["published"]), (400, &json!(0)), "{refusal}");
     eventually(|| {
-        let (_, text) = HttpClient::stranger(broker.metrics_address()).text("metrics");
+        let (_, text) = broker.metrics().text("metrics");
         text.lines()
             .any(|line| {
                 line.starts_with("rabbitmq_global_messages_unroutable_returned_total") && line.ends_with(" 1")
@@ -164,9 +164,14 @@ fn message_for_no_queue_is_refused_and_counted() {
 
 #[test]
 fn clients_of_the_api_leave_metrics_their_places() {
-    let broker = Broker::start(Options::memory().http().set("POSTHOUSE__HTTP__MAX_CONNECTIONS", 4));
+    let broker = Broker::start(
+        Options::memory()
+            .standalone("the setting limits one node")
+            .http()
+            .set("POSTHOUSE__HTTP__MAX_CONNECTIONS", 4),
+    );
     let silent: Vec<_> = (0..4).map(|_| TcpStream::connect(broker.http_address()).unwrap()).collect();
-    let scrape = || HttpClient::stranger(broker.metrics_address()).text("metrics");
+    let scrape = || broker.metrics().text("metrics");
     eventually(|| scrape().1.contains("\nposthouse_connections_turned_away_total 2\n").then_some(()));
     drop(silent);
 }

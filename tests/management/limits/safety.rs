@@ -4,7 +4,6 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use posthouse_testkit::process::Signal;
 use posthouse_testkit::{Broker, Handshake, HttpClient, Options, TIMEOUT};
 use serde_json::json;
 
@@ -70,9 +69,7 @@ fn passwords_are_in_no_log_line_and_no_event() {
     }
     assert!(shown.contains("user.created") && shown.contains("user.authentication.failure"), "{shown}");
     drop(events);
-    broker.process().signal(Signal::TERM);
-    broker.process().wait(TIMEOUT);
-    let log = broker.process().stderr();
+    let log = broker.stop_for_log();
     assert!(log.contains("app"), "{log}");
     for text in [shown, log] {
         assert!(!text.contains(RIGHT) && !text.contains(WRONG), "{text}");

@@ -79,7 +79,7 @@ fn value(text: &str, metric: &str) -> f64 {
 #[test]
 fn fresh_broker_has_what_dashboards_and_alerts_ask_for() {
     let broker = broker();
-    let (status, text) = HttpClient::stranger(broker.metrics_address()).text("metrics");
+    let (status, text) = broker.metrics().text("metrics");
     assert_eq!(status, 200);
     for name in ASKED_FOR {
         let is_there = |line: &str| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' ']));
@@ -101,7 +101,7 @@ fn counts_follow_messages_and_survive_their_queue() {
     peer.consume(2, &Consume::from("work"));
     peer.message(2);
     peer.message(2);
-    let metrics = HttpClient::stranger(broker.metrics_address());
+    let metrics = broker.metrics();
     let text = eventually(|| {
         let (_, text) = metrics.text("metrics/per-object");
         (value(&text, "rabbitmq_queue_messages_unacked{vhost=\"/\",queue=\"work\"}") == 2.0).then_some(text)
@@ -130,7 +130,7 @@ fn delay_is_endless_where_nobody_takes_messages_but_for_streams() {
     peer.declare(1, &Queue { arguments, ..Queue::durable("log") });
     peer.publish(1, "", "left", "1");
     peer.publish(1, "", "log", "1");
-    let metrics = HttpClient::stranger(broker.metrics_address());
+    let metrics = broker.metrics();
     let delay = |queue: &str| format!("posthouse_queue_delay_seconds{{vhost=\"/\",queue=\"{queue}\"}}");
     let scraped = eventually(|| {
         let (_, text) = metrics.text("metrics/per-object");
@@ -161,7 +161,7 @@ fn quorum_queue_has_the_log_of_its_only_replica() {
         peer.publish(1, "", queue, "x");
     }
     peer.get(1, "safe", true).unwrap();
-    let metrics = HttpClient::stranger(broker.metrics_address());
+    let metrics = broker.metrics();
     let scraped = eventually(|| {
         let (_, text) = metrics.text("metrics");
         (value(&text, "rabbitmq_raft_log_commit_index") == 4.0).then_some(text)
@@ -184,7 +184,7 @@ fn growing_queue_has_arrivals_and_no_time_until_empty() {
     let mut peer = broker.peer();
     peer.declare(1, &Queue::durable("empty"));
     peer.declare(1, &Queue::durable("q"));
-    let metrics = HttpClient::stranger(broker.metrics_address());
+    let metrics = broker.metrics();
     let of = |name: &str, queue: &str| format!("posthouse_queue_{name}{{vhost=\"/\",queue=\"{queue}\"}}");
     let scraped = eventually(|| {
         peer.publish(1, "", "q", "x");
@@ -212,7 +212,7 @@ fn stored_messages_are_counted_in_total_and_by_queue() {
     peer.declare(1, &Queue::durable("q"));
     let properties = Properties { delivery_mode: Some(2), timestamp: Some(77), ..Properties::default() };
     peer.publish_with(1, &Publish { properties, body: b"12345", ..Publish::to("", "q") });
-    let metrics = HttpClient::stranger(broker.metrics_address());
+    let metrics = broker.metrics();
     let totals = eventually(|| {
         let (_, text) = metrics.text("metrics");
         (value(&text, "rabbitmq_queue_messages") == 1.0).then_some(text)
@@ -241,7 +241,7 @@ fn groups_of_channels_have_their_metrics_once() {
     peer.declare(1, &Queue::durable("q"));
     peer.publish(1, "", "nowhere", "x");
     peer.prefetch(1, 7, true);
-    let metrics = HttpClient::stranger(broker.metrics_address());
+    let metrics = broker.metrics();
     let groups = [
         ("channel_metrics", "channel_prefetch{", " 7"),
         ("channel_exchange_metrics", "channel_messages_unroutable_dropped_total{", " 1"),
@@ -272,7 +272,7 @@ fn detailed_metrics_are_those_asked_for() {
     let broker = broker();
     let mut peer = broker.peer();
     peer.declare(1, &Queue::durable("a\"b"));
-    let metrics = HttpClient::stranger(broker.metrics_address());
+    let metrics = broker.metrics();
     let (_, text) = metrics.text("metrics/detailed?family=queue_coarse_metrics&family=vhost_status");
     assert_eq!(value(&text, "rabbitmq_detailed_queue_messages{vhost=\"/\",queue=\"a\\\"b\"}"), 0.0);
     assert_eq!(value(&text, "rabbitmq_cluster_vhost_status{vhost=\"/\"}"), 1.0);
@@ -299,7 +299,7 @@ fn beside_the_api_metrics_need_a_login() {
     assert_eq!(HttpClient::stranger(broker.http_address()).text("metrics").0, 401);
     let (status, text) = broker.http().text("metrics");
     assert_eq!((status, value(&text, "rabbitmq_queues")), (200, 0.0));
-    assert_eq!(HttpClient::stranger(broker.metrics_address()).text("api/overview").0, 404);
+    assert_eq!(broker.metrics().text("api/overview").0, 404);
 }
 
 #[test]
@@ -309,7 +309,7 @@ fn log_reports_its_syncs_batches_and_files() {
     http.send("PUT", "queues/%2F/work", &json!({"durable": true}));
     let path = "exchanges/%2F/amq.default/messages?routing_key=work";
     assert_eq!(http.call("POST", path, Some(("text/plain", &"x".repeat(100_000)))).status, 200);
-    let (_, text) = HttpClient::stranger(broker.metrics_address()).text("metrics");
+    let (_, text) = broker.metrics().text("metrics");
     let batches = |bound: &str| value(&text, &format!("posthouse_log_batch_bytes_bucket{{le=\"{bound}\"}}"));
     assert_eq!((batches("262144") - batches("65536"), batches("+Inf") - batches("262144")), (1.0, 0.0));
     assert!(value(&text, "posthouse_log_sync_seconds_bucket{le=\"+Inf\"}") >= 1.0);

@@ -122,7 +122,7 @@ fn token_as_password_gives_the_permissions_of_its_scopes() {
 
 #[test]
 fn refused_tokens_are_counted_and_not_logged() {
-    let (mut broker, key) = start();
+    let (broker, key) = start();
     let foreign = token(&new_key(), "ann", ALL, HOUR_S);
     assert!(by_method(&broker, "device", &foreign).is_none());
     assert!(by_password(&broker, Version::V311, Some("ann"), &foreign).is_none());
@@ -133,8 +133,8 @@ fn refused_tokens_are_counted_and_not_logged() {
     let attempts = broker.http().get(&format!("auth/attempts/{node}"));
     let of_mqtt = attempts.as_array().unwrap().iter().find(|row| row["protocol"] == "mqtt").unwrap();
     assert_eq!(of_mqtt["auth_attempts_failed"], 3);
-    eventually(|| (broker.process().stderr().matches("invalid token").count() == 3).then_some(()));
-    assert!(!broker.process().stderr().contains("eyJ"));
+    eventually(|| (broker.log().matches("invalid token").count() == 3).then_some(()));
+    assert!(!broker.log().contains("eyJ"));
 }
 
 #[test]

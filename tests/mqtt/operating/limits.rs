@@ -67,7 +67,7 @@ fn resumed_session_gets_changed_limits() {
 
 #[test]
 fn client_beyond_the_receive_maximum_is_served_and_logged_once() {
-    let mut broker = Broker::start(Options::memory().set("POSTHOUSE__MQTT__RECEIVE_MAXIMUM", 2));
+    let broker = Broker::start(Options::memory().set("POSTHOUSE__MQTT__RECEIVE_MAXIMUM", 2));
     for (id, in_flight) in [("modest", 2), ("eager", 5), ("last", 3)] {
         let mut peer = MqttPeer::new(broker.mqtt_address(), &connect(id, Version::V5, true));
         peer.packet(|packet| match packet {
@@ -79,22 +79,22 @@ fn client_beyond_the_receive_maximum_is_served_and_logged_once() {
             assert_eq!(peer.acknowledged(Kind::PubRec, id), Reason::SUCCESS);
         }
     }
-    let log = eventually(|| Some(broker.process().stderr()).filter(|log| count(log, "exceeds", "last") > 0));
+    let log = eventually(|| Some(broker.log()).filter(|log| count(log, "exceeds", "last") > 0));
     assert_eq!(["modest", "eager"].map(|id| count(&log, "exceeds", id)), [0, 1], "{log}");
 }
 
 #[test]
 fn clients_that_take_one_identifier_in_turn_are_logged() {
-    let mut broker = Broker::start(Options::memory());
+    let broker = Broker::start(Options::memory());
     let _peers = ["moved", "moved", "twin", "twin", "twin", "twin"].map(|id| persistent(&broker, id));
     let warnings = |log: &str, id| count(log, "duplicate client ID", id);
-    let log = eventually(|| Some(broker.process().stderr()).filter(|log| warnings(log, "twin") > 0));
+    let log = eventually(|| Some(broker.log()).filter(|log| warnings(log, "twin") > 0));
     assert_eq!(warnings(&log, "moved"), 0, "{log}");
 }
 
 #[test]
 fn refused_filters_are_logged_once_per_connection() {
-    let mut broker = Broker::start(Options::memory());
+    let broker = Broker::start(Options::memory());
     broker.ctl(&["set_log_level", "info"]);
     for id in ["eager", "last"] {
         let (mut peer, _) = MqttPeer::open(broker.mqtt_address(), &connect(id, Version::V5, true));
@@ -103,7 +103,7 @@ fn refused_filters_are_logged_once_per_connection() {
         }
     }
     let event = "topic filter refused";
-    let log = eventually(|| Some(broker.process().stderr()).filter(|log| count(log, event, "last") > 0));
+    let log = eventually(|| Some(broker.log()).filter(|log| count(log, event, "last") > 0));
     assert_eq!(count(&log, event, "eager"), 1, "{log}");
 }
 
@@ -115,7 +115,11 @@ fn count(log: &str, event: &str, client_id: &str) -> usize {
 #[test]
 fn publisher_blocked_by_an_alarm_stays_connected_and_loses_nothing() {
     repeat_if_slow(1_000, |limit| {
-        let broker = Broker::start(Options::memory().set("POSTHOUSE__MEMORY__WATERMARK", "16MiB"));
+        let broker = Broker::start(
+            Options::memory()
+                .standalone("a node of a cluster has a log, and pages messages out instead")
+                .set("POSTHOUSE__MEMORY__WATERMARK", "16MiB"),
+        );
         leave_subscribed(&broker, "sleeper");
         let (mut filler, mut admin) = (broker.peer(), broker.peer());
         let ballast = admin.server_named(1);

@@ -23,7 +23,7 @@ fn twenty_thousand_subscribed_connections_are_held_at_once() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     let count = size(300, 20_000).min(maximum.unwrap_or(u64::MAX) - RESERVED_FILES);
-    let mut broker = Broker::start(Options::memory());
+    let mut broker = Broker::start(Options::memory().standalone("it measures the memory of one process"));
     let before = broker.process().resident_bytes();
     let subscribed = |number| {
         let mut device = client(&broker, Version::V311);
@@ -46,7 +46,10 @@ fn twenty_thousand_subscribed_connections_are_held_at_once() {
 #[test]
 fn publish_to_ten_thousand_subscribers_stores_its_payload_once() {
     const COPIES_BYTES: u64 = 256 << 20;
-    let (mut broker, count) = (Broker::start(Options::memory()), size(200, 10_000));
+    let (mut broker, count) = (
+        Broker::start(Options::memory().standalone("it measures the memory of one process")),
+        size(200, 10_000),
+    );
     let address = broker.mqtt_address();
     let open =
         |number| MqttPeer::open(address, &connect(&format!("device-{number}"), Version::V311, false)).0;

@@ -15,6 +15,7 @@ def audit(cluster: Cluster, clients: Clients) -> None:
     clients.await_deliveries()
     check_definitions(cluster, clients)
     check_replicas(cluster, clients)
+    clients.classic.declare()
     for node in cluster.members:
         used = shutil.disk_usage(node.host.disk).used
         true(used < hosts.DISK_BYTES / 2, f"{node.name} uses {used >> 20} MiB of its disk, although queues are short")

@@ -2,6 +2,10 @@
 
 import contextlib
 import pathlib
+import shutil
+import signal
+import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from typing import TypeVar
@@ -23,6 +27,7 @@ class Cluster:
     """Between two faults its members are the founders. The spare hosts have no data then."""
 
     def __init__(self, directory: pathlib.Path) -> None:
+        self.directory = directory
         hosts.connect()
         hosts.build_machine(directory)
         (directory / "secret").write_text("a secret that all nodes have")
@@ -32,10 +37,12 @@ class Cluster:
         self.members = self.founders
         # What other threads have found wrong.
         self.violations: list[Exception] = []
+        # Whether an earlier release takes part, which promises less for transient queues and single active consumers.
+        self.is_mixed = False
 
-    def start(self) -> None:
+    def start(self, binary: str | None) -> None:
         for node in self.members:
-            node.start()
+            node.start(binary)
         self.await_members()
 
     def check(self) -> None:
@@ -43,6 +50,11 @@ class Cluster:
             node.check_running()
         if self.violations:
             raise self.violations[0]
+
+    def check_nodes(self) -> None:
+        self.check()
+        for node in self.all:
+            node.check_log()
 
     def until(self, attempt: Callable[[], T | None], what: str) -> T:
         """Returns the first true result. Meanwhile nodes may refuse commands and clients."""
@@ -109,8 +121,40 @@ class Cluster:
         self.members = [each for each in self.all if each is node or each in self.members]
 
     def forget(self, node: Node, at: Node) -> None:
-        """Stops a node and removes it. It keeps its data."""
-        node.stop()
+        """Stops a node if it runs, and removes it. It keeps its data, which is lost to the cluster."""
+        if node.process:
+            node.stop()
+        node.losses += 1
         self.members = self.others(node)
         self.until(lambda: [node.name, "true"] not in at.table("cluster_status", "name", "running"), "a stop to show")
         at.ctl("forget_cluster_node", node.name)
+
+
+@contextlib.contextmanager
+def running(binary: str | None = None) -> Iterator[Cluster]:
+    """A new cluster, for a program that `hosts.isolate` has isolated. A failure keeps the nodes' logs and data."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    directory = pathlib.Path(tempfile.mkdtemp(prefix="posthouse-faults-"))
+    cluster = Cluster(directory)
+    try:
+        cluster.start(binary)
+        yield cluster
+        cluster.check_nodes()
+    except BaseException:
+        keep_evidence(cluster, directory)
+        raise
+    for node in cluster.all:
+        node.switch_off()
+        node.host.close()
+    shutil.rmtree(directory)
+
+
+def keep_evidence(cluster: Cluster, directory: pathlib.Path) -> None:
+    """Ends the nodes, and saves their data, which would vanish with their disks."""
+    for node in cluster.all:
+        node.switch_off()
+    for node in cluster.all:
+        if node.data.exists():
+            print(f"{node.name}:\n{node.log.read_text(errors='replace')[-4000:]}", file=sys.stderr)
+            node.copy_data(directory / f"data-{node.host.name}")
+    print(f"the nodes' logs and data are in {directory}", file=sys.stderr)

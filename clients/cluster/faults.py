@@ -1,5 +1,5 @@
-"""Disturbs a cluster in every way that machines, networks and operators do, while clients publish to quorum queues and
-a stream, at once and for later, consume from them and their dead letters, declare and delete queues, and speak MQTT.
+"""Disturbs a cluster in every way that machines, networks and operators do, while clients publish to queues of every
+type, at once and for later, consume from them and their dead letters, declare and delete queues, and speak MQTT.
 Checks that nothing confirmed is lost, that whatever comes twice says so, that order is kept, that a term has one
 leader, that all nodes have the same queues and messages, and that nobody has to help.
 
@@ -13,10 +13,8 @@ import itertools
 import os
 import pathlib
 import random
-import shutil
 import signal
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 
@@ -24,11 +22,11 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
 import hosts  # noqa: E402
 from audit import audit  # noqa: E402
 from checks import Failed, equal  # noqa: E402
-from cluster import Cluster  # noqa: E402
-from kinds import disks, members, network, processes  # noqa: E402
+from cluster import Cluster, running  # noqa: E402
+from kinds import disks, homes, members, network, processes  # noqa: E402
 from scene import Scene  # noqa: E402
 from summary import Summary  # noqa: E402
-from work import OPTIONAL, QUEUE, Clients  # noqa: E402
+from work import QUEUE, Clients  # noqa: E402
 
 # It may return a remark on what happened.
 Fault = Callable[[Scene], str | None]
@@ -56,6 +54,9 @@ QUICK: list[Fault] = [
     disks.loses_its_data,
     disks.killed_while_copying,
     members.drained,
+    homes.killed_for_long,
+    homes.cut_off_with_subscribers,
+    homes.lost_with_buffered_messages,
 ]
 SLOW: list[Fault] = [
     processes.paused_for_long,
@@ -73,6 +74,7 @@ SLOW: list[Fault] = [
     members.drained_in_turn,
     members.forgotten,
     members.grows_and_shrinks,
+    homes.retired_with_scheduled_messages,
 ]
 if "POSTHOUSE_EARLIER" in os.environ:
     SLOW += [members.other_release, members.rolling_upgrade]
@@ -87,6 +89,7 @@ CONFIRMS_GO_ON = {
     *("killed", "killed_while_refusing", "stopped", "paused", "paused_for_long", "clock_ahead", "clock_behind"),
     *("cut_off", "cut_off_for_long", "cut_off_with_a_consumer", "not_heard", "deaf", "cut_from_one"),
     *("away_for_longer_than_the_log", "drained", "forgotten", "other_release"),
+    *("killed_for_long", "cut_off_with_subscribers"),
 }
 DELIVERIES_GO_ON = {"drained", "forgotten", "grows_and_shrinks", "other_release", "rolling_upgrade"}
 
@@ -95,22 +98,11 @@ def main() -> None:
     options = parse_options()
     hosts.isolate()
     print(f"seed {options.seed}", flush=True)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     signal.signal(signal.SIGALRM, give_up)
-    directory = pathlib.Path(tempfile.mkdtemp(prefix="posthouse-faults-"))
-    cluster = Cluster(directory)
-    try:
-        cluster.start()
+    with running() as cluster:
         if disks.killed_after_a_snapshot in options.faults:
             cluster.compact_definitions()
         run(cluster, options)
-    except BaseException:
-        keep_evidence(cluster, directory)
-        raise
-    for node in cluster.all:
-        node.switch_off()
-        node.host.close()
-    shutil.rmtree(directory)
 
 
 def parse_options() -> argparse.Namespace:
@@ -124,7 +116,6 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="decides the order of the faults")
     parser.add_argument("--only", nargs="+", choices=names, metavar="FAULT", help="run these faults only")
     parser.add_argument("--without", nargs="+", choices=names, metavar="FAULT", default=[], help="leave these out")
-    parser.add_argument("--without-load", nargs="+", choices=OPTIONAL, default=[], help="leave these clients out")
     parser.add_argument("--timed", action="store_true", help="limit pauses: for a release build on a quiet machine")
     options = parser.parse_args()
     is_sample = not (options.rounds or options.hours or options.only or os.environ.get("POSTHOUSE_LONG"))
@@ -152,7 +143,7 @@ def give_up(*_: object) -> None:
 
 
 def run(cluster: Cluster, options: argparse.Namespace) -> None:
-    clients = Clients(cluster, random.Random(options.seed), options.pace, options.without_load)
+    clients = Clients(cluster, random.Random(options.seed), options.pace)
     summary, rounds = Summary(cluster, clients), schedule(options)
     try:
         clients.start()
@@ -160,10 +151,10 @@ def run(cluster: Cluster, options: argparse.Namespace) -> None:
             with clients.publishing():
                 for fault, seed in itertools.chain([first], itertools.islice(rounds, options.rounds_per_audit - 1)):
                     signal.alarm(ROUND_SECONDS)
-                    disturb(cluster, clients, fault, random.Random(seed), summary)
+                    disturb(cluster, clients, fault, random.Random(seed), summary, options.timed)
             signal.alarm(ROUND_SECONDS)
             audit(cluster, clients)
-            check_nodes(cluster)
+            cluster.check_nodes()
             summary.audits += 1
     finally:
         signal.alarm(0)
@@ -186,11 +177,13 @@ def schedule(options: argparse.Namespace) -> Iterator[tuple[Fault, float]]:
         yield fault, choose.random()
 
 
-def disturb(cluster: Cluster, clients: Clients, fault: Fault, choose: random.Random, summary: Summary) -> None:
+def disturb(
+    cluster: Cluster, clients: Clients, fault: Fault, choose: random.Random, summary: Summary, is_timed: bool
+) -> None:
     """Runs a fault, and checks that the clients get over it."""
     kind = fault.__name__
     cluster.await_members()
-    scene = Scene(cluster, clients, choose, node=choose.choice([cluster.leader(QUEUE), *cluster.members]))
+    scene = Scene(cluster, clients, choose, is_timed, node=choose.choice([cluster.leader(QUEUE), *cluster.members]))
     clients.await_confirms()
     for node in cluster.all:
         node.note(kind)
@@ -202,7 +195,9 @@ def disturb(cluster: Cluster, clients: Clients, fault: Fault, choose: random.Ran
         clients.await_confirms()
         scene.wait()
         clients.await_deliveries(delayed_too=False)  # The audit waits for the others.
-        check_nodes(cluster)
+        cluster.is_mixed = False
+        clients.await_classic_clients()
+        cluster.check_nodes()
     except BaseException as error:
         print(f"FAIL {kind} of {scene.node.name}, begun at {began}: {type(error).__name__}: {error}", flush=True)
         raise
@@ -210,23 +205,6 @@ def disturb(cluster: Cluster, clients: Clients, fault: Fault, choose: random.Ran
     summary.add(kind, confirms, max(pulse.longest_pause() for pulse in clients.deliveries.values()))
     remark = f"; {remark}" if remark else ""
     print(f"{began} {scene.node.name} {kind}: longest pause {confirms:.1f} s{remark}", flush=True)
-
-
-def check_nodes(cluster: Cluster) -> None:
-    cluster.check()
-    for node in cluster.all:
-        node.check_log()
-
-
-def keep_evidence(cluster: Cluster, directory: pathlib.Path) -> None:
-    """Ends the nodes, and saves their data, which would vanish with their disks."""
-    for node in cluster.all:
-        node.switch_off()
-    for node in cluster.all:
-        if node.data.exists():
-            print(f"{node.name}:\n{node.log.read_text(errors='replace')[-4000:]}", file=sys.stderr)
-            node.copy_data(directory / f"data-{node.host.name}")
-    print(f"the nodes' logs and data are in {directory}", file=sys.stderr)
 
 
 main()

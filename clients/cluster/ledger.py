@@ -78,6 +78,12 @@ class Ledger:
         with self.lock:
             return {(queue, each) for queue, awaited in self.awaited.items() for each in awaited - self.unconfirmed}
 
+    def missing_before(self, queue: str, message: Message) -> set[Message]:
+        """The same, of what its publisher has sent before this message."""
+        earlier = (Message(message.publisher, number) for number in range(1, message.number))
+        with self.lock:
+            return self.awaited[queue].intersection(earlier) - self.unconfirmed
+
 
 class Offsets:
     """A stream's reader gets each offset once, in order."""

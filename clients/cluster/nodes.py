@@ -150,17 +150,21 @@ class Node:
         return [line.split("\t") for line in self.ctl(*words).splitlines()]
 
     def connect(self, patient: bool = False) -> pika.BlockingConnection:
-        """Unless it is patient, the client gives up a node that is silent or blocks it."""
-        limits = {"heartbeat": 0} if patient else {"heartbeat": SILENCE_SECONDS, "blocked_connection_timeout": 30}
-        parameters = pika.ConnectionParameters(self.host.address, socket_timeout=2, stack_timeout=5, **limits)
-        try:
-            return pika.BlockingConnection(parameters)
-        except ValueError as error:  # pika's word for a connection that is reset just after it was accepted.
-            if not isinstance(error.__context__, OSError):
-                raise
-            raise ConnectionResetError(str(error)) from error
+        return connect(self.host.address, patient)
 
     def serves(self) -> bool:
         with contextlib.suppress(*FAILURES), self.connect():
             return True
         return False
+
+
+def connect(address: str, patient: bool = False) -> pika.BlockingConnection:
+    """Unless it is patient, the client gives up a node that is silent or blocks it."""
+    limits = {"heartbeat": 0} if patient else {"heartbeat": SILENCE_SECONDS, "blocked_connection_timeout": 30}
+    parameters = pika.ConnectionParameters(address, socket_timeout=2, stack_timeout=5, **limits)
+    try:
+        return pika.BlockingConnection(parameters)
+    except ValueError as error:  # pika's word for a connection that is reset just after it was accepted.
+        if not isinstance(error.__context__, OSError):
+            raise
+        raise ConnectionResetError(str(error)) from error

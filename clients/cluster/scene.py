@@ -29,6 +29,8 @@ class Scene:
     cluster: Cluster
     clients: Clients
     choose: random.Random
+    # Whether promised times are checked.
+    is_timed: bool
     # The one that is disturbed. A fault may choose another.
     node: Node
 

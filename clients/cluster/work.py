@@ -7,10 +7,11 @@ import itertools
 import random
 import threading
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 
 import pika
 from checks import Failed, true
+from classic import BURST, CLASSIC_TURNS, QUORUM_TURNS, STOCK, TURNS, ClassicClients
 from cluster import Cluster
 from devices import READINGS, WILLS, Devices
 from ledger import Ledger, Message, Offsets, Unique
@@ -18,6 +19,7 @@ from nodes import FAILURES, PATIENCE_SECONDS, Node, Refused
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.frame import Method
 from pika.spec import Basic, BasicProperties
+from subscribers import AUTO_DELETE, EXCLUSIVE, Subscriber
 
 EXCHANGE, QUEUE, STREAM = "shop", "orders", "events"
 # Far more than its reader falls behind during one fault.
@@ -41,8 +43,8 @@ PASSING, PASSING_QUEUES = "passing-", 10
 MESSAGES_PER_VISIT = 200
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 QUORUM = {"x-queue-type": "quorum"}
-# What can be left out, as for an earlier release that lacks it.
-OPTIONAL = ("schedules", "relays", "qos1", "qos2", "wills")
+# The least time between two steps of the clients of classic queues, so that they leave the machine to the others.
+CLASSIC_SECONDS = 0.1
 
 Take = Callable[[Basic.Deliver, BasicProperties, str], None]
 
@@ -85,10 +87,12 @@ class Pulse:
 
 
 class Clients:
-    def __init__(self, cluster: Cluster, choose: random.Random, pace: float | None, without: Collection[str]) -> None:
+    def __init__(self, cluster: Cluster, choose: random.Random, pace: float | None) -> None:
         self.cluster, self.choose, self.interval = cluster, choose, 1 / pace if pace else 0
         self.ledger, self.offsets = Ledger(QUEUE, STREAM, DEAD), Offsets()
-        self.bursts, self.without, self.devices = itertools.count(), without, Devices(cluster, choose)
+        self.bursts, self.devices = itertools.count(), Devices(cluster, choose)
+        self.classic = ClassicClients(cluster, choose)
+        self.subscribers = [Subscriber(queue, cluster, choose) for queue in (EXCLUSIVE, AUTO_DELETE)]
         self.reminders, self.relayed = Ledger(REMINDERS), Ledger(RELAYED)
         self.numbered, self.attempts = Ledger(NUMBERED), itertools.count()
         self.last_numbered = self.numbered.send("till")
@@ -114,9 +118,15 @@ class Clients:
             self.repeat(self.ended, self.consume, queue, functools.partial(receive_in_any_order, ledger, queue))
         self.repeat(self.ended, self.consume, READINGS, self.receive_reading)
         self.repeat(self.ended, self.consume, WILLS, self.receive_will)
-        if "qos2" not in self.without:
-            self.cluster.until(self.devices.subscribe, "the panel's subscription")
-            self.repeat(self.ended, self.devices.panel)
+        self.cluster.until(self.devices.subscribe, "the panel's subscription")
+        self.repeat(self.ended, self.devices.panel)
+        self.classic.declare()
+        for queue in self.classic.homes:
+            self.repeat(self.ended, self.consume, queue, functools.partial(self.classic.receive, queue))
+        for queue in 2 * [CLASSIC_TURNS, QUORUM_TURNS]:
+            self.repeat(self.ended, self.classic.take_turn, queue, self.ended)
+        for subscriber in self.subscribers:
+            self.repeat(self.ended, subscriber.subscribe, self.ended)
         self.repeat(self.ended, self.watch_leaders)
 
     def end(self) -> None:
@@ -129,20 +139,33 @@ class Clients:
         self.resting.clear()
         threads = [self.repeat(self.resting, self.publish, home) for home in self.confirms]
         others = [self.publish_numbered, self.publish_ahead, self.declare_and_delete]
-        others += [work for name, works in self.optional().items() if name not in self.without for work in works]
+        others += [self.schedule, *self.mqtt_publishers(), *self.classic_publishers()]
         threads += [self.repeat(self.resting, work) for work in others]
         yield
         self.resting.set()
         self.cluster.until(lambda: not any(thread.is_alive() for thread in threads), "answers to all publishers")
 
-    def optional(self) -> dict[str, list[Callable[[], None]]]:
-        return {
-            "schedules": [self.schedule],
-            "relays": [functools.partial(self.relay, home) for home in self.cluster.founders],
-            "qos1": [lambda: self.devices.sensor(self.paced(WINDOW, self.interval))],
-            "qos2": [lambda: self.devices.meter(self.paced(WINDOW, self.interval))],
-            "wills": [self.devices.lamp],
-        }
+    def mqtt_publishers(self) -> list[Callable[[], None]]:
+        return [
+            lambda: self.devices.sensor(self.paced(WINDOW, self.interval)),
+            lambda: self.devices.meter(self.paced(WINDOW, self.interval)),
+            self.devices.lamp,
+        ]
+
+    def classic_publishers(self) -> list[Callable[[], None]]:
+        def bursts(exchange: str, node: Node | None) -> None:
+            pace = self.paced(MESSAGES_PER_VISIT // BURST, max(BURST * self.interval, CLASSIC_SECONDS))
+            self.classic.publish(exchange, node, pace)
+
+        def notify(subscriber: Subscriber) -> None:
+            subscriber.publish(self.paced(WINDOW, max(self.interval, CLASSIC_SECONDS)))
+
+        return [
+            *(functools.partial(self.relay, home) for home in self.cluster.founders),
+            *(functools.partial(bursts, STOCK, node) for node in self.cluster.founders),
+            functools.partial(bursts, TURNS, None),
+            *(functools.partial(notify, subscriber) for subscriber in self.subscribers),
+        ]
 
     def repeat(self, until: threading.Event, work: Callable[..., None], *arguments: object) -> threading.Thread:
         """Begins a thread that does the work again and again, also when its node has failed."""
@@ -212,7 +235,8 @@ class Clients:
 
     def relay(self, home: Node) -> None:
         """Only this node has the messages until they are due, also while it is down."""
-        queue, publisher = f"relay-{home.host.name}", home.life
+        publisher = home.life
+        queue = f"relay-{publisher}"  # That of an earlier life has moved to another node, if this one was forgotten.
         with self.visit(home) as channel:
             channel.queue_declare(queue, durable=True, arguments=spilling_into(RELAYED))
             self.publish_for_later(channel, queue, self.relayed, publisher)
@@ -306,11 +330,22 @@ class Clients:
             where = home.name if home else "any node"
             self.cluster.until(lambda: self.confirms[home].last > since, f"confirms at {where}")
 
-    def await_deliveries(self, delayed_too: bool = True) -> None:
+    def await_classic_clients(self) -> None:
+        """Returns when classic queues have taken another message, and each subscriber has had one."""
+        for ledger in (self.classic.stock, self.classic.turns):
+            before = ledger.confirmed
+            self.cluster.until(lambda: ledger.confirmed > before, "confirms for classic queues")
+        for subscriber in self.subscribers:
+            subscriber.await_delivery()
+
+    def await_deliveries(self, delayed_too: bool = True, classic_too: bool = True) -> None:
         """Returns when everything that is confirmed by now has arrived. It is lost if none of it does for long."""
         missing, since = self.missing(), time.monotonic()
         if not delayed_too:
             missing = {(queue, message) for queue, message in missing if queue not in DELAYED}
+        if not classic_too:
+            classic = {*self.classic.homes, CLASSIC_TURNS, EXCLUSIVE, AUTO_DELETE}
+            missing = {(queue, message) for queue, message in missing if queue not in classic}
         while missing:
             time.sleep(0.1)
             self.cluster.check()
@@ -321,9 +356,12 @@ class Clients:
                 raise Failed(f"{len(missing)} confirmed messages are lost or stuck: {first}")
 
     def missing(self) -> set[tuple[str, Message]]:
-        lives = {home.life for home in self.cluster.founders}
-        missing = (each for ledger in self.ledgers().values() for each in ledger.missing())
-        return {(queue, message) for queue, message in missing if queue != RELAYED or message.publisher in lives}
+        return {each for ledger in self.ledgers().values() for each in ledger.missing() if not self.may_be_lost(*each)}
+
+    def may_be_lost(self, queue: str, message: Message) -> bool:
+        if queue == RELAYED:
+            return all(message.publisher != home.life for home in self.cluster.founders)
+        return any(clients.may_be_lost(queue, message) for clients in [self.classic, *self.subscribers])
 
     def ledgers(self) -> dict[str, Ledger]:
         return {
@@ -331,6 +369,9 @@ class Clients:
             "numbered": self.numbered,
             "scheduled": self.reminders,
             "through classic queues": self.relayed,
+            "classic": self.classic.stock,
+            "single active consumer": self.classic.turns,
+            **{subscriber.queue: subscriber.ledger for subscriber in self.subscribers},
             "MQTT with QoS 1": self.devices.readings,
             "MQTT with QoS 2": self.devices.counts,
             "wills": self.devices.wills,

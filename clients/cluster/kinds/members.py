@@ -33,6 +33,7 @@ def drained_in_turn(scene: Scene) -> None:
 
 
 def other_release(scene: Scene) -> None:
+    scene.cluster.is_mixed = True
     scene.node.stop()
     scene.node.start(os.environ["POSTHOUSE_EARLIER"])
     scene.others_go_on()
@@ -44,6 +45,7 @@ def other_release(scene: Scene) -> None:
 def rolling_upgrade(scene: Scene) -> None:
     """All nodes go back to the earlier release and forward again, as the manual says."""
     cluster = scene.cluster
+    cluster.is_mixed = True
     for binary in (os.environ["POSTHOUSE_EARLIER"], os.environ["POSTHOUSE"]):
         for node in scene.choose.sample(cluster.members, len(cluster.members)):
             cluster.until(lambda: is_dispensable(node), f"{node.name} not to be critical")
@@ -94,6 +96,6 @@ def grows_and_shrinks(scene: Scene) -> None:
         for node in both:
             node.stop()
         scene.clients.await_confirms([remaining])
-        scene.clients.await_deliveries(delayed_too=False)
+        scene.clients.await_deliveries(delayed_too=False, classic_too=False)
         for node in both:
             node.start()

@@ -2,6 +2,7 @@
 
 mod any_node;
 mod bridges;
+mod classic;
 mod consuming;
 mod converting;
 mod copying;

@@ -2,21 +2,23 @@
 //!
 //! ```text
 //! 0x20 batch:   epoch | number u64 | oldest unanswered u64 | parts u32 | part x parts | records of all parts |
-//! part:         flags u8 (1 numbered, 2 must enter, 4 failed, 8 moved, 16 connected) | messages u32 |
+//! part:         flags u8 (1 numbered, 2 must enter, 4 failed, 8 moved, 16 connected, 32 replies) | messages u32 |
 //!               bytes of records u32 | queues u32 | queue u64 x queues | failures u32, if failed; since protocol 6 |
 //!               group u16 | term u32, if moved; since protocol 7 | entry u64, if connected; since protocol 8 |
+//!               length u8 | virtual host, if replies; since protocol 9 |
 //! 0x21 welcome: epoch | last batch taken u64 | answers |
 //! 0x22 answers: epoch | answers |
 //! 0x23 call:    boot number u32 |
 //!
 //! epoch:        term u32 | connection u32 |
-//! answers:      flags u8 (none) | after u64 | through u64 | refusals u32 | (number u64 | refused) x refusals |
+//! answers:      flags u8 (1 last) | after u64 | through u64 | refusals u32 | (number u64 | refused) x refusals |
 //!               changes u32 | (queue u64 | pressed u8) x changes |
 //! ```
 
 use bytes::{Buf, BufMut, Bytes};
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::chunk::Records;
+use posthouse_model::name::Name;
 
 use super::{Epoch, Messages, Refused, Source};
 use crate::link::Frame;
@@ -28,6 +30,9 @@ const MUST_ENTER: u8 = 2;
 const FAILED: u8 = 4;
 const MOVED: u8 = 8;
 const CONNECTED: u8 = 16;
+const REPLIES: u8 = 32;
+
+const LAST: u8 = 1;
 
 /// Minimum size of a part without its records, of a refusal, and of a queue whose pressure changed.
 const PART_BYTES: usize = 13;
@@ -71,6 +76,8 @@ pub struct Answers {
     pub refused: Vec<(u64, Refused)>,
     /// Queues whose publishers are throttled (true) because the queue is too long, or resumed (false).
     pub pressed: Vec<(QueueId, bool)>,
+    /// Whether the leader stops, and takes none of the later batches.
+    pub is_last: bool,
 }
 
 /// A frame of lanes.
@@ -161,7 +168,15 @@ impl Batch {
             let failed = if part.failures > 0 { FAILED } else { 0 };
             let moved = if part.source.is_some() { MOVED } else { 0 };
             let connected = if part.connected_at > 0 { CONNECTED } else { 0 };
-            out.put_u8(numbered | failed | moved | connected | if part.must_enter { MUST_ENTER } else { 0 });
+            let replies = if part.replies_in.is_some() { REPLIES } else { 0 };
+            out.put_u8(
+                numbered
+                    | failed
+                    | moved
+                    | connected
+                    | replies
+                    | if part.must_enter { MUST_ENTER } else { 0 },
+            );
             out.put_u32_le(part.count);
             out.put_u32_le(part.records.len() as u32);
             out.put_u32_le(part.queues.len() as u32);
@@ -175,6 +190,10 @@ impl Batch {
             }
             if part.connected_at > 0 {
                 out.put_u64_le(part.connected_at);
+            }
+            if let Some(vhost) = &part.replies_in {
+                out.put_u8(vhost.len() as u8);
+                out.put_slice(vhost.as_bytes());
             }
         }
     }
@@ -191,28 +210,37 @@ impl Batch {
                 _ => Some(Source { group: from.try_get_u16_le()?, term: from.try_get_u32_le()? }),
             };
             let connected_at = if flags & CONNECTED != 0 { from.try_get_u64_le()? } else { 0 };
-            Ok((flags, count, bytes as usize, queues, failures, source, connected_at))
-        })?;
-        let mut parts = Vec::with_capacity(heads.len());
-        for (flags, count, bytes, queues, failures, source, connected_at) in heads {
-            if bytes > from.remaining() {
-                return Err(Malformed("more bytes"));
-            }
-            let records = from.split_to(bytes);
-            check_records(&records, count)?;
-            parts.push(Messages {
+            let replies_in = if flags & REPLIES != 0 { Some(read_name(from)?) } else { None };
+            let part = Messages {
                 queues: queues.into(),
+                replies_in,
                 is_numbered: flags & NUMBERED != 0,
                 must_enter: flags & MUST_ENTER != 0,
                 failures,
                 source,
                 connected_at,
                 count,
-                records,
-            });
+                records: Bytes::new(),
+            };
+            Ok((part, bytes as usize))
+        })?;
+        let mut parts = Vec::with_capacity(heads.len());
+        for (part, bytes) in heads {
+            let records = read_bytes(from, bytes)?;
+            check_records(&records, part.count)?;
+            parts.push(Messages { records, ..part });
         }
         Ok(Self { epoch, number, oldest, parts })
     }
+}
+
+fn read_bytes(from: &mut Bytes, bytes: usize) -> Result<Bytes, Malformed> {
+    if bytes <= from.remaining() { Ok(from.split_to(bytes)) } else { Err(Malformed("more bytes")) }
+}
+
+fn read_name(from: &mut Bytes) -> Result<Name, Malformed> {
+    let length = from.try_get_u8()?.into();
+    str::from_utf8(&read_bytes(from, length)?).map(Name::truncated).map_err(|_| Malformed("a name in UTF-8"))
 }
 
 /// Checks that the bytes are exactly `count` complete records.
@@ -231,7 +259,7 @@ pub(crate) fn check_records(records: &[u8], count: u32) -> Result<(), Malformed>
 
 impl Answers {
     fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u8(0);
+        out.put_u8(if self.is_last { LAST } else { 0 });
         out.put_u64_le(self.after);
         out.put_u64_le(self.through);
         write_refusals(out, self.refused.iter());
@@ -243,9 +271,9 @@ impl Answers {
     }
 
     fn decode(epoch: Epoch, from: &mut impl Buf) -> Result<Self, Malformed> {
-        let _flags = from.try_get_u8()?;
         Ok(Self {
             epoch,
+            is_last: from.try_get_u8()? & LAST != 0,
             after: from.try_get_u64_le()?,
             through: from.try_get_u64_le()?,
             refused: read_refusals(from)?,
@@ -297,6 +325,7 @@ mod tests {
                     failures,
                     source: source.map(|(group, term)| Source { group, term }),
                     connected_at,
+                    replies_in: (connected_at % 2 == 1).then(|| Name::truncated("shop")),
                     count: chunk.count(),
                     records: Bytes::copy_from_slice(chunk.bytes()),
                 }
@@ -310,7 +339,7 @@ mod tests {
         (any::<(u64, u64)>(), refused, pressed).prop_map(|((after, through), refused, pressed)| {
             let refused =
                 refused.into_iter().map(|(number, at)| (number, at.into_iter().collect())).collect();
-            Answers { epoch: EPOCH, after, through, refused, pressed }
+            Answers { epoch: EPOCH, after, through, refused, pressed, is_last: through % 2 == 1 }
         })
     }
 
@@ -344,7 +373,7 @@ mod tests {
 
         let refused = vec![(7, [1].into_iter().collect())];
         let pressed = vec![(QueueId(9), true)];
-        let answers = Answers { epoch: EPOCH, after: 6, through: 8, refused, pressed };
+        let answers = Answers { epoch: EPOCH, after: 6, through: 8, refused, pressed, is_last: false };
         let frame = whole(LaneFrame::Answers(answers.clone()).encode(6));
         let body = [
             &b"\x02\0\0\0\x03\0\0\0\0\x06\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0"[..],

@@ -19,6 +19,7 @@
 //!   lose their connections and resend unconfirmed messages.
 //! * Each connection has an [`Epoch`]. Frames from an older epoch or a deposed leader are dropped.
 //! * The leader's own clients use a lane too, because it may be deposed before their messages are committed.
+//! * The queues of a single node have lanes too, with its boot number as the term. It forgets its marks when it stops.
 //!
 //! Both sides are pure state machines, without sockets, clocks or threads. `taken` holds the replicated state, `frames`
 //! the encoding.
@@ -36,6 +37,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::chunk::Chunk;
+use posthouse_model::name::Name;
 
 use crate::link::body::Malformed;
 pub(crate) use frames::check_records;
@@ -64,10 +66,12 @@ pub struct Epoch {
 }
 
 /// Messages of one publisher for the same queues. Clones share all of it.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Messages {
     /// The queues, which are led by the same node.
     pub queues: Arc<[QueueId]>,
+    /// The virtual host, if they are direct replies. Their routing keys then name their queues.
+    pub replies_in: Option<Name>,
     /// Whether the publisher numbers its messages, so that a queue can recognise repeated ones.
     pub is_numbered: bool,
     /// Whether they enter queues that are full.
@@ -98,8 +102,7 @@ impl Messages {
     #[cfg(test)]
     pub(crate) fn of_chunk(queues: Arc<[QueueId]>, is_numbered: bool, chunk: Arc<Chunk>) -> Self {
         let (count, records) = (chunk.count(), Self::records_of(chunk));
-        let (must_enter, failures, source, connected_at) = Default::default();
-        Self { queues, is_numbered, must_enter, failures, source, connected_at, count, records }
+        Self { queues, is_numbered, count, records, ..Self::default() }
     }
 
     /// Returns a chunk's records without copying them.

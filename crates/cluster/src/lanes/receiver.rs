@@ -106,6 +106,7 @@ impl Receiver {
             through: applied,
             refused: lane.map(|lane| lane.refused.iter().cloned().collect()).unwrap_or_default(),
             pressed: pressed.iter().map(|&queue| (queue, true)).collect(),
+            is_last: false,
         };
         leading
             .nodes
@@ -164,8 +165,16 @@ impl Receiver {
             let refused = refused.cloned().collect();
             let pressed = std::mem::take(&mut node.changed);
             node.answered = through;
-            answers.push((id, Answers { epoch: node.epoch, after, through, refused, pressed }));
+            answers
+                .push((id, Answers { epoch: node.epoch, after, through, refused, pressed, is_last: false }));
         }
         answers
+    }
+
+    /// Returns what tells each node that no further batch is taken. All that were taken must be answered.
+    pub fn last_answers(&self) -> impl Iterator<Item = (u64, Answers)> {
+        self.leading.iter().flat_map(|leading| &leading.nodes).map(|(&id, &Node { epoch, answered, .. })| {
+            (id, Answers { epoch, after: answered, through: answered, is_last: true, ..Answers::default() })
+        })
     }
 }

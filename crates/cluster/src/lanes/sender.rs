@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use posthouse_model::ids::QueueId;
+use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, with_flags};
 
 use super::{
     Answers, BATCH_BYTES, Batch, Epoch, LaneError, Messages, Refused, WINDOW_BATCHES, WINDOW_BYTES, Welcome,
@@ -161,7 +162,33 @@ impl<T> Sender<T> {
                 self.pressed.remove(&queue)
             };
         }
+        if from.is_last {
+            // They were not taken, so they are as good as never sent.
+            self.unanswered.drain(..).flatten().rev().for_each(|part| self.gathered.push_front(part));
+            self.disconnect();
+        }
         Ok(())
+    }
+
+    /// Prepares for the welcome of a leader that remembers no batches of earlier terms, because it is not replicated.
+    /// It may have their messages all the same, so those are marked as redelivered.
+    pub fn mark_forgotten(&mut self, epoch: Epoch) {
+        if epoch.term > self.epoch.term {
+            for Part { messages, .. } in self.unanswered.iter_mut().flatten() {
+                messages.records = with_flags(&messages.records, FLAG_MAYBE_DELIVERED).into();
+            }
+        }
+    }
+
+    /// The messages without an answer and their tickets, the oldest first. Their records must stay as they are.
+    pub fn parts_mut(&mut self) -> impl Iterator<Item = (&mut Messages, &mut T)> {
+        let parts = self.unanswered.iter_mut().flatten().chain(&mut self.gathered);
+        parts.map(|Part { messages, ticket }| (messages, ticket))
+    }
+
+    /// Whether a leader takes batches.
+    pub fn is_connected(&self) -> bool {
+        self.is_connected
     }
 
     /// Handles the loss of the current connection.

@@ -1,12 +1,13 @@
 //! Operators' actions on the nodes of a cluster: listing replicas, spreading leaders, and draining a node for
 //! maintenance.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_cluster::{ReplicaStatus, Replicas};
 use posthouse_model::errors::BrokerError;
 use serde::{Deserialize, Serialize};
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::admin::relay::{BRIEF_TIME, Command};
 use crate::broker::Broker;
@@ -212,30 +213,73 @@ pub(crate) fn let_lead(services: &Services, group: u16, node: &str) -> bool {
     shared_replicas(services).zip(node).is_some_and(|(replicas, node)| replicas.let_lead(group, node))
 }
 
-/// A drained node still leads groups.
+/// A drained node is still needed.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "this node serves no clients, but still leads {0} replication groups: no other node is up to date and not drained"
-)]
-pub struct StillLeads(usize);
+pub enum DrainError {
+    /// It leads so many groups.
+    #[error(
+        "this node serves no clients, but still leads {0} replication groups: no other node is up to date and not drained"
+    )]
+    StillLeads(usize),
+    /// It has so many messages that have not reached their queues.
+    #[error(
+        "this node serves no clients, but still has {0} scheduled or buffered messages that would be lost with it: repeat the command when the other nodes can take them"
+    )]
+    StillHolds(u64),
+}
 
 /// Puts the node into maintenance until [`revive`] or its next start: its listeners refuse clients, its connections are
-/// closed, and other nodes lead its groups. Its replicas keep voting. Returns the number of closed connections.
+/// closed, and other nodes lead its groups and have its scheduled and buffered messages. Its replicas keep voting.
+/// Returns the number of closed connections.
 ///
 /// # Errors
-/// No other node could take over a group in time. The node stays drained, and hands over when one can.
-pub fn drain(broker: &Broker) -> Result<usize, StillLeads> {
+/// No other node could take over in time. The node stays drained, and hands over when one can.
+pub fn drain(broker: &Arc<Broker>) -> Result<usize, DrainError> {
     set_drained(broker, true);
     let (connections, began) = (broker.connections(), Instant::now());
     let mut open: Vec<u64> = connections.list().iter().map(|info| info.id).collect();
     let closed = connections.close(|_| true, &BrokerError::Drained);
-    loop {
-        open.retain(|id| connections.contains(*id));
-        let led = own_replicas(broker).iter().filter(|row| row.leads()).count();
-        if (led == 0 && open.is_empty()) || began.elapsed() > DRAIN_TIME {
-            return if led == 0 { Ok(closed) } else { Err(StillLeads(led)) };
+    let wait_until = |is_done: &mut dyn FnMut() -> bool| {
+        while !is_done() && began.elapsed() <= DRAIN_TIME {
+            std::thread::sleep(PAUSE);
         }
-        std::thread::sleep(PAUSE);
+    };
+    wait_until(&mut || {
+        open.retain(|id| connections.contains(*id));
+        open.is_empty()
+    });
+    let Some(shards) = broker.shards.get() else { return Ok(closed) };
+    hand_on_schedules(broker);
+    let led = || own_replicas(broker).iter().filter(|row| row.leads()).count();
+    let held = || {
+        let schedules = broker.vhosts().list().into_iter().filter_map(|vhost| vhost.schedule());
+        schedules.map(|schedule| schedule.messages()).sum::<u64>() + shards.count_buffered(broker.vhosts())
+    };
+    wait_until(&mut || {
+        shards.hand_on_buffers();
+        led() == 0 && held() == 0
+    });
+    match (led(), held()) {
+        (0, 0) => Ok(closed),
+        (0, held) => Err(DrainError::StillHolds(held)),
+        (led, _) => Err(DrainError::StillLeads(led)),
+    }
+}
+
+/// Begins to move this node's own scheduled messages to the replicated schedules. That may outlast the command.
+fn hand_on_schedules(broker: &Arc<Broker>) {
+    let theirs = broker.clone();
+    let started = broker.workers().spawn("drain", move |_| {
+        for vhost in theirs.vhosts().list() {
+            if let Some(own) = vhost.schedule().filter(|own| own.messages() > 0)
+                && let Ok(Some(shared)) = theirs.shared_schedule_of(&vhost)
+            {
+                own.hand_on(theirs.mover(), &shared);
+            }
+        }
+    });
+    if let Err(problem) = started {
+        warn!(%problem, "scheduled messages stay on this node: cannot start a thread");
     }
 }
 

@@ -453,7 +453,6 @@ fn persist_auth(store: &Store, changes: &[AuthChange]) -> Result<()> {
 
 pub mod cluster;
 pub mod descriptions;
-pub mod forwarded;
 pub mod listings;
 pub mod messages;
 pub mod mqtt;

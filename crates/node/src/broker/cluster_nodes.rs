@@ -27,6 +27,12 @@ impl Broker {
         }
         // It is set once.
         let _ = self.has_joined.set(());
+        self.shards.get().inspect(|shards| shards.wake());
+    }
+
+    /// Whether a node has [finished joining](Self::finish_joining).
+    pub(crate) fn has_joined(&self) -> bool {
+        self.has_joined.get().is_some()
     }
 
     /// Holds up a thread that changes queues by itself until [`Self::finish_joining`]. Until then routes are
@@ -95,9 +101,8 @@ impl Broker {
     /// When the system cannot start threads.
     pub fn change_nodes(self: &Arc<Self>, nodes: Nodes) -> std::io::Result<()> {
         let before = self.nodes.write().replace(nodes.clone());
-        self.forward_to_nodes()?;
         if let Some(before) = before.filter(|before| *before != nodes) {
-            self.forward_to_new_homes(&before, &nodes);
+            self.name_new_homes(&before, &nodes);
         }
         if let Some(shards) = self.shards.get() {
             shards.change_nodes(self, &nodes)?;

@@ -17,9 +17,10 @@ use crate::broker::alarms::Alarms;
 use crate::broker::global_parameters::GlobalParameters;
 use crate::broker::retained_topics::RetainedTopics;
 use crate::cluster::converting::Remainders;
-use crate::cluster::nodes::{Forwarding, Membership, Nodes};
+use crate::cluster::nodes::{Membership, Nodes};
 use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::remote::Shards;
+use crate::cluster::remote::deleted::DeletedQueues;
 use crate::cluster::replicated::groups::Groups;
 use crate::cluster::requests::Requests;
 use crate::cluster::shared::Definitions;
@@ -108,8 +109,8 @@ pub struct Broker {
     nodes: RwLock<Option<Nodes>>,
     /// Queues whose deletion was interrupted, until the cluster's nodes agree on it.
     pub(crate) interrupted_deletions: Mutex<BTreeSet<Vec<u8>>>,
-    /// Moves messages to the queues of other nodes, in a cluster.
-    pub(crate) forwarding: OfCluster<Forwarding>,
+    /// Queues that other nodes may still send messages to, in a cluster.
+    pub(crate) deleted_queues: OfCluster<DeletedQueues>,
     /// Queues that replicated ones have replaced, in a cluster.
     pub(crate) remainders: OfCluster<Remainders>,
     /// Queues grouped by their leader, in a cluster.
@@ -172,7 +173,7 @@ impl Broker {
             on_fatal: OnceLock::new(),
             nodes: RwLock::default(),
             interrupted_deletions: Mutex::default(),
-            forwarding: OfCluster::new(),
+            deleted_queues: OfCluster::new(),
             remainders: OfCluster::new(),
             shards: OfCluster::new(),
             requests: OfCluster::new(),

@@ -4,7 +4,7 @@
 pub(crate) mod converting;
 pub mod nodes;
 pub(crate) mod of_cluster;
-pub(crate) mod protocol_8;
+pub mod protocol_8;
 pub mod remote;
 pub mod replicated;
 pub mod requests;

@@ -1,17 +1,8 @@
 //! The broker's view of the other cluster nodes: data and notification interfaces. The logic is in `shared`.
 
-use std::collections::HashMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
-use bytes::Bytes;
 use posthouse_cluster::membership::first_member::{FIRST, STANDALONE};
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
-use posthouse_model::sync::Mutex;
-
-use crate::queue::handle::QueueHandle;
-use crate::session::waker::SessionWaker;
 
 /// The bit offset of a node's number in the ids of its queues.
 const NODE_SHIFT: u32 = 40;
@@ -109,77 +100,4 @@ pub trait Membership: Send + Sync + 'static {
     /// # Errors
     /// The node cannot be removed; the reason is one line.
     fn forget(&self, node: &str) -> Result<(), String>;
-}
-
-/// The transport to other nodes.
-pub trait Carrier: Send + Sync + 'static {
-    /// Sends a batch of messages to a node and blocks for the response; `None` if there is none for now.
-    fn carry(&self, node: &str, batch: Bytes) -> Option<Bytes>;
-}
-
-/// The threads that forward messages to the queues of other nodes, by node name.
-pub(crate) struct Forwarding {
-    pub(crate) carrier: Arc<dyn Carrier>,
-    /// This node's boot number.
-    pub(crate) boot: u32,
-    threads: Mutex<HashMap<Name, Arc<Forwarder>>>,
-}
-
-impl Forwarding {
-    pub(crate) fn new(carrier: Arc<dyn Carrier>, boot: u32) -> Self {
-        Self { carrier, boot, threads: Mutex::default() }
-    }
-
-    /// Whether there is a thread for a node.
-    pub(crate) fn knows(&self, node: &Name) -> bool {
-        self.threads.lock().contains_key(node)
-    }
-
-    /// Registers the thread for a node.
-    pub(crate) fn meet(&self, node: Name, thread: Arc<Forwarder>) {
-        self.threads.lock().insert(node, thread);
-    }
-
-    /// Ends the threads of all nodes but these.
-    pub(crate) fn keep(&self, nodes: &[Name]) {
-        for (_, gone) in self.threads.lock().extract_if(|name, _| !nodes.contains(name)) {
-            gone.is_retired.store(true, Ordering::Release);
-            gone.waker.resume();
-        }
-    }
-
-    /// Starts forwarding a queue's messages to `node`.
-    pub(crate) fn add(&self, queue: Arc<QueueHandle>, node: &Name) {
-        let forwarder = self.threads.lock().get(node).cloned();
-        if let Some(forwarder) = forwarder {
-            forwarder.new.lock().push(queue);
-            forwarder.waker.resume();
-        }
-    }
-
-    /// Wakes all threads.
-    pub(crate) fn wake(&self) {
-        self.threads.lock().values().for_each(|forwarder| forwarder.waker.resume());
-    }
-}
-
-/// The handle for signalling a forwarding thread.
-#[derive(Default)]
-pub(crate) struct Forwarder {
-    pub(crate) waker: Arc<SessionWaker>,
-    new: Mutex<Vec<Arc<QueueHandle>>>,
-    /// The node is permanently gone.
-    is_retired: AtomicBool,
-}
-
-impl Forwarder {
-    /// Whether the node is permanently gone, along with its queues.
-    pub(crate) fn is_retired(&self) -> bool {
-        self.is_retired.load(Ordering::Acquire)
-    }
-
-    /// Queues that were added since the last call.
-    pub(crate) fn take_new(&self) -> Vec<Arc<QueueHandle>> {
-        std::mem::take(&mut *self.new.lock())
-    }
 }

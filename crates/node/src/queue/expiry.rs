@@ -83,7 +83,7 @@ pub(crate) fn expire(
 
 #[inline(never)]
 fn expire_due(services: &Services, queue: &Arc<QueueHandle>, state: &mut QueueState, now_ms: u64) -> bool {
-    let more = !queue.has_marks && state.machine.expire(now_ms);
+    let more = queue.keeps_time() && state.machine.expire(now_ms);
     services.dead_letters().request(queue, state);
     paging::survey(services, queue, state);
     more

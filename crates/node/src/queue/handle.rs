@@ -62,6 +62,8 @@ pub struct QueueHandle {
     pub definition: QueueDefinition,
     /// Whether it is a stream, here or on the node that it is a proxy for.
     pub is_stream: bool,
+    /// Whether it stands for another node's queue, and only buffers messages while that node is down.
+    pub is_proxy: bool,
     /// Whether it is a stream whose messages are on this node.
     pub has_stream_here: bool,
     /// Whether it recognizes duplicates by their publishers' numbers: a stream, or a queue declared so.
@@ -290,6 +292,7 @@ impl QueueHandle {
             has_marks: super::mqtt_names::is_of_marks(&definition.name),
             definition,
             is_stream: has_stream_here,
+            is_proxy: false,
             has_stream_here,
             has_window: declared.window_limits().is_some(),
             is_numbered: has_stream_here || declared.publisher_deduplication,
@@ -339,6 +342,12 @@ impl QueueHandle {
     /// Sets [`Self::defined_at`], before publishers find the queue.
     pub(crate) fn set_defined_at(&self, position: u64) {
         self.defined_at.store(position, Ordering::Release);
+    }
+
+    /// Whether its messages expire and become due here. Those of a proxy do so in their queue, which dead-letters them.
+    #[inline]
+    pub(crate) fn keeps_time(&self) -> bool {
+        !self.has_marks && !self.is_proxy
     }
 
     /// Whether it holds the scheduled messages of all nodes.

@@ -106,7 +106,7 @@ impl<'a> Effects<'a> {
     /// letters to move, the timer for its next message that expires or becomes ready, and sessions to wake.
     pub(crate) fn gather(&mut self, services: &Services, queue: &Arc<QueueHandle>, state: &mut QueueState) {
         services.dead_letters().request(queue, state);
-        if !queue.has_marks {
+        if queue.keeps_time() {
             self.due_at(queue, state.machine.next_due_ms());
         }
         state.machine.wake_after_settling(&mut self.consumers);

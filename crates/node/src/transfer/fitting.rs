@@ -64,12 +64,13 @@ impl Transfer<'_> {
                 self.end_reservations(group, &reserved);
                 return Err(Unfit::take(group, StallReason::NoLeader, |_, _| true));
             }
+            let is_led = self.mover.leader_of(&queue).is_some();
             let mut state = queue.lock();
             if state.deleted {
                 continue;
             }
             any = true;
-            if self.mover.replicated_shard_of(&queue).is_some() {
+            if is_led {
                 // Its leader accepts them regardless of limits.
                 continue;
             }

@@ -67,6 +67,11 @@ impl<'a> Mover<'a> {
         self.shards.get()?.group(queue.definition.group?.get())
     }
 
+    /// The shard of a replicated queue or of another node's, if its messages must go through a lane.
+    fn leader_of(self, queue: &QueueHandle) -> Option<Arc<Shard>> {
+        self.shards.get()?.leader_of(queue)
+    }
+
     /// This node's leadership of a queue, if that is replicated in a cluster and led here.
     fn leadership_of(self, queue: &QueueHandle) -> Option<Leadership> {
         self.shards.get().and(self.services.groups())?.leadership(queue.definition.group?)
@@ -289,7 +294,7 @@ impl<'a> Transfer<'a> {
                 }
             }
         }
-        entering.retain_mut(|group| self.hand_to_leaders(group));
+        self.send_to_leaders(&mut entering);
         self.stalled.append(&mut self.behind);
         let mut done = Done::default();
         {

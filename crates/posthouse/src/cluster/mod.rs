@@ -15,11 +15,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use posthouse_cluster::Members;
 use posthouse_cluster::group::Timing;
 use posthouse_cluster::link::kind;
-use posthouse_cluster::link::{Frame, Identity, Purpose, Refusal, Secret};
+use posthouse_cluster::link::{Frame, Identity, Refusal, Secret};
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::membership::forming::{self, Expected};
 use posthouse_cluster::membership::node_file::{Cluster, NodeFile};
@@ -30,9 +29,9 @@ use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_node::admin::cluster::own_replicas;
 use posthouse_node::admin::descriptions::DescribeNode;
-use posthouse_node::admin::forwarded::Arrivals;
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::nodes::{Carrier, NodeNumber, Nodes};
+use posthouse_node::cluster::nodes::{NodeNumber, Nodes};
+use posthouse_node::cluster::protocol_8::forwarded::Arrivals;
 use posthouse_node::cluster::shared::Definitions;
 use posthouse_node::cluster::shared::placement::NodeSettings;
 use posthouse_node::lifecycle::start::{self, StartOptions};
@@ -40,7 +39,7 @@ use posthouse_storage::datadir::{GROUP_FORMAT, format_of};
 use posthouse_tls::nodes::NodeTls;
 use posthouse_tls::server::Tls;
 use serde_json::json;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -52,8 +51,6 @@ use relayed::Relayed;
 
 /// The minimum length of a secret, in characters.
 const SECRET_MIN: usize = 16;
-/// How long a node may take to persist forwarded messages and respond.
-const FORWARD_TIME: Duration = Duration::from_secs(60);
 /// How often a missing majority is logged.
 const SAY_AGAIN: Duration = Duration::from_secs(30);
 /// The polling interval while waiting for the cluster's first definitions.
@@ -194,7 +191,7 @@ impl Prepared {
             return Err(has_no_cluster(&self.data_dir));
         }
         let own_name = broker.settings().node_name.clone();
-        let config::Cluster { log_keep, replicas, zone, .. } = self.settings.clone();
+        let config::Cluster { log_keep, buffer_limit, replicas, zone, .. } = self.settings.clone();
         let (peers, cluster) = runtime.block_on(self.find_others(&mut file, &own_name, tls))?;
         broker.join(nodes(&cluster, &own_name)?);
         if cluster.has_only_first_member() {
@@ -202,9 +199,8 @@ impl Prepared {
         }
         let directory = Directory::new(cluster.clone());
         let handle = runtime.handle().clone();
-        broker.start_forwarding(&Links::carrier(&handle, &peers, &directory), file.boot()).map_err(text)?;
         let relayed = Relayed::start(broker, &handle, &peers, &directory);
-        remote::start(broker, &handle, &peers, &directory, file.boot()).map_err(text)?;
+        remote::start(broker, &handle, &peers, &directory, file.boot(), buffer_limit).map_err(text)?;
         let definitions = Definitions::new(broker, file.id(), file.boot()).map_err(text)?;
         // The founders remain the groups' members until a membership change is committed.
         let (want, wanted) = watch::channel(None);
@@ -461,38 +457,14 @@ impl Node {
     /// Stops taking part in the cluster, transferring leadership to other nodes.
     pub(crate) fn stop(&self, broker: &Broker) {
         self.arrivals.end();
+        broker.close_lanes();
         broker.leave_groups();
         self.runtime.block_on(self.group.stop());
         self.definitions.undo();
     }
 }
 
-/// The broker's transport to other nodes.
-struct Links {
-    handle: Handle,
-    peers: Peers,
-    nodes: Directory,
-}
-
-impl Links {
-    fn carrier(handle: &Handle, peers: &Peers, nodes: &Directory) -> Arc<dyn Carrier> {
-        Arc::new(Self { handle: handle.clone(), peers: peers.clone(), nodes: nodes.clone() })
-    }
-
-    fn send(&self, node: &str, purpose: Purpose, question: Frame, patience: Duration) -> Option<Bytes> {
-        let asked = self.peers.ask(self.nodes.id_of(node)?, purpose, question);
-        self.handle.block_on(async { timeout(patience, asked).await }).ok()?.ok()
-    }
-}
-
-impl Carrier for Links {
-    fn carry(&self, node: &str, batch: Bytes) -> Option<Bytes> {
-        let question = Frame { kind: kind::FORWARD, body: batch, ..Frame::default() };
-        self.send(node, Purpose::Data, question, FORWARD_TIME)
-    }
-}
-
-/// Receives messages forwarded by other nodes.
+/// Receives the messages that nodes with version 8 of the links forward.
 struct Arriving {
     broker: Arc<Broker>,
     arrivals: Arc<Arrivals>,

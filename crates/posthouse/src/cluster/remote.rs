@@ -11,7 +11,7 @@ use posthouse_cluster::peers::{Answer, Peers, Service};
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::nodes::NodeNumber;
-use posthouse_node::cluster::remote::Wire;
+use posthouse_node::cluster::remote::{Responded, Wire};
 use tokio::runtime::Handle;
 
 /// Lets clients use queues that other nodes lead from now on.
@@ -21,10 +21,11 @@ pub(super) fn start(
     peers: &Peers,
     nodes: &Directory,
     boot: u32,
+    buffer_bytes: u64,
 ) -> io::Result<()> {
     let wire: Arc<dyn Wire> =
         Arc::new(Links { handle: handle.clone(), peers: peers.clone(), nodes: nodes.clone() });
-    broker.start_shards(&wire, boot)
+    broker.start_shards(&wire, boot, buffer_bytes)
 }
 
 /// Lets other nodes use the queues of this one. Their requests may need to catch up on definitions, so those must be
@@ -54,6 +55,12 @@ impl Wire for Links {
             };
             ended(has_arrived);
         });
+    }
+
+    fn ask(&self, node: &Name, frame: Frame, ended: Responded) {
+        let Some(id) = self.nodes.id_of(node) else { return ended(None) };
+        let asked = self.peers.ask(id, Purpose::Data, frame);
+        self.handle.spawn(async move { ended(asked.await.ok()) });
     }
 
     fn connected(&self) -> Vec<String> {

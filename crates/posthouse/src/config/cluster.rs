@@ -22,6 +22,8 @@ pub(crate) struct Cluster {
     pub(crate) expect: usize,
     /// Bytes of the log retained for offline nodes.
     pub(crate) log_keep: u64,
+    /// Bytes of message bodies buffered for each classic queue of a node that is down.
+    pub(crate) buffer_limit: u64,
     /// Replicas of each replication group; `None` for one on every node.
     pub(crate) replicas: Option<usize>,
     /// The nodes of a zone may fail together.
@@ -36,6 +38,7 @@ impl Default for Cluster {
             secret_file: None,
             expect: 0,
             log_keep: 2 << 30,
+            buffer_limit: 1 << 30,
             replicas: None,
             zone: None,
         }

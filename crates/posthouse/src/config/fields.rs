@@ -133,6 +133,7 @@ pub(super) const FIELDS: &[Field] = &[
         |g| small(g, 0, 100),
         |v| v.to_string()
     ),
+    field!(cluster.buffer_limit, "buffer for each offline queue", |g| g.size(0..=1 << 40), |v| size(*v)),
     field!(cluster.log_keep, "log retained for offline nodes", |g| g.size(1 << 20..=1 << 40), |v| size(*v)),
     field!(
         cluster.replicas,

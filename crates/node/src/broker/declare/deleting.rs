@@ -105,6 +105,10 @@ impl Broker {
         effects: &mut Effects<'_>,
     ) {
         state.deleted = true;
+        if let Some(deleted) = self.deleted_queues.get() {
+            deleted.add(queue.id, &queue.definition);
+            self.shards.get().inspect(|shards| shards.buffers.remove(queue.id, u64::MAX));
+        }
         effects
             .cancelled
             .extend(state.machine.consumers().iter().map(|(_, consumer)| consumer.waker.clone()));

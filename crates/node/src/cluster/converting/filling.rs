@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use posthouse_cluster::lanes::Messages;
 use posthouse_model::ids::{Seq, join};
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, FLAG_MOVED, Record, stamp};
@@ -20,9 +19,7 @@ use tracing::{info, warn};
 use super::{Former, Remainder};
 use crate::admin::messages::browse;
 use crate::broker::Broker;
-use crate::clock::now_ms;
 use crate::cluster::remote::Outgoing;
-use crate::publish::Publisher;
 use crate::queue::handle::{Intake, QueueHandle, QueueState};
 use crate::queue::paging;
 use crate::queue::update::{Effects, update};
@@ -107,6 +104,8 @@ impl Filling {
         let (conversion, nodes) =
             (broker.conversion_to(self.successor.id, &self.successor.definition), broker.nodes());
         conversion.and_then(|conversion| conversion.filler(&nodes)).is_some_and(|home| home != nodes.own)
+            || self.former.is_proxy
+                && broker.shards.get().is_some_and(|shards| !shards.give_up_buffer(&self.former))
     }
 
     /// Ends the remainder's consumers. Their sessions attach them to the successor.
@@ -223,10 +222,7 @@ impl Filling {
         if records.is_empty() {
             return goes_on();
         }
-        let Some(shard) = broker.replicated_shard_of(&self.successor) else {
-            self.put_into_proxy(broker, records);
-            return goes_on();
-        };
+        let shard = broker.shards.get()?.lane_to(&self.successor);
         let messages = Outgoing {
             queues: vec![self.successor.clone()],
             is_numbered: false,
@@ -246,27 +242,6 @@ impl Filling {
             session.wait_at_most(PAUSE);
         }
         Some(())
-    }
-
-    /// Enqueues messages for another node's queue. The log has them before their removal from the remainder.
-    fn put_into_proxy(&self, broker: &Arc<Broker>, records: &ChunkBuilder) {
-        let mut publisher = Publisher::of_leader(broker.clone(), Arc::default());
-        let Some(slot) = publisher.slot(&[self.successor.id], |_| Some(self.successor.clone())) else {
-            return;
-        };
-        let messages = Messages {
-            queues: Arc::default(),
-            is_numbered: false,
-            must_enter: true,
-            failures: 0,
-            source: None,
-            connected_at: 0,
-            count: records.count(),
-            records: Bytes::copy_from_slice(records.bytes()),
-        };
-        publisher.received_ms = now_ms();
-        publisher.append_records(slot, &messages, 0);
-        publisher.flush();
     }
 
     /// Handles a chunk that cannot be read. One that has moved to another segment is found at the next turn.

@@ -65,7 +65,7 @@ impl Broker {
         // Its clients have the successor's promise from now on.
         former.queue.set_persists_all(successor.persists_all());
         let mut state = former.queue.lock();
-        // Neither consumers nor the forwarding thread get further messages.
+        // Consumers get no further messages.
         (state.intake, state.setup.paused) = (Intake::Draining, true);
         drop(state);
         successor.lock().converting = true;

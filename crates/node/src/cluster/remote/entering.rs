@@ -1,105 +1,250 @@
-//! Enqueues, on a replication group's leader, the messages that nodes have published.
+//! Enqueues the messages of lanes on this node: in the queues that it leads, or in its proxy queues.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
 
-use posthouse_cluster::lanes::{Batch, Messages, Source, Turn};
+use posthouse_cluster::lanes::{Messages, Refused, Source};
 use posthouse_model::ids::QueueId;
-use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, with_flags};
+use posthouse_model::message::chunk::Records;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, Record, with_flags};
+use smallvec::SmallVec;
 
 use super::Shard;
 use crate::broker::Broker;
 use crate::clock::now_ms;
+use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::GroupId;
-use crate::cluster::replicated::groups::Groups;
+use crate::cluster::shared::listeners;
 use crate::publish::Publisher;
 use crate::queue::handle::QueueHandle;
+use crate::session::positions::{Awaited, Positions};
+use crate::session::waker::SessionWaker;
+use crate::vhost::VirtualHost;
 
-pub(super) struct BatchPublisher {
-    group: GroupId,
+/// Limit of remembered queue ids; beyond it all are forgotten.
+const ADDRESSES_MAX: usize = 64 << 10;
+
+/// Enqueues messages that sessions have gathered, on the thread of a shard.
+pub(super) struct Entrance {
+    broker: Arc<Broker>,
+    waker: Arc<SessionWaker>,
+    /// This node, unless the shard is a replication group.
+    node: Option<NodeNumber>,
     publisher: Publisher,
-    /// The overlong queue for which publishers are throttled.
-    pressed: Option<QueueId>,
+    addresses: HashMap<QueueId, Address, foldhash::fast::RandomState>,
+    /// The epochs under which the addresses and the publisher's slots hold.
+    epochs: Vec<(Arc<VirtualHost>, u64)>,
     /// The latest term in which each group has moved messages here.
     terms: BTreeMap<u16, u32>,
+    /// Counts all messages.
+    next_position: u64,
+    /// Positions of refused messages whose receipts are open.
+    refused: BTreeSet<u64>,
+    awaited: Awaited,
 }
 
-impl BatchPublisher {
-    pub(super) fn new(broker: &Arc<Broker>, shard: &Shard, group: GroupId) -> Self {
-        let publisher = Publisher::of_leader(broker.clone(), shard.waker.clone());
-        Self { group, publisher, pressed: None, terms: BTreeMap::new() }
+/// What a queue's id stands for on this node.
+#[derive(Clone)]
+enum Address {
+    Queue(Arc<QueueHandle>),
+    /// The MQTT sessions that only this node knows.
+    Listeners(Arc<VirtualHost>),
+    /// Its messages are dropped, like unroutable ones.
+    Deleted,
+    /// Its messages are refused: their node may have missed the declaration of the queue that they were meant for.
+    Replaced,
+}
+
+/// Stands for messages that were enqueued together.
+pub(super) struct Receipt {
+    positions: Range<u64>,
+    needs: Positions,
+}
+
+impl Entrance {
+    pub(super) fn new(broker: &Arc<Broker>, shard: &Shard) -> Self {
+        let group = GroupId::new(shard.group);
+        Self {
+            broker: broker.clone(),
+            waker: shard.waker.clone(),
+            node: group.is_none().then_some(shard.own),
+            publisher: Publisher::of_leader(broker.clone(), shard.waker.clone(), group),
+            addresses: HashMap::default(),
+            epochs: Vec::new(),
+            terms: BTreeMap::new(),
+            next_position: 0,
+            refused: BTreeSet::new(),
+            awaited: Awaited::default(),
+        }
     }
 
-    /// Publishes a node's batch. The entry with its messages also records the batch's mark and refusals. Returns
-    /// the queues that have refused messages of an MQTT client's earlier connection.
-    pub(super) fn enter(
-        &mut self,
-        broker: &Broker,
-        shard: &Shard,
-        (node, turn): (u64, Turn),
-        batch: &Batch,
-    ) -> Vec<Arc<QueueHandle>> {
-        let Some(groups) = broker.services().groups() else { return Vec::new() };
-        if self.publisher.is_crowded() {
+    /// Finds the queues of messages, before they [enter](Self::enter). Waiting for a definition may take as long as an
+    /// election.
+    pub(super) fn resolve(&mut self, parts: &[Messages]) {
+        if self.addresses.len() > ADDRESSES_MAX
+            || self.epochs.iter().any(|(vhost, epoch)| vhost.epoch() != *epoch)
+        {
             self.publisher.forget_routes();
+            self.addresses.clear();
+            self.epochs.clear();
         }
-        self.publisher.received_ms = now_ms();
-        let slots = batch.parts.iter().map(|part| {
-            // In log order.
-            let mut queues = part.queues.to_vec();
-            queues.sort_unstable();
-            (self.publisher.slot(&queues, |id| broker.defined_queue(id)), fence_against(broker, part))
-        });
-        // Resolved first: waiting for a definition may take as long as an election.
-        let slots: Vec<_> = slots.collect();
-        groups.hold(self.group);
-        let (mut position, mut outdated, mut fences) = (0, Vec::new(), Vec::new());
-        for (part, (slot, fence)) in batch.parts.iter().zip(slots) {
-            // Messages for deleted queues are dropped.
-            match slot {
-                _ if fence.is_some() => outdated.extend((position as u32..).take(part.count as usize)),
-                Some(slot) if part.source.is_some_and(|source| self.is_deposed(groups, source)) => {
-                    let records = with_flags(&part.records, FLAG_MAYBE_DELIVERED).into();
-                    self.publisher.append_records(slot, &Messages { records, ..part.clone() }, position);
-                }
-                Some(slot) => self.publisher.append_records(slot, part, position),
-                None => {}
+        for &id in parts.iter().filter(|part| part.replies_in.is_none()).flat_map(|part| part.queues.iter()) {
+            // The name of a deleted queue can be declared again at any time.
+            if matches!(self.addresses.get(&id), None | Some(Address::Deleted | Address::Replaced)) {
+                let address = self.address_of(id);
+                self.addresses.insert(id, address);
             }
-            fences.extend(fence);
-            position += u64::from(part.count);
+        }
+    }
+
+    fn address_of(&mut self, id: QueueId) -> Address {
+        if let Some(address) = self.known_address(id) {
+            return address;
+        }
+        // This node knows all queues that were declared on it.
+        if self.node != Some(NodeNumber::of(id)) {
+            self.broker.catch_up_definitions();
+        }
+        let successor = self.broker.shared_definitions().and_then(|definitions| definitions.converted_to(id));
+        // A replication group takes messages for its own queues only.
+        let successor = successor.filter(|_| self.node.is_some());
+        self.known_address(id).or_else(|| self.known_address(successor?)).unwrap_or(Address::Replaced)
+    }
+
+    fn known_address(&mut self, id: QueueId) -> Option<Address> {
+        let broker = &self.broker;
+        let find = |vhost: Arc<VirtualHost>| Some((vhost.epoch(), vhost.queue_by_id(id)?, vhost));
+        let Some((epoch, queue, vhost)) = broker.vhosts().list().into_iter().find_map(find) else {
+            let is_replaced = broker.deleted_queues.get()?.is_replaced(broker.vhosts(), id)?;
+            return Some(if is_replaced { Address::Replaced } else { Address::Deleted });
+        };
+        if self.epochs.iter().all(|(known, _)| !Arc::ptr_eq(known, &vhost)) {
+            self.epochs.push((vhost.clone(), epoch));
+        }
+        if queue.is_proxy {
+            broker.shards.get()?.buffers.limit(broker.services(), &vhost, &queue);
+        }
+        Some(if broker.listens_by(&queue.definition.name) {
+            Address::Listeners(vhost)
+        } else {
+            Address::Queue(queue)
+        })
+    }
+
+    /// The queues of messages that were [resolved](Self::resolve), with the ids under which they were sent.
+    pub(super) fn queues<'a>(
+        &'a self,
+        part: &'a Messages,
+    ) -> impl Iterator<Item = (QueueId, &'a Arc<QueueHandle>)> {
+        part.queues.iter().filter_map(|id| match self.addresses.get(id)? {
+            Address::Queue(queue) => Some((*id, queue)),
+            _ => None,
+        })
+    }
+
+    /// Enqueues messages that were [resolved](Self::resolve), and refuses the parts that are `barred`, by their indexes.
+    pub(super) fn enter(&mut self, parts: &[Messages], barred: &[usize]) -> Receipt {
+        let first = self.next_position;
+        self.publisher.received_ms = now_ms();
+        for (index, part) in parts.iter().enumerate() {
+            let positions = self.next_position..self.next_position + u64::from(part.count);
+            self.next_position = positions.end;
+            if barred.contains(&index) {
+                self.refused.extend(positions);
+            } else if part.source.is_some_and(|source| self.is_deposed(source)) {
+                let records = with_flags(&part.records, FLAG_MAYBE_DELIVERED).into();
+                self.append(&Messages { records, ..part.clone() }, positions);
+            } else {
+                self.append(part, positions);
+            }
         }
         self.publisher.flush();
-        let refused = self.publisher.take_refused().into_iter().map(|(_, position)| position as u32);
-        let mark = turn.mark(refused.chain(outdated).collect());
-        if let Some(mut recorder) = broker.services().recorder() {
-            recorder.end_batch(self.group, &mark);
+        if let Some(shards) = self.node.and(self.broker.shards.get()) {
+            let proxies = parts.iter().flat_map(|part| self.queues(part)).filter(|(_, queue)| queue.is_proxy);
+            proxies.for_each(|(_, proxy)| shards.note_buffered(proxy));
         }
-        if let Some(queue) = self.publisher.pressed() {
-            shard.receiver().press(node, queue);
-            self.pressed = Some(queue);
+        Receipt { positions: first..self.next_position, needs: self.publisher.needs() }
+    }
+
+    fn append(&mut self, part: &Messages, positions: Range<u64>) {
+        if let Some(vhost) = &part.replies_in {
+            let Ok(vhost) = self.broker.vhost(vhost) else { return };
+            let caller = |key: &str| vhost.with_topology(|topology| topology.queue_id(key));
+            return self.append_each(&vhost, part, positions, |_, key, _| caller(key).into_iter().collect());
         }
-        fences
+        let mut ids: SmallVec<[QueueId; 8]> = SmallVec::new();
+        for id in part.queues.iter() {
+            match self.addresses.get(id) {
+                Some(Address::Queue(_)) => ids.push(*id),
+                Some(Address::Listeners(vhost)) => {
+                    let vhost = vhost.clone();
+                    self.append_each(&vhost, part, positions.clone(), |exchange, key, record| {
+                        listeners::own_queues(&vhost, exchange, key, HeaderView::parse(record.header()).ok())
+                    });
+                }
+                Some(Address::Deleted) => {}
+                Some(Address::Replaced) | None => self.refused.extend(positions.clone()),
+            }
+        }
+        // In log order.
+        ids.sort_unstable();
+        let find = |id| match self.addresses.get(&id)? {
+            Address::Queue(queue) => Some(queue.clone()),
+            _ => None,
+        };
+        self.publisher.append_records(&ids, find, part, &part.records, positions.start);
+    }
+
+    /// Appends messages whose queues only this node can find, by their exchanges and keys.
+    fn append_each(
+        &mut self,
+        vhost: &VirtualHost,
+        part: &Messages,
+        positions: Range<u64>,
+        route: impl Fn(&str, &str, &Record<'_>) -> SmallVec<[QueueId; 8]>,
+    ) {
+        let (mut rest, mut routes) = (&part.records[..], HashMap::new());
+        for (position, record) in positions.zip(Records::new(&part.records)) {
+            let (bytes, after) = rest.split_at(record.len());
+            rest = after;
+            let (exchange, key) = record.exchange_and_key();
+            let find = || route(&String::from_utf8_lossy(exchange), &String::from_utf8_lossy(key), &record);
+            let ids = routes.entry(record.route()).or_insert_with(find);
+            self.publisher.append_records(ids, |id| vhost.queue_by_id(id), part, bytes, position);
+        }
     }
 
     /// Whether a later leader may have moved the same messages, while these were on their way.
-    fn is_deposed(&mut self, groups: &Groups, Source { group, term }: Source) -> bool {
+    fn is_deposed(&mut self, Source { group, term }: Source) -> bool {
         let latest = self.terms.entry(group).or_default();
         *latest = term.max(*latest);
-        term < *latest || GroupId::new(group).and_then(|group| groups.term(group)) > Some(term.into())
+        let known = || self.broker.services().groups()?.term(GroupId::new(group)?);
+        term < *latest || known() > Some(term.into())
     }
 
-    /// Resumes publishers once their queue has capacity.
-    pub(super) fn relieve(&mut self, shard: &Shard) {
-        if let Some(queue) = self.pressed.filter(|_| !self.publisher.must_wait(now_ms())) {
-            shard.receiver().relieve(queue);
-            self.pressed = None;
+    /// Whether messages are as safe as their queues promise. If not, the shard's thread is woken when they may be.
+    pub(super) fn is_safe(&mut self, receipt: &Receipt) -> bool {
+        let passed = Positions { handed: self.waker.answered(), ..self.broker.passed() };
+        let is_safe = receipt.needs.passed_by(passed);
+        if !is_safe && let Some(next) = self.awaited.next(receipt.needs, passed) {
+            self.broker.notify_when_passed(next, &self.waker);
         }
+        is_safe
     }
-}
 
-/// The queue of marks by which an MQTT client has taken its session from the connection that sent these messages.
-fn fence_against(broker: &Broker, part: &Messages) -> Option<Arc<QueueHandle>> {
-    let queues = (part.connected_at > 0).then_some(&part.queues)?;
-    let mut queues = queues.iter().filter_map(|&id| broker.vhosts().queue_by_id(id));
-    queues.find(|queue| broker.is_fenced_off(queue, part.connected_at))
+    /// Closes a receipt. Returns which of its messages did not enter all their queues.
+    pub(super) fn refused(&mut self, Receipt { positions, .. }: Receipt) -> Refused {
+        // The successor of a converted queue answers through the waker.
+        let origins = self.publisher.take_refused().into_iter().chain(self.waker.take_refused());
+        self.refused.extend(origins.map(|(_, position)| position));
+        let first = positions.start;
+        self.refused.extract_if(positions, |_| true).map(|position| (position - first) as u32).collect()
+    }
+
+    /// Takes the queue that has asked to throttle its publishers, if any. It wakes the thread when it has capacity.
+    pub(super) fn take_throttling(&mut self) -> Option<Arc<QueueHandle>> {
+        self.publisher.take_throttling()
+    }
 }

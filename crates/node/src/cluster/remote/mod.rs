@@ -7,12 +7,16 @@
 //! node talks to itself as it does to other nodes.
 
 mod barriers;
+mod batches;
+pub(crate) mod buffering;
+pub(crate) mod deleted;
 pub(crate) mod deliver;
 mod entering;
 pub mod mqtt_clients;
 mod quorum;
 pub(crate) mod reading;
 mod remote_consumers;
+mod sending;
 mod serving;
 mod shard_client;
 mod threads;
@@ -22,6 +26,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use posthouse_cluster::Malformed;
 use posthouse_cluster::consuming::ConsumingFrame;
 use posthouse_cluster::lanes::{LaneFrame, Receiver};
@@ -38,6 +43,7 @@ use crate::cluster::nodes::NodeNumber;
 use crate::queue::handle::QueueHandle;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use barriers::Barrier;
+use buffering::Buffers;
 use mqtt_clients::MqttClients;
 pub(crate) use shard_client::Outgoing;
 use shard_client::ShardClient;
@@ -57,11 +63,17 @@ type Done = oneshot::Sender<()>;
 /// For each consumer that a leader serves, by its id in its queue: the number of its session's node, and its id there.
 type Origins = Mutex<HashMap<ConsumerId, (u16, ConsumerId)>>;
 
+/// Gets the response to a frame; `None` if there is none, so that the frame may not have arrived.
+pub type Responded = Box<dyn FnOnce(Option<Bytes>) + Send>;
+
 /// The transport to other nodes.
 pub trait Wire: Send + Sync + 'static {
     /// Sends a frame to a node, in order; with `boot`, only to that boot of the node. Calls `ended` with whether the
     /// node handled the frame: if not, it may not have arrived.
     fn send(&self, node: &Name, boot: Option<u32>, frame: Frame, ended: Box<dyn FnOnce(bool) + Send>);
+
+    /// Like [`Self::send`], for the messages of protocol 8, whose response has a body.
+    fn ask(&self, node: &Name, frame: Frame, ended: Responded);
 
     /// The nodes with which this one is connected.
     fn connected(&self) -> Vec<String>;
@@ -78,6 +90,9 @@ pub struct Shards {
     wire: Arc<dyn Wire>,
     /// Shards by node number, this node included. A replacement node is also listed under its predecessor's number.
     nodes: RwLock<HashMap<u16, Arc<Shard>>>,
+    /// The shard of this node.
+    here: Arc<Shard>,
+    pub(crate) buffers: Buffers,
     /// Shards by replication group.
     groups: BTreeMap<u16, Arc<Shard>>,
     /// Absent unless MQTT is enabled.
@@ -89,6 +104,8 @@ pub(crate) struct Shard {
     /// The replication group; 0 for a node.
     group: u16,
     own: NodeNumber,
+    /// The node that has the queues, if that is another one and they are not replicated.
+    home: Option<NodeNumber>,
     /// All nodes by their numbers.
     nodes: RwLock<HashMap<u16, Arc<Neighbour>>>,
     wire: Arc<dyn Wire>,
@@ -113,6 +130,10 @@ struct Neighbour {
 struct State {
     /// The node is permanently gone.
     has_ended: bool,
+    /// This node is stopping, and the shard is that of a node.
+    is_closing: bool,
+    /// Dropped once this node has then answered its last batch.
+    closed: Option<std::sync::mpsc::Sender<()>>,
     /// The node that leads the shard, as far as known: the last one that was elected, or has welcomed this node.
     leader: Option<NodeNumber>,
     /// The leader according to the election. A welcome may be newer than that, or come late from its predecessor.
@@ -346,6 +367,9 @@ impl Shard {
         }
         let mut state = self.lock();
         if let PeerMessage::Lane(LaneFrame::Welcome(welcome)) = said {
+            if self.group == 0 {
+                state.wants.lane.mark_forgotten(welcome.epoch);
+            }
             match state.wants.welcome(welcome) {
                 Ok(true) => {
                     state.leader = Some(from);

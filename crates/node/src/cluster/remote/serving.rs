@@ -10,7 +10,8 @@ use posthouse_cluster::lanes::LaneFrame;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::run::{Limits, TakeEnd};
 
-use super::entering::BatchPublisher;
+use super::batches::Batches;
+use super::buffering::Buffering;
 use super::remote_consumers::{Changing, Get, RemoteConsumer, RemoteConsumers};
 use super::{Arrived, Done, PeerMessage, Shard, answer};
 use crate::broker::Broker;
@@ -36,8 +37,10 @@ pub(super) struct Serving {
     consumers: RemoteConsumers,
     /// Consumers whose nodes take messages too slowly, or who wait for a message on disk.
     postponed: Vec<u32>,
-    /// Takes messages for a replication group.
-    entering: Option<BatchPublisher>,
+    /// Takes the nodes' messages.
+    entering: Option<Batches>,
+    /// Present if the shard is another node's.
+    pub(super) buffering: Option<Buffering>,
     /// The nodes that have called, by their numbers.
     callers: BTreeMap<u16, Caller>,
     /// When delivery starts even if some nodes have not reported their holds.
@@ -61,6 +64,7 @@ impl Serving {
             consumers: RemoteConsumers::new(shard),
             postponed: Vec::new(),
             entering: None,
+            buffering: None,
             callers: BTreeMap::new(),
             opens_at: None,
         }
@@ -75,6 +79,12 @@ impl Serving {
         self.opens_at
     }
 
+    /// Whether it waits for something that may not wake the thread.
+    pub(super) fn must_poll(&self, shard: &Shard) -> bool {
+        self.entering.as_ref().is_some_and(Batches::must_poll)
+            || self.buffering.as_ref().is_some_and(|buffering| buffering.must_poll(shard))
+    }
+
     /// Starts a new leadership, or stops leading.
     pub(super) fn change_role(&mut self, broker: &Arc<Broker>, shard: &Arc<Shard>, leads: Option<u64>) {
         if self.leads == leads {
@@ -87,8 +97,8 @@ impl Serving {
         if leads.is_none() {
             return;
         }
-        if let Some(group) = GroupId::new(shard.group) {
-            self.entering = Some(BatchPublisher::new(broker, shard, group));
+        self.entering = Some(Batches::new(broker, shard));
+        if shard.group != 0 {
             // The nodes may hold messages from an earlier leader.
             let nodes = shard.nodes.read();
             self.leader = Leader::lead(nodes.keys().copied().map(u64::from));
@@ -136,16 +146,14 @@ impl Serving {
                 return self.greet(broker, shard, from);
             }
             PeerMessage::Lane(LaneFrame::Batch(batch)) => {
-                let turn = shard.receiver().take(number, &batch);
-                match (turn, &mut self.entering) {
-                    (Ok(Some(turn)), Some(entering)) => {
-                        for marks in entering.enter(broker, shard, (number, turn), &batch) {
-                            Changing { broker, seats: &mut self.consumers }.enforce_fence(&marks);
-                        }
-                    }
-                    // The batch came over an older connection, or too late.
-                    (Ok(_), _) => {}
-                    (Err(problem), _) => return shard.refuse(from, &problem),
+                let fences =
+                    match self.entering.as_mut().map(|batches| batches.take(broker, shard, number, batch)) {
+                        Some(Ok(fences)) => fences,
+                        Some(Err(problem)) => return shard.refuse(from, &problem),
+                        None => Vec::new(),
+                    };
+                for marks in fences {
+                    Changing { broker, seats: &mut self.consumers }.enforce_fence(&marks);
                 }
             }
             PeerMessage::Consuming(ConsumingFrame::Requests(requests)) => {
@@ -197,11 +205,7 @@ impl Serving {
             shard.send(NodeNumber(node as u16), PeerMessage::Consuming(ConsumingFrame::Notices(notices)));
         }
         if let Some(entering) = &mut self.entering {
-            entering.relieve(shard);
-            let answers = shard.receiver().answers();
-            for (node, answers) in answers {
-                shard.send(NodeNumber(node as u16), PeerMessage::Lane(LaneFrame::Answers(answers)));
-            }
+            entering.answer(broker, shard);
         }
     }
 

@@ -1,19 +1,19 @@
 //! The client side of a shard: this node's pending publishes to it, and consumers of its queues.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use posthouse_cluster::consuming::{Consumers, ConsumingFrame, Event};
-use posthouse_cluster::lanes::{
-    Answer, Batch, LaneError, LaneFrame, Messages, Refused, Sender, Source, Welcome,
-};
+use posthouse_cluster::lanes::{Answer, Batch, LaneError, LaneFrame, Refused, Sender, Source, Welcome};
 use posthouse_model::ids::QueueId;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use tracing::debug;
 
 use super::remote_consumers::{Arguments, Get};
+use super::sending::{PendingPublish, Sent};
 use super::{PeerMessage, Shard};
 use crate::broker::Broker;
 use crate::publish::Origin;
@@ -22,14 +22,22 @@ use crate::session::consuming::Others;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use crate::store::Store;
 
-/// Publishers are throttled once this many bytes wait for queues that are not yet defined on all nodes.
-const UNDEFINED_BYTES: usize = 16 << 20;
+/// Publishers are throttled once this many bytes wait for the lane.
+const PENDING_BYTES: usize = 16 << 20;
 
 pub(super) struct ShardClient {
-    lane: Sender<Ticket>,
+    pub(super) lane: Sender<Sent>,
     /// Messages that are not in the lane yet.
-    coming: VecDeque<PendingPublish>,
-    coming_bytes: usize,
+    pub(super) coming: VecDeque<PendingPublish>,
+    pub(super) coming_bytes: usize,
+    /// Whether messages go to the leader. If not, the shard is another node's, and they are buffered.
+    pub(super) is_open: bool,
+    /// Queues whose pending messages wait behind buffered ones.
+    pub(super) held: BTreeSet<QueueId>,
+    /// The answers for [`Sent::Buffered`] that the thread has not seen.
+    pub(super) arrived: Vec<(u64, Refused)>,
+    /// Likewise, the queues that such messages were withdrawn from.
+    pub(super) withdrawn: Vec<(u64, QueueId)>,
     /// Sessions to be notified when the lane has capacity again.
     waiting: Vec<Arc<SessionWaker>>,
     pub(super) consumers: Consumers,
@@ -51,15 +59,15 @@ pub(super) struct ShardClient {
 pub(crate) struct Outgoing {
     /// The queues.
     pub(crate) queues: Vec<Arc<QueueHandle>>,
-    /// See [`Messages`].
+    /// See [`posthouse_cluster::lanes::Messages`].
     pub(crate) is_numbered: bool,
     /// Whether they may go beyond the limits of their queues.
     pub(crate) must_enter: bool,
-    /// See [`Messages`].
+    /// See [`posthouse_cluster::lanes::Messages`].
     pub(crate) failures: u32,
-    /// See [`Messages`].
+    /// See [`posthouse_cluster::lanes::Messages`].
     pub(crate) source: Option<Source>,
-    /// See [`Messages`].
+    /// See [`posthouse_cluster::lanes::Messages`].
     pub(crate) connected_at: u64,
     /// How many messages.
     pub(crate) count: u32,
@@ -76,11 +84,6 @@ pub(super) struct NewConsumer {
     pub(super) arguments: Bytes,
 }
 
-struct PendingPublish {
-    messages: Outgoing,
-    ticket: Ticket,
-}
-
 /// A session waiting for an answer.
 pub(super) struct Ticket {
     session: Arc<SessionWaker>,
@@ -94,6 +97,10 @@ impl Default for ShardClient {
             lane: Sender::new(),
             coming: VecDeque::new(),
             coming_bytes: 0,
+            is_open: true,
+            held: BTreeSet::new(),
+            arrived: Vec::new(),
+            withdrawn: Vec::new(),
             waiting: Vec::new(),
             consumers: Consumers::default(),
             wakers: HashMap::new(),
@@ -107,7 +114,12 @@ impl Default for ShardClient {
 }
 
 impl Ticket {
-    fn answer(self, refused: &Refused) {
+    /// Whether the messages are a client's. The others are confirmed already, and are moved from another queue.
+    pub(super) fn can_be_refused(&self) -> bool {
+        !self.origins.is_empty()
+    }
+
+    pub(super) fn answer(self, refused: &Refused) {
         self.end(refused.positions().filter_map(|position| self.origins.get(position as usize).copied()));
     }
 
@@ -186,8 +198,18 @@ impl ShardClient {
         }
     }
 
-    fn answer(&mut self, answers: Vec<Answer<Ticket>>) {
-        answers.into_iter().for_each(|Answer { ticket, refused }| ticket.answer(&refused));
+    fn answer(&mut self, answers: Vec<Answer<Sent>>) {
+        for Answer { ticket, refused } in answers {
+            match ticket {
+                Sent::Published(ticket, _) => ticket.answer(&refused),
+                Sent::Buffered(number) => self.arrived.push((number, refused)),
+            }
+        }
+        self.resume_sessions();
+    }
+
+    /// Lets throttled publishers check whether they may go on.
+    pub(super) fn resume_sessions(&mut self) {
         if !self.is_full() {
             self.waiting.drain(..).for_each(|session| session.resume());
         }
@@ -201,8 +223,8 @@ impl ShardClient {
         }
     }
 
-    fn is_full(&self) -> bool {
-        self.lane.is_full() || self.coming_bytes >= UNDEFINED_BYTES
+    pub(super) fn is_full(&self) -> bool {
+        self.is_open && self.lane.is_full() || self.coming_bytes >= PENDING_BYTES
     }
 
     /// Attaches consumers whose queues are defined in the metadata store at `position`. Returns the position that the
@@ -243,6 +265,9 @@ impl Broker {
     /// The id by which all nodes know a queue. It has another one if two nodes declared it at the same time.
     fn defined_id(&self, queue: &QueueHandle) -> QueueId {
         let definition = &queue.definition;
+        if definition.group.is_none() {
+            return queue.id;
+        }
         if let Some(definitions) = self.shared_definitions().filter(|definitions| definitions.is_adopting())
             && let Some((id, decided, _)) = definitions.queue(&definition.vhost, &definition.name)
             && decided.group == definition.group
@@ -263,14 +288,8 @@ impl Shard {
     pub(super) fn fill_lane(&self, broker: &Broker, position: u64) -> Option<u64> {
         let (defined, next) = self.lock().wants.take_defined(position);
         // Virtual hosts may be locked for long. Publishers wait for this shard's lock with the log's staging lock held.
-        let defined = defined.into_iter().map(|PendingPublish { messages, ticket }| {
-            let Outgoing { is_numbered, must_enter, failures, source, connected_at, count, records, .. } =
-                messages;
-            let queues = messages.queues.iter().map(|queue| broker.defined_id(queue)).collect();
-            (
-                Messages { queues, is_numbered, must_enter, failures, source, connected_at, count, records },
-                ticket,
-            )
+        let defined = defined.into_iter().map(|PendingPublish { messages, ticket, published_at }| {
+            (messages.for_lane(|queue| broker.defined_id(queue)), Sent::Published(ticket, published_at))
         });
         let defined: Vec<_> = defined.collect();
         if !defined.is_empty() {
@@ -292,7 +311,7 @@ impl Shard {
         let wants = &mut self.lock().wants;
         wants.is_used = true;
         wants.coming_bytes += messages.records.len();
-        wants.coming.push_back(PendingPublish { messages, ticket });
+        wants.coming.push_back(PendingPublish { messages, ticket, published_at: Instant::now() });
         number
     }
 
@@ -311,7 +330,7 @@ impl Shard {
     /// Whether publishers of a queue must be throttled.
     pub(crate) fn is_throttling(&self, queue: QueueId) -> bool {
         let wants = &self.lock().wants;
-        wants.is_full() || wants.lane.is_throttling(queue)
+        wants.is_full() || wants.is_open && wants.lane.is_throttling(queue) || wants.held.contains(&queue)
     }
 
     /// Notifies a session when the shard has capacity again.

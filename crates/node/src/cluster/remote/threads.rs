@@ -1,68 +1,56 @@
 //! The thread for each shard, and how the broker starts them.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use posthouse_cluster::consuming::ConsumingFrame;
 use posthouse_cluster::lanes::{LaneFrame, Receiver};
-use posthouse_cluster::peers::{CONNECTIONS, FAILURES, SOURCES};
+use posthouse_cluster::peers::ONE_PATH;
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::{Mutex, RwLock};
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_storage::meta::MetaPos;
 
+use super::buffering::{Buffering, Buffers};
 use super::serving::Serving;
 use super::{Neighbour, PeerMessage, Shard, ShardClient, Shards, State, Wire};
 use crate::broker::Broker;
 use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::queue::handle::QueueHandle;
 
-/// The delay before an unreachable node is called again.
+/// The delay before an unreachable node is called again, and between checks for what wakes no thread.
 const PAUSE: Duration = Duration::from_millis(100);
 
 impl Shards {
     /// Starts a thread for each shard. `boot` counts the starts of this node.
-    fn start(broker: &Arc<Broker>, wire: &Arc<dyn Wire>, boot: u32) -> std::io::Result<Self> {
+    fn start(
+        broker: &Arc<Broker>,
+        wire: &Arc<dyn Wire>,
+        boot: u32,
+        buffers: Buffers,
+    ) -> std::io::Result<Self> {
         let nodes = broker.nodes();
-        let (own, wire) = (nodes.own, wire.clone());
-        let (nodes_by_number, groups, mqtt_clients) = Default::default();
-        let mut shards = Self { own, boot, wire, nodes: nodes_by_number, groups, mqtt_clients };
+        let (own, mut receiver) = (nodes.own, Receiver::default());
+        receiver.lead(boot);
+        let here = Shard::new((own, wire), 0, Some(own), Arc::new(Mutex::new(receiver)));
         let groups = broker.services().groups().into_iter().flat_map(|groups| groups.lanes().all());
-        shards.groups =
-            groups.map(|(group, receiver)| (group, shards.shard(group, None, receiver))).collect();
-        shards.groups.values().try_for_each(|shard| shard.start(broker, boot))?;
+        let shards = Self {
+            own,
+            boot,
+            wire: wire.clone(),
+            nodes: RwLock::new(HashMap::from([(own.0, here.clone())])),
+            here,
+            buffers,
+            groups: groups
+                .map(|(group, receiver)| (group, Shard::new((own, wire), group, None, receiver)))
+                .collect(),
+            mqtt_clients: OnceLock::new(),
+        };
+        shards.all().try_for_each(|shard| shard.start(broker, boot))?;
         shards.change_nodes(broker, &nodes)?;
         Ok(shards)
-    }
-
-    fn shard(&self, group: u16, leader: Option<NodeNumber>, receiver: Arc<Mutex<Receiver>>) -> Arc<Shard> {
-        let own = self.own;
-        // A node leads its own queues as long as it runs.
-        let leadership = leader.filter(|leader| *leader == own).map(|_| 0);
-        let leaderless_since = leader.is_none().then(Instant::now);
-        let (elected, must_call) = (leader, leader.into_iter().collect());
-        let state = Mutex::new(State {
-            leader,
-            elected,
-            leaderless_since,
-            leadership,
-            must_call,
-            ..State::default()
-        });
-        let (nodes, waker, wire) = (RwLock::default(), Arc::default(), self.wire.clone());
-        Arc::new(Shard {
-            group,
-            own,
-            nodes,
-            wire,
-            waker,
-            receiver,
-            origins: Arc::default(),
-            leading: Mutex::default(),
-            state,
-        })
     }
 
     /// Creates and removes shards so that there is one for each of these nodes.
@@ -73,9 +61,8 @@ impl Shards {
             let shard = match before.get(&node.0) {
                 Some(known) => known.clone(),
                 None => {
-                    let mut receiver = Receiver::default();
-                    receiver.lead(self.boot);
-                    let new = self.shard(0, Some(*node), Arc::new(Mutex::new(receiver)));
+                    let new = Shard::new((self.own, &self.wire), 0, Some(*node), Arc::default());
+                    new.meet(nodes);
                     new.start(broker, self.boot)?;
                     new
                 }
@@ -91,20 +78,32 @@ impl Shards {
         self.all().for_each(|shard| shard.meet(nodes));
         let is_gone = |shard: &&Arc<Shard>| after.values().all(|kept| !Arc::ptr_eq(kept, shard));
         before.values().filter(is_gone).for_each(|gone| gone.end());
+        self.buffers.note_change();
+        self.wake();
         Ok(())
     }
 }
 
 impl Broker {
     /// Lets clients use queues that other nodes lead, and other nodes' clients those that this one leads. `boot` counts
-    /// the starts of this node.
+    /// the starts of this node. It buffers up to `buffer_bytes` for each queue of a node that is down.
     ///
     /// # Errors
     /// When the system cannot start threads.
-    pub fn start_shards(self: &Arc<Self>, wire: &Arc<dyn Wire>, boot: u32) -> std::io::Result<()> {
-        let shards = Shards::start(self, wire, boot)?;
+    pub fn start_shards(
+        self: &Arc<Self>,
+        wire: &Arc<dyn Wire>,
+        boot: u32,
+        buffer_bytes: u64,
+    ) -> std::io::Result<()> {
+        let shards = Shards::start(self, wire, boot, Buffers::new(buffer_bytes))?;
+        self.vhosts()
+            .all_queues()
+            .filter(|queue| queue.is_proxy)
+            .for_each(|proxy| shards.note_buffered(&proxy));
         // It is set once.
         let _ = self.shards.set(shards);
+        self.vhosts().list().iter().for_each(|vhost| self.open_ways_of_replies(vhost));
         Ok(())
     }
 
@@ -126,6 +125,35 @@ impl Broker {
 }
 
 impl Shard {
+    fn new(
+        (own, wire): (NodeNumber, &Arc<dyn Wire>),
+        group: u16,
+        leader: Option<NodeNumber>,
+        receiver: Arc<Mutex<Receiver>>,
+    ) -> Arc<Self> {
+        // A node leads its own queues as long as it runs.
+        let leadership = leader.filter(|leader| *leader == own).map(|_| 0);
+        let leaderless_since = leader.is_none().then(Instant::now);
+        let (elected, must_call) = (leader, leader.into_iter().collect());
+        let mut state =
+            State { leader, elected, leaderless_since, leadership, must_call, ..State::default() };
+        let home = leader.filter(|leader| *leader != own);
+        // The first message for another node must know whether that is down.
+        (state.wants.is_used, state.wants.is_open) = (home.is_some(), home.is_none());
+        Arc::new(Self {
+            group,
+            own,
+            home,
+            nodes: RwLock::default(),
+            wire: wire.clone(),
+            waker: Arc::default(),
+            receiver,
+            origins: Arc::default(),
+            leading: Mutex::default(),
+            state: Mutex::new(state),
+        })
+    }
+
     /// Sets the shard's peers to these nodes.
     fn meet(&self, Nodes { names, .. }: &Nodes) {
         let mut nodes = self.nodes.write();
@@ -140,15 +168,29 @@ impl Shard {
         let (shard, broker_of) = (self.clone(), Arc::downgrade(broker));
         broker.workers().spawn("queues", move |stopping| {
             let mut serving = Serving::new(&shard);
-            let must_end = || stopping.is_requested() || shard.lock().has_ended;
-            while let Some(broker) = broker_of.upgrade().filter(|_| !must_end()) {
+            while let Some(broker) = broker_of.upgrade() {
+                // Sessions may publish to a node that has left for as long as they have its shard.
+                let (has_ended, is_stopping) = (shard.lock().has_ended, stopping.is_requested());
+                let is_unused = has_ended && Arc::strong_count(&shard) == 1;
+                if let Some(home) = shard.home {
+                    serving.buffering.get_or_insert_with(|| Buffering::new(&broker, &shard, home));
+                }
+                if is_stopping {
+                    return serving
+                        .buffering
+                        .iter_mut()
+                        .for_each(|buffering| buffering.turn(&broker, &shard));
+                }
                 let retry_at = shard.turn(&broker, &mut serving, boot);
-                // Dropping the broker must not wait for this thread.
                 drop(broker);
-                if serving.is_busy() || must_end() {
+                if is_unused && serving.buffering.as_ref().is_none_or(Buffering::is_idle) {
+                    return;
+                }
+                if serving.is_busy() || stopping.is_requested() {
                     continue;
                 }
-                match retry_at.into_iter().chain(serving.opens_at()).min() {
+                let poll_at = (has_ended || serving.must_poll(&shard)).then(|| Instant::now() + PAUSE);
+                match [retry_at, poll_at, serving.opens_at()].into_iter().flatten().min() {
                     Some(at) => _ = shard.waker.wait_at_most(at.saturating_duration_since(Instant::now())),
                     None => shard.waker.wait(),
                 }
@@ -188,35 +230,32 @@ impl Shard {
         }
         serving.serve(broker, self);
         drop(leading);
-        self.send_pending(broker);
+        self.send_pending(broker, &mut serving.buffering);
         self.advance(barriers);
         retry_at
     }
 
     /// Sends this node's pending publishes and consumer requests to the leader.
-    fn send_pending(self: &Arc<Self>, broker: &Broker) {
+    fn send_pending(self: &Arc<Self>, broker: &Broker, buffering: &mut Option<Buffering>) {
         let (Some(_), meta) = (self.lock().leader, broker.store().meta()) else { return };
         let committed = meta.committed().0;
-        let messages = self.fill_lane(broker, committed);
-        let consumers = self.lock().wants.attach_defined(committed);
-        if let Some(position) = messages.into_iter().chain(consumers).min() {
-            meta.notify_when_committed(MetaPos(position), self.waker.clone());
-        }
-        while let Some((leader, mut batch)) = self.next_for_leader(ShardClient::next_batch) {
-            let lacks = |version| leader != self.own && !self.wire.may_speak(&self.name(leader), version);
-            for part in &mut batch.parts {
-                if part.failures > 0 && lacks(FAILURES) {
-                    part.failures = 0;
-                }
-                if part.connected_at > 0 && lacks(CONNECTIONS) {
-                    part.connected_at = 0;
-                }
-                part.source.take_if(|_| lacks(SOURCES));
+        let mut awaited = self.lock().wants.attach_defined(committed);
+        loop {
+            // Taken first and sent last, so that a `basic.get` follows the messages that were published before it.
+            let requests = self.next_for_leader(|wants| wants.consumers.next_requests());
+            match buffering {
+                Some(buffering) => buffering.turn(broker, self),
+                None => awaited = self.fill_lane(broker, committed).into_iter().chain(awaited).min(),
             }
-            self.send(leader, PeerMessage::Lane(LaneFrame::Batch(batch)));
-        }
-        while let Some((leader, requests)) = self.next_for_leader(|wants| wants.consumers.next_requests()) {
+            let takes_batches = self.home.is_none_or(|home| self.wire.may_speak(&self.name(home), ONE_PATH));
+            while takes_batches && let Some((leader, batch)) = self.next_for_leader(ShardClient::next_batch) {
+                self.send(leader, PeerMessage::Lane(LaneFrame::Batch(batch)));
+            }
+            let Some((leader, requests)) = requests else { break };
             self.send(leader, PeerMessage::Consuming(ConsumingFrame::Requests(requests)));
+        }
+        if let Some(position) = awaited {
+            meta.notify_when_committed(MetaPos(position), self.waker.clone());
         }
     }
 
@@ -253,6 +292,10 @@ mod tests {
             ended(self.0.send(node.clone()).is_ok());
         }
 
+        fn ask(&self, _: &Name, _: Frame, ended: crate::cluster::remote::Responded) {
+            ended(None);
+        }
+
         fn connected(&self) -> Vec<String> {
             Vec::new()
         }
@@ -271,9 +314,8 @@ mod tests {
         let broker = testing::broker(StorageMode::InMemory, testing::PLENTY_BYTES);
         let declaration = QueueDeclaration { name: "session".to_owned(), ..QueueDeclaration::default() };
         let queue = broker.declare_queue(&broker.vhost("/").unwrap(), declaration, 0).unwrap().queue;
-        let (own, nodes, groups, mqtt_clients) = Default::default();
-        let shards = Shards { own, boot: 1, wire: Arc::new(wire), nodes, groups, mqtt_clients };
-        let shard = shards.shard(0, None, Arc::default());
+        let (own, wire): (_, Arc<dyn Wire>) = (NodeNumber::default(), Arc::new(wire));
+        let shard = Shard::new((own, &wire), 0, None, Arc::default());
         shard.receiver().lead(2);
         shard.change_leader(Some(own), true);
         let others = Others::Ended { since: 1 };
@@ -331,7 +373,7 @@ mod tests {
         let (broker, shard, _queue) = led_shard_with(Watched(wire));
         welcome(&shard, 7, 3);
         std::thread::scope(|scope| {
-            scope.spawn(|| shard.send_pending(&broker));
+            scope.spawn(|| shard.send_pending(&broker, &mut None));
             while shard.lock().wants.consumers.no_requests().is_none() {
                 std::thread::yield_now();
             }

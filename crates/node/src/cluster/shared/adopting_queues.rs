@@ -97,8 +97,7 @@ fn put_queue_of_node(
     let home = broker.nodes().home_of(id);
     let Some(known) = vhost.find_queue(&definition.name) else {
         // A queue of this node was declared before a crash, and the other nodes already knew it.
-        let queue = restore_empty(broker, vhost, id, (definition, setup), None)?;
-        home.inspect(|home| broker.forward(queue, home));
+        restore_empty(broker, vhost, id, (definition, setup), None)?;
         return Ok(());
     };
     let Some(home) = home else {
@@ -118,15 +117,19 @@ fn put_queue_of_node(
             );
         }
         let former = Former { queue: known, is_resumed: false };
-        broker.forward(restore_empty(broker, vhost, id, (definition, setup), Some(former))?, &home);
+        restore_empty(broker, vhost, id, (definition, setup), Some(former))?;
     } else if known.definition.durable {
         warn!(
             vhost = %vhost_name, queue = %name, node = %home,
             "conflicting queue declaration: another node declared it first and owns it"
         );
-        // Its messages are forwarded to the other node.
-        vhost.change(|inner| inner.elsewhere.insert(known.id, home.clone()));
-        broker.forward(known, &home);
+        restore_empty(
+            broker,
+            vhost,
+            id,
+            (definition, setup),
+            Some(Former { queue: known, is_resumed: false }),
+        )?;
     } else {
         warn!(
             vhost = %vhost_name, queue = %name, node = %home,

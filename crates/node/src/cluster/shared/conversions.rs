@@ -124,6 +124,13 @@ impl Definitions {
         self.tables.lock().has_conversions()
     }
 
+    /// The id of the queue that has replaced this one by a conversion.
+    pub(crate) fn converted_to(&self, former: QueueId) -> Option<QueueId> {
+        let tables = self.tables.lock();
+        let mut all = tables.system().filter_map(|(key, value)| Conversion::read(key, value));
+        all.find(|conversion| conversion.from["id"] == former.0)?.to["id"].as_u64().map(QueueId)
+    }
+
     /// Returns a queue as the nodes have agreed on it.
     pub(crate) fn queue(&self, vhost: &str, name: &str) -> Option<Stored> {
         let key = (MetaTable::Queues, records::key(&[vhost, name]));

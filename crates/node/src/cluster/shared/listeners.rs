@@ -6,8 +6,6 @@
 //! That queue is always empty. Its own node has no binding to it, and messages arriving for it are routed to this
 //! node's local queues.
 
-use std::collections::HashMap;
-
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
@@ -18,14 +16,10 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_queue::topology::{BindingRecord, DestinationName, TopologyChange};
 use smallvec::SmallVec;
 
-use super::forwarding::ArrivedMessage;
 use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, QueueDeclaration};
-use crate::clock::now_ms;
 use crate::definitions::records;
-use crate::publish::publishing::{Destination, Message, Publishing};
 use crate::queue::mqtt_names;
-use crate::session::client::Client;
 use crate::vhost::VirtualHost;
 
 /// The prefix of such a queue's name, followed by the name of its node.
@@ -87,24 +81,19 @@ impl Broker {
     }
 }
 
-/// Publishes messages of another node to the queues that only this one has.
-pub(crate) fn spread(client: &Client, messages: &[ArrivedMessage]) {
-    let (vhost, mut publishing) = (&client.vhost, Publishing::new(client));
-    let mut routes: HashMap<(&str, &str), SmallVec<[QueueId; 8]>> = HashMap::new();
-    publishing.begin_batch(client, now_ms());
-    for ArrivedMessage { exchange, routing_key, header, body, .. } in messages {
-        let Ok(header) = HeaderView::parse(header) else { continue };
-        let is_own = |id: &QueueId| {
-            vhost.queue_by_id(*id).is_some_and(|queue| mqtt_names::is_own(&queue.definition.name))
-        };
-        let find = || {
-            let all = vhost.route_own(exchange, routing_key, Some(header));
-            all.into_iter().filter(is_own).collect()
-        };
-        let queues = routes.entry((exchange, routing_key)).or_insert_with(find);
-        let named = Destination { exchange, routing_key, mandatory: false };
-        // A queue may have been deleted, and with it its messages.
-        let _ = publishing.publish_into_all(client, queues, named, Message { header, body });
-    }
-    publishing.flush();
+/// Whether this is the name of the queue through which some node's local queues receive messages.
+pub(crate) fn is_listening_queue(name: &str) -> bool {
+    name.starts_with(PREFIX)
+}
+
+/// Routes a message of another node to the queues that only this one has.
+pub(crate) fn own_queues(
+    vhost: &VirtualHost,
+    exchange: &str,
+    key: &str,
+    header: Option<HeaderView<'_>>,
+) -> SmallVec<[QueueId; 8]> {
+    let is_own =
+        |id: &QueueId| vhost.queue_by_id(*id).is_some_and(|queue| mqtt_names::is_own(&queue.definition.name));
+    vhost.route_own(exchange, key, header).into_iter().filter(is_own).collect()
 }

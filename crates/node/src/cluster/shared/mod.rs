@@ -9,7 +9,6 @@
 mod adopting;
 mod adopting_queues;
 pub(crate) mod conversions;
-pub(crate) mod forwarding;
 pub mod known;
 pub(crate) mod listeners;
 pub mod members;

@@ -1,27 +1,39 @@
 //! Queues of other nodes. Each has a local proxy queue of the same name, which no client consumes from: messages
-//! published here wait in it until the owning node has taken them (`forwarding.rs`).
+//! published here wait in it while the queue's home node is down (`remote/buffering/`).
 
 use std::sync::Arc;
 
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
+use posthouse_model::policy::Object;
 use posthouse_model::queue_kind::QueueKind;
+use posthouse_model::queue_settings::QueueSettings;
 use posthouse_storage::meta::{MetaOp, MetaTable};
 
 use crate::broker::Broker;
-use crate::cluster::nodes::{Carrier, Forwarding, Nodes};
-use crate::cluster::shared::forwarding;
+use crate::cluster::nodes::Nodes;
 use crate::definitions::records;
 use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
 use crate::queue::mqtt_names;
 use crate::queue::setup::QueueSetup;
+use crate::vhost::policies::effective_settings;
 use crate::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
 
 impl VirtualHost {
     /// Returns the node that owns a queue, unless it is this node.
     pub fn home_elsewhere(&self, id: QueueId) -> Option<Name> {
         self.look(|inner| inner.elsewhere.get(&id).cloned())
+    }
+
+    /// The settings that a queue has on its leader. A proxy has others.
+    pub(crate) fn settings_at_leader(&self, queue: &QueueHandle) -> QueueSettings {
+        if !queue.is_proxy {
+            return queue.lock().machine.settings().clone();
+        }
+        let object = Object::Queue(queue.kind());
+        let applied = self.look(|inner| inner.policies.applied_now(object, &queue.definition.name));
+        effective_settings(&queue.lock().setup, applied.as_ref())
     }
 
     /// Refuses operations that require the queue's own node.
@@ -45,36 +57,9 @@ impl Broker {
         definition.durable || self.is_in_cluster() && !is_own(&definition.name)
     }
 
-    /// Starts forwarding messages to the queues of other nodes. `boot` counts the starts of this node.
-    ///
-    /// # Errors
-    /// When the system cannot start threads.
-    pub fn start_forwarding(self: &Arc<Self>, carrier: &Arc<dyn Carrier>, boot: u32) -> std::io::Result<()> {
-        if self.forwarding.set(Forwarding::new(carrier.clone(), boot)).is_ok() {
-            self.forward_to_nodes()?;
-            for vhost in self.vhosts().list() {
-                self.open_ways_of_replies(&vhost);
-                let elsewhere = vhost.look(|inner| inner.elsewhere.clone());
-                for (id, home) in elsewhere {
-                    let queue =
-                        vhost.queue_by_id(id).filter(|queue| self.replicated_shard_of(queue).is_none());
-                    queue.into_iter().for_each(|queue| self.forward(queue, &home));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Ensures that there is a forwarding thread for each current peer.
-    pub(crate) fn forward_to_nodes(self: &Arc<Self>) -> std::io::Result<()> {
-        let Some(forwarding) = self.forwarding.get() else { return Ok(()) };
-        let others: Vec<_> = self.nodes().others().map(|(_, name)| name.clone()).collect();
-        forwarding::serve(self, forwarding, &others)
-    }
-
-    /// Starts forwarding for the queues that this node has known before their nodes, for example because it was killed
+    /// Names the homes of the queues that this node has known before their nodes, for example because it was killed
     /// after it had stored both, but before it had updated the list of nodes that it starts with.
-    pub(crate) fn forward_to_new_homes(&self, before: &Nodes, now: &Nodes) {
+    pub(crate) fn name_new_homes(&self, before: &Nodes, now: &Nodes) {
         for vhost in self.vhosts().list() {
             let homeless: Vec<_> = vhost.look(|inner| {
                 let ids = inner.elsewhere.iter().filter(|(_, home)| !before.has(home)).map(|(id, _)| id);
@@ -86,7 +71,6 @@ impl Broker {
                     vhost.change(|inner| {
                         _ = inner.elsewhere.entry(queue.id).and_modify(|old| *old = home.clone())
                     });
-                    self.forward(queue, &home);
                 }
             }
         }
@@ -105,13 +89,6 @@ impl Broker {
         self.vhosts().list().iter().map(|vhost| is_there(vhost)).sum()
     }
 
-    /// Starts forwarding a queue's messages to `home`.
-    pub(crate) fn forward(&self, queue: Arc<QueueHandle>, home: &Name) {
-        if let Some(forwarding) = self.forwarding.get() {
-            forwarding.add(queue, home);
-        }
-    }
-
     /// Creates the proxy for another node's queue.
     pub(crate) fn stand_in(
         &self,
@@ -124,6 +101,8 @@ impl Broker {
         let (plain, definition) = (QueueSetup::default(), QueueDefinition { group: None, ..definition });
         let mut queue = QueueHandle::new(id, definition, plain, machine, self.memory().clone());
         queue.is_stream = setup.kind() == QueueKind::Stream;
+        queue.is_proxy = true;
+        queue.is_numbered = queue.is_stream || setup.settings().publisher_deduplication;
         queue.set_persists_all(setup.kind() != QueueKind::Classic);
         // Only the queue on the owning node is paused.
         queue.lock().setup = QueueSetup { paused: false, ..setup };

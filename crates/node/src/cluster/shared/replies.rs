@@ -9,7 +9,7 @@ use posthouse_model::name::Name;
 use crate::broker::Broker;
 use crate::broker::declare::unique_name;
 use crate::cluster::nodes::{NodeNumber, Nodes};
-use crate::queue::handle::{Machine, QueueDefinition};
+use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
 use crate::queue::setup::QueueSetup;
 use crate::vhost::{Inner, REPLY_QUEUE_PREFIX, VirtualHost};
 
@@ -29,6 +29,16 @@ fn node_of(queue: &str) -> Option<NodeNumber> {
     node.parse().ok().map(NodeNumber)
 }
 
+/// The node to whose callers a queue takes replies, if it is such a queue.
+pub(crate) fn way_to(queue: &QueueHandle) -> Option<NodeNumber> {
+    queue.definition.name.strip_prefix(REPLY_QUEUE_PREFIX)?.parse().ok().map(NodeNumber)
+}
+
+/// The virtual host of such a queue, by which the other node finds the callers.
+pub(crate) fn vhost_of_way(queue: &QueueHandle) -> Option<Name> {
+    way_to(queue).map(|_| queue.definition.vhost.clone())
+}
+
 impl Inner {
     /// The queue for replies to callers of another node.
     pub(crate) fn way_of_reply(&self, key: &str) -> Option<QueueId> {
@@ -41,8 +51,10 @@ impl Broker {
     /// Lets replies reach callers on the other nodes, once these are known.
     pub(crate) fn open_ways_of_replies(&self, vhost: &VirtualHost) {
         let nodes = self.nodes();
-        let Some(forwarding) = self.forwarding.get() else { return };
-        for &(node, ref home) in nodes.others() {
+        if self.shards.get().is_none() {
+            return;
+        }
+        for &(node, _) in nodes.others() {
             let definition = QueueDefinition {
                 vhost: vhost.name().clone(),
                 name: Name::truncated(&format!("{REPLY_QUEUE_PREFIX}{}", node.0)),
@@ -53,18 +65,13 @@ impl Broker {
             };
             let setup = QueueSetup::declared(FieldTable::default());
             let queue = self.stand_in(self.store().next_queue_id(), definition, setup, Machine::default());
-            let is_new = vhost.change(|inner| {
-                let is_new = inner.replies.iter().all(|(known, _)| *known != node);
-                if is_new {
+            vhost.change(|inner| {
+                if inner.replies.iter().all(|(known, _)| *known != node) {
                     inner.replies.push((node, queue.id));
                     inner.reply_queues += 1;
                     inner.queues.insert(queue.id, queue.clone());
                 }
-                is_new
             });
-            if is_new {
-                forwarding.add(queue, home);
-            }
         }
     }
 }

@@ -143,8 +143,9 @@ fn restore_queues(
     let assign = |groups| first_member::assign_groups(broker.store().meta(), groups, &broker.nodes());
     let was_standalone = groups.map_or(Ok(false), assign)?;
     if groups.is_some() {
-        // It is set once.
+        // They are set once.
         let _ = broker.remainders.set(Remainders::default());
+        let _ = broker.deleted_queues.set(Default::default());
     }
     let conversions =
         broker.remainders.get().map(|_| Conversion::read_all(broker.store().meta())).transpose()?;
@@ -154,6 +155,7 @@ fn restore_queues(
         let Ok(vhost) = broker.vhost(&definition.vhost) else { continue };
         if !definition.durable && broker.nodes().home_of(id).is_none() {
             // The queue's lifetime ended with the last run of this node.
+            broker.deleted_queues.get().inspect(|deleted| deleted.add(id, &definition));
             broker.delete_later(vhost.name(), &definition.name);
             continue;
         }
@@ -226,6 +228,7 @@ pub(crate) fn restore_empty(
     let backlogs = groups.map(|groups| groups.joining.take_undefined(id)).unwrap_or_default();
     let queue = restore_queue(broker, vhost, id, defined, backlogs, former)?;
     begin(broker.services(), std::slice::from_ref(&queue));
+    broker.shards.get().filter(|_| queue.is_proxy).inspect(|shards| shards.note_buffered(&queue));
     Ok(queue)
 }
 

@@ -34,7 +34,6 @@ pub fn stop(broker: &Broker) -> Result<(), OpenError> {
         broker.services().timers().close();
         broker.schedule_waker().close();
         broker.services().pager().inspect(|pager| pager.close());
-        broker.forwarding.get().inspect(|forwarding| forwarding.wake());
         broker.remainders.get().inspect(|remainders| remainders.waker.resume());
         broker.shards.get().inspect(|shards| shards.wake());
     });

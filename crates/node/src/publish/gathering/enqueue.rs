@@ -16,6 +16,7 @@ use crate::broker::Broker;
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::recorder::{Places, Recorder};
 use crate::publish::gathering::by_priority::{self, ByPriority};
+use crate::publish::gathering::leaders::Ends;
 use crate::publish::gathering::{BATCH_BYTES_MAX, Origin, SHARE_BYTES_MIN, Slot, Target};
 use crate::queue::expiry;
 use crate::queue::handle::{Intake, Machine, QueueHandle, QueueState};
@@ -204,9 +205,9 @@ impl Enqueuer {
     /// Sends a slot's messages to the successor of a queue that takes none any more. Returns whether it has one.
     fn redirect(&mut self, target: &Target, missed: &mut SmallVec<[Target; 1]>) -> bool {
         let Some(queue) = self.broker.successor_of(&target.queue) else { return false };
-        match queue.definition.group {
-            Some(_) => self.led.push(queue),
-            None => missed.push(Target { queue, ..*target }),
+        match queue.definition.group.is_some() || queue.is_proxy {
+            true => self.led.push(queue),
+            false => missed.push(Target { queue, ..*target }),
         }
         true
     }
@@ -224,14 +225,13 @@ impl Enqueuer {
         self.shown = (!state.tails.is_empty()).then(Vec::new);
         let refused_before = self.refused.len();
         let has_failed = cfg!(feature = "cluster") && self.failures > 0;
-        let proposed =
-            has_failed.then(|| state.machine.queue().map(|queue| queue.proposed_batches())).flatten();
+        let ends = has_failed.then(|| Ends::of(queue, &mut state.machine));
         let pushed = match self.push_marks(queue, &mut state.machine, slot, shared, arrival) {
             Some(pushed) => pushed,
             None => self.push(queue, &mut state.machine, slot, shared, arrival),
         };
         self.accepted = pushed;
-        if let Some(before) = proposed {
+        if let Some(before) = ends {
             self.inherit_failures(queue, &mut state.machine, &before);
         }
         if self.refused.len() > refused_before
@@ -270,7 +270,7 @@ impl Enqueuer {
         } else if slot.numbered && queue.is_numbered || queue.has_window {
             let batch = Batch { records, logged, may_refuse: slot.tracked && !self.must_enter, now_ms };
             self.admit(queue, machine, batch);
-        } else if let Some(waits) = &slot.waits {
+        } else if let Some(waits) = slot.waits.as_ref().filter(|_| !self.must_enter) {
             waits.refuse(
                 machine.queue().map_or(0, |queue| queue.ready_or_entering()),
                 count,

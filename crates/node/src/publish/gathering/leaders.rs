@@ -1,21 +1,68 @@
-//! Messages for queues of replication groups: sessions send them to the group's leader, which puts them into its
+//! Messages for replicated queues and those of other nodes: sessions send them to the leader, which puts them into its
 //! queues.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use posthouse_cluster::lanes::Messages;
-use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::ids::{QueueId, Seq, backlog_of, first_of_backlog};
 use posthouse_model::message::chunk::{Chunk, Records};
 use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
 use posthouse_model::queue_settings::durability::Durability;
+use smallvec::SmallVec;
 
 use super::enqueue::Enqueuer;
-use super::{BATCH_BYTES_MAX, Publisher, Slot, SlotId};
+use super::{BATCH_BYTES_MAX, Publisher, Slot};
 use crate::broker::Broker;
-use crate::cluster::remote::Outgoing;
+use crate::cluster::remote::{Outgoing, Shard};
+use crate::cluster::replicated::GroupId;
 use crate::queue::handle::{Machine, QueueHandle};
 use crate::session::waker::SessionWaker;
+
+/// For whom a publisher works.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Role {
+    /// A session, which sends messages to their queues' leaders.
+    Session,
+    /// The lanes to this node's own queues, and its buffers.
+    Node,
+    /// The lanes to a replication group that this node leads.
+    Group,
+}
+
+/// The ends of a queue's messages, by which later ones are told.
+pub(super) enum Ends {
+    Proposed(Vec<(Seq, Seq)>),
+    NextSeqs(Vec<Seq>),
+}
+
+impl Ends {
+    #[cold]
+    pub(super) fn of(queue: &QueueHandle, machine: &mut Machine) -> Self {
+        match machine.queue().filter(|_| queue.definition.group.is_some()) {
+            Some(machine) => Self::Proposed(machine.proposed_batches()),
+            None => Self::NextSeqs(machine.next_seqs()),
+        }
+    }
+
+    /// The messages that a queue has got since.
+    fn added(&self, machine: &mut Machine) -> Vec<(Seq, Seq)> {
+        match self {
+            Self::Proposed(before) => {
+                let all = machine.queue().into_iter().flat_map(|machine| machine.proposed_batches());
+                all.filter(|batch| before.binary_search(batch).is_err()).collect()
+            }
+            Self::NextSeqs(before) => {
+                let range = |end: Seq| {
+                    let first = before.iter().copied().find(|first| backlog_of(*first) == backlog_of(end));
+                    let first = first.unwrap_or(first_of_backlog(backlog_of(end)));
+                    (first < end).then(|| (first, end - 1))
+                };
+                machine.next_seqs().into_iter().filter_map(range).collect()
+            }
+        }
+    }
+}
 
 impl Enqueuer {
     /// Sends a slot's messages to the leaders of its queues. Returns a queue whose publishers must wait, if any.
@@ -29,18 +76,23 @@ impl Enqueuer {
             None => (Bytes::copy_from_slice(slot.builder.bytes()), slot.builder.count()),
         };
         let mut pressed = None;
-        let broker = self.broker.clone();
-        while let Some(queue) = self.led.pop() {
-            let Some(shard) = broker.replicated_shard_of(&queue) else { continue };
-            let of_shard = self.led.extract_if(.., |other| other.definition.group == queue.definition.group);
-            let queues: Vec<_> = of_shard.chain([queue.clone()]).collect();
+        let shards = self.broker.shards.get()?;
+        let mut led: SmallVec<[_; 2]> = SmallVec::new();
+        for queue in self.led.drain(..) {
+            let shard = shards.lane_to(&queue);
+            match led.iter_mut().find(|(other, _)| Arc::ptr_eq(other, &shard)) {
+                Some((_, queues)) => Vec::push(queues, queue),
+                None => led.push((shard, vec![queue])),
+            }
+        }
+        for (shard, queues) in led {
             pressed = queues.iter().find(|queue| shard.is_throttling(queue.id)).cloned().or(pressed);
             let messages = Outgoing {
                 queues,
                 is_numbered: slot.numbered,
                 // Messages for a queue that was replaced since have no origins: a refusal would go unnoticed.
-                must_enter: !slot.tracked,
-                failures: 0,
+                must_enter: !slot.tracked || self.must_enter,
+                failures: self.failures,
                 source: None,
                 connected_at: self.connected_at,
                 count,
@@ -53,21 +105,13 @@ impl Enqueuer {
         pressed
     }
 
-    /// Records earlier delivery failures for the batches that were proposed to a queue after those `before`.
+    /// Records earlier delivery failures for the messages that a queue has got since `before`.
     #[cold]
-    pub(super) fn inherit_failures(
-        &mut self,
-        queue: &QueueHandle,
-        machine: &mut Machine,
-        before: &[(Seq, Seq)],
-    ) {
+    pub(super) fn inherit_failures(&mut self, queue: &QueueHandle, machine: &mut Machine, before: &Ends) {
+        let mut new = before.added(machine);
         let Some(machine) = machine.queue() else { return };
         let attempts = Attempts { failed: self.failures, acquired: 0 };
-        let mut new = machine.proposed_batches();
-        new.retain(|&(first, last)| {
-            before.binary_search(&(first, last)).is_err()
-                && machine.inherit_failures(first, last, self.failures)
-        });
+        new.retain(|&(first, last)| machine.inherit_failures(first, last, self.failures));
         let ranges = new.into_iter().map(|(first, last)| AttemptRange { first, last, attempts });
         self.effects.returned(queue, ranges.collect(), Vec::new());
     }
@@ -75,8 +119,8 @@ impl Enqueuer {
 
 impl Publisher {
     /// Creates the publisher of a leader, which enqueues the messages of all sessions to the queues it leads.
-    pub(crate) fn of_leader(broker: Arc<Broker>, waker: Arc<SessionWaker>) -> Self {
-        Self { is_of_leader: true, ..Self::new(broker, waker) }
+    pub(crate) fn of_leader(broker: Arc<Broker>, waker: Arc<SessionWaker>, group: Option<GroupId>) -> Self {
+        Self { role: if group.is_some() { Role::Group } else { Role::Node }, ..Self::new(broker, waker) }
     }
 
     /// Sets [`Messages::connected_at`] for all later messages.
@@ -86,8 +130,29 @@ impl Publisher {
         self.enqueuer = Some(enqueuer);
     }
 
-    /// Appends a batch that a session has gathered. Their origins are their positions, from `first` on.
-    pub(crate) fn append_records(&mut self, id: SlotId, messages: &Messages, first: u64) {
+    /// The shard whose leader must be asked for a queue, if any.
+    pub(super) fn shard_of(&self, queue: &QueueHandle) -> Option<Arc<Shard>> {
+        match self.role {
+            Role::Session => self.broker.shards.get()?.leader_of(queue),
+            Role::Node => self.broker.replicated_shard_of(queue).cloned(),
+            Role::Group => None,
+        }
+    }
+
+    /// Appends records of a batch that a session has gathered, for queues as in [`Self::slot`]. Their origins are
+    /// their positions, from `first` on.
+    pub(crate) fn append_records(
+        &mut self,
+        queues: &[QueueId],
+        find: impl Fn(QueueId) -> Option<Arc<QueueHandle>>,
+        messages: &Messages,
+        records: &[u8],
+        first: u64,
+    ) {
+        if self.is_crowded() {
+            self.forget_routes();
+        }
+        let Some(id) = self.slot(queues, find) else { return };
         let terms = self.enqueuer.as_ref().map(|enqueuer| (enqueuer.must_enter, enqueuer.failures));
         if terms.unwrap_or_default() != (messages.must_enter, messages.failures) {
             self.flush();
@@ -97,10 +162,10 @@ impl Publisher {
         }
         let first_target = self.slots.get(id as usize).and_then(|slot| slot.targets.first());
         if let Some(target) = first_target.filter(|target| target.queue.is_shared_schedule()) {
-            return self.append_waiting(&target.queue.clone(), &messages.records, first);
+            return self.append_waiting(&target.queue.clone(), records, first);
         }
-        let mut rest = &messages.records[..];
-        for (position, record) in (first..).zip(Records::new(&messages.records)) {
+        let mut rest = records;
+        for (position, record) in (first..).zip(Records::new(records)) {
             let (bytes, after) = rest.split_at(record.len());
             rest = after;
             let Some(slot) = self.slots.get(id as usize) else { return };
@@ -118,8 +183,8 @@ impl Publisher {
         }
     }
 
-    /// The queue that throttles publishers, if any.
-    pub(crate) fn pressed(&self) -> Option<QueueId> {
-        self.pressed.as_ref().map(|queue| queue.id)
+    /// Takes the queue that throttles publishers, if any.
+    pub(crate) fn take_throttling(&mut self) -> Option<Arc<QueueHandle>> {
+        self.pressed.take()
     }
 }

@@ -18,7 +18,6 @@ use posthouse_model::queue_settings::durability::Durability;
 use smallvec::SmallVec;
 
 use crate::broker::Broker;
-use crate::cluster::remote::Shard;
 use crate::publish::gathering::by_priority::ByPriority;
 use crate::publish::quotas::account::Published;
 use crate::queue::handle::QueueHandle;
@@ -30,6 +29,7 @@ use crate::vhost::VirtualHost;
 use crate::vhost::deduplication::EntriesOfMessage;
 
 use enqueue::Enqueuer;
+use leaders::Role;
 use slot::{Slot, Target};
 pub use waiting::Later;
 use waiting::Waits;
@@ -96,8 +96,7 @@ pub struct Publisher {
     shared_schedule: Option<Arc<Schedule>>,
     /// The virtual host, after the first message that a deduplication exchange compared.
     compared_in: Option<Arc<VirtualHost>>,
-    /// Whether it enqueues on behalf of a replication group that this node leads.
-    is_of_leader: bool,
+    role: Role,
     /// When the current batch was received, in milliseconds since the Unix epoch.
     pub received_ms: u64,
     /// The publishing user; the broker itself by default.
@@ -124,7 +123,7 @@ impl Publisher {
     pub fn new(broker: Arc<Broker>, waker: Arc<SessionWaker>) -> Self {
         Self {
             enqueuer: None,
-            is_of_leader: false,
+            role: Role::Session,
             broker,
             waker,
             slots: Vec::new(),
@@ -198,7 +197,8 @@ impl Publisher {
     }
 
     fn target(&mut self, queue: Arc<QueueHandle>) -> Target {
-        let (id, queue) = if self.is_of_leader { (queue.id, queue) } else { self.broker.entrance_of(queue) };
+        let (id, queue) =
+            if self.role == Role::Session { self.broker.entrance_of(queue) } else { (queue.id, queue) };
         self.target_known_as(id, queue)
     }
 
@@ -267,7 +267,7 @@ impl Publisher {
         self.limited_queues(id).next().is_some()
     }
 
-    /// The queues of a slot that may refuse messages, except replicated ones.
+    /// The queues of a slot that may refuse messages, except those that a leader decides on.
     fn limited_queues(&self, id: SlotId) -> impl Iterator<Item = &QueueHandle> {
         let slot = self.slots.get(id as usize).filter(|slot| slot.tracked);
         let targets = slot.into_iter().flat_map(|slot| &slot.targets);
@@ -375,14 +375,9 @@ impl Publisher {
         self.pressed.is_some()
     }
 
-    /// The replication group whose leader must be asked for a queue, if any.
-    fn shard_of(&self, queue: &QueueHandle) -> Option<&Arc<Shard>> {
-        self.broker.replicated_shard_of(queue).filter(|_| !self.is_of_leader)
-    }
-
-    /// Ends the throttling.
+    /// Ends the throttling, unless a leader decides on it: each of its answers wakes the session.
     pub fn relieve(&mut self) {
-        self.pressed = None;
+        self.pressed = self.pressed.take().filter(|queue| self.shard_of(queue).is_some());
     }
 
     #[cold]

@@ -6,6 +6,7 @@ use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::queue_settings::durability::Durability;
 use smallvec::SmallVec;
 
+use crate::cluster::nodes::NodeNumber;
 use crate::publish::gathering::Origin;
 use crate::publish::gathering::by_priority::ByPriority;
 use crate::publish::gathering::enqueue::finish;
@@ -19,7 +20,7 @@ pub(super) struct Target {
     pub(super) queue: Arc<QueueHandle>,
     /// Its index among the holders.
     pub(super) holder: u32,
-    /// Whether the leader of its replication group does the enqueuing.
+    /// Whether the leader of its replication group, or its home node, does the enqueuing.
     pub(super) is_led: bool,
 }
 
@@ -68,7 +69,9 @@ impl Slot {
         let (by_priority, any_plain) = ByPriority::of_queues(here.iter().map(|target| &target.queue));
         let any_plain = any_plain || !led.is_empty();
         let durable = targets.iter().filter(|target| target.queue.definition.durable);
-        let mut places = durable.map(|target| target.queue.definition.group);
+        let mut places = durable.map(|Target { queue, .. }| {
+            (queue.definition.group, queue.is_proxy.then(|| NodeNumber::of(queue.id)))
+        });
         let is_atomic = places.next().is_none_or(|first| places.all(|other| other == first));
         Self {
             targets,

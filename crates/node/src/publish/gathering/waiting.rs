@@ -131,7 +131,7 @@ impl Publisher {
         self.slots.get(id as usize).is_some_and(Slot::persists_all)
     }
 
-    /// Whether a queue of a target set is replicated among the nodes of a cluster.
+    /// Whether a queue of a target set outlives this node: it is replicated, or another node has it.
     pub fn has_replicated(&self, id: SlotId) -> bool {
         self.slots.get(id as usize).is_some_and(|slot| slot.targets.iter().any(|target| target.is_led))
     }

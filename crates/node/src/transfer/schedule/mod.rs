@@ -14,8 +14,8 @@
 //!
 //! It is routed when it is due, by the bindings of that time.
 //!
-//! A cluster has a second schedule, which is replicated, for messages that are bound for replicated queues. Nodes send
-//! them to its leader like those of a quorum queue, and the leader does all of this.
+//! A cluster has a second schedule, which is replicated, for messages that are bound for replicated queues or those of
+//! other nodes. Nodes send them to its leader like those of a quorum queue, and the leader does all of this.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -36,6 +36,7 @@ use crate::queue::handle::QueueHandle;
 
 mod due;
 mod handover;
+mod leaving;
 pub(crate) mod walk;
 pub(crate) mod worker;
 
@@ -50,6 +51,8 @@ pub struct Schedule {
     agenda: Mutex<Agenda>,
     /// How often messages were moved within the queue; locked while some are.
     moves: Mutex<u64>,
+    /// Held by the thread that moves its messages.
+    turn: Mutex<()>,
     last_id: AtomicU64,
     /// The agenda is outdated, because the queue is replicated and its leader has changed.
     has_new_role: AtomicBool,
@@ -63,6 +66,7 @@ impl Schedule {
             queue,
             agenda: Mutex::default(),
             moves: Mutex::default(),
+            turn: Mutex::default(),
             last_id: AtomicU64::new(0),
             waker,
         });

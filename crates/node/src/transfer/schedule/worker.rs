@@ -84,6 +84,7 @@ impl Worker {
     /// when the next turn is due.
     fn turn(&mut self, mover: Mover<'_>, schedule: &Arc<Schedule>, may_step: impl Fn() -> bool) -> u64 {
         let Ok(vhost) = mover.vhosts.get(&schedule.queue.definition.vhost) else { return NEVER_MS };
+        let Some(_turn) = schedule.turn.try_lock() else { return NEVER_MS };
         for _ in 0..STEPS {
             if !may_step() || !schedule.is_led_here() {
                 return NEVER_MS;

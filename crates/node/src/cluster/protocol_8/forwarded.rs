@@ -1,4 +1,4 @@
-//! Publishes messages that were published on another node of the cluster, into the queues of this one.
+//! Publishes messages that a node with version 8 of the links forwards, into the queues of this one.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,10 +14,11 @@ use crate::admin::messages::send::Sender;
 use crate::admin::operator;
 use crate::broker::Broker;
 use crate::clock::now_ms;
-use crate::cluster::shared::forwarding::{self, Arrived, ArrivedMessage};
+use crate::cluster::protocol_8::forwarding::{self, Arrived, ArrivedMessage};
 use crate::cluster::shared::listeners;
-use crate::publish::publishing::{Destination, Message};
+use crate::publish::publishing::{Destination, Message, Publishing};
 use crate::queue::handle::QueueHandle;
+use crate::session::client::Client;
 
 /// A batch's number and the response to it.
 type Answered = (u64, Bytes);
@@ -66,7 +67,7 @@ impl Arrivals {
 fn publish(broker: &Arc<Broker>, Arrived { vhost, queue, messages }: &Arrived) -> u32 {
     let all = messages.len() as u32;
     if broker.listens_by(queue) {
-        operator(broker, vhost).iter().for_each(|client| listeners::spread(client, messages));
+        operator(broker, vhost).iter().for_each(|client| spread(client, messages));
         return all;
     }
     let found = operator(broker, vhost).ok().and_then(|client| {
@@ -99,6 +100,20 @@ fn publish(broker: &Arc<Broker>, Arrived { vhost, queue, messages }: &Arrived) -
         }
     }
     all
+}
+
+/// Publishes messages to the queues that only this node has.
+fn spread(client: &Client, messages: &[ArrivedMessage]) {
+    let mut publishing = Publishing::new(client);
+    publishing.begin_batch(client, now_ms());
+    for ArrivedMessage { exchange, routing_key, header, body, .. } in messages {
+        let Ok(header) = HeaderView::parse(header) else { continue };
+        let queues = listeners::own_queues(&client.vhost, exchange, routing_key, Some(header));
+        let named = Destination { exchange, routing_key, mandatory: false };
+        // A queue may have been deleted, and with it its messages.
+        let _ = publishing.publish_into_all(client, &queues, named, Message { header, body });
+    }
+    publishing.flush();
 }
 
 impl Sender {

@@ -1,0 +1,181 @@
+//! The proxy queues that have messages, and their limits.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::queue_settings::{Overflow, QueueSettings};
+use posthouse_model::sync::Mutex;
+
+use crate::cluster::nodes::NodeNumber;
+use crate::cluster::remote::{Shard, Shards};
+use crate::cluster::shared::replies;
+use crate::queue::handle::QueueHandle;
+use crate::queue::paging;
+use crate::queue::services::Services;
+use crate::queue::update::update;
+use crate::vhost::VirtualHost;
+use crate::vhost::all::VirtualHosts;
+
+/// A buffer has at most one message for so many bytes of its limit, or empty messages would have no limit.
+const MESSAGE_BYTES_MIN: u64 = 128;
+
+/// The proxy queues that have messages.
+#[derive(Default)]
+pub(crate) struct Buffers {
+    /// Bytes of bodies in one of them.
+    max_bytes: u64,
+    by_id: Mutex<BTreeMap<QueueId, Buffer>>,
+    /// Rises when a buffer comes or goes, or is for another lane.
+    generation: AtomicU64,
+}
+
+/// A proxy queue that has messages.
+#[derive(Clone)]
+pub(super) struct Buffer {
+    pub(super) proxy: Arc<QueueHandle>,
+    /// The end of the numbers of its buffered messages. Later ones belong to the remainder of a conversion.
+    pub(super) end: Seq,
+    pub(super) destination: Destination,
+}
+
+/// Where the messages of a buffer go.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Destination {
+    /// To the queue's home node.
+    Home,
+    /// To any node, because this one is drained. The thread for the home node chooses.
+    Anywhere,
+    /// To the buffer of this node.
+    Node(NodeNumber),
+}
+
+impl Buffers {
+    pub(in crate::cluster::remote) fn new(max_bytes: u64) -> Self {
+        Self { max_bytes, ..Self::default() }
+    }
+
+    /// Makes a proxy queue refuse what exceeds the limit of buffers, or that of the queue which it stands for.
+    pub(in crate::cluster::remote) fn limit(
+        &self,
+        services: &Services,
+        vhost: &VirtualHost,
+        proxy: &Arc<QueueHandle>,
+    ) {
+        let own = vhost.settings_at_leader(proxy);
+        let lower = |limit: u64, other: Option<u64>| {
+            Some(other.filter(|_| own.refuses()).unwrap_or(limit).min(limit))
+        };
+        let settings = QueueSettings {
+            max_length: lower(self.max_bytes / MESSAGE_BYTES_MIN, own.max_length),
+            max_length_bytes: lower(self.max_bytes, own.max_length_bytes),
+            overflow: Overflow::RejectPublish,
+            ..QueueSettings::default()
+        };
+        update(services, proxy, |state, _| {
+            if *state.machine.settings() != settings {
+                state.machine.set_settings(settings);
+                paging::survey(services, proxy, state);
+            }
+        });
+    }
+
+    pub(super) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    /// Makes all threads look at the buffers again.
+    pub(in crate::cluster::remote) fn note_change(&self) {
+        self.generation.fetch_add(1, Ordering::Release);
+    }
+
+    pub(super) fn get(&self, id: QueueId) -> Option<Buffer> {
+        self.by_id.lock().get(&id).cloned()
+    }
+
+    fn all(&self) -> Vec<Buffer> {
+        self.by_id.lock().values().cloned().collect()
+    }
+
+    pub(super) fn set_destination(&self, id: QueueId, destination: Destination) {
+        self.by_id.lock().entry(id).and_modify(|buffer| buffer.destination = destination);
+        self.note_change();
+    }
+
+    /// Forgets a buffer, unless it has got messages from `end` on.
+    pub(crate) fn remove(&self, id: QueueId, end: Seq) {
+        if self.by_id.lock().extract_if(id..=id, |_, buffer| buffer.end <= end).count() > 0 {
+            self.note_change();
+        }
+    }
+}
+
+/// The number that the next message of a proxy queue gets.
+pub(super) fn next_seq(proxy: &QueueHandle) -> Seq {
+    proxy.lock().machine.next_seqs().into_iter().max().unwrap_or_default()
+}
+
+fn messages_in(proxy: &QueueHandle) -> u64 {
+    let state = proxy.lock();
+    state.machine.ready() + state.machine.delayed()
+}
+
+impl Shards {
+    /// Has the messages in a proxy queue sent to its home node, as soon as that is possible.
+    pub(crate) fn note_buffered(&self, proxy: &Arc<QueueHandle>) {
+        if messages_in(proxy) == 0 || proxy.lock().is_replaced() {
+            return;
+        }
+        let new = Buffer { proxy: proxy.clone(), end: next_seq(proxy), destination: Destination::Home };
+        let mut by_id = self.buffers.by_id.lock();
+        if let Some(known) = by_id.get_mut(&proxy.id) {
+            known.end = known.end.max(new.end);
+            return;
+        }
+        by_id.insert(proxy.id, new);
+        drop(by_id);
+        self.buffers.note_change();
+        self.lane_to(proxy).waker.resume();
+    }
+
+    /// The buffers for the queues of a node's shard, and those that are handed on to that node.
+    pub(super) fn buffers_for(&self, shard: &Arc<Shard>, node: NodeNumber) -> BTreeSet<QueueId> {
+        let is_for_it = |buffer: &Buffer| {
+            buffer.destination == Destination::Node(node) || Arc::ptr_eq(&self.lane_to(&buffer.proxy), shard)
+        };
+        self.buffers.all().into_iter().filter(is_for_it).map(|buffer| buffer.proxy.id).collect()
+    }
+
+    /// Sends what this node has buffered to any other, if the home nodes are down.
+    pub(crate) fn hand_on_buffers(&self) {
+        for Buffer { proxy, destination, .. } in self.buffers.all() {
+            if destination == Destination::Home && replies::way_to(&proxy).is_none() {
+                self.buffers.set_destination(proxy.id, Destination::Anywhere);
+            }
+        }
+        self.wake();
+    }
+
+    /// Counts the messages that this node has buffered for the queues of others.
+    pub(crate) fn count_buffered(&self, vhosts: &VirtualHosts) -> u64 {
+        let queues = self.buffers.all().into_iter().filter_map(|buffer| vhosts.queue_by_id(buffer.proxy.id));
+        queues
+            .filter(|queue| queue.is_proxy && replies::way_to(queue).is_none())
+            .map(|proxy| messages_in(&proxy))
+            .sum()
+    }
+
+    /// Leaves the messages of a converted queue's proxy to the conversion. Returns false while earlier messages are
+    /// still on their way to its former home node.
+    pub(crate) fn give_up_buffer(&self, proxy: &QueueHandle) -> bool {
+        let (shard, is_buffered) = (self.lane_to(proxy), self.buffers.get(proxy.id).is_some());
+        let wants = &mut shard.lock().wants;
+        if is_buffered && shard.home.is_some() && wants.is_open || wants.has_messages_for(proxy.id) {
+            return false;
+        }
+        wants.withdraw_copies(proxy.id);
+        self.buffers.remove(proxy.id, Seq::MAX);
+        true
+    }
+}

@@ -1,0 +1,87 @@
+//! Moves a node's own scheduled messages into the replicated schedule, so that they outlive the node.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use posthouse_cluster::lanes::BATCH_BYTES;
+use posthouse_model::ids::{Seq, backlog_of, join};
+use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_model::message::record::stamp;
+
+use super::Schedule;
+use super::walk::walk;
+use crate::cluster::remote::Outgoing;
+use crate::queue::operations;
+use crate::session::waker::SessionWaker;
+use crate::transfer::Mover;
+
+/// How often the wait for the leader checks whether the broker is stopping.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+impl Schedule {
+    /// Moves the messages to the replicated schedule. Blocks until its leader has answered, or the broker stops.
+    /// None becomes due here meanwhile.
+    pub(crate) fn hand_on(&self, mover: Mover<'_>, shared: &Self) {
+        let turn = self.turn.lock();
+        let mut step = (ChunkBuilder::default(), Vec::new());
+        walk(mover.services, self, |_, records| {
+            for (waiting, record) in records.unwrap_or_default() {
+                let stamp = stamp(waiting.due_ms, record.publisher());
+                step.0.push(record.flags(), stamp, record.routes(), record.header(), record.body());
+                step.1.push(waiting.seq);
+            }
+            if step.0.bytes().len() >= BATCH_BYTES {
+                self.send(mover, shared, std::mem::take(&mut step))?;
+            }
+            ControlFlow::Continue(true)
+        });
+        let _ = self.send(mover, shared, step);
+        drop(turn);
+        self.waker.wake_by(0);
+    }
+
+    /// Sends messages to the leader, and removes those that it has taken.
+    fn send(
+        &self,
+        mover: Mover<'_>,
+        shared: &Self,
+        (records, seqs): (ChunkBuilder, Vec<Seq>),
+    ) -> ControlFlow<()> {
+        let Some(shard) = mover.leader_of(&shared.queue).filter(|_| !seqs.is_empty()) else {
+            return ControlFlow::Break(());
+        };
+        let messages = Outgoing {
+            queues: vec![shared.queue.clone()],
+            is_numbered: false,
+            must_enter: true,
+            failures: 0,
+            source: None,
+            connected_at: 0,
+            count: records.count(),
+            records: Bytes::copy_from_slice(records.bytes()),
+            origins: seqs.iter().map(|&seq| (0, seq)).collect(),
+        };
+        let session = Arc::<SessionWaker>::default();
+        shard.publish(messages, &session);
+        shard.waker().resume();
+        while session.has_open_batches() {
+            if !session.wait_at_most(INTERVAL) && mover.workers.are_stopping() {
+                if let Some(queue) = self.queue.lock().machine.queue() {
+                    seqs.iter().for_each(|&seq| queue.maybe_moved(seq));
+                }
+                return ControlFlow::Break(());
+            }
+        }
+        let (mut refused, mut taken) = (session.take_refused().into_iter().peekable(), Vec::new());
+        for seq in seqs.into_iter().filter(|&seq| refused.next_if_eq(&(0, seq)).is_none()) {
+            join(&mut taken, seq, seq);
+        }
+        // A record of the log is about one slot.
+        for of_slot in taken.chunk_by(|(a, _), (b, _)| backlog_of(*a) == backlog_of(*b)) {
+            operations::remove(mover.services, &self.queue, of_slot);
+        }
+        ControlFlow::Continue(())
+    }
+}

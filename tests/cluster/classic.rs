@@ -1,0 +1,207 @@
+//! Messages for the classic queues of other nodes: their home node decides, and they are buffered while it is down.
+
+use std::ops::Range;
+
+use posthouse_testkit::calls::{Consume, persistent};
+use posthouse_testkit::{FieldValue, Method, Peer, Properties, Publish, Queue, table, text};
+use rustix::process::Signal;
+
+use super::schedules::{now_ms, schedule};
+use super::{Cluster, name, publish};
+use crate::management::eventually;
+
+/// A client that counts its publishes.
+struct Producer {
+    peer: Peer,
+    sent: u64,
+    answered: u64,
+}
+
+impl Producer {
+    fn on(cluster: &Cluster, node: usize) -> Self {
+        let mut peer = cluster.nodes[node].peer();
+        peer.select_confirms(1);
+        Self { peer, sent: 0, answered: 0 }
+    }
+
+    fn send(&mut self, queue: &str, numbers: Range<u32>) -> &mut Self {
+        self.send_with(queue, numbers, &persistent())
+    }
+
+    fn send_with(&mut self, queue: &str, numbers: Range<u32>, properties: &Properties) -> &mut Self {
+        for body in bodies(numbers) {
+            let (body, properties) = (body.as_bytes(), properties.clone());
+            self.peer.publish_with(1, &Publish { body, properties, ..Publish::to("", queue) });
+            self.sent += 1;
+        }
+        self
+    }
+
+    /// Waits for all answers, and counts the acks and the nacks.
+    fn answers(&mut self) -> (usize, usize) {
+        let (mut open, mut counts): (Vec<_>, _) = ((self.answered + 1..=self.sent).collect(), (0, 0));
+        while !open.is_empty() {
+            let (count, last, multiple) = match self.peer.method(1).get() {
+                Method::BasicAck { delivery_tag, multiple } => (&mut counts.0, delivery_tag, multiple),
+                Method::BasicNack { delivery_tag, multiple, .. } => (&mut counts.1, delivery_tag, multiple),
+                other => panic!("{other:?}"),
+            };
+            *count += open.extract_if(.., |tag| *tag == last || multiple && *tag < last).count();
+        }
+        self.answered = self.sent;
+        counts
+    }
+}
+
+fn bodies(numbers: Range<u32>) -> Vec<String> {
+    numbers.map(|number| number.to_string()).collect()
+}
+
+fn limited(name: &str, length: i32) -> Queue<'_> {
+    let arguments =
+        table([("x-max-length", FieldValue::I32(length)), ("x-overflow", text("reject-publish"))]);
+    Queue { arguments, ..Queue::durable(name) }
+}
+
+fn dead_lettering(name: &str) -> Queue<'_> {
+    Queue { arguments: table([("x-dead-letter-exchange", text("amq.direct"))]), ..Queue::durable(name) }
+}
+
+#[test]
+fn home_node_decides_the_confirm_and_gets_whole_messages() {
+    let cluster = Cluster::start();
+    let (mut home, mut producer) = (cluster.nodes[0].peer(), Producer::on(&cluster, 1));
+    home.declare(1, &limited("short", 1));
+    assert_eq!(producer.send("short", 0..30).answers(), (1, 29));
+    let mut other = cluster.nodes[2].peer();
+    other.call(1, &Method::TxSelect {});
+    publish(&mut other, "", "short", "too many");
+    other.refused(1, &Method::TxCommit {}, 406, "PRECONDITION_FAILED - partial tx completion");
+    assert_eq!(home.drain(1, "short"), ["0"]);
+
+    home.declare(1, &dead_lettering("work"));
+    for number in 0..50 {
+        assert_eq!(producer.send("work", number..number + 1).answers(), (1, 0));
+        let delete = Method::QueueDelete { queue: "work", if_unused: false, if_empty: true, nowait: false };
+        cluster.nodes[0].peer().refused(
+            1,
+            &delete,
+            406,
+            "PRECONDITION_FAILED - queue 'work' in vhost '/' not empty",
+        );
+        assert_eq!(home.drain(1, "work").len(), 1);
+    }
+
+    let mut third = cluster.nodes[2].peer();
+    third.declare(1, &Queue::durable("dead"));
+    third.bind(1, "dead", "amq.direct", "hidden");
+    let headers = Some(table([("BCC", FieldValue::Array(vec![text("hidden")]))]));
+    assert_eq!(producer.send_with("work", 0..1, &Properties { headers, ..persistent() }).answers(), (1, 0));
+    let delivery_tag = home.get(1, "work", false).unwrap().tag;
+    home.send(1, &Method::BasicReject { delivery_tag, requeue: false });
+    third.await_counts(1, "dead", (1, 0));
+
+    // A limit holds for a lane that was in use before it.
+    cluster.nodes[2].ctl(&["set_policy", "two", "^work$", r#"{"max-length":2,"overflow":"reject-publish"}"#]);
+    assert_eq!(producer.send("work", 0..5).answers(), (2, 3));
+}
+
+#[test]
+fn buffer_is_bounded_keeps_order_and_age_and_outlives_a_restart() {
+    let mut cluster = Cluster::start_with(|options| options.set("POSTHOUSE__CLUSTER__BUFFER_LIMIT", "64KiB"));
+    let mut home = cluster.nodes[2].peer();
+    let brief =
+        Queue { arguments: table([("x-message-ttl", FieldValue::I32(2000))]), ..Queue::durable("brief") };
+    for queue in
+        [Queue::durable("orders"), limited("short", 3), brief, dead_lettering("work"), Queue::durable("dead")]
+    {
+        home.declare(1, &queue);
+    }
+    home.bind(1, "dead", "amq.direct", "work");
+    cluster.nodes[2].stop();
+    let mut producer = Producer::on(&cluster, 0);
+    assert_eq!(producer.send("brief", 0..10).answers(), (10, 0));
+    let expired_ms = now_ms() + 2000;
+    assert_eq!(producer.send("orders", 0..600).answers(), (512, 88));
+    assert_eq!(producer.send("short", 0..5).answers(), (3, 2));
+    let expiring = Properties { expiration: Some("1".into()), ..persistent() };
+    assert_eq!(producer.send_with("work", 0..4, &expiring).answers(), (4, 0));
+    cluster.nodes[0].restart();
+    eventually(|| (now_ms() > expired_ms).then_some(()));
+
+    cluster.nodes[2].start_again();
+    let (mut home, mut producer) = (cluster.nodes[2].peer(), Producer::on(&cluster, 0));
+    home.await_counts(1, "dead", (4, 0));
+    assert_eq!(producer.send("orders", 512..600).answers(), (88, 0));
+    assert_eq!(home.drain(1, "brief"), bodies(0..0));
+    home.consume(1, &Consume::no_ack("orders"));
+    for body in bodies(0..600) {
+        let message = home.message(1);
+        assert_eq!((message.text(), message.redelivered), (body, false));
+    }
+}
+
+#[test]
+fn home_node_that_was_paused_gets_each_message_once() {
+    let mut cluster = Cluster::start();
+    cluster.nodes[2].peer().declare(1, &Queue::durable("orders"));
+    let mut producer = Producer::on(&cluster, 0);
+    assert_eq!(producer.send("orders", 0..10).answers(), (10, 0));
+    cluster.nodes[2].process().signal(Signal::STOP);
+    assert_eq!(producer.send("orders", 10..100).answers(), (90, 0));
+    assert_eq!(producer.send("orders", 100..200).answers(), (100, 0));
+    cluster.nodes[2].process().signal(Signal::CONT);
+    assert_eq!(producer.send("orders", 200..300).answers(), (100, 0));
+    let mut home = cluster.nodes[2].peer();
+    home.consume(1, &Consume::no_ack("orders"));
+    assert_eq!(home.messages(1, 300), bodies(0..300));
+}
+
+#[test]
+fn node_without_a_majority_confirms_nothing_for_a_queue_that_was_replaced() {
+    let mut cluster = Cluster::start();
+    let mut home = cluster.nodes[0].peer();
+    home.declare(1, &Queue::durable("orders"));
+    let mut producer = Producer::on(&cluster, 2);
+    assert_eq!(producer.send("orders", 0..1).answers(), (1, 0));
+    cluster.nodes[2].process().signal(Signal::STOP);
+    // Once its links are given up, the paused node finds no changes in its sockets.
+    eventually(|| {
+        cluster.nodes[0].process().stderr().contains("lost the connection to a node").then_some(())
+    });
+    home.delete(1, "orders");
+    home.declare(1, &Queue::durable("orders"));
+    let mut signal =
+        |nodes: Range<usize>, signal| nodes.for_each(|node| cluster.nodes[node].process().signal(signal));
+    signal(0..2, Signal::STOP);
+    signal(2..3, Signal::CONT);
+    producer.send("orders", 0..50);
+    assert!(matches!(producer.peer.method(0).get(), Method::ConnectionBlocked { .. }));
+    signal(0..2, Signal::CONT);
+    assert!(matches!(producer.peer.method(0).get(), Method::ConnectionUnblocked { .. }));
+    let (confirmed, _) = producer.answers();
+    home.await_counts(1, "orders", (confirmed as u32, 0));
+}
+
+#[test]
+fn drain_hands_on_scheduled_and_buffered_messages() {
+    let mut cluster = Cluster::start();
+    cluster.nodes[0].peer().declare(1, &Queue::durable("orders"));
+    let mut producer = Producer::on(&cluster, 2);
+    // Those for a queue that does not exist yet stay on their node.
+    for (queue, body) in ["orders", "later"].into_iter().cycle().zip(bodies(0..200)) {
+        schedule(&mut producer.peer, queue, now_ms() + 3_600_000, &body);
+        producer.sent += 1;
+    }
+    cluster.nodes[0].stop();
+    assert_eq!(producer.send("orders", 0..100).answers(), (300, 0));
+    drop(producer);
+    cluster.nodes[2].ctl(&["drain"]);
+    cluster.nodes[2].stop();
+    cluster.nodes[0].start_again();
+    cluster.nodes[1].ctl(&["forget_cluster_node", &name(2)]);
+    let mut home = cluster.nodes[0].peer();
+    home.await_counts(1, "orders", (100, 0));
+    assert_eq!(home.drain(1, "orders"), bodies(0..100));
+    assert_eq!(cluster.nodes[0].ctl(&["list_scheduled", "id", "--count", "1000"]).lines().count(), 200);
+}

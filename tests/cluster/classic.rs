@@ -101,6 +101,16 @@ fn home_node_decides_the_confirm_and_gets_whole_messages() {
     home.send(1, &Method::BasicReject { delivery_tag, requeue: false });
     third.await_counts(1, "dead", (1, 0));
 
+    // Dead letters wait for room in a queue of another node, in order.
+    third.declare(1, &limited("narrow", 2));
+    third.bind(1, "narrow", "amq.direct", "work");
+    let expiring = Properties { expiration: Some("1".into()), ..persistent() };
+    assert_eq!(producer.send_with("work", 0..6, &expiring).answers(), (6, 0));
+    for number in 0..6 {
+        third.await_counts(1, "narrow", (2.min(6 - number), 0));
+        assert_eq!(third.get(1, "narrow", true).unwrap().text(), number.to_string());
+    }
+
     // A limit holds for a lane that was in use before it.
     cluster.nodes[2].ctl(&["set_policy", "two", "^work$", r#"{"max-length":2,"overflow":"reject-publish"}"#]);
     assert_eq!(producer.send("work", 0..5).answers(), (2, 3));

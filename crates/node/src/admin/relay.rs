@@ -99,7 +99,7 @@ impl CallError {
     }
 }
 
-pub(super) fn request<C: Command>(command: &C) -> CallResult<Request> {
+pub(crate) fn request<C: Command>(command: &C) -> CallResult<Request> {
     Ok(Request { is_bulky: C::IS_BULKY, ..Request::new(C::NAME, command)? })
 }
 

@@ -25,6 +25,8 @@ use crate::admin::queues::tracking::ListTracking;
 use crate::admin::relay::{CallError, CallResult, Command, NodeQuery, QueueCommand};
 use crate::admin::{AdminError, Result, listings};
 use crate::broker::Broker;
+use crate::cluster::remote::buffering::HasBuffered;
+use crate::cluster::remote::capacity::MeasureRoom;
 use crate::cluster::remote::mqtt_clients::TakeMqttClients;
 use crate::cluster::requests::format::Request;
 use crate::cluster::requests::{Requests, Transport};
@@ -49,6 +51,8 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_query::<ListSeats>();
     broker.serve_query::<ListSubscribers>();
     broker.serve_command(|broker, ListQueues { vhost }| listings::own_queues(broker, &vhost));
+    broker.serve_command(|broker, command: MeasureRoom| Ok(command.run(broker)));
+    broker.serve_command(|broker, command: HasBuffered| Ok(command.run(broker)));
     broker.serve_command(|broker, ListReplicas| Ok(cluster::own_replicas(broker)));
     broker.serve_command(|broker, Rebalance| Ok(cluster::rebalance_here(broker.services())));
     broker

@@ -1,12 +1,16 @@
 //! Reserves capacity in all queues that messages go to, before they are claimed in their own.
 
+use std::sync::Arc;
+
 use posthouse_model::ids::Seq;
 use posthouse_model::message::record::Record;
 use posthouse_queue::removal::moves::stalled::StallReason;
 use smallvec::SmallVec;
 
-use super::Transfer;
 use super::group::Group;
+use super::{Mode, Transfer};
+use crate::cluster::remote::capacity::Room;
+use crate::queue::handle::QueueHandle;
 
 /// Messages that were taken out of a group, and why they cannot be moved.
 struct Unfit {
@@ -64,26 +68,27 @@ impl Transfer<'_> {
                 self.end_reservations(group, &reserved);
                 return Err(Unfit::take(group, StallReason::NoLeader, |_, _| true));
             }
-            let is_led = self.mover.leader_of(&queue).is_some();
+            let room = self.room_on_leader(&queue);
             let mut state = queue.lock();
             if state.deleted {
                 continue;
             }
             any = true;
-            if is_led {
-                // Its leader accepts them regardless of limits.
-                continue;
+            match room {
+                Some(room) => refused.extend(first_beyond(room, group)),
+                None => state.machine.refuse(group.builder.bytes(), group.builder.count(), &mut refused),
             }
-            state.machine.refuse(group.builder.bytes(), group.builder.count(), &mut refused);
             let Some(&first) = refused.first() else {
-                if state.machine.settings().refuses() {
+                if room.is_none() && state.machine.settings().refuses() {
                     self.reserved.reserve(&queue, &mut state.machine, group.capacity());
                     reserved.push(at);
                 }
                 continue;
             };
-            let is_too_large =
-                |record: &Record<'_>| state.machine.is_too_small_for(record.body().len() as u64);
+            let is_too_large = |record: &Record<'_>| {
+                let bytes = record.body().len() as u64;
+                room.map_or_else(|| state.machine.is_too_small_for(bytes), |room| bytes > room.max_body_bytes)
+            };
             // Messages that can never fit must not hold up the others for ever.
             let too_large: Vec<bool> = group.messages().map(|(_, record, _)| is_too_large(&record)).collect();
             drop(state);
@@ -103,7 +108,24 @@ impl Transfer<'_> {
             // All targets were deleted a moment ago: the messages are routed again.
             return Err(Unfit::take(group, StallReason::NoPlace, |_, _| true));
         }
+        for (queue, _) in &group.targets {
+            self.rooms.entry(queue.id).and_modify(|room| room.take_up(group.capacity()));
+        }
         Ok(())
+    }
+
+    /// The room in a queue that is reached through a lane. Nothing is reserved there: its leader takes what was found
+    /// to fit, even if publishers have filled the queue since.
+    fn room_on_leader(&mut self, queue: &Arc<QueueHandle>) -> Option<Room> {
+        let (shards, vhost) = self.mover.led(queue)?;
+        Some(*self.rooms.entry(queue.id).or_insert_with(|| {
+            // Full queues of different nodes could wait for each other's dead letters for ever.
+            let refuses = self.source.lock().machine.settings().refuses();
+            let may_be_cycle = refuses
+                && matches!(self.mode, Mode::DeadLetters(_))
+                && vhost.settings_at_leader(queue).dead_letter_exchange.is_some();
+            if may_be_cycle { Room::UNLIMITED } else { shards.room_in(vhost, queue) }
+        }))
     }
 
     /// Ends the reservations for a group in some of its queues.
@@ -120,4 +142,15 @@ impl Transfer<'_> {
             self.stay(first, last, group.reason, obstacle);
         }
     }
+}
+
+/// The position of a group's first message that does not fit.
+fn first_beyond(room: Room, group: &Group) -> Option<u32> {
+    let mut capacity = room.capacity();
+    (0..).zip(group.messages()).find_map(|(position, (_, record, _))| {
+        let bytes = record.body().len() as u64;
+        let fits = capacity.has_place_for(bytes);
+        capacity.take_up(bytes);
+        (!fits).then_some(position)
+    })
 }

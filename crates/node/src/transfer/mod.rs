@@ -15,12 +15,14 @@ use posthouse_model::message::props::{HeaderView, has_expiration};
 use posthouse_model::message::record::{
     FLAG_DELIVERY_TIME, FLAG_EXPIRES, FLAG_MAYBE_DELIVERED, FLAG_MOVED, FLAG_PERSISTENT, stamp,
 };
+use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::removal::moves::Run;
 use posthouse_queue::removal::moves::stalled::{Line, StallReason};
 use posthouse_queue::removal::removed::Reason;
 use smallvec::SmallVec;
 
 use crate::cluster::of_cluster::OfCluster;
+use crate::cluster::remote::capacity::Room;
 use crate::cluster::remote::{Shard, Shards};
 use crate::cluster::replicated::groups::Leadership;
 use crate::cluster::shared::Definitions;
@@ -70,6 +72,20 @@ impl<'a> Mover<'a> {
     /// The shard of a replicated queue or of another node's, if its messages must go through a lane.
     fn leader_of(self, queue: &QueueHandle) -> Option<Arc<Shard>> {
         self.shards.get()?.leader_of(queue)
+    }
+
+    /// The shards and the virtual host of a queue whose messages must go through a lane.
+    fn led(self, queue: &QueueHandle) -> Option<(&'a Shards, Arc<VirtualHost>)> {
+        self.leader_of(queue)?;
+        self.shards.get().zip(self.vhosts.get(&queue.definition.vhost).ok())
+    }
+
+    /// How much may enter a queue now. Blocks briefly if another node knows that.
+    fn capacity_of(self, queue: &Arc<QueueHandle>) -> Capacity {
+        match self.led(queue) {
+            Some((shards, vhost)) => shards.room_in(vhost, queue).capacity(),
+            None => queue.lock().machine.capacity(),
+        }
     }
 
     /// This node's leadership of a queue, if that is replicated in a cluster and led here.
@@ -146,6 +162,8 @@ pub(crate) struct Transfer<'a> {
     /// delivered.
     before_start: SmallVec<[Seq; 1]>,
     reserved: Reservations,
+    /// What is left of the room that leaders have reported.
+    rooms: BTreeMap<QueueId, Room>,
     /// This queue takes messages although it is full, because as many are moved out of it.
     exchanged_with: Option<QueueId>,
     effects: Effects<'static>,
@@ -181,6 +199,7 @@ impl<'a> Transfer<'a> {
             now_ms,
             before_start,
             reserved: Reservations::default(),
+            rooms: BTreeMap::new(),
             exchanged_with: None,
             effects: Effects::default(),
             compared: None,
@@ -355,13 +374,17 @@ pub(crate) fn finish(services: &Services, queue: &Arc<QueueHandle>, durable: Lsn
 
 /// Notifies `waiting` when a queue has capacity for a message with `body_bytes`; at once if the queue is gone.
 fn await_capacity_of(
+    mover: Mover<'_>,
     vhost: &VirtualHost,
     target: QueueId,
     body_bytes: u64,
     waiting: impl AwaitsCapacity + 'static,
 ) {
     match vhost.queue_by_id(target) {
-        Some(target) => await_capacity(&target, body_bytes, waiting),
+        Some(target) => match mover.led(&target) {
+            Some((shards, vhost)) => shards.await_room(vhost, &target, body_bytes, waiting),
+            None => await_capacity(&target, body_bytes, waiting),
+        },
         None => waiting.has_capacity(target),
     }
 }

@@ -74,7 +74,11 @@ impl Broker {
         when: DeleteIf,
         client: Option<&Client>,
     ) -> Removed {
-        let Some(call) = self.leader_call(vhost, queue) else {
+        // Whether a queue of this node is empty depends on the buffers of the others.
+        let needs_others = when.empty && self.stores(&queue.definition) && queue.definition.owner.is_none();
+        let call_here =
+            || Some(LeaderCall::new(self.requests.get()?, &self.vhost(vhost.name()).ok()?, queue));
+        let Some(call) = self.leader_call(vhost, queue).or_else(|| needs_others.then(call_here)?) else {
             return Reply::ready(self.remove_queue(vhost, queue, when));
         };
         let (DeleteIf { unused, empty }, user) = (when, events::actor().map(|user| user.to_string()));

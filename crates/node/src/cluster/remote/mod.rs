@@ -9,6 +9,7 @@
 mod barriers;
 mod batches;
 pub(crate) mod buffering;
+pub(crate) mod capacity;
 pub(crate) mod deleted;
 pub(crate) mod deliver;
 mod entering;
@@ -40,6 +41,7 @@ use tracing::warn;
 
 use crate::broker::Broker;
 use crate::cluster::nodes::NodeNumber;
+use crate::cluster::requests::Requests;
 use crate::queue::handle::QueueHandle;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use barriers::Barrier;
@@ -93,6 +95,8 @@ pub struct Shards {
     /// The shard of this node.
     here: Arc<Shard>,
     pub(crate) buffers: Buffers,
+    requests: Option<Arc<Requests>>,
+    polled: capacity::Polled,
     /// Shards by replication group.
     groups: BTreeMap<u16, Arc<Shard>>,
     /// Absent unless MQTT is enabled.

@@ -43,6 +43,8 @@ impl Shards {
             nodes: RwLock::new(HashMap::from([(own.0, here.clone())])),
             here,
             buffers,
+            requests: broker.requests.get().cloned(),
+            polled: Arc::default(),
             groups: groups
                 .map(|(group, receiver)| (group, Shard::new((own, wire), group, None, receiver)))
                 .collect(),

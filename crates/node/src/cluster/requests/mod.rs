@@ -94,6 +94,11 @@ impl Requests {
         (&mut reply).now_or_never().map_or(reply, Reply::ready)
     }
 
+    /// Runs a future that nobody waits for.
+    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(work);
+    }
+
     /// Has a node carry out a request. That may be this node.
     pub(crate) async fn call(
         &self,

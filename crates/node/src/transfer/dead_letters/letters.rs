@@ -66,7 +66,7 @@ pub(super) fn move_some(
             Some((target, Capacity { messages, ..Capacity::UNLIMITED }))
         }
         (Line::Behind(target), None) => {
-            let capacity = vhost.queue_by_id(target).map(|target| target.lock().machine.capacity());
+            let capacity = vhost.queue_by_id(target).map(|target| mover.capacity_of(&target));
             capacity.map(|capacity| (target, capacity))
         }
         (Line::New | Line::Apart, _) => None,

@@ -208,7 +208,7 @@ impl Worker {
     ) {
         let Ok(vhost) = mover.vhosts.get(&queue.definition.vhost) else { return };
         let waiting = mover.services.dead_letters().waiting(queue);
-        transfer::await_capacity_of(&vhost, target, body_bytes, waiting);
+        transfer::await_capacity_of(mover, &vhost, target, body_bytes, waiting);
     }
 
     /// Moves some of the first dead letters in a line of a queue.

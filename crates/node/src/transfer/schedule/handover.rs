@@ -151,7 +151,7 @@ impl<'a> Handover<'a> {
                 }
             }
         }
-        await_capacities(vhost, schedule, from, full);
+        await_capacities(mover, vhost, schedule, from, full);
         until
     }
 
@@ -276,10 +276,16 @@ fn put_back(
 }
 
 /// Requests notifications when queues have capacity for the first messages that wait for them.
-fn await_capacities(vhost: &VirtualHost, schedule: &Arc<Schedule>, from: Line, full: Vec<(QueueId, u64)>) {
+fn await_capacities(
+    mover: Mover<'_>,
+    vhost: &VirtualHost,
+    schedule: &Arc<Schedule>,
+    from: Line,
+    full: Vec<(QueueId, u64)>,
+) {
     let await_one = |queue, body_bytes| {
         let waiting = WaitingMessages(Arc::downgrade(schedule));
-        transfer::await_capacity_of(vhost, queue, body_bytes, waiting);
+        transfer::await_capacity_of(mover, vhost, queue, body_bytes, waiting);
     };
     if let Line::Behind(queue) = from
         && full.iter().all(|&(other, _)| other != queue)

@@ -104,8 +104,7 @@ impl Worker {
                 }
                 Step::GoOn(queue) => {
                     let target = vhost.queue_by_id(queue);
-                    let capacity =
-                        target.map_or(Capacity::UNLIMITED, |target| target.lock().machine.capacity());
+                    let capacity = target.map_or(Capacity::UNLIMITED, |target| mover.capacity_of(&target));
                     let most = capacity.messages.clamp(1, HANDED_OVER_MAX as u64) as usize;
                     let first = schedule.agenda.lock().take_line(queue, most);
                     self.hand_over(mover, &vhost, schedule, (Line::Behind(queue), capacity), now_ms, &first)

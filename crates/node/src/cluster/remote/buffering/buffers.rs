@@ -7,7 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::queue_settings::{Overflow, QueueSettings};
 use posthouse_model::sync::Mutex;
+use serde::{Deserialize, Serialize};
 
+use crate::admin::relay::Command;
+use crate::broker::Broker;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::remote::{Shard, Shards};
 use crate::cluster::shared::replies;
@@ -119,6 +122,25 @@ pub(super) fn next_seq(proxy: &QueueHandle) -> Seq {
 fn messages_in(proxy: &QueueHandle) -> u64 {
     let state = proxy.lock();
     state.machine.ready() + state.machine.delayed()
+}
+
+/// Returns whether a node has buffered messages for the queue with this id.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HasBuffered(pub(crate) u64);
+
+impl Command for HasBuffered {
+    const NAME: &str = "has_buffered";
+    const IS_BULKY: bool = false;
+    type Output = bool;
+}
+
+impl HasBuffered {
+    pub(crate) fn run(self, broker: &Broker) -> bool {
+        broker
+            .vhosts()
+            .queue_by_id(QueueId(self.0))
+            .is_some_and(|queue| queue.is_proxy && messages_in(&queue) > 0)
+    }
 }
 
 impl Shards {

@@ -29,7 +29,7 @@ use crate::broker::Broker;
 use crate::broker::condition::Minority;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::protocol_8::forwarding::Forwarder;
-pub(crate) use buffers::Buffers;
+pub(crate) use buffers::{Buffers, HasBuffered};
 use buffers::{Destination, next_seq};
 pub(crate) use draining::Copies;
 use majority::Majority;

@@ -1,0 +1,145 @@
+//! Asks a queue's leader how much it can take. Dead letters, scheduled messages and moves enter all their queues or
+//! none, so they cannot be refused like publishes: they ask first, and stay where they are while a queue is full.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use posthouse_model::ids::QueueId;
+use posthouse_model::sync::Mutex;
+use posthouse_queue::admission::limits::Capacity;
+use serde::{Deserialize, Serialize};
+
+use super::{Shard, Shards};
+use crate::admin::relay::{Command, SURVEY_TIME, request};
+use crate::broker::Broker;
+use crate::cluster::requests::format::decode;
+use crate::cluster::requests::{Backoff, Requests};
+use crate::queue::capacity::AwaitsCapacity;
+use crate::queue::handle::QueueHandle;
+use crate::vhost::VirtualHost;
+
+/// The queues whose leaders are being polled, each with the identity of its waiter.
+pub(super) type Polled = Arc<Mutex<HashSet<(QueueId, usize)>>>;
+
+/// How much may enter a queue now.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Room {
+    messages: u64,
+    bytes: u64,
+    /// A larger body would not fit into the empty queue either.
+    pub(crate) max_body_bytes: u64,
+}
+
+impl Room {
+    pub(crate) const UNLIMITED: Self = Self { messages: u64::MAX, bytes: u64::MAX, max_body_bytes: u64::MAX };
+
+    fn of(queue: &QueueHandle) -> Self {
+        let state = queue.lock();
+        let (Capacity { messages, bytes }, settings) = (state.machine.capacity(), state.machine.settings());
+        let max_bytes = settings.max_length_bytes.filter(|_| settings.refuses() && !queue.is_proxy);
+        Self { messages, bytes, max_body_bytes: max_bytes.unwrap_or(u64::MAX) }
+    }
+
+    pub(crate) fn capacity(self) -> Capacity {
+        Capacity { messages: self.messages, bytes: self.bytes }
+    }
+
+    /// Deducts messages that are about to enter.
+    pub(crate) fn take_up(&mut self, Capacity { messages, bytes }: Capacity) {
+        (self.messages, self.bytes) =
+            (self.messages.saturating_sub(messages), self.bytes.saturating_sub(bytes));
+    }
+}
+
+/// Returns the room in the queue with this id.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct MeasureRoom(u64);
+
+impl Command for MeasureRoom {
+    const NAME: &str = "measure_room";
+    const IS_BULKY: bool = false;
+    type Output = Room;
+}
+
+impl MeasureRoom {
+    pub(crate) fn run(self, broker: &Broker) -> Room {
+        broker.vhosts().queue_by_id(QueueId(self.0)).map_or(Room::UNLIMITED, |queue| Room::of(&queue))
+    }
+}
+
+/// A queue that is reached through a lane.
+#[derive(Clone)]
+struct LedQueue {
+    requests: Arc<Requests>,
+    shard: Arc<Shard>,
+    vhost: Arc<VirtualHost>,
+    queue: Arc<QueueHandle>,
+}
+
+impl LedQueue {
+    /// The room on its leader, or in its buffer while that is down. It is unlimited if the leader does not say.
+    async fn room(self) -> Room {
+        let Self { requests, shard, vhost, queue } = self;
+        let (leader, is_open, has_ended) = {
+            let state = shard.lock();
+            (state.leader, state.wants.is_open, state.has_ended)
+        };
+        match leader {
+            _ if has_ended || queue.lock().deleted => Room::UNLIMITED,
+            _ if !is_open || leader == Some(shard.own) => Room::of(&queue),
+            Some(leader) if vhost.settings_at_leader(&queue).refuses() => {
+                let Ok(request) = request(&MeasureRoom(queue.id.0)) else { return Room::UNLIMITED };
+                decode(requests.call(&shard.name(leader), &request, SURVEY_TIME).await)
+                    .unwrap_or(Room::UNLIMITED)
+            }
+            _ => Room::UNLIMITED,
+        }
+    }
+}
+
+impl Shards {
+    fn led_queue(&self, vhost: Arc<VirtualHost>, queue: &Arc<QueueHandle>) -> Option<LedQueue> {
+        Some(LedQueue {
+            requests: self.requests.clone()?,
+            shard: self.lane_to(queue),
+            vhost,
+            queue: queue.clone(),
+        })
+    }
+
+    /// The room in a queue that is reached through a lane. Blocks briefly.
+    pub(crate) fn room_in(&self, vhost: Arc<VirtualHost>, queue: &Arc<QueueHandle>) -> Room {
+        self.led_queue(vhost, queue)
+            .map_or(Room::UNLIMITED, |led| led.requests.clone().begin(led.room()).wait())
+    }
+
+    /// Like [`crate::queue::capacity::await_capacity`], for a queue that is reached through a lane.
+    pub(crate) fn await_room(
+        &self,
+        vhost: Arc<VirtualHost>,
+        queue: &Arc<QueueHandle>,
+        body_bytes: u64,
+        waiting: impl AwaitsCapacity + 'static,
+    ) {
+        let Some(led) = self.led_queue(vhost, queue) else { return waiting.has_capacity(queue.id) };
+        let (polled, key) = (self.polled.clone(), (queue.id, waiting.identity()));
+        if !polled.lock().insert(key) {
+            return;
+        }
+        led.requests.clone().spawn(async move {
+            let mut backoff = Backoff::default();
+            loop {
+                backoff.pause().await;
+                let room = led.clone().room().await;
+                if room.capacity().has_place_for(body_bytes)
+                    || body_bytes > room.max_body_bytes
+                    || waiting.is_gone()
+                {
+                    break;
+                }
+            }
+            polled.lock().remove(&key);
+            waiting.has_capacity(led.queue.id);
+        });
+    }
+}

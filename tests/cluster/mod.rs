@@ -8,6 +8,7 @@ mod converting;
 mod copying;
 mod damage;
 mod deleting;
+mod exchanges;
 mod first_member;
 mod health;
 mod links;

@@ -40,6 +40,7 @@ use crate::store::Store;
 use crate::transfer::Mover;
 use crate::transfer::schedule::ScheduleWaker;
 use crate::vhost::all::VirtualHosts;
+use crate::vhost::claims::Claims;
 use crate::vhost::unknown_arguments::UnknownArguments;
 use crate::workers::Workers;
 
@@ -117,6 +118,8 @@ pub struct Broker {
     pub(crate) shards: OfCluster<Shards>,
     /// Commands for other nodes and from them, in a cluster.
     pub(crate) requests: OfCluster<Arc<Requests>>,
+    /// Grants the use of deduplication windows and histories, in a cluster.
+    pub(crate) exchange_claims: OfCluster<Box<dyn Claims>>,
     /// Set when a starting node has the cluster's definitions, and its replicas run.
     has_joined: OfCluster<()>,
     /// The definitions that all nodes have, in a cluster.
@@ -177,6 +180,7 @@ impl Broker {
             remainders: OfCluster::new(),
             shards: OfCluster::new(),
             requests: OfCluster::new(),
+            exchange_claims: OfCluster::new(),
             has_joined: OfCluster::new(),
             membership: OfCluster::new(),
             shared: OfCluster::new(),
@@ -284,8 +288,8 @@ impl Broker {
 
     /// The parts that move messages between queues.
     pub(crate) fn mover(&self) -> Mover<'_> {
-        let Self { services, vhosts, shards, shared: definitions, workers, .. } = self;
-        Mover { services, vhosts, shards, definitions, workers }
+        let Self { services, vhosts, shards, shared: definitions, exchange_claims, workers, .. } = self;
+        Mover { services, vhosts, shards, definitions, exchange_claims, workers }
     }
 
     /// Open connections.

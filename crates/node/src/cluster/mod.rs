@@ -2,6 +2,7 @@
 //! `posthouse_cluster` provides the connections and protocols.
 
 pub(crate) mod converting;
+mod exchanges;
 pub mod nodes;
 pub(crate) mod of_cluster;
 pub mod protocol_8;

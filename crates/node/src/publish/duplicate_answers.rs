@@ -4,9 +4,13 @@
 //! when the log is on disk up to the first message, and refused when no queue accepted that one. The first message may
 //! still be in this batch, or in that of another connection.
 
+use std::sync::Arc;
+
 use crate::publish::Origin;
 use crate::publish::publishing::Publishing;
 use crate::session::client::Client;
+use crate::session::waker::SessionWaker;
+use crate::vhost::VirtualHost;
 use crate::vhost::deduplication::Awaited;
 
 /// Publishes that were dropped.
@@ -23,6 +27,28 @@ impl Duplicates {
     pub(super) fn note(&mut self, origin: Origin, awaited: Awaited) {
         self.open.push((origin, awaited));
         self.any = true;
+    }
+
+    /// Appends the duplicates of refused messages to `refused`. Returns whether all are decided; if not, `waker` is
+    /// woken.
+    pub(super) fn settle(
+        &mut self,
+        vhost: &VirtualHost,
+        waker: &Arc<SessionWaker>,
+        refused: &mut Vec<Origin>,
+    ) -> bool {
+        let open = &mut self.open;
+        vhost.wait_for(open.iter().flat_map(|(_, awaited)| awaited), waker);
+        open.retain(|(origin, awaited)| {
+            let has_place = |place| awaited.iter().any(|verdict| verdict.has_place() == place);
+            if has_place(Some(false)) {
+                refused.push(*origin);
+                return false;
+            }
+            has_place(None)
+        });
+        // The open duplicates were still undecided when the session registered its waker, so it will be woken.
+        open.is_empty()
     }
 }
 
@@ -45,18 +71,7 @@ impl Publishing {
             return Wait::No;
         }
         std::hint::cold_path();
-        let open = &mut self.duplicates.open;
-        client.vhost.wait_for(open.iter().flat_map(|(_, awaited)| awaited), client.waker());
-        open.retain(|(origin, awaited)| {
-            let has_place = |place| awaited.iter().any(|verdict| verdict.has_place() == place);
-            if has_place(Some(false)) {
-                refused.push(*origin);
-                return false;
-            }
-            has_place(None)
-        });
-        // The open duplicates were still undecided when the session registered its waker, so it will be woken.
-        self.duplicates.any = !open.is_empty();
+        self.duplicates.any = !self.duplicates.settle(&client.vhost, client.waker(), refused);
         if self.duplicates.any { Wait::ForOthers } else { Wait::ForLog }
     }
 

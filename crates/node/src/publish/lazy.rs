@@ -83,6 +83,12 @@ impl LazyPublishing {
         self.0.as_mut()?.resume(client, has_capacity)
     }
 
+    /// See [`Publishing::is_holding`].
+    #[inline]
+    pub fn is_holding(&self) -> bool {
+        self.0.as_ref().is_some_and(|publishing| publishing.is_holding())
+    }
+
     /// See [`Publishing::is_blocked`].
     pub fn is_blocked(&self) -> bool {
         self.0.as_ref().is_some_and(|publishing| publishing.is_blocked())

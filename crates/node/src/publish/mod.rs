@@ -4,10 +4,12 @@
 //! headers, and traces. Behind it a [`Publisher`] gathers messages for their queues and enqueues them, which is also
 //! how the broker publishes messages of its own.
 
+mod claimed;
 pub mod confirms;
 mod duplicate_answers;
 pub mod firehose;
 mod gathering;
+mod held;
 pub mod lazy;
 mod own_messages;
 pub mod publishing;

@@ -12,7 +12,10 @@
 //! 4. gets the confirms to send ([`Publishing::take_answers`]): some publishes were refused, and the others are safe
 //!    once the positions that they need [have passed](crate::broker::Broker::passed). Until then it sleeps
 //!    ([`Client::wake_after`]).
-//! 5. reads no more from the client while it is throttled ([`Publishing::throttle()`], [`Publishing::resume`])
+//! 5. reads no more from the client while it is throttled ([`Publishing::throttle()`], [`Publishing::resume`]),
+//!    or while messages wait for other nodes ([`Publishing::is_holding`])
+
+use std::sync::Arc;
 
 use posthouse_model::errors::{BrokerError, Permission};
 use posthouse_model::ids::QueueId;
@@ -21,6 +24,7 @@ use posthouse_model::name::strip_cr_lf;
 use smallvec::SmallVec;
 
 use crate::publish::duplicate_answers::{Duplicates, Wait};
+use crate::publish::held::HeldMessages;
 use crate::publish::routing::by_exchange::ByExchange;
 use crate::publish::routing::routes::{Route, Routes, route_bytes};
 use crate::publish::routing::special::{HeaderCheck, check_numbered};
@@ -29,7 +33,9 @@ use crate::publish::{Origin, Publisher, SlotId};
 use crate::random::Random;
 use crate::session::client::Client;
 use crate::session::positions::Positions;
+use crate::session::waker::SessionWaker;
 use crate::vhost::activity::Sizes;
+use crate::vhost::deduplication::AcceptedEntry;
 
 pub use crate::publish::routing::routes::{Outcome, RouteId};
 
@@ -53,6 +59,12 @@ pub struct Publishing {
     pub(super) uncounted: u64,
     /// Whether the last message was plain; see [`Self::publish_plain`].
     was_plain: bool,
+    /// Messages that wait for a claim, in a cluster.
+    pub(super) held: Option<Box<HeldMessages>>,
+    /// The number of the last such batch among the session's batches in flight.
+    pub(super) last_held: u64,
+    /// Set in the task that publishes held messages under their claim: their values, which are in flight.
+    pub(super) claimed: Option<Vec<(Origin, AcceptedEntry)>>,
 }
 
 /// Messages that went to no queue, and are not counted in the virtual host yet.
@@ -113,7 +125,12 @@ pub struct Answers {
 impl Publishing {
     /// Creates the state of a client that has published nothing.
     pub fn new(client: &Client) -> Self {
-        let mut publisher = Publisher::new(client.broker.clone(), client.waker().clone());
+        Self::with_waker(client, client.waker().clone())
+    }
+
+    /// Like [`Self::new`], for a task that gets the answers of queues in place of the session.
+    pub(super) fn with_waker(client: &Client, waker: Arc<SessionWaker>) -> Self {
+        let mut publisher = Publisher::new(client.broker.clone(), waker);
         publisher.user = client.identity.number;
         Self {
             publisher,
@@ -127,6 +144,9 @@ impl Publishing {
             by_exchange: ByExchange::default(),
             uncounted: 0,
             was_plain: false,
+            held: None,
+            last_held: 0,
+            claimed: None,
         }
     }
 
@@ -201,7 +221,7 @@ impl Publishing {
         if self.routes.is_full() {
             self.routes.forget();
         }
-        let is_per_message = found.is_per_message || client.vhost.is_traced();
+        let is_per_message = found.is_per_message || client.vhost.is_traced() || self.is_holding();
         let queues = found.queues.len() as u32;
         let route = Route {
             slot: self.slot_for(client, &with_queue(found.queues, also)),
@@ -345,6 +365,16 @@ impl Publishing {
     /// Enqueues the gathered messages.
     pub fn flush(&mut self) {
         self.publisher.flush();
+        if self.is_holding() {
+            self.flush_held();
+        }
+    }
+
+    /// Whether messages wait for other nodes before they are routed. The session must begin nothing that should see
+    /// them in their queues. It is woken with `decided`, and the next [`Self::flush`] ends this.
+    #[inline]
+    pub fn is_holding(&self) -> bool {
+        crate::cluster::IS_BUILT && self.held.is_some()
     }
 
     /// Returns the answers, after all gathered messages were enqueued.
@@ -354,7 +384,7 @@ impl Publishing {
         if wait == Wait::ForOthers {
             return Answers { refused, needs: None };
         }
-        let mut needs = self.publisher.needs();
+        let mut needs = self.needs();
         if wait == Wait::ForLog {
             needs.lsn = client.broker.appended();
         }
@@ -363,7 +393,8 @@ impl Publishing {
 
     /// The positions that must pass until all messages that were enqueued are safe.
     pub fn needs(&self) -> Positions {
-        self.publisher.needs()
+        let needs = self.publisher.needs();
+        Positions { handed: needs.handed.max(self.last_held), ..needs }
     }
 
     /// Returns the refused publishes, after all gathered messages were enqueued, for a channel that must be answered at

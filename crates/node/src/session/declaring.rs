@@ -173,7 +173,7 @@ impl Client {
     }
 
     /// Refuses a binding that the user may neither make nor remove.
-    fn check_binding(&mut self, binding: &BindingRecord) -> Result<(), BrokerError> {
+    pub(super) fn check_binding(&mut self, binding: &BindingRecord) -> Result<(), BrokerError> {
         let BindingRecord { source, destination, routing_key, .. } = binding;
         refuse_default_exchange(source)?;
         let kind = match destination {

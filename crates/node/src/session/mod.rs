@@ -8,6 +8,7 @@ pub mod client;
 pub mod connections;
 pub mod consuming;
 mod declaring;
+pub mod history_claims;
 mod in_flight_batches;
 pub mod logins;
 pub mod positions;

@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 use super::group::{Group, count};
 use super::{Mode, Transfer};
 use crate::vhost::VirtualHost;
+use crate::vhost::claims::Uses;
 use crate::vhost::recent_history::Publication;
 use crate::vhost::routing::{Entry, Traces};
 
@@ -57,15 +58,17 @@ impl Transfer<'_> {
     pub(super) fn enter(&mut self, vhost: &VirtualHost, group: &Group, entering: &mut Vec<Group>) {
         let queues = group.queues();
         let mut open = group.another();
+        let is_persistent =
+            group.targets.iter().any(|(queue, _)| queue.logs(&queue.lock(), group.persistent));
         for ((seq, record, bytes), &traces) in group.messages().zip(&group.traces) {
             match self.enter_one(vhost, seq, &record, (traces, &queues)) {
                 Entry::Enters(into, _) if into.is_empty() => join(&mut self.dropped, seq, seq),
                 Entry::Enters(into, entries) if into.len() == queues.len() => {
-                    self.add_entries(seq, entries);
+                    self.add_entries(seq, entries, is_persistent);
                     open.push(seq, bytes);
                 }
                 Entry::Enters(into, entries) => {
-                    self.add_entries(seq, entries);
+                    self.add_entries(seq, entries, is_persistent);
                     // An exchange dropped it on its way to the others.
                     let mut alone = open.another();
                     alone.targets.retain(|(queue, _)| into.contains(&queue.id));
@@ -88,16 +91,34 @@ impl Transfer<'_> {
         record: &Record<'_>,
         (traces, queues): (Traces, &[QueueId]),
     ) -> Entry {
-        let header = HeaderView::parse(record.header()).ok();
-        let extra_keys = extra_keys(record, record.hidden_keys());
-        let extra_keys: SmallVec<[&str; 4]> = extra_keys.iter().map(String::as_str).collect();
-        let key = String::from_utf8_lossy(record.exchange_and_key().1);
-        let routed = Routed { key: &key, extra_keys: &extra_keys, header, draw: traces.draw() };
         let is_persistent = record.flags() & FLAG_PERSISTENT != 0;
         let (route, header, body) = (record.routes(), record.header(), record.body());
         let publication = Publication { route, is_persistent, header, body };
-        vhost.enter(routed, publication, (traces, queues), self.now_ms, || self.claim_one(seq))
+        with_routed(record, traces, |routed| {
+            vhost.enter(routed, publication, (traces, queues), self.now_ms, || self.claim_one(seq))
+        })
     }
+
+    /// Returns what the messages will use of the exchanges on their way.
+    pub(super) fn uses(&self, vhost: &VirtualHost) -> Uses {
+        let mut uses = Uses::default();
+        for ((_, record, _), &traces) in
+            self.groups.iter().flat_map(|group| group.messages().zip(&group.traces))
+        {
+            let exchange = String::from_utf8_lossy(record.exchange_and_key().0);
+            with_routed(&record, traces, |routed| vhost.add_uses(&exchange, routed, traces, &mut uses));
+        }
+        uses
+    }
+}
+
+/// Calls `route` with what exchanges see of a record.
+fn with_routed<T>(record: &Record<'_>, traces: Traces, route: impl FnOnce(Routed<'_>) -> T) -> T {
+    let header = HeaderView::parse(record.header()).ok();
+    let extra_keys = extra_keys(record, record.hidden_keys());
+    let extra_keys: SmallVec<[&str; 4]> = extra_keys.iter().map(String::as_str).collect();
+    let key = String::from_utf8_lossy(record.exchange_and_key().1);
+    route(Routed { key: &key, extra_keys: &extra_keys, header, draw: traces.draw() })
 }
 
 /// The keys that a message is routed by beside its routing key: those of the `CC` header, and those that a `BCC` header

@@ -1,7 +1,9 @@
 //! Moves messages that exchanges compare: deduplication exchanges learn the result for each, and their notes are logged
-//! in one record with the move.
+//! in one record with the move. In a cluster the transfer holds a claim, whose end remembers the values.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
@@ -11,9 +13,14 @@ use super::Transfer;
 use super::commit::Logged;
 use super::group::Group;
 use crate::cluster::replicated::recorder::{Places, Recorder};
+use crate::session::positions::Positions;
 use crate::session::waker::SessionWaker;
 use crate::vhost::VirtualHost;
-use crate::vhost::deduplication::{EntriesOfBatch, EntriesOfMessage, Fate};
+use crate::vhost::claims::Claim;
+use crate::vhost::deduplication::{AcceptedEntry, EntriesOfBatch, EntriesOfMessage, Fate};
+
+/// How often a transfer that waits for its claim checks whether the broker is stopping.
+const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Deduplication entries of the messages of a transfer, until it is decided.
 #[derive(Debug)]
@@ -22,6 +29,15 @@ pub(super) struct Compared<'a> {
     entries: EntriesOfBatch,
     /// Sessions to notify: they wait for the result of these messages.
     decided: Vec<Arc<SessionWaker>>,
+    /// Takes the place of `entries` in a cluster.
+    claimed: Option<ClaimedEntries>,
+}
+
+#[derive(Debug)]
+struct ClaimedEntries {
+    claim: Box<dyn Claim>,
+    unmoved: BTreeMap<Seq, Vec<AcceptedEntry>>,
+    moved: Vec<AcceptedEntry>,
 }
 
 impl<'a> Compared<'a> {
@@ -34,20 +50,52 @@ impl<'a> Transfer<'a> {
     /// Prepares the transfer for messages that exchanges of a virtual host may record.
     pub(crate) fn entering(self, vhost: &'a VirtualHost) -> Self {
         let (entries, decided) = Default::default();
-        Self { compared: Some(Compared { vhost, entries, decided }), ..self }
+        Self { compared: Some(Compared { vhost, entries, decided, claimed: None }), ..self }
+    }
+
+    /// In a cluster, waits for the claim on what the messages will use of exchanges. If the broker stops first, the
+    /// messages stay in their queue.
+    pub(super) fn claim_exchanges(&mut self) {
+        let vhost = self.compared.as_ref().map(Compared::vhost);
+        let Some((claims, vhost)) = self.mover.exchange_claims.get().zip(vhost) else { return };
+        let uses = self.uses(vhost);
+        let Some(compared) = self.compared.as_mut().filter(|_| !uses.is_empty()) else { return };
+        let (mut reply, waker) = (claims.claim(vhost.name(), uses), Arc::default());
+        let claim = loop {
+            if let Some(claim) = reply.check(&waker) {
+                break claim;
+            }
+            if !waker.wait_at_most(INTERVAL) && self.mover.workers.are_stopping() {
+                return self.groups.clear();
+            }
+        };
+        compared.claimed = Some(ClaimedEntries { claim, unmoved: BTreeMap::new(), moved: Vec::new() });
     }
 
     /// Adds the deduplication entries of a message that is about to enter its targets.
-    pub(super) fn add_entries(&mut self, seq: Seq, entries: EntriesOfMessage) {
-        if let Some(compared) = &mut self.compared {
-            compared.entries.push(seq, entries);
+    pub(super) fn add_entries(&mut self, seq: Seq, entries: EntriesOfMessage, is_persistent: bool) {
+        match &mut self.compared {
+            Some(Compared { claimed: Some(claimed), .. }) => {
+                let entries = entries.into_iter().map(|entry| AcceptedEntry { entry, is_persistent });
+                claimed.unmoved.insert(seq, entries.collect());
+            }
+            Some(compared) => compared.entries.push(seq, entries),
+            None => {}
         }
     }
 
-    /// Makes exchanges forget messages that were not moved. Returns the sessions to notify.
+    /// Makes exchanges forget messages that were not moved, and finishes the claim. Returns the sessions to notify.
     pub(super) fn forget_unmoved(&mut self) -> Vec<Arc<SessionWaker>> {
         self.settle_entries(|_| Fate::Refused, false);
-        self.compared.take().map(|compared| compared.decided).unwrap_or_default()
+        let Some(Compared { vhost, decided, claimed, .. }) = self.compared.take() else { return Vec::new() };
+        if let Some(ClaimedEntries { claim, unmoved, moved }) = claimed {
+            let unmoved: Vec<_> = unmoved.into_values().flatten().map(|value| value.entry).collect();
+            vhost.forget_entries(&unmoved);
+            // Other nodes have answered for their queues already.
+            let lsn = self.mover.services.wal().map_or(0, |wal| wal.appended());
+            drop(claim.finish(moved, Positions { lsn, ..Positions::default() }));
+        }
+        decided
     }
 
     fn settle_entries(&mut self, fate: impl Fn(Seq) -> Fate, is_logged: bool) -> Vec<(QueueId, Note)> {
@@ -66,6 +114,10 @@ impl<'a> Transfer<'a> {
         entered: &Places,
         recorder: Option<&mut Recorder<'_>>,
     ) -> Logged {
+        if let Some(Compared { claimed: Some(claimed), .. }) = &mut self.compared {
+            let moved = group.ranges.iter().flat_map(|&(first, last)| first..=last);
+            claimed.moved.extend(moved.filter_map(|seq| claimed.unmoved.remove(&seq)).flatten());
+        }
         let notes = match &self.compared {
             Some(compared) if !compared.entries.is_empty() => {
                 let mut moved = group.ranges.clone();

@@ -32,6 +32,7 @@ use crate::queue::services::Services;
 use crate::queue::update::{Effects, update};
 use crate::vhost::VirtualHost;
 use crate::vhost::all::VirtualHosts;
+use crate::vhost::claims::Claims;
 use crate::workers::Workers;
 
 pub(crate) use claim::extra_keys;
@@ -59,6 +60,8 @@ pub(crate) struct Mover<'a> {
     pub(crate) shards: &'a OfCluster<Shards>,
     /// The definitions that all nodes have, in a cluster.
     pub(crate) definitions: &'a OfCluster<Weak<Definitions>>,
+    /// Grants the use of deduplication windows and histories, in a cluster.
+    pub(crate) exchange_claims: &'a OfCluster<Box<dyn Claims>>,
     /// A stop ends the wait for a leader.
     pub(crate) workers: &'a Workers,
 }
@@ -302,6 +305,7 @@ impl<'a> Transfer<'a> {
     pub(crate) fn commit_listing(mut self) -> Outcome {
         let services = self.mover.services;
         let mut entering = Vec::new();
+        self.claim_exchanges();
         while let Some(mut group) = self.groups.pop_front() {
             self.make_fit(&mut group);
             let vhost = self.compared.as_ref().map(Compared::vhost);

@@ -2,8 +2,9 @@
 //!
 //! The window of an exchange is bounded in number, by its argument. Windows of durable exchanges with
 //! `x-cache-persistence` of `disk` are also in the log, each value in one record with its message, and in every
-//! checkpoint. There such an exchange is a queue without messages.
+//! checkpoint. There such an exchange is a queue without messages. In a cluster a value is logged after its message.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use hashbrown::HashMap;
@@ -12,6 +13,7 @@ use posthouse_model::exchange::arguments::{ExchangeArguments, WindowLimits};
 use posthouse_model::ids::{Lsn, QueueId};
 use posthouse_model::name::Name;
 use posthouse_model::sync::MutexGuard;
+use posthouse_queue::admission::deduplication_window::shared::{SafeValue, Through};
 use posthouse_queue::admission::deduplication_window::{DeduplicationWindow, Stamp};
 use posthouse_queue::notes::Note;
 use posthouse_queue::topology::ExchangeRecord;
@@ -23,6 +25,7 @@ use tracing::error;
 
 use crate::session::waker::SessionWaker;
 use crate::vhost::VirtualHost;
+use crate::vhost::cursors::Cursors;
 
 /// The deduplication windows of a virtual host, by exchange.
 #[derive(Debug, Default)]
@@ -40,6 +43,8 @@ struct WindowOfExchange {
     id: Option<QueueId>,
     /// Undecided messages of which there are duplicates.
     awaited: HashMap<Stamp, Arc<Verdict>, foldhash::fast::RandomState>,
+    /// What the other nodes of a cluster have.
+    cursors: Cursors,
 }
 
 /// Whether an undecided message has entered a queue, once that is known. Its duplicates are answered accordingly.
@@ -75,6 +80,14 @@ pub struct WindowEntry {
     exchange: Name,
     value: u128,
     stamp: Stamp,
+}
+
+/// A value that is remembered in a cluster once its message is safe.
+#[derive(Debug)]
+pub(crate) struct AcceptedEntry {
+    pub(crate) entry: WindowEntry,
+    /// Whether the message survives a restart.
+    pub(crate) is_persistent: bool,
 }
 
 /// The values of one message, by exchange.
@@ -153,6 +166,65 @@ impl WindowsByExchange {
             delivery_times: Vec::new(),
         })
         .collect()
+    }
+}
+
+/// What a cluster needs to keep the windows of its nodes alike.
+impl WindowsByExchange {
+    /// Creates an exchange's window, unless it has one.
+    pub(crate) fn open(&mut self, exchange: &Name) {
+        self.by_exchange.entry(exchange.clone()).or_default();
+    }
+
+    /// An exchange's window.
+    pub(crate) fn of(&self, exchange: &Name) -> Option<&DeduplicationWindow> {
+        self.by_exchange.get(exchange).map(|known| &known.values)
+    }
+
+    /// An exchange's window, and its id if the log has it.
+    pub(crate) fn with_id(&mut self, exchange: &Name) -> Option<(&mut DeduplicationWindow, Option<QueueId>)> {
+        self.by_exchange.get_mut(exchange).map(|known| (&mut known.values, known.id))
+    }
+
+    /// See [`DeduplicationWindow::has_safe`].
+    pub(crate) fn has_safe(&self, exchange: &Name, value: u128, until_ms: u64) -> bool {
+        self.of(exchange).is_some_and(|window| window.has_safe(value, until_ms))
+    }
+
+    /// The values of accepted messages by exchange, without those that were evicted meanwhile.
+    pub(crate) fn values_of(&self, accepted: &[AcceptedEntry]) -> BTreeMap<Name, Vec<SafeValue>> {
+        let mut values = BTreeMap::<_, Vec<_>>::new();
+        for AcceptedEntry { entry, is_persistent } in accepted {
+            let window = self.of(&entry.exchange);
+            if let Some(until_ms) = window.and_then(|window| window.until_ms(entry.value, entry.stamp)) {
+                let safe = SafeValue { value: entry.value, until_ms, is_persistent: *is_persistent };
+                values.entry(entry.exchange.clone()).or_default().push(safe);
+            }
+        }
+        values
+    }
+
+    /// Lets the duplicates of accepted messages be confirmed. Returns the sessions to notify.
+    pub(crate) fn decide_accepted(&mut self, accepted: &[AcceptedEntry]) -> Vec<Arc<SessionWaker>> {
+        for AcceptedEntry { entry, .. } in accepted {
+            if let Some(known) = self.by_exchange.get_mut(&entry.exchange) {
+                known.decide(entry.stamp, true);
+            }
+        }
+        self.take_waiting()
+    }
+
+    /// The oldest safe values that were published through this node, and that another has not acknowledged.
+    pub(crate) fn unsent(&mut self, exchange: &Name, node: &Name, max_values: usize) -> Vec<SafeValue> {
+        let Some(known) = self.by_exchange.get_mut(exchange) else { return Vec::new() };
+        known.cursors.read(node, |from| known.values.safe_values(from, Through::ThisNode, max_values))
+    }
+
+    /// Records that a node has the last result of [`Self::unsent`].
+    pub(crate) fn acknowledge(&mut self, exchange: &Name, node: &Name) {
+        if let Some(known) = self.by_exchange.get_mut(exchange) {
+            known.cursors.acknowledge(node);
+        }
     }
 }
 

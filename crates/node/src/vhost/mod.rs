@@ -3,6 +3,8 @@
 pub mod activity;
 pub mod all;
 pub(crate) mod apply_policies;
+pub(crate) mod claims;
+mod cursors;
 pub mod deduplication;
 mod exchanges;
 pub mod metadata;
@@ -195,6 +197,11 @@ impl VirtualHost {
         if awaited.any(|verdict| verdict.has_place().is_none()) {
             all.wait(waker);
         }
+    }
+
+    /// The histories of its exchanges.
+    pub(crate) fn histories(&self) -> MutexGuard<'_, Histories> {
+        self.histories.lock()
     }
 
     /// The history of an exchange, oldest first. Called while the virtual host is being changed.

@@ -9,6 +9,11 @@ use hashbrown::HashMap;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::message::record::FLAG_PERSISTENT;
 use posthouse_model::name::Name;
+use serde::{Deserialize, Serialize};
+
+use crate::clock::now_ns;
+use crate::random::Random;
+use crate::vhost::cursors::Cursors;
 
 /// Limit of the bytes in one exchange's history: the oldest messages are removed before their number is reached.
 pub const MAX_BYTES: usize = 16 << 20;
@@ -26,26 +31,60 @@ pub struct Publication<'a> {
     pub body: &'a [u8],
 }
 
+impl Publication<'_> {
+    /// Copies it for a history.
+    pub(crate) fn to_kept(self) -> Kept {
+        let Self { route, is_persistent, header, body } = self;
+        let mut builder = ChunkBuilder::default();
+        builder.push(if is_persistent { FLAG_PERSISTENT } else { 0 }, 0, route, header, body);
+        Arc::new(builder.finish())
+    }
+}
+
 /// A message in a history: a chunk of one record.
 pub type Kept = Arc<Chunk>;
+
+/// Identifies a message in a history, and orders it alike on all nodes of a cluster.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Rank {
+    /// Nanoseconds since the Unix epoch, but later than all messages that its node knew, whatever the clocks say.
+    time_ns: u64,
+    /// Distinguishes the histories of nodes and of their runs.
+    author: u64,
+}
+
+/// A message with its rank.
+#[derive(Clone, Debug)]
+pub(crate) struct Recorded {
+    pub(crate) rank: Rank,
+    pub(crate) message: Kept,
+}
 
 /// The histories of a virtual host by exchange.
 #[derive(Debug, Default)]
 pub(crate) struct Histories(HashMap<Name, History, foldhash::quality::RandomState>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct History {
-    messages: VecDeque<Kept>,
+    /// In the order of their ranks.
+    messages: VecDeque<Recorded>,
     bytes: usize,
+    /// The lowest rank that this node's next message may have.
+    next: Rank,
+    cursors: Cursors,
+}
+
+impl Default for History {
+    fn default() -> Self {
+        let next = Rank { time_ns: 0, author: Random::seeded().next_number() };
+        Self { messages: VecDeque::new(), bytes: 0, next, cursors: Cursors::default() }
+    }
 }
 
 impl Histories {
     /// Adds a message to the histories of these exchanges, each with its limit of messages.
     pub(crate) fn add(&mut self, exchanges: &[(Name, u64)], message: Publication<'_>) {
-        let Publication { route, is_persistent, header, body } = message;
-        let mut builder = ChunkBuilder::default();
-        builder.push(if is_persistent { FLAG_PERSISTENT } else { 0 }, 0, route, header, body);
-        let kept = Arc::new(builder.finish());
+        let kept = message.to_kept();
         for (exchange, length) in exchanges {
             self.0.entry(exchange.clone()).or_default().push(kept.clone(), *length);
         }
@@ -53,7 +92,36 @@ impl Histories {
 
     /// The messages of an exchange, oldest first.
     pub(crate) fn of(&self, exchange: &str) -> Vec<Kept> {
+        self.recorded(exchange).into_iter().map(|recorded| recorded.message).collect()
+    }
+
+    /// Like [`Self::of`], with their ranks.
+    pub(crate) fn recorded(&self, exchange: &str) -> Vec<Recorded> {
         self.0.get(exchange).map(|history| history.messages.iter().cloned().collect()).unwrap_or_default()
+    }
+
+    /// Adds the messages of another node that are not here yet.
+    pub(crate) fn merge(&mut self, exchange: &Name, length: u64, messages: Vec<Recorded>) {
+        let history = self.0.entry(exchange.clone()).or_default();
+        messages.into_iter().for_each(|recorded| history.insert(recorded, length));
+    }
+
+    /// The messages that were published through this node, and that another has not acknowledged.
+    pub(crate) fn unsent(&mut self, exchange: &Name, node: &Name) -> Vec<Recorded> {
+        let Some(History { messages, next, cursors, .. }) = self.0.get_mut(exchange) else {
+            return Vec::new();
+        };
+        cursors.read(node, |from| {
+            let newer = messages.range(messages.partition_point(|recorded| recorded.rank.time_ns < from)..);
+            (newer.filter(|recorded| recorded.rank.author == next.author).cloned().collect(), next.time_ns)
+        })
+    }
+
+    /// Records that a node has the last result of [`Self::unsent`].
+    pub(crate) fn acknowledge(&mut self, exchange: &Name, node: &Name) {
+        if let Some(history) = self.0.get_mut(exchange) {
+            history.cursors.acknowledge(node);
+        }
     }
 
     /// Removes the histories of deleted exchanges.
@@ -64,11 +132,20 @@ impl Histories {
 
 impl History {
     fn push(&mut self, message: Kept, length: u64) {
-        self.bytes += message.memory_bytes();
-        self.messages.push_back(message);
+        let rank = Rank { time_ns: self.next.time_ns.max(now_ns()), ..self.next };
+        self.insert(Recorded { rank, message }, length);
+    }
+
+    fn insert(&mut self, recorded: Recorded, length: u64) {
+        let Err(place) = self.messages.binary_search_by_key(&recorded.rank, |known| known.rank) else {
+            return;
+        };
+        self.next.time_ns = self.next.time_ns.max(recorded.rank.time_ns.saturating_add(1));
+        self.bytes += recorded.message.memory_bytes();
+        self.messages.insert(place, recorded);
         while self.messages.len() as u64 > length || self.bytes > MAX_BYTES {
             let Some(oldest) = self.messages.pop_front() else { return };
-            self.bytes -= oldest.memory_bytes();
+            self.bytes -= oldest.message.memory_bytes();
         }
     }
 }
@@ -103,6 +180,20 @@ mod tests {
         histories.retain(|exchange| exchange == "b");
         assert!(histories.of("a").is_empty());
         assert_eq!(histories.of("b").len(), 2);
+    }
+
+    #[test]
+    fn message_follows_those_of_a_node_whose_clock_is_ahead() {
+        let (mut histories, exchange, node) =
+            (Histories::default(), Name::truncated("a"), Name::truncated("n"));
+        let ahead =
+            Recorded { rank: Rank { time_ns: u64::MAX / 2, author: 1 }, message: message(b"1").to_kept() };
+        histories.merge(&exchange, 5, vec![ahead.clone(), ahead]);
+        histories.add(&[(exchange.clone(), 5)], message(b"2"));
+        assert_eq!(bodies(&histories, "a"), [b"1", b"2"]);
+        assert_eq!([(); 2].map(|()| histories.unsent(&exchange, &node).len()), [1, 1]);
+        histories.acknowledge(&exchange, &node);
+        assert!(histories.unsent(&exchange, &node).is_empty());
     }
 
     #[test]

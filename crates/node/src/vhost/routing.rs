@@ -10,6 +10,7 @@ use posthouse_queue::topology::{RouteResult, Routed};
 use smallvec::SmallVec;
 
 use crate::monitoring::tail::Tails;
+use crate::vhost::claims::Uses;
 use crate::vhost::deduplication::{Compared, Comparison, EntriesOfMessage, WouldCompare};
 use crate::vhost::recent_history::Publication;
 use crate::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
@@ -104,6 +105,33 @@ impl VirtualHost {
     /// Routes a scheduled message provisionally: it is routed again when it is due, and nothing records it before.
     pub fn route_later(&self, exchange: &str, routed: Routed<'_>) -> Result<Found, BrokerError> {
         self.route_and(exchange, routed, &mut NotCompared, |_| {})
+    }
+
+    /// Routes a message without comparing or recording it. Also returns what it must claim for that in a cluster.
+    pub(crate) fn route_unclaimed(
+        &self,
+        exchange: &str,
+        routed: Routed<'_>,
+        now_ms: u64,
+    ) -> Result<(Found, Uses), BrokerError> {
+        let (mut uses, mut histories) = (Uses::default(), Vec::new());
+        let mut found =
+            self.route_and(exchange, routed, &mut uses, |result| histories = result.histories().to_vec())?;
+        uses.histories.extend(histories.into_iter().map(|(exchange, _)| exchange));
+        // A duplicate is not returned, even if its queues are gone.
+        found.swallowed |= found.queues.is_empty()
+            && uses.values.iter().any(|(exchange, values)| {
+                values.iter().any(|&value| self.windows().has_safe(exchange, value, now_ms + 1))
+            });
+        Ok((found, uses))
+    }
+
+    /// Adds what [`Self::enter`] will use for one of the broker's own messages.
+    pub(crate) fn add_uses(&self, exchange: &str, routed: Routed<'_>, traces: Traces, uses: &mut Uses) {
+        let mut result = RouteResult::default();
+        let duplicates: &mut dyn Duplicates = if traces.is_compared { &mut *uses } else { &mut NotCompared };
+        self.inner.read().topology.route_own_compared(exchange, routed, duplicates, &mut result);
+        uses.histories.extend(result.histories().iter().map(|(exchange, _)| exchange.clone()));
     }
 
     /// Adds a message to the histories of exchanges on its way.

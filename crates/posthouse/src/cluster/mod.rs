@@ -247,6 +247,7 @@ impl Prepared {
             wait_for_groups(broker);
         }
         broker.start_converting().map_err(text)?;
+        broker.share_exchanges(node.runtime.handle());
         broker.finish_joining();
         relayed.serve(&node.peers);
         node.serve_nodes(broker, NodeSettings { zone, replicas });

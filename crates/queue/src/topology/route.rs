@@ -200,6 +200,19 @@ impl Topology {
         }
     }
 
+    /// Returns how many messages a recent-history exchange keeps; `None` for other exchanges.
+    pub fn history_length(&self, exchange: &str) -> Option<u64> {
+        match self.at(self.exchange_id(exchange)?)?.router {
+            Router::RecentHistory(_, length) => Some(length),
+            _ => None,
+        }
+    }
+
+    /// Returns whether an exchange has a history or a deduplication window.
+    pub fn has_state(&self, exchange: &str) -> bool {
+        self.history_length(exchange).is_some() || self.window_limits(exchange).is_some()
+    }
+
     /// Returns whether a message that was routed passed this exchange.
     pub fn has_passed(&self, exchange: &str, result: &RouteResult) -> bool {
         let id = self.exchange_id(exchange);

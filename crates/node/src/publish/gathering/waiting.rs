@@ -131,6 +131,12 @@ impl Publisher {
         self.slots.get(id as usize).is_some_and(Slot::persists_all)
     }
 
+    /// Whether a queue of a target set keeps a message over a restart, on whichever node.
+    pub(in crate::publish) fn persists(&self, id: SlotId, persistent: bool) -> bool {
+        let mut targets = self.slots.get(id as usize).into_iter().flat_map(|slot| &slot.targets);
+        targets.any(|target| target.queue.logs(&target.queue.lock(), persistent))
+    }
+
     /// Whether a queue of a target set outlives this node: it is replicated, or another node has it.
     pub fn has_replicated(&self, id: SlotId) -> bool {
         self.slots.get(id as usize).is_some_and(|slot| slot.targets.iter().any(|target| target.is_led))

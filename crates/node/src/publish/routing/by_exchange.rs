@@ -25,6 +25,15 @@ impl ByExchange {
         place as u32
     }
 
+    /// Like [`Self::place`], for the result of a publish that another table has counted.
+    pub(in crate::publish) fn place_of_counted(&mut self, exchange: Arc<ExchangeActivity>) -> u32 {
+        let place = self.place(exchange);
+        if !self.changed.contains(&place) {
+            self.changed.push(place);
+        }
+        place
+    }
+
     /// Counts a publish that goes to this many queues.
     #[inline]
     pub(in crate::publish) fn published(&mut self, place: u32, queues: u32) {

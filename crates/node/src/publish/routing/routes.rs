@@ -107,6 +107,11 @@ impl Routes {
         self.last_sent.clear();
     }
 
+    /// Makes the messages of all cached routes be routed one by one.
+    pub(in crate::publish) fn make_per_message(&mut self) {
+        self.routes.iter_mut().for_each(|route| (route.is_per_message, route.is_slow) = (true, true));
+    }
+
     /// The route cached for these bytes.
     #[inline]
     pub(in crate::publish) fn find(&mut self, sent: &[u8]) -> Option<RouteId> {

@@ -11,11 +11,13 @@ use posthouse_queue::topology::Routed;
 use crate::monitoring::spans::{Span, SpanSink};
 use crate::monitoring::tail::{Passing, Tails};
 use crate::publish::SlotId;
+use crate::publish::held::HeldMessage;
 use crate::publish::publishing::{Message, Publishing, Source, with_queue};
 use crate::publish::routing::routes::{Outcome, Route};
 use crate::publish::routing::special::{Special, check_numbered};
 use crate::session::client::Client;
-use crate::vhost::deduplication::EntriesOfMessage;
+use crate::vhost::claims::Uses;
+use crate::vhost::deduplication::{AcceptedEntry, EntriesOfMessage};
 use crate::vhost::recent_history::Publication;
 
 /// The target of one message.
@@ -28,6 +30,8 @@ struct Target {
     queues: u32,
     /// Its deduplication entries.
     entries: EntriesOfMessage,
+    /// What it must claim, if it is to be held. It is routed again then.
+    to_claim: Option<Uses>,
 }
 
 impl Publishing {
@@ -39,16 +43,39 @@ impl Publishing {
         message: Message<'_>,
         source: Source<'_>,
     ) -> Result<Outcome, BrokerError> {
-        let Message { header, body } = message;
-        let special = self.read_special(client, route, header, source.reply_queue)?;
+        let special = self.read_special(client, route, message.header, source.reply_queue)?;
         if !route.is_per_message && special.extra_keys.is_empty() {
             self.show(&route.tails, route, &special, message);
         }
         if let Some(due_ms) = special.due_ms {
             return self.publish_later(client, route, message, &special, due_ms, source);
         }
-        let Target { slot, is_mandatory, is_swallowed, queues, entries } =
-            self.find_target(client, route, message, &special, source)?;
+        let draw = self.random.next_number();
+        self.publish_now(client, route, message, special, draw, source)
+    }
+
+    /// Publishes a message that is not scheduled. `draw` is its random number for routing.
+    pub(in crate::publish) fn publish_now(
+        &mut self,
+        client: &Client,
+        route: &Route,
+        message: Message<'_>,
+        special: Special,
+        draw: u64,
+        source: Source<'_>,
+    ) -> Result<Outcome, BrokerError> {
+        let Message { header, body } = message;
+        let Target { slot, is_mandatory, is_swallowed, queues, entries, to_claim } =
+            self.find_target(client, route, message, &special, draw, source)?;
+        let is_numbered = slot.is_some_and(|slot| self.publisher.has_numbered(slot))
+            && check_numbered(header).inspect_err(|_| client.vhost.forget_entries(&entries))?;
+        if let Some(uses) = to_claim {
+            let (header, body) = (header.payload().to_vec(), body.to_vec());
+            let is_returned = is_mandatory && slot.is_none();
+            let held = HeldMessage { route: route.clone(), special, draw, is_returned, header, body };
+            self.hold(client, held, uses, source.origin);
+            return Ok(route.no_queue(is_returned));
+        }
         self.by_exchange.routed(route.place, queues);
         let Some(slot) = slot else {
             // The message has no queue, or its queues were deleted.
@@ -57,10 +84,6 @@ impl Publishing {
                 self.count_unroutable(client, route.place, is_mandatory);
             }
             return Ok(route.no_queue(is_mandatory));
-        };
-        let is_numbered = match self.publisher.has_numbered(slot) {
-            true => check_numbered(header).inspect_err(|_| client.vhost.forget_entries(&entries))?,
-            false => false,
         };
         let mut bytes = Cow::from(&route.bytes[..]);
         if !special.hidden_keys.is_empty() {
@@ -75,7 +98,14 @@ impl Publishing {
             false => self.publisher.append(slot, persistent, &bytes, kept, body),
         }
         if !entries.is_empty() {
-            self.publisher.note_entries(slot, &client.vhost, entries);
+            match &mut self.claimed {
+                Some(claimed) => {
+                    let is_persistent = self.publisher.persists(slot, persistent);
+                    let entries = entries.into_iter().map(|entry| AcceptedEntry { entry, is_persistent });
+                    claimed.extend(entries.map(|entry| (source.origin, entry)));
+                }
+                None => self.publisher.note_entries(slot, &client.vhost, entries),
+            }
         }
         if is_numbered {
             self.publisher.note_numbered(slot);
@@ -115,6 +145,7 @@ impl Publishing {
         route: &Route,
         message: Message<'_>,
         special: &Special,
+        draw: u64,
         source: Source<'_>,
     ) -> Result<Target, BrokerError> {
         if !route.is_per_message && special.extra_keys.is_empty() {
@@ -124,6 +155,7 @@ impl Publishing {
                 is_swallowed: false,
                 queues: route.queues,
                 entries: EntriesOfMessage::new(),
+                to_claim: None,
             });
         }
         let Message { header, body } = message;
@@ -134,21 +166,29 @@ impl Publishing {
             body,
         };
         let extra_keys: Vec<&str> = special.extra_keys.iter().map(String::as_str).collect();
-        let draw = self.random.next_number();
         let routed = Routed { key: route.key(), extra_keys: &extra_keys, header: Some(header), draw };
         let received_ms = self.publisher.received_ms;
-        let found = client.vhost.route_and_keep(route.exchange(), routed, publication, received_ms)?;
-        if client.vhost.is_traced() {
-            self.trace_publish(client, source.origin.0, route, message, &found.queues);
+        let (found, to_claim) = if client.broker.exchange_claims.get().is_some() && self.claimed.is_none() {
+            let (found, uses) = client.vhost.route_unclaimed(route.exchange(), routed, received_ms)?;
+            // Only histories keep anything of a message without queues.
+            let has_effect = !found.queues.is_empty() || !uses.histories.is_empty();
+            (found, Some(uses).filter(|uses| has_effect && (self.is_holding() || !uses.is_empty())))
+        } else {
+            (client.vhost.route_and_keep(route.exchange(), routed, publication, received_ms)?, None)
+        };
+        if to_claim.is_none() {
+            if client.vhost.is_traced() {
+                self.trace_publish(client, source.origin.0, route, message, &found.queues);
+            }
+            self.show(&found.tails, route, special, message);
         }
-        self.show(&found.tails, route, special, message);
         if found.compared.is_duplicate && source.is_answered {
             self.duplicates.note(source.origin, found.compared.awaited);
         }
         let (is_swallowed, queues) = (found.swallowed, found.queues.len() as u32);
         let slot = self.slot_for(client, &with_queue(found.queues, route.also));
         let is_mandatory = route.mandatory && !is_swallowed;
-        Ok(Target { slot, is_mandatory, is_swallowed, queues, entries: found.compared.entries })
+        Ok(Target { slot, is_mandatory, is_swallowed, queues, entries: found.compared.entries, to_claim })
     }
 
     /// Shows a message to the live tails that it passes.

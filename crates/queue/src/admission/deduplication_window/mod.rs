@@ -9,6 +9,8 @@
 //! and in every checkpoint ([`DeduplicationWindow::notes`]). A checkpoint never contains a value whose message the log
 //! may still lose.
 
+pub mod shared;
+
 use std::collections::VecDeque;
 
 use foldhash::fast::RandomState;
@@ -19,6 +21,7 @@ use posthouse_model::ids::Lsn;
 use crate::chunks::times::NEVER_MS;
 use crate::notes::{KeptValue, Note};
 use crate::topology::duplicate_marks::DuplicateMark;
+use shared::Through;
 
 /// Stale entries are purged from the order once they outnumber the live ones and exceed this count.
 const GONE_MAX: usize = 64;
@@ -46,6 +49,7 @@ struct Entry {
     until_ms: u64,
     stamp: Stamp,
     state: State,
+    through: Through,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,7 +69,10 @@ impl DeduplicationWindow {
         let ttl_ms = message.ttl_ms.or(window.ttl_ms);
         let until_ms = ttl_ms.map_or(NEVER_MS, |ttl_ms| now_ms.saturating_add(ttl_ms));
         let stamp = self.stamp(message.value);
-        self.by_value.insert(message.value, Entry { until_ms, stamp, state: State::OnItsWay });
+        self.by_value.insert(
+            message.value,
+            Entry { until_ms, stamp, state: State::OnItsWay, through: Through::ThisNode },
+        );
         self.forget_excess(window.size, now_ms);
         Some(stamp)
     }
@@ -172,7 +179,8 @@ impl DeduplicationWindow {
         new.retain(|value| value.stamp >= from);
         new.sort_unstable_by_key(|value| value.stamp);
         for KeptValue { stamp, value, until_ms } in kept.into_iter().chain(new) {
-            self.by_value.insert(value, Entry { until_ms, stamp, state: State::Logged });
+            self.by_value
+                .insert(value, Entry { until_ms, stamp, state: State::Logged, through: Through::AnyNode });
             self.order.push_back((value, stamp));
             self.next_stamp = stamp + 1;
             self.forget_excess(window.size, now_ms);

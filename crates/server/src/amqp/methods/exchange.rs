@@ -36,13 +36,7 @@ impl Session {
             }
             Method::ExchangeBind { destination, source, routing_key, nowait, arguments } => {
                 let binding = exchange_binding(source, destination, routing_key, arguments);
-                self.client.bind(&mut self.publishing, binding.clone())?;
-                self.reply_declared(
-                    number,
-                    *nowait,
-                    &Method::ExchangeBindOk {},
-                    Definition::Binding(&binding),
-                );
+                self.bind(number, method.ids(), binding, *nowait, Method::ExchangeBindOk {})?;
             }
             Method::ExchangeUnbind { destination, source, routing_key, nowait, arguments } => {
                 let binding = exchange_binding(source, destination, routing_key, arguments);
@@ -52,6 +46,23 @@ impl Session {
             _ => return Err(errors::unimplemented_method()),
         }
         Ok(())
+    }
+
+    /// Binds a queue or an exchange, and answers with `ok`. A binding to a history may wait for other nodes.
+    pub(super) fn bind(
+        &mut self,
+        number: u16,
+        ids: (u16, u16),
+        binding: BindingRecord,
+        nowait: bool,
+        ok: Method<'static>,
+    ) -> Result<(), ReplyError> {
+        let claim = self.client.claim_history(&binding);
+        self.finish_with(number, ids, claim, move |session, claim| {
+            session.client.bind_claimed(&mut session.publishing, binding.clone(), claim)?;
+            session.reply_declared(number, nowait, &ok, Definition::Binding(&binding));
+            Ok(())
+        })
     }
 
     fn exchange_declare(&mut self, name: &str, method: &Method<'_>) -> Result<(), BrokerError> {

@@ -36,8 +36,7 @@ impl Session {
             }
             Method::QueueBind { queue, exchange, routing_key, nowait, arguments } => {
                 let binding = self.queue_binding(number, queue, exchange, routing_key, arguments)?;
-                self.client.bind(&mut self.publishing, binding.clone())?;
-                self.reply_declared(number, *nowait, &Method::QueueBindOk {}, Definition::Binding(&binding));
+                self.bind(number, method.ids(), binding, *nowait, Method::QueueBindOk {})?;
             }
             Method::QueueUnbind { queue, exchange, routing_key, arguments } => {
                 let binding = self.queue_binding(number, queue, exchange, routing_key, arguments)?;

@@ -316,7 +316,10 @@ impl protocol::Session for Session {
     }
 
     fn refuses_input(&self) -> bool {
-        self.publishing.is_blocked() || self.out.pending() >= STOP_READING_BYTES || self.deferred.is_some()
+        self.publishing.is_blocked()
+            || self.publishing.is_holding()
+            || self.out.pending() >= STOP_READING_BYTES
+            || self.deferred.is_some()
     }
 
     fn input(&mut self, input: &[u8], now_ms: u64) -> Result<usize, Failure> {
@@ -336,6 +339,9 @@ impl protocol::Session for Session {
             };
             at += bytes;
             at += match frame.kind {
+                FrameKind::Method if self.publishing.is_holding() && sees_publishes(frame.payload) => {
+                    return Ok(at - bytes);
+                }
                 FrameKind::Method => self.on_method(frame, &input[at..])?,
                 FrameKind::Header | FrameKind::Body => self.on_content(&frame)?,
                 FrameKind::Heartbeat if frame.channel == 0 => 0,
@@ -427,6 +433,12 @@ impl protocol::Session for Session {
 #[inline]
 pub(super) fn decode(payload: &[u8]) -> Result<Method<'_>, Failure> {
     Method::decode(payload).map_err(|e| Failure { error: e.reply(), ids: e.ids() })
+}
+
+/// Whether a method must wait until the connection's earlier messages are in their queues.
+#[cold]
+fn sees_publishes(method: &[u8]) -> bool {
+    !is_publish(method) && !matches!(Method::decode(method), Ok(Method::BasicAck { .. }))
 }
 
 /// Looks for `connection.close-ok`, or a `connection.close` that crossed ours. Returns the bytes consumed, and whether

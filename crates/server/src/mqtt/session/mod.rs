@@ -310,6 +310,7 @@ impl protocol::Session for Session {
     fn refuses_input(&self) -> bool {
         self.stage != Stage::Open
             || self.publishing.is_blocked()
+            || self.publishing.is_holding()
             || self.out.pending() >= STOP_READING_BYTES
             || self.answers.are_too_many()
             || self.exactly_once.is_behind()
@@ -323,6 +324,11 @@ impl protocol::Session for Session {
         while self.stage == Stage::Open {
             let Some((frame, bytes)) = next_frame(&input[at..], max)? else { break };
             let packet = frame.read(self.version)?;
+            // A subscription must not get the messages that were published before it.
+            if self.publishing.is_holding() && matches!(packet, Packet::Subscribe(_) | Packet::Unsubscribe(_))
+            {
+                break;
+            }
             let is_marked =
                 matches!(&packet, Packet::Publish(publish) if publish.head.qos == Qos::ExactlyOnce);
             if is_marked && self.is_durable && !self.prepare_marks()? {

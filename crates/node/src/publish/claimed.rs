@@ -1,0 +1,157 @@
+//! Publishes messages that deduplication exchanges compare or histories record, in a cluster.
+//!
+//! The session checks such a message, returns it if it has no queue, and holds it. At the next flush a task takes the
+//! held messages, waits for their claim, and publishes them as a session would. The session reads on when they are
+//! enqueued, and confirms them when the claim is finished. The task outlives the connection, so a client that hangs up
+//! loses no message and leaves no value undecided.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use posthouse_model::message::props::HeaderView;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use crate::publish::Origin;
+use crate::publish::held::{HeldBatch, HeldMessage};
+use crate::publish::publishing::{Message, Outcome, Publishing, Source};
+use crate::session::client::Client;
+use crate::session::positions::Positions;
+use crate::session::waker::SessionWaker;
+use crate::vhost::claims::Uses;
+use crate::vhost::deduplication::AcceptedEntry;
+
+/// How often a throttled task polls. Notifications go to its other half, which waits for confirms.
+const THROTTLE_POLL: Duration = Duration::from_millis(10);
+
+impl Publishing {
+    /// Holds a message until the next flush.
+    pub(super) fn hold(&mut self, client: &Client, message: HeldMessage, uses: Uses, origin: Origin) {
+        if self.held.is_none() {
+            self.routes.make_per_message();
+        }
+        let open = &mut self.held.get_or_insert_default().open;
+        let batch = open.get_or_insert_with(|| HeldBatch::new(client, self.publisher.received_ms));
+        batch.messages.push(message);
+        batch.uses.add(uses);
+        batch.ticket.unconfirmed.push(origin);
+        self.last_held = batch.ticket.number;
+    }
+
+    /// Starts the task for the messages that were held since the last call, or notes that all are enqueued.
+    #[cold]
+    pub(super) fn flush_held(&mut self) {
+        let Some(held) = &mut self.held else { return };
+        if let Some(batch) = held.open.take() {
+            let Some(claims) = batch.client.broker.exchange_claims.get() else { return };
+            let runtime = Handle::try_current().unwrap_or_else(|_| claims.runtime().clone());
+            let (enqueued, next) = oneshot::channel();
+            runtime.spawn(publish_batch(batch, held.earlier.replace(next), enqueued));
+        } else if held.earlier.as_mut().is_none_or(|earlier| earlier.try_recv() != Err(TryRecvError::Empty)) {
+            self.held = None;
+            self.routes.forget();
+        }
+    }
+
+    /// Enqueues held messages. Their origins are numbered from 1, because a session's need not be unique. Returns the
+    /// origins that are refused at once.
+    fn enqueue_held(
+        &mut self,
+        client: &Client,
+        messages: Vec<HeldMessage>,
+        origins: &[Origin],
+    ) -> Vec<Origin> {
+        let mut refused = Vec::new();
+        for ((number, held), &(channel, _)) in (1..).zip(messages).zip(origins) {
+            let HeldMessage { mut route, special, draw, is_returned, header, body } = held;
+            route.place =
+                self.by_exchange.place_of_counted(client.vhost.activity().exchange(route.exchange()));
+            let source = Source { origin: (channel, number), is_answered: true, reply_queue: None };
+            let outcome = HeaderView::parse(&header).ok().and_then(|header| {
+                self.publish_now(client, &route, Message { header, body: &body }, special, draw, source).ok()
+            });
+            // Its exchange or queues may have been deleted meanwhile, and it is too late for an error or a return.
+            if outcome != Some(Outcome::Accepted) && !is_returned {
+                refused.push(source.origin);
+            }
+        }
+        self.publisher.flush();
+        refused.extend(self.publisher.take_refused());
+        refused
+    }
+
+    /// Counts the enqueued messages, and waits while queues or quotas throttle their client.
+    async fn until_unthrottled(&mut self, client: &Client) {
+        let mut pause = self.throttle(client);
+        while let Some(wait) = pause.map(|pause| pause.wait) {
+            tokio::time::sleep(wait.min(THROTTLE_POLL)).await;
+            pause = self.resume(client, false).or_else(|| self.throttle(client));
+        }
+    }
+}
+
+/// Publishes a batch after the `earlier` one, and drops `enqueued` when the next one may follow.
+async fn publish_batch(
+    batch: HeldBatch,
+    earlier: Option<oneshot::Receiver<()>>,
+    enqueued: oneshot::Sender<()>,
+) {
+    let HeldBatch { client, received_ms, messages, uses, mut ticket } = batch;
+    // On an early return it must be dropped before the ticket, which wakes the session.
+    let enqueued = enqueued;
+    let Client { broker, vhost, .. } = &client;
+    if let Some(earlier) = earlier {
+        // It is only ever closed.
+        let _ = earlier.await;
+    }
+    let Some(claims) = broker.exchange_claims.get() else { return };
+    let claim = claims.claim(vhost.name(), uses).await;
+    if broker.workers().are_stopping() {
+        return;
+    }
+    let waker = Arc::<SessionWaker>::default();
+    let mut publishing = Box::new(Publishing::with_waker(&client, waker.clone()));
+    publishing.claimed = Some(Vec::new());
+    publishing.begin_batch(&client, received_ms);
+    let mut refused = publishing.enqueue_held(&client, messages, &ticket.unconfirmed);
+    let (needs, entries) = (publishing.needs(), publishing.claimed.take().unwrap_or_default());
+    let mut duplicates = std::mem::take(&mut publishing.duplicates);
+    let read_on = async {
+        publishing.until_unthrottled(&client).await;
+        drop((publishing, enqueued));
+        client.waker().decided();
+    };
+    let answer = async {
+        broker.until_passed(&waker, needs).await;
+        refused.extend(waker.take_refused());
+        claim.finish(forget_refused(&client, entries, &refused), Positions::default()).await;
+        while !duplicates.settle(vhost, &waker, &mut refused) {
+            waker.notified().await;
+        }
+        let refused: BTreeSet<u64> = refused.iter().map(|&(_, number)| number).collect();
+        let all = (1..).zip(&ticket.unconfirmed);
+        ticket.unconfirmed =
+            all.filter(|(number, _)| refused.contains(number)).map(|(_, origin)| *origin).collect();
+        drop(ticket);
+    };
+    tokio::join!(read_on, answer);
+}
+
+/// Makes the exchanges forget the values of refused messages. Returns the others.
+fn forget_refused(
+    client: &Client,
+    entries: Vec<(Origin, AcceptedEntry)>,
+    refused: &[Origin],
+) -> Vec<AcceptedEntry> {
+    let refused: BTreeSet<_> = refused.iter().collect();
+    let (mut accepted, mut forgotten) = (Vec::new(), Vec::new());
+    for (origin, value) in entries {
+        match refused.contains(&origin) {
+            true => forgotten.push(value.entry),
+            false => accepted.push(value),
+        }
+    }
+    client.vhost.forget_entries(&forgotten);
+    accepted
+}

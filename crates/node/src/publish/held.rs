@@ -1,0 +1,76 @@
+//! Messages that wait for a claim on the exchanges on their way, in a cluster. `claimed.rs` publishes them.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use crate::publish::Origin;
+use crate::publish::routing::routes::Route;
+use crate::publish::routing::special::Special;
+use crate::session::client::Client;
+use crate::session::waker::SessionWaker;
+use crate::vhost::claims::Uses;
+
+/// A session's messages that are not enqueued yet. All of its later messages join them, to keep their order.
+#[derive(Debug, Default)]
+pub(super) struct HeldMessages {
+    /// Those since the last flush.
+    pub(super) open: Option<HeldBatch>,
+    /// Closed when the batches before those are enqueued.
+    pub(super) earlier: Option<oneshot::Receiver<()>>,
+}
+
+/// Messages that share a claim.
+#[derive(Debug)]
+pub(super) struct HeldBatch {
+    /// Their client, without its permissions: those are checked.
+    pub(super) client: Client,
+    pub(super) received_ms: u64,
+    pub(super) messages: Vec<HeldMessage>,
+    pub(super) uses: Uses,
+    pub(super) ticket: Ticket,
+}
+
+/// A message that has passed all checks.
+#[derive(Debug)]
+pub(super) struct HeldMessage {
+    pub(super) route: Route,
+    pub(super) special: Special,
+    /// The random number that it was routed with, to take the same way again.
+    pub(super) draw: u64,
+    /// Whether the client has got it back as unroutable. A history records it all the same.
+    pub(super) is_returned: bool,
+    pub(super) header: Vec<u8>,
+    pub(super) body: Vec<u8>,
+}
+
+/// Holds back a session's confirms until it is dropped.
+#[derive(Debug)]
+pub(super) struct Ticket {
+    session: Arc<SessionWaker>,
+    /// Its number among the session's batches in flight.
+    pub(super) number: u64,
+    /// The publishes that are refused then. These are all of the batch, in order, until their results are known.
+    pub(super) unconfirmed: Vec<Origin>,
+}
+
+impl HeldBatch {
+    pub(super) fn new(client: &Client, received_ms: u64) -> Self {
+        let (Client { broker, identity, vhost, info, .. }, session) = (client, client.waker().clone());
+        Self {
+            client: Client::new(broker.clone(), identity.clone(), vhost.clone(), None, info.clone()),
+            received_ms,
+            messages: Vec::new(),
+            uses: Uses::default(),
+            ticket: Ticket { number: session.handed().begin(), session, unconfirmed: Vec::new() },
+        }
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        self.session.handed().end(self.number, self.unconfirmed.drain(..));
+        self.session.position_passed();
+        self.session.decided();
+    }
+}

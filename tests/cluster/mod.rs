@@ -18,6 +18,7 @@ mod mqtt;
 mod placement;
 mod replica_commands;
 mod replicated;
+mod requests;
 mod schedules;
 mod streams;
 mod survivor;

@@ -11,6 +11,7 @@ mod deleting;
 mod exchanges;
 mod first_member;
 mod health;
+mod limits;
 mod links;
 mod maintenance;
 mod members;

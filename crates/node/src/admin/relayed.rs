@@ -30,6 +30,8 @@ use crate::cluster::remote::capacity::MeasureRoom;
 use crate::cluster::remote::mqtt_clients::TakeMqttClients;
 use crate::cluster::requests::format::Request;
 use crate::cluster::requests::{Requests, Transport};
+use crate::publish::quotas::sharing::QuotaReport;
+use crate::session::connections::claims::CountUsage;
 
 /// Registers the handlers of this crate's commands.
 fn serve_commands(broker: &Arc<Broker>) {
@@ -54,6 +56,11 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, command: MeasureRoom| Ok(command.run(broker)));
     broker.serve_command(|broker, command: HasBuffered| Ok(command.run(broker)));
     broker.serve_command(|broker, ListReplicas| Ok(cluster::own_replicas(broker)));
+    broker.serve_command(|broker, CountUsage(limited)| Ok(broker.connections().usage(&limited)));
+    broker.serve_command(|broker, report: QuotaReport| {
+        report.charge(broker);
+        Ok(())
+    });
     broker.serve_command(|broker, Rebalance| Ok(cluster::rebalance_here(broker.services())));
     broker
         .serve_command(|broker, Lead { group, node }| Ok(cluster::let_lead(broker.services(), group, &node)));

@@ -18,6 +18,11 @@ impl Accounts {
         self.0.lock().entry(Name::truncated(user)).or_default().clone()
     }
 
+    /// All accounts with their users.
+    pub(crate) fn list(&self) -> Vec<(Name, Arc<Account>)> {
+        self.0.lock().iter().map(|(user, account)| (user.clone(), account.clone())).collect()
+    }
+
     /// Removes the account of a deleted user.
     pub(crate) fn forget(&self, user: &str) {
         self.0.lock().remove(user);

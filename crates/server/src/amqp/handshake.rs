@@ -21,10 +21,12 @@ use posthouse_amqp::handshake::tune::{INITIAL_FRAME_MAX, Tune};
 use posthouse_amqp::method::{Method, write_method};
 use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_auth::mechanism;
+use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_node::broker::Broker;
 use posthouse_node::session::connections::Terms;
-use posthouse_node::session::logins::{Proof, admission};
+use posthouse_node::session::logins::Proof;
+use posthouse_node::session::logins::admission::Admitted;
 use posthouse_node::session::protocol::Protocol;
 use posthouse_tls::peer::PeerNames;
 
@@ -103,6 +105,33 @@ impl Opening for Handshake {
         self.identity = Some(identity);
         self.state = State::TuneOk;
         write_method(out, 0, &self.proposal.proposal());
+    }
+
+    fn admitted(&mut self, admitted: Result<Admitted, BrokerError>, out: &mut Vec<u8>) -> Step {
+        let ids = Method::ConnectionOpen { vhost: "" }.ids();
+        match admitted {
+            Ok(admitted) => {
+                self.state = State::Done;
+                write_method(out, 0, &Method::ConnectionOpenOk {});
+                let agreed = Agreed { tune: self.tune, traits: std::mem::take(&mut self.traits) };
+                let client_properties = std::mem::take(&mut self.client_properties);
+                let terms = Terms {
+                    mechanism: std::mem::take(&mut self.mechanism),
+                    channel_max: self.tune.channel_max,
+                    frame_max: self.tune.frame_max,
+                    heartbeat_s: self.tune.heartbeat,
+                };
+                Step::Open(Box::new(Opened {
+                    protocol: Protocol::Amqp091,
+                    admitted,
+                    client_properties,
+                    client_id: None,
+                    terms,
+                    agreed,
+                }))
+            }
+            Err(error) => self.fail(&Failure { error: error.into(), ids }, out),
+        }
     }
 
     fn refused(&mut self, refusal: &Refusal, out: &mut Vec<u8>) -> Step {
@@ -201,7 +230,7 @@ impl Handshake {
                     }
                 }
             }
-            (State::Open, Method::ConnectionOpen { vhost }) => self.open(vhost, method.ids(), out),
+            (State::Open, Method::ConnectionOpen { vhost }) => self.open(vhost),
             (_, Method::ConnectionClose { .. }) => {
                 write_method(out, 0, &Method::ConnectionCloseOk {});
                 self.state = State::Done;
@@ -218,31 +247,9 @@ impl Handshake {
         }
     }
 
-    fn open(&mut self, name: &str, ids: (u16, u16), out: &mut Vec<u8>) -> Step {
+    fn open(&self, vhost: &str) -> Step {
         let Some(identity) = self.identity.clone() else { return Step::More };
-        match admission::admit(&self.broker, name, identity) {
-            Ok(admitted) => {
-                self.state = State::Done;
-                write_method(out, 0, &Method::ConnectionOpenOk {});
-                let agreed = Agreed { tune: self.tune, traits: std::mem::take(&mut self.traits) };
-                let client_properties = std::mem::take(&mut self.client_properties);
-                let terms = Terms {
-                    mechanism: std::mem::take(&mut self.mechanism),
-                    channel_max: self.tune.channel_max,
-                    frame_max: self.tune.frame_max,
-                    heartbeat_s: self.tune.heartbeat,
-                };
-                Step::Open(Box::new(Opened {
-                    protocol: Protocol::Amqp091,
-                    admitted,
-                    client_properties,
-                    client_id: None,
-                    terms,
-                    agreed,
-                }))
-            }
-            Err(error) => self.fail(&Failure { error: error.into(), ids }, out),
-        }
+        Step::Admit { vhost: vhost.to_owned(), identity }
     }
 
     fn fail(&mut self, failure: &Failure, out: &mut Vec<u8>) -> Step {

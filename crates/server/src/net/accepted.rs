@@ -102,10 +102,14 @@ async fn run_handshakes<O: Opening>(
                 Err(refusal) => opening.refused(&refusal, out(&mut io.out)),
             };
         }
+        if let Step::Admit { vhost, identity } = step {
+            let admitted = logins::admission::admit(&shared.broker, &vhost, identity).await;
+            step = opening.admitted(admitted, out(&mut io.out));
+        }
         io.write_all().await?;
         match step {
             Step::More if bytes > 0 => {}
-            Step::More | Step::Login(_) => {
+            Step::More | Step::Login(_) | Step::Admit { .. } => {
                 if !io.may_have_more {
                     io.socket().readable().await?;
                 }

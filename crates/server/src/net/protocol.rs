@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use posthouse_auth::authorities::{Identity, Refusal};
+use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldTable;
 use posthouse_node::publish::lazy::LazyPublishing;
 use posthouse_node::session::client::Client;
@@ -28,9 +29,11 @@ pub(crate) trait Opening: Send {
     /// Processes input. Returns the bytes consumed and the next step. Replies are appended to `out`.
     fn input(&mut self, input: &[u8], out: &mut Vec<u8>) -> (usize, Step<Agreed<Self>>);
 
-    /// Called after a successful login. The protocol must then admit the user to a virtual host
-    /// ([`admit`](posthouse_node::session::logins::admission::admit)), and return [`Step::Open`].
+    /// Called after a successful login. The protocol must then name a virtual host with [`Step::Admit`].
     fn logged_in(&mut self, identity: Arc<Identity>, out: &mut Vec<u8>);
+
+    /// Called with the result of [`Step::Admit`]. Returns [`Step::Open`] or [`Step::Close`].
+    fn admitted(&mut self, admitted: Result<Admitted, BrokerError>, out: &mut Vec<u8>) -> Step<Agreed<Self>>;
 
     /// Called after a refused login.
     fn refused(&mut self, refusal: &Refusal, out: &mut Vec<u8>) -> Step<Agreed<Self>>;
@@ -45,6 +48,8 @@ pub(crate) enum Step<A> {
     More,
     /// Check a login, then call [`Opening::logged_in`] or [`Opening::refused`].
     Login(Proof),
+    /// Admit the user to the virtual host, which may involve other nodes, then call [`Opening::admitted`].
+    Admit { vhost: String, identity: Arc<Identity> },
     /// The connection is open.
     Open(Box<Opened<A>>),
     /// Write what is pending, wait `after_error` if there was one, and close the socket.

@@ -13,6 +13,7 @@ use tracing::error;
 use crate::broker::Broker;
 use crate::lifecycle::start::StartError;
 use crate::publish::quotas::StoredBytes;
+use crate::publish::quotas::sharing::QuotaReport;
 use crate::queue::{paging, streams};
 
 /// How often to check whether a checkpoint is due for another reason than a full log.
@@ -126,6 +127,7 @@ pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
             paging::page_out_all(broker.services(), broker.vhosts().all_queues());
             broker.deadlines().look();
             stored.look(&broker, WATCH_PERIOD);
+            QuotaReport::send(&broker);
             if retained.elapsed() >= streams::RETENTION_PERIOD {
                 retained = Instant::now();
                 streams::retain_all(broker.services(), broker.vhosts().streams_here());

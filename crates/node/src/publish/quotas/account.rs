@@ -2,17 +2,29 @@
 //!
 //! A meter holds the allowance of one second at most, and may be overdrawn.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use posthouse_model::limits::PublishLimits;
 use posthouse_model::sync::Mutex;
+use serde::{Deserialize, Serialize};
 
 /// Pause before rechecking a quota with a rate of zero.
 const CLOSED_WAIT: Duration = Duration::from_secs(1);
 
+/// The part of other nodes' publishing that is charged. Reports are late, so the nodes' balances differ a little: if all
+/// were charged, a node that uses up the rate could keep another one overdrawn for ever.
+const REPORTED_SHARE: f64 = 0.95;
+
+/// How often a node repeats how much it stores.
+const REPEAT_TIME: Duration = Duration::from_secs(1);
+
+/// How long the other nodes believe that.
+const REPORT_LIFE: Duration = Duration::from_secs(5);
+
 /// An amount of published messages.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Published {
     /// Messages.
     pub messages: u64,
@@ -28,6 +40,26 @@ pub(in crate::publish) struct Meter(Mutex<Levels>);
 struct Levels {
     messages: Level,
     bytes: Level,
+    /// What the other nodes of a cluster were not told yet.
+    unreported: Published,
+}
+
+impl Levels {
+    fn charge(
+        &mut self,
+        now_us: u64,
+        limits: PublishLimits,
+        published: Published,
+        share: f64,
+    ) -> [Duration; 2] {
+        let charge = |level: &mut Level, rate: Option<u32>, amount: u64| {
+            rate.map(|rate| level.charge(now_us, rate, amount as f64 * share)).unwrap_or_default()
+        };
+        [
+            charge(&mut self.messages, limits.messages_per_second(), published.messages),
+            charge(&mut self.bytes, limits.bytes_per_second(), published.bytes),
+        ]
+    }
 }
 
 /// A token bucket.
@@ -41,12 +73,12 @@ struct Level {
 
 impl Level {
     /// Subtracts `amount`. Returns the time until the balance is not negative.
-    fn charge(&mut self, now_us: u64, per_second: u32, amount: u64) -> Duration {
+    fn charge(&mut self, now_us: u64, per_second: u32, amount: f64) -> Duration {
         let rate = f64::from(per_second);
         let elapsed_us = self.at_us.map_or(u64::MAX, |at_us| now_us.saturating_sub(at_us));
         let gained = rate * (elapsed_us as f64 / 1e6);
         self.at_us = Some(now_us);
-        self.balance = (self.balance + gained).min(rate) - amount as f64;
+        self.balance = (self.balance + gained).min(rate) - amount;
         if self.balance >= 0.0 && per_second > 0 {
             return Duration::ZERO;
         }
@@ -65,11 +97,21 @@ impl Meter {
         published: Published,
     ) -> [Duration; 2] {
         let mut levels = self.0.lock();
-        let messages = limits.messages_per_second();
-        let bytes = limits.bytes_per_second();
-        let for_messages = messages.map(|rate| levels.messages.charge(now_us, rate, published.messages));
-        let for_bytes = bytes.map(|rate| levels.bytes.charge(now_us, rate, published.bytes));
-        [for_messages, for_bytes].map(Option::unwrap_or_default)
+        if !limits.is_off() {
+            levels.unreported.messages += published.messages;
+            levels.unreported.bytes += published.bytes;
+        }
+        levels.charge(now_us, limits, published, 1.0)
+    }
+
+    /// Charges messages that were published on another node.
+    pub(super) fn charge_reported(&self, now_us: u64, limits: PublishLimits, published: Published) {
+        self.0.lock().charge(now_us, limits, published, REPORTED_SHARE);
+    }
+
+    /// What was published on this node since the last call.
+    pub(super) fn take_unreported(&self) -> Published {
+        std::mem::take(&mut self.0.lock().unreported)
     }
 }
 
@@ -155,9 +197,50 @@ pub(in crate::publish) struct Stored {
     bytes: AtomicU64,
     /// Whether they exceed the quota.
     is_full: AtomicBool,
+    shares: Mutex<Shares>,
+}
+
+/// The stored bytes of each node of a cluster.
+#[derive(Debug, Default)]
+struct Shares {
+    own: u64,
+    /// This node's last report, unless that was of nothing.
+    sent: Option<Report>,
+    /// By the numbers of the other nodes.
+    received: BTreeMap<u16, Report>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Report {
+    bytes: u64,
+    at: Instant,
 }
 
 impl Stored {
+    /// Notes the bytes of this node, and returns those of all nodes.
+    pub(super) fn with_other_nodes(&self, own: u64) -> u64 {
+        let mut shares = self.shares.lock();
+        shares.own = own;
+        shares.received.retain(|_, report| report.at.elapsed() < REPORT_LIFE);
+        own + shares.received.values().map(|report| report.bytes).sum::<u64>()
+    }
+
+    /// Notes the bytes of another node.
+    pub(super) fn note_reported(&self, node: u16, bytes: u64) {
+        self.shares.lock().received.insert(node, Report { bytes, at: Instant::now() });
+    }
+
+    /// The bytes of this node, if it is time to report them.
+    pub(super) fn take_unreported(&self) -> Option<u64> {
+        let mut shares = self.shares.lock();
+        let bytes = shares.own;
+        if shares.sent.map_or(bytes == 0, |sent| sent.bytes == bytes && sent.at.elapsed() < REPEAT_TIME) {
+            return None;
+        }
+        shares.sent = (bytes > 0).then(|| Report { bytes, at: Instant::now() });
+        Some(bytes)
+    }
+
     /// Whether publishers are throttled for it.
     #[inline]
     pub(in crate::publish) fn is_full(&self) -> bool {

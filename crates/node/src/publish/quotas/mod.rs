@@ -18,6 +18,7 @@ use crate::publish::quotas::account::{Account, Holder, Limited, Published, UsedU
 use crate::vhost::VirtualHost;
 
 pub mod account;
+pub(crate) mod sharing;
 mod stored;
 
 pub(crate) use stored::{StoredBytes, stored_bytes};

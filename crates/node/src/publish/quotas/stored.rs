@@ -11,7 +11,7 @@ use posthouse_storage::segment::Location;
 
 use crate::broker::Broker;
 use crate::publish::quotas::account::Account;
-use crate::queue::handle::Machine;
+use crate::queue::handle::{Machine, QueueHandle};
 use crate::session::connections::{ConnectionInfo, Connections};
 
 /// With more chunks than this in all queues, bytes are added up less often.
@@ -61,17 +61,21 @@ impl StoredBytes {
             let max = vhost.max_stored_bytes();
             let mut bytes = 0;
             if max.is_some() || !self.users.is_empty() {
-                for queue in vhost.all_queues() {
+                // The leader reports a replicated queue.
+                let counts = |queue: &Arc<QueueHandle>| {
+                    queue.definition.group.is_none() || vhost.home_elsewhere(queue.id).is_none()
+                };
+                for queue in vhost.all_queues().into_iter().filter(counts) {
                     let machine = &queue.lock().machine;
                     self.add_shares(machine);
                     bytes += stored(machine, &mut chunks);
                 }
             }
             let whose = |info: &ConnectionInfo| info.vhost == **vhost.name();
-            let held = if max.is_some() { bytes } else { 0 };
             let account = vhost.account();
+            let bytes = account.stored.with_other_nodes(if max.is_some() { bytes } else { 0 });
             let vhost = vhost.name();
-            match set(broker.connections(), account, held, max, whose) {
+            match set(broker.connections(), account, bytes, max, whose) {
                 Some(Quota::Exceeded) => {
                     tracing::info!(%vhost, bytes, max, "publishers throttled: {EXCEEDED}")
                 }
@@ -80,7 +84,7 @@ impl StoredBytes {
             }
         }
         for LimitedUser { identity, account, max, bytes } in &mut self.users {
-            let (user, bytes) = (&identity.user, std::mem::take(bytes));
+            let (user, bytes) = (&identity.user, account.stored.with_other_nodes(std::mem::take(bytes)));
             match set(broker.connections(), account, bytes, Some(*max), |info| info.user == **user) {
                 Some(Quota::Exceeded) => {
                     tracing::info!(%user, bytes, max, "publishers throttled: {EXCEEDED}")
@@ -113,6 +117,7 @@ impl StoredBytes {
         self.users.sort_unstable_by_key(|user| user.identity.number);
         for LimitedUser { identity, account, .. } in before {
             if self.find(identity.number).is_none() {
+                account.stored.with_other_nodes(0);
                 set(broker.connections(), &account, 0, None, |info| info.user == *identity.user);
             }
         }

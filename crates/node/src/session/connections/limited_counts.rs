@@ -6,6 +6,7 @@ use hashbrown::HashMap;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
+use serde::{Deserialize, Serialize};
 
 use crate::session::connections::Connections;
 
@@ -14,6 +15,7 @@ use crate::session::connections::Connections;
 pub(super) struct Counts {
     users: HashMap<Name, UserCount, foldhash::quality::RandomState>,
     vhosts: HashMap<Name, u32, foldhash::quality::RandomState>,
+    claimed: HashMap<Limited, u32, foldhash::quality::RandomState>,
     pub(super) channels_opened: u64,
     pub(super) channels_closed: u64,
 }
@@ -22,6 +24,50 @@ pub(super) struct Counts {
 struct UserCount {
     connections: u32,
     channels: u32,
+}
+
+/// Something of a virtual host or a user, by name, whose number may be limited.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Limited {
+    VhostConnections(String),
+    UserConnections(String),
+    UserChannels(String),
+}
+
+/// How many there are, and how many more are being asked for.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Usage {
+    pub(super) open: u32,
+    pub(super) claimed: u32,
+}
+
+impl Counts {
+    fn usage(&self, limited: &Limited) -> Usage {
+        let open = match limited {
+            Limited::VhostConnections(name) => self.vhosts.get(name.as_str()).copied(),
+            Limited::UserConnections(name) => self.users.get(name.as_str()).map(|user| user.connections),
+            Limited::UserChannels(name) => self.users.get(name.as_str()).map(|user| user.channels),
+        };
+        Usage { open: open.unwrap_or(0), claimed: self.claimed.get(limited).copied().unwrap_or(0) }
+    }
+}
+
+/// Keeps room for a connection or a channel from other clients of the cluster. It must live until a [`Place`] counts
+/// that.
+#[derive(Debug, Default)]
+pub struct Claim(Option<(Vec<Limited>, Arc<Mutex<Counts>>)>);
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        let Some((all, counts)) = self.0.take() else { return };
+        let claimed = &mut counts.lock().claimed;
+        for limited in all {
+            if let Some(count @ 2..) = claimed.remove(&limited) {
+                claimed.insert(limited, count - 1);
+            }
+        }
+    }
 }
 
 /// Counts a connection and its channels for its user and virtual host until it is dropped.
@@ -79,6 +125,20 @@ impl Drop for Place {
 }
 
 impl Connections {
+    /// This node's usage of each.
+    pub(crate) fn usage(&self, all: &[Limited]) -> Vec<Usage> {
+        let counts = self.counts.lock();
+        all.iter().map(|limited| counts.usage(limited)).collect()
+    }
+
+    /// Claims one of each. Also returns the usage before.
+    pub(super) fn claim(&self, all: &[Limited]) -> (Claim, Vec<Usage>) {
+        let mut counts = self.counts.lock();
+        let before = all.iter().map(|limited| counts.usage(limited)).collect();
+        all.iter().for_each(|limited| *counts.claimed.entry(limited.clone()).or_default() += 1);
+        (Claim(Some((all.to_vec(), self.counts.clone()))), before)
+    }
+
     /// Counts a new connection, unless the virtual host or the user has reached its limit.
     pub fn take_place(
         &self,

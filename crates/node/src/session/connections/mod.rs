@@ -1,6 +1,7 @@
 //! Open connections, for listings and commands.
 
 pub mod bridges;
+pub(crate) mod claims;
 pub mod disconnects;
 mod info;
 mod limited_counts;
@@ -23,7 +24,8 @@ pub use info::{
     ConnectionInfo, ConnectionState, StateCell, Terms, TlsTerms, Traffic, TrafficCounts, addresses,
 };
 use limited_counts::Counts;
-pub use limited_counts::Place;
+pub(crate) use limited_counts::Limited;
+pub use limited_counts::{Claim, Place};
 
 /// All open connections.
 #[derive(Debug, Default)]
@@ -36,6 +38,8 @@ pub struct Connections {
     drained: watch::Sender<bool>,
     open: Mutex<BTreeMap<u64, Arc<ConnectionInfo>>>,
     counts: Arc<Mutex<Counts>>,
+    /// Held by the client that competes with other nodes for the last places below a limit.
+    contested: tokio::sync::Mutex<()>,
     /// Traffic of closed connections, by virtual host.
     closed: Mutex<BTreeMap<String, TrafficCounts>>,
     disconnects: Disconnects,

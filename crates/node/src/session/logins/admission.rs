@@ -10,7 +10,7 @@ use posthouse_model::limits;
 
 use crate::broker::Broker;
 use crate::session::client;
-use crate::session::connections::{Connections, Place};
+use crate::session::connections::{Connections, Limited, Place};
 use crate::vhost::VirtualHost;
 use crate::vhost::all::VirtualHosts;
 
@@ -28,7 +28,11 @@ pub struct Admitted {
 }
 
 /// Admits a user to a virtual host. Limits are checked first and permissions then, as RabbitMQ does.
-pub fn admit(broker: &Broker, vhost: &str, identity: Arc<Identity>) -> Result<Admitted, BrokerError> {
+pub async fn admit(
+    broker: &Arc<Broker>,
+    vhost: &str,
+    identity: Arc<Identity>,
+) -> Result<Admitted, BrokerError> {
     if broker.connections().is_drained() {
         return Err(BrokerError::Drained);
     }
@@ -38,10 +42,18 @@ pub fn admit(broker: &Broker, vhost: &str, identity: Arc<Identity>) -> Result<Ad
     }
     let (vhost, authorities) = (broker.vhost(vhost)?, broker.authorities());
     let limits = authorities.user_limits(&identity.user).unwrap_or_default();
-    let place = broker.connections().take_place(
-        (vhost.name(), vhost.max_connections()),
-        (&identity.user, limits::bound(limits.max_connections)),
-    )?;
+    let (name, user) = (vhost.name(), &identity.user);
+    let (vhost_max, user_max) = (vhost.max_connections(), limits::bound(limits.max_connections));
+    let of_vhost = vhost_max.map(|max| (Limited::VhostConnections(name.to_string()), max));
+    let of_user = user_max.map(|max| (Limited::UserConnections(user.to_string()), max));
+    let claimed = broker.claim_within(of_vhost.into_iter().chain(of_user).collect()).await;
+    let _claim = claimed.map_err(|(reached, limit)| match reached {
+        Limited::VhostConnections(vhost) => {
+            BrokerError::VhostConnectionLimit { vhost, user: user.to_string(), limit }
+        }
+        _ => BrokerError::UserConnectionLimit { user: user.to_string(), limit },
+    })?;
+    let place = broker.connections().take_place((name, vhost_max), (user, user_max))?;
     let access = authorities.access_of(&identity, vhost.name())?;
     Ok(Admitted { identity, vhost, access: Some(access), place })
 }

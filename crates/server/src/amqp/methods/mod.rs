@@ -121,6 +121,16 @@ impl Session {
             let opened = self.open_channels as u32;
             return Err(errors::too_many_channels(opened, u32::from(self.peer.channel_max)));
         }
+        let claimed = self.client.broker.claim_channel(&self.client.identity.user);
+        // The error names no method.
+        self.finish_with(number, (0, 0), claimed, move |session, claimed| {
+            let _claim =
+                claimed.map_err(|max| errors::user_channel_limit(&session.client.identity.user, max))?;
+            session.add_channel(number)
+        })
+    }
+
+    fn add_channel(&mut self, number: u16) -> Result<(), ReplyError> {
         let user = &self.client.identity.user;
         let limits = self.client.broker.authorities().user_limits(user).unwrap_or_default();
         let max = limits::bound(limits.max_channels);

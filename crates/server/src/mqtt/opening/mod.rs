@@ -10,6 +10,7 @@ use std::sync::Arc;
 use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_auth::scram::{Exchange, SCRAM};
 use posthouse_auth::tokens::{TOKEN_METHOD, is_token};
+use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
 use posthouse_model::text::topic_keys;
@@ -232,12 +233,8 @@ impl Opening for Login {
     }
 
     fn input(&mut self, input: &[u8], out: &mut Vec<u8>) -> (usize, Step) {
-        if let Some(identity) = self.identity.take()
-            && let Some(connect) = self.connect.take()
-        {
-            let admitted = admission::admit(&self.mqtt.broker, &self.vhost, identity).map_err(Failure::from);
-            let opened = admitted.and_then(|admitted| self.open(admitted, connect));
-            return (0, opened.unwrap_or_else(|failure| self.fail(&failure, out)));
+        if let Some(identity) = self.identity.take() {
+            return (0, Step::Admit { vhost: self.vhost.clone(), identity });
         }
         let step = match self.scram.take() {
             Some(exchange) => {
@@ -260,6 +257,12 @@ impl Opening for Login {
 
     fn logged_in(&mut self, identity: Arc<Identity>, _out: &mut Vec<u8>) {
         self.identity = Some(identity);
+    }
+
+    fn admitted(&mut self, admitted: Result<Admitted, BrokerError>, out: &mut Vec<u8>) -> Step {
+        let Some(connect) = self.connect.take() else { return Step::More };
+        let opened = admitted.map_err(Failure::from).and_then(|admitted| self.open(admitted, connect));
+        opened.unwrap_or_else(|failure| self.fail(&failure, out))
     }
 
     fn refused(&mut self, refusal: &Refusal, out: &mut Vec<u8>) -> Step {

@@ -1,0 +1,86 @@
+//! Enforces the limits of connections and channels for a whole cluster.
+//!
+//! A node first notes a claim, and then asks the others what they have and claim. Of two rivals, at least the later one
+//! sees the other, so the limit is never exceeded. A client is refused only for what exists: if claims are in its way,
+//! its node withdraws and tries again. Nothing is stored, no majority is needed, and a silent node counts for nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use posthouse_model::limits;
+use posthouse_model::name::Name;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::admin::relay::{BRIEF_TIME, Command, Reply};
+use crate::broker::Broker;
+use crate::random::Random;
+use crate::session::connections::limited_counts::{Claim, Limited, Usage};
+
+/// The longest pause before another attempt.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// Something that is limited, and its maximum.
+pub(crate) type Limit = (Limited, u32);
+
+/// Asks a node how much it has and claims of each.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CountUsage(pub(crate) Vec<Limited>);
+
+impl Command for CountUsage {
+    const NAME: &str = "count_usage";
+    const IS_BULKY: bool = false;
+    type Output = Vec<Usage>;
+}
+
+impl Broker {
+    /// Claims another channel for a user, or fails with the user's limit.
+    pub fn claim_channel(self: &Arc<Self>, user: &Name) -> Reply<Result<Claim, u32>> {
+        let max = limits::bound(self.authorities().user_limits(user).unwrap_or_default().max_channels);
+        let limit = max.map(|max| (Limited::UserChannels(user.to_string()), max));
+        self.claim_within(limit.into_iter().collect()).map(|claimed| claimed.map_err(|(_, max)| max))
+    }
+
+    /// Claims one more of each, or fails with the first limit that the cluster has reached. A standalone broker needs no
+    /// claim.
+    #[inline]
+    pub(crate) fn claim_within(self: &Arc<Self>, limits: Vec<Limit>) -> Reply<Result<Claim, Limit>> {
+        let Some(requests) = self.requests.get().filter(|_| !limits.is_empty()) else {
+            return Reply::ready(Ok(Claim::default()));
+        };
+        let broker = self.clone();
+        requests.begin(async move {
+            if let Some(claim) = attempt(&broker, &limits).await? {
+                return Ok(claim);
+            }
+            // With one rival for each node, random pauses soon find a winner.
+            let _turn = broker.connections().contested.lock().await;
+            let mut random = Random::seeded();
+            loop {
+                let begun = Instant::now();
+                if let Some(claim) = attempt(&broker, &limits).await? {
+                    return Ok(claim);
+                }
+                let longest = (begun.elapsed() * 8).clamp(PAUSE_MAX / 20, PAUSE_MAX);
+                sleep(longest * (random.next_number() % 100) as u32 / 100).await;
+            }
+        })
+    }
+}
+
+/// Returns `None` if the outcome depends on other claims.
+async fn attempt(broker: &Broker, limits: &[Limit]) -> Result<Option<Claim>, Limit> {
+    let question = CountUsage(limits.iter().map(|(limited, _)| limited.clone()).collect());
+    let (claim, mut totals) = broker.connections().claim(&question.0);
+    for (_, usages) in broker.call_others_within(&question, BRIEF_TIME).await.answered {
+        for (total, usage) in totals.iter_mut().zip(usages) {
+            total.open += usage.open;
+            total.claimed += usage.claimed;
+        }
+    }
+    let totals = || limits.iter().zip(&totals);
+    match totals().find(|((_, max), total)| total.open >= *max) {
+        Some((reached, _)) => Err(reached.clone()),
+        None => Ok(totals().all(|((_, max), total)| total.open + total.claimed < *max).then_some(claim)),
+    }
+}

@@ -11,6 +11,9 @@ use super::command_line::{Formatter, Request};
 
 /// Writes the certificates and returns instructions for their use.
 pub(super) fn make(request: &Request) -> Result<String, CtlError> {
+    if let Some(node) = request.node.as_ref().filter(|node| !node.is_local) {
+        return Err(CtlError::Usage(format!("--node: expected a node on this machine, got {:?}", node.name)));
+    }
     let text = |name: &str| request.args.get(name).and_then(Value::as_str).unwrap_or_default();
     let hosts: Vec<String> = match text("hosts") {
         "" => this_machine(),

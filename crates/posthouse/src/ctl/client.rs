@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use posthouse_server::control::MAX_REQUEST_BYTES;
+use posthouse_server::control::addressee::Addressee;
 use posthouse_server::control::commands::VERSION;
 use serde_json::{Value, json};
 
+use super::command_line::is_local;
 use crate::cli;
 
 /// How long the broker may take to answer, or to stop, before the command fails or checks for progress.
@@ -30,10 +32,12 @@ pub(crate) enum CtlError {
 }
 
 /// The broker that the command is for.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Target {
     /// Its control socket.
     pub(crate) socket: PathBuf,
+    /// The node of its cluster that is to run the command.
+    pub(crate) node: Option<Addressee>,
     /// The time limit set by `--timeout`.
     pub(crate) timeout: Option<Duration>,
 }
@@ -41,7 +45,7 @@ pub(crate) struct Target {
 /// Sends a request, followed by `payload`, and returns the answer. A request that waits for something is repeated until
 /// a timeout expires, because the broker waits for less than two minutes at a time.
 pub(crate) fn ask(broker: &Target, command: &str, args: Value, payload: &[u8]) -> Result<Value, CtlError> {
-    let ask = |args, patience| ask_while(&broker.socket, command, args, payload, patience, &mut || false);
+    let ask = |args, patience| ask_while(broker, command, args, payload, patience, &mut || false);
     let Some(timeout) = broker.timeout else { return ask(args, PATIENCE) };
     let began = Instant::now();
     let left = || timeout.checked_sub(began.elapsed()).filter(|left| !left.is_zero());
@@ -74,20 +78,20 @@ pub(crate) fn ask_for_long(
 ) -> Result<Value, CtlError> {
     match broker.timeout {
         Some(_) => ask(broker, command, args, &[]),
-        None => ask_while(&broker.socket, command, args, &[], PATIENCE, goes_on),
+        None => ask_while(broker, command, args, &[], PATIENCE, goes_on),
     }
 }
 
 fn ask_while(
-    path: &Path,
+    broker: &Target,
     command: &str,
     args: Value,
     payload: &[u8],
     patience: Duration,
     goes_on: &mut dyn FnMut() -> bool,
 ) -> Result<Value, CtlError> {
-    let request = encode(command, args)?;
-    let mut connection = Connection::open(path, patience)?;
+    let request = encode(broker.node.as_ref(), command, args)?;
+    let mut connection = Connection::checked(broker, patience)?;
     let answer = connection.exchange(&request, payload, goes_on)?;
     if command == "stop" {
         // The broker closes the connection after its answer.
@@ -96,8 +100,8 @@ fn ask_while(
     Ok(answer)
 }
 
-fn encode(command: &str, args: Value) -> Result<String, CtlError> {
-    let request = format!("{}\n", json!({"v": VERSION, "command": command, "args": args}));
+fn encode(node: Option<&Addressee>, command: &str, args: Value) -> Result<String, CtlError> {
+    let request = format!("{}\n", json!({"v": VERSION, "node": node, "command": command, "args": args}));
     match request.len() as u64 {
         ..=MAX_REQUEST_BYTES => Ok(request),
         got => Err(CtlError::Usage(format!(
@@ -109,6 +113,7 @@ fn encode(command: &str, args: Value) -> Result<String, CtlError> {
 /// A connection to the broker, for requests that belong together.
 pub(crate) struct Connection {
     input: BufReader<UnixStream>,
+    node: Option<Addressee>,
     path: PathBuf,
     patience: Duration,
 }
@@ -116,7 +121,31 @@ pub(crate) struct Connection {
 impl Connection {
     /// Connects to a broker.
     pub(crate) fn to(broker: &Target) -> Result<Self, CtlError> {
-        Self::open(&broker.socket, broker.timeout.unwrap_or(PATIENCE))
+        Self::checked(broker, broker.timeout.unwrap_or(PATIENCE))
+    }
+
+    /// Connects, unless the broker is of an earlier release and would run commands for other nodes itself.
+    fn checked(broker: &Target, patience: Duration) -> Result<Self, CtlError> {
+        let open = || Self::open(&broker.socket, patience);
+        let Some(node) = &broker.node else { return open() };
+        let probe = json!({"v": VERSION, "node": node, "resolve": true, "command": "ping"});
+        if open()?.exchange(&format!("{probe}\n"), &[], &mut || false)?.is_null() {
+            let status = open()?.ask("cluster_status", json!({}))?;
+            let names: Vec<&str> =
+                status.as_array().into_iter().flatten().filter_map(|row| row["name"].as_str()).collect();
+            let local: Vec<&str> = names.iter().copied().filter(|name| is_local(name)).collect();
+            let is_meant = match (&names[..], &local[..]) {
+                ([own], _) => node.find(own, &[]).is_ok(),
+                (_, [own]) => node.find(own, &names) == Ok(*own),
+                _ => false,
+            };
+            if !is_meant {
+                let problem =
+                    "--node: this broker is too old to pass commands on; use the --data-dir of that node";
+                return Err(CtlError::State(problem.to_owned()));
+            }
+        }
+        Ok(Self { node: Some(node.clone()), ..open()? })
     }
 
     fn open(path: &Path, patience: Duration) -> Result<Self, CtlError> {
@@ -134,12 +163,12 @@ impl Connection {
             };
             CtlError::State(format!("no broker answers on {}: {error}{cure}", shown.display()))
         })?;
-        Ok(Self { input: BufReader::new(socket), path: shown, patience })
+        Ok(Self { input: BufReader::new(socket), node: None, path: shown, patience })
     }
 
     /// Sends a request and returns the answer.
     pub(crate) fn ask(&mut self, command: &str, args: Value) -> Result<Value, CtlError> {
-        self.exchange(&encode(command, args)?, &[], &mut || false)
+        self.exchange(&encode(self.node.as_ref(), command, args)?, &[], &mut || false)
     }
 
     fn exchange(
@@ -228,7 +257,8 @@ mod tests {
             count += 1;
             asked.send(()).is_ok() && count <= times
         };
-        let answer = ask_while(&path, "c", Value::Null, &[], Duration::from_millis(5), &mut goes_on);
+        let target = Target { socket: path, node: None, timeout: None };
+        let answer = ask_while(&target, "c", Value::Null, &[], Duration::from_millis(5), &mut goes_on);
         drop(asked);
         broker.join().unwrap();
         (answer, count)
@@ -258,7 +288,8 @@ mod tests {
                 writeln!(peer, "{answer}").unwrap();
             }
         });
-        let asked = |timeout| ask(&Target { socket: socket.clone(), timeout }, "c", Value::Null, &[]);
+        let asked =
+            |timeout| ask(&Target { socket: socket.clone(), node: None, timeout }, "c", Value::Null, &[]);
         assert!(matches!(asked(None), Err(CtlError::Pending(said)) if said == "not yet"));
         assert_eq!(asked(Some(PATIENCE)).unwrap(), json!(7));
         broker.join().unwrap();

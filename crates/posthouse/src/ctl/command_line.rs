@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use posthouse_server::control::addressee::Addressee;
 use serde_json::{Map, Value};
 
 use super::commands::{self, Answer, Command, CtlOption, OptionKind, Rest};
@@ -42,6 +43,8 @@ pub(crate) struct Request {
     pub(crate) config: Option<String>,
     /// `--control-socket`
     pub(crate) control_socket: Option<String>,
+    /// `--node`
+    pub(crate) node: Option<Addressee>,
     /// `--timeout`
     pub(crate) timeout: Option<Duration>,
 }
@@ -92,7 +95,6 @@ pub(crate) fn parse(words: Vec<String>) -> Result<Asked, String> {
         return Ok(Asked::Help(command));
     }
     let command = command.ok_or("expected a command, \"posthouse ctl help\" lists them")?;
-    words.node.as_deref().map_or(Ok(()), check_node)?;
     let timeout = words.timeout.as_deref().map(seconds).transpose()?;
     let (args, named) = arguments(command, plain.collect(), &words)?;
     let columns = columns(command, named, words.columns.as_deref())?;
@@ -111,12 +113,13 @@ pub(crate) fn parse(words: Vec<String>) -> Result<Asked, String> {
         data_dir: words.data_dir,
         config: words.config,
         control_socket: words.control_socket,
+        node: words.node.map(|name| Addressee { is_local: is_local(&name), name }),
         timeout,
     })))
 }
 
-/// Refuses a node on another machine: a control socket belongs to the broker on this one.
-fn check_node(node: &str) -> Result<(), String> {
+/// Whether a node's name has no host, or one that stands for this machine.
+pub(super) fn is_local(node: &str) -> bool {
     let system = rustix::system::uname();
     let own = system.nodename().to_string_lossy();
     let short = |host: &str| host.split('.').next().unwrap_or_default().to_ascii_lowercase();
@@ -124,12 +127,7 @@ fn check_node(node: &str) -> Result<(), String> {
         let is_loopback = host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
         is_loopback || [short(&own).as_str(), "localhost"].contains(&short(host).as_str())
     };
-    match node.split_once('@') {
-        Some((_, host)) if !is_here(host) => {
-            Err(format!("--node: expected a node on this machine, {own}, got {node:?}"))
-        }
-        _ => Ok(()),
-    }
+    node.split_once('@').is_none_or(|(_, host)| is_here(host))
 }
 
 fn seconds(text: &str) -> Result<Duration, String> {

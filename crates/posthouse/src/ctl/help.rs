@@ -71,7 +71,7 @@ Options, before or after the command:
   -q, --quiet             no sentences, tables and errors only
   -s, --silent            as --quiet, and no column names
   -t, --timeout SECONDS   how long the broker may take
-  -n, --node NODE         for scripts written for rabbitmqctl: a node on this machine
+  -n, --node NODE         the node of the cluster that runs the command
 ";
 
 /// Lists all commands, one line each, and the common options.

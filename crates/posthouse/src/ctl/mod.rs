@@ -78,7 +78,8 @@ fn carry_out(mut request: Request) -> Result<String, CtlError> {
     if let Some(answer) = stopped::run(&request) {
         return Ok(show(&request, &answer?));
     }
-    let broker = Target { socket: socket_path(&request)?, timeout: request.timeout };
+    let broker =
+        Target { socket: socket_path(&request)?, node: request.node.clone(), timeout: request.timeout };
     match request.command.answer {
         Answer::Document => definition_files::export(&request, &broker),
         Answer::Imported => definition_files::import(&request, &broker),
@@ -109,7 +110,7 @@ fn carry_out(mut request: Request) -> Result<String, CtlError> {
 /// Waits for the broker, and then for the nodes. The timeout may end the wait before the broker answers.
 fn await_online_nodes(broker: &Target, args: Value) -> Result<Value, CtlError> {
     let ask = |broker, args| client::ask(broker, "await_online_nodes", args, &[]);
-    let briefly = Target { socket: broker.socket.clone(), timeout: Some(Duration::from_secs(1)) };
+    let briefly = Target { timeout: Some(Duration::from_secs(1)), ..broker.clone() };
     let wanted = args["count"].as_str().unwrap_or_default().to_owned();
     client::wait_for_broker(broker);
     ask(broker, args).map_err(|error| match (&error, ask(&briefly, json!({"count": "1"}))) {

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use posthouse_cluster::membership::node_file::NodeFile;
 use posthouse_cluster::membership::survivor::Forced;
+use posthouse_server::control::addressee::Addressee;
 use posthouse_storage::datadir::{DataDir, DataDirError};
 use posthouse_storage::reset;
 use serde_json::{Value, json};
@@ -27,8 +28,24 @@ pub(super) fn run(request: &Request) -> Option<Result<Value, CtlError>> {
         return Some(Err(CtlError::Usage(problem)));
     };
     let dir = cli::absolute(Path::new(dir));
-    let changed = change(&dir).map_err(|problem| CtlError::State(format!("{name}: {problem}")));
+    let checked = request.node.as_ref().map_or(Ok(()), |node| check_owner(&dir, node));
+    let changed =
+        checked.and_then(|()| change(&dir)).map_err(|problem| CtlError::State(format!("{name}: {problem}")));
     Some(changed.map(|()| json!({"directory": dir.display().to_string()})))
+}
+
+/// Refuses the directory of another node than the one that `--node` names.
+fn check_owner(dir: &Path, node: &Addressee) -> Result<(), String> {
+    let file = NodeFile::load(dir).map_err(|problem| problem.to_string())?;
+    let cluster = file.as_ref().and_then(NodeFile::cluster);
+    let owner = file.as_ref().zip(cluster).and_then(|(file, cluster)| cluster.member(file.id()));
+    let owner = owner.map_or("a standalone broker", |member| &member.name);
+    let names: Vec<&str> =
+        cluster.iter().flat_map(|cluster| &cluster.members).map(|member| &*member.name).collect();
+    match node.find(owner, &names)? {
+        meant if meant == owner => Ok(()),
+        meant => Err(format!("expected the data directory of {meant}, got that of {owner}")),
+    }
 }
 
 /// Marks the directory. The next start does the rest.

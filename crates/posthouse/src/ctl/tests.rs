@@ -72,12 +72,9 @@ fn options_of_rabbitmqctl_may_stand_before_the_command() {
         let request = request(&line);
         assert_eq!((request.command.name, request.timeout), ("list_queues", Some(Duration::from_secs(10))));
         assert!(request.quiet && request.columns == ["name"], "{line}");
+        assert!(request.node.unwrap().is_local, "{line}");
     }
-    let elsewhere = refusal("-n rabbit@elsewhere purge_queue q");
-    assert_eq!(
-        elsewhere,
-        format!("--node: expected a node on this machine, {own}, got \"rabbit@elsewhere\"")
-    );
+    assert!(!request("-n rabbit@elsewhere purge_queue q").node.unwrap().is_local);
 }
 
 #[test]

@@ -19,8 +19,13 @@
 //! [`commands::Command`]. After a bad line the answer says why, and the connection goes on; after one that is too long
 //! it ends. Passwords are in requests only, and never in answers, errors or the log. `stop` is answered at once, and
 //! its connection stays open until the process is about to end.
+//!
+//! With `"node":{"name":"rabbit@b"}` (an [`addressee::Addressee`]) that node of the cluster runs the request. With
+//! `"resolve":true` as well nothing is run, and the answer is `{"node":"rabbit@b"}`. Earlier releases ignore both.
 
+pub mod addressee;
 pub mod commands;
+mod other_nodes;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -36,6 +41,7 @@ use tokio::sync::{Notify, Semaphore};
 use tracing::{debug, error, warn};
 
 use commands::{Command, Failure, Held, Outcome};
+use other_nodes::{Destination, Relay};
 
 /// The file in the data directory.
 pub const FILE_NAME: &str = "control.sock";
@@ -95,6 +101,7 @@ impl Control {
             places: Semaphore::new(MAX_CONNECTIONS),
             running: Semaphore::new(MAX_CONNECTIONS),
         });
+        other_nodes::serve(&shared);
         let task = tokio::spawn(accept(listener, shared.clone()));
         Ok(Self { shared, path: path.to_owned(), task })
     }
@@ -156,6 +163,7 @@ async fn serve(socket: UnixStream, shared: &Arc<Shared>) -> io::Result<()> {
     let (input, mut output) = socket.into_split();
     let mut input = BufReader::new(input);
     let (mut line, held) = (Vec::new(), Arc::<Held>::default());
+    let mut relay = Relay::new(&shared.broker);
     loop {
         line.clear();
         let mut limited = (&mut input).take(MAX_REQUEST_BYTES);
@@ -171,7 +179,12 @@ async fn serve(socket: UnixStream, shared: &Arc<Shared>) -> io::Result<()> {
             Ok(command) if !fits => Err(command.refuse_payload(payload_bytes)),
             Ok(command) => {
                 let payload = read_payload(&mut input, payload_bytes).await?;
-                answer(command, payload, shared, held.clone()).await
+                match other_nodes::destination(&shared.broker, &line) {
+                    Ok(Destination::Here) => answer(command, payload, shared, held.clone()).await,
+                    Ok(Destination::Node(node)) => relay.run(node, &line, payload).await,
+                    Ok(Destination::Resolved(node)) => Ok(Outcome::Done(serde_json::json!({"node": node}))),
+                    Err(failure) => Err(failure),
+                }
             }
             Err(failure) => Err(failure),
         };
@@ -184,7 +197,7 @@ async fn serve(socket: UnixStream, shared: &Arc<Shared>) -> io::Result<()> {
             // The connection stays open until the process exits.
             return std::future::pending().await;
         }
-        if !complete || !fits {
+        if !complete || !fits || relay.has_stopped_node().await {
             return Ok(());
         }
     }

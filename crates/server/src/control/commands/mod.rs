@@ -124,6 +124,8 @@ fn complaint(error: &serde_json::Error, args: &Value) -> String {
 pub(crate) enum Outcome {
     /// The command succeeded with this response.
     Done(Value),
+    /// Another node has run the command, and answered with this line.
+    Relayed(String),
     /// The broker is to stop.
     Stop,
 }
@@ -172,6 +174,7 @@ impl From<AdminError> for Failure {
 pub(crate) fn encode(outcome: &Result<Outcome, Failure>) -> String {
     let answer = match outcome {
         Ok(Outcome::Done(value)) => json!({"v": VERSION, "ok": value}),
+        Ok(Outcome::Relayed(line)) => return line.clone(),
         Ok(Outcome::Stop) => json!({"v": VERSION, "ok": {"pid": std::process::id()}}),
         Err(Failure { kind, text, is_pending: true, .. }) => {
             json!({"v": VERSION, "error": text, "kind": kind, "pending": true})

@@ -16,6 +16,7 @@ mod links;
 mod maintenance;
 mod members;
 mod mqtt;
+mod operators;
 mod placement;
 mod replica_commands;
 mod replicated;

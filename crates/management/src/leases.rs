@@ -1,11 +1,73 @@
 //! Messages leased over HTTP, held until they are settled or the lease expires.
+//!
+//! A lease stays on the node that has granted it. Its number says which that is, so any node can have it settled.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Instant;
 
+use posthouse_model::name::Name;
+use posthouse_model::queue_record::attempts::Return;
 use posthouse_model::sync::{Mutex, MutexGuard};
+use posthouse_node::admin::AdminError;
 use posthouse_node::admin::messages::take::Lease;
+use posthouse_node::admin::relay::Command;
+use posthouse_node::broker::Broker;
+use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_node::session::survey::{LeaseHolder, Leased, Wanted};
+use posthouse_queue::removal::removed::Reason;
+use serde::{Deserialize, Serialize};
+
+/// The random bits of a lease's number. Its node's number is above them.
+const RANDOM_BITS: u32 = 48;
+
+/// Returns the number for a new lease of this node.
+pub(crate) fn new_id(broker: &Broker) -> Result<u64, getrandom::Error> {
+    Ok((u64::from(broker.nodes().own.0) << RANDOM_BITS) | (getrandom::u64()? >> (u64::BITS - RANDOM_BITS)))
+}
+
+/// The other node that has granted a lease, if any.
+pub(crate) fn granted_elsewhere(broker: &Broker, id: u64) -> Option<Name> {
+    let nodes = broker.nodes();
+    let mut others = nodes.names.into_iter().filter(|(number, _)| *number != nodes.own);
+    others.find(|(number, _)| u64::from(number.0) == id >> RANDOM_BITS).map(|(_, name)| name)
+}
+
+/// What becomes of leased messages.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Settled {
+    Acknowledged,
+    Rejected,
+    /// They return to their queue as failed deliveries.
+    Failed,
+    Returned,
+}
+
+/// Settles the messages of a user's lease that have these tags, or all.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Settle {
+    pub(crate) id: u64,
+    pub(crate) user: String,
+    pub(crate) tags: Option<Vec<u64>>,
+    pub(crate) how: Settled,
+}
+
+impl Command for Settle {
+    const NAME: &str = "settle_lease";
+    type Output = Settlement;
+}
+
+/// The result of [`Settle`].
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Settlement {
+    Messages(u64),
+    /// The user has no such lease.
+    Unknown,
+    /// Another call is settling messages of the lease.
+    InUse,
+}
 
 /// All open leases.
 #[derive(Debug, Default)]
@@ -21,6 +83,40 @@ pub(crate) struct Held {
 }
 
 impl Leases {
+    /// Settles leases for other nodes from now on.
+    pub(crate) fn serve(self: &Arc<Self>, broker: &Arc<Broker>) {
+        // The leases end with the server.
+        let leases = Arc::downgrade(self);
+        broker.serve_command(move |_, settle: Settle| {
+            leases.upgrade().map_or(Ok(Settlement::Unknown), |leases| leases.settle(settle))
+        });
+    }
+
+    /// Settles messages of a lease of this node, and blocks until that is done.
+    pub(crate) fn settle(&self, Settle { id, user, tags, how }: Settle) -> Result<Settlement, AdminError> {
+        let verdict = match how {
+            Settled::Acknowledged => Verdict::Acknowledge,
+            Settled::Rejected => Verdict::Reject(Reason::Rejected),
+            Settled::Failed => Verdict::Return(Return::Failed),
+            Settled::Returned => Verdict::Return(Return::Released),
+        };
+        // Take the lease out of the map: settling waits for the disk and must not block other calls.
+        let mut lease =
+            match self.lock().get_mut(&id).filter(|held| held.user == user).map(|held| held.lease.take()) {
+                Some(Some(lease)) => lease,
+                Some(None) => return Ok(Settlement::InUse),
+                None => return Ok(Settlement::Unknown),
+            };
+        let settled = lease.settle(tags.as_deref(), verdict);
+        let mut leases = self.lock();
+        if lease.is_settled() {
+            leases.remove(&id);
+        } else if let Some(held) = leases.get_mut(&id) {
+            held.lease = Some(lease);
+        }
+        settled.map(Settlement::Messages)
+    }
+
     /// Returns when the next lease expires, if there is any.
     pub(crate) fn next_expiry(&self) -> Option<Instant> {
         self.lock().values().map(|held| held.until).min()

@@ -77,7 +77,7 @@ pub(crate) struct Shared {
     /// Messages that programs have leased.
     pub(crate) leases: Arc<Leases>,
     /// Sessions of the web console.
-    pub(crate) sessions: Sessions,
+    pub(crate) sessions: Arc<Sessions>,
     /// Permits for running a handler.
     pub(crate) slots: Slots,
     /// Permits for event streams; closed when the server stops.

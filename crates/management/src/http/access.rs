@@ -70,7 +70,7 @@ pub(crate) async fn log_in(
             return Err(Refusal::no_login());
         }
         let is_of_other_page = headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin");
-        let user = shared.sessions.find(shared.broker.authorities(), headers).filter(|_| !is_of_other_page);
+        let user = shared.sessions.find(&shared.broker, headers).await.filter(|_| !is_of_other_page);
         return user.ok_or_else(Refusal::no_session);
     };
     let response = credentials(header.as_bytes()).ok_or_else(Refusal::wrong_login)?;

@@ -80,7 +80,9 @@ impl HttpServer {
         let leases = Arc::new(Leases::default());
         let lender: Arc<dyn LeaseHolder> = leases.clone();
         broker.connections().add_lender(Arc::downgrade(&lender));
-        let sessions = Sessions::open(facts.data_dir.as_deref());
+        let sessions = Arc::new(Sessions::open(facts.data_dir.as_deref()));
+        sessions.serve(&broker);
+        leases.serve(&broker);
         let shared = Arc::new(Shared {
             connections: Arc::new(Semaphore::new(facts.max_connections)),
             scrapes: Arc::new(Semaphore::new(SCRAPES_MAX)),
@@ -301,6 +303,9 @@ async fn handle(admitted: Arc<Admitted>, body: Bytes, shared: &Arc<Shared>) -> A
         let (admitted, for_call, body) = (admitted.clone(), shared.clone(), body.clone());
         let begin = move || admitted.answer(&for_call, &body, since, &Imported::default());
         let mut reply = shared.slots.run(pool, begin).await?;
+        if let Reply::Awaiting(rest) = reply {
+            reply = shared.slots.run(pool, rest.await).await?;
+        }
         while let Reply::Continue { after, rest } = reply {
             if !after.is_zero() {
                 tokio::time::sleep(after).await;

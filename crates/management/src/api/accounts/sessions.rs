@@ -35,11 +35,11 @@ fn about(call: &Call<'_>) -> Value {
 
 /// Starts a session. Requires a user name and password, which cross-site pages cannot make a browser send.
 fn begin(call: &Call<'_>) -> Answer {
-    let cookie = call.shared.sessions.begin(call.broker().authorities(), call.user(), &call.request.headers);
+    let cookie = call.shared.sessions.begin(call.broker(), call.user(), &call.request.headers);
     Ok(Reply::WithCookie(about(call), cookie.ok_or_else(Refusal::no_session)?))
 }
 
 fn end(call: &Call<'_>) -> Answer {
-    let cookie = call.shared.sessions.end(&call.request.headers);
+    let cookie = call.shared.sessions.end(call.broker(), &call.request.headers);
     Ok(Reply::WithCookie(json!({}), cookie.ok_or_else(Refusal::no_session)?))
 }

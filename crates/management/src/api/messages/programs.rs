@@ -8,13 +8,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::CONTENT_TYPE;
 use posthouse_model::message::props::Properties;
-use posthouse_model::queue_record::attempts::Return;
 use posthouse_node::admin::messages::browse::COUNT_MAX;
 use posthouse_node::admin::messages::properties::check_short;
 use posthouse_node::admin::messages::send::{self, Outgoing};
 use posthouse_node::admin::messages::take::Lease;
-use posthouse_node::session::consuming::settling::Verdict;
-use posthouse_queue::removal::removed::Reason;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
@@ -27,7 +24,7 @@ use crate::http::route::Content::Document;
 use crate::http::route::Route;
 use crate::http::route::Verb::{Delete, Use};
 use crate::http::route::field::Field;
-use crate::leases::Held;
+use crate::leases::{self, Held, Settle, Settled, Settlement};
 
 pub(crate) const ROUTES: &[Route] = &[
     Route::new(Use, "exchanges/:vhost/:exchange/messages", Management, publish)
@@ -206,9 +203,8 @@ fn lease(call: &Call<'_>) -> Answer {
     if call.shared.leases.lock().len() >= LEASES_MAX {
         return Err(Refusal::too_many("leases", LEASES_MAX));
     }
-    let random = getrandom::u64();
-    let id =
-        random.map_err(|problem| Refusal::fault(format!("cannot generate a lease number: {problem}")))? >> 11;
+    let id = leases::new_id(call.broker())
+        .map_err(|problem| Refusal::fault(format!("cannot generate a lease number: {problem}")))?;
     let mut lease = Lease::new(call.client(&vhost)?);
     let rows = lease.take(queue, count)?;
     if rows.is_empty() {
@@ -230,13 +226,6 @@ fn lease(call: &Call<'_>) -> Answer {
     Ok(Reply::Json(json!({"lease": id.to_string(), "messages": messages})))
 }
 
-#[derive(Clone, Copy)]
-enum Settled {
-    Acknowledged,
-    Rejected,
-    Returned,
-}
-
 /// Settles the messages whose tags are in the request body, or the whole lease.
 fn settle(call: &Call<'_>, how: Settled) -> Answer {
     let body = call.body()?;
@@ -248,36 +237,20 @@ fn settle(call: &Call<'_>, how: Settled) -> Answer {
             Some(tags.ok_or_else(|| Refusal::bad_request("expected tags to be a list of numbers"))?)
         }
     };
-    let verdict = match how {
-        Settled::Acknowledged => Verdict::Acknowledge,
-        Settled::Rejected if flag(&body, "requeue")? => Verdict::Return(Return::Failed),
-        Settled::Rejected => Verdict::Reject(Reason::Rejected),
-        Settled::Returned => Verdict::Return(Return::Released),
+    let how = if matches!(how, Settled::Rejected) && flag(&body, "requeue")? { Settled::Failed } else { how };
+    let given = call.part(0).to_owned();
+    let answer = move |settlement| match settlement {
+        Settlement::Messages(messages) => Ok(Reply::Json(json!({"messages": messages}))),
+        Settlement::InUse => Ok(Reply::RetryLater),
+        Settlement::Unknown => Err(Refusal::missing(format!(
+            "no lease '{given}' of this user: it is settled, or it has expired and its messages are requeued"
+        ))),
     };
-    let unknown = || {
-        Refusal::missing(format!(
-            "no lease '{}' of this user: it is settled, or it has expired and its messages are requeued",
-            call.part(0)
-        ))
+    let Ok(id) = call.part(0).parse() else { return answer(Settlement::Unknown) };
+    let settle = Settle { id, user: call.user().to_owned(), tags, how };
+    let Some(node) = leases::granted_elsewhere(call.broker(), id) else {
+        return answer(call.shared.leases.settle(settle)?);
     };
-    let id = call.part(0).parse::<u64>().map_err(|_| unknown())?;
-    let mut lease = {
-        let mut leases = call.shared.leases.lock();
-        let held = leases.get_mut(&id).filter(|held| held.user == call.user());
-        // Take the lease out of the map: settling waits for the disk and must not block other calls.
-        match held.ok_or_else(unknown)?.lease.take() {
-            Some(lease) => lease,
-            // Another call is settling messages of this lease.
-            None => return Ok(Reply::RetryLater),
-        }
-    };
-    let settled = lease.settle(tags.as_deref(), verdict);
-    let mut leases = call.shared.leases.lock();
-    if lease.is_settled() {
-        leases.remove(&id);
-    } else if let Some(held) = leases.get_mut(&id) {
-        held.lease = Some(lease);
-    }
-    drop(leases);
-    Ok(Reply::Json(json!({"messages": settled?})))
+    let settled = call.broker().call(&node, &settle);
+    Ok(Reply::after(settled, move |settled| answer(settled.map_err(|error| error.on(&node))?)))
 }

@@ -430,9 +430,12 @@ fn client(call: &Call<'_>) -> Result<Client, Refusal> {
 
 fn delete(call: &Call<'_>) -> Answer {
     let when = DeleteIf { unused: call.request.guard("if-unused")?, empty: call.request.guard("if-empty")? };
-    client(call)?.delete_queue(call.part(1), when)?.wait()?;
-    wait_until_persisted(call)?;
-    Ok(Reply::Done)
+    let broker = call.shared.broker.clone();
+    Ok(Reply::after(client(call)?.delete_queue(call.part(1), when)?, move |deleted| {
+        deleted?;
+        broker.store().meta().flush().map_err(AdminError::from)?;
+        Ok(Reply::Done)
+    }))
 }
 
 fn purge(call: &Call<'_>) -> Answer {
@@ -440,9 +443,12 @@ fn purge(call: &Call<'_>) -> Answer {
         let reason = format!("this call removes all ready messages; use POST messages/purge for {name:?}");
         return Err(Refusal::bad_request(reason));
     }
-    client(call)?.purge_queue(call.part(1))?.wait()?;
-    call.broker().services().sync().map_err(AdminError::from)?;
-    Ok(Reply::Done)
+    let broker = call.shared.broker.clone();
+    Ok(Reply::after(client(call)?.purge_queue(call.part(1))?, move |purged| {
+        purged?;
+        broker.services().sync().map_err(AdminError::from)?;
+        Ok(Reply::Done)
+    }))
 }
 
 /// Pauses or resumes a queue. Requires the permission to delete it.

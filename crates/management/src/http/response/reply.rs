@@ -9,8 +9,8 @@ use hyper::header::{
 use hyper::{Response, StatusCode};
 use posthouse_auth::authorities::AuthError;
 use posthouse_model::errors::{BrokerError, ErrorKind};
-use posthouse_node::admin::AdminError;
 use posthouse_node::admin::messages::import_lines::Imported;
+use posthouse_node::admin::{AdminError, relay};
 use serde_json::{Value, json};
 
 use crate::http::response::body::{Parts, ResponseBody, Rows};
@@ -19,6 +19,9 @@ use crate::http::response::steps::Steps;
 
 /// The result of a call.
 pub(crate) type Answer = Result<Reply, Refusal>;
+
+/// What is left to do of a call. It may block.
+pub(crate) type Rest = Box<dyn FnOnce() -> Answer + Send>;
 
 /// The response of a successful call.
 pub(crate) enum Reply {
@@ -47,9 +50,21 @@ pub(crate) enum Reply {
     /// No result yet: the server retries the call shortly.
     RetryLater,
     /// The call is partly done: the server runs the `rest` of it `after` a pause, unless the client disconnects.
-    Continue { after: Duration, rest: Box<dyn FnOnce() -> Answer + Send> },
+    Continue { after: Duration, rest: Rest },
+    /// Another node must answer first. The server waits for that without a slot, and then runs the rest of the call.
+    Awaiting(relay::Reply<Rest>),
     /// Success without a body.
     Done,
+}
+
+impl Reply {
+    /// Finishes a call with a result that may have to come from another node.
+    pub(crate) fn after<T: Send + 'static>(
+        result: relay::Reply<T>,
+        finish: impl FnOnce(T) -> Answer + Send + 'static,
+    ) -> Self {
+        Self::Awaiting(result.map(|result| -> Rest { Box::new(move || finish(result)) }))
+    }
 }
 
 /// Why a call was refused.
@@ -232,7 +247,9 @@ pub(crate) fn response(answer: Answer) -> Response<ResponseBody> {
             (StatusCode::OK, Some(ResponseBody::Live(live)))
         }
         // The server handles `RetryLater` and `Continue`, and never sends them.
-        Ok(Reply::Done | Reply::RetryLater | Reply::Continue { .. }) => (StatusCode::NO_CONTENT, None),
+        Ok(Reply::Done | Reply::RetryLater | Reply::Continue { .. } | Reply::Awaiting(_)) => {
+            (StatusCode::NO_CONTENT, None)
+        }
         Ok(Reply::Created(path)) => {
             if let Some(path) = path.and_then(|path| HeaderValue::from_str(&path).ok()) {
                 set(LOCATION, path);

@@ -185,7 +185,7 @@ impl Route {
             Ok(Reply::Lines(_)) => self.gives == LINES,
             Ok(Reply::Imported(_)) => self.gives == Content::Document,
             Ok(Reply::Created(_) | Reply::Done) => self.gives == Content::Nothing,
-            Ok(Reply::RetryLater | Reply::Continue { .. }) | Err(_) => true,
+            Ok(Reply::RetryLater | Reply::Continue { .. } | Reply::Awaiting(_)) | Err(_) => true,
         }
     }
 

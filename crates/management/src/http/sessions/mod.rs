@@ -11,8 +11,11 @@
 //! ```
 //!
 //! `key` and `password` are SHA-256 of the token and of the hash of the user's password, in base64 for URLs.
+//! In a cluster, `"ended"` lists the keys of the latest sessions that were ended.
 
-use std::collections::HashMap;
+mod sharing;
+
+use std::collections::{HashMap, VecDeque};
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -23,13 +26,16 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hyper::header::{COOKIE, HOST, HeaderMap, HeaderValue, ORIGIN};
-use posthouse_auth::authorities::{Authorities, Identity};
+use posthouse_auth::authorities::Identity;
 use posthouse_auth::password::PasswordHash;
 use posthouse_auth::users::User;
 use posthouse_model::sync::Mutex;
+use posthouse_node::broker::Broker;
 use posthouse_node::clock::now_ms;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
+
+use sharing::News;
 
 /// Header of the console's requests.
 pub(crate) const CONSOLE: &str = "x-console";
@@ -51,6 +57,8 @@ type Key = [u8; 32];
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     known: Mutex<HashMap<Key, Session>>,
+    /// Sessions of whose end other nodes may not know, oldest first. Locked before `known`.
+    ended: Mutex<VecDeque<Key>>,
     /// The file that persists the sessions; locked while it is written.
     file: Mutex<Option<PathBuf>>,
 }
@@ -63,6 +71,8 @@ struct Session {
     began_ms: u64,
     /// Time of the last use, or of the restart for a restored session.
     used: Instant,
+    /// When it was last compared with the other nodes of a cluster.
+    checked: Option<Instant>,
 }
 
 impl Session {
@@ -78,10 +88,13 @@ impl Session {
     }
 
     fn from_json(value: &Value) -> Option<(Key, Self)> {
-        let hash = |name| URL_SAFE_NO_PAD.decode(value[name].as_str()?).ok()?.try_into().ok();
+        let hash = |name| read_key(&value[name]);
         let user = value["user"].as_str()?.to_owned();
         let began_ms = value["began_ms"].as_u64()?;
-        Some((hash("key")?, Self { user, password: hash("password")?, began_ms, used: Instant::now() }))
+        Some((
+            hash("key")?,
+            Self { user, password: hash("password")?, began_ms, used: Instant::now(), checked: None },
+        ))
     }
 }
 
@@ -93,7 +106,8 @@ impl Sessions {
         let stored: Value = serde_json::from_slice(&text).unwrap_or_default();
         let rows = stored["sessions"].as_array().filter(|_| stored["v"] == VERSION);
         let known = rows.into_iter().flatten().filter_map(Session::from_json).collect();
-        Self { known: Mutex::new(known), file: Mutex::new(file) }
+        let ended = stored["ended"].as_array().into_iter().flatten().filter_map(read_key).collect();
+        Self { known: Mutex::new(known), ended: Mutex::new(ended), file: Mutex::new(file) }
     }
 
     /// Persists the sessions. On failure, such as a full disk, none survives the next restart: the old file is removed
@@ -103,7 +117,8 @@ impl Sessions {
         let Some(file) = &*file else { return };
         let sessions: Vec<Value> =
             self.known.lock().iter().map(|(key, session)| session.to_json(key)).collect();
-        let text = json!({"v": VERSION, "sessions": sessions}).to_string();
+        let ended: Vec<String> = self.ended.lock().iter().map(|key| URL_SAFE_NO_PAD.encode(key)).collect();
+        let text = json!({"v": VERSION, "sessions": sessions, "ended": ended}).to_string();
         if let Err(error) = replace(file, text.as_bytes()) {
             tracing::warn!(%error, file = %file.display(), "cannot persist console sessions; a restart ends them");
             // A missing file needs no removal.
@@ -112,39 +127,41 @@ impl Sessions {
     }
 
     /// Begins a session. Returns the cookie for the sender of these headers; none when the user was deleted meanwhile.
-    pub(crate) fn begin(
-        &self,
-        authorities: &Authorities,
-        user: &str,
-        headers: &HeaderMap,
-    ) -> Option<HeaderValue> {
+    pub(crate) fn begin(&self, broker: &Broker, user: &str, headers: &HeaderMap) -> Option<HeaderValue> {
         let mut token = [0; 32];
         getrandom::fill(&mut token).ok()?;
-        let (user, now) = (authorities.user(user)?, Instant::now());
+        let (user, now) = (broker.authorities().user(user)?, Instant::now());
         let session = Session {
             password: fingerprint(&user),
             user: user.name.as_str().to_owned(),
             began_ms: now_ms(),
             used: now,
+            checked: Some(now),
         };
-        let mut sessions = self.known.lock();
-        sessions.retain(|_, session| !session.is_over(now));
-        let of_user = sessions.iter().filter(|(_, other)| other.user == session.user);
-        let mut of_user: Vec<(Instant, Key)> = of_user.map(|(key, session)| (session.used, *key)).collect();
-        if of_user.len() >= OF_ONE_USER_MAX {
-            of_user.sort_unstable();
-            sessions.remove(&of_user[0].1);
-        }
         let token = URL_SAFE_NO_PAD.encode(token);
-        sessions.insert(key_of(&token), session);
-        drop(sessions);
-        self.keep();
+        let key = key_of(&token);
+        self.announce(broker, &News { open: Some(session.to_json(&key)), ended: self.insert(key, session) });
         cookie(headers, &token, AGE_MAX)
     }
 
+    /// Adds or replaces a session. Returns the one that it evicts.
+    fn insert(&self, key: Key, session: Session) -> Option<Key> {
+        let mut sessions = self.known.lock();
+        sessions.retain(|known, other| *known != key && !other.is_over(session.used));
+        let of_user = || sessions.iter().filter(|(_, other)| other.user == session.user);
+        let oldest = of_user().min_by_key(|(_, other)| other.used).map(|(key, _)| *key);
+        let evicted = oldest.filter(|_| of_user().count() >= OF_ONE_USER_MAX);
+        sessions.insert(key, session);
+        evicted.inspect(|key| _ = sessions.remove(key))
+    }
+
     /// Returns the user of the session whose cookie the headers have; `None` if the session has ended.
-    pub(crate) fn find(&self, authorities: &Authorities, headers: &HeaderMap) -> Option<Arc<Identity>> {
-        let (key, now) = (key_of(token(headers)?), Instant::now());
+    pub(crate) async fn find(&self, broker: &Broker, headers: &HeaderMap) -> Option<Arc<Identity>> {
+        let key = key_of(token(headers)?);
+        if broker.is_in_cluster() {
+            self.refresh(broker, key).await;
+        }
+        let (authorities, now) = (broker.authorities(), Instant::now());
         let mut sessions = self.known.lock();
         let session = sessions.get_mut(&key)?;
         let is_same = |user: User| fingerprint(&user) == session.password;
@@ -157,10 +174,10 @@ impl Sessions {
     }
 
     /// Ends the session whose cookie the headers have. Returns a cookie that makes the browser forget it.
-    pub(crate) fn end(&self, headers: &HeaderMap) -> Option<HeaderValue> {
-        let known = token(headers).and_then(|token| self.known.lock().remove(&key_of(token)));
-        if known.is_some() {
-            self.keep();
+    pub(crate) fn end(&self, broker: &Broker, headers: &HeaderMap) -> Option<HeaderValue> {
+        let ended = token(headers).map(key_of).filter(|key| self.known.lock().remove(key).is_some());
+        if ended.is_some() {
+            self.announce(broker, &News { open: None, ended });
         }
         cookie(headers, "", Duration::ZERO)
     }
@@ -177,6 +194,10 @@ fn replace(file: &Path, text: &[u8]) -> io::Result<()> {
 /// Returns a value that distinguishes passwords without revealing them.
 fn fingerprint(user: &User) -> Key {
     key_of(&user.password.as_ref().map(PasswordHash::to_text).unwrap_or_default())
+}
+
+fn read_key(text: &Value) -> Option<Key> {
+    URL_SAFE_NO_PAD.decode(text.as_str()?).ok()?.try_into().ok()
 }
 
 fn key_of(token: &str) -> Key {
@@ -221,7 +242,13 @@ mod tests {
     #[test]
     fn sessions_survive_a_restart_and_damage_ends_them() {
         let directory = tempfile::tempdir().unwrap();
-        let session = Session { user: "bob".into(), password: [7; 32], began_ms: 5, used: Instant::now() };
+        let session = Session {
+            user: "bob".into(),
+            password: [7; 32],
+            began_ms: 5,
+            used: Instant::now(),
+            checked: None,
+        };
         let before = Sessions::open(Some(directory.path()));
         before.known.lock().insert([1; 32], session.clone());
         before.keep();

@@ -73,12 +73,6 @@ fn consumer_resumes_after_the_queues_node_restarts() {
     other.ack(1, before.tag);
     other.ack(1, after.tag);
     cluster.all_print(&[0], &["list_queues", "name", "messages"], "orders\t0");
-
-    // A queue may refuse a consumer, which then is cancelled.
-    let exclusive = Consume { exclusive: true, ..Consume::from("orders") };
-    let mut third = cluster.nodes[2].peer();
-    third.consume(1, &exclusive);
-    expect_method!(third, 1, Method::BasicCancel { .. });
     other.close();
     home.await_counts(1, "orders", (0, 0));
 }

@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use posthouse_model::ids::{QueueId, Seq};
-use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run};
 
+use super::consumer::{Consumer, runs_of, split_front};
 use super::held::Held;
+use super::holders::Holders;
 use super::reading::Reading;
-use super::{Credit, Deliveries, Notices, Ranges, Request, Requests, Settlement, window_bytes};
+use super::{Credit, Deliveries, Notices, Ranges, Request, Requests, Settlement, Standing, window_bytes};
 use crate::lanes::Epoch;
 
 /// Maximum requests per frame, and ranges per hold request. Small in tests, so that connections can break between
@@ -26,9 +27,12 @@ pub struct Consumers {
     /// The newest epoch announced by a leader.
     epoch: Epoch,
     is_connected: bool,
+    /// Whether the leader speaks protocol 8, and so knows no recalls.
+    lacks_recalls: bool,
     consumers: BTreeMap<ConsumerId, Consumer>,
     /// Messages delivered to clients and not yet settled.
     held: Held,
+    holders: Holders,
     /// Unconfirmed settlements, oldest first.
     settled: VecDeque<Settled>,
     /// Number of confirmed settlements.
@@ -43,25 +47,8 @@ pub struct Consumers {
     changes: VecDeque<Request>,
     /// Consumers whose credit may need renewing.
     creditors: BTreeSet<ConsumerId>,
-}
-
-#[derive(Debug)]
-struct Consumer {
-    queue: QueueId,
-    arguments: Bytes,
-    /// Present if it reads a stream.
-    reading: Option<Box<Reading>>,
-    /// Whether its queue has ever accepted the consumer.
-    is_accepted: bool,
-    /// How many more messages the consumer can take.
-    wanted: u32,
-    arrived: VecDeque<Run>,
-    /// As in the last [`Deliveries`].
-    left: Option<u64>,
-    /// Counted since the consumer was attached on this connection: received, taken by the client, and granted.
-    received: Credit,
-    taken: Credit,
-    granted: Credit,
+    /// Consumers that cannot take what has arrived, and whether [`Self::recall_stuck`] has seen them so.
+    stuck: BTreeMap<ConsumerId, bool>,
 }
 
 #[derive(Debug)]
@@ -118,28 +105,48 @@ impl Consumers {
     }
 
     fn add(&mut self, id: ConsumerId, queue: QueueId, arguments: Bytes, reading: Option<Box<Reading>>) {
-        let consumer = Consumer {
-            queue,
-            arguments,
-            reading,
-            is_accepted: false,
-            wanted: 0,
-            arrived: VecDeque::new(),
-            left: None,
-            received: Credit::default(),
-            taken: Credit::default(),
-            granted: Credit::default(),
-        };
+        let consumer = Consumer::new(queue, arguments, reading);
         let arguments = consumer.terms();
         self.consumers.insert(id, consumer);
-        self.change(Request::Attach { consumer: id, queue, arguments });
+        self.change(Request::Attach { consumer: id, queue, arguments, standing: None });
     }
 
     /// Removes a consumer. Its client keeps the messages already delivered.
     pub fn detach(&mut self, id: ConsumerId) {
         if let Some(consumer) = self.consumers.remove(&id) {
+            self.dismiss(id, &consumer);
+        }
+    }
+
+    /// Tells the leader of a removed consumer, and gives back what its client has not taken.
+    fn dismiss(&mut self, id: ConsumerId, consumer: &Consumer) {
+        if self.lacks_recalls {
             self.release(consumer.queue, &consumer.untaken());
-            self.change(Request::Detach { consumer: id });
+        } else if consumer.granted.messages > consumer.taken.messages {
+            self.change(Request::Recall { consumer: id, taken: consumer.taken.messages });
+        }
+        self.change(Request::Detach { consumer: id });
+    }
+
+    /// Whether [`Self::recall_stuck`] has work.
+    pub fn has_stuck(&self) -> bool {
+        !self.stuck.is_empty()
+    }
+
+    /// Gives back the messages of consumers that could not take any since before the previous call. Consumers that
+    /// share a limit each ask for all of it, and a client may stop reading.
+    pub fn recall_stuck(&mut self) {
+        for (id, was_seen) in std::mem::take(&mut self.stuck) {
+            let consumer = self.consumers.get_mut(&id).filter(|consumer| consumer.is_stuck());
+            match consumer.filter(|_| !self.lacks_recalls) {
+                Some(consumer) if was_seen => {
+                    self.changes.push_back(Request::Recall { consumer: id, taken: consumer.taken.messages });
+                    consumer.reset();
+                    consumer.is_recalling = true;
+                }
+                Some(_) => _ = self.stuck.insert(id, true),
+                None => {}
+            }
         }
     }
 
@@ -155,6 +162,10 @@ impl Consumers {
     pub fn want(&mut self, id: ConsumerId, messages: u32) {
         if let Some(consumer) = self.consumers.get_mut(&id) {
             consumer.wanted = messages;
+            match consumer.is_stuck() {
+                true => _ = self.stuck.entry(id).or_default(),
+                false => _ = self.stuck.remove(&id),
+            }
             self.creditors.insert(id);
         }
     }
@@ -190,7 +201,9 @@ impl Consumers {
             }
             self.held.add(queue, &taken);
             if settle {
-                self.settle(queue, &taken, Settlement::Acknowledged);
+                self.settle(queue, &taken, Settlement::Consumed);
+            } else {
+                self.holders.add(queue, &taken, id);
             }
         }
         has_more
@@ -199,6 +212,11 @@ impl Consumers {
     /// The ready messages that a consumer's queue had left after its last delivery, if the leader has counted them.
     pub fn left(&self, id: ConsumerId) -> Option<u64> {
         self.consumers.get(&id)?.left
+    }
+
+    /// The time limit for acknowledgements that a consumer's queue had at its last delivery, in milliseconds.
+    pub fn timeout_ms(&self, id: ConsumerId) -> Option<u64> {
+        self.consumers.get(&id)?.timeout_ms
     }
 
     /// Acknowledges messages that no client holds, because they were delivered to the client on another node.
@@ -215,6 +233,7 @@ impl Consumers {
     /// Settles the given messages, as far as clients of this node hold them.
     pub fn settle(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], how: Settlement) {
         let ranges = self.held.take(queue, ranges);
+        self.holders.remove(queue, &ranges);
         if !ranges.is_empty() {
             self.settled.push_back(Settled { queue, ranges: ranges.into(), how, was_sent: false });
         }
@@ -226,7 +245,7 @@ impl Consumers {
         let Some(reading) = consumer.and_then(|consumer| consumer.reading.as_deref_mut()) else { return };
         match how {
             Settlement::Requeued(_) => reading.progress.give_back(ranges),
-            Settlement::Acknowledged | Settlement::Rejected(_) => reading.progress.settle(ranges),
+            _ => reading.progress.settle(ranges),
         }
         self.change(Request::Read { consumer: id, ranges: ranges.into(), how });
     }
@@ -281,10 +300,16 @@ impl Consumers {
                 && let Some(credit) = consumer.next_credit(window)
             {
                 consumer.granted = credit;
-                return Some(Request::Credit { consumer: id, credit });
+                return Some(Request::Credit { consumer: id, credit, taken: Some(consumer.taken.messages) });
             }
         }
         None
+    }
+
+    /// Says whether the leader that has just welcomed this node knows [recalls](Request::Recall). If not, messages that
+    /// no client took are requeued like any others.
+    pub fn set_recalls(&mut self, are_known: bool) {
+        self.lacks_recalls = !are_known;
     }
 
     /// Handles a welcome from a new or reconnected leader.
@@ -308,9 +333,13 @@ impl Consumers {
             self.holds.extend(parts.map(|ranges| Request::Hold { queue, ranges: ranges.into() }));
         }
         self.changes.clear();
+        let mut holders = self.holders.by_consumer();
         for (&id, consumer) in &self.consumers {
             let (queue, arguments) = (consumer.queue, consumer.terms());
-            self.changes.push_back(Request::Attach { consumer: id, queue, arguments });
+            let held: Ranges = holders.remove(&(queue, id)).unwrap_or_default().into();
+            let standing =
+                (consumer.is_accepted || !held.is_empty()).then_some(Standing { rank: consumer.rank, held });
+            self.changes.push_back(Request::Attach { consumer: id, queue, arguments, standing });
             self.creditors.insert(id);
         }
     }
@@ -319,11 +348,7 @@ impl Consumers {
     /// elsewhere.
     pub fn disconnect(&mut self) {
         self.is_connected = false;
-        for consumer in self.consumers.values_mut() {
-            consumer.arrived.clear();
-            (consumer.received, consumer.taken) = Default::default();
-            consumer.granted = Credit::default();
-        }
+        self.consumers.values_mut().for_each(Consumer::reset);
     }
 
     /// Receives deliveries. Returns the consumer that can take them; `None` if they came over an older connection or
@@ -337,10 +362,15 @@ impl Consumers {
         }
         let id = deliveries.consumer;
         let Some(consumer) = self.consumers.get_mut(&id) else {
-            let ranges: Vec<_> = deliveries.runs.iter().map(|run| (run.first, run.last())).collect();
-            self.release(deliveries.queue, &ranges);
+            if self.lacks_recalls {
+                let ranges: Vec<_> = deliveries.runs.iter().map(|run| (run.first, run.last())).collect();
+                self.release(deliveries.queue, &ranges);
+            }
             return Ok(None);
         };
+        if consumer.is_recalling {
+            return Ok(None);
+        }
         let before = consumer.received;
         let arrived = runs_of(deliveries);
         for run in &deliveries.runs {
@@ -348,7 +378,10 @@ impl Consumers {
             consumer.received.bytes += run.records.len() as u64;
         }
         consumer.arrived.extend(arrived);
-        consumer.left = deliveries.left;
+        (consumer.left, consumer.timeout_ms) = (deliveries.left, deliveries.timeout_ms);
+        if consumer.is_stuck() {
+            self.stuck.entry(id).or_default();
+        }
         let (expected, got) = (consumer.granted, consumer.received);
         if got.messages > expected.messages || before.bytes >= expected.bytes {
             return Err(ConsumerError::Overrun { consumer: id, expected, got });
@@ -380,6 +413,13 @@ impl Consumers {
                 events.push(Event::Attached(id));
             }
         }
+        for (id, rank) in notices.ranks {
+            self.consumers.entry(id).and_modify(|consumer| consumer.rank = rank);
+        }
+        for id in notices.recalled {
+            self.consumers.entry(id).and_modify(|consumer| consumer.is_recalling = false);
+            self.creditors.insert(id);
+        }
         for (id, next) in notices.begun {
             let consumer = self.consumers.get_mut(&id);
             if let Some(reading) = consumer.and_then(|consumer| consumer.reading.as_deref_mut()) {
@@ -388,7 +428,9 @@ impl Consumers {
         }
         for (id, reason) in notices.ended {
             if let Some(consumer) = self.consumers.remove(&id) {
-                self.release(consumer.queue, &consumer.untaken());
+                if consumer.received.messages > 0 {
+                    self.dismiss(id, &consumer);
+                }
                 events.push(Event::Ended(id, reason));
             }
         }
@@ -400,78 +442,4 @@ impl Consumers {
         self.held.add(queue, ranges);
         self.settle(queue, ranges, Settlement::Requeued(Return::Released));
     }
-}
-
-impl Consumer {
-    /// Returns the arguments to send to the leader.
-    fn terms(&self) -> Bytes {
-        match &self.reading {
-            Some(reading) => reading.terms(&self.arguments),
-            None => self.arguments.clone(),
-        }
-    }
-
-    /// Returns the buffered messages that the client has not taken; none for a stream reader.
-    fn untaken(&self) -> Vec<(Seq, Seq)> {
-        self.arrived
-            .iter()
-            .filter(|_| self.reading.is_none())
-            .map(|run| (run.first_seq, run.last_seq()))
-            .collect()
-    }
-
-    /// Returns more credit, if the increase is worth a request.
-    fn next_credit(&self, window: u64) -> Option<Credit> {
-        let messages = match self.wanted {
-            u32::MAX => u64::MAX,
-            wanted => self.taken.messages + u64::from(wanted),
-        };
-        let bytes = self.granted.bytes.max(self.taken.bytes + window);
-        let is_awaited = messages > self.received.messages && bytes >= self.granted.bytes + window / 4;
-        if messages <= self.granted.messages && !is_awaited {
-            return None;
-        }
-        Some(Credit { messages: messages.max(self.granted.messages), bytes })
-    }
-}
-
-/// Copies the messages out of the frame, whose memory belongs to the connection.
-fn runs_of(deliveries: &Deliveries) -> impl Iterator<Item = Run> {
-    let bytes = deliveries.runs.iter().map(|run| run.records.len()).sum();
-    let mut builder = ChunkBuilder::with_capacity(bytes);
-    deliveries.runs.iter().for_each(|run| builder.append_records(&run.records));
-    let chunk = Arc::new(builder.finish());
-    let mut offset = 0;
-    deliveries.runs.iter().map(move |run| {
-        let start = offset;
-        offset += run.records.len() as u32;
-        Run {
-            chunk: chunk.clone(),
-            first_seq: run.first,
-            offset: start,
-            count: run.count,
-            redelivered: run.redelivered,
-            attempts: run.attempts,
-        }
-    })
-}
-
-/// Takes as many messages from the front of a run as the limits allow, at least one. Returns them with their bytes.
-fn split_front(run: &mut Run, limits: &mut Limits) -> (Run, u64) {
-    let whole = (run.count <= limits.messages).then(|| run.bytes()).filter(|bytes| *bytes <= limits.bytes);
-    let (mut count, mut bytes) = whole.map_or((0, 0), |bytes| (run.count, bytes));
-    for (_, record) in run.records().take_while(|_| whole.is_none()) {
-        if count > 0 && (count == limits.messages || bytes + record.len() > limits.bytes) {
-            break;
-        }
-        count += 1;
-        bytes += record.len();
-    }
-    let front = Run { count, ..run.clone() };
-    run.first_seq += Seq::from(count);
-    run.offset += bytes as u32;
-    run.count -= count;
-    limits.messages -= count;
-    limits.bytes = if run.count == 0 { limits.bytes.saturating_sub(bytes) } else { 0 };
-    (front, bytes as u64)
 }

@@ -33,6 +33,12 @@ impl Held {
         missing
     }
 
+    /// Returns the given messages that are held.
+    pub(super) fn among(&self, queue: QueueId, ranges: &[(Seq, Seq)]) -> Vec<(Seq, Seq)> {
+        let Some(held) = self.queues.get(&queue) else { return Vec::new() };
+        ranges.iter().flat_map(|&(first, last)| held.within(first, last)).collect()
+    }
+
     /// Removes and returns the given messages that are held.
     pub(super) fn take(&mut self, queue: QueueId, ranges: &[(Seq, Seq)]) -> Vec<(Seq, Seq)> {
         let Some(held) = self.queues.get_mut(&queue) else { return Vec::new() };

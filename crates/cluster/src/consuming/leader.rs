@@ -9,48 +9,9 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run};
 
 use super::held::Held;
-use super::{Credit, Delivered, Deliveries, Notices, Request, Requests, Settlement};
+use super::seat::{Application, Phase, Seat};
+use super::{Attached, Delivered, Deliveries, Notices, Queues, Request, Requests, Settlement, Standing};
 use crate::lanes::{Epoch, bytes_of};
-
-/// Details of a consumer that its queue has accepted.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Attached {
-    /// Whether it reads a stream: others get its messages, too, and none of them is requeued.
-    pub is_reader: bool,
-    /// The reader's first message, if known.
-    pub begins_at: Option<Seq>,
-}
-
-/// The queues that this node leads.
-pub trait Queues {
-    /// Adds a consumer to its queue. It can take messages once it is [served](Self::serve).
-    ///
-    /// # Errors
-    /// The queue refuses it, for a reason that the broker encodes.
-    fn attach(
-        &mut self,
-        node: u64,
-        consumer: ConsumerId,
-        queue: QueueId,
-        arguments: &Bytes,
-    ) -> Result<Attached, Bytes>;
-
-    /// Removes a consumer.
-    fn detach(&mut self, node: u64, consumer: ConsumerId, queue: QueueId);
-
-    /// Signals that a consumer can take messages; [`Leader::limits`] returns how many.
-    fn serve(&mut self, node: u64, consumer: ConsumerId, queue: QueueId);
-
-    /// Marks the given messages as unacknowledged where they are ready, because a client holds them. Returns the
-    /// messages marked.
-    fn claim(&mut self, queue: QueueId, ranges: &[(Seq, Seq)]) -> Vec<(Seq, Seq)>;
-
-    /// Settles messages that are unacknowledged.
-    fn settle(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], how: Settlement);
-
-    /// Settles messages for a reader whose offset is stored.
-    fn read(&mut self, node: u64, consumer: ConsumerId, ranges: &[(Seq, Seq)], how: Settlement);
-}
 
 /// The leader's state for consumers on other nodes. Empty on a follower.
 #[derive(Default, Debug)]
@@ -58,13 +19,19 @@ pub struct Leader {
     nodes: BTreeMap<u64, Node>,
     /// Nodes that have not yet reported the messages their clients hold.
     awaited: BTreeSet<u64>,
+    /// Whether messages are delivered although nodes are awaited.
+    is_opened: bool,
+    /// During the roll call: the consumers that wait for its end, with their nodes, in the order of their requests.
+    roll: Option<Vec<(u64, ConsumerId)>>,
+    /// The highest rank of any consumer so far.
+    last_rank: u64,
 }
 
 #[derive(Debug)]
 struct Node {
     boot: u32,
     epoch: Epoch,
-    consumers: BTreeMap<ConsumerId, Consumer>,
+    consumers: BTreeMap<ConsumerId, Seat>,
     held: Held,
     /// The holds reported so far, until the report is complete.
     claimed: Option<Held>,
@@ -77,29 +44,38 @@ struct Node {
     has_news: bool,
 }
 
-#[derive(Debug)]
-struct Consumer {
-    queue: QueueId,
-    is_reader: bool,
-    credit: Credit,
-    /// The amount delivered so far.
-    sent: Credit,
-}
-
 impl Leader {
-    /// Begins to lead. These nodes are connected, and may hold messages.
+    /// Begins to lead, with a roll call of these nodes: they may have consumers, and hold messages.
     pub fn lead(nodes: impl IntoIterator<Item = u64>) -> Self {
-        Self { nodes: BTreeMap::new(), awaited: nodes.into_iter().collect() }
+        Self { awaited: nodes.into_iter().collect(), roll: Some(Vec::new()), ..Self::default() }
     }
 
     /// Whether messages may be delivered, to clients of this node too.
     pub fn is_open(&self) -> bool {
-        self.awaited.is_empty()
+        self.is_opened || self.awaited.is_empty()
     }
 
     /// Starts delivering even though some nodes have not reported their holds.
     pub fn open(&mut self) {
+        self.is_opened = true;
+    }
+
+    /// The nodes that have not answered the roll call.
+    pub fn awaited(&self) -> impl Iterator<Item = u64> + '_ {
+        self.awaited.iter().copied()
+    }
+
+    /// Adds the consumers that have [waited](Queues::must_wait): first those of earlier leaders, by rank. Consumers
+    /// of nodes that answer later go to the end of the line.
+    pub fn end_roll_call(&mut self, queues: &mut impl Queues) {
         self.awaited.clear();
+        let mut roll = self.roll.take().unwrap_or_default();
+        roll.sort_by_cached_key(|(node, consumer)| {
+            let seat = self.nodes.get(node)?.consumers.get(consumer)?;
+            let Phase::Waiting(application) = &seat.phase else { return None };
+            Some((application.standing.is_none(), seat.rank == 0, seat.rank))
+        });
+        roll.into_iter().for_each(|(node, consumer)| self.admit(node, consumer, queues));
     }
 
     /// Registers a reconnected node, welcomed with this epoch. Its consumers must attach again.
@@ -117,15 +93,19 @@ impl Leader {
         known.has_news = known.notices.settled > 0;
     }
 
-    /// Handles the loss of a node's connection. Its clients keep the messages they hold.
+    /// Handles the loss of a node's connection. Its clients keep the messages they hold, and their places in queues.
     pub fn disconnect(&mut self, node: u64, queues: &mut impl Queues) {
-        let known = self.nodes.get_mut(&node);
-        for (id, consumer) in known.map(|known| std::mem::take(&mut known.consumers)).unwrap_or_default() {
-            queues.detach(node, id, consumer.queue);
+        let Some(known) = self.nodes.get_mut(&node) else { return };
+        known.consumers.retain(|_, seat| seat.is_in_queue());
+        for (&id, seat) in known.consumers.iter_mut().filter(|(_, seat)| seat.is_attached()) {
+            seat.phase = Phase::Suspended;
+            seat.reset();
+            queues.serve(node, id, seat.queue);
         }
     }
 
-    /// Requeues the messages held by a node that has died or been unreachable for too long.
+    /// Requeues the messages held by a node that has died or been unreachable for too long. Then it removes its
+    /// consumers, whose successors so begin with those messages.
     pub fn lose(&mut self, node: u64, queues: &mut impl Queues) {
         self.disconnect(node, queues);
         self.awaited.remove(&node);
@@ -135,6 +115,9 @@ impl Leader {
         for (queue, ranges) in std::mem::take(&mut lost.held).iter() {
             queues.settle(queue, &ranges, Settlement::Requeued(Return::Failed));
         }
+        for (id, seat) in std::mem::take(&mut lost.consumers) {
+            queues.abandon(node, id, seat.queue);
+        }
     }
 
     /// Gives a node's consumer sole use of a queue: messages held by other nodes are requeued.
@@ -143,6 +126,8 @@ impl Leader {
             let mut ranges = other.held.take(queue, &[(0, Seq::MAX)]);
             ranges.extend(other.claimed.iter_mut().flat_map(|held| held.take(queue, &[(0, Seq::MAX)])));
             if !ranges.is_empty() {
+                let seats = other.consumers.values_mut().filter(|seat| seat.queue == queue);
+                seats.for_each(|seat| seat.untaken.clear());
                 ranges.sort_unstable();
                 queues.settle(queue, &ranges, Settlement::Requeued(Return::Released));
             }
@@ -151,14 +136,18 @@ impl Leader {
 
     /// Handles a node's requests. Requests that came over an older connection are dropped.
     pub fn receive(&mut self, node: u64, requests: Requests, queues: &mut impl Queues) {
-        let Some(known) = self.nodes.get_mut(&node).filter(|known| known.epoch == requests.epoch) else {
-            return;
-        };
         for request in requests.requests {
+            let Some(known) = self.nodes.get_mut(&node).filter(|known| known.epoch == requests.epoch) else {
+                return;
+            };
             match request {
                 Request::Hold { queue, ranges } => known.hold(queue, &ranges, queues),
                 Request::Held => {
                     known.requeue_lost(queues);
+                    // Their clients have cancelled them while the connection was lost.
+                    for (id, seat) in known.consumers.extract_if(.., |_, seat| seat.is_suspended()) {
+                        queues.detach(node, id, seat.queue);
+                    }
                     self.awaited.remove(&node);
                 }
                 Request::Settle { number, queue, ranges, how } => {
@@ -167,41 +156,90 @@ impl Leader {
                         known.settle(queue, &ranges, how, queues);
                     }
                 }
-                Request::Attach { consumer, queue, arguments } => {
-                    known.has_news = true;
-                    match queues.attach(node, consumer, queue, &arguments) {
-                        Ok(Attached { is_reader, begins_at }) => {
-                            let (credit, sent) = Default::default();
-                            known.consumers.insert(consumer, Consumer { queue, is_reader, credit, sent });
-                            known.notices.attached.push(consumer);
-                            known.notices.begun.extend(begins_at.map(|next| (consumer, next)));
-                        }
-                        Err(reason) => known.notices.ended.push((consumer, reason)),
+                Request::Attach { consumer, queue, arguments, standing } => {
+                    if known.consumers.get(&consumer).is_some_and(Seat::is_suspended) {
+                        known.answer(consumer, queues.resume(node, consumer, queue, &arguments));
+                    } else {
+                        let application = Application { arguments, standing, read: Vec::new() };
+                        self.enrol((node, consumer), queue, application, queues);
                     }
                 }
                 Request::Detach { consumer } => {
-                    if let Some(removed) = known.consumers.remove(&consumer) {
+                    if let Some(removed) = known.consumers.remove(&consumer).filter(Seat::is_in_queue) {
                         queues.detach(node, consumer, removed.queue);
                     }
                 }
-                Request::Credit { consumer, credit } => {
-                    if let Some(known) = known.consumers.get_mut(&consumer) {
-                        known.credit = credit;
-                        queues.serve(node, consumer, known.queue);
+                Request::Credit { consumer, credit, taken } => {
+                    if let Some(seat) = known.consumers.get_mut(&consumer) {
+                        seat.credit = credit;
+                        taken.into_iter().for_each(|taken| seat.note_taken(taken));
+                        queues.serve(node, consumer, seat.queue);
                     }
                 }
+                Request::Recall { consumer, taken } => known.recall((node, consumer), taken, queues),
                 Request::Read { consumer, ranges, how } => {
-                    if known.consumers.contains_key(&consumer) {
-                        queues.read(node, consumer, &ranges, how);
+                    match known.consumers.get_mut(&consumer).map(|seat| &mut seat.phase) {
+                        Some(Phase::Attached) => queues.read(node, consumer, &ranges, how),
+                        Some(Phase::Waiting(application)) => application.read.push((ranges, how)),
+                        _ => {}
                     }
                 }
             }
         }
     }
 
+    /// Adds a consumer to its queue, now or when the roll call ends.
+    fn enrol(
+        &mut self,
+        (node, consumer): (u64, ConsumerId),
+        queue: QueueId,
+        application: Application,
+        queues: &mut impl Queues,
+    ) {
+        let Some(known) = self.nodes.get_mut(&node) else { return };
+        let rank = self.roll.as_ref().and(application.standing.as_ref()).map(|standing| standing.rank);
+        let roll =
+            self.roll.as_mut().filter(|_| queues.must_wait(queue, &application.arguments, rank.is_none()));
+        let mut seat = Seat::new(queue, application);
+        seat.rank = rank.unwrap_or(0);
+        self.last_rank = self.last_rank.max(seat.rank);
+        known.consumers.insert(consumer, seat);
+        match roll {
+            Some(roll) => roll.push((node, consumer)),
+            None => self.admit(node, consumer, queues),
+        }
+    }
+
+    /// Adds a consumer to its queue, if it still waits for that.
+    fn admit(&mut self, node: u64, consumer: ConsumerId, queues: &mut impl Queues) {
+        let Some(known) = self.nodes.get_mut(&node) else { return };
+        let Some(seat) = known.consumers.get_mut(&consumer) else { return };
+        let Phase::Waiting(application) = &mut seat.phase else { return };
+        let (standing, read) = (application.standing.take(), std::mem::take(&mut application.read));
+        let (queue, has_credit) = (seat.queue, seat.credit.messages > 0);
+        let verdict = queues.attach(node, consumer, queue, &application.arguments);
+        if seat.rank == 0 {
+            self.last_rank = self.last_rank.saturating_add(1);
+            seat.rank = self.last_rank;
+        }
+        if !known.answer(consumer, verdict) {
+            return;
+        }
+        if let Some(Standing { held, .. }) = standing {
+            // Some may be settled by now, or were given to others while the node was away.
+            let held = known.claimed.as_ref().unwrap_or(&known.held).among(queue, &held);
+            queues.restore_holder(node, consumer, &held);
+        }
+        read.into_iter().for_each(|(ranges, how)| queues.read(node, consumer, &ranges, how));
+        if has_credit {
+            queues.serve(node, consumer, queue);
+        }
+    }
+
     /// Returns how much a consumer can take now; `None` if it must wait until it is served.
     pub fn limits(&self, node: u64, consumer: ConsumerId) -> Option<Limits> {
-        let Consumer { credit, sent, .. } = self.nodes.get(&node)?.consumers.get(&consumer)?;
+        let Seat { credit, sent, .. } =
+            self.nodes.get(&node)?.consumers.get(&consumer).filter(|seat| seat.is_attached())?;
         let messages = credit.messages.saturating_sub(sent.messages).min(u32::MAX.into()) as u32;
         let bytes = credit.bytes.saturating_sub(sent.bytes) as usize;
         (self.is_open() && messages > 0 && bytes > 0).then_some(Limits { messages, bytes })
@@ -210,25 +248,29 @@ impl Leader {
     /// Makes a frame of messages that a consumer has taken. `None` if the consumer has ended: they must be requeued.
     pub fn deliver(&mut self, node: u64, consumer: ConsumerId, runs: &[Run]) -> Option<Deliveries> {
         let Node { epoch, consumers, held, .. } = self.nodes.get_mut(&node)?;
-        let known = consumers.get_mut(&consumer)?;
+        let known = consumers.get_mut(&consumer).filter(|seat| seat.is_attached())?;
         let runs: Vec<Delivered> = runs.iter().map(delivered).collect();
         for run in &runs {
             if !known.is_reader {
                 held.add(known.queue, &[(run.first, run.last())]);
             }
-            known.sent.messages += u64::from(run.count);
-            known.sent.bytes += run.records.len() as u64;
+            known.note_sent(run);
         }
-        Some(Deliveries { epoch: *epoch, consumer, queue: known.queue, runs, left: None })
+        Some(Deliveries { epoch: *epoch, consumer, queue: known.queue, runs, left: None, timeout_ms: None })
     }
 
     /// Cancels a consumer because its queue was deleted or moved.
     pub fn end(&mut self, node: u64, consumer: ConsumerId, reason: Bytes) {
-        if let Some(node) = self.nodes.get_mut(&node)
-            && node.consumers.remove(&consumer).is_some()
-        {
-            node.notices.ended.push((consumer, reason));
-            node.has_news = true;
+        let Some(node) = self.nodes.get_mut(&node) else { return };
+        // A suspended one is refused when its node attaches it again.
+        let Some(mut seat) = node.consumers.remove(&consumer).filter(|seat| !seat.is_suspended()) else {
+            return;
+        };
+        node.notices.ended.push((consumer, reason));
+        node.has_news = true;
+        if !seat.untaken.is_empty() {
+            seat.phase = Phase::Ended;
+            node.consumers.insert(consumer, seat);
         }
     }
 
@@ -277,6 +319,41 @@ impl Node {
             notices: Notices::default(),
             has_news: false,
         }
+    }
+
+    /// Passes on whether a queue has accepted a consumer, and returns that.
+    fn answer(&mut self, consumer: ConsumerId, verdict: Result<Attached, Bytes>) -> bool {
+        let Some(seat) = self.consumers.get_mut(&consumer) else { return false };
+        self.has_news = true;
+        match verdict {
+            Ok(Attached { is_reader, begins_at }) => {
+                (seat.phase, seat.is_reader) = (Phase::Attached, is_reader);
+                self.notices.attached.push(consumer);
+                self.notices.ranks.push((consumer, seat.rank));
+                self.notices.begun.extend(begins_at.map(|next| (consumer, next)));
+                true
+            }
+            Err(reason) => {
+                self.consumers.remove(&consumer);
+                self.notices.ended.push((consumer, reason));
+                false
+            }
+        }
+    }
+
+    fn recall(&mut self, (node, consumer): (u64, ConsumerId), taken: u64, queues: &mut impl Queues) {
+        let Some(seat) = self.consumers.get_mut(&consumer) else { return };
+        seat.note_taken(taken);
+        for run in seat.reset() {
+            queues.put_back(
+                seat.queue,
+                &self.held.take(seat.queue, &[(run.first, run.last)]),
+                run.redelivered,
+            );
+        }
+        queues.serve(node, consumer, seat.queue);
+        self.notices.recalled.push(consumer);
+        self.has_news = true;
     }
 
     /// Records that clients of the node hold these messages, so that a new leader does not deliver them elsewhere.

@@ -15,8 +15,11 @@
 //!   reconnect the node reports them again, keeps them, and resends unconfirmed settlements. The leader requeues
 //!   deliveries lost in transit.
 //! * A new leader knows of no deliveries. It delivers nothing until all connected nodes have reported their holds, or
-//!   until its owner [opens](Leader::open) the queues, because a node may never return. The queue marks any message
-//!   delivered again as redelivered.
+//!   until its owner [opens](Leader::open) the queues, because a node may never return.
+//! * Consumers keep their order and their messages. While a connection is lost they stay in their queues, without
+//!   credit. A new leader gets each one's rank and holds in its *roll call*, and adds them by rank when that ends.
+//! * Deliveries that a client has not taken are *recalled* when its consumer ends or stays blocked. They go back as if
+//!   they had never left their queue.
 //! * Stream readers hold nothing, since other readers get the same messages. Their node reports where they resume
 //!   ([`read_progress`]).
 //! * A requeue just before a leader change or a lost connection may or may not count as an attempt. It never counts
@@ -24,11 +27,15 @@
 //!
 //! Both sides are pure state machines, without sockets, clocks or threads.
 
+mod consumer;
 mod consumers;
 mod frames;
 mod held;
+mod holders;
 mod leader;
+mod queues;
 mod reading;
+mod seat;
 #[cfg(test)]
 mod tests;
 
@@ -39,8 +46,9 @@ use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::removal::removed::Reason;
 
 pub use consumers::{ConsumerError, Consumers, Event};
-pub use frames::{ConsumingFrame, Credit, Delivered, Deliveries, Notices, Request, Requests};
-pub use leader::{Attached, Leader, Queues};
+pub use frames::{ConsumingFrame, Credit, Delivered, Deliveries, Notices, Request, Requests, Standing};
+pub use leader::Leader;
+pub use queues::{Attached, Queues};
 pub use reading::read_progress;
 
 /// Maximum bytes of messages that are in flight or buffered on its node for each of so many consumers. A few consumers
@@ -58,6 +66,8 @@ pub type Ranges = Arc<[(Seq, Seq)]>;
 pub enum Settlement {
     /// They are acknowledged.
     Acknowledged,
+    /// A client that sends no acknowledgements has taken them.
+    Consumed,
     /// They are rejected, for this reason.
     Rejected(Reason),
     /// They are requeued.

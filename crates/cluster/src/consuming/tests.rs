@@ -25,6 +25,11 @@ struct Log {
     settled: Vec<(Seq, Seq, Settlement)>,
     served: Vec<ConsumerId>,
     detached: Vec<ConsumerId>,
+    /// Whether consumers wait for the end of the roll call.
+    is_ordered: bool,
+    /// Consumers of earlier leaders and their messages, in the order in which they were added.
+    holders: Vec<(ConsumerId, Vec<(Seq, Seq)>)>,
+    put_back: Vec<(Seq, Seq)>,
     /// Reader progress reported by nodes.
     readers: Vec<Progress>,
     /// Where other readers begin.
@@ -41,6 +46,18 @@ impl Queues for Log {
         let begins_at = Some(progress.next.unwrap_or(self.end));
         self.readers.push(progress);
         Ok(Attached { is_reader: true, begins_at })
+    }
+
+    fn must_wait(&mut self, _: QueueId, _: &Bytes, _: bool) -> bool {
+        self.is_ordered
+    }
+
+    fn restore_holder(&mut self, _: u64, consumer: ConsumerId, ranges: &[(Seq, Seq)]) {
+        self.holders.push((consumer, ranges.to_vec()));
+    }
+
+    fn put_back(&mut self, _: QueueId, ranges: &[(Seq, Seq)], _: bool) {
+        self.put_back.extend(ranges);
     }
 
     fn detach(&mut self, _: u64, consumer: ConsumerId, _: QueueId) {
@@ -294,8 +311,63 @@ fn requeue_is_not_repeated_to_a_leader_that_leads_again_in_its_term() {
 }
 
 #[test]
-fn deliveries_to_a_consumer_that_has_ended_are_requeued() {
+fn new_leader_adds_consumers_by_rank_and_with_their_messages() {
     let mut pair = Pair::new(10);
+    for id in [3, 2] {
+        pair.node.attach(id, QUEUE, Bytes::new());
+    }
+    pair.exchange();
+    let deliveries = pair.deliver(0, 3);
+    pair.node.receive(&deliveries).unwrap();
+    pair.take();
+    pair.change_leader(0..9);
+    pair.queues.is_ordered = true;
+    pair.node.attach(0, QUEUE, Bytes::new());
+    pair.node.settle(QUEUE, &[(0, 0)], Settlement::Acknowledged);
+    assert_eq!(pair.exchange(), []);
+    assert!(pair.leader.limits(NODE, 1).is_none());
+    pair.leader.end_roll_call(&mut pair.queues);
+    assert_eq!(pair.queues.holders, [(1, vec![(1, 2)]), (3, vec![]), (2, vec![])]);
+    assert_eq!(pair.exchange(), [Event::Attached(0)]);
+    assert_eq!(pair.leader.limits(NODE, 1).unwrap().messages, 7);
+}
+
+#[test]
+fn consumer_stays_in_its_queue_without_credit_until_its_node_is_back() {
+    let mut pair = Pair::new(10);
+    pair.node.disconnect();
+    pair.node.detach(1);
+    pair.connect();
+    assert!(pair.leader.limits(NODE, 1).is_none() && pair.queues.detached.is_empty());
+    pair.exchange();
+    assert_eq!(pair.queues.detached, [1]);
+}
+
+#[test]
+fn deliveries_that_no_client_takes_are_put_back() {
+    let mut pair = Pair::new(10);
+    let (arrived, late) = (pair.deliver(0, 3), pair.deliver(5, 2));
+    pair.node.receive(&arrived).unwrap();
+    pair.node.take(1, Limits { messages: 1, ..ALL }, false, &mut Vec::new());
+    pair.node.want(1, 0);
+    (0..2).for_each(|_| pair.node.recall_stuck());
+    pair.node.want(1, 4);
+    assert_eq!(pair.node.receive(&late), Ok(None));
+    (0..2).for_each(|_| drop(pair.exchange()));
+    assert_eq!(pair.queues.put_back, [(1, 2), (5, 6)]);
+    assert_eq!(pair.leader.limits(NODE, 1).unwrap().messages, 4);
+
+    let late = pair.deliver(1, 2);
+    pair.node.detach(1);
+    assert_eq!(pair.node.receive(&late), Ok(None));
+    pair.exchange();
+    assert_eq!((&pair.queues.put_back[2..], &pair.queues.settled[..]), (&[(1, 2)][..], &[][..]));
+}
+
+#[test]
+fn deliveries_to_a_consumer_that_has_ended_are_requeued_without_recalls() {
+    let mut pair = Pair::new(10);
+    pair.node.set_recalls(false);
     let (arrived, late) = (pair.deliver(0, 2), pair.deliver(2, 2));
     pair.node.receive(&arrived).unwrap();
     pair.node.detach(1);

@@ -74,6 +74,10 @@ impl RaftStateMachine<Types> for Machine {
     {
         let _turn = self.progress.take_turn().await?;
         while let Some((entry, responder)) = entries.try_next().await? {
+            if let Some(last) = self.applied.filter(|last| last.leader_id.term != entry.log_id.leader_id.term)
+            {
+                self.apply.end_term(self.group, to_term(last.leader_id.term)?);
+            }
             match entry.payload {
                 EntryPayload::Blank => {}
                 EntryPayload::Normal(Change(changes)) => {

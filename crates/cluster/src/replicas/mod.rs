@@ -62,6 +62,9 @@ pub trait Apply: Send + Sync + 'static {
     /// the log below `lsn` must include them.
     fn apply(&self, group: u16, term: u32, lsn: Lsn, changes: &[u8]);
 
+    /// Reports that the last entry of `term` is applied: the next one is of a later term.
+    fn end_term(&self, _group: u16, _term: u32) {}
+
     /// Reports a role change; a replica starts as a follower, and a node without one follows too. Not called on a
     /// standalone node, which leads all of its groups.
     fn change_role(&self, group: u16, role: Role);

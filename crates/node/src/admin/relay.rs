@@ -278,7 +278,7 @@ impl LeaderCall {
 }
 
 /// Returns the error for a queue whose last known leader does not serve it.
-pub(super) fn out_of_reach(queue: &QueueHandle, leader: &str) -> BrokerError {
+pub(crate) fn out_of_reach(queue: &QueueHandle, leader: &str) -> BrokerError {
     let definition = &queue.definition;
     let resource = Resource::queue(&definition.vhost, &definition.name).into();
     match definition.group {

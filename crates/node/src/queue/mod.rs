@@ -8,6 +8,7 @@ pub mod handle;
 pub mod mqtt_names;
 pub mod operations;
 pub mod paging;
+pub(crate) mod remote_deliveries;
 pub mod services;
 pub mod setup;
 pub mod streams;

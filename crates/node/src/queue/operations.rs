@@ -230,20 +230,3 @@ pub fn block(services: &Services, queue: &Arc<QueueHandle>, consumer: ConsumerId
         expiry::expire_now(services, queue, state);
     });
 }
-
-/// Marks the ready messages in these ranges as unacknowledged, because they were delivered to clients of another node
-/// before a restart or a lost connection. Returns the marked ranges.
-pub(crate) fn mark_delivered(
-    services: &Services,
-    queue: &Arc<QueueHandle>,
-    ranges: &Ranges,
-) -> Vec<(Seq, Seq)> {
-    let claimed = update_current(services, queue, |state, _| {
-        let mut claimed = Vec::new();
-        if let Some(machine) = state.machine.queue() {
-            ranges.iter().for_each(|&(first, last)| machine.mark_delivered(first, last, &mut claimed));
-        }
-        claimed
-    });
-    claimed.unwrap_or_default()
-}

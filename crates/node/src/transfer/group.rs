@@ -72,6 +72,8 @@ pub(crate) struct Moving<'a> {
     pub(crate) failures: u32,
     /// The user who published it.
     pub(crate) publisher: UserNumber,
+    /// When it entered the queue that it comes from; in a schedule, when it is due.
+    pub(crate) received_ms: u64,
     /// When it is due, if it is moved within a schedule ([`crate::transfer::schedule`]).
     pub(crate) waits_until_ms: Option<u64>,
     /// Deduplication entries to be stored when it enters its targets, of which there may be none then.
@@ -93,6 +95,7 @@ impl<'a> Moving<'a> {
             flags: record.flags(),
             failures: 0,
             publisher: record.publisher(),
+            received_ms: record.received_ms(),
             waits_until_ms: None,
             traces: None,
             route: record.routes(),

@@ -24,6 +24,7 @@ use smallvec::SmallVec;
 use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::remote::capacity::Room;
 use crate::cluster::remote::{Shard, Shards};
+use crate::cluster::replicated::bounds::Departure;
 use crate::cluster::replicated::groups::Leadership;
 use crate::cluster::shared::Definitions;
 use crate::queue::capacity::{AwaitsCapacity, Reservations, await_capacity};
@@ -44,6 +45,7 @@ mod claim;
 mod commit;
 mod compared;
 pub mod dead_letters;
+mod departures;
 mod fitting;
 mod group;
 mod losses;
@@ -164,6 +166,9 @@ pub(crate) struct Transfer<'a> {
     /// For each priority, the end of the numbers of messages from before the broker's start: they may have been
     /// delivered.
     before_start: SmallVec<[Seq; 1]>,
+    /// See [`Mover::untouched_from_ms`].
+    untouched_from_ms: u64,
+    departures: Vec<Departure>,
     reserved: Reservations,
     /// What is left of the room that leaders have reported.
     rooms: BTreeMap<QueueId, Room>,
@@ -201,6 +206,8 @@ impl<'a> Transfer<'a> {
             dropped: Vec::new(),
             now_ms,
             before_start,
+            untouched_from_ms: mover.untouched_from_ms(source),
+            departures: Vec::new(),
             reserved: Reservations::default(),
             rooms: BTreeMap::new(),
             exchanged_with: None,
@@ -227,6 +234,7 @@ impl<'a> Transfer<'a> {
             let obstacle = StallReason::Full(full.queue.id);
             return self.stay(message.seq, message.seq, message.reason, obstacle);
         }
+        self.note_departure(&message);
         let persistent = message.flags & FLAG_PERSISTENT != 0;
         let from_backlog = backlog_of(message.seq);
         let fits = |group: &Group| {
@@ -250,7 +258,9 @@ impl<'a> Transfer<'a> {
         let Some(group) = self.groups.back_mut() else { return };
         let Moving { seq, flags, publisher, waits_until_ms, traces, route, header, body, .. } = message;
         let is_of_before = |below: &Seq| backlog_of(*below) == from_backlog && seq < *below;
-        let maybe = if self.before_start.iter().any(is_of_before) { FLAG_MAYBE_DELIVERED } else { 0 };
+        let may_have_left =
+            self.before_start.iter().any(is_of_before) && message.received_ms < self.untouched_from_ms;
+        let maybe = if may_have_left { FLAG_MAYBE_DELIVERED } else { 0 };
         let times = if waits_until_ms.is_none() { time_flags(header) } else { 0 };
         let flags = flags & !(FLAG_EXPIRES | FLAG_DELIVERY_TIME) | times | maybe | FLAG_MOVED;
         let stamp = stamp(waits_until_ms.unwrap_or(self.now_ms), publisher);
@@ -304,6 +314,9 @@ impl<'a> Transfer<'a> {
     /// Carries out the transfer, and returns details of the messages that stay.
     pub(crate) fn commit_listing(mut self) -> Outcome {
         let services = self.mover.services;
+        if !self.may_depart() {
+            self.groups.clear();
+        }
         let mut entering = Vec::new();
         self.claim_exchanges();
         while let Some(mut group) = self.groups.pop_front() {

@@ -39,7 +39,19 @@ fn throttled(queue: &Arc<QueueHandle>) -> Arc<SessionWaker> {
 fn moving(seq: Seq) -> Moving<'static> {
     let (flags, header, body) = (FLAG_PERSISTENT, &b""[..], &b"x"[..]);
     let (publisher, waits_until_ms, traces, route) = (UserNumber::NONE, None, None, &b"\0\x01q"[..]);
-    Moving { seq, reason: None, flags, failures: 0, publisher, waits_until_ms, traces, route, header, body }
+    Moving {
+        seq,
+        reason: None,
+        flags,
+        failures: 0,
+        publisher,
+        received_ms: 0,
+        waits_until_ms,
+        traces,
+        route,
+        header,
+        body,
+    }
 }
 
 /// A woken session may take the staging lock at once. The waker asserts that it is not held then.

@@ -2,30 +2,69 @@
 //! changed.
 
 use posthouse_model::ids::{Seq, backlog_of};
+use posthouse_model::message::chunk::Chunk;
 
 use crate::backlog::Backlog;
+use crate::backlog::common::Common;
+use crate::delivery::consumers::ConsumerId;
+use crate::delivery::groups::group_of;
 use crate::queue::Queue;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Marks the ready messages in `first..=last` as unacknowledged, and appends them to `claimed`. Does nothing in a
-    /// queue with message groups, which are owned by consumers and not by clients.
+    /// Marks the ready messages in `first..=last` as unacknowledged, and appends them to `claimed`. In a queue with
+    /// message groups, [`Self::restore_groups`] must follow.
     pub fn mark_delivered(&mut self, first: Seq, last: Seq, claimed: &mut Vec<(Seq, Seq)>) {
         if self.is_following() {
             return;
         }
-        if self.common.groups.is_none() && self.backlog_with(first).is_some() {
-            self.in_backlog(backlog_of(first), |backlog, _| backlog.mark_delivered(first, last, claimed));
+        self.in_backlog(backlog_of(first), |backlog, common| {
+            backlog.mark_delivered(first, last, claimed, common)
+        });
+    }
+
+    /// Closes the groups of the messages in `first..=last`, which were just marked as delivered, to all consumers.
+    /// Covers only those in `chunk`, which begins at `first_seq`. Returns the number after the last of them.
+    pub fn restore_groups(&mut self, (first, last): (Seq, Seq), first_seq: Seq, chunk: &Chunk) -> Seq {
+        let mut next = first + 1;
+        self.begin_taking_without_consumer(false);
+        let records = chunk.records().map(|record| (first_seq + Seq::from(record.delta()), record));
+        for (seq, record) in records.skip_while(|(seq, _)| *seq < first).take_while(|(seq, _)| *seq <= last) {
+            if let Some((groups, group)) = self.common.groups.as_mut().zip(group_of(&record)) {
+                groups.take_new(seq, group);
+            }
+            next = seq + 1;
         }
+        next
+    }
+
+    /// Names the consumer that has `first..=last`, which were marked as delivered. It gets their groups and is the
+    /// single active consumer, unless messages have gone to another one meanwhile.
+    pub fn restore_holder(&mut self, consumer: ConsumerId, first: Seq, last: Seq, wakes: &mut Vec<W>) {
+        if let Some(groups) = &mut self.common.groups {
+            groups.restore_owner(consumer, first, last);
+        }
+        self.consumers.restore_active(consumer, first, last);
+        self.consumers.wake_one(consumer, wakes);
     }
 }
 
 impl<L: Copy> Backlog<L> {
-    fn mark_delivered(&mut self, first: Seq, last: Seq, claimed: &mut Vec<(Seq, Seq)>) {
+    fn mark_delivered(
+        &mut self,
+        first: Seq,
+        last: Seq,
+        claimed: &mut Vec<(Seq, Seq)>,
+        common: &mut Common<L>,
+    ) {
         let last = last.min(self.next_seq.saturating_sub(1));
         if last >= self.cursor {
             // The cursor passes them, and leaves the others behind as ready.
             self.close_tail();
+            let from = self.cursor;
             self.pass_to(last + 1);
+            if let Some(groups) = &mut common.groups {
+                self.returned.within(from, last).for_each(|(first, last)| groups.enter_unread(first, last));
+            }
         }
         let ready: Vec<_> = self.returned.within(first, last).collect();
         for &(first, last) in &ready {
@@ -33,6 +72,7 @@ impl<L: Copy> Backlog<L> {
             self.counts.ready -= self.amount(first, last);
             self.counts.unacked += last - first + 1;
             self.forget_unseen(first, last);
+            common.forget_groups(first, last);
         }
         claimed.extend(ready);
     }

@@ -24,7 +24,26 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         if self.is_following() {
             return;
         }
-        self.in_backlog(backlog_of(first), |backlog, common| backlog.requeue(first, last, requeue, common));
+        self.in_backlog(backlog_of(first), |backlog, common| {
+            backlog.requeue(first, last, Some(requeue), common)
+        });
+        self.consumers.note_back(first, last);
+        self.wake(wakes);
+        self.enforce_limits();
+    }
+
+    /// Undoes the delivery of `first..=last`, which no client has seen: it is no attempt, and they are `redelivered`
+    /// only if they were so before.
+    pub fn put_back(&mut self, first: Seq, last: Seq, redelivered: bool, wakes: &mut Vec<W>) {
+        if self.is_following() {
+            return;
+        }
+        self.in_backlog(backlog_of(first), |backlog, common| {
+            backlog.requeue(first, last, None, common);
+            for (first, last) in backlog.returned.within(first, last).filter(|_| !redelivered) {
+                backlog.timed.get_or_insert_default().note_unseen(first, last);
+            }
+        });
         self.consumers.note_back(first, last);
         self.wake(wakes);
         self.enforce_limits();
@@ -68,17 +87,17 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 }
 
 impl<L: Copy> Backlog<L> {
-    /// As [`Queue::requeue`].
-    fn requeue(&mut self, first: Seq, last: Seq, requeue: Requeue, common: &mut Common<L>) {
+    /// As [`Queue::requeue`]; without `requeue` no attempt is counted.
+    fn requeue(&mut self, first: Seq, last: Seq, requeue: Option<Requeue>, common: &mut Common<L>) {
         let mut spent = Vec::new();
         let mut index = self.chunks.index_at_or_after(first);
         while let Some(held) = self.chunks.get(index).filter(|held| held.first_seq <= last) {
             let (from, to) = (first.max(held.first_seq), last.min(held.end_seq() - 1));
             self.counts.unacked -= to - from + 1;
             self.counts.ready += self.amount(from, to);
-            match common.settings.delivery_limit() {
+            match common.settings.delivery_limit().zip(requeue) {
                 None => self.make_ready(from, to, common),
-                Some(limit) => self.count_attempt((from, to), requeue, limit, &mut spent, common),
+                Some((limit, requeue)) => self.count_attempt((from, to), requeue, limit, &mut spent, common),
             }
             self.note_returned(index, from, to, common.settings.message_ttl_ms);
             index += 1;

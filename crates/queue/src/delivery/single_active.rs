@@ -96,6 +96,23 @@ impl<W: Clone> Consumers<W> {
         }
     }
 
+    /// Makes a consumer active that has `first..=last` from an earlier leader, unless the active one has messages too.
+    pub(crate) fn restore_active(&mut self, id: ConsumerId, first: Seq, last: Seq) {
+        let Some(single) = self.single.as_ref().filter(|_| self.standing(id).is_some()) else { return };
+        let Some(active) = single.active.filter(|&active| active == id || single.outstanding.is_empty())
+        else {
+            return;
+        };
+        self.leave(active);
+        if let Some(single) = &mut self.single {
+            (single.active, single.yielding) = (Some(id), false);
+            single.outstanding.take_within(first, last);
+            single.outstanding.insert(first, last);
+        }
+        self.enter(id);
+        self.choose_active();
+    }
+
     /// Notes that consumers have settled or returned messages.
     pub(crate) fn note_back(&mut self, first: Seq, last: Seq) {
         let Some(single) = &mut self.single else { return };

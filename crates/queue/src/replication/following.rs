@@ -1,8 +1,8 @@
 //! A follower: it applies the changes that the leader of its group has decided on, and makes none of its own.
 //!
 //! It has no consumers, and nothing in it is delivered, expires or is dropped for a limit. So its settings are not in
-//! force until it leads, and then it is as after a restart: every message that was there counts as redelivered, because
-//! the previous leader may have delivered it.
+//! force until it leads, and then it is as after a restart: every message that was there counts as redelivered, unless
+//! its owner [knows](Queue::limit_redelivered) how far earlier leaders have delivered.
 //!
 //! Requests of sessions to a follower change nothing: the leader decides, and asks the sessions again.
 //!
@@ -98,6 +98,14 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.is_opening = true;
         put_in_force(self, following.settings, known, segments, now_ms);
         self.in_each_backlog(|backlog, common| backlog.end_times_of_leader(now_ms, common));
+    }
+
+    /// Tells a new leader how far earlier ones may have delivered. `below` gets a number of each backlog, and returns
+    /// the first one there that has certainly never left the queue.
+    pub fn limit_redelivered(&mut self, below: impl Fn(Seq) -> Seq) {
+        self.in_each_backlog(|backlog, _| {
+            backlog.redelivered_below = backlog.redelivered_below.min(below(backlog.next_seq));
+        });
     }
 
     /// Ends the opening phase, once all messages that clients hold from former leaders are marked unacknowledged. The

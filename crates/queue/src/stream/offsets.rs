@@ -240,6 +240,32 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         Ok(())
     }
 
+    /// Lets a reader of a group go on from its own progress, after deliveries or settlements were lost on their way.
+    /// It keeps its place in the group. Returns false for any other reader.
+    pub fn rejoin(&mut self, id: ConsumerId, progress: &Progress, wakes: &mut Vec<W>) -> bool {
+        let activity = self.activity(id);
+        let tracking = self.readers.get_mut(&id).and_then(|reader| reader.tracking.as_deref_mut());
+        let Some(tracking) = tracking.filter(|_| activity == Activity::SingleActive) else {
+            return activity == Activity::Waiting;
+        };
+        let name = tracking.name.clone();
+        // Progress below the stored offset is from an earlier turn of this reader.
+        let stored = self.offsets.by_name.get(&name).and_then(|entry| entry.next);
+        match progress.next.max(stored) {
+            Some(next) => {
+                tracking.outstanding = progress.held.clone();
+                tracking.requeued =
+                    progress.returned.filter(|&seq| Some(seq) >= stored).or(tracking.requeued);
+                let offset = tracking.next(next).max(stored.unwrap_or(0));
+                self.place(id, StreamOffset::Number(next));
+                self.offsets.store(&name, offset);
+            }
+            None => self.begin(id, false),
+        }
+        self.choose(&name, wakes);
+        true
+    }
+
     /// Returns whether a reader was the active one under the former leader, given the offset that is stored for its
     /// group.
     fn was_active(&self, id: ConsumerId, stored: Option<Seq>) -> bool {

@@ -1,5 +1,5 @@
-//! The frames between a node with consumers and the leader of their queues, in protocol 1. Little-endian, by their
-//! kinds:
+//! The frames between a node with consumers and the leader of their queues. Little-endian, by their kinds; the parts
+//! with `*` are new in protocol 9:
 //!
 //! ```text
 //! 0x30 requests:   epoch | requests u32 | request x requests |
@@ -10,18 +10,24 @@
 //!   detach         5 u8 | consumer u64 |
 //!   credit         6 u8 | consumer u64 | messages u64 | bytes u64 |
 //!   read           7 u8 | consumer u64 | how u8 | ranges |
+//!   resume *       8 u8 | as attach | rank u64 | ranges |
+//!   credit *       9 u8 | as credit | messages taken u64 |
+//!   recall *      10 u8 | consumer u64 | messages taken u64 |
 //! 0x31 deliveries: epoch | consumer u64 | queue u64 | runs u32 | run x runs | records of all runs |
-//!                  messages left u64, if the consumer has asked for that
+//!                  messages left u64, the maximum for none | timeout in ms u64 * |
 //!   run            first number u64 | messages u32 | redelivered u8 | failed u32 | acquired u32 |
 //!                  bytes of records u32 |
 //! 0x32 notices:    epoch | settled through u64 | attached u32 | consumer u64 x attached |
 //!                  ended u32 | (consumer u64 | bytes u32 | reason) x ended |
-//!                  readers u32 | (consumer u64 | next message u64) x readers, if there are any
+//!                  readers u32 | (consumer u64 | next message u64) x readers |
+//!                  ranks u32 * | (consumer u64 | rank u64) x ranks | recalled u32 * | consumer u64 x recalled |
 //!
 //! epoch:           as in lanes/frames.rs
 //! ranges:          ranges u32 | (first u64 | last u64) x ranges |
-//! how:             1 acknowledged, 2 to 6 rejected, 7 to 9 requeued, as in `SETTLEMENTS`
+//! how:             1 acknowledged, 2 to 6 rejected, 7 to 9 requeued, 10 consumed *, as in `SETTLEMENTS`
 //! ```
+//!
+//! Deliveries end after their records, and notices after `ended`, or after the last later part that is not empty.
 
 use bytes::{Buf, BufMut, Bytes};
 use posthouse_model::ids::{QueueId, Seq};
@@ -36,7 +42,7 @@ use crate::link::body::{self, Malformed};
 use crate::link::kind;
 
 /// Settlements by their codes, from 1.
-const SETTLEMENTS: [Settlement; 9] = [
+const SETTLEMENTS: [Settlement; 10] = [
     Settlement::Acknowledged,
     Settlement::Rejected(Reason::MaxLength),
     Settlement::Rejected(Reason::Expired),
@@ -46,6 +52,7 @@ const SETTLEMENTS: [Settlement; 9] = [
     Settlement::Requeued(Return::Nacked),
     Settlement::Requeued(Return::Failed),
     Settlement::Requeued(Return::Released),
+    Settlement::Consumed,
 ];
 
 /// Minimum size of an ended consumer, and size of a run without its records.
@@ -59,6 +66,15 @@ pub struct Credit {
     pub messages: u64,
     /// Bytes of records. The last message may go beyond.
     pub bytes: u64,
+}
+
+/// What a consumer brings along from an earlier connection or leader.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Standing {
+    /// Its place in the order of arrival, from 1; 0 if no leader has told it.
+    pub rank: u64,
+    /// The messages that it has taken and not settled.
+    pub held: Ranges,
 }
 
 /// A request from a node to the leader.
@@ -92,6 +108,8 @@ pub enum Request {
         queue: QueueId,
         /// The consumer's arguments, as encoded by the broker.
         arguments: Bytes,
+        /// Present unless the consumer is new.
+        standing: Option<Standing>,
     },
     /// A client stops consuming.
     Detach {
@@ -104,6 +122,15 @@ pub enum Request {
         consumer: ConsumerId,
         /// The cumulative credit.
         credit: Credit,
+        /// How many messages its client has taken, if the node may recall the others.
+        taken: Option<u64>,
+    },
+    /// Takes back a consumer's credit, and the deliveries that its client has not taken. Counts begin anew.
+    Recall {
+        /// The consumer.
+        consumer: ConsumerId,
+        /// How many messages its client has taken.
+        taken: u64,
     },
     /// A reader whose offset is stored has settled messages.
     Read {
@@ -151,8 +178,10 @@ pub struct Deliveries {
     pub queue: QueueId,
     /// The messages.
     pub runs: Vec<Delivered>,
-    /// The ready messages that the queue has left. Only for consumers that ask, because older versions refuse it.
+    /// The ready messages that the queue has left, for `basic.get`.
     pub left: Option<u64>,
+    /// The queue's time limit for acknowledgements, in milliseconds.
+    pub timeout_ms: Option<u64>,
 }
 
 /// Notifications from the leader, other than deliveries.
@@ -168,6 +197,10 @@ pub struct Notices {
     pub ended: Vec<(ConsumerId, Bytes)>,
     /// The first message for each new stream reader.
     pub begun: Vec<(ConsumerId, Seq)>,
+    /// The [ranks](Standing::rank) of the consumers that were accepted.
+    pub ranks: Vec<(ConsumerId, u64)>,
+    /// Consumers whose deliveries were [recalled](Request::Recall): none of these follows.
+    pub recalled: Vec<ConsumerId>,
 }
 
 /// A frame about consumers.
@@ -195,7 +228,9 @@ impl ConsumingFrame {
             Self::Deliveries(deliveries) => {
                 deliveries.encode(&mut body);
                 rest.extend(deliveries.runs.iter().map(|run| run.records.clone()));
-                rest.extend(deliveries.left.map(|left| Bytes::copy_from_slice(&left.to_le_bytes())));
+                let left = deliveries.left.or(deliveries.timeout_ms.and(Some(u64::MAX)));
+                let numbers = left.into_iter().chain(deliveries.timeout_ms);
+                rest.extend(numbers.map(|number| Bytes::copy_from_slice(&number.to_le_bytes())));
                 kind::DELIVERIES
             }
             Self::Notices(notices) => {
@@ -243,21 +278,31 @@ impl Request {
                 write_settlement(out, how);
                 write_ranges(out, ranges);
             }
-            Self::Attach { consumer, queue, arguments } => {
-                out.put_u8(4);
+            Self::Attach { consumer, queue, arguments, standing } => {
+                out.put_u8(if standing.is_some() { 8 } else { 4 });
                 out.put_u64_le(*consumer);
                 out.put_u64_le(queue.0);
                 write_bytes(out, arguments);
+                if let Some(Standing { rank, held }) = standing {
+                    out.put_u64_le(*rank);
+                    write_ranges(out, held);
+                }
             }
             Self::Detach { consumer } => {
                 out.put_u8(5);
                 out.put_u64_le(*consumer);
             }
-            Self::Credit { consumer, credit } => {
-                out.put_u8(6);
+            Self::Credit { consumer, credit, taken } => {
+                out.put_u8(if taken.is_some() { 9 } else { 6 });
                 out.put_u64_le(*consumer);
                 out.put_u64_le(credit.messages);
                 out.put_u64_le(credit.bytes);
+                taken.iter().for_each(|taken| out.put_u64_le(*taken));
+            }
+            Self::Recall { consumer, taken } => {
+                out.put_u8(10);
+                out.put_u64_le(*consumer);
+                out.put_u64_le(*taken);
             }
             Self::Read { consumer, ranges, how } => {
                 out.put_u8(7);
@@ -276,22 +321,28 @@ impl Request {
                 let (number, queue) = (from.try_get_u64_le()?, QueueId(from.try_get_u64_le()?));
                 Self::Settle { number, queue, how: read_settlement(from)?, ranges: read_ranges(from)? }
             }
-            4 => Self::Attach {
+            kind @ (4 | 8) => Self::Attach {
                 consumer: from.try_get_u64_le()?,
                 queue: QueueId(from.try_get_u64_le()?),
                 arguments: read_bytes(from)?,
+                standing: match kind {
+                    8 => Some(Standing { rank: from.try_get_u64_le()?, held: read_ranges(from)? }),
+                    _ => None,
+                },
             },
             5 => Self::Detach { consumer: from.try_get_u64_le()? },
-            6 => {
+            kind @ (6 | 9) => {
                 let consumer = from.try_get_u64_le()?;
                 let credit = Credit { messages: from.try_get_u64_le()?, bytes: from.try_get_u64_le()? };
-                Self::Credit { consumer, credit }
+                let taken = (kind == 9).then(|| from.try_get_u64_le()).transpose()?;
+                Self::Credit { consumer, credit, taken }
             }
             7 => {
                 let consumer = from.try_get_u64_le()?;
                 Self::Read { consumer, how: read_settlement(from)?, ranges: read_ranges(from)? }
             }
-            _ => return Err(Malformed("a request of kind 1 to 7")),
+            10 => Self::Recall { consumer: from.try_get_u64_le()?, taken: from.try_get_u64_le()? },
+            _ => return Err(Malformed("a request of kind 1 to 10")),
         })
     }
 }
@@ -337,8 +388,9 @@ impl Deliveries {
             check_records(&records, head.count)?;
             runs.push(Delivered { records, ..head });
         }
-        let left = from.has_remaining().then(|| from.try_get_u64_le()).transpose()?;
-        Ok(Self { epoch, consumer, queue, runs, left })
+        let mut number = || from.has_remaining().then(|| from.try_get_u64_le()).transpose();
+        let (left, timeout_ms) = (number()?.filter(|left| *left != u64::MAX), number()?);
+        Ok(Self { epoch, consumer, queue, runs, left, timeout_ms })
     }
 }
 
@@ -353,10 +405,14 @@ impl Notices {
             out.put_u64_le(*consumer);
             write_bytes(out, reason);
         }
-        // Omitted when empty, so that nodes without support for remote stream readers never see this field.
-        if !self.begun.is_empty() {
-            out.put_u32_le(self.begun.len() as u32);
-            self.begun.iter().flat_map(|&(consumer, next)| [consumer, next]).for_each(|n| out.put_u64_le(n));
+        let has_more = !self.ranks.is_empty() || !self.recalled.is_empty();
+        if has_more || !self.begun.is_empty() {
+            write_pairs(out, &self.begun);
+        }
+        if has_more {
+            write_pairs(out, &self.ranks);
+            out.put_u32_le(self.recalled.len() as u32);
+            self.recalled.iter().for_each(|consumer| out.put_u64_le(*consumer));
         }
     }
 
@@ -366,11 +422,26 @@ impl Notices {
             settled: from.try_get_u64_le()?,
             attached: body::list(from, 8, |from| Ok(from.try_get_u64_le()?))?,
             ended: body::list(from, ENDED_BYTES, |from| Ok((from.try_get_u64_le()?, read_bytes(from)?)))?,
-            begun: match from.has_remaining() {
-                true => body::list(from, 16, |from| Ok((from.try_get_u64_le()?, from.try_get_u64_le()?)))?,
+            begun: read_pairs(from)?,
+            ranks: read_pairs(from)?,
+            recalled: match from.has_remaining() {
+                true => body::list(from, 8, |from| Ok(from.try_get_u64_le()?))?,
                 false => Vec::new(),
             },
         })
+    }
+}
+
+fn write_pairs(out: &mut Vec<u8>, pairs: &[(ConsumerId, u64)]) {
+    out.put_u32_le(pairs.len() as u32);
+    pairs.iter().flat_map(|&(consumer, number)| [consumer, number]).for_each(|n| out.put_u64_le(n));
+}
+
+/// Reads a list that may be left out at the end of a frame.
+fn read_pairs(from: &mut Bytes) -> Result<Vec<(ConsumerId, u64)>, Malformed> {
+    match from.has_remaining() {
+        true => body::list(from, 16, |from| Ok((from.try_get_u64_le()?, from.try_get_u64_le()?))),
+        false => Ok(Vec::new()),
     }
 }
 
@@ -381,7 +452,7 @@ fn write_settlement(out: &mut Vec<u8>, how: &Settlement) {
 fn read_settlement(from: &mut Bytes) -> Result<Settlement, Malformed> {
     let how = usize::from(from.try_get_u8()?).checked_sub(1);
     let how = how.and_then(|code| SETTLEMENTS.get(code));
-    how.copied().ok_or(Malformed("a settlement of kind 1 to 9"))
+    how.copied().ok_or(Malformed("a settlement of kind 1 to 10"))
 }
 
 pub(super) fn write_ranges(out: &mut Vec<u8>, ranges: &[(Seq, Seq)]) {

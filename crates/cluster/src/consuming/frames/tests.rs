@@ -16,20 +16,20 @@ fn ranges() -> impl Strategy<Value = Ranges> {
 fn request() -> impl Strategy<Value = Request> {
     let queue = || any::<u64>().prop_map(QueueId);
     let bytes = prop::collection::vec(any::<u8>(), 0..9).prop_map(Bytes::from);
+    let standing =
+        prop::option::of((any::<u64>(), ranges()).prop_map(|(rank, held)| Standing { rank, held }));
     prop_oneof![
         (queue(), ranges()).prop_map(|(queue, ranges)| Request::Hold { queue, ranges }),
         Just(Request::Held),
         (any::<u64>(), queue(), ranges(), prop::sample::select(SETTLEMENTS.to_vec()))
             .prop_map(|(number, queue, ranges, how)| Request::Settle { number, queue, ranges, how }),
-        (any::<u64>(), queue(), bytes).prop_map(|(consumer, queue, arguments)| Request::Attach {
-            consumer,
-            queue,
-            arguments
+        (any::<u64>(), queue(), bytes, standing).prop_map(|(consumer, queue, arguments, standing)| {
+            Request::Attach { consumer, queue, arguments, standing }
         }),
+        any::<(u64, u64)>().prop_map(|(consumer, taken)| Request::Recall { consumer, taken }),
         any::<u64>().prop_map(|consumer| Request::Detach { consumer }),
-        any::<(u64, u64, u64)>().prop_map(|(consumer, messages, bytes)| Request::Credit {
-            consumer,
-            credit: Credit { messages, bytes }
+        any::<(u64, u64, u64, Option<u64>)>().prop_map(|(consumer, messages, bytes, taken)| {
+            Request::Credit { consumer, credit: Credit { messages, bytes }, taken }
         }),
         (any::<u64>(), ranges(), prop::sample::select(SETTLEMENTS.to_vec()))
             .prop_map(|(consumer, ranges, how)| Request::Read { consumer, ranges, how }),
@@ -54,7 +54,8 @@ fn delivered() -> impl Strategy<Value = Delivered> {
 fn consuming_frame() -> impl Strategy<Value = ConsumingFrame> {
     let reason = prop::collection::vec(any::<u8>(), 0..9).prop_map(Bytes::from);
     let ended = prop::collection::vec((any::<u64>(), reason), 0..4);
-    let begun = prop::collection::vec(any::<(u64, u64)>(), 0..4);
+    let pairs = || prop::collection::vec(any::<(u64, u64)>(), 0..4);
+    let consumers = || prop::collection::vec(any::<u64>(), 0..4);
     prop_oneof![
         prop::collection::vec(request(), 0..6)
             .prop_map(|requests| ConsumingFrame::Requests(Requests { epoch: EPOCH, requests })),
@@ -62,14 +63,30 @@ fn consuming_frame() -> impl Strategy<Value = ConsumingFrame> {
             any::<u64>(),
             any::<u64>().prop_map(QueueId),
             prop::collection::vec(delivered(), 0..4),
+            prop::option::of(0..u64::MAX),
             any::<Option<u64>>()
         )
-            .prop_map(|(consumer, queue, runs, left)| {
-                ConsumingFrame::Deliveries(Deliveries { epoch: EPOCH, consumer, queue, runs, left })
+            .prop_map(|(consumer, queue, runs, left, timeout_ms)| {
+                ConsumingFrame::Deliveries(Deliveries {
+                    epoch: EPOCH,
+                    consumer,
+                    queue,
+                    runs,
+                    left,
+                    timeout_ms,
+                })
             }),
-        (any::<u64>(), prop::collection::vec(any::<u64>(), 0..4), ended, begun).prop_map(
-            |(settled, attached, ended, begun)| {
-                ConsumingFrame::Notices(Notices { epoch: EPOCH, settled, attached, ended, begun })
+        (any::<u64>(), consumers(), ended, pairs(), pairs(), consumers()).prop_map(
+            |(settled, attached, ended, begun, ranks, recalled)| {
+                ConsumingFrame::Notices(Notices {
+                    epoch: EPOCH,
+                    settled,
+                    attached,
+                    ended,
+                    begun,
+                    ranks,
+                    recalled,
+                })
             }
         ),
     ]
@@ -83,9 +100,9 @@ fn encoding_is_stable() {
         Request::Hold { queue, ranges: ranges.clone() },
         Request::Held,
         Request::Settle { number: 9, queue, ranges: ranges.clone(), how },
-        Request::Attach { consumer, queue, arguments: Bytes::from_static(b"a") },
+        Request::Attach { consumer, queue, arguments: Bytes::from_static(b"a"), standing: None },
         Request::Detach { consumer },
-        Request::Credit { consumer, credit: Credit { messages: 1, bytes: 2 } },
+        Request::Credit { consumer, credit: Credit { messages: 1, bytes: 2 }, taken: None },
         Request::Read { consumer, ranges, how },
     ];
     let frame = whole(ConsumingFrame::Requests(Requests { epoch: EPOCH, requests }).encode(1));
@@ -106,7 +123,7 @@ fn encoding_is_stable() {
     let records = Bytes::copy_from_slice(chunk.bytes());
     let attempts = Attempts { failed: 1, acquired: 2 };
     let runs = vec![Delivered { first: 5, count: 1, redelivered: true, attempts, records }];
-    let deliveries = Deliveries { epoch: EPOCH, consumer, queue, runs, left: None };
+    let deliveries = Deliveries { epoch: EPOCH, consumer, queue, runs, left: None, timeout_ms: None };
     let body = [
         &b"\x02\0\0\0\x03\0\0\0\x08\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x01\0\0\0"[..],
         b"\x05\0\0\0\0\0\0\0\x01\0\0\0\x01\x01\0\0\0\x02\0\0\0\x19\0\0\0",
@@ -118,7 +135,7 @@ fn encoding_is_stable() {
     assert_eq!(frame.body[..], [&body.concat()[..], b"\x03\0\0\0\0\0\0\0"].concat());
 
     let ended = vec![(8, Bytes::from_static(b"r"))];
-    let notices = Notices { epoch: EPOCH, settled: 4, attached: vec![7], ended, begun: Vec::new() };
+    let notices = Notices { epoch: EPOCH, settled: 4, attached: vec![7], ended, ..Notices::default() };
     let body = [
         &b"\x02\0\0\0\x03\0\0\0\x04\0\0\0\0\0\0\0\x01\0\0\0\x07\0\0\0\0\0\0\0"[..],
         b"\x01\0\0\0\x08\0\0\0\0\0\0\0\x01\0\0\0r",
@@ -128,6 +145,30 @@ fn encoding_is_stable() {
     let frame = whole(ConsumingFrame::Notices(Notices { begun: vec![(7, 9)], ..notices }).encode(1));
     let begun = b"\x01\0\0\0\x07\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0";
     assert_eq!(frame.body[..], [&body.concat()[..], begun].concat());
+}
+
+#[test]
+fn encoding_of_protocol_9_is_stable() {
+    let body = |frame: ConsumingFrame| whole(frame.encode(1)).body[8..].to_vec();
+    let (queue, consumer, number) = (QueueId(7), 8, u64::to_le_bytes);
+    let standing = Some(Standing { rank: 3, held: [].into() });
+    let requests = vec![
+        Request::Attach { consumer, queue, arguments: Bytes::new(), standing },
+        Request::Credit { consumer, credit: Credit { messages: 1, bytes: 2 }, taken: Some(4) },
+        Request::Recall { consumer, taken: 5 },
+    ];
+    let attach = [&[8][..], &number(8), &number(7), &[0; 4], &number(3), &[0; 4]].concat();
+    let credit = [&[9][..], &number(8), &number(1), &number(2), &number(4)].concat();
+    let expected = [&[3, 0, 0, 0][..], &attach, &credit, &[10], &number(8), &number(5)].concat();
+    assert_eq!(body(ConsumingFrame::Requests(Requests { epoch: EPOCH, requests })), expected);
+
+    let timed =
+        Deliveries { epoch: EPOCH, consumer, queue, runs: Vec::new(), left: None, timeout_ms: Some(6) };
+    assert_eq!(body(ConsumingFrame::Deliveries(timed))[20..], [[255; 8], number(6)].concat());
+
+    let notices = Notices { ranks: vec![(8, 3)], recalled: vec![9], ..Notices::default() };
+    let expected = [&[0; 20][..], &[1, 0, 0, 0], &number(8), &number(3), &[1, 0, 0, 0], &number(9)].concat();
+    assert_eq!(body(ConsumingFrame::Notices(notices)), expected);
 }
 
 proptest! {

@@ -277,6 +277,16 @@ impl Queues for Led<'_> {
         Ok(Attached::default())
     }
 
+    fn must_wait(&mut self, _: QueueId, _: &Bytes, _: bool) -> bool {
+        false
+    }
+
+    fn restore_holder(&mut self, _: u64, _: ConsumerId, _: &[(Seq, Seq)]) {}
+
+    fn put_back(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], _: bool) {
+        self.settle(queue, ranges, Settlement::Requeued(Return::Released));
+    }
+
     fn read(&mut self, _: u64, _: ConsumerId, _: &[(Seq, Seq)], _: Settlement) {
         unreachable!("there are no streams")
     }
@@ -303,7 +313,7 @@ impl Queues for Led<'_> {
                     queue.requeue(seq);
                     next.requeued.extend((why == Return::Nacked).then_some((id, seq)));
                 }
-                Settlement::Acknowledged | Settlement::Rejected(_) => {
+                Settlement::Acknowledged | Settlement::Consumed | Settlement::Rejected(_) => {
                     queue.settle(seq);
                     next.facts.push(Fact::Removed(id, seq));
                 }

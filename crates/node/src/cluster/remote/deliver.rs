@@ -9,6 +9,7 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_queue::removal::removed::Reason;
 
+use super::acceptance::Acceptance;
 use super::remote_consumers::Arguments;
 use super::{Shard, Shards};
 use crate::broker::Broker;
@@ -22,29 +23,38 @@ use crate::vhost::VirtualHost;
 
 /// Returns the shard through which a queue must be accessed, if any.
 #[inline]
-pub(super) fn remote(shards: &OfCluster<Shards>, queue: &QueueHandle) -> Option<Arc<Shard>> {
+pub(crate) fn remote(shards: &OfCluster<Shards>, queue: &QueueHandle) -> Option<Arc<Shard>> {
     shards.get()?.of(queue)
+}
+
+/// How a consumer uses its queue.
+#[derive(Clone, Copy)]
+pub(crate) struct ConsumerTerms {
+    pub(crate) priority: i64,
+    pub(crate) others: Others,
+    pub(crate) no_ack: bool,
+    /// How many messages it can take at first.
+    pub(crate) credit: u32,
 }
 
 /// Adds a consumer to a queue.
 ///
 /// # Errors
-/// The queue refuses the consumer. A remote queue cancels it later instead.
+/// The queue refuses the consumer. A remote queue does so in its [`Acceptance`], and cancels it.
 pub(crate) fn attach(
     broker: &Broker,
     queue: &QueueHandle,
     consumer: ConsumerId,
     waker: ConsumerWaker,
-    priority: i64,
-    others: Others,
-) -> Result<(), BrokerError> {
+    ConsumerTerms { priority, others, no_ack, credit }: ConsumerTerms,
+) -> Result<Option<Acceptance>, BrokerError> {
     let Some(shard) = remote(&broker.shards, queue) else {
-        return operations::add_consumer(queue, consumer, waker, priority, others != Others::Allowed);
+        return operations::add_consumer(queue, consumer, waker, priority, others != Others::Allowed)
+            .map(|()| None);
     };
     let vhost = queue.definition.vhost.to_string();
-    let arguments = Arguments { priority, others, gets: None, vhost };
-    shard.attach(broker.store(), queue, consumer, waker, arguments.encode());
-    Ok(())
+    let arguments = Arguments { priority, others, gets: false, no_ack, vhost };
+    Ok(Some(shard.attach(broker.store(), queue, consumer, waker, arguments.encode(), credit)))
 }
 
 /// Removes a consumer.
@@ -68,10 +78,14 @@ pub(crate) fn take(
         return operations::take(broker.services(), queue, consumer, limits, no_ack, runs);
     };
     let from = runs.len();
-    let (has_more, has_requests) = {
+    let (has_more, has_requests, timeout_ms) = {
         let consumers = &mut shard.lock().wants.consumers;
         consumers.want(consumer, limits.messages);
-        (consumers.take(consumer, limits, no_ack, runs), consumers.has_requests(consumer))
+        (
+            consumers.take(consumer, limits, no_ack, runs),
+            consumers.has_requests(consumer),
+            consumers.timeout_ms(consumer),
+        )
     };
     if has_requests {
         shard.waker.resume();
@@ -79,7 +93,7 @@ pub(crate) fn take(
     let taken: u32 = runs[from..].iter().map(|run| run.count).sum();
     // A consumer that ran out of credit must be notified, so that it asks again when it has more.
     let is_limit = has_more || taken == limits.messages;
-    Taken { end: if is_limit { TakeEnd::Limit } else { TakeEnd::Parked }, timeout_ms: None }
+    Taken { end: if is_limit { TakeEnd::Limit } else { TakeEnd::Parked }, timeout_ms }
 }
 
 /// Settles messages that a consumer acknowledged.
@@ -140,20 +154,22 @@ pub(crate) fn block(broker: &Broker, queue: &Arc<QueueHandle>, consumer: Consume
     }
 }
 
-/// Takes one message for `basic.get`, as [`operations::get`]. The remaining count is the leader's, or that of this
-/// node's replica if the leader runs an older version.
+/// Takes one message for `basic.get`, as [`operations::get`].
+///
+/// # Errors
+/// The queue's only node is down.
 pub(crate) fn get(
     broker: &Broker,
     queue: &Arc<QueueHandle>,
     no_ack: bool,
     session: &Arc<SessionWaker>,
-) -> (TakeEnd, Option<Run>, u64) {
-    let Some(shard) = remote(&broker.shards, queue) else {
-        return operations::get(broker.services(), queue, no_ack, session);
-    };
-    let (end, run, left) = shard.get(broker, queue, no_ack, session);
-    let left = left.unwrap_or_else(|| queue.lock().machine.ready().saturating_sub(run.iter().len() as u64));
-    (end, run, left)
+) -> Result<(Taken, Option<Run>, u64), BrokerError> {
+    if let Some(shard) = remote(&broker.shards, queue) {
+        return shard.get(broker, queue, no_ack, session);
+    }
+    let (end, run, left) = operations::get(broker.services(), queue, no_ack, session);
+    let timeout_ms = if no_ack || run.is_none() { None } else { queue.consumer_timeout_ms() };
+    Ok((Taken { end, timeout_ms }, run, left))
 }
 
 /// Cancels a session's pending `basic.get`.

@@ -6,6 +6,7 @@
 //! leader also has a server side for all nodes (`serving.rs`). One thread per shard connects both (`threads.rs`); a
 //! node talks to itself as it does to other nodes.
 
+pub(crate) mod acceptance;
 mod barriers;
 mod batches;
 pub(crate) mod buffering;
@@ -21,6 +22,7 @@ mod sending;
 mod serving;
 mod shard_client;
 mod threads;
+mod withheld;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,6 +35,7 @@ use posthouse_cluster::consuming::ConsumingFrame;
 use posthouse_cluster::lanes::{LaneFrame, Receiver};
 use posthouse_cluster::link::Frame;
 use posthouse_cluster::link::kind;
+use posthouse_cluster::peers::ONE_PATH;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, MutexGuard, RwLock};
 use posthouse_queue::delivery::consumers::ConsumerId;
@@ -41,6 +44,7 @@ use tracing::warn;
 
 use crate::broker::Broker;
 use crate::cluster::nodes::NodeNumber;
+use crate::cluster::protocol_8;
 use crate::cluster::requests::Requests;
 use crate::queue::handle::QueueHandle;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
@@ -377,6 +381,7 @@ impl Shard {
             match state.wants.welcome(welcome) {
                 Ok(true) => {
                     state.leader = Some(from);
+                    state.wants.consumers.set_recalls(!self.speaks_protocol_8(from));
                     answer(std::mem::replace(&mut state.welcome, done));
                 }
                 Ok(false) => answer(done),
@@ -441,6 +446,17 @@ impl Shard {
 
     fn send(self: &Arc<Self>, node: NodeNumber, said: PeerMessage) {
         self.send_to_start(node, None, said);
+    }
+
+    fn send_consuming(self: &Arc<Self>, node: NodeNumber, mut frame: ConsumingFrame) {
+        if self.speaks_protocol_8(node) {
+            protocol_8::consuming::downgrade(&mut frame);
+        }
+        self.send(node, PeerMessage::Consuming(frame));
+    }
+
+    fn speaks_protocol_8(&self, node: NodeNumber) -> bool {
+        node != self.own && !self.wire.may_speak(&self.name(node), ONE_PATH)
     }
 
     /// Sends a message that is valid only for one boot of the node, if `boot` is given.

@@ -19,6 +19,7 @@ use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::stream::progress::Progress;
 
+use super::acceptance::Acceptance;
 use super::deliver::remote;
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
@@ -87,23 +88,22 @@ impl Reader {
     }
 }
 
-/// Adds a reader to a stream of any node. Returns the answer that a reply must wait for, as in
-/// [`Positions::handed`](crate::session::positions::Positions::handed); 0 for none.
+/// Adds a reader to a stream of any node.
 ///
 /// # Errors
-/// The stream refuses the reader. A remote stream cancels it later instead.
+/// The stream refuses the reader. A remote stream does so in its [`Acceptance`], and cancels it.
 pub(crate) fn attach(
     broker: &Broker,
     queue: &Arc<QueueHandle>,
     consumer: ConsumerId,
     waker: ConsumerWaker,
     reader: &Reader,
-) -> Result<u64, BrokerError> {
+) -> Result<Option<Acceptance>, BrokerError> {
     match remote(&broker.shards, queue) {
         Some(shard) => {
-            Ok(shard.attach_reader(queue.id, consumer, waker, reader.encode(), reader.name.is_some()))
+            Ok(Some(shard.attach_reader(queue.id, consumer, waker, reader.encode(), reader.name.is_some())))
         }
-        None => reader.attach(broker, queue, consumer, waker, Progress::default()).map(|_| 0),
+        None => reader.attach(broker, queue, consumer, waker, Progress::default()).map(|_| None),
     }
 }
 

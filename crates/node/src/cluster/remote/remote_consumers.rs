@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use bytes::{Buf, BufMut, Bytes};
 use posthouse_cluster::consuming::{Attached, Queues, Settlement};
@@ -14,7 +15,9 @@ use super::{Origins, Shard};
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations;
+use crate::queue::remote_deliveries;
 use crate::queue::streams::{self, Outcome};
+use crate::queue::update::update_in_log_order;
 use crate::session::consuming::Others;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use crate::vhost::VirtualHost;
@@ -36,6 +39,10 @@ pub(super) struct RemoteConsumers {
     pub(super) taken_over: Vec<(QueueId, u64)>,
     /// Consumers that lost their queue to another one, with their nodes.
     pub(super) displaced: Vec<(u64, ConsumerId)>,
+    /// Queues that have one consumer less who waits for messages.
+    pub(super) deserted: Vec<QueueId>,
+    /// The metadata store's position after the last queue was deleted with its last consumer, and the time.
+    pub(super) auto_deleted: Option<(u64, Instant)>,
 }
 
 pub(super) struct RemoteConsumer {
@@ -43,18 +50,11 @@ pub(super) struct RemoteConsumer {
     /// The consumer's id on its node, and here.
     pub(super) consumer: ConsumerId,
     pub(super) id: ConsumerId,
-    pub(super) gets: Option<Get>,
+    /// A `basic.get`: takes at most one message now, and does not count as a consumer of the queue.
+    pub(super) gets: bool,
+    pub(super) no_ack: bool,
     vhost: Arc<VirtualHost>,
     pub(super) queue: Arc<QueueHandle>,
-}
-
-/// A `basic.get`: takes at most one message now, and does not count as a consumer of the queue.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Get {
-    /// Its node runs an older version, which asks for the count separately.
-    Uncounted,
-    /// The delivery says how many messages are left.
-    Counted,
 }
 
 struct Owner {
@@ -83,6 +83,8 @@ impl RemoteConsumers {
             owners: HashMap::new(),
             taken_over: Vec::new(),
             displaced: Vec::new(),
+            deserted: Vec::new(),
+            auto_deleted: None,
         }
     }
 
@@ -90,9 +92,14 @@ impl RemoteConsumers {
         self.seats.get(slot as usize)?.as_ref()
     }
 
+    fn of(&self, node: u64, consumer: ConsumerId) -> Option<&RemoteConsumer> {
+        self.get(*self.by_consumer.get(&(node, consumer))?)
+    }
+
     pub(super) fn remove(&mut self, slot: u32) -> Option<RemoteConsumer> {
         let seat = self.seats.get_mut(slot as usize)?.take()?;
         self.free.push(slot);
+        self.deserted.push(seat.queue.id);
         self.by_consumer.remove(&(seat.node, seat.consumer));
         self.origins.lock().remove(&seat.id);
         if self.owners.get(&seat.queue.id).is_some_and(|owner| owner.slot == slot) {
@@ -105,8 +112,8 @@ impl RemoteConsumers {
     pub(super) fn remove_cancelled(&mut self, slot: u32) -> Option<RemoteConsumer> {
         let RemoteConsumer { id, queue, gets, .. } = self.get(slot)?;
         let state = queue.lock();
-        let is_cancelled = state.deleted
-            || gets.is_none() && state.machine.consumers().iter().all(|(known, _)| known != *id);
+        let is_cancelled =
+            state.deleted || !gets && state.machine.consumers().iter().all(|(known, _)| known != *id);
         drop(state);
         is_cancelled.then(|| self.remove(slot))?
     }
@@ -185,9 +192,11 @@ impl Changing<'_> {
         let slot = self.seats.free.last().copied().unwrap_or(self.seats.seats.len() as u32);
         let id = self.broker.next_consumer_id();
         let waker = ConsumerWaker::new(self.seats.waker.clone(), slot, 0, "".into());
-        let (gets, mut attached) = (terms.gets(), Attached::default());
+        let gets = matches!(terms, Terms::Consumer(Arguments { gets: true, .. }));
+        let no_ack = matches!(terms, Terms::Consumer(Arguments { no_ack: true, .. }));
+        let mut attached = Attached::default();
         let added = match terms {
-            Terms::Consumer(_) if gets.is_some() => Ok(()),
+            Terms::Consumer(_) if gets => Ok(()),
             Terms::Consumer(Arguments { priority, others, .. }) => {
                 operations::add_consumer(&queue, id, waker, priority, others != Others::Allowed)
             }
@@ -201,7 +210,7 @@ impl Changing<'_> {
         if let Some(since) = since {
             self.seats.owners.insert(queue.id, Owner { slot, since });
         }
-        let seat = Some(RemoteConsumer { node, consumer, id, gets, vhost, queue });
+        let seat = Some(RemoteConsumer { node, consumer, id, gets, no_ack, vhost, queue });
         match self.seats.free.pop() {
             Some(free) => self.seats.seats[free as usize] = seat,
             None => self.seats.seats.push(seat),
@@ -221,11 +230,67 @@ impl Queues for Changing<'_> {
         self.add((node, consumer), queue, arguments).map_err(Bytes::from)
     }
 
+    fn must_wait(&mut self, queue: QueueId, arguments: &Bytes, is_new: bool) -> bool {
+        let is_ordered = self.find(queue).is_some_and(|queue| {
+            let state = queue.lock();
+            state.machine.settings().single_active_consumer || state.machine.settings().message_groups
+        });
+        match Terms::decode(arguments) {
+            Some(Terms::Reader(reader, _)) => reader.name.is_some(),
+            Some(Terms::Consumer(Arguments { others: Others::Ended { .. }, .. })) | None => false,
+            // A new one could keep out an exclusive consumer.
+            Some(Terms::Consumer(Arguments { gets, .. })) => is_ordered || is_new && !gets,
+        }
+    }
+
+    fn resume(
+        &mut self,
+        node: u64,
+        consumer: ConsumerId,
+        queue: QueueId,
+        arguments: &Bytes,
+    ) -> Result<Attached, Bytes> {
+        let Some((_, progress)) = Reader::decode(arguments.clone()) else {
+            return match self.seats.of(node, consumer) {
+                Some(_) => Ok(Attached::default()),
+                None => self.attach(node, consumer, queue, arguments),
+            };
+        };
+        let has_rejoined = self.seats.of(node, consumer).and_then(|seat| {
+            update_in_log_order(self.broker.services(), &seat.queue, |state, effects| {
+                state
+                    .machine
+                    .stream()
+                    .is_some_and(|stream| stream.rejoin(seat.id, &progress, &mut effects.consumers))
+            })
+        });
+        if has_rejoined == Some(true) {
+            return Ok(Attached { is_reader: true, begins_at: None });
+        }
+        self.abandon(node, consumer, queue);
+        self.attach(node, consumer, queue, arguments)
+    }
+
+    fn restore_holder(&mut self, node: u64, consumer: ConsumerId, ranges: &[(Seq, Seq)]) {
+        if let Some(seat) = self.seats.of(node, consumer) {
+            remote_deliveries::restore_holder(self.broker.services(), &seat.queue, seat.id, ranges);
+        }
+    }
+
+    fn put_back(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], redelivered: bool) {
+        if let Some(queue) = self.find(queue) {
+            remote_deliveries::put_back(self.broker.services(), &queue, ranges, redelivered);
+        }
+    }
+
     fn detach(&mut self, node: u64, consumer: ConsumerId, _: QueueId) {
         let slot = self.seats.by_consumer.get(&(node, consumer)).copied();
         let seat = slot.and_then(|slot| self.seats.remove(slot));
-        if let Some(RemoteConsumer { id, vhost, queue, .. }) = seat.filter(|seat| seat.gets.is_none()) {
+        if let Some(RemoteConsumer { id, vhost, queue, .. }) = seat.filter(|seat| !seat.gets) {
             self.broker.remove_consumer(&vhost, &queue, id);
+            if queue.definition.auto_delete && queue.lock().deleted {
+                self.seats.auto_deleted = Some((self.broker.store().applied(), Instant::now()));
+            }
         }
     }
 
@@ -236,7 +301,7 @@ impl Queues for Changing<'_> {
     fn claim(&mut self, queue: QueueId, ranges: &[(Seq, Seq)]) -> Vec<(Seq, Seq)> {
         let queue = self.find(queue);
         queue
-            .map(|queue| operations::mark_delivered(self.broker.services(), &queue, ranges))
+            .map(|queue| remote_deliveries::mark_delivered(self.broker.services(), &queue, ranges))
             .unwrap_or_default()
     }
 
@@ -245,17 +310,17 @@ impl Queues for Changing<'_> {
         let services = self.broker.services();
         match how {
             Settlement::Acknowledged => operations::settle(services, &queue, ranges),
+            Settlement::Consumed => remote_deliveries::settle_consumed(services, &queue, ranges),
             Settlement::Rejected(reason) => operations::reject(services, &queue, ranges, reason),
             Settlement::Requeued(why) => operations::requeue(services, &queue, ranges, why),
         }
     }
 
     fn read(&mut self, node: u64, consumer: ConsumerId, ranges: &[(Seq, Seq)], how: Settlement) {
-        let slot = self.seats.by_consumer.get(&(node, consumer));
-        let Some(seat) = slot.and_then(|slot| self.seats.get(*slot)) else { return };
+        let Some(seat) = self.seats.of(node, consumer) else { return };
         let outcome = match how {
             Settlement::Requeued(_) => Outcome::Requeued,
-            Settlement::Acknowledged | Settlement::Rejected(_) => Outcome::Settled,
+            _ => Outcome::Settled,
         };
         streams::settle(self.broker.services(), &seat.queue, seat.id, ranges, outcome);
     }
@@ -287,26 +352,21 @@ impl Terms {
             _ => None,
         }
     }
-
-    fn gets(&self) -> Option<Get> {
-        match self {
-            Self::Consumer(arguments) => arguments.gets,
-            Self::Reader(..) => None,
-        }
-    }
 }
 
 /// The arguments of a remote consumer of a queue other than a stream.
 ///
 /// ```text
-/// | priority i64 | flags u8 (1 exclusive, 2 gets one message, 4 takes the queue over, 8 counts) | virtual host |
+/// | priority i64 | flags u8 | virtual host |
+/// flags: 1 exclusive, 2 gets one message, 4 takes the queue over, 8 counts, 16 sends no acknowledgements
 /// ```
 ///
 /// A consumer that takes the queue over sends its session's start time in place of the priority.
 pub(super) struct Arguments {
     pub(super) priority: i64,
     pub(super) others: Others,
-    pub(super) gets: Option<Get>,
+    pub(super) gets: bool,
+    pub(super) no_ack: bool,
     pub(super) vhost: String,
 }
 
@@ -314,8 +374,10 @@ const EXCLUSIVE: u8 = 1;
 const GETS: u8 = 2;
 /// Always sent with [`EXCLUSIVE`]: alone it is the flag of a stream's reader.
 const TAKES_OVER: u8 = 4;
-/// Older versions ignore it.
+/// Always sent with [`GETS`]: version 8 does not count the remaining messages without it.
 const COUNTS: u8 = 8;
+/// Version 8 ignores it.
+const NO_ACK: u8 = 16;
 
 impl Arguments {
     pub(super) fn encode(&self) -> Bytes {
@@ -326,8 +388,8 @@ impl Arguments {
             Others::Ended { since } => (since as i64, EXCLUSIVE | TAKES_OVER),
         };
         out.put_i64_le(priority);
-        let gets = self.gets.map_or(0, |get| if get == Get::Counted { GETS | COUNTS } else { GETS });
-        out.put_u8(exclusive | gets);
+        let gets = if self.gets { GETS | COUNTS } else { 0 };
+        out.put_u8(exclusive | gets | if self.no_ack { NO_ACK } else { 0 });
         out.put_slice(self.vhost.as_bytes());
         out.into()
     }
@@ -342,11 +404,8 @@ impl Arguments {
         Some(Self {
             priority,
             others,
-            gets: (flags & GETS != 0).then_some(if flags & COUNTS != 0 {
-                Get::Counted
-            } else {
-                Get::Uncounted
-            }),
+            gets: flags & GETS != 0,
+            no_ack: flags & NO_ACK != 0,
             vhost: String::from_utf8(from.to_vec()).ok()?,
         })
     }

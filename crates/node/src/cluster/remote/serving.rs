@@ -8,16 +8,21 @@ use bytes::Bytes;
 use posthouse_cluster::consuming::{ConsumingFrame, Deliveries, Leader};
 use posthouse_cluster::lanes::LaneFrame;
 use posthouse_model::queue_record::attempts::Return;
-use posthouse_queue::delivery::run::{Limits, TakeEnd};
+use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
+use posthouse_storage::meta::MetaPos;
 
 use super::batches::Batches;
 use super::buffering::Buffering;
-use super::remote_consumers::{Changing, Get, RemoteConsumer, RemoteConsumers};
+use super::remote_consumers::{Changing, RemoteConsumer, RemoteConsumers};
+use super::withheld::Withheld;
 use super::{Arrived, Done, PeerMessage, Shard, answer};
 use crate::broker::Broker;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::GroupId;
+use crate::cluster::replicated::bounds::Departure;
+use crate::queue::handle::QueueHandle;
 use crate::queue::operations;
+use crate::queue::remote_deliveries;
 use crate::queue::services::Services;
 use crate::session::waker::Inbox;
 
@@ -25,7 +30,14 @@ use crate::session::waker::Inbox;
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// How long a new leader waits for nodes to report the messages their clients hold, before it delivers the rest.
+/// Consumers that could get ahead of others wait up to [`PATIENCE`] for the nodes that are connected.
 const HOLD_TIME: Duration = Duration::from_millis(500);
+
+/// The pause between two [reviews](Serving::review).
+const REVIEW_PERIOD: Duration = Duration::from_millis(100);
+
+/// How long barriers wait until all nodes know that a queue was deleted with its last consumer.
+const DELETION_TIME: Duration = Duration::from_secs(2);
 
 /// Bytes taken per consumer at once, so that consumers take turns. They fit into a pooled buffer of their node.
 const TURN_BYTES: usize = 192 << 10;
@@ -43,8 +55,14 @@ pub(super) struct Serving {
     pub(super) buffering: Option<Buffering>,
     /// The nodes that have called, by their numbers.
     callers: BTreeMap<u16, Caller>,
-    /// When delivery starts even if some nodes have not reported their holds.
-    opens_at: Option<Instant>,
+    /// When the roll call began, until it ends.
+    roll_call_since: Option<Instant>,
+    /// Whether the queues were opened in this leadership.
+    is_open: bool,
+    withheld: Withheld,
+    /// Barriers that wait for a position of the metadata store, each with the time since when.
+    barriers: Vec<((u64, Instant), Done)>,
+    review_at: Option<Instant>,
 }
 
 struct Caller {
@@ -66,7 +84,11 @@ impl Serving {
             entering: None,
             buffering: None,
             callers: BTreeMap::new(),
-            opens_at: None,
+            roll_call_since: None,
+            is_open: false,
+            withheld: Withheld::default(),
+            barriers: Vec::new(),
+            review_at: None,
         }
     }
 
@@ -75,8 +97,30 @@ impl Serving {
     }
 
     /// Returns the time at which the thread must wake up even without an event.
-    pub(super) fn opens_at(&self) -> Option<Instant> {
-        self.opens_at
+    pub(super) fn review_at(&self) -> Option<Instant> {
+        self.review_at
+    }
+
+    /// Does what only the passing of time calls for, on both sides of the shard. An idle shard has no reviews.
+    pub(super) fn review(&mut self, broker: &Broker, shard: &Shard) {
+        let bounds = self.leads.and(broker.services().bounds(shard.group));
+        let deserted = self.consumers.deserted.drain(..);
+        let has_bounds = bounds.is_some_and(|bounds| bounds.request_review(deserted));
+        if self.review_at.take_if(|at| *at <= Instant::now()).is_some() {
+            bounds.inspect(|bounds| bounds.review(broker.services()));
+            shard.lock().wants.consumers.recall_stuck();
+        }
+        let is_over = |&(position, since): &(u64, Instant)| {
+            position <= broker.store().meta().committed().0 || since.elapsed() > DELETION_TIME
+        };
+        self.consumers.auto_deleted.take_if(|deletion| is_over(deletion));
+        self.barriers
+            .extract_if(.., |(deletion, _)| is_over(deletion))
+            .for_each(|(_, done)| answer(Some(done)));
+        let waits = has_bounds || self.roll_call_since.is_some() || !self.barriers.is_empty();
+        if self.review_at.is_none() && (waits || shard.lock().wants.consumers.has_stuck()) {
+            self.review_at = Some(Instant::now() + REVIEW_PERIOD);
+        }
     }
 
     /// Whether it waits for something that may not wake the thread.
@@ -93,18 +137,15 @@ impl Serving {
         self.leads = leads;
         std::mem::replace(&mut self.consumers, RemoteConsumers::new(shard)).dismiss(broker);
         self.postponed.clear();
-        (self.entering, self.leader, self.opens_at) = (None, Leader::default(), None);
+        (self.entering, self.leader, self.roll_call_since) = (None, Leader::default(), None);
+        (self.is_open, self.withheld) = Default::default();
         if leads.is_none() {
             return;
         }
         self.entering = Some(Batches::new(broker, shard));
-        if shard.group != 0 {
-            // The nodes may hold messages from an earlier leader.
-            let nodes = shard.nodes.read();
-            self.leader = Leader::lead(nodes.keys().copied().map(u64::from));
-            drop(nodes);
-            self.opens_at = Some(Instant::now() + HOLD_TIME);
-        }
+        // The nodes may have consumers and messages from an earlier leader, or from this node's last run.
+        self.leader = Leader::lead(broker.nodes().names.iter().map(|(node, _)| u64::from(node.0)));
+        self.roll_call_since = Some(Instant::now());
         // Nobody has tried to reach them while this node followed.
         self.callers.values_mut().for_each(|caller| caller.lost_since = None);
         for node in self.callers.keys().copied().collect::<Vec<_>>() {
@@ -135,7 +176,7 @@ impl Serving {
 
     /// Handles a node's request.
     pub(super) fn receive(&mut self, broker: &Arc<Broker>, shard: &Arc<Shard>, arrived: Arrived) {
-        let Arrived { from, said, done } = arrived;
+        let Arrived { from, said, mut done } = arrived;
         let number = u64::from(from.0);
         match said {
             PeerMessage::Lane(LaneFrame::Call { boot }) => {
@@ -157,6 +198,10 @@ impl Serving {
                 }
             }
             PeerMessage::Consuming(ConsumingFrame::Requests(requests)) => {
+                if let Some(deletion) = self.consumers.auto_deleted.filter(|_| requests.requests.is_empty()) {
+                    self.barriers.extend(done.take().map(|done| (deletion, done)));
+                    broker.store().meta().notify_when_committed(MetaPos(deletion.0), shard.waker.clone());
+                }
                 let mut queues = Changing { broker, seats: &mut self.consumers };
                 self.leader.receive(number, requests, &mut queues);
                 for (queue, node) in std::mem::take(&mut queues.seats.taken_over) {
@@ -200,9 +245,10 @@ impl Serving {
         if let Some((begun, applied)) = group.map_or(Some((0, 0)), |(groups, group)| groups.progress(group)) {
             self.leader.propose(begun);
             self.leader.apply(applied);
+            self.withheld.release(shard, applied);
         }
         for (node, notices) in self.leader.notices() {
-            shard.send(NodeNumber(node as u16), PeerMessage::Consuming(ConsumingFrame::Notices(notices)));
+            self.withheld.notify(shard, node, notices);
         }
         if let Some(entering) = &mut self.entering {
             entering.answer(broker, shard);
@@ -211,12 +257,21 @@ impl Serving {
 
     /// Starts delivering once all nodes have reported their holds, or the wait has timed out.
     fn open(&mut self, broker: &Broker, shard: &Shard) {
-        let Some(opens_at) = self.opens_at else { return };
-        if opens_at <= Instant::now() {
+        let Some(waited) = self.roll_call_since.map(|since| since.elapsed()) else { return };
+        if waited >= HOLD_TIME {
             self.leader.open();
         }
-        if self.leader.is_open() {
-            self.opens_at = None;
+        if !self.leader.is_open() {
+            return;
+        }
+        // A node of version 8 does not answer unless it has clients.
+        let may_answer =
+            |node| node == shard.own || !shard.speaks_protocol_8(node) && broker.is_online(&shard.name(node));
+        if waited >= PATIENCE || !self.leader.awaited().any(|node| may_answer(NodeNumber(node as u16))) {
+            self.roll_call_since = None;
+            self.leader.end_roll_call(&mut Changing { broker, seats: &mut self.consumers });
+        }
+        if !std::mem::replace(&mut self.is_open, true) {
             GroupId::new(shard.group).into_iter().for_each(|group| broker.open_queues(group));
             self.consumers.list_all();
             shard.lock().opened = self.leads;
@@ -224,22 +279,24 @@ impl Serving {
     }
 
     fn deliver(&mut self, services: &Services, shard: &Arc<Shard>, slot: u32) {
-        let Some(RemoteConsumer { node, consumer, id, gets, queue, .. }) = self.consumers.get(slot) else {
+        let Some(RemoteConsumer { node, consumer, id, gets, no_ack, queue, .. }) = self.consumers.get(slot)
+        else {
             return;
         };
-        let (node, consumer, queue) = (*node, *consumer, queue.clone());
+        let (node, consumer, id, gets, no_ack, queue) =
+            (*node, *consumer, *id, *gets, *no_ack, queue.clone());
         if shard.is_congested(NodeNumber(node as u16)) {
             return self.postponed.push(slot);
         }
         let (limits, services) = (self.leader.limits(node, consumer), services);
-        let (mut runs, mut left) = (Vec::new(), None);
+        let (mut runs, mut left, mut timeout_ms) = (Vec::new(), None, None);
         match limits {
-            None if gets.is_some() => {}
-            None => return operations::block(services, &queue, *id),
-            Some(_) if gets.is_some() => match operations::get(services, &queue, false, &shard.waker) {
+            None if gets => {}
+            None => operations::block(services, &queue, id),
+            Some(_) if gets => match operations::get(services, &queue, false, &shard.waker) {
                 (_, Some(run), ready) => {
                     runs.push(run);
-                    left = (*gets == Some(Get::Counted)).then_some(ready);
+                    (left, timeout_ms) = (Some(ready), queue.consumer_timeout_ms());
                 }
                 (TakeEnd::NeedsPageIn, ..) => self.postponed.push(slot),
                 // The leadership has just ended, so the queue only seems empty.
@@ -251,19 +308,27 @@ impl Serving {
             },
             Some(Limits { messages, bytes }) => {
                 let limits = Limits { messages, bytes: bytes.min(TURN_BYTES) };
-                let taken = operations::take(services, &queue, *id, limits, false, &mut runs);
+                let taken = operations::take(services, &queue, id, limits, false, &mut runs);
+                timeout_ms = taken.timeout_ms;
                 if taken.end == TakeEnd::Limit {
                     self.consumers.ready.push_back(slot);
                 }
             }
         }
         if runs.is_empty() {
-            return;
+            return self.consumers.deserted.push(queue.id);
+        }
+        if no_ack {
+            remote_deliveries::count_without_ack(
+                &queue,
+                gets,
+                runs.iter().map(|run| u64::from(run.count)).sum(),
+            );
         }
         match self.leader.deliver(node, consumer, &runs) {
             Some(deliveries) => {
-                let deliveries = ConsumingFrame::Deliveries(Deliveries { left, ..deliveries });
-                shard.send(NodeNumber(node as u16), PeerMessage::Consuming(deliveries));
+                let entry = raise_bounds(services, shard, &queue, &runs);
+                self.withheld.deliver(shard, node, Deliveries { left, timeout_ms, ..deliveries }, entry);
             }
             // The consumer has just ended.
             None => {
@@ -272,4 +337,13 @@ impl Serving {
             }
         }
     }
+}
+
+/// Returns the entry that must be applied before these messages leave; the maximum value if the leadership has ended.
+fn raise_bounds(services: &Services, shard: &Shard, queue: &Arc<QueueHandle>, runs: &[Run]) -> u64 {
+    let Some(bounds) = services.bounds(shard.group).filter(|_| !queue.is_stream) else { return 0 };
+    let mut departures = Vec::new();
+    runs.iter()
+        .for_each(|run| Departure { last: run.last_seq(), count: run.count.into() }.add_to(&mut departures));
+    bounds.cover(services, queue, &departures).unwrap_or(u64::MAX)
 }

@@ -7,17 +7,21 @@ use std::time::Instant;
 use bytes::Bytes;
 use posthouse_cluster::consuming::{Consumers, ConsumingFrame, Event};
 use posthouse_cluster::lanes::{Answer, Batch, LaneError, LaneFrame, Refused, Sender, Source, Welcome};
+use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
+use tokio::sync::oneshot;
 use tracing::debug;
 
-use super::remote_consumers::{Arguments, Get};
+use super::acceptance::{self, Acceptance};
+use super::remote_consumers::Arguments;
 use super::sending::{PendingPublish, Sent};
 use super::{PeerMessage, Shard};
 use crate::broker::Broker;
 use crate::publish::Origin;
 use crate::queue::handle::QueueHandle;
+use crate::queue::operations::Taken;
 use crate::session::consuming::Others;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use crate::store::Store;
@@ -42,15 +46,15 @@ pub(super) struct ShardClient {
     waiting: Vec<Arc<SessionWaker>>,
     pub(super) consumers: Consumers,
     pub(super) wakers: HashMap<ConsumerId, ConsumerWaker>,
-    /// Readers of streams whose clients wait until the leader knows where they begin.
-    attaching: HashMap<ConsumerId, Ticket>,
+    /// Consumers that no leader has accepted or refused yet.
+    attaching: HashMap<ConsumerId, oneshot::Sender<acceptance::Answer>>,
     /// Consumers that the leader would refuse because their queues are not yet defined on all nodes, each with the
     /// metadata store position of the definition.
     undefined: Vec<(u64, NewConsumer)>,
     /// Sessions waiting for settlements to be confirmed, by settlement number.
     settling: VecDeque<(u64, Ticket)>,
-    /// Consumers of a single message, for `basic.get`, by the addresses of their sessions' wakers.
-    gets: HashMap<usize, ConsumerId>,
+    /// Consumers of a single message, for `basic.get`, and when they began; by the addresses of their sessions' wakers.
+    gets: HashMap<usize, (ConsumerId, Instant)>,
     /// Whether the shard has ever been used.
     pub(super) is_used: bool,
 }
@@ -82,6 +86,8 @@ pub(super) struct NewConsumer {
     pub(super) id: ConsumerId,
     pub(super) queue: QueueId,
     pub(super) arguments: Bytes,
+    /// How many messages it can take.
+    wanted: u32,
 }
 
 /// A session waiting for an answer.
@@ -134,15 +140,24 @@ impl ShardClient {
     pub(super) fn disconnect(&mut self) {
         self.lane.disconnect();
         self.consumers.disconnect();
-        // These readers start once there is a leader.
-        self.attaching.drain().for_each(|(_, ticket)| ticket.end([]));
+        // Their clients may have to give up.
+        self.gets.values().filter_map(|(id, _)| self.wakers.get(id)).for_each(ConsumerWaker::wake);
     }
 
-    /// Releases the client waiting for a reader that has started, or ended first.
-    fn end_attaching(&mut self, id: ConsumerId) {
-        if let Some(ticket) = self.attaching.remove(&id) {
-            ticket.end([]);
+    /// Passes a leader's decision on a consumer to its session.
+    fn notify(&mut self, event: Event) {
+        let (id, answer) = match event {
+            Event::Attached(id) => (id, Ok(())),
+            Event::Ended(id, reason) => (id, Err(reason)),
+        };
+        if let Err(reason) = &answer
+            && let Some(waker) = self.wakers.remove(&id)
+        {
+            debug!(reason = %String::from_utf8_lossy(reason), "consumer cancelled by a remote queue");
+            waker.cancelled();
         }
+        // Not every client waits for it.
+        let _ = self.attaching.remove(&id).map(|waiter| waiter.send(answer));
     }
 
     /// Handles a welcome from a new or reconnected leader. Returns false if it is stale.
@@ -174,25 +189,15 @@ impl ShardClient {
                     // The consumer has ended: its messages are requeued.
                     None => return Ok(true),
                 }
-                Ok(false)
+                Ok(self.consumers.has_stuck())
             }
             PeerMessage::Consuming(ConsumingFrame::Notices(notices)) => {
                 let mut events = Vec::new();
+                let is_news = !notices.ended.is_empty() || !notices.recalled.is_empty();
                 self.consumers.notice(notices, &mut events)?;
                 self.answer_settled();
-                for event in events {
-                    let (Event::Attached(id) | Event::Ended(id, _)) = &event;
-                    self.end_attaching(*id);
-                    // Clients got their confirmation when they asked to consume.
-                    if let Event::Ended(id, reason) = event
-                        && let Some(waker) = self.wakers.remove(&id)
-                    {
-                        let reason = String::from_utf8_lossy(&reason);
-                        debug!(%reason, "consumer cancelled by a remote queue");
-                        waker.cancelled();
-                    }
-                }
-                Ok(false)
+                events.into_iter().for_each(|event| self.notify(event));
+                Ok(is_news)
             }
             _ => Ok(false),
         }
@@ -230,11 +235,12 @@ impl ShardClient {
     /// Attaches consumers whose queues are defined in the metadata store at `position`. Returns the position that the
     /// next one waits for.
     pub(super) fn attach_defined(&mut self, position: u64) -> Option<u64> {
-        for (_, NewConsumer { id, queue, arguments }) in
+        for (_, NewConsumer { id, queue, arguments, wanted }) in
             self.undefined.extract_if(.., |(defined_at, _)| *defined_at <= position)
         {
             self.consumers.attach(id, queue, arguments);
-            // Its demand has not been recorded yet.
+            self.consumers.want(id, wanted);
+            // Later changes of its demand have not been recorded.
             self.wakers.get(&id).into_iter().for_each(ConsumerWaker::wake);
         }
         self.undefined.iter().map(|(defined_at, _)| *defined_at).min()
@@ -341,98 +347,111 @@ impl Shard {
         }
     }
 
-    /// Adds a consumer. If the queue refuses it, it is cancelled.
+    /// Adds a consumer with its first credit, so that it has its turn from the moment when it is accepted. If the queue
+    /// refuses it, it is cancelled.
     pub(super) fn attach(
-        &self,
+        self: &Arc<Self>,
         store: &Store,
         queue: &QueueHandle,
         id: ConsumerId,
         waker: ConsumerWaker,
         arguments: Bytes,
-    ) {
-        let new = NewConsumer { id, queue: queue.id, arguments };
-        self.change(|state| {
-            state.wants.is_used = true;
-            state.wants.wakers.insert(id, waker);
-            state.wants.undefined.push((queue.defined_at(), new));
-            state.wants.attach_defined(store.meta().committed().0);
-        });
+        wanted: u32,
+    ) -> Acceptance {
+        self.add_consumer(id, waker, |wants| {
+            wants
+                .undefined
+                .push((queue.defined_at(), NewConsumer { id, queue: queue.id, arguments, wanted }));
+            wants.attach_defined(store.meta().committed().0);
+        })
     }
 
-    /// Adds a stream reader. Returns the answer that its client must wait for, so that it misses no message that is
-    /// published afterwards; 0 while there is no leader.
+    /// Adds a stream reader. It misses no message that is published after it was accepted.
     pub(super) fn attach_reader(
-        &self,
+        self: &Arc<Self>,
         queue: QueueId,
         id: ConsumerId,
         waker: ConsumerWaker,
         arguments: Bytes,
         is_named: bool,
-    ) -> u64 {
-        let session = waker.session().clone();
+    ) -> Acceptance {
+        self.add_consumer(id, waker, |wants| wants.consumers.attach_reader(id, queue, arguments, is_named))
+    }
+
+    fn add_consumer(
+        self: &Arc<Self>,
+        consumer: ConsumerId,
+        waker: ConsumerWaker,
+        attach: impl FnOnce(&mut ShardClient),
+    ) -> Acceptance {
+        let (waiter, answer) = oneshot::channel();
         self.change(|state| {
-            let mut number = 0;
-            if state.leader.is_some() {
-                number = session.handed().begin();
-                state.wants.attaching.insert(id, Ticket { session, number, origins: Vec::new() });
-            }
             state.wants.is_used = true;
-            state.wants.wakers.insert(id, waker);
-            state.wants.consumers.attach_reader(id, queue, arguments, is_named);
-            number
-        })
+            state.wants.wakers.insert(consumer, waker);
+            state.wants.attaching.insert(consumer, waiter);
+            attach(&mut state.wants);
+        });
+        Acceptance { shard: self.clone(), consumer, answer }
     }
 
     /// Takes one message, or asks the leader for it: then the session is woken, and must call again. Returns also
-    /// how many are left, if the leader has counted them.
+    /// how many are left.
+    ///
+    /// # Errors
+    /// The queue's only node is down.
     pub(super) fn get(
-        &self,
+        self: &Arc<Self>,
         broker: &Broker,
         queue: &QueueHandle,
         no_ack: bool,
         session: &Arc<SessionWaker>,
-    ) -> (TakeEnd, Option<Run>, Option<u64>) {
+    ) -> Result<(Taken, Option<Run>, u64), BrokerError> {
         /// The session has no consumer in this slot.
         const NO_SLOT: u32 = u32::MAX;
+        const NOT_YET: Taken = Taken { end: TakeEnd::NeedsPageIn, timeout_ms: None };
         let address = Arc::as_ptr(session).addr();
-        let Some(id) = self.lock().wants.gets.get(&address).copied() else {
+        let Some((id, since)) = self.lock().wants.gets.get(&address).copied() else {
             let id = broker.next_consumer_id();
             let waker = ConsumerWaker::new(session.clone(), NO_SLOT, 0, "".into());
             let vhost = queue.definition.vhost.to_string();
-            let arguments =
-                Arguments { priority: 0, others: Others::Allowed, gets: Some(Get::Counted), vhost };
-            self.attach(broker.store(), queue, id, waker, arguments.encode());
-            self.change(|state| {
-                state.wants.gets.insert(address, id);
-                state.wants.consumers.want(id, 1);
-            });
-            return (TakeEnd::NeedsPageIn, None, None);
+            let arguments = Arguments { priority: 0, others: Others::Allowed, gets: true, no_ack, vhost };
+            self.lock().wants.gets.insert(address, (id, Instant::now()));
+            self.attach(broker.store(), queue, id, waker, arguments.encode(), 1);
+            return Ok((NOT_YET, None, 0));
         };
         let (mut runs, one) = (Vec::new(), Limits { messages: 1, bytes: usize::MAX });
-        let (has_ended, left) = self.change(|state| {
-            // Its demand was not recorded while its queue was not yet defined on all nodes.
-            state.wants.consumers.want(id, 1);
-            state.wants.consumers.take(id, one, no_ack, &mut runs);
-            (!state.wants.wakers.contains_key(&id), state.wants.consumers.left(id))
-        });
-        if runs.is_empty() && !has_ended {
-            return (TakeEnd::NeedsPageIn, None, None);
+        let (has_ended, is_connected, left, timeout_ms) = {
+            let ShardClient { consumers, wakers, .. } = &mut self.lock().wants;
+            consumers.take(id, one, no_ack, &mut runs);
+            (
+                !wakers.contains_key(&id),
+                consumers.no_requests().is_some(),
+                consumers.left(id),
+                consumers.timeout_ms(id),
+            )
+        };
+        let is_answered = has_ended || !runs.is_empty();
+        if !is_answered && (is_connected || self.group != 0 || self.may_answer(broker, queue, since)) {
+            return Ok((NOT_YET, None, 0));
         }
         self.give_up_get(session);
-        (TakeEnd::Parked, runs.pop(), left)
+        match is_answered {
+            true => Ok((Taken { end: TakeEnd::Parked, timeout_ms }, runs.pop(), left.unwrap_or(0))),
+            false => Err(self.out_of_reach(queue)),
+        }
     }
 
     /// Ends a session's `basic.get`, whether completed or abandoned.
     pub(super) fn give_up_get(&self, session: &Arc<SessionWaker>) {
         let id = self.lock().wants.gets.remove(&Arc::as_ptr(session).addr());
-        id.into_iter().for_each(|id| self.detach(id));
+        id.into_iter().for_each(|(id, _)| self.detach(id));
     }
 
     /// Removes a consumer.
     pub(super) fn detach(&self, id: ConsumerId) {
         self.change(|state| {
             state.wants.wakers.remove(&id);
-            state.wants.end_attaching(id);
+            state.wants.attaching.remove(&id);
             state.wants.undefined.retain(|(_, new)| new.id != id);
             state.wants.consumers.detach(id);
         });

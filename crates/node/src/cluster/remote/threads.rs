@@ -192,7 +192,7 @@ impl Shard {
                     continue;
                 }
                 let poll_at = (has_ended || serving.must_poll(&shard)).then(|| Instant::now() + PAUSE);
-                match [retry_at, poll_at, serving.opens_at()].into_iter().flatten().min() {
+                match [retry_at, poll_at, serving.review_at()].into_iter().flatten().min() {
                     Some(at) => _ = shard.waker.wait_at_most(at.saturating_duration_since(Instant::now())),
                     None => shard.waker.wait(),
                 }
@@ -210,9 +210,8 @@ impl Shard {
             let (mut must_call, mut must_greet) = (BTreeSet::new(), BTreeSet::new());
             if retry_at.is_none() {
                 state.lost_at = None;
-                if state.wants.is_used {
-                    must_call = std::mem::take(&mut state.must_call);
-                }
+                // Also without clients: a new leader waits to hear whether this node has consumers.
+                must_call = std::mem::take(&mut state.must_call);
                 must_greet = std::mem::take(&mut state.must_greet);
             }
             let (arrived, barriers) =
@@ -231,6 +230,7 @@ impl Shard {
             serving.receive(broker, self, arrived);
         }
         serving.serve(broker, self);
+        serving.review(broker, self);
         drop(leading);
         self.send_pending(broker, &mut serving.buffering);
         self.advance(barriers);
@@ -254,7 +254,7 @@ impl Shard {
                 self.send(leader, PeerMessage::Lane(LaneFrame::Batch(batch)));
             }
             let Some((leader, requests)) = requests else { break };
-            self.send(leader, PeerMessage::Consuming(ConsumingFrame::Requests(requests)));
+            self.send_consuming(leader, ConsumingFrame::Requests(requests));
         }
         if let Some(position) = awaited {
             meta.notify_when_committed(MetaPos(position), self.waker.clone());
@@ -321,9 +321,9 @@ mod tests {
         shard.receiver().lead(2);
         shard.change_leader(Some(own), true);
         let others = Others::Ended { since: 1 };
-        let arguments = Arguments { priority: 0, others, gets: None, vhost: "/".to_owned() };
+        let arguments = Arguments { priority: 0, others, gets: false, no_ack: false, vhost: "/".to_owned() };
         let waker = ConsumerWaker::new(Arc::default(), 0, 0, "".into());
-        shard.attach(broker.store(), &queue, 1, waker, arguments.encode());
+        shard.attach(broker.store(), &queue, 1, waker, arguments.encode(), 0);
         (broker, shard, queue)
     }
 

@@ -162,6 +162,11 @@ impl Apply for Applier {
         }
     }
 
+    fn end_term(&self, group: u16, term: u32) {
+        let Some(broker) = self.broker.upgrade() else { return };
+        broker.services().bounds(group).inspect(|bounds| bounds.end_term(term));
+    }
+
     fn change_role(&self, group: u16, role: Role) {
         let Some(broker) = self.broker.upgrade() else { return };
         let Some(groups) = broker.services().groups() else { return };

@@ -34,6 +34,9 @@ const PROPOSED_MAX: usize = 1;
 /// How long a node may take to learn what a group has committed.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 
+/// The polling interval for a waiter's reason to give up, which no group signals.
+const PAUSE: Duration = Duration::from_millis(50);
+
 /// An entry is closed once it has this many bytes.
 const ENTRY_BYTES: u64 = 1 << 20;
 
@@ -403,11 +406,26 @@ impl Groups {
 
     /// Waits until everything is applied that was proposed up to `position`, or `gives_up` returns true.
     pub(crate) fn wait_until_applied(&self, position: Lsn, gives_up: impl Fn() -> bool) {
-        /// The polling interval for `gives_up`, which no group signals.
-        const PAUSE: Duration = Duration::from_millis(50);
         let mut gates = self.gates.lock();
         while position > self.applied_up_to() && !gives_up() {
             gates = self.applied.wait_timeout(gates, PAUSE);
+        }
+    }
+
+    /// Waits until an [entry](Self::progress) is applied. Returns false if the leadership ends first, or it `gives_up`.
+    pub(crate) fn wait_for_entry(
+        &self,
+        (group, leadership): (GroupId, Leadership),
+        entry: u64,
+        gives_up: impl Fn() -> bool,
+    ) -> bool {
+        let mut gates = self.gates.lock();
+        loop {
+            match gates.by_group.get(&group.get()).filter(|gate| gate.leadership == leadership.number) {
+                Some(gate) if gate.applied >= entry => return true,
+                Some(_) if !gives_up() => gates = self.applied.wait_timeout(gates, PAUSE),
+                _ => return false,
+            }
         }
     }
 

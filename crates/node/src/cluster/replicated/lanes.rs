@@ -15,12 +15,15 @@ use posthouse_queue::notes::Note;
 use posthouse_storage::checkpoint::QueueState;
 
 use super::GroupId;
+use super::bounds::Bounds;
 use crate::cluster::nodes::NodeNumber;
 
 /// The lane state by group; empty on a standalone broker.
 #[derive(Default)]
 pub(crate) struct Lanes {
     receivers: BTreeMap<u16, Arc<Mutex<Receiver>>>,
+    /// The other notes that entries have for the pseudo-queues.
+    bounds: BTreeMap<u16, Bounds>,
     /// The last entry of the snapshot installed for each group.
     copied: Mutex<BTreeMap<u16, EntryId>>,
     /// The log position at which each lost replica restarted.
@@ -46,7 +49,14 @@ pub(crate) fn group_of(queue: QueueId) -> Option<GroupId> {
 impl Lanes {
     /// Creates empty state for these groups.
     pub(super) fn of_groups(groups: impl Iterator<Item = u16>) -> Self {
-        Self { receivers: groups.map(|group| (group, Arc::default())).collect(), ..Self::default() }
+        let receivers: BTreeMap<_, _> = groups.map(|group| (group, Arc::default())).collect();
+        let bounds =
+            receivers.keys().filter_map(|&group| Some((group, Bounds::new(GroupId::new(group)?)))).collect();
+        Self { receivers, bounds, ..Self::default() }
+    }
+
+    pub(super) fn bounds(&self, group: u16) -> Option<&Bounds> {
+        self.bounds.get(&group)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -64,6 +74,8 @@ impl Lanes {
 
     /// Restores a group's lane state from the notes of a checkpoint or snapshot.
     pub(crate) fn restore<'a>(&self, group: GroupId, notes: impl Iterator<Item = (&'a [u8], &'a [u8])>) {
+        let notes: Vec<_> = notes.collect();
+        self.bounds(group.get()).inspect(|bounds| bounds.restore(&notes));
         let mut marks = Vec::new();
         for (key, value) in notes {
             if let Some((group, last)) = copying::of_note(key, value) {
@@ -86,6 +98,7 @@ impl Lanes {
         if let Some(mut receiver) = self.lock(group) {
             *receiver = Receiver::default();
         }
+        self.bounds(group).inspect(|bounds| bounds.restore(&[]));
         self.copied.lock().remove(&group);
         self.anew.lock().insert(group, from);
         self.fences.lock().extend(fence.map(|fence| (group, fence)));
@@ -100,10 +113,10 @@ impl Lanes {
     pub(super) fn apply(&self, group: u16, records: &[QueueRecord<'_>]) {
         let Some(mut receiver) = self.lock(group) else { return };
         for record in records {
-            if let QueueRecord::Note { key, value } = record
-                && let Ok(mark) = Mark::of_note(key, value)
-            {
-                receiver.apply(&mark);
+            let QueueRecord::Note { key, value } = record else { continue };
+            match Mark::of_note(key, value) {
+                Ok(mark) => receiver.apply(&mark),
+                Err(_) => _ = self.bounds(group).inspect(|bounds| bounds.apply(key, value)),
             }
         }
     }
@@ -138,6 +151,7 @@ impl Lanes {
     }
 
     fn state<L>(&self, group: u16) -> Option<durable::QueueState<L>> {
+        let bounds = self.bounds(group)?.notes();
         let (id, receiver) = (queue_of(GroupId::new(group)?), self.lock(group)?);
         Some(durable::QueueState {
             id,
@@ -146,7 +160,7 @@ impl Lanes {
             covered: 0,
             delivered_below: 0,
             blocks: Vec::new(),
-            notes: receiver.taken().marks().map(|mark| note(mark.to_note())).collect(),
+            notes: receiver.taken().marks().map(|mark| note(mark.to_note())).chain(bounds).collect(),
             attempts: Vec::new(),
             delays: Vec::new(),
             delivery_times: Vec::new(),

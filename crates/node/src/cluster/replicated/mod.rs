@@ -12,6 +12,7 @@
 use std::num::NonZeroU16;
 
 pub(crate) mod apply;
+pub(crate) mod bounds;
 mod copying;
 mod damage;
 pub(crate) mod groups;

@@ -119,6 +119,10 @@ impl Applier {
         let shard = broker.shards.get().and_then(|shards| shards.group(group));
         shard.inspect(|shard| shard.await_abdication());
         groups.lead(group, term);
+        groups
+            .lanes()
+            .bounds(group)
+            .inspect(|bounds| bounds.lead(broker.services(), broker.queues_of(group)));
         self.in_all_queues(broker, group, lead);
         groups.lanes().change_term(group, Some(term));
         groups.note_leader(group, None);
@@ -199,9 +203,14 @@ pub(crate) fn assume(
 
 /// Makes a queue the leader: enforces its settings and lets it decide on changes.
 fn lead(services: &Services, queue: &Arc<QueueHandle>) {
+    let bounds = queue.definition.group.and_then(|group| services.bounds(group.get()));
+    let inherited = bounds.filter(|_| !queue.is_shared_schedule()).map(|bounds| bounds.inherited(queue.id));
     update(services, queue, |state, effects| {
         let segments = services.segments().map(|all| &**all);
         state.machine.lead(&mut SegmentsOfQueue::new(queue, segments), now_ms());
+        if let Some((machine, inherited)) = state.machine.queue().zip(inherited) {
+            machine.limit_redelivered(inherited);
+        }
         paging::survey(services, queue, state);
         expiry::begin_lease(effects, queue, state);
     });

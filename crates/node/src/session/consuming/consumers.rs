@@ -12,6 +12,7 @@ use crate::cluster::remote::deliver;
 use crate::monitoring::events::Fields;
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
+use crate::session::consuming::deliveries::Deliveries;
 use crate::session::survey::ConsumerReport;
 
 /// A consumer of a session. `W` is the protocol's state for writing its deliveries.
@@ -33,6 +34,10 @@ pub struct Consumer<W> {
     pub prefetch: u16,
     /// Milliseconds it has to acknowledge a delivery, if the consumer sets its own timeout.
     pub timeout_ms: Option<u64>,
+    /// Milliseconds that it had for its last delivery with a timeout, its own or its queue's.
+    pub(super) last_timeout_ms: u64,
+    /// False while its client waits for the queue to accept it.
+    pub has_started: bool,
     /// As the client sent them, to be shown.
     pub arguments: Rare<FieldTable>,
     /// Its stream stores its offset.
@@ -47,12 +52,12 @@ pub struct Consumer<W> {
 }
 
 impl<W> Consumer<W> {
-    /// How many more deliveries it may have.
-    pub(super) fn credit(&self) -> u32 {
+    /// How many more deliveries it may have, by its own limit and that of its channel.
+    pub(super) fn credit_on(&self, deliveries: &Deliveries) -> u32 {
         match self.prefetch {
-            0 => u32::MAX,
             _ if self.no_ack => u32::MAX,
-            prefetch => u32::from(prefetch).saturating_sub(self.unacked),
+            0 => deliveries.credit(),
+            prefetch => u32::from(prefetch).saturating_sub(self.unacked).min(deliveries.credit()),
         }
     }
 
@@ -88,7 +93,9 @@ impl<W> Consumer<W> {
     }
 
     pub(super) fn emit_deleted(&self, client: &Client) {
-        client.emit("consumer.deleted", |fields| self.fields(fields, client));
+        if self.has_started {
+            client.emit("consumer.deleted", |fields| self.fields(fields, client));
+        }
     }
 
     fn fields(&self, fields: Fields, client: &Client) -> Fields {

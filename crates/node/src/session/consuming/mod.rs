@@ -7,25 +7,24 @@
 pub mod consumers;
 pub mod deadlines;
 pub mod deliveries;
+mod leaders;
 pub mod overdue;
 pub mod settling;
+mod subscribing;
 pub mod unacked;
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
-use posthouse_model::args::ConsumerArguments;
-use posthouse_model::args::streams::StreamConsumerArguments;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::field::FieldTable;
 use posthouse_model::queue_record::attempts::Return;
+use posthouse_model::support::rare::Rare;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_queue::dense_map::DenseMap;
 
-use crate::clock;
 use crate::clock::uptime_ms;
-use crate::cluster::remote::deliver;
-use crate::cluster::remote::reading::{self, Reader};
+use crate::cluster::remote::{Shard, deliver, reading};
 use crate::monitoring::spans::OpenSpans;
 use crate::publish::lazy::LazyPublishing;
 use crate::queue::handle::QueueHandle;
@@ -37,8 +36,6 @@ use crate::session::consuming::deadlines::{NEVER_MS, due_ms};
 use crate::session::consuming::deliveries::Deliveries;
 use crate::session::consuming::settling::{How, Settling, Verdict};
 use crate::session::consuming::unacked::{DeliveryMark, Outstanding};
-use crate::session::positions::Positions;
-use crate::session::waker::ConsumerWaker;
 
 /// Taken from one queue per turn, so that the consumers of a session take turns.
 const TURN_BYTES: usize = 128 << 10;
@@ -54,6 +51,8 @@ pub struct Consuming<W> {
     runs: Vec<Run>,
     /// Spans of outstanding deliveries of traced messages.
     spans: OpenSpans,
+    /// The shards through which the session has consumed.
+    shards: Rare<Vec<Weak<Shard>>>,
 }
 
 /// A request to consume.
@@ -112,81 +111,18 @@ pub enum Got {
 impl<W> Default for Consuming<W> {
     fn default() -> Self {
         let (consumers, settling) = (Consumers::default(), Settling::default());
-        Self { consumers, settling, deadline_ms: NEVER_MS, runs: Vec::new(), spans: OpenSpans::default() }
+        Self {
+            consumers,
+            settling,
+            deadline_ms: NEVER_MS,
+            runs: Vec::new(),
+            spans: OpenSpans::default(),
+            shards: Rare::default(),
+        }
     }
 }
 
 impl<W> Consuming<W> {
-    /// Begins to consume. The caller has checked that the user may read the queue, and that the tag is new. Returns the
-    /// positions that a reply must wait for.
-    ///
-    /// # Errors
-    /// The queue has an exclusive consumer, or the arguments are invalid for it.
-    pub fn subscribe(
-        &mut self,
-        client: &Client,
-        deliveries: &mut Deliveries,
-        new: Subscription,
-        writer: W,
-    ) -> Result<Positions, BrokerError> {
-        let slot = self.consumers.next_slot();
-        let waker = ConsumerWaker::new(client.waker().clone(), slot, deliveries.channel, new.tag.clone());
-        let mut consumer = Consumer {
-            id: client.broker.next_consumer_id(),
-            channel: deliveries.channel,
-            tag: new.tag.clone(),
-            queue: new.queue.clone(),
-            no_ack: new.no_ack,
-            is_exclusive: new.others != Others::Allowed,
-            prefetch: new.prefetch,
-            timeout_ms: None,
-            arguments: new.arguments.clone().into(),
-            is_named: false,
-            unacked: 0,
-            writer,
-            blocked: false,
-            is_in_line: false,
-        };
-        let mut handed = 0;
-        if new.queue.is_stream {
-            (consumer.is_named, handed) = add_reader(client, &consumer, waker, new.is_tag_chosen)?;
-        } else {
-            let resource = Resource::queue(client.vhost.name(), &new.queue.definition.name);
-            let arguments = ConsumerArguments::parse(new.arguments, new.queue.kind(), resource)?;
-            let (id, priority) = (consumer.id, arguments.priority);
-            deliver::attach(&client.broker, &new.queue, id, waker, priority, new.others)?;
-            consumer.timeout_ms = arguments.timeout_ms;
-        }
-        deliveries.consumers.insert(new.tag, slot);
-        consumer.tell_created(client);
-        client.info.consumers.fetch_add(1, Ordering::Relaxed);
-        self.consumers.insert(consumer);
-        self.consumers.schedule_consumer(slot);
-        Ok(Positions { handed, ..Positions::default() })
-    }
-
-    /// Moves a consumer to the queue that has replaced its own, and returns whether there is one. Its outstanding
-    /// deliveries remain those of the former queue.
-    pub fn follow_conversion(&mut self, client: &Client, slot: u32) -> bool {
-        let Some(consumer) = self.consumers.get_mut(slot) else { return false };
-        let Some(successor) = client.broker.successor_of(&consumer.queue) else { return false };
-        let resource = Resource::queue(client.vhost.name(), &successor.definition.name);
-        let waker = ConsumerWaker::new(client.waker().clone(), slot, consumer.channel, consumer.tag.clone());
-        let others = if consumer.is_exclusive { Others::Refused } else { Others::Allowed };
-        let attached =
-            ConsumerArguments::parse(FieldTable::clone(&consumer.arguments), successor.kind(), resource)
-                .and_then(|new| {
-                    deliver::attach(&client.broker, &successor, consumer.id, waker, new.priority, others)
-                });
-        if attached.is_ok() {
-            let former = std::mem::replace(&mut consumer.queue, successor);
-            deliver::detach(&client.broker, &client.vhost, &former, consumer.id);
-            consumer.blocked = false;
-            self.consumers.schedule_consumer(slot);
-        }
-        attached.is_ok()
-    }
-
     /// Ends a consumer. Its deliveries stay outstanding on the channel.
     pub fn unsubscribe(
         &mut self,
@@ -250,9 +186,11 @@ impl<W> Consuming<W> {
         bytes: usize,
         mut write: impl FnMut(&Consumer<W>, &Run, u64),
     ) {
-        let Some(consumer) = self.consumers.get_mut(slot) else { return };
+        let Some(consumer) = self.consumers.get_mut(slot).filter(|consumer| consumer.has_started) else {
+            return;
+        };
         let no_ack = consumer.no_ack;
-        let messages = consumer.credit().min(if no_ack { u32::MAX } else { deliveries.credit() });
+        let messages = consumer.credit_on(deliveries);
         if messages == 0 {
             return consumer.block(&client.broker);
         }
@@ -263,6 +201,7 @@ impl<W> Consuming<W> {
             deliver::take(&client.broker, &consumer.queue, consumer.id, limits, no_ack, &mut runs);
         let now_ms = if no_ack || runs.is_empty() { 0 } else { uptime_ms() };
         let timeout_ms = consumer.timeout_ms.or(timeout_ms).filter(|_| !no_ack && !runs.is_empty());
+        consumer.last_timeout_ms = timeout_ms.unwrap_or(consumer.last_timeout_ms);
         let due_ms = timeout_ms.map_or(NEVER_MS, |timeout_ms| due_ms(now_ms, timeout_ms));
         for run in &runs {
             let first_tag = deliveries.unacked.next_tags(run.count);
@@ -299,7 +238,7 @@ impl<W> Consuming<W> {
     /// Gets a single message without a consumer.
     ///
     /// # Errors
-    /// The queue is a stream.
+    /// The queue is a stream, or its only node is down.
     pub fn get(
         &mut self,
         client: &Client,
@@ -312,7 +251,9 @@ impl<W> Consuming<W> {
             let stream = Resource::queue(&queue.definition.vhost, &queue.definition.name);
             return Err(BrokerError::NotForStreams { method: "basic.get", stream: stream.into() });
         }
-        let (end, run, left) = deliver::get(&client.broker, queue, no_ack, client.waker());
+        self.note_shard(client, queue);
+        let (Taken { end, timeout_ms }, run, left) =
+            deliver::get(&client.broker, queue, no_ack, client.waker())?;
         let Some(run) = run else {
             if end == TakeEnd::NeedsPageIn {
                 return Ok(Got::NotYet);
@@ -329,7 +270,7 @@ impl<W> Consuming<W> {
         }
         let tag = deliveries.unacked.next_tags(1);
         if !no_ack {
-            let (now_ms, timeout_ms) = (uptime_ms(), queue.consumer_timeout_ms());
+            let now_ms = uptime_ms();
             let due_ms = timeout_ms.map_or(NEVER_MS, |timeout_ms| due_ms(now_ms, timeout_ms));
             deliveries.push(Outstanding {
                 first_tag: tag,
@@ -456,33 +397,4 @@ impl<W> Consuming<W> {
             self.consumers.schedule_consumer(slot);
         }
     }
-}
-
-/// Adds a consumer to a stream, whose flow control needs acknowledgements. Returns whether its offset is stored, and
-/// the answer that a reply must wait for.
-fn add_reader<W>(
-    client: &Client,
-    consumer: &Consumer<W>,
-    waker: ConsumerWaker,
-    is_tag_chosen: bool,
-) -> Result<(bool, u64), BrokerError> {
-    let queue = &consumer.queue;
-    let stream = Resource::queue(&queue.definition.vhost, &queue.definition.name);
-    if consumer.no_ack {
-        return Err(BrokerError::StreamConsumerWithoutAcks(stream.into()));
-    }
-    if consumer.prefetch == 0 {
-        return Err(BrokerError::StreamConsumerWithoutPrefetch(stream.into()));
-    }
-    let since_ms = clock::now_ms();
-    let arguments = StreamConsumerArguments::parse(&consumer.arguments, stream, since_ms)?;
-    let own = is_tag_chosen.then_some(consumer.tag.as_bytes());
-    let name = arguments.name.as_deref().or(own).filter(|_| arguments.tracking);
-    if arguments.tracking && name.is_none() {
-        return Err(BrokerError::StreamConsumerWithoutName(stream.into()));
-    }
-    let (vhost, name) = (client.vhost.name().to_string(), name.map(<[u8]>::to_vec));
-    let reader = Reader { since_ms, vhost, name, arguments: FieldTable::clone(&consumer.arguments) };
-    let answer = reading::attach(&client.broker, queue, consumer.id, waker, &reader)?;
-    Ok((reader.name.is_some(), answer))
 }

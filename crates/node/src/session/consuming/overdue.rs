@@ -66,8 +66,7 @@ impl<W> Consuming<W> {
     /// Logs that a consumer was too slow.
     fn note_timeout(&mut self, client: &Client, slot: u32) -> Option<TooSlow> {
         let consumer = self.consumers.get_mut(slot)?;
-        let timeout_ms =
-            consumer.timeout_ms.or_else(|| consumer.queue.consumer_timeout_ms()).unwrap_or_default();
+        let timeout_ms = consumer.last_timeout_ms;
         warn!(
             connection = client.info.name,
             channel = consumer.channel,

@@ -287,6 +287,21 @@ impl Groups {
         }
     }
 
+    /// Gives a consumer those groups of the unacknowledged messages in `first..=last` that have no owner.
+    pub(crate) fn restore_owner(&mut self, consumer: ConsumerId, first: Seq, last: Seq) {
+        let held = self.entries.range(first..=last).filter(|(_, entry)| entry.state == State::Unacked);
+        for id in held.map(|(_, entry)| entry.group).collect::<Vec<_>>() {
+            let Some(group) = self.groups.get_mut(&id).filter(|group| group.owner.is_none()) else {
+                continue;
+            };
+            let (before, free) = (*group, Group { unacked: 0, ..*group });
+            group.owner = Some(consumer);
+            let after = *group;
+            self.hand_over(id, before, free);
+            self.hand_over(id, free, after);
+        }
+    }
+
     /// Requeues delivered messages.
     pub(crate) fn requeue(&mut self, first: Seq, last: Seq) {
         self.return_each(first, last, |groups, seq, entry| {

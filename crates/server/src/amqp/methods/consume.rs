@@ -88,13 +88,44 @@ impl Session {
             arguments: arguments.clone(),
         };
         let prefix = DeliverPrefix::new(number, &tag);
-        let needs = self.consuming.subscribe(&self.client, &mut channel.deliveries, subscription, prefix)?;
-        self.gate = self.gate.max(needs);
-        if !nowait {
+        let (slot, decision) =
+            self.consuming.subscribe(&self.client, &mut channel.deliveries, subscription, prefix)?;
+        let reply = (!nowait).then_some(tag);
+        let Some(decision) = decision else {
+            self.start_consumer(number, slot, reply);
+            return Ok(());
+        };
+        self.finish_with(number, method.ids(), decision, move |session, decision| {
+            let Self { consuming, client, .. } = session;
+            let has_ended = consuming.has_ended(client, slot) && !consuming.follow_conversion(client, slot);
+            if has_ended {
+                decision?;
+            }
+            session.start_consumer(number, slot, reply);
+            if has_ended {
+                session.cancel_consumer(slot);
+            }
+            Ok(())
+        })
+    }
+
+    /// Begins to serve a consumer that its queue has accepted, after `basic.consume-ok` with the tag in `reply`.
+    fn start_consumer(&mut self, number: u16, slot: u32, reply: Option<Arc<str>>) {
+        self.consuming.start(&self.client, slot);
+        if let Some(tag) = reply {
             self.send(number, &Method::BasicConsumeOk { consumer_tag: &tag });
         }
         self.check_majority();
-        Ok(())
+    }
+
+    /// Sends a reply once clients of all nodes can see what the session has done before.
+    pub(crate) fn reply_when_handled(&mut self, number: u16, reply: impl FnOnce(&mut Self) + Send + 'static) {
+        // It cannot fail, so it names no method.
+        let _ =
+            self.finish_with(number, (0, 0), self.consuming.until_handled(&self.client), |session, ()| {
+                reply(session);
+                Ok(())
+            });
     }
 
     fn reply_queue(&mut self, number: u16, no_ack: bool) -> Result<Arc<QueueHandle>, ReplyError> {
@@ -117,7 +148,10 @@ impl Session {
             self.end_consumer(slot);
         }
         if !nowait {
-            self.send(number, &Method::BasicCancelOk { consumer_tag: tag });
+            let tag = tag.to_owned();
+            self.reply_when_handled(number, move |session| {
+                session.send(number, &Method::BasicCancelOk { consumer_tag: &tag })
+            });
         }
     }
 
@@ -127,9 +161,8 @@ impl Session {
             return;
         }
         // The slot may have been taken by another consumer since.
-        let broker = &self.client.broker;
-        let is_gone = |consumer: &mut Consumer| broker.has_ended(&consumer.queue, consumer.id);
-        if self.consuming.consumer(slot).is_some_and(is_gone) {
+        let has_started = self.consuming.consumer(slot).is_some_and(|consumer| consumer.has_started);
+        if has_started && self.consuming.has_ended(&self.client, slot) {
             self.cancel_consumer(slot);
         }
     }
@@ -227,7 +260,7 @@ impl Session {
             }
         }
         if reply {
-            self.send(number, &Method::BasicRecoverOk {});
+            self.reply_when_handled(number, move |session| session.send(number, &Method::BasicRecoverOk {}));
         }
         Ok(())
     }

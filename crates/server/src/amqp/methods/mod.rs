@@ -66,7 +66,9 @@ impl Session {
             Method::ChannelClose { .. } => {
                 self.release_channel(number);
                 self.forget_channel(number);
-                self.send(number, &Method::ChannelCloseOk {});
+                self.reply_when_handled(number, move |session| {
+                    session.send(number, &Method::ChannelCloseOk {})
+                });
                 Ok(())
             }
             Method::ChannelFlow { active: false } => Err(errors::flow_stop_not_supported()),

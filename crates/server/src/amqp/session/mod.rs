@@ -254,7 +254,7 @@ impl Session {
                 self.end_batch();
                 // A client that sees close-ok may rely on the exclusive queues being deleted.
                 self.release();
-                self.send(0, &Method::ConnectionCloseOk {});
+                self.reply_when_handled(0, |session| session.send(0, &Method::ConnectionCloseOk {}));
                 Ok(())
             }
             Method::ConnectionUpdateSecret { new_secret, .. } => {
@@ -394,7 +394,7 @@ impl protocol::Session for Session {
     }
 
     fn is_closed(&self) -> bool {
-        self.is_closed
+        self.is_closed && self.deferred.is_none()
     }
 
     fn may_write(&mut self) -> bool {

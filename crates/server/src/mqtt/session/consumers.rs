@@ -82,6 +82,7 @@ pub(in crate::mqtt) fn consume(
         arguments: FieldTable::default(),
     };
     let kind = subscription.queue.kind();
-    consuming.subscribe(client, deliveries, subscription, Feed { source, kind })?;
-    Ok(deliveries.consumer(tag).unwrap_or_default())
+    let (slot, _) = consuming.subscribe(client, deliveries, subscription, Feed { source, kind })?;
+    consuming.start(client, slot);
+    Ok(slot)
 }

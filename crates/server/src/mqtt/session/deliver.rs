@@ -152,7 +152,9 @@ impl Session {
         if self.consuming.follow_conversion(&self.client, slot) {
             return Ok(());
         }
-        let Some(Consumer { id, queue, .. }) = self.consuming.consumer(slot) else { return Ok(()) };
+        let Some(Consumer { id, queue, has_started: true, .. }) = self.consuming.consumer(slot) else {
+            return Ok(());
+        };
         if !self.client.broker.has_ended(queue, *id) {
             // The slot was taken by another consumer since.
             return Ok(());

@@ -8,6 +8,7 @@ mod groups;
 pub(super) mod named_queues;
 pub(super) mod publish;
 mod resume;
+mod sub_acks;
 mod subscribe;
 
 use std::fmt;
@@ -124,6 +125,8 @@ pub(crate) struct Session {
     pub(in crate::mqtt) out: Outbox,
     /// Output is held until these positions have passed, so that acknowledged subscriptions are durable.
     pub(in crate::mqtt) gate: Positions,
+    /// Stops the input while it waits.
+    sub_ack: Option<Box<sub_acks::SubAck>>,
     /// Its place among the connections of its user and virtual host.
     _place: Place,
 }
@@ -291,6 +294,7 @@ impl protocol::Session for Session {
             feeding: None,
             out: Outbox::default(),
             gate: Positions::default(),
+            sub_ack: None,
             _place: place,
         }
     }
@@ -313,6 +317,7 @@ impl protocol::Session for Session {
             || self.publishing.is_holding()
             || self.out.pending() >= STOP_READING_BYTES
             || self.answers.are_too_many()
+            || self.sub_ack.is_some()
             || self.exactly_once.is_behind()
             || self.exactly_once.is_defining()
     }
@@ -321,7 +326,7 @@ impl protocol::Session for Session {
         self.publishing.begin_batch(&self.client, now_ms);
         let max = self.client.broker.settings().max_message_bytes as usize + HEAD_BYTES_MAX;
         let mut at = 0;
-        while self.stage == Stage::Open {
+        while self.stage == Stage::Open && self.sub_ack.is_none() {
             let Some((frame, bytes)) = next_frame(&input[at..], max)? else { break };
             let packet = frame.read(self.version)?;
             // A subscription must not get the messages that were published before it.
@@ -369,6 +374,9 @@ impl protocol::Session for Session {
         }
         for slot in inbox.cancelled.take() {
             self.on_queue_gone(slot)?;
+        }
+        if let Some(ack) = self.sub_ack.take() {
+            self.answer_subscribe(*ack)?;
         }
         if inbox.decided {
             self.publishing.flush();

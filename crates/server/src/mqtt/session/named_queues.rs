@@ -18,6 +18,7 @@ use crate::mqtt::headers::TO_QUEUE as QUEUE;
 use crate::mqtt::session::Session;
 use crate::mqtt::session::consumers::{Delivered, Feed, Source};
 use crate::mqtt::session::deliver::Sent;
+use crate::mqtt::session::sub_acks::Undecided;
 
 const STREAM: &str = "$stream/";
 
@@ -61,13 +62,13 @@ pub(in crate::mqtt) fn target(topic: &str) -> Option<&str> {
 }
 
 impl Session {
-    /// Consumes from a queue that exists.
+    /// Consumes from a queue that exists. If that is of another node, the consumer has not started, and is returned.
     pub(in crate::mqtt) fn consume_named(
         &mut self,
         filter: &str,
         named: NamedQueue<'_>,
         wanted: Wanted,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<Undecided>, Failure> {
         if let Some(slot) = self.deliveries.consumer(filter) {
             self.consuming.unsubscribe(&self.client, &mut self.deliveries, slot);
         }
@@ -97,9 +98,12 @@ impl Session {
         };
         let source = Source::Named(Box::new(Delivered { topic: filter.into(), terms }));
         let feed = Feed { source, kind };
-        let needs = self.consuming.subscribe(&self.client, &mut self.deliveries, subscription, feed)?;
-        self.gate = self.gate.max(needs);
-        Ok(())
+        let (slot, decision) =
+            self.consuming.subscribe(&self.client, &mut self.deliveries, subscription, feed)?;
+        if decision.is_none() {
+            self.consuming.start(&self.client, slot);
+        }
+        Ok(decision.map(|decision| Undecided { filter: filter.into(), slot, decision }))
     }
 
     /// Builds the consumer arguments. A persistent session resumes at its last offset, which the stream stores under

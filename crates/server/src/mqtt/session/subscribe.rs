@@ -9,8 +9,7 @@ use posthouse_model::name::Name;
 use posthouse_model::text::topic_keys;
 use posthouse_mqtt::errors::PacketError;
 use posthouse_mqtt::packet::{
-    Kind, Qos, RetainHandling, Subscribe, SubscribeOptions, Unsubscribe, Version, write_sub_ack,
-    write_unsub_ack,
+    Kind, Qos, RetainHandling, Subscribe, SubscribeOptions, Unsubscribe, Version, write_unsub_ack,
 };
 use posthouse_mqtt::reason::Reason;
 use posthouse_mqtt::session::subscriptions::Subscription;
@@ -25,6 +24,7 @@ use crate::mqtt::failure::Failure;
 use crate::mqtt::retained::Retained;
 use crate::mqtt::session::answers::Logged;
 use crate::mqtt::session::named_queues::NamedQueue;
+use crate::mqtt::session::sub_acks::{SubAck, Undecided};
 use crate::mqtt::session::{Session, groups};
 use crate::mqtt::trace::ShownResults;
 
@@ -38,9 +38,13 @@ impl Session {
     /// SUBSCRIBE: each filter is granted or refused by itself, unless one refusal is to end the connection.
     pub(in crate::mqtt) fn on_subscribe(&mut self, subscribe: &Subscribe<'_>) -> Result<(), Failure> {
         let id = subscribe.subscription_id();
-        let mut reasons = Vec::new();
+        let (mut reasons, mut undecided) = (Vec::new(), Vec::new());
         for (filter, options) in subscribe.filters.iter() {
-            reasons.push(match self.subscribe(filter, Subscription { options, id }) {
+            let granted = self.subscribe(filter, Subscription { options, id }).map(|(qos, consumer)| {
+                undecided.extend(consumer.map(|consumer| (reasons.len(), consumer)));
+                qos
+            });
+            reasons.push(match granted {
                 Ok(Qos::AtMostOnce) => Reason::SUCCESS,
                 Ok(Qos::AtLeastOnce) => Reason::GRANTED_QOS_1,
                 Ok(Qos::ExactlyOnce) => Reason::GRANTED_QOS_2,
@@ -49,12 +53,7 @@ impl Session {
             });
         }
         self.store_feeding();
-        self.wait_for_definitions();
-        let start = self.out.bytes.len();
-        write_sub_ack(&mut self.out.bytes, subscribe.id, self.version, &reasons);
-        self.check_size(start)?;
-        self.note_sent(ShownResults(Kind::SubAck, subscribe.id, &reasons));
-        Ok(())
+        self.answer_subscribe(SubAck { id: subscribe.id, reasons, undecided })
     }
 
     /// Whether a refusal ends the connection: a protocol error, or missing permission if so configured. A bridge
@@ -88,7 +87,7 @@ impl Session {
     }
 
     /// Logs why the connection's first filter is refused, and returns the reason code for the client.
-    fn note_refusal(&mut self, filter: &str, failure: &Failure, answer: Kind) -> Reason {
+    pub(super) fn note_refusal(&mut self, filter: &str, failure: &Failure, answer: Kind) -> Reason {
         if self.answers.is_first(Logged::RefusedFilter) {
             let (name, client_id) = (&self.client.info.name, &*self.key.1);
             info!(
@@ -99,7 +98,7 @@ impl Session {
         Reason::read(failure.reason.code(), answer).unwrap_or(Reason::UNSPECIFIED_ERROR)
     }
 
-    fn subscribe(&mut self, filter: &str, wanted: Subscription) -> Result<Qos, Failure> {
+    fn subscribe(&mut self, filter: &str, wanted: Subscription) -> Result<(Qos, Option<Undecided>), Failure> {
         let (shared, named) = (Shared::read(filter)?, NamedQueue::read(filter)?);
         topic::check_filter(shared.map_or(filter, |shared| shared.filter))?;
         let mut subscription = wanted;
@@ -146,7 +145,7 @@ impl Session {
         }
         self.delivering.subscriptions.insert(filter, subscription);
         let outcome = match (shared, named) {
-            (Some(shared), _) => self.join_group(filter, shared, subscription),
+            (Some(shared), _) => self.join_group(filter, shared, subscription).map(|()| None),
             (None, Some(named)) => self.consume_named(filter, named, subscription),
             (None, None) => {
                 let handling = subscription.options.retain_handling;
@@ -155,17 +154,16 @@ impl Session {
                 if !self.subscribe_to_sys(filter, queue.clone(), is_wanted) && is_wanted {
                     self.feed_retained(filter, queue, until);
                 }
-                Ok(())
+                Ok(None)
             }
         };
-        if let Err(refusal) = outcome {
+        if outcome.is_err() {
             self.unsubscribe(filter)?;
-            return Err(refusal);
         }
-        Ok(qos)
+        Ok((qos, outcome?))
     }
 
-    fn unsubscribe(&mut self, filter: &str) -> Result<bool, Failure> {
+    pub(super) fn unsubscribe(&mut self, filter: &str) -> Result<bool, Failure> {
         if self.delivering.subscriptions.get(filter).is_none() {
             return Ok(false);
         }
@@ -260,7 +258,12 @@ impl Session {
         for (filter, subscription) in all {
             let outcome = match (Shared::read(&filter)?, NamedQueue::read(&filter)?) {
                 (Some(shared), _) => self.join_group(&filter, shared, subscription),
-                (None, Some(named)) => self.consume_named(&filter, named, subscription),
+                // The subscription outlasts an outage of its queue's node.
+                (None, Some(named)) => self.consume_named(&filter, named, subscription).map(|undecided| {
+                    if let Some(Undecided { slot, .. }) = undecided {
+                        self.consuming.start(&self.client, slot);
+                    }
+                }),
                 (None, None) => continue,
             };
             if let Err(failure) = outcome {

@@ -1,0 +1,76 @@
+//! Which consumer of a node has which of its held messages. A new leader needs that for single active consumers and
+//! message groups.
+
+use std::collections::BTreeMap;
+
+use posthouse_model::ids::{QueueId, Seq, join};
+use posthouse_queue::delivery::consumers::ConsumerId;
+
+#[derive(Default, Debug)]
+pub(super) struct Holders {
+    /// The last message and the consumer of disjoint runs, by their first messages.
+    runs: BTreeMap<(QueueId, Seq), (Seq, ConsumerId)>,
+}
+
+impl Holders {
+    /// Gives messages to a consumer, even if another one had them.
+    pub(super) fn add(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], consumer: ConsumerId) {
+        self.remove(queue, ranges);
+        self.runs.extend(ranges.iter().map(|&(first, last)| ((queue, first), (last, consumer))));
+    }
+
+    pub(super) fn remove(&mut self, queue: QueueId, ranges: &[(Seq, Seq)]) {
+        for &(first, last) in ranges {
+            while let Some((&(_, from), &(to, consumer))) =
+                self.runs.range((queue, 0)..=(queue, last)).next_back()
+                && to >= first
+            {
+                match from < first {
+                    true => self.runs.insert((queue, from), (first - 1, consumer)),
+                    false => self.runs.remove(&(queue, from)),
+                };
+                if to > last {
+                    self.runs.insert((queue, last + 1), (to, consumer));
+                }
+            }
+        }
+    }
+
+    pub(super) fn by_consumer(&self) -> BTreeMap<(QueueId, ConsumerId), Vec<(Seq, Seq)>> {
+        let mut all = BTreeMap::new();
+        for (&(queue, first), &(last, consumer)) in &self.runs {
+            join(all.entry((queue, consumer)).or_default(), first, last);
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn each_message_has_its_last_holder(
+            changes in prop::collection::vec((0..2u64, 0..30u64, 0..9u64, prop::option::of(0..3u64)), 0..20),
+        ) {
+            let (mut holders, mut expected) = (Holders::default(), BTreeMap::new());
+            for (queue, first, more, consumer) in changes {
+                let (queue, last) = (QueueId(queue), first + more);
+                match consumer {
+                    Some(consumer) => holders.add(queue, &[(first, last)], consumer),
+                    None => holders.remove(queue, &[(first, last)]),
+                }
+                expected.extend((first..=last).map(|seq| ((queue, seq), consumer)));
+            }
+            for ((queue, consumer), ranges) in holders.by_consumer() {
+                for seq in ranges.into_iter().flat_map(|(first, last)| first..=last) {
+                    prop_assert_eq!(expected.remove(&(queue, seq)), Some(Some(consumer)));
+                }
+            }
+            prop_assert!(expected.values().all(Option::is_none));
+        }
+    }
+}

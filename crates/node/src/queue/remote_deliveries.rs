@@ -1,0 +1,95 @@
+//! Operations that only the leader of a queue in a cluster needs, because clients get their deliveries later than it
+//! makes them, and keep them longer than it leads.
+
+use std::sync::Arc;
+
+use posthouse_model::ids::Seq;
+use posthouse_queue::delivery::consumers::ConsumerId;
+
+use crate::queue::handle::QueueHandle;
+use crate::queue::services::Services;
+use crate::queue::update::{Ranges, update, update_current};
+use crate::queue::{expiry, paging};
+
+/// Marks the ready messages in these ranges as unacknowledged, because they were delivered to clients of another node
+/// before a restart or a lost connection. Returns the marked ranges.
+pub(crate) fn mark_delivered(
+    services: &Services,
+    queue: &Arc<QueueHandle>,
+    ranges: &Ranges,
+) -> Vec<(Seq, Seq)> {
+    let claimed = update_current(services, queue, |state, _| {
+        let mut claimed = Vec::new();
+        if let Some(machine) = state.machine.queue() {
+            ranges.iter().for_each(|&(first, last)| machine.mark_delivered(first, last, &mut claimed));
+        }
+        (claimed, state.machine.settings().message_groups)
+    });
+    let (claimed, has_groups) = claimed.unwrap_or_default();
+    for &(mut next, last) in claimed.iter().filter(|_| has_groups) {
+        while next <= last {
+            // The chunk may just have moved. One that cannot be read leaves the groups of its messages open.
+            let restore = || restore_groups(services, queue, (next, last));
+            next = restore().or_else(restore).unwrap_or(next + 1);
+        }
+    }
+    claimed
+}
+
+/// Reads the groups of the messages with which a range begins. Returns where to go on.
+fn restore_groups(services: &Services, queue: &Arc<QueueHandle>, range: (Seq, Seq)) -> Option<Seq> {
+    let (first_seq, page_state) = queue.lock().machine.queue()?.locate(range.0)?;
+    let read = || paging::read_chunk(services, queue, first_seq, page_state.location()?).ok();
+    let chunk = page_state.chunk().cloned().or_else(read)?;
+    Some(queue.lock().machine.queue()?.restore_groups(range, first_seq, &chunk))
+}
+
+/// Names the consumer that has messages which were [marked](mark_delivered).
+pub(crate) fn restore_holder(
+    services: &Services,
+    queue: &Arc<QueueHandle>,
+    consumer: ConsumerId,
+    ranges: &Ranges,
+) {
+    update(services, queue, |state, effects| {
+        let Some(machine) = state.machine.queue() else { return };
+        for &(first, last) in ranges {
+            machine.restore_holder(consumer, first, last, &mut effects.consumers);
+        }
+    });
+}
+
+/// Undoes the delivery of messages that no client has seen. They had left the queue as `redelivered`, or not.
+pub(crate) fn put_back(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges, redelivered: bool) {
+    update(services, queue, |state, effects| {
+        let Some(machine) = state.machine.queue() else { return };
+        for &(first, last) in ranges {
+            machine.put_back(first, last, redelivered, &mut effects.consumers);
+        }
+        expiry::expire_now(services, queue, state);
+    });
+}
+
+/// Settles messages that have reached a client which sends no acknowledgements. They do not count as acknowledged.
+pub(crate) fn settle_consumed(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges) {
+    update(services, queue, |state, effects| {
+        let mut persistent = false;
+        for &(first, last) in ranges {
+            persistent |= state.machine.settle(first, last).persistent;
+        }
+        if persistent {
+            effects.removed(queue, ranges);
+        }
+    });
+}
+
+/// Corrects the counters for messages that were just taken for such a client, by `basic.get` or for a consumer.
+pub(crate) fn count_without_ack(queue: &QueueHandle, is_get: bool, messages: u64) {
+    let counters = &mut queue.lock().counters;
+    if is_get {
+        counters.got = counters.got.saturating_sub(messages);
+        counters.got_without_ack += messages;
+    } else {
+        counters.delivered_without_ack += messages;
+    }
+}

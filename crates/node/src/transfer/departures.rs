@@ -1,0 +1,40 @@
+//! Keeps the [bounds](crate::cluster::replicated::bounds) of a replicated source above the messages that are moved out
+//! of it: its next leader may move them again.
+
+use super::{Mode, Mover, Moving, Transfer};
+use crate::cluster::replicated::bounds::{Bounds, Departure};
+use crate::queue::handle::QueueHandle;
+
+impl<'a> Mover<'a> {
+    fn bounds_of(self, queue: &QueueHandle) -> Option<&'a Bounds> {
+        self.shards.get().and(self.services.bounds(queue.definition.group?.get()))
+    }
+
+    /// The due time from which on no earlier leader has moved messages of a replicated schedule. The maximum value for
+    /// other queues.
+    pub(super) fn untouched_from_ms(self, source: &QueueHandle) -> u64 {
+        let bounds = self.bounds_of(source).filter(|_| source.is_shared_schedule());
+        bounds.map_or(u64::MAX, |bounds| bounds.inherited(source.id)(0))
+    }
+}
+
+impl Transfer<'_> {
+    pub(super) fn note_departure(&mut self, message: &Moving<'_>) {
+        let stays = self.mode == Mode::Copied || message.waits_until_ms.is_some();
+        if !stays && self.mover.bounds_of(self.source).is_some() {
+            let last = if self.source.is_shared_schedule() { message.received_ms } else { message.seq };
+            Departure { last, count: 1 }.add_to(&mut self.departures);
+        }
+    }
+
+    /// Waits until the messages may leave. Returns false if they must stay for the next leader.
+    pub(super) fn may_depart(&self) -> bool {
+        let Mover { services, workers, .. } = self.mover;
+        let wait = || {
+            let leadership = self.source.definition.group.zip(self.leadership)?;
+            let entry = self.mover.bounds_of(self.source)?.cover(services, self.source, &self.departures)?;
+            Some(services.groups()?.wait_for_entry(leadership, entry, || workers.are_stopping()))
+        };
+        self.departures.is_empty() || wait() == Some(true)
+    }
+}

@@ -1,0 +1,100 @@
+//! A consumer gets the same answers through any node, and their effects show on all nodes at once.
+
+use posthouse_testkit::calls::Consume;
+use posthouse_testkit::{FieldValue, Method, Queue, expect_method, table};
+
+use super::Cluster;
+use super::leader_changes::expect_numbers;
+use super::replicated::quorum;
+
+#[test]
+fn consumers_of_other_nodes_get_the_answers_of_a_single_broker() {
+    let mut cluster = Cluster::start();
+    for queue in [Queue::durable("classic"), quorum("quorum")] {
+        cluster.nodes[0].peer().declare(1, &queue);
+        one_rival_wins(&cluster, queue.queue);
+        replies_follow_their_effects(&cluster, queue.queue);
+        blocked_consumer_keeps_no_messages(&cluster, queue.queue);
+        timeout_of_a_policy_applies(&cluster, queue.queue);
+    }
+    last_consumer_deletes_the_queue_on_all_nodes(&cluster);
+
+    cluster.nodes[0].kill();
+    let down = "NOT_FOUND - home node 'rabbit-1@test' of durable queue 'classic' in vhost '/' is down or inaccessible";
+    for method in [Consume::from("classic").method(), Method::BasicGet { queue: "classic", no_ack: true }] {
+        cluster.nodes[1].peer().refused(1, &method, 404, down);
+    }
+}
+
+fn one_rival_wins(cluster: &Cluster, queue: &str) {
+    let mut rivals = [2, 1, 0].map(|node| cluster.nodes[node].peer());
+    let exclusive = Consume { exclusive: true, ..Consume::from(queue) };
+    rivals.iter_mut().for_each(|rival| rival.send(1, &exclusive.method()));
+    let mut codes = rivals.each_mut().map(|rival| match rival.method(1).get() {
+        Method::BasicConsumeOk { .. } => 200,
+        Method::ChannelClose { reply_code, .. } => reply_code,
+        other => panic!("{other:?}"),
+    });
+    codes.sort_unstable();
+    assert_eq!(codes, [200, 403, 403]);
+    rivals.into_iter().for_each(|rival| rival.close());
+}
+
+fn replies_follow_their_effects(cluster: &Cluster, queue: &str) {
+    let mut observer = cluster.nodes[0].peer();
+    cluster.publish_range(queue, 0..1);
+    for round in 0..12 {
+        let mut peer =
+            cluster.consumer_on(1 + round % 2, 0, &Consume { consumer_tag: "c", ..Consume::from(queue) });
+        assert_eq!(observer.counts(1, queue), (0, 1));
+        peer.message(1);
+        match round % 3 {
+            0 => peer.close(),
+            1 => peer.close_channel(1),
+            _ => {
+                peer.cancel(1, "c");
+                assert_eq!(observer.counts(1, queue), (0, 0));
+                peer.call(1, &Method::BasicRecover { requeue: true });
+            }
+        }
+        assert_eq!(observer.counts(1, queue), (1, 0));
+    }
+    assert_eq!(observer.drain(1, queue), ["0"]);
+}
+
+/// Consumers that share a limit each ask their leader for all of it.
+fn blocked_consumer_keeps_no_messages(cluster: &Cluster, queue: &str) {
+    let mut peer = cluster.nodes[1].peer();
+    let local = peer.server_named(1);
+    peer.prefetch(1, 1, true);
+    peer.consume(1, &Consume::from(queue));
+    peer.consume(1, &Consume::from(&local));
+    peer.publish(1, "", &local, "takes the only credit");
+    peer.message(1);
+    cluster.publish_range(queue, 0..1);
+    let mut other = cluster.consumer_on(2, 0, &Consume::no_ack(queue));
+    expect_numbers(&mut other, 0..1, false);
+    [peer, other].into_iter().for_each(|peer| peer.close());
+}
+
+fn timeout_of_a_policy_applies(cluster: &Cluster, queue: &str) {
+    cluster.nodes[0].ctl(&["set_policy", queue, queue, r#"{"consumer-timeout":100}"#]);
+    cluster.publish_range(queue, 0..1);
+    let mut getter = cluster.nodes[1].peer();
+    getter.get(1, queue, false).unwrap();
+    let mut slow = cluster.consumer_on(2, 0, &Consume::from(queue));
+    expect_numbers(&mut slow, 0..1, true);
+    expect_method!(slow, 1, Method::BasicCancel { .. });
+}
+
+fn last_consumer_deletes_the_queue_on_all_nodes(cluster: &Cluster) {
+    let mut peers = [0, 1, 2].map(|node| cluster.nodes[node].peer());
+    for round in 0..6 {
+        // Other arguments would be refused by a node that still knows the queue.
+        let arguments = table([("x-max-length", FieldValue::I64(round as i64))]);
+        peers[round % 3].declare(1, &Queue { auto_delete: true, arguments, ..Queue::durable("brief") });
+        let consumer = &mut peers[(round + 2) % 3];
+        let tag = consumer.consume(1, &Consume::from("brief"));
+        consumer.cancel(1, &tag);
+    }
+}

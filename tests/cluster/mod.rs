@@ -28,6 +28,7 @@ mod streams;
 mod survivor;
 mod transient;
 mod versions;
+mod views;
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -7,6 +7,7 @@
 //! The server also hosts the web console: its files in `console/`, and browser sessions.
 
 mod api;
+mod cluster;
 #[cfg(feature = "console")]
 mod console;
 #[cfg(not(feature = "console"))]

@@ -5,8 +5,10 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use posthouse_model::text::pattern::Pattern;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use crate::cluster::{Form, sums};
 use crate::http::request::call::Request;
 use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::field::Field;
@@ -45,8 +47,8 @@ pub(crate) trait Objects: Send + 'static {
         None
     }
 
-    /// Prepares the objects at these positions, which are taken next.
-    fn prepare(&mut self, _places: &[usize]) {}
+    /// Prepares the objects at these positions, which are taken next, and removes those that have ended.
+    fn prepare(&mut self, _places: &mut Vec<usize>) {}
 
     /// Takes an object's full JSON. Called at most once per object.
     fn take(&mut self, place: usize) -> Value;
@@ -108,7 +110,7 @@ impl<R: Row> Objects for Vec<R> {
 }
 
 /// Orders values as RabbitMQ does: numbers, booleans and null, objects, lists, strings.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) enum Key<'a> {
     Number(f64),
     /// Null counts as false.
@@ -132,6 +134,16 @@ impl<'a> Key<'a> {
             Value::Object(_) => Self::Object,
             Value::Array(_) => Self::List,
             Value::String(text) => Self::Text(text.into()),
+        }
+    }
+
+    pub(crate) fn into_owned(self) -> Key<'static> {
+        match self {
+            Self::Number(number) => Key::Number(number),
+            Self::Flag(flag) => Key::Flag(flag),
+            Self::Object => Key::Object,
+            Self::List => Key::List,
+            Self::Text(text) => Key::Text(text.into_owned().into()),
         }
     }
 
@@ -164,7 +176,10 @@ pub(crate) fn shown(request: &Request, object: Value) -> Answer {
 }
 
 fn columns(request: &Request) -> Option<Vec<String>> {
-    request.query("columns").map(|columns| columns.split(',').map(str::to_owned).collect())
+    let columns = request.query("columns").filter(|_| request.form != Form::Whole)?.split(',');
+    // The heads of all nodes are filtered and sorted once more.
+    let for_merging = (request.form == Form::Head).then(|| request.query("sort").into_iter().chain(["name"]));
+    Some(columns.chain(for_merging.into_iter().flatten()).map(str::to_owned).collect())
 }
 
 /// Responds with a list, filtered, sorted and paginated as requested.
@@ -174,6 +189,36 @@ pub(crate) fn listed<R: Row>(request: &Request, rows: Vec<R>) -> Answer {
 
 /// Works like [`listed`] for a list that may be long.
 pub(crate) fn listed_objects(request: &Request, mut objects: impl Objects) -> Answer {
+    match request.form {
+        Form::Whole => Ok(Reply::List(Box::new((0..objects.count()).map(move |place| objects.take(place))))),
+        Form::Final | Form::Head => select(request, objects, None),
+    }
+}
+
+/// Works like [`listed`] for the lists of several nodes, of which each has sent its [head](Form::Head).
+pub(crate) fn listed_heads(request: &Request, heads: Vec<Value>) -> Answer {
+    let sum = |field: &str| heads.iter().filter_map(|head| head[field].as_u64()).sum::<u64>() as usize;
+    let counts =
+        page(request)?.map(|_| RowCounts { all: sum("total_count"), filtered: sum("filtered_count") });
+    let mut all = Vec::new();
+    for mut head in heads {
+        let mut rows = sums::rows(head.get_mut("items").map(Value::take).unwrap_or(head));
+        if request.is_set("sort_reverse") {
+            rows.reverse();
+        }
+        all.append(&mut rows);
+    }
+    select(request, all, counts)
+}
+
+/// The length of a list, before and after the filter on names.
+struct RowCounts {
+    all: usize,
+    filtered: usize,
+}
+
+/// Filters, sorts and paginates. There are `counts` if objects behind the page are missing.
+fn select(request: &Request, mut objects: impl Objects, counts: Option<RowCounts>) -> Answer {
     let page = page(request)?;
     let all = objects.count();
     let mut places: Vec<usize> = (0..all).collect();
@@ -182,8 +227,12 @@ pub(crate) fn listed_objects(request: &Request, mut objects: impl Objects) -> An
         let wanted = wanted?;
         places.retain(|place| wanted.has(objects.name(*place)));
     }
-    let filtered = places.len();
-    let range = page.map_or(Ok(0..filtered), |page| page.range(filtered))?;
+    let range = match page {
+        Some(Page { number, size }) if request.form == Form::Head => 0..number.saturating_mul(size),
+        Some(page) => page.range(places.len())?,
+        None => 0..places.len(),
+    };
+    let RowCounts { all, filtered } = counts.unwrap_or(RowCounts { all, filtered: places.len() });
     let is_reversed = request.is_set("sort_reverse");
     match request.query("sort").filter(|key| !key.is_empty()).or(objects.order()) {
         Some(path) => sort(&mut places, &objects.keys(path), is_reversed, range.end),
@@ -192,7 +241,7 @@ pub(crate) fn listed_objects(request: &Request, mut objects: impl Objects) -> An
     }
     places.truncate(range.end);
     places.drain(..range.start);
-    objects.prepare(&places);
+    objects.prepare(&mut places);
     let columns = columns(request);
     let rows = places.into_iter().map(move |place| {
         let row = objects.take(place);

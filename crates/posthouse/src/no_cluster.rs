@@ -51,10 +51,6 @@ impl Prepared {
 }
 
 impl Node {
-    pub(crate) fn describe_without_http(&self, _: &Arc<Broker>) {
-        match self.0 {}
-    }
-
     pub(crate) fn stop(&self, _: &Broker) {
         match self.0 {}
     }

@@ -27,6 +27,7 @@ use crate::http::response::live::{Live, STREAMS_MAX, Source};
 use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Route;
 
+pub(crate) use messages::cluster_tails::serve as serve_tails;
 pub(crate) use nodes::{serve_commands, sync_seconds};
 
 /// Routes of one subject, and its name.

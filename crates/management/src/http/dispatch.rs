@@ -9,6 +9,7 @@ use posthouse_node::admin;
 use posthouse_node::admin::messages::import_lines::Imported;
 
 use crate::api;
+use crate::cluster;
 use crate::http::access::{self, Needs};
 use crate::http::request::call::{Call, Request};
 use crate::http::response::reply::{Answer, Refusal};
@@ -21,7 +22,7 @@ use crate::shared::Shared;
 const PREFIX: &str = "api";
 
 /// Returns the routes that match a path, best match first.
-fn find(path: &[String]) -> Vec<&'static Route> {
+pub(crate) fn find(path: &[String]) -> Vec<&'static Route> {
     // Metrics are outside of `/api`.
     let (subjects, path) = match path {
         [first, below @ ..] if first == PREFIX => (api::SUBJECTS, below),
@@ -125,13 +126,12 @@ impl Admitted {
         since: Instant,
         before: &Imported,
     ) -> Answer {
-        let parts = self.route.path.split('/').zip(&self.request.path[1..]);
-        let variable = parts.filter(|(part, _)| part.starts_with(':'));
-        let parts = variable.map(|(_, given)| given.as_str()).collect();
+        let parts = self.route.values_in(&self.request.path);
         let (request, caller) = (&self.request, self.caller.as_ref());
         let call = Call { shared, request, payload, before, since, caller, parts };
-        let answer = match &self.caller {
-            Some(caller) if !matches!(self.route.verb, Verb::Get | Verb::Use | Verb::Import) => {
+        let answer = match (self.route.reach, &self.caller) {
+            (Some(reach), _) if shared.broker.is_in_cluster() => cluster::answer(&call, self.route, reach),
+            (_, Some(caller)) if !matches!(self.route.verb, Verb::Get | Verb::Use | Verb::Import) => {
                 admin::change(&shared.broker, &caller.user, || (self.route.answer)(&call))
             }
             _ => (self.route.answer)(&call),

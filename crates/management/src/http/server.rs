@@ -14,6 +14,7 @@ use hyper::service::service_fn;
 use hyper::{Request as HttpRequest, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use posthouse_model::sync::Mutex;
+use posthouse_node::admin::all_nodes::{SilentNode, noting_silence};
 use posthouse_node::admin::messages::import_lines::Imported;
 use posthouse_node::broker::Broker;
 use posthouse_node::monitoring::tally::LogRateLimiter;
@@ -30,6 +31,7 @@ use tokio::time::timeout;
 use tracing::{debug, error, info, warn};
 
 use crate::api;
+use crate::cluster::SILENT_NODES;
 use crate::console;
 use crate::http::dispatch::{self, Admitted, Service};
 use crate::http::request::call::Request;
@@ -115,6 +117,9 @@ impl HttpServer {
             |(listener, service)| tokio::spawn(accept(listener, service, shared.clone(), stop.subscribe()));
         let mut tasks: Vec<_> = all.map(begin).collect();
         tasks.push(tokio::spawn(end_leases(shared.clone())));
+        if shared.broker.is_in_cluster() {
+            tasks.push(tokio::spawn(api::serve_tails(&shared.broker)));
+        }
         Ok(Self { shared, tasks, stop })
     }
 
@@ -289,20 +294,33 @@ async fn answer(
         true => shared.bodies.read(body).await,
         false => Ok((Bytes::new(), shared.bodies.share())),
     };
-    reply::response(match body {
+    let mut silent = Vec::new();
+    let mut response = reply::response(match body {
         // The body's capacity stays reserved until the response is ready.
-        Ok((body, _share)) => handle(Arc::new(admitted), body, &shared).await,
+        Ok((body, _share)) => handle(Arc::new(admitted), body, &shared, &mut silent).await,
         Err(refusal) => Err(refusal),
-    })
+    });
+    let names: Vec<&str> = silent.iter().map(|node| node.name.as_str()).collect();
+    if let Some(names) = names.join(", ").parse().ok().filter(|_| !silent.is_empty()) {
+        response.headers_mut().insert(SILENT_NODES, names);
+    }
+    response
 }
 
 /// Runs a call's handler until it has a result. Waits without a slot or a thread: many calls may be waiting.
-async fn handle(admitted: Arc<Admitted>, body: Bytes, shared: &Arc<Shared>) -> Answer {
+async fn handle(
+    admitted: Arc<Admitted>,
+    body: Bytes,
+    shared: &Arc<Shared>,
+    silent: &mut Vec<SilentNode>,
+) -> Answer {
     let (pool, since) = (admitted.pool(), Instant::now());
     loop {
         let (admitted, for_call, body) = (admitted.clone(), shared.clone(), body.clone());
         let begin = move || admitted.answer(&for_call, &body, since, &Imported::default());
-        let mut reply = shared.slots.run(pool, begin).await?;
+        let answer;
+        (answer, *silent) = shared.slots.run(pool, || noting_silence(begin)).await;
+        let mut reply = answer?;
         if let Reply::Awaiting(rest) = reply {
             reply = shared.slots.run(pool, rest.await).await?;
         }

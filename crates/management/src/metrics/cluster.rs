@@ -16,11 +16,15 @@ const OF_REPLICAS: [Row; 5] = [
     ("replica_applied_index", "Last entry that the replica's queues have", |row| row.applied_index),
 ];
 
-/// Writes whether the node is drained, and the state of its replicas, if it has any.
+/// Writes whether the node is drained, what it buffers, and the state of its replicas, if it has any.
 pub(super) fn write(text: &mut Text, view: &View) {
     let (broker, before) = (&view.shared.broker, text.set_prefix("posthouse_"));
     let drained = Family { name: "drained", kind: Kind::Gauge, help: "Whether the node is drained" };
     text.single(drained, &[], u8::from(broker.connections().is_drained()));
+    let help = "Confirmed messages that this node buffers for classic queues whose home node is down";
+    let queues = view.sample.vhosts.iter().flat_map(|vhost| vhost.queues.iter());
+    let buffered: u64 = queues.map(|queue| queue.buffered()).sum();
+    text.single(Family { name: "messages_buffered", kind: Kind::Gauge, help }, &[], buffered);
     let replicas = cluster::own_replicas(broker);
     for (name, help, read) in OF_REPLICAS.into_iter().filter(|_| !replicas.is_empty()) {
         text.family(Family { name, kind: Kind::Gauge, help });

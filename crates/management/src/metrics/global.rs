@@ -168,8 +168,10 @@ fn write_clients(text: &mut Text, view: &View) {
         Protocol::ALL.map(|protocol| of(protocol).filter(|info| info.publishes.load(Relaxed)).count());
     let mut consumers = Protocol::ALL
         .map(|protocol| of(protocol).map(|info| info.consumers.load(Relaxed) as usize).sum::<usize>());
-    // Some consumers have no connection.
-    consumers[0] = all.saturating_sub(consumers[1..].iter().sum());
+    // Some consumers have no connection. In a cluster, those of this node's queues are not those of its clients.
+    if !view.shared.broker.is_in_cluster() {
+        consumers[0] = all.saturating_sub(consumers[1..].iter().sum());
+    }
     for (name, help, numbers) in [
         ("global_publishers", "Connections that have published", publishers),
         ("global_consumers", "Consumers", consumers),

@@ -97,7 +97,8 @@ fn write_objects(text: &mut Text, view: &View) {
     put(Kind::Gauge, "connections", "Connections currently open", connections.len() as u64);
     put(Kind::Gauge, "channels", "Channels currently open", channels.map(u64::from).sum());
     put(Kind::Gauge, "consumers", "Consumers currently connected", of_vhosts(|vhost| vhost.consumers));
-    put(Kind::Gauge, "queues", "Queues available", of_vhosts(|vhost| vhost.queues.len()));
+    let led = of_vhosts(|vhost| vhost.queues.iter().filter(|queue| queue.is_led_here).count());
+    put(Kind::Gauge, "queues", "Queues available", led);
     put(Kind::Counter, "connections_opened_total", "Connections opened", churn.connections_opened);
     put(Kind::Counter, "connections_closed_total", "Connections closed", churn.connections_closed);
     put(Kind::Counter, "channels_opened_total", "Channels opened", churn.channels_opened);

@@ -79,7 +79,7 @@ const fn on_request(groups: &'static [&'static str], family: Family, write: fn(&
     Detail { groups, is_per_object: false, family, write }
 }
 
-const INFO: Family =
+pub(super) const INFO: Family =
     gauge("queue_info", "Always 1; the labels have the type of a queue and this node's role");
 const EMPTY_IN: Family = gauge(
     "queue_empty_in_seconds",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use posthouse_model::queue_kind::QueueKind;
 
 use super::View;
-use super::queue_details::{DETAILS, Line};
+use super::queue_details::{DETAILS, INFO, Line};
 use super::queues::{METRICS, Metric, Source};
 use super::text::{Family, Text};
 
@@ -154,7 +154,10 @@ impl Iterator for Lines {
                 Line { broker, text: &mut text, name: metric.family.name, labels, queue: one, vhost: stats };
             match metric.writer {
                 Writer::Source(source) => line.put(source.of_queue(one, &self.view)),
-                Writer::Detail(write) => write(&mut line),
+                Writer::Detail(write) if one.is_led_here || metric.family.name == INFO.name => {
+                    write(&mut line)
+                }
+                Writer::Detail(_) => {}
             }
         }
         Some(String::from(text)).filter(|text| !text.is_empty())

@@ -59,7 +59,9 @@ impl Reading {
 impl Source {
     pub(super) fn of_queue(self, queue: &QueueStats, view: &View) -> Option<Reading> {
         let is_quorum = queue.kind == QueueKind::Quorum;
+        let is_of_replica = matches!(self, Self::Quorum(_) | Self::Commit | Self::Term);
         match self {
+            _ if !queue.is_led_here && !is_of_replica => None,
             Self::Counts(read) => Some(Reading::Count(read(&queue.counts()))),
             Self::Queue(read) => Some(Reading::Count(read(queue))),
             Self::Quorum(read) => is_quorum.then(|| Reading::Count(read(&queue.counts()))),
@@ -145,7 +147,7 @@ fn committed(counts: &Counts) -> u64 {
 }
 
 fn snapshot(counts: &Counts) -> u64 {
-    committed(counts).saturating_sub(counts.messages())
+    committed(counts).saturating_sub(counts.messages() + counts.for_leader)
 }
 
 pub(super) const METRICS: &[Metric] = &[

@@ -1,12 +1,14 @@
 //! Commands with which a node describes itself and its queues to the operators of other nodes.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use posthouse_model::name::Name;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::admin::relay::{Answers, BRIEF_TIME, Command};
+use crate::admin::all_nodes::Inquiry;
+use crate::admin::relay::{BRIEF_TIME, Command};
 use crate::broker::Broker;
 
 /// Asks for the node, as its HTTP API shows it. Only a node that serves clients answers.
@@ -31,7 +33,6 @@ pub struct DescribeQueues {
 
 impl Command for DescribeQueues {
     const NAME: &str = "shown_queues";
-    const PATIENCE: Duration = BRIEF_TIME;
     type Output = Vec<Value>;
 }
 
@@ -44,7 +45,6 @@ pub struct ListQueues {
 
 impl Command for ListQueues {
     const NAME: &str = "queues";
-    const PATIENCE: Duration = BRIEF_TIME;
     type Output = Vec<Value>;
 }
 
@@ -52,9 +52,10 @@ impl Broker {
     /// Returns the other nodes by name, with their own descriptions; `None` for a node that is not serving clients.
     /// Blocks briefly.
     pub fn other_nodes(&self) -> Vec<(Name, Option<Value>)> {
-        let Answers { answered, silent } = self.call_others(&DescribeNode).wait();
-        let mut nodes: Vec<_> = answered.into_iter().map(|(node, said)| (node, Some(said))).collect();
-        nodes.extend(silent.into_iter().map(|(node, _)| (node, None)));
+        let mut answers: HashMap<_, _> =
+            Inquiry::of_others(self, &DescribeNode).answers().into_iter().collect();
+        let mut nodes =
+            Vec::from_iter(self.other_names().iter().map(|node| (node.clone(), answers.remove(node))));
         nodes.sort_by(|(a, _), (b, _)| a.cmp(b));
         nodes
     }

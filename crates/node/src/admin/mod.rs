@@ -26,7 +26,7 @@ use crate::monitoring::events::declarations::{PURGED, purge_fields};
 use crate::monitoring::events::{self, Fields};
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
-use crate::session::connections::{ConnectionInfo, Connections};
+use crate::session::connections::Connections;
 use crate::store::Store;
 use crate::vhost::VirtualHost;
 use crate::vhost::all::VirtualHosts;
@@ -335,13 +335,6 @@ pub fn clear_topic_permissions(
     Ok(())
 }
 
-/// Starts or stops the firehose of a virtual host: copies of published and delivered messages go to
-/// `amq.rabbitmq.trace`. It is off again after a restart.
-pub fn set_tracing(vhosts: &VirtualHosts, vhost: &str, on: bool) -> Result<()> {
-    find_vhost(vhosts, vhost)?.set_traced(on);
-    Ok(())
-}
-
 /// Deletes a queue, an exclusive one too. Returns the number of its ready messages.
 pub fn delete_queue(broker: &Broker, vhost: &str, name: &str, when: DeleteIf) -> Result<u64> {
     let vhost = find_vhost(broker.vhosts(), vhost)?;
@@ -373,37 +366,6 @@ pub fn purge_queue(broker: &Broker, vhost: &str, name: &str) -> Result<u64> {
     broker.events().emit(PURGED, |fields| purge_fields(fields, (vhost.name(), name), messages));
     broker.services().sync()?;
     Ok(messages)
-}
-
-/// Closes the connection of that name or number, and sends the reason to its client.
-pub fn close_connection(connections: &Connections, name: &str, reason: &str) -> Result<()> {
-    let number = name.parse::<u64>().ok();
-    match close_connections(connections, |info| info.name == name || Some(info.id) == number, reason) {
-        0 => Err(AdminError::NoSuchConnection(name.to_owned())),
-        _ => Ok(()),
-    }
-}
-
-/// Closes all connections, or those to a virtual host, and sends the reason to their clients. Returns their number.
-pub fn close_all_connections(
-    vhosts: &VirtualHosts,
-    connections: &Connections,
-    vhost: Option<&str>,
-    reason: &str,
-) -> Result<usize> {
-    if let Some(vhost) = vhost {
-        check_vhost(vhosts, vhost)?;
-    }
-    Ok(close_connections(connections, |info| vhost.is_none_or(|vhost| info.vhost == vhost), reason))
-}
-
-/// Closes the selected connections and sends the reason to their clients. Returns their number.
-pub fn close_connections(
-    connections: &Connections,
-    which: impl Fn(&ConnectionInfo) -> bool,
-    reason: &str,
-) -> usize {
-    connections.close(which, &BrokerError::ClosedByOperator(reason.to_owned()))
 }
 
 /// Fails if there is no such virtual host.
@@ -451,6 +413,7 @@ fn persist_auth(store: &Store, changes: &[AuthChange]) -> Result<()> {
     Ok(store.meta().flush()?)
 }
 
+pub mod all_nodes;
 pub mod cluster;
 pub mod descriptions;
 pub mod listings;
@@ -467,6 +430,7 @@ mod set_policy;
 mod tests;
 mod vhosts;
 
+pub use all_nodes::actions::{ConnectionFilter, close_connections, set_tracing, trace_mqtt_client};
 pub use parameters::{clear_global_parameter, clear_parameter, set_global_parameter, set_parameter};
 pub(crate) use set_policy::put_policy;
 pub use set_policy::{clear_policy, set_policy};

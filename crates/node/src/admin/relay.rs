@@ -69,15 +69,6 @@ pub(super) trait QueueCommand: Serialize + DeserializeOwned + 'static {
     fn run(&self, broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>) -> Result<Self::Output>;
 }
 
-/// A question that any node answers for itself.
-pub(super) trait NodeQuery: Serialize + DeserializeOwned + 'static {
-    /// Its name between nodes.
-    const NAME: &str;
-    type Row: Serialize + DeserializeOwned;
-
-    fn run(&self, broker: &Broker) -> Result<Vec<Self::Row>>;
-}
-
 /// What the other nodes have said to one command.
 #[derive(Debug)]
 pub struct Answers<T> {
@@ -179,15 +170,6 @@ impl Broker {
     #[inline]
     pub(crate) fn serves(&self, vhost: &VirtualHost, queue: &QueueHandle) -> bool {
         self.leader_elsewhere(vhost, queue).is_none() && !self.is_opening(queue)
-    }
-
-    /// Asks another node, and blocks. One that is offline, or too old to know the question, has no rows.
-    pub(super) fn query<Q: NodeQuery>(&self, node: &str, query: &Q) -> Result<Vec<Q::Row>> {
-        let Some(requests) = self.requests.get() else { return Ok(Vec::new()) };
-        match decode(begin_call(requests, node, Request::new(Q::NAME, query), WORK_TIME).wait()) {
-            Err(error @ CallError::Failed(_)) => Err(error.on(node)),
-            rows => Ok(rows.unwrap_or_default()),
-        }
     }
 
     /// The other node that leads a queue; empty during an election. A build without clusters knows that there is none.

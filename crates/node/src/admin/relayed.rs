@@ -8,13 +8,20 @@ use serde::de::DeserializeOwned;
 use serde_json::value::to_raw_value;
 use tokio::runtime::Handle;
 
+use crate::admin::all_nodes::SignOfLife;
+use crate::admin::all_nodes::actions::NodeAction;
+use crate::admin::all_nodes::clients::{ListClients, ListDisconnects};
 use crate::admin::cluster::{self, Lead, ListReplicas, Rebalance};
 use crate::admin::descriptions::ListQueues;
-use crate::admin::listings::consumers::{ListSeats, ListSubscribers};
+use crate::admin::listings::cluster_queues::ListBuffered;
+use crate::admin::listings::consumers::{ListSeats, ListSubscribers, ListUnsharedConsumers};
+use crate::admin::listings::vhost_rows::ReportVhosts;
 use crate::admin::messages::browse::Browse;
 use crate::admin::messages::export_lines::{BeginExport, ExportPart};
 use crate::admin::messages::relocate::Step;
-use crate::admin::messages::scheduled::{CancelScheduled, ListScheduled};
+use crate::admin::messages::scheduled::{
+    CancelScheduled, CancelUnreplicated, ListScheduled, ListUnreplicated,
+};
 use crate::admin::messages::tailing::relayed::Catch;
 use crate::admin::messages::unacknowledged::{ListHolders, ListUnacknowledged};
 use crate::admin::mqtt::sessions::{self, ReportSessions};
@@ -22,7 +29,7 @@ use crate::admin::queues::as_leader::{Count, Delete, ForgetOffset, Purge};
 use crate::admin::queues::pause::SetPaused;
 use crate::admin::queues::replicate::{self, HasConverted};
 use crate::admin::queues::tracking::ListTracking;
-use crate::admin::relay::{CallError, CallResult, Command, NodeQuery, QueueCommand};
+use crate::admin::relay::{CallError, CallResult, Command, QueueCommand};
 use crate::admin::{AdminError, Result, listings};
 use crate::broker::Broker;
 use crate::cluster::remote::buffering::HasBuffered;
@@ -49,9 +56,18 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_as_leader(Purge::run);
     broker.serve_as_leader(Delete::run);
     broker.serve_as_leader(ForgetOffset::run);
-    broker.serve_query::<ListHolders>();
-    broker.serve_query::<ListSeats>();
-    broker.serve_query::<ListSubscribers>();
+    broker.serve_command(|_, SignOfLife {}| Ok(true));
+    broker.serve_command(|broker, ReportVhosts {}| Ok(ReportVhosts::run(broker)));
+    broker.serve_command(|broker, command: ListDisconnects| Ok(command.run(broker)));
+    broker.serve_command(|broker, command: ListHolders| command.run(broker));
+    broker.serve_command(|broker, command: ListSeats| command.run(broker));
+    broker.serve_command(|broker, command: ListSubscribers| command.run(broker));
+    broker.serve_command(|broker, command: ListUnsharedConsumers| command.run(broker));
+    broker.serve_command(|broker, command: ListBuffered| command.run(broker));
+    broker.serve_command(|broker, command: ListClients| command.run(broker));
+    broker.serve_command(|broker, command: ListUnreplicated| command.run(broker));
+    broker.serve_command(|broker, command: CancelUnreplicated| command.run(broker));
+    broker.serve_command(|broker, command: NodeAction| command.run(broker));
     broker.serve_command(|broker, ListQueues { vhost }| listings::own_queues(broker, &vhost));
     broker.serve_command(|broker, command: MeasureRoom| Ok(command.run(broker)));
     broker.serve_command(|broker, command: HasBuffered| Ok(command.run(broker)));
@@ -95,10 +111,6 @@ impl Broker {
         run: impl Fn(&Arc<Self>, C) -> Result<C::Output> + Send + Sync + 'static,
     ) {
         self.register(C::NAME, move |broker, command, _| run(broker, command).map_err(for_caller));
-    }
-
-    fn serve_query<Q: NodeQuery>(self: &Arc<Self>) {
-        self.register(Q::NAME, |broker, query: Q, _| query.run(broker).map_err(for_caller));
     }
 
     /// Sets a handler that returns `None` unless this node leads the command's queue.

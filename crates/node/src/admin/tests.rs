@@ -135,7 +135,7 @@ fn virtual_hosts_are_deleted_with_everything_in_them() {
         clear_permissions(&broker, "guest", "v"),
         delete_queue(&broker, "v", "q", DeleteIf::default()).map(drop),
         purge_queue(&broker, "v", "q").map(drop),
-        close_all_connections(broker.vhosts(), broker.connections(), Some("v"), "").map(drop),
+        close_connections(&broker, ConnectionFilter::InVhost("v".into()), "").map(drop),
         listings::queues(&broker, "v").map(drop),
         listings::exchanges(broker.vhosts(), "v").map(drop),
         listings::bindings(broker.vhosts(), "v").map(drop),
@@ -170,13 +170,16 @@ fn connections_are_closed_by_name_number_or_all() {
         [connect(&broker, "guest", "/"), connect(&broker, "guest", "/"), connect(&broker, "guest", "/")];
     let row = &listings::connections(broker.connections(), broker.alarms())[0];
     assert_eq!((&*row.peer_host, row.peer_port, &*row.host, row.port), ("[::1]", 1, "127.0.0.1", 5672));
-    close_connection(broker.connections(), &all[0].name, "why").unwrap();
+    let close = |name: &str, reason| {
+        close_connections(&broker, ConnectionFilter::Named(name.into()), reason).map(drop)
+    };
+    close(&all[0].name, "why").unwrap();
     assert_eq!(close_reason(&all[0]), Some(BrokerError::ClosedByOperator("why".to_owned())));
-    close_connection(broker.connections(), "2", "because").unwrap();
+    close("2", "because").unwrap();
     assert_eq!(close_reason(&all[1]), Some(BrokerError::ClosedByOperator("because".to_owned())));
     assert_eq!(close_reason(&all[2]), None);
-    assert_eq!(text(close_connection(broker.connections(), "9", "")), "connection '9' does not exist");
-    assert_eq!(close_all_connections(broker.vhosts(), broker.connections(), Some("/"), "all").unwrap(), 3);
+    assert_eq!(text(close("9", "")), "connection '9' does not exist");
+    assert_eq!(close_connections(&broker, ConnectionFilter::InVhost("/".into()), "all").unwrap(), 3);
     assert_eq!(close_reason(&all[2]), Some(BrokerError::ClosedByOperator("all".to_owned())));
 }
 
@@ -201,7 +204,7 @@ fn changes_survive_a_restart() {
     let second = reopen(&path);
     assert_eq!(names(listings::users(second.authorities())), ["bob"]);
     authenticate_user(second.authorities(), "bob", b"pw").unwrap();
-    let vhosts: Vec<_> = listings::vhosts(second.vhosts()).into_iter().map(|row| row.name).collect();
+    let vhosts: Vec<_> = listings::vhosts(&second).into_iter().map(|row| row.name).collect();
     assert_eq!(vhosts, ["/", "kept"]);
     let rows = listings::user_permissions(second.authorities(), "bob").unwrap();
     assert_eq!((rows.len(), &*rows[0].vhost, &*rows[0].configure), (1, "kept", "c"));

@@ -13,6 +13,7 @@ impl Broker {
     /// Joins a cluster. The ids of new queues identify the node that created them.
     pub fn join(&self, nodes: Nodes) {
         self.store.use_queue_ids_of(nodes.own);
+        self.connections().use_ids_of(nodes.own.0);
         *self.nodes.write() = Some(nodes);
         for vhost in self.vhosts().list() {
             vhost.change(|inner| inner.topology.store_all());

@@ -50,7 +50,7 @@ pub fn is_of_mqtt(queue: &str) -> bool {
 }
 
 /// Whether a queue is local to this node: an MQTT queue that is not [cluster-wide](of_cluster).
-pub(crate) fn is_own(queue: &str) -> bool {
+pub fn is_own(queue: &str) -> bool {
     let is_shared = || queue.strip_prefix(QUEUE_PREFIX).is_some_and(|rest| rest.starts_with(SHARED));
     let is_of_mqtt = client_id_in(queue).is_some() || [RETAINED, WILLS].contains(&queue) || is_shared();
     is_of_mqtt && !is_of_cluster(queue)

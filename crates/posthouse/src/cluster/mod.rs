@@ -28,7 +28,6 @@ use posthouse_cluster::shared::{self, Shared, SharedOptions};
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_node::admin::cluster::own_replicas;
-use posthouse_node::admin::descriptions::DescribeNode;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::nodes::{NodeNumber, Nodes};
 use posthouse_node::cluster::protocol_8::forwarded::Arrivals;
@@ -38,7 +37,6 @@ use posthouse_node::lifecycle::start::{self, StartOptions};
 use posthouse_storage::datadir::{GROUP_FORMAT, format_of};
 use posthouse_tls::nodes::NodeTls;
 use posthouse_tls::server::Tls;
-use serde_json::json;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -444,15 +442,6 @@ impl Node {
         while let Err(problem) = self.definitions.catch_up() {
             tracing::warn!(%problem, "waiting for a majority of the cluster's nodes");
         }
-    }
-
-    /// Tells other nodes that this one serves clients, which is otherwise the job of its HTTP API.
-    pub(crate) fn describe_without_http(&self, broker: &Arc<Broker>) {
-        let name = self.peers.identity().name;
-        broker.serve_command(move |broker, DescribeNode| {
-            let drained = broker.connections().is_drained();
-            Ok(json!({"name": name, "type": "disc", "running": true, "being_drained": drained, "partitions": []}))
-        });
     }
 
     /// Stops taking part in the cluster, transferring leadership to other nodes.

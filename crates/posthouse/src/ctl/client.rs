@@ -228,6 +228,9 @@ fn read_answer(line: &[u8]) -> Result<Value, CtlError> {
             _ => CtlError::State(error),
         });
     }
+    for warning in answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        cli::warn(format_args!("ctl: warning: {warning}"));
+    }
     answer.get_mut("ok").map(Value::take).ok_or_else(bad)
 }
 

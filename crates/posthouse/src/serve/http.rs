@@ -102,8 +102,8 @@ pub(crate) fn listen(loaded: &Loaded, taken: Taken<Bound>) -> Result<Taken<Liste
     })
 }
 
-/// Serves the API; none when there is no listener. `others` are the listeners of other protocols; `web_sockets` accepts
-/// their clients over WebSocket.
+/// Serves the API; none on a standalone broker without a listener. `others` are the listeners of other protocols;
+/// `web_sockets` accepts their clients over WebSocket.
 pub(crate) fn serve(
     broker: &Arc<Broker>,
     loaded: &Loaded,
@@ -112,7 +112,10 @@ pub(crate) fn serve(
     places: Places,
 ) -> Result<Option<HttpServer>, String> {
     let Taken { api, secure, metrics, secure_metrics, web_mqtt } = taken;
-    if [&api, &secure, &metrics, &secure_metrics, &web_mqtt].iter().all(|listeners| listeners.is_empty()) {
+    // The other nodes of a cluster need the handlers of this one.
+    if !broker.is_in_cluster()
+        && [&api, &secure, &metrics, &secure_metrics, &web_mqtt].iter().all(|listeners| listeners.is_empty())
+    {
         return Ok(None);
     }
     let named = |protocol: &'static str, listeners: &[Listener]| {

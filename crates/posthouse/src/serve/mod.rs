@@ -86,9 +86,6 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
         starting.abort();
         let ready = stop.and_then(|stop| Ok((stop, start_servers(&broker, loaded, (sockets, tls), places)?)));
         let (mut stop, doors) = ready.inspect_err(|_| start::abandon(&broker))?;
-        if let Some(node) = node.as_ref().filter(|_| doors.http.is_none()) {
-            node.describe_without_http(&broker);
-        }
         report_users(&broker, settings, &first_user);
         tokio::select! {
             () = stop.wait() => {}

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! request   {"v":1,"command":"list_queues","args":{"vhost":"/"}}
-//! answer    {"v":1,"ok":[{"name":"orders","messages":3,..},..]}
+//! answer    {"v":1,"ok":[{"name":"orders","messages":3,..},..]}            "warnings":[..] when nodes did not answer
 //!           {"v":1,"error":"user 'x' does not exist","kind":"state"}     kind: "state" or "usage"
 //!                                                                       "mistakes":[..] when there are several
 //!                                                                       "pending":true when a wait may be repeated

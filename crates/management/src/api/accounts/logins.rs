@@ -4,6 +4,7 @@ use posthouse_node::session::logins::LoginCounts;
 use serde_json::{Value, json};
 
 use crate::api::status::nodes::check_name;
+use crate::cluster::Reach;
 use crate::http::access::Needs::{Administrator, Monitoring};
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};
@@ -14,13 +15,19 @@ use crate::listing::listed;
 
 pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "auth/attempts/:node", Monitoring, list)
+        .reach(Reach::Node)
         .about("Counts accepted and refused logins by protocol")
         .gives(List),
     Route::new(Get, "auth/attempts/:node/source", Monitoring, list_sources)
+        .reach(Reach::Node)
         .about("Counts accepted and refused logins by address and user")
         .gives(List),
-    Route::new(Delete, "auth/attempts/:node", Administrator, reset).about("Sets all these counts to 0"),
-    Route::new(Delete, "auth/attempts/:node/source", Administrator, reset).about("The same"),
+    Route::new(Delete, "auth/attempts/:node", Administrator, reset)
+        .reach(Reach::Node)
+        .about("Sets all these counts to 0"),
+    Route::new(Delete, "auth/attempts/:node/source", Administrator, reset)
+        .reach(Reach::Node)
+        .about("The same"),
 ];
 
 fn value(protocol: &str, counts: LoginCounts) -> Value {

@@ -11,6 +11,7 @@ use posthouse_node::session::connections::{ConnectionInfo, addresses};
 use serde_json::{Map, Value, json};
 
 use super::connections::{CLIENT, find, is_of_client, sees};
+use crate::cluster::Reach;
 use crate::http::access::Needs::Management;
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Refusal};
@@ -22,15 +23,22 @@ use crate::measures::{CHANNEL, put};
 use crate::series::{Series, Wanted};
 
 pub(crate) const ROUTES: &[Route] = &[
-    Route::new(Get, "channels", Management, list).about("Lists channels").query(&[CLIENT]).gives(List),
+    Route::new(Get, "channels", Management, list)
+        .reach(Reach::Rows)
+        .about("Lists channels")
+        .query(&[CLIENT])
+        .gives(List),
     Route::new(Get, "channels/:channel", Management, show)
+        .reach(Reach::Owner)
         .about("Shows a channel and its consumers")
         .with_series()
         .gives(Object),
     Route::new(Get, "connections/:connection/channels", Management, list_of_connection)
+        .reach(Reach::Owner)
         .about("Lists the channels of a connection")
         .gives(List),
     Route::new(Get, "vhosts/:vhost/channels", Management, list_of_vhost)
+        .reach(Reach::Rows)
         .about("Lists the channels in a virtual host")
         .gives(List),
     Route::new(Get, "consumers", Management, list_consumers).about("Lists consumers").gives(List),
@@ -160,9 +168,14 @@ fn consumer_value(row: ConsumerRow) -> Value {
 fn list_consumers(call: &Call<'_>) -> Answer {
     let sample = call.broker().statistics().with_all_queues(call.broker());
     let mut queues = Vec::new();
-    for vhost in call.vhosts()? {
+    let vhosts = call.vhosts()?;
+    for vhost in &vhosts {
         let stats = sample.vhost(vhost.name()).into_iter().flat_map(|stats| stats.queues.iter());
         queues.extend(stats.map(|stats| stats.queue.clone()));
     }
-    listed(call.request, consumers(call, &queues)?)
+    let mut rows = listings::consumers_of(call.broker(), &queues)?;
+    let vhosts = vhosts.iter().map(|vhost| vhost.name().to_string()).collect();
+    rows.extend(listings::consumers_of_unshared(call.broker(), vhosts));
+    rows.sort_by(|a, b| (&a.vhost, &a.queue_name).cmp(&(&b.vhost, &b.queue_name)));
+    listed(call.request, rows.into_iter().map(consumer_value).collect())
 }

@@ -3,8 +3,9 @@
 use std::iter::once;
 use std::sync::Arc;
 
+use posthouse_model::errors::BrokerError;
 use posthouse_model::field::raw_table::RawValue;
-use posthouse_node::admin::{self, listings};
+use posthouse_node::admin::{self, ConnectionFilter, listings};
 use posthouse_node::broker::alarms::Alarms;
 use posthouse_node::broker::{Broker, Settings};
 use posthouse_node::clock;
@@ -13,6 +14,7 @@ use posthouse_node::monitoring::statistics::{ConnectionStats, Sample};
 use posthouse_node::session::connections::ConnectionInfo;
 use serde_json::{Value, json};
 
+use crate::cluster::{REASON, Reach};
 use crate::http::access::Needs::{Administrator, Management};
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Refusal, Reply};
@@ -30,6 +32,7 @@ pub(crate) const CLIENT: Field =
 
 pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "connections", Management, list)
+        .reach(Reach::Rows)
         .about("Lists connections and their traffic")
         .query(&[
             CLIENT,
@@ -37,17 +40,21 @@ pub(crate) const ROUTES: &[Route] = &[
         ])
         .gives(List),
     Route::new(Get, "connections/:connection", Management, show)
+        .reach(Reach::Owner)
         .about("Shows a connection")
         .with_series()
         .gives(Object),
     Route::new(Delete, "connections/:connection", Management, close)
+        .reach(Reach::Owner)
         .about("Closes a connection; the header x-reason tells its client why"),
     Route::new(Get, "connections/username/:user", Administrator, list_of_user)
+        .reach(Reach::Rows)
         .about("Lists the connections of a user")
         .gives(List),
     Route::new(Delete, "connections/username/:user", Administrator, close_of_user)
         .about("Closes all connections of a user"),
     Route::new(Get, "vhosts/:vhost/connections", Management, list_of_vhost)
+        .reach(Reach::Rows)
         .about("Lists the connections to a virtual host")
         .gives(List),
 ];
@@ -201,7 +208,7 @@ fn show(call: &Call<'_>) -> Answer {
 
 /// Returns the caller's reason for closing connections.
 fn reason<'a>(call: &Call<'a>) -> &'a str {
-    let given = call.request.headers.get("x-reason").and_then(|reason| reason.to_str().ok());
+    let given = call.request.headers.get(REASON).and_then(|reason| reason.to_str().ok());
     given.unwrap_or("Closed via management API")
 }
 
@@ -210,11 +217,11 @@ fn close(call: &Call<'_>) -> Answer {
     if !call.is_administrator() && info.user != call.user() {
         return Err(Refusal::not_allowed("User not authorised to access object"));
     }
-    admin::close_connection(call.broker().connections(), &info.name, reason(call))?;
+    info.waker.close(BrokerError::ClosedByOperator(reason(call).to_owned()));
     Ok(Reply::Done)
 }
 
 fn close_of_user(call: &Call<'_>) -> Answer {
-    admin::close_connections(call.broker().connections(), |info| info.user == call.part(0), reason(call));
+    admin::close_connections(call.broker(), ConnectionFilter::OfUser(call.part(0).to_owned()), reason(call))?;
     Ok(Reply::Done)
 }

@@ -1,14 +1,15 @@
 //! `mqtt`: connections, sessions and subscriptions of MQTT clients, and why they were disconnected.
 
 use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::admin::all_nodes::clients::mqtt_disconnects;
 use posthouse_node::admin::mqtt::sessions::{self, Session, Which};
 use posthouse_node::admin::mqtt::{bridges, subscriptions};
-use posthouse_node::clock::now_ms;
 use posthouse_node::queue::mqtt_names;
 use posthouse_node::session::connections::disconnects;
 use serde_json::{Value, json};
 
 use crate::api::messages::contents;
+use crate::cluster::{Reach, sums};
 use crate::http::access::Needs::{Management, Monitoring};
 use crate::http::request::call::{Call, Request};
 use crate::http::response::reply::{Answer, Refusal, Reply};
@@ -20,9 +21,11 @@ use crate::listing::{Row, listed, shown};
 
 pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "mqtt/bridges", Monitoring, bridges)
+        .reach(Reach::Rows)
         .about("Lists bridges to other MQTT brokers, with the state of their links")
         .gives(List),
     Route::new(Get, "mqtt/connections", Management, connections)
+        .reach(Reach::Rows)
         .about("Lists connected MQTT clients with what waits for them")
         .gives(List),
     Route::new(Get, "mqtt/disconnects", Management, disconnects)
@@ -38,11 +41,13 @@ pub(crate) const ROUTES: &[Route] = &[
         .query(CHOSEN)
         .gives(Document),
     Route::new(Get, "mqtt/sessions/:vhost/:client", Management, show)
+        .reach(Reach::Owner)
         .about("Shows a session with its subscriptions, and why its client was disconnected")
         .gives(Object),
     Route::new(Delete, "mqtt/sessions/:vhost/:client", Management, delete)
         .about("Deletes the session of an absent client"),
     Route::new(Get, "mqtt/subscriptions/:vhost", Management, subscriptions)
+        .reach(Reach::Merged(merge_subscriptions))
         .about("Lists subscriptions of MQTT clients")
         .query(&[
             CLIENT,
@@ -100,7 +105,12 @@ fn number(request: &Request, name: &str) -> Result<u64, Refusal> {
 fn bridges(call: &Call<'_>) -> Answer {
     let broker = call.broker();
     let rows = bridges::list(broker.vhosts(), broker.connections());
-    listed(call.request, rows.into_iter().map(|row| json!(row)).collect())
+    listed(call.request, rows.into_iter().map(|row| with_node(call, json!(row))).collect())
+}
+
+fn with_node(call: &Call<'_>, mut row: Value) -> Value {
+    row["node"] = call.broker().settings().node_name.as_str().into();
+    row
 }
 
 fn which(request: &Request) -> Result<Which, Refusal> {
@@ -116,7 +126,7 @@ fn connections(call: &Call<'_>) -> Answer {
     let broker = call.broker();
     let mut rows = sessions::connections(broker.vhosts(), broker.connections());
     rows.retain(|row| call.sees_all() || row.user == call.user());
-    listed(call.request, rows.into_iter().map(|row| json!(row)).collect())
+    listed(call.request, rows.into_iter().map(|row| with_node(call, json!(row))).collect())
 }
 
 fn list(call: &Call<'_>) -> Answer {
@@ -149,6 +159,14 @@ fn subscriptions(call: &Call<'_>) -> Answer {
     Ok(Reply::Json(json!(rows.unwrap_or_default())))
 }
 
+/// Every node has the subscriptions of persistent sessions, and those of its own other sessions.
+fn merge_subscriptions(call: &Call<'_>, own: Value, others: Vec<Value>) -> Answer {
+    let mut rows = sums::sorted_rows(own, others, &["queue", "filter"]);
+    rows.dedup();
+    rows.truncate(contents::number(call, "count", SUBSCRIPTIONS)?.min(SUBSCRIPTIONS_MAX) as usize);
+    Ok(Reply::Json(rows.into()))
+}
+
 fn show(call: &Call<'_>) -> Answer {
     let vhost = call.vhost()?;
     let session = sessions::show(call.broker(), vhost.name(), call.part(1))?;
@@ -170,10 +188,9 @@ fn delete(call: &Call<'_>) -> Answer {
 fn disconnects(call: &Call<'_>) -> Answer {
     let wanted = call.request.query("client").unwrap_or_default();
     let is_any = !call.request.is_set("unexpected");
-    let mut all = call.broker().connections().disconnects().list(now_ms());
+    let mut all = mqtt_disconnects(call.broker(), wanted);
     all.retain(|gone| {
-        gone.client_id.contains(wanted)
-            && (is_any || gone.reason != disconnects::CLEAN_DISCONNECT)
+        (is_any || gone.reason != disconnects::CLEAN_DISCONNECT)
             && (call.sees_all() || gone.user == call.user())
     });
     listed(call.request, all.into_iter().map(|row| json!(row)).collect())

@@ -15,6 +15,7 @@ use posthouse_node::vhost::VirtualHost;
 use serde_json::{Map, Value, json};
 
 use crate::api::{flag, text};
+use crate::cluster::{Reach, sums};
 use crate::http::access::Needs::{Administrator, Management};
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Refusal, Reply};
@@ -26,9 +27,11 @@ use crate::listing::listed;
 
 pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "queues/:vhost/:queue/messages", Management, list)
+        .reach(Reach::Owner)
         .about("Shows the messages of a queue without changing them")
         .query(QUEUED),
     Route::new(Get, "queues/:vhost/:queue/unacknowledged", Management, list_unacknowledged)
+        .reach(Reach::Owner)
         .about("Shows messages that were delivered and not acknowledged, who has them and since when")
         .query(SHOWN),
     Route::new(Use, "queues/:vhost/:queue/messages/move", Management, |call| step(call, Verb::Move))
@@ -44,9 +47,11 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Removes messages")
         .exact_body(&[ID, COUNT, RATE, FILTERS, DRY_RUN, PROGRESS]),
     Route::new(Get, "dead-letters", Management, list_dead_letters)
+        .reach(Reach::Merged(merge_dead_letters))
         .about("Lists queues with dead letters among their first 100 messages, and their reasons")
         .gives(List),
     Route::new(Get, "dead-letters/:vhost", Management, list_dead_letters)
+        .reach(Reach::Merged(merge_dead_letters))
         .about("Lists such queues of a virtual host")
         .gives(List),
     Route::new(Get, "scheduled/:vhost", Management, list_scheduled)
@@ -308,6 +313,10 @@ fn list_dead_letters(call: &Call<'_>) -> Answer {
         }
     }
     listed(call.request, rows)
+}
+
+fn merge_dead_letters(call: &Call<'_>, own: Value, others: Vec<Value>) -> Answer {
+    listed(call.request, sums::sorted_rows(own, others, &["vhost", "name"]))
 }
 
 /// Returns whether a message was dead-lettered by another queue. A message that has returned to its queue, by redrive

@@ -1,5 +1,6 @@
 //! Browsing, publishing, getting, moving, exporting and tailing messages.
 
+pub(super) mod cluster_tails;
 pub(super) mod contents;
 pub(super) mod files;
 pub(super) mod programs;

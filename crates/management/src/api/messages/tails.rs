@@ -5,6 +5,7 @@ use posthouse_node::admin::messages::tailing::{
     BODY_BYTES, BODY_BYTES_MAX, RATE, RATE_MAX, Request, Tailing,
 };
 
+use super::cluster_tails::RemoteTails;
 use super::contents::{FILTER, filters, number};
 use crate::api::live;
 use crate::http::access::Needs::Management;
@@ -41,12 +42,13 @@ const EVERYTHING: &str = "#";
 /// A tail of messages, which lasts as long as the user may read them.
 struct Messages<F> {
     tailing: Tailing,
+    remote: Option<RemoteTails>,
     check: F,
 }
 
 impl<F: FnMut() -> Result<(), BrokerError> + Send> Source for Messages<F> {
     fn write(&mut self, stream: &mut Events) {
-        let passed = self.tailing.take();
+        let passed = self.tailing.take_with(self.remote.as_mut().map(RemoteTails::take).unwrap_or_default());
         for message in &passed.messages {
             stream.write(None, &serde_json::to_value(message).unwrap_or_default());
         }
@@ -87,9 +89,13 @@ fn tail_exchange(call: &Call<'_>) -> Answer {
     let mut client = call.client(&vhost)?;
     // A user who could bind a queue to the exchange would see the same.
     client.check_route(Permission::Read, &exchange, &pattern)?;
-    let tailing = Tailing::of_exchange(&vhost, &exchange, &pattern, request(call)?)?;
+    let (broker, request) = (call.broker(), request(call)?);
+    let tailing = Tailing::of_exchange(&vhost, &exchange, &pattern, request.clone())?;
+    let remote = broker
+        .is_in_cluster()
+        .then(|| RemoteTails::begin(broker, vhost.name(), &exchange, &pattern, request));
     let check = move || client.check_route(Permission::Read, &exchange, &pattern);
-    live(call, Messages { tailing, check })
+    live(call, Messages { tailing, remote, check })
 }
 
 fn tail_queue(call: &Call<'_>) -> Answer {
@@ -98,5 +104,8 @@ fn tail_queue(call: &Call<'_>) -> Answer {
     let mut client = call.client(&vhost)?;
     let mut check = move || client.check_access(Permission::Read, ResourceKind::Queue, &name);
     check()?;
-    live(call, Messages { tailing: Tailing::of_queue(call.broker(), &queue, request(call)?)?, check })
+    live(
+        call,
+        Messages { tailing: Tailing::of_queue(call.broker(), &queue, request(call)?)?, remote: None, check },
+    )
 }

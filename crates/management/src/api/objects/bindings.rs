@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::api::{name, table, text, wait_until_persisted};
+use crate::cluster::Reach;
 use crate::http::access::Needs::Management;
 use crate::http::request::call::{Call, decode};
 use crate::http::response::reply::{Answer, Refusal, Reply};
@@ -57,6 +58,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Lists the bindings that lead to an exchange")
         .gives(List),
     Route::new(Get, "queues/:vhost/:queue/bindings", Management, list_into_queue)
+        .reach(Reach::Owner)
         .about("Lists the bindings of a queue")
         .gives(List),
 ];

@@ -13,6 +13,7 @@ use posthouse_queue::topology::ExchangeRecord;
 use serde_json::{Map, Value, json};
 
 use crate::api::{flag, name, table, text, wait_until_persisted};
+use crate::cluster::{Reach, sums};
 use crate::http::access::Needs::Management;
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Refusal, Reply};
@@ -25,11 +26,16 @@ use crate::measures::{ROUTING, put};
 use crate::series::{Series, Wanted};
 
 pub(crate) const ROUTES: &[Route] = &[
-    Route::new(Get, "exchanges", Management, list).about("Lists exchanges").gives(List),
+    Route::new(Get, "exchanges", Management, list)
+        .reach(Reach::Merged(merge))
+        .about("Lists exchanges")
+        .gives(List),
     Route::new(Get, "exchanges/:vhost", Management, list)
+        .reach(Reach::Merged(merge))
         .about("Lists the exchanges of a virtual host")
         .gives(List),
     Route::new(Get, "exchanges/:vhost/:exchange", Management, show)
+        .reach(Reach::Merged(merge))
         .about("Shows an exchange")
         .with_series()
         .gives(Object),
@@ -71,9 +77,14 @@ fn list(call: &Call<'_>) -> Answer {
     let mut rows = Vec::new();
     for vhost in call.vhosts()? {
         let stats = sample.vhost(vhost.name());
+        // Another node needs only the statistics.
+        let is_needed = |row: &&ExchangeRow| {
+            !call.request.is_from_peer || stats.is_some_and(|stats| stats.exchange(&row.name).is_some())
+        };
         rows.extend(
             listings::exchanges(call.broker().vhosts(), vhost.name())?
                 .iter()
+                .filter(is_needed)
                 .map(|row| value(row, stats, None)),
         );
     }
@@ -89,6 +100,10 @@ fn show(call: &Call<'_>) -> Answer {
     value["incoming"] = json!([]);
     value["outgoing"] = json!([]);
     shown(call.request, value)
+}
+
+fn merge(call: &Call<'_>, own: Value, others: Vec<Value>) -> Answer {
+    sums::add_objects(call, own, others, |all, more| sums::add_fields(all, more, &["message_stats"]))
 }
 
 fn exists(call: &Call<'_>) -> Result<bool, Refusal> {

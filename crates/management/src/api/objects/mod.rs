@@ -1,6 +1,7 @@
 //! Objects of virtual hosts: queues, exchanges, bindings, policies and parameters.
 
 pub(super) mod bindings;
+pub(super) mod cluster_queues;
 pub(super) mod definitions;
 pub(super) mod exchanges;
 pub(super) mod members;

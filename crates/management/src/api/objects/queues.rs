@@ -1,6 +1,5 @@
 //! `queues`. Lists are filtered and sorted by the latest sample; the rows that are shown are read from their queues.
 
-use std::collections::HashMap;
 use std::iter::once;
 use std::sync::Arc;
 
@@ -9,7 +8,6 @@ use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::admin::AdminError;
 use posthouse_node::admin::cluster::{QueueReplicas, replicas_of};
-use posthouse_node::admin::descriptions::DescribeQueues;
 use posthouse_node::admin::listings::{self, QueueRow};
 use posthouse_node::admin::queues::effective;
 use posthouse_node::admin::queues::pause;
@@ -20,15 +18,18 @@ use posthouse_node::monitoring::statistics::counts::Counts;
 use posthouse_node::monitoring::statistics::history::History;
 use posthouse_node::monitoring::statistics::{QueueStats, Sample};
 use posthouse_node::queue::handle::{QueueDefinition, QueueHandle};
+use posthouse_node::queue::mqtt_names;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::ConnectionInfo;
 use posthouse_node::vhost::all::VirtualHosts;
 use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
 
+use super::cluster_queues;
 use crate::api::clients::channels;
 use crate::api::status::problems;
 use crate::api::{flag, name, table, wait_until_persisted};
+use crate::cluster::Reach;
 use crate::http::access::Needs::{Administrator, Management};
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Refusal, Reply};
@@ -51,6 +52,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .query(LISTED)
         .gives(List),
     Route::new(Get, "queues/:vhost/:queue", Management, show)
+        .reach(Reach::Merged(cluster_queues::merge))
         .about("Shows a queue and its consumers")
         .with_series()
         .gives(Object),
@@ -91,7 +93,7 @@ const LISTED: &[Field] = &[
 
 /// Which fields of queues are shown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Detail {
+pub(super) enum Detail {
     /// All fields.
     Full,
     /// The definition and message counts.
@@ -101,31 +103,52 @@ enum Detail {
 }
 
 /// The queues of a list.
-struct Queues {
-    broker: Arc<Broker>,
+pub(super) struct Queues {
+    pub(super) broker: Arc<Broker>,
     sample: Arc<Sample>,
     /// Each queue's virtual host and position in the sample.
     places: Vec<(u32, u32)>,
     /// Used to look up the owners of exclusive queues.
     connections: Vec<Arc<ConnectionInfo>>,
-    detail: Detail,
-    /// Rows of remote queues as their nodes reported them, by position.
-    elsewhere: HashMap<usize, Value>,
+    pub(super) detail: Detail,
 }
 
 /// Time without activity after which a queue is idle.
 const IDLE_MS: u64 = 5_000;
 
-/// Maximum number of queues in one request to another node.
-const ASKED_MAX: usize = 1_000;
-
 impl Queues {
-    fn stats(&self, place: usize) -> &QueueStats {
+    /// Lists the queues of these virtual hosts, by virtual host and name.
+    pub(super) fn select(
+        broker: &Arc<Broker>,
+        vhosts: &[String],
+        only: Option<Selection>,
+        detail: Detail,
+    ) -> Self {
+        let (sample, mut places) = (broker.statistics().with_all_queues(broker), Vec::new());
+        for (vhost, stats) in sample.vhosts.iter().enumerate() {
+            if vhosts.iter().any(|wanted| wanted == stats.vhost.name().as_str()) {
+                let queues = (0..).zip(stats.queues.iter());
+                let queues = queues.filter(|(_, queue)| only.is_none_or(|only| only(queue)));
+                places.extend(queues.map(|(place, _)| (vhost as u32, place)));
+            }
+        }
+        Self { broker: broker.clone(), sample, places, connections: broker.connections().list(), detail }
+    }
+
+    pub(super) fn place_of(&self, vhost: &str, name: &str) -> Option<usize> {
+        let found = self.places.binary_search_by_key(&(vhost, name), |&(vhost, queue)| {
+            let definition = &self.sample.vhosts[vhost as usize].queues[queue as usize].queue.definition;
+            (definition.vhost.as_str(), definition.name.as_str())
+        });
+        found.ok()
+    }
+
+    pub(super) fn stats(&self, place: usize) -> &QueueStats {
         let (vhost, queue) = self.places[place];
         &self.sample.vhosts[vhost as usize].queues[queue as usize]
     }
 
-    fn definition(&self, place: usize) -> &QueueDefinition {
+    pub(super) fn definition(&self, place: usize) -> &QueueDefinition {
         &self.stats(place).queue.definition
     }
 
@@ -176,37 +199,13 @@ impl Objects for Queues {
         }
     }
 
-    fn prepare(&mut self, places: &[usize]) {
-        if self.broker.nodes().names.is_empty() {
-            return;
-        }
-        let mut by_node: HashMap<Name, Vec<usize>> = HashMap::new();
-        for &place in places {
-            let home = home_of(self.broker.vhosts(), &self.stats(place).queue);
-            home.into_iter().for_each(|home| by_node.entry(home).or_default().push(place));
-        }
-        for (node, places) in by_node {
-            for places in places.chunks(ASKED_MAX) {
-                let name = |place: &usize| {
-                    let definition = self.definition(*place);
-                    (definition.vhost.to_string(), definition.name.to_string())
-                };
-                let queues = places.iter().map(name).collect();
-                let about = DescribeQueues { queues, defined_only: self.detail == Detail::Definition };
-                let Ok(rows) = self.broker.call(&node, &about).wait() else { break };
-                let known = places.iter().copied().zip(rows).filter(|(_, row)| row.is_object());
-                self.elsewhere.extend(known);
-            }
-        }
-    }
-
     fn take(&mut self, place: usize) -> Value {
-        self.elsewhere.remove(&place).unwrap_or_else(|| self.value(place))
+        self.value(place)
     }
 }
 
 /// Returns the other node that a queue belongs to, if any.
-fn home_of(vhosts: &VirtualHosts, queue: &QueueHandle) -> Option<Name> {
+pub(super) fn home_of(vhosts: &VirtualHosts, queue: &QueueHandle) -> Option<Name> {
     vhosts.get(&queue.definition.vhost).ok()?.home_elsewhere(queue.id)
 }
 
@@ -234,7 +233,7 @@ fn value(
     let home = home_of(broker.vhosts(), &stats.queue);
     let node = home.as_deref().unwrap_or(&broker.settings().node_name);
     let mut fields = definition(node, &row);
-    if row.kind != QueueKind::Classic.name() {
+    if row.kind != QueueKind::Classic.name() || stats.queue.definition.group.is_some() {
         let QueueReplicas { leader, members, online, .. } = replicas_of(broker, &stats.queue);
         let replicas = [("leader", json!(leader)), ("members", json!(members)), ("online", json!(online))];
         fields.extend(replicas.map(|(field, nodes)| (field.to_owned(), nodes)));
@@ -243,9 +242,17 @@ fn value(
         let limit = stats.queue.lock().machine.settings().delivery_limit().filter(|limit| *limit < u64::MAX);
         fields.insert("delivery_limit".to_owned(), limit.into());
     }
-    if home.is_some() {
+    if home.is_some() || broker.minority_of(&stats.queue).is_some() {
         // A reachable node would have supplied this row itself.
         fields.insert("state".to_owned(), "down".into());
+    }
+    if detail != Detail::Definition {
+        let buffered = if stats.queue.is_proxy { row.messages } else { 0 };
+        fields.insert("messages_buffered".to_owned(), buffered.into());
+    }
+    if stats.queue.is_proxy || broker.lacks_replica(&stats.queue) {
+        // Zeros would say that it is empty.
+        return fields.into();
     }
     if detail == Detail::Full {
         let messages = stats.messages();
@@ -328,11 +335,11 @@ fn none_if_empty(text: &str) -> Option<&str> {
 }
 
 /// Selects queues by their statistics.
-type Selection = fn(&QueueStats) -> bool;
+pub(super) type Selection = fn(&QueueStats) -> bool;
 
 /// Parses the `only` filter; `None` selects all queues.
-fn only(call: &Call<'_>) -> Result<Option<Selection>, Refusal> {
-    Ok(Some(match call.request.query("only") {
+pub(super) fn only(given: Option<&str>) -> Result<Option<Selection>, Refusal> {
+    Ok(Some(match given {
         None | Some("") => return Ok(None),
         Some("not_empty") => |stats| stats.counts().messages() > 0,
         Some("growing") => |stats| problems::growth(stats).is_some(),
@@ -347,34 +354,17 @@ fn only(call: &Call<'_>) -> Result<Option<Selection>, Refusal> {
 }
 
 fn list(call: &Call<'_>) -> Answer {
-    let wanted = call.vhosts()?;
+    let vhosts = Vec::from_iter(call.vhosts()?.iter().map(|vhost| vhost.name().to_string()));
     let detail = match (call.request.is_set("disable_stats"), call.request.is_set("enable_queue_totals")) {
         (false, _) => Detail::Full,
         (true, true) => Detail::Totals,
         (true, false) => Detail::Definition,
     };
-    let only = only(call)?;
-    let sample = call.broker().statistics().with_all_queues(call.broker());
-    let connections = call.broker().connections().list();
-    let mut places = Vec::new();
-    for (vhost, stats) in sample.vhosts.iter().enumerate() {
-        if wanted.iter().any(|wanted| wanted.name() == stats.vhost.name()) {
-            let queues = (0..).zip(stats.queues.iter());
-            let queues = queues.filter(|(_, queue)| only.is_none_or(|only| only(queue)));
-            places.extend(queues.map(|(place, _)| (vhost as u32, place)));
-        }
+    let only = only(call.request.query("only"))?;
+    match call.broker().is_in_cluster() {
+        true => cluster_queues::list(call, vhosts, only, detail),
+        false => listed_objects(call.request, Queues::select(call.broker(), &vhosts, only, detail)),
     }
-    listed_objects(
-        call.request,
-        Queues {
-            broker: call.broker().clone(),
-            sample,
-            places,
-            connections,
-            detail,
-            elsewhere: HashMap::new(),
-        },
-    )
 }
 
 fn show(call: &Call<'_>) -> Answer {
@@ -389,16 +379,12 @@ fn show(call: &Call<'_>) -> Answer {
         None => Vec::new(),
     };
     let series = Wanted::of(call.request)?;
-    let there = home_of(call.broker().vhosts(), &queue).and_then(|home| {
-        let queues = vec![(vhost.name().to_string(), call.part(1).to_owned())];
-        let answer =
-            call.broker().call(&home, &DescribeQueues { queues, defined_only: false }).wait().ok()?;
-        answer.first().filter(|row| row.is_object()).cloned()
-    });
-    let here = || value(call.broker(), &stats, &connections, Detail::Full, series);
-    let mut value = there.unwrap_or_else(here);
+    let mut value = value(call.broker(), &stats, &connections, Detail::Full, series);
     value["settings"] = serde_json::to_value(effective::settings(&vhost, &queue)).unwrap_or_default();
-    value["consumer_details"] = channels::consumers(call, &[queue])?.into();
+    // Consumers that may be on several nodes are added to the merged answer.
+    if !call.broker().is_in_cluster() || mqtt_names::is_own(call.part(1)) {
+        value["consumer_details"] = channels::consumers(call, &[queue])?.into();
+    }
     // RabbitMQ counts by exchange and channel only in its detailed mode.
     value["incoming"] = json!([]);
     value["deliveries"] = json!([]);

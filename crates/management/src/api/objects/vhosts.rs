@@ -5,10 +5,13 @@ use std::iter::once;
 use posthouse_model::limits::VhostLimits;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::admin;
+use posthouse_node::admin::all_nodes::silent_nodes;
 use posthouse_node::monitoring::statistics::Sample;
 use serde_json::{Map, Value, json};
 
 use crate::api::status::overview::{lengths, message_stats};
+use crate::cluster::Reach;
+use crate::cluster::sums::{self, Operator};
 use crate::http::access::Needs::{Administrator, Management};
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Refusal, Reply};
@@ -21,8 +24,12 @@ use crate::measures::{self, TRAFFIC};
 use crate::series::Wanted;
 
 pub(crate) const ROUTES: &[Route] = &[
-    Route::new(Get, "vhosts", Management, list).about("Lists virtual hosts with their totals").gives(List),
+    Route::new(Get, "vhosts", Management, list)
+        .reach(Reach::Merged(merge))
+        .about("Lists virtual hosts with their totals")
+        .gives(List),
     Route::new(Get, "vhosts/:vhost", Management, show)
+        .reach(Reach::Merged(merge))
         .about("Shows a virtual host")
         .with_series()
         .gives(Object),
@@ -99,6 +106,22 @@ fn show(call: &Call<'_>) -> Answer {
     shown(call.request, value(call, &sample, call.part(0), Wanted::of(call.request)?)?)
 }
 
+fn merge(call: &Call<'_>, mut own: Value, others: Vec<Value>) -> Answer {
+    let rows = match &mut own {
+        Value::Array(rows) => rows.as_mut_slice(),
+        one => std::slice::from_mut(one),
+    };
+    for node in silent_nodes() {
+        let state = if node.is_down { "nodedown" } else { "running" };
+        rows.iter_mut().for_each(|row| row["cluster_state"][node.name.as_str()] = state.into());
+    }
+    sums::add_objects(call, own, others, |all, more| {
+        // All numbers of a virtual host are statistics.
+        sums::combine(all, more, Operator::Sum);
+        all["tracing"] = (all["tracing"] == true || more["tracing"] == true).into();
+    })
+}
+
 fn put(call: &Call<'_>) -> Answer {
     let (broker, name, mut body) = (call.broker(), call.part(0), call.body()?);
     let tracing = body.remove("tracing").filter(|tracing| !tracing.is_null());
@@ -121,7 +144,7 @@ fn put(call: &Call<'_>) -> Answer {
         admin::update_vhost_metadata(broker.vhosts(), broker.store(), name, &metadata)?;
     }
     if let Some(on) = tracing {
-        admin::set_tracing(broker.vhosts(), name, on)?;
+        admin::set_tracing(broker, name, on)?;
     }
     Ok(if is_new { Reply::Created(None) } else { Reply::Done })
 }

@@ -1,9 +1,10 @@
 //! The stream of the broker's events.
 
 use posthouse_node::admin::listings::table_value;
-use posthouse_node::monitoring::events::latest::Watcher;
-use serde_json::json;
+use posthouse_node::monitoring::events::latest::{Event, Watcher};
+use serde_json::{Value, json};
 
+use super::cluster_events::{ClusterEvents, ReadEvents};
 use crate::api::live;
 use crate::http::access::Needs::{self, Monitoring};
 use crate::http::request::call::Call;
@@ -17,7 +18,7 @@ pub(crate) const ROUTES: &[Route] = &[Route::new(Get, "events", Monitoring, watc
     .about("Streams events of the broker as they occur, and before them the latest ones")
     .query(&[
         Field::text("name", "Only events whose name matches, such as queue.*"),
-        Field::number("after", "Begins after the event with this id, or with 0 at the oldest that is known"),
+        Field::text("after", "Begins after the event with this id, or with 0 at the oldest that is known"),
     ])
     .gives(EVENTS)];
 
@@ -25,20 +26,14 @@ pub(crate) const ROUTES: &[Route] = &[Route::new(Get, "events", Monitoring, watc
 const LAST_ID: &str = "last-event-id";
 
 /// A stream of broker events, which lasts as long as the user may see everything.
-struct BrokerEvents<F> {
-    watcher: Watcher,
+struct BrokerEvents<W, F> {
+    write: W,
     check: F,
 }
 
-impl<F: FnMut() -> bool + Send> Source for BrokerEvents<F> {
+impl<W: FnMut(&mut Events) + Send, F: FnMut() -> bool + Send> Source for BrokerEvents<W, F> {
     fn write(&mut self, stream: &mut Events) {
-        let seen = self.watcher.take();
-        stream.write_dropped(seen.dropped);
-        for (number, event) in &seen.events {
-            let fields = table_value(&event.headers);
-            let data = json!({"event": event.key, "at": event.at_ms, "fields": fields});
-            stream.write_numbered(*number, &data);
-        }
+        (self.write)(stream);
     }
 
     fn end(&mut self) -> Option<String> {
@@ -46,14 +41,29 @@ impl<F: FnMut() -> bool + Send> Source for BrokerEvents<F> {
     }
 }
 
+pub(super) fn event_value(event: &Event) -> Value {
+    json!({"event": event.key, "at": event.at_ms, "fields": table_value(&event.headers)})
+}
+
 fn watch(call: &Call<'_>) -> Answer {
     let last_id = call.request.headers.get(LAST_ID).and_then(|id| id.to_str().ok());
-    let after = last_id.or(call.request.query("after")).map(str::parse).transpose();
-    let after = after.map_err(|_| Refusal::bad_request("expected after to be the id of an event"))?;
+    let after = last_id.or(call.request.query("after"));
+    let invalid = || Refusal::bad_request("expected after to be the id of an event");
     let pattern = call.request.query("name").unwrap_or("#");
-    let watcher = Watcher::new(call.broker().events().latest(), pattern, after);
     let (authorities, user) = (call.broker().authorities().clone(), call.user().to_owned());
     let check =
         move || authorities.identity(&user).is_some_and(|user| Needs::Monitoring.check(&user).is_ok());
-    live(call, BrokerEvents { watcher, check })
+    if call.broker().is_in_cluster() {
+        let mut all =
+            ClusterEvents::begin(call.broker(), ReadEvents::after(after, pattern).ok_or_else(invalid)?);
+        return live(call, BrokerEvents { write: move |stream: &mut Events| all.write(stream), check });
+    }
+    let after = after.map(str::parse).transpose().map_err(|_| invalid())?;
+    let mut watcher = Watcher::new(call.broker().events().latest(), pattern, after);
+    let write = move |stream: &mut Events| {
+        let seen = watcher.take();
+        stream.write_dropped(seen.dropped);
+        seen.events.iter().for_each(|(number, event)| stream.write_with_id(number, &event_value(event)));
+    };
+    live(call, BrokerEvents { write, check })
 }

@@ -4,13 +4,17 @@ use std::iter::once;
 use std::sync::Arc;
 
 use posthouse_auth::mechanism;
+use posthouse_node::admin::all_nodes::Inquiry;
 use posthouse_node::admin::descriptions::{DescribeNode, DescribeQueues};
 use posthouse_node::monitoring::statistics::Sample;
 use posthouse_node::monitoring::statistics::counts::RATE_MS;
 use serde_json::{Map, Value, json};
 
+use super::cluster_events::ReadEvents;
 use super::overview::{contexts, exchange_types};
+use crate::api::objects::cluster_queues::IndexQueues;
 use crate::api::objects::queues;
+use crate::cluster::{self, Reach, is_other_node, named_node};
 use crate::http::access::Needs::{Administrator, Monitoring};
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Refusal, Reply};
@@ -27,16 +31,24 @@ use crate::shared::Shared;
 pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "nodes", Monitoring, list).about("Lists the nodes with their resources").gives(List),
     Route::new(Get, "nodes/:node", Monitoring, show)
+        .reach(Reach::Node)
         .about("Shows a node and its resources")
         .query(&[Field::flag("memory", "Adds what takes memory")])
         .with_series()
         .gives(Object),
-    Route::new(Get, "nodes/:node/memory", Monitoring, show_memory).about("Shows what takes memory on a node"),
+    Route::new(Get, "nodes/:node/memory", Monitoring, show_memory)
+        .reach(Reach::Node)
+        .about("Shows what takes memory on a node"),
     Route::new(Get, "nodes/:node/memory/relative", Monitoring, show_relative_memory)
+        .reach(Reach::Node)
         .about("The same in percent"),
     Route::new(Get, "logs", Monitoring, show_log)
+        .reach(Reach::Node)
         .about("Shows the last lines of the log")
-        .query(&[Field::number("count", "How many: 200 unless given")]),
+        .query(&[
+            Field::number("count", "How many: 200 unless given"),
+            Field::text("node", "Of this node of the cluster"),
+        ]),
     Route::new(Post, "rebalance/queues", Administrator, rebalance)
         .about("Spreads the leaders of quorum queues and streams over the nodes now"),
 ];
@@ -104,6 +116,9 @@ fn other_node(name: &str, said: Option<Value>) -> Value {
 
 /// Answers other nodes' requests for data to display.
 pub(crate) fn serve_commands(shared: &Arc<Shared>) {
+    cluster::serve_commands(shared);
+    shared.broker.serve_command(|broker, command: IndexQueues| Ok(command.run(broker)));
+    shared.broker.serve_command(|broker, command: ReadEvents| Ok(command.run(broker)));
     let own = shared.clone();
     shared
         .broker
@@ -114,9 +129,11 @@ pub(crate) fn serve_commands(shared: &Arc<Shared>) {
 }
 
 fn show(call: &Call<'_>) -> Answer {
-    let mut others = call.broker().other_nodes().into_iter();
-    if let Some((name, said)) = others.find(|(name, _)| **name == *call.part(0)) {
-        return shown(call.request, other_node(&name, said));
+    if is_other_node(call) {
+        // It is down, or its version runs no handlers for other nodes.
+        let mut inquiry = Inquiry::new(call.broker());
+        inquiry.ask(call.part(0), &DescribeNode);
+        return shown(call.request, other_node(call.part(0), inquiry.answers().pop().map(|(_, said)| said)));
     }
     check_name(call)?;
     let sample = call.broker().statistics().latest(call.broker());
@@ -143,15 +160,19 @@ fn show_relative_memory(call: &Call<'_>) -> Answer {
 }
 
 fn show_log(call: &Call<'_>) -> Answer {
+    check_name(call)?;
     let count = call.request.query("count").map_or(Ok(LOG_LINES), str::parse);
     let count = count.map_err(|_| Refusal::bad_request("expected count to be a number"))?;
     Ok(Reply::Json(call.shared.facts.log.lines(count).into()))
 }
 
-/// Refuses any other node's name: the requested data is available only locally.
+/// Refuses any other node's name: that node would have answered the call itself.
 pub(crate) fn check_name(call: &Call<'_>) -> Result<(), Refusal> {
-    match call.part(0) == call.broker().settings().node_name {
+    match named_node(call) == call.broker().settings().node_name {
         true => Ok(()),
+        false if is_other_node(call) => {
+            Err(Refusal::unavailable(format!("node '{}' does not answer", named_node(call))))
+        }
         false => Err(Refusal::not_found()),
     }
 }

@@ -5,15 +5,19 @@ use std::sync::atomic::Ordering;
 
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_node::admin;
+use posthouse_node::admin::all_nodes::silent_nodes;
 use posthouse_node::broker::Broker;
 use posthouse_node::monitoring::statistics::VhostStats;
 use posthouse_node::monitoring::statistics::counts::Counts;
 use posthouse_node::monitoring::statistics::delay::Delay;
 use posthouse_node::monitoring::statistics::history::History;
+use posthouse_node::queue::mqtt_names;
 use posthouse_node::vhost::activity::ActivityCounts;
 use serde_json::{Map, Value, json};
 
 use crate::api::text;
+use crate::cluster::Reach;
+use crate::cluster::sums::{self, Operator};
 use crate::http::access::Needs::{Administrator, Management, Nothing};
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};
@@ -31,6 +35,7 @@ const CLUSTER_TAGS: &str = "cluster_tags";
 
 pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "overview", Management, overview)
+        .reach(Reach::Merged(merge))
         .about("Shows totals, rates and listeners")
         .with_series()
         .gives(Object),
@@ -78,6 +83,7 @@ fn overview(call: &Call<'_>) -> Answer {
         "is_op_policy_updating_enabled": true,
         "require_definition_json_extension": false,
         "statistics_db_event_queue": 0,
+        "silent_nodes": [],
         "message_stats": message_stats(&messages, &activity, series),
         "queue_totals": lengths(&messages, series),
         "delay": longest_delay(&delays, series),
@@ -90,6 +96,19 @@ fn overview(call: &Call<'_>) -> Answer {
         overview["contexts"] = contexts(call.shared);
     }
     shown(call.request, overview)
+}
+
+fn merge(call: &Call<'_>, mut all: Value, mut others: Vec<Value>) -> Answer {
+    for more in &others {
+        sums::add_fields(&mut all, more, &["message_stats", "queue_totals", "churn_rates", "object_totals"]);
+        sums::combine(&mut all["delay"], &more["delay"], Operator::Max);
+    }
+    for field in ["listeners", "contexts"].into_iter().filter(|_| call.sees_all()) {
+        let lists = others.iter_mut().map(|more| more[field].take()).collect();
+        all[field] = sums::sorted_rows(all[field].take(), lists, &["node"]).into();
+    }
+    all["silent_nodes"] = silent_nodes().iter().map(|node| node.name.as_str()).collect();
+    shown(call.request, all)
 }
 
 /// Sums the `message_stats` of the given virtual hosts.
@@ -129,11 +148,24 @@ fn object_totals(call: &Call<'_>, seen: &[&VhostStats]) -> Value {
     let own = connections.iter().filter(|info| call.sees_all() || info.user == call.user());
     let channels = own.clone().map(|info| u64::from(info.channels.load(Ordering::Relaxed)));
     let exchanges = seen.iter().map(|stats| stats.vhost.with_topology(|topology| topology.exchange_count()));
+    let (exchanges, queues): (usize, usize) = match call.request.is_from_peer {
+        // The other node counts the objects that all nodes know.
+        true => {
+            let queues = seen.iter().flat_map(|stats| stats.queues.iter());
+            (
+                0,
+                queues
+                    .filter(|stats| stats.is_led_here && mqtt_names::is_own(&stats.queue.definition.name))
+                    .count(),
+            )
+        }
+        false => (exchanges.sum(), seen.iter().map(|stats| stats.vhost.queue_count()).sum()),
+    };
     json!({
         "connections": own.clone().count(),
         "channels": channels.sum::<u64>(),
-        "exchanges": exchanges.sum::<usize>(),
-        "queues": seen.iter().map(|stats| stats.vhost.queue_count()).sum::<usize>(),
+        "exchanges": exchanges,
+        "queues": queues,
         "consumers": seen.iter().map(|stats| stats.consumers).sum::<usize>(),
     })
 }

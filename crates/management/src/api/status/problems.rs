@@ -14,8 +14,10 @@ use posthouse_node::session::connections::ConnectionState;
 use posthouse_node::vhost::activity::Counted;
 use serde_json::{Value, json};
 
+use super::cluster_problems;
 use crate::api::clients::connections;
 use crate::api::messages::contents::is_dead_letter;
+use crate::cluster::{Form, Reach};
 use crate::http::access::Needs::Management;
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};
@@ -23,10 +25,11 @@ use crate::http::route::Route;
 use crate::http::route::Verb::Get;
 
 pub(crate) const ROUTES: &[Route] = &[Route::new(Get, "problems", Management, list)
+    .reach(Reach::Merged(cluster_problems::merge))
     .about("Lists what an operator should look at first, in the order of importance")];
 
 /// Maximum number of queues or exchanges listed per problem.
-const NAMED: usize = 5;
+pub(super) const NAMED: usize = 5;
 /// Maximum number of queues without consumers whose first message is examined to recognise dead-letter queues.
 const EXAMINED: usize = 20;
 /// Period over which messages are counted.
@@ -45,8 +48,16 @@ fn list(call: &Call<'_>) -> Answer {
     problems.extend(bridges(call));
     problems.extend(queues(call, &sample));
     let seen = sample.vhosts.iter().filter(|stats| call.sees(stats.vhost.name()));
-    problems.extend(seen.filter_map(unroutable));
+    // An exchange may be among the first only in the sum of all nodes.
+    let named = if call.request.form == Form::Whole { usize::MAX } else { NAMED };
+    problems.extend(seen.filter_map(|stats| unroutable(stats, named)));
+    if call.broker().is_in_cluster() {
+        problems.extend(cluster_problems::of_this_node(call, &sample));
+    }
     problems.extend(certificate(call));
+    if call.broker().is_in_cluster() {
+        cluster_problems::name_node(call, &mut problems);
+    }
     Ok(Reply::Json(problems.into()))
 }
 
@@ -154,7 +165,7 @@ fn has_dead_letters(call: &Call<'_>, stats: &QueueStats) -> bool {
 }
 
 /// Reports the unroutable messages of the last minute, excluding MQTT, and the exchanges they were published to.
-fn unroutable(stats: &VhostStats) -> Option<Value> {
+fn unroutable(stats: &VhostStats, named: usize) -> Option<Value> {
     let lost = |what| stats.activity.growth(WHILE_MS, |counts| counts.of(what));
     let returned = lost(Counted::Returned);
     let dropped = lost(Counted::Dropped).saturating_sub(lost(Counted::Unsubscribed));
@@ -162,7 +173,7 @@ fn unroutable(stats: &VhostStats) -> Option<Value> {
         stats.exchanges().map(|(name, of)| (of.growth(WHILE_MS, |counts| counts.unroutable), name));
     let mut exchanges: Vec<(u64, &str)> = by_exchange.filter(|(lost, _)| *lost > 0).collect();
     exchanges.sort_by_key(|(lost, _)| std::cmp::Reverse(*lost));
-    let named = exchanges.iter().take(NAMED).map(|(lost, name)| json!({"name": name, "messages": lost}));
+    let named = exchanges.iter().take(named).map(|(lost, name)| json!({"name": name, "messages": lost}));
     let row = json!({
         "problem": "unroutable",
         "vhost": stats.vhost.name().as_str(),

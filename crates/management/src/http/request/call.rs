@@ -16,6 +16,7 @@ use posthouse_node::session::protocol::Protocol;
 use posthouse_node::vhost::VirtualHost;
 use serde_json::{Map, Value};
 
+use crate::cluster::Form;
 use crate::http::response::reply::Refusal;
 use crate::http::route::Route;
 use crate::http::route::field::Field;
@@ -36,6 +37,10 @@ pub(crate) struct Request {
     pub(crate) is_utf8: bool,
     /// The matching route, once it is resolved.
     pub(crate) route: Option<&'static Route>,
+    pub(crate) uri: Uri,
+    pub(crate) form: Form,
+    /// Whether another node of the cluster has the client.
+    pub(crate) is_from_peer: bool,
 }
 
 impl Request {
@@ -58,6 +63,9 @@ impl Request {
             query: query.collect(),
             is_utf8,
             route: None,
+            uri: uri.clone(),
+            form: Form::Final,
+            is_from_peer: false,
         }
     }
 

@@ -45,8 +45,8 @@ impl Events {
     }
 
     /// Writes an event with an id, from which a reconnecting client can resume.
-    pub(crate) fn write_numbered(&mut self, number: u64, data: &Value) {
-        self.0 += &format!("id: {number}\n");
+    pub(crate) fn write_with_id(&mut self, id: impl std::fmt::Display, data: &Value) {
+        self.0 += &format!("id: {id}\n");
         self.write(None, data);
     }
 
@@ -123,7 +123,7 @@ mod tests {
 
     impl Source for Numbers {
         fn write(&mut self, stream: &mut Events) {
-            stream.write_numbered(self.0.into(), &json!(self.0));
+            stream.write_with_id(self.0, &json!(self.0));
             stream.write_dropped(0);
             self.0 += 1;
         }

@@ -82,6 +82,17 @@ impl Refusal {
         Self { status, body: Some(json!({"error": error, "reason": reason})), asks_for_login: false }
     }
 
+    /// Returns the status and the body, for another node.
+    pub(crate) fn into_parts(self) -> (u16, Option<Value>) {
+        (self.status.as_u16(), self.body)
+    }
+
+    /// Repeats the refusal of another node.
+    pub(crate) fn from_parts(status: u16, body: Option<Value>) -> Self {
+        let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
+        Self { status, body, asks_for_login: false }
+    }
+
     /// Reports an unknown path or object.
     pub(crate) fn not_found() -> Self {
         Self::new(StatusCode::NOT_FOUND, "Object Not Found", "Not Found")

@@ -2,6 +2,7 @@
 
 use hyper::Method;
 
+use crate::cluster::Reach;
 use crate::http::access::Needs;
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};
@@ -92,6 +93,8 @@ pub(crate) struct Route {
     pub(crate) about: &'static str,
     pub(crate) body: Body,
     pub(crate) gives: Content,
+    /// `None` if the handler alone answers for the whole cluster, or is about the node that was reached.
+    pub(crate) reach: Option<Reach>,
     query: &'static [Field],
     /// Whether historical samples are available, for charts.
     has_series: bool,
@@ -109,12 +112,20 @@ impl Route {
             Verb::Put | Verb::Post | Verb::Delete => Content::Nothing,
         };
         let body = Body { fields: &[], is_exact: false, is_free: false, is_own: false };
-        Self { verb, path, needs, answer, about: "", query: &[], has_series: false, body, gives }
+        Self { verb, path, needs, answer, about: "", query: &[], has_series: false, body, gives, reach: None }
     }
 
     /// Sets the one-line description.
     pub(crate) const fn about(mut self, about: &'static str) -> Self {
         self.about = about;
+        self
+    }
+
+    /// Lets other nodes of a cluster run the handler.
+    pub(crate) const fn reach(mut self, reach: Reach) -> Self {
+        if posthouse_node::cluster::IS_BUILT {
+            self.reach = Some(reach);
+        }
         self
     }
 
@@ -200,6 +211,12 @@ impl Route {
                 _ => return false,
             }
         }
+    }
+
+    /// Returns the values of the variable parts in a matching path below `/`.
+    pub(crate) fn values_in<'a>(&self, path: &'a [String]) -> Vec<&'a str> {
+        let parts = self.path.split('/').zip(&path[1..]);
+        parts.filter(|(part, _)| part.starts_with(':')).map(|(_, given)| given.as_str()).collect()
     }
 
     /// Ranks routes that match the same path: the route with earlier fixed parts wins.

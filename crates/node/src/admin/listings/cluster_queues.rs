@@ -2,47 +2,93 @@
 
 use std::collections::HashMap;
 
-use posthouse_model::name::Name;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::admin::all_nodes::Inquiry;
 use crate::admin::descriptions::ListQueues;
 use crate::admin::find_vhost;
 use crate::admin::listings::{Result, paced_queues};
+use crate::admin::relay::Command;
 use crate::broker::Broker;
+use crate::queue::mqtt_names;
 
 /// The rows of this node's own queues of a virtual host.
 pub fn own_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
-    let rows = with_homes(broker, vhost)?.into_iter();
-    Ok(rows.filter(|(home, _)| home.is_none()).map(|(_, row)| row).collect())
+    let mut rows = known_queues(broker, vhost)?;
+    rows.retain(|row| row["node"] == broker.settings().node_name);
+    Ok(rows)
 }
 
-/// The rows of all queues of a virtual host. Queues of a stopped node have the state `down`, and their counts are the
-/// messages buffered here for that node.
+/// The rows of all queues of a virtual host, by name. Queues that no running node leads have the state `down`.
 pub fn all_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
-    let mut asked: HashMap<Name, HashMap<String, Value>> = HashMap::new();
-    let mut shown = |(home, mut row): (Option<Name>, Value)| {
-        let Some(home) = home else { return row };
-        let there = asked.entry(home.clone()).or_insert_with(|| {
-            let rows = broker.call(&home, &ListQueues { vhost: vhost.to_owned() }).wait().unwrap_or_default();
-            rows.into_iter().filter_map(|row| Some((row["name"].as_str()?.to_owned(), row))).collect()
-        });
-        there.remove(row["name"].as_str().unwrap_or_default()).unwrap_or_else(|| {
-            row["node"] = (*home).into();
-            row["state"] = "down".into();
-            row
-        })
-    };
-    Ok(with_homes(broker, vhost)?.into_iter().map(&mut shown).collect())
+    let buffered = ListBuffered { vhost: vhost.to_owned() };
+    let buffered = Inquiry::of_others(broker, &buffered).with_own(buffered.run(broker)?);
+    let others = Inquiry::of_others(broker, &ListQueues { vhost: vhost.to_owned() });
+    let mut rows = known_queues(broker, vhost)?;
+    let mut unshared = Vec::new();
+    for row in others.rows() {
+        match rows.binary_search_by(|known| name(known).cmp(name(&row))) {
+            _ if mqtt_names::is_own(name(&row)) => unshared.push(row),
+            // A former leader may not know of its successor yet.
+            Ok(at) if rows[at]["node"] == row["node"] => rows[at] = row,
+            _ => {}
+        }
+    }
+    if !unshared.is_empty() {
+        rows.append(&mut unshared);
+        rows.sort_by(|a, b| name(a).cmp(name(b)));
+    }
+    for row in &mut rows {
+        row["messages_buffered"] = buffered.iter().filter_map(|node| node.get(name(row))).sum::<u64>().into();
+    }
+    Ok(rows)
 }
 
-/// The rows of all queues known to this node, each with its home node if that is another one.
-fn with_homes(broker: &Broker, vhost: &str) -> Result<Vec<(Option<Name>, Value)>> {
-    let (host, node) = (find_vhost(broker.vhosts(), vhost)?, &broker.settings().node_name);
-    let rows = paced_queues(broker, vhost)?.into_iter().map(|row| {
-        let mut row = serde_json::to_value(row).unwrap_or_default();
-        row["node"] = node.as_str().into();
-        let queue = row["name"].as_str().and_then(|name| host.find_queue(name));
-        (queue.and_then(|queue| host.home_elsewhere(queue.id)), row)
+fn name(row: &Value) -> &str {
+    row["name"].as_str().unwrap_or_default()
+}
+
+/// The rows of all queues known to this node, as they are if no other node answers.
+fn known_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
+    let host = find_vhost(broker.vhosts(), vhost)?;
+    let rows = paced_queues(broker, vhost)?.into_iter().filter_map(|row| {
+        let mut row = serde_json::to_value(row).ok()?;
+        let queue = host.find_queue(name(&row))?;
+        let home = host.home_elsewhere(queue.id);
+        row["node"] = home.as_deref().unwrap_or(&broker.settings().node_name).into();
+        if home.is_some() || broker.minority_of(&queue).is_some() {
+            row["state"] = "down".into();
+        }
+        if queue.is_proxy || broker.lacks_replica(&queue) {
+            // Zeros would say that it is empty.
+            let counts = row.as_object_mut()?.values_mut().filter(|value| value.is_number());
+            counts.for_each(|count| *count = Value::Null);
+        }
+        Some(row)
     });
     Ok(rows.collect())
+}
+
+/// Counts the messages that a node buffers for the queues of a virtual host, by queue.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct ListBuffered {
+    vhost: String,
+}
+
+impl Command for ListBuffered {
+    const NAME: &str = "list_buffered";
+    type Output = HashMap<String, u64>;
+}
+
+impl ListBuffered {
+    pub(in crate::admin) fn run(&self, broker: &Broker) -> Result<HashMap<String, u64>> {
+        let proxies = find_vhost(broker.vhosts(), &self.vhost)?.queues_where(|queue| queue.is_proxy);
+        let counts = proxies.iter().filter_map(|queue| {
+            let machine = &queue.lock().machine;
+            let messages = machine.ready() + machine.unacked();
+            (messages > 0).then(|| (queue.definition.name.to_string(), messages))
+        });
+        Ok(counts.collect())
+    }
 }

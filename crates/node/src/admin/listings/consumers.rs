@@ -10,17 +10,19 @@ use posthouse_queue::delivery::single_active::Activity;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::admin::all_nodes::Inquiry;
 use crate::admin::find_vhost;
 use crate::admin::listings::channels::{ask, channel_pid};
 use crate::admin::listings::{Result, table_value};
-use crate::admin::relay::NodeQuery;
+use crate::admin::relay::Command;
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
+use crate::queue::mqtt_names;
 use crate::session::connections::ConnectionInfo;
 use crate::session::survey::SessionReport;
 
 /// A consumer.
-#[derive(Clone, PartialEq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ConsumerRow {
     /// Its queue.
     pub queue_name: String,
@@ -53,16 +55,12 @@ pub struct ConsumerRow {
     /// Its virtual host.
     pub vhost: String,
     /// The number of the next message that it reads of a stream; none where that depends on a time, and in queues.
-    #[serde(skip)]
     pub next_offset: Option<Seq>,
     /// The node of its connection.
-    #[serde(skip)]
     pub node: String,
     /// The user who logged in.
-    #[serde(skip)]
     pub user: String,
     /// The client's own name.
-    #[serde(skip)]
     pub client: Option<String>,
 }
 
@@ -101,7 +99,35 @@ pub(in crate::admin) struct Subscriber {
 
 /// All consumers of a virtual host's queues; see [`consumers_of`].
 pub fn consumers(broker: &Broker, vhost: &str) -> Result<Vec<ConsumerRow>> {
-    consumers_of(broker, &find_vhost(broker.vhosts(), vhost)?.queues())
+    let mut rows = consumers_of(broker, &find_vhost(broker.vhosts(), vhost)?.queues())?;
+    rows.extend(consumers_of_unshared(broker, vec![vhost.to_owned()]));
+    rows.sort_by(|a, b| a.queue_name.cmp(&b.queue_name));
+    Ok(rows)
+}
+
+/// The consumers of the MQTT queues that other nodes have for themselves, in these virtual hosts.
+pub fn consumers_of_unshared(broker: &Broker, vhosts: Vec<String>) -> Vec<ConsumerRow> {
+    Inquiry::of_others(broker, &ListUnsharedConsumers { vhosts }).rows().collect()
+}
+
+/// One node's part of [`consumers_of_unshared`].
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct ListUnsharedConsumers {
+    vhosts: Vec<String>,
+}
+
+impl Command for ListUnsharedConsumers {
+    const NAME: &str = "list_unshared_consumers";
+    type Output = Vec<ConsumerRow>;
+}
+
+impl ListUnsharedConsumers {
+    pub(in crate::admin) fn run(&self, broker: &Broker) -> Result<Vec<ConsumerRow>> {
+        let vhosts = self.vhosts.iter().filter_map(|name| broker.vhost(name).ok());
+        let queues =
+            vhosts.flat_map(|vhost| vhost.queues_where(|queue| mqtt_names::is_own(&queue.definition.name)));
+        consumers_of(broker, &Vec::from_iter(queues))
+    }
 }
 
 /// All consumers of these queues, on any node. Blocks until the sessions that have them have answered; consumers that
@@ -110,13 +136,15 @@ pub fn consumers_of(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Result<Vec<
     let mut seats = own_seats(broker, queues);
     let mut subscribers = Vec::new();
     if broker.shards.get().is_some() {
-        seats.extend(seats_elsewhere(broker, queues)?);
+        seats.extend(seats_elsewhere(broker, queues));
+        let mut inquiry = Inquiry::new(broker);
         for (number, node) in broker.nodes().others() {
             let query = ListSubscribers::of(&seats, number.0);
             if !query.consumers.is_empty() {
-                subscribers.extend(broker.query(node, &query)?);
+                inquiry.ask(node, &query);
             }
         }
+        subscribers.extend(inquiry.rows());
     }
     let own = ListSubscribers::of(&seats, broker.nodes().own.0);
     subscribers.extend(own_subscribers(broker, queues, &own.consumers)?);
@@ -188,18 +216,16 @@ fn own_seats(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Vec<Seat> {
 }
 
 /// The seats in those queues that other nodes lead.
-fn seats_elsewhere(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Result<Vec<Seat>> {
+fn seats_elsewhere(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Vec<Seat> {
     let mut by_leader: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     for queue in queues {
         let leader =
             broker.vhost(&queue.definition.vhost).ok().and_then(|vhost| vhost.home_elsewhere(queue.id));
         leader.inspect(|leader| by_leader.entry(leader.to_string()).or_default().push(queue.id.0));
     }
-    let mut seats = Vec::new();
-    for (leader, queues) in by_leader {
-        seats.extend(broker.query(&leader, &ListSeats(queues))?);
-    }
-    Ok(seats)
+    let mut inquiry = Inquiry::new(broker);
+    by_leader.into_iter().for_each(|(leader, queues)| inquiry.ask(&leader, &ListSeats(queues)));
+    inquiry.rows().collect()
 }
 
 /// Describes these consumers of this node's sessions, which consume from `queues`.
@@ -248,11 +274,13 @@ fn find_queues(broker: &Broker, ids: &[u64]) -> Vec<Arc<QueueHandle>> {
 #[derive(Serialize, Deserialize)]
 pub(in crate::admin) struct ListSeats(Vec<u64>);
 
-impl NodeQuery for ListSeats {
+impl Command for ListSeats {
     const NAME: &str = "list_seats";
-    type Row = Seat;
+    type Output = Vec<Seat>;
+}
 
-    fn run(&self, broker: &Broker) -> Result<Vec<Seat>> {
+impl ListSeats {
+    pub(in crate::admin) fn run(&self, broker: &Broker) -> Result<Vec<Seat>> {
         Ok(own_seats(broker, &find_queues(broker, &self.0)))
     }
 }
@@ -273,11 +301,13 @@ impl ListSubscribers {
     }
 }
 
-impl NodeQuery for ListSubscribers {
+impl Command for ListSubscribers {
     const NAME: &str = "list_subscribers";
-    type Row = Subscriber;
+    type Output = Vec<Subscriber>;
+}
 
-    fn run(&self, broker: &Broker) -> Result<Vec<Subscriber>> {
+impl ListSubscribers {
+    pub(in crate::admin) fn run(&self, broker: &Broker) -> Result<Vec<Subscriber>> {
         own_subscribers(broker, &find_queues(broker, &self.queues), &self.consumers)
     }
 }

@@ -10,7 +10,6 @@ use base64::engine::general_purpose::STANDARD;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
 use posthouse_model::policy::{Definition, PolicyKind};
-use posthouse_model::queue_kind::QueueKind;
 use posthouse_queue::topology::DestinationName;
 use serde::Serialize;
 use serde_json::Value;
@@ -24,7 +23,7 @@ use crate::vhost::policies::AppliedPolicy;
 
 pub use channels::{ChannelRow, channels};
 pub use cluster_queues::{all_queues, own_queues};
-pub use consumers::{ConsumerRow, consumers, consumers_of};
+pub use consumers::{ConsumerRow, consumers, consumers_of, consumers_of_unshared};
 pub use parameter_rows::{GlobalParameterRow, ParameterRow, global_parameters, parameters};
 pub use queue_sizes::SizeColumns;
 pub use queues::{QueueRow, paced_queues, queue_row, queue_state, queues};
@@ -33,38 +32,19 @@ pub use users::{
     PermissionRow, TopicPermissionRow, UserLimitsRow, UserRow, permissions, topic_permissions, user_limits,
     user_permissions, user_topic_permissions, users,
 };
+pub use vhost_rows::{VhostRow, vhosts};
 
 mod channels;
-mod cluster_queues;
+pub(super) mod cluster_queues;
 pub(super) mod consumers;
 mod parameter_rows;
 mod queue_sizes;
 mod queues;
 mod totals;
 mod users;
+pub(super) mod vhost_rows;
 
 type Result<T> = std::result::Result<T, AdminError>;
-
-/// A virtual host.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub struct VhostRow {
-    /// Name.
-    pub name: String,
-    /// Description.
-    pub description: String,
-    /// Tags.
-    pub tags: Vec<String>,
-    /// The type of queues declared without one.
-    pub default_queue_type: &'static str,
-    /// Whether it is protected from deletion.
-    pub protected_from_deletion: bool,
-    /// Whether the firehose is on.
-    pub tracing: bool,
-    /// Scheduled messages.
-    pub messages_scheduled: u64,
-    /// Scheduled messages that were unroutable when they were due, since the broker started.
-    pub messages_scheduled_dropped: u64,
-}
 
 /// Limits of a virtual host.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -191,25 +171,6 @@ pub struct ConnectionRow {
     pub client_properties: Value,
     /// Its number, unique while the broker runs.
     pub pid: u64,
-}
-
-/// All virtual hosts.
-pub fn vhosts(vhosts: &VirtualHosts) -> Vec<VhostRow> {
-    let vhosts = vhosts.list();
-    let rows = vhosts.iter().map(|vhost| {
-        let (metadata, schedules) = (vhost.metadata(), vhost.schedules());
-        VhostRow {
-            name: vhost.name().to_string(),
-            description: metadata.description,
-            tags: metadata.tags,
-            default_queue_type: metadata.default_queue_type.map_or("", QueueKind::name),
-            protected_from_deletion: metadata.protected_from_deletion,
-            tracing: vhost.is_traced(),
-            messages_scheduled: schedules.iter().map(|schedule| schedule.messages()).sum(),
-            messages_scheduled_dropped: schedules.iter().map(|schedule| schedule.messages_dropped()).sum(),
-        }
-    });
-    rows.collect()
 }
 
 /// Limits of all virtual hosts that have any.

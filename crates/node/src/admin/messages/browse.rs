@@ -151,10 +151,10 @@ impl QueueCommand for Browse {
     }
 }
 
-/// Shows the first messages that this node has of a queue, without their bodies, for surveys of many queues. A follower
-/// also shows delivered ones. There are none if the queue has no replica here, or cannot be read.
+/// Shows the first messages of a queue, without their bodies, for surveys of many queues. There are none if another
+/// node leads the queue, or it cannot be read.
 pub fn sample(broker: &Broker, vhost: &VirtualHost, queue: &QueueHandle, count: usize) -> Vec<MessageRow> {
-    if queue.definition.group.is_none() && broker.leader_elsewhere(vhost, queue).is_some() {
+    if broker.leader_elsewhere(vhost, queue).is_some() {
         return Vec::new();
     }
     look(broker.services(), queue, Which::Ready, &Request { count, ..Request::default() }).unwrap_or_default()

@@ -16,9 +16,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use smallvec::SmallVec;
 
+use crate::admin::all_nodes::Inquiry;
 use crate::admin::messages::browse::properties;
 use crate::admin::messages::filter::MessageFilter;
-use crate::admin::relay::{QueueCommand, out_of_reach};
+use crate::admin::relay::{Command, QueueCommand, out_of_reach};
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
 use crate::queue::handle::{QueueHandle, SHARED_SCHEDULE};
@@ -98,18 +99,41 @@ pub fn list(
     count: usize,
 ) -> Result<Vec<ScheduledRow>, AdminError> {
     let host = admin::find_vhost(broker.vhosts(), vhost)?;
-    let own = host.schedule().map(|schedule| list_in(broker.services(), &host, &schedule, which, count));
-    let mut rows = own.unwrap_or_default();
+    let command = ListUnreplicated { vhost: vhost.to_owned(), which: which.clone(), count };
+    let mut rows = Inquiry::of_others(broker, &command).with_own(command.run(broker)?).concat();
     if host.shared_schedule().is_some() {
         rows.extend(broker.on_leader(
             vhost,
             SHARED_SCHEDULE,
             &ListScheduled { which: which.clone(), count },
         )?);
+    }
+    if broker.is_in_cluster() {
         rows.sort_by_key(|row| row.due_at);
         rows.truncate(count);
     }
     Ok(rows)
+}
+
+/// Lists the scheduled messages that one node has alone.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct ListUnreplicated {
+    vhost: String,
+    which: Which,
+    count: usize,
+}
+
+impl Command for ListUnreplicated {
+    const NAME: &str = "list_unreplicated_scheduled";
+    type Output = Vec<ScheduledRow>;
+}
+
+impl ListUnreplicated {
+    pub(in crate::admin) fn run(&self, broker: &Broker) -> Result<Vec<ScheduledRow>, AdminError> {
+        let vhost = admin::find_vhost(broker.vhosts(), &self.vhost)?;
+        let list = |schedule: Arc<_>| list_in(broker.services(), &vhost, &schedule, &self.which, self.count);
+        Ok(vhost.schedule().map(list).unwrap_or_default())
+    }
 }
 
 /// Lists the messages of a replicated schedule.
@@ -183,10 +207,10 @@ fn list_in(
 /// not answer, or the log has failed.
 pub fn cancel(broker: &Broker, vhost: &str, which: &Which) -> Result<u64, AdminError> {
     let host = admin::find_vhost(broker.vhosts(), vhost)?;
-    let mut cancelled =
-        host.schedule().map_or(0, |schedule| cancel_in(broker.services(), &host, &schedule, which));
-    if cancelled > 0 {
-        broker.services().sync().map_err(AdminError::Unreadable)?;
+    let command = CancelUnreplicated { vhost: vhost.to_owned(), which: which.clone() };
+    let mut cancelled = command.run(broker)?;
+    if cancelled == 0 || which.id.is_none() {
+        cancelled = Inquiry::of_others(broker, &command).with_own(cancelled).into_iter().sum();
     }
     if host.shared_schedule().is_some() && (cancelled == 0 || which.id.is_none()) {
         cancelled += broker.on_leader(vhost, SHARED_SCHEDULE, &CancelScheduled(which.clone()))?;
@@ -194,6 +218,30 @@ pub fn cancel(broker: &Broker, vhost: &str, which: &Which) -> Result<u64, AdminE
     match which.id.filter(|_| cancelled == 0) {
         Some(id) => Err(AdminError::NotScheduled { id, vhost: vhost.to_owned() }),
         None => Ok(cancelled),
+    }
+}
+
+/// Cancels scheduled messages that one node has alone.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct CancelUnreplicated {
+    vhost: String,
+    which: Which,
+}
+
+impl Command for CancelUnreplicated {
+    const NAME: &str = "cancel_unreplicated_scheduled";
+    type Output = u64;
+}
+
+impl CancelUnreplicated {
+    pub(in crate::admin) fn run(&self, broker: &Broker) -> Result<u64, AdminError> {
+        let (services, vhost) = (broker.services(), admin::find_vhost(broker.vhosts(), &self.vhost)?);
+        let cancelled =
+            vhost.schedule().map_or(0, |schedule| cancel_in(services, &vhost, &schedule, &self.which));
+        if cancelled > 0 {
+            services.sync().map_err(AdminError::Unreadable)?;
+        }
+        Ok(cancelled)
     }
 }
 

@@ -12,8 +12,9 @@ use posthouse_queue::queue::browse::Which;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::AdminError;
+use crate::admin::all_nodes::Inquiry;
 use crate::admin::messages::browse::{self, MessageRow, Request};
-use crate::admin::relay::{NodeQuery, QueueCommand};
+use crate::admin::relay::{Command, QueueCommand};
 use crate::broker::Broker;
 use crate::clock::{now_ms, uptime_ms};
 use crate::queue::handle::QueueHandle;
@@ -73,9 +74,7 @@ pub fn list(
     numbers.sort_unstable();
     let query = ListHolders { vhost: vhost.to_owned(), queue, numbers };
     let mut held = query.run(broker)?;
-    for node in broker.other_names() {
-        held.extend(broker.query(&node, &query)?);
-    }
+    held.extend(Inquiry::of_others(broker, &query).rows());
     let held: BTreeMap<Seq, Held> = held.into_iter().map(|held| (held.first, held)).collect();
     // The clock is read once, so that messages delivered together show the same time.
     let now_ms = now_ms();
@@ -142,11 +141,13 @@ pub(in crate::admin) struct Held {
     holder: Holder,
 }
 
-impl NodeQuery for ListHolders {
+impl Command for ListHolders {
     const NAME: &str = "list_holders";
-    type Row = Held;
+    type Output = Vec<Held>;
+}
 
-    fn run(&self, broker: &Broker) -> Result<Vec<Held>, AdminError> {
+impl ListHolders {
+    pub(in crate::admin) fn run(&self, broker: &Broker) -> Result<Vec<Held>, AdminError> {
         let wanted = Arc::new(Wanted { queue: QueueId(self.queue), numbers: self.numbers.clone() });
         let reports =
             survey::ask(broker.connections(), |info| info.vhost == self.vhost, Some(wanted.clone()));

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use posthouse_model::field::FieldValue;
 use serde::{Deserialize, Serialize};
 
+use crate::admin::all_nodes::Inquiry;
+use crate::admin::all_nodes::clients::last_mqtt_disconnect;
 use crate::admin::mqtt::subscriptions::{self, SubscriptionRow};
 use crate::admin::queues::effective::{self, SettingRow};
 use crate::admin::relay::Command;
@@ -192,17 +194,22 @@ impl Session {
     /// The client identifier.
     pub fn client_id(&self) -> &str {
         let of_queue = self.queues().next().and_then(|queue| client_id_in(&queue.definition.name));
-        of_queue.or_else(|| self.connection.as_ref()?.client_id()).unwrap_or_default()
+        let reported = self.reports.first().map(|report| report.client_id.as_str());
+        of_queue.or_else(|| self.connection.as_ref()?.client_id()).or(reported).unwrap_or_default()
     }
 
     /// Returns the session's row.
     pub fn row(&self) -> SessionRow {
         let counts = self.queues().map(|queue| subscriptions::of_queue(&self.vhost, queue).count());
-        SessionRow { subscriptions: counts.sum(), ..self.state() }
+        let state = self.state();
+        SessionRow { subscriptions: state.subscriptions + counts.sum::<usize>(), ..state }
     }
 
     /// Like [`Self::row`], without the subscription count, which is the slowest part.
     pub fn state(&self) -> SessionRow {
+        if let (None, Some(report)) = (self.queues().next(), self.reports.first()) {
+            return report.clone();
+        }
         let mut row = SessionRow {
             client_id: self.client_id().to_owned(),
             vhost: self.vhost.name().to_string(),
@@ -226,26 +233,26 @@ impl Session {
 /// The virtual host does not exist.
 pub fn find(broker: &Broker, vhost: &str, which: &Which) -> Result<Vec<Session>, AdminError> {
     let mut sessions = find_here(broker.vhosts(), broker.connections(), vhost, &which.client)?;
-    ask_other_nodes(broker, vhost, &which.client, &mut sessions);
+    let host = admin::find_vhost(broker.vhosts(), vhost)?;
+    for report in ask_other_nodes(broker, vhost, &which.client, &mut sessions) {
+        let (connection, queues) = Default::default();
+        sessions.push(Session { vhost: host.clone(), connection, queues, reports: vec![report] });
+    }
     sessions.retain(|session| which.has(session));
     Ok(sessions)
 }
 
-/// Adds the other nodes' reports to the replicated sessions. A node that does not answer is left out.
-fn ask_other_nodes(broker: &Broker, vhost: &str, client: &str, sessions: &mut [Session]) {
-    if !sessions.iter().any(Session::is_replicated) {
-        return;
-    }
+/// Adds the other nodes' reports to the replicated sessions, and returns the sessions that only those nodes have.
+fn ask_other_nodes(broker: &Broker, vhost: &str, client: &str, sessions: &mut [Session]) -> Vec<SessionRow> {
     let question = ReportSessions { vhost: vhost.to_owned(), client: client.to_owned() };
     let mut reports: HashMap<String, Vec<SessionRow>> = HashMap::new();
-    for (_, rows) in broker.call_others(&question).wait().answered {
-        for row in rows {
-            reports.entry(row.client_id.clone()).or_default().push(row);
-        }
+    for row in Inquiry::of_others(broker, &question).rows() {
+        reports.entry(row.client_id.clone()).or_default().push(row);
     }
     for session in sessions.iter_mut().filter(|session| session.is_replicated()) {
         session.reports = reports.remove(session.client_id()).unwrap_or_default();
     }
+    reports.into_values().flatten().collect()
 }
 
 /// Asks another node for [`own_reports`].
@@ -260,7 +267,7 @@ impl Command for ReportSessions {
     type Output = Vec<SessionRow>;
 }
 
-/// Lists the replicated sessions of which this node knows more than their replicas do.
+/// Lists the sessions of which this node knows more than the others do.
 pub(crate) fn own_reports(
     vhosts: &VirtualHosts,
     connections: &Connections,
@@ -268,8 +275,16 @@ pub(crate) fn own_reports(
     client: &str,
 ) -> Result<Vec<SessionRow>, AdminError> {
     let sessions = find_here(vhosts, connections, vhost, client)?;
-    let rows = sessions.iter().filter(|session| session.is_replicated()).map(Session::state);
-    Ok(rows.filter(|row| row.connected || row.absent_seconds.is_some() || row.messages_dropped > 0).collect())
+    let adds = |row: &SessionRow| {
+        row.connected
+            || row.absent_seconds.is_some()
+            || row.messages_dropped + row.messages_unacknowledged > 0
+    };
+    let report = |session: &Session| match session.is_replicated() {
+        true => Some(session.state()).filter(adds),
+        false => Some(session.row()),
+    };
+    Ok(sessions.iter().filter_map(report).collect())
 }
 
 /// Finds the sessions with `client` in their identifier, as this node knows them.
@@ -327,15 +342,16 @@ pub fn show(broker: &Broker, vhost: &str, client_id: &str) -> Result<Option<Sess
     let connection =
         connections.iter().find(|info| info.client_id() == Some(client_id) && info.vhost == **vhost.name());
     let mut session = Session::of(&vhost, client_id, connection);
-    ask_other_nodes(broker, vhost.name(), client_id, std::slice::from_mut(&mut session));
+    if session.is_replicated() {
+        ask_other_nodes(broker, vhost.name(), client_id, std::slice::from_mut(&mut session));
+    }
     if connection.is_none() && session.queues().next().is_none() {
         return Ok(None);
     }
     let topics = session.queues().flat_map(|queue| subscriptions::of_queue(&vhost, queue)).collect();
     let limits = session.queues().next().map(|queue| effective::settings(&vhost, queue)).unwrap_or_default();
     let limits = limits.into_iter().filter(|limit| LIMITS.contains(&limit.name)).collect();
-    let last_disconnect =
-        broker.connections().disconnects().find(vhost.name(), client_id, crate::clock::now_ms());
+    let last_disconnect = last_mqtt_disconnect(broker, vhost.name(), client_id);
     Ok(Some(SessionDetails { row: session.row(), topics, limits, last_disconnect }))
 }
 
@@ -435,8 +451,9 @@ pub fn stored(sample: &Sample) -> Stored {
         if name.starts_with(QUEUE_PREFIX) && !is_for_marks(name) {
             let counts = stats.counts();
             all.dropped += counts.removed.max_length;
-            all.messages += counts.messages();
-            all.bytes += if counts.messages() > 0 { stored_bytes(&stats.queue.lock().machine) } else { 0 };
+            let messages = counts.messages() + counts.for_leader;
+            all.messages += messages;
+            all.bytes += if messages > 0 { stored_bytes(&stats.queue.lock().machine) } else { 0 };
         }
     }
     all
@@ -474,6 +491,7 @@ fn add_report(row: &mut SessionRow, report: &SessionRow) {
         row.connected = true;
         row.connection.clone_from(&report.connection);
     }
+    row.messages_unacknowledged = row.messages_unacknowledged.max(report.messages_unacknowledged);
     // A former leader has counted the drops of its own time.
     row.messages_dropped += report.messages_dropped;
     row.absent_seconds = row.absent_seconds.or(report.absent_seconds).filter(|_| !row.connected);

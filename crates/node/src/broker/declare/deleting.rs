@@ -72,16 +72,20 @@ impl Broker {
             }
             let messages = state.machine.ready() + state.machine.delayed();
             if !is_hidden(queue, inner.schedule.as_deref()) {
-                vhost.unsampled().count(&state);
+                vhost.unsampled().count(queue, &state);
             }
             self.discard_queue(queue, &mut state, &mut effects);
             drop(state);
             inner.queues.remove(&queue.id);
-            inner.elsewhere.remove(&queue.id);
+            let is_led_here = inner.elsewhere.remove(&queue.id).is_none();
             inner.shared_schedule.take_if(|schedule| Arc::ptr_eq(schedule.queue(), queue));
             let behind_reply_to = queue.definition.name.starts_with(crate::vhost::REPLY_QUEUE_PREFIX);
             inner.reply_queues -= usize::from(behind_reply_to);
-            vhost.activity().count(Protocol::default(), Counted::QueueDeleted, u64::from(!behind_reply_to));
+            vhost.activity().count(
+                Protocol::default(),
+                Counted::QueueDeleted,
+                u64::from(is_led_here && !behind_reply_to),
+            );
             let mut ops = Vec::new();
             if self.stores(&queue.definition) {
                 ops.push(records::delete_queue(vhost.name(), &queue.definition.name));

@@ -214,6 +214,11 @@ impl Watcher {
         Self { latest: latest.clone(), keys, next }
     }
 
+    /// The number after which its next events come.
+    pub fn position(&self) -> u64 {
+        self.next.saturating_sub(1)
+    }
+
     /// Returns the events since the last call. More may be available immediately.
     pub fn take(&mut self) -> Seen {
         let (found, dropped) = self.find();

@@ -35,8 +35,8 @@ thread_local! {
     static REPEATS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Declares that this thread only repeats the changes of other nodes. Operators of this node see its events, but the
-/// exchange gets them from the node that made the change.
+/// Declares that this thread only repeats the changes of other nodes. It emits no events: operators and the exchange
+/// get them from the node that made the change.
 pub(crate) fn repeat_other_nodes() {
     REPEATS.set(true);
 }
@@ -208,12 +208,12 @@ impl Events {
     /// Whether the event has a subscriber or watcher, or is worth storing for later.
     fn is_wanted(&self, key: &'static str, at_ms: u64) -> bool {
         let is_watched = self.is_bound.load(Ordering::Relaxed) || Arc::strong_count(&self.latest) > 1;
-        is_watched || self.latest.should_store(key, at_ms)
+        !REPEATS.get() && (is_watched || self.latest.should_store(key, at_ms))
     }
 
     fn add(&self, key: &'static str, at_ms: u64, headers: Headers) {
         let event = self.latest.add(key, at_ms, headers);
-        let sender = self.sender.get().filter(|_| self.is_bound.load(Ordering::Relaxed) && !REPEATS.get());
+        let sender = self.sender.get().filter(|_| self.is_bound.load(Ordering::Relaxed));
         if sender.is_some_and(|sender| sender.try_send(Message::Event(event)).is_err()) {
             let lost = self.lost.fetch_add(1, Ordering::Relaxed) + 1;
             if lost.is_power_of_two() {

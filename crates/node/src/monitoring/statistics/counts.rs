@@ -1,6 +1,6 @@
 //! Counters of queues.
 
-use crate::queue::handle::QueueState;
+use crate::queue::handle::{QueueHandle, QueueState};
 use crate::session::channel_counts::DeliveryCounts;
 
 /// The default window for rates, as in RabbitMQ.
@@ -17,6 +17,8 @@ pub struct Counts {
     pub ready_bytes: u64,
     /// Bytes of the bodies of unacknowledged messages.
     pub unacknowledged_bytes: u64,
+    /// Messages that a follower or a proxy queue stores. The numbers above leave them to the queue's leader.
+    pub for_leader: u64,
     /// Arrived.
     pub publish: u64,
     /// Delivered to consumers that acknowledge.
@@ -86,9 +88,28 @@ pub struct Stored {
     pub in_memory_bytes: u64,
 }
 
+/// Whether this node is the home node or the leader of a queue.
+pub(super) fn is_led_here(queue: &QueueHandle, state: &QueueState) -> bool {
+    !queue.is_proxy && !state.machine.is_following()
+}
+
 impl Counts {
+    /// Reads this node's part of the counts of a queue, so that the sum of all nodes has each message and event once.
+    pub(super) fn of(queue: &QueueHandle, state: &QueueState, stored: &mut Stored) -> Self {
+        if is_led_here(queue, state) {
+            return Self::read(state, stored);
+        }
+        let all = Self::read(state, &mut Stored::default());
+        let mut part = Self { for_leader: all.messages(), ..Self::default() };
+        if !queue.is_proxy {
+            // The events of the terms in which this node was the leader.
+            part.add_events(&all);
+        }
+        part
+    }
+
     /// Reads the counts of a queue, and adds its messages to `stored`.
-    pub(super) fn of(state: &QueueState, stored: &mut Stored) -> Self {
+    fn read(state: &QueueState, stored: &mut Stored) -> Self {
         let (counters, removed) = (&state.counters, state.machine.removed_counts());
         let sizes = state.machine.sizes(|location| location.len as usize).unwrap_or_default();
         stored.persistent += sizes.persistent.messages;
@@ -100,6 +121,7 @@ impl Counts {
             unacknowledged_bytes: sizes.unacknowledged.bytes,
             ready: state.machine.ready() + state.machine.delayed(),
             unacknowledged: state.machine.unacked(),
+            for_leader: 0,
             publish: counters.published,
             deliver: counters
                 .delivered
@@ -155,6 +177,7 @@ impl Counts {
     /// Adds the present numbers of messages only.
     pub fn add_lengths(&mut self, other: &Self) {
         self.ready += other.ready;
+        self.for_leader += other.for_leader;
         self.unacknowledged += other.unacknowledged;
         self.ready_bytes += other.ready_bytes;
         self.unacknowledged_bytes += other.unacknowledged_bytes;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use posthouse_model::queue_kind::QueueKind;
 
-use super::counts::{Counts, Stored};
+use super::counts::{Counts, Stored, is_led_here};
 use super::delay::Delay;
 use super::history::{HOUR_MS, History, MINUTE_MS};
 use super::next;
@@ -88,10 +88,12 @@ pub struct QueueStats {
     pub consumers: u32,
     /// Bytes of memory that it takes.
     pub memory: usize,
+    /// Whether this node is its home node or leader. Otherwise it has no messages or consumers in these statistics.
+    pub is_led_here: bool,
     /// Its type.
     pub kind: QueueKind,
-    /// See [`Self::capacity`]; [`u16::MAX`] is all of the time.
-    capacity: u16,
+    /// See [`Self::capacity`]; [`u8::MAX`] is all of the time.
+    capacity: u8,
     /// How long its messages wait.
     pub(super) delay: Delay,
     /// Whether it has a dead-letter exchange.
@@ -104,6 +106,7 @@ impl VhostStats {
         vhost: Arc<VirtualHost>,
         turn: Turn,
         traffic: TrafficCounts,
+        is_in_cluster: bool,
     ) -> Self {
         let now_ms = turn.now_ms;
         let mut deliveries = Protocol::ALL.map(|protocol| vhost.activity().deliveries(protocol));
@@ -139,28 +142,27 @@ impl VhostStats {
             let kind = &mut kinds[queue.kind as usize];
             kind.queues += 1;
             kind.counts.add_lengths(&queue.counts());
-            kind.add_queue(&queue.counts(), queue.dead_letters);
+            kind.add_queue(&queue.queue, &queue.counts(), queue.dead_letters);
         }
         kinds.iter().for_each(|kind| all.add(&kind.counts));
         let delay = Delay::longest(&queues);
         let of_others = &deliveries[1..];
         let of_amqp = std::array::from_fn(|kind| {
             let all = kinds[kind].counts.deliveries();
-            let left = of_others.iter().fold(all, |left, other| left.with(&other[kind], u64::saturating_sub));
+            let left = match is_in_cluster {
+                // An MQTT client is counted on its own node, which may not be the leader of its queue.
+                true => all.with(&kinds[kind].of_mqtt, u64::saturating_sub),
+                false => {
+                    of_others.iter().fold(all, |left, other| left.with(&other[kind], u64::saturating_sub))
+                }
+            };
             // Clients made progress between the two reads. A count that falls would be mistaken for a restart.
             before.map_or(left, |before| left.with(&before.deliveries[0][kind], u64::max))
         });
         deliveries[Protocol::Amqp091 as usize] = of_amqp;
         let activity = vhost.activity().counts();
-        if before.is_none_or(|before| before.epoch != epoch) {
-            forget_deleted_exchanges(&vhost);
-        }
-        let exchanges = vhost.activity().exchanges().into_iter().map(|(name, counts)| {
-            let history = next(before.and_then(|before| before.exchange(&name)), now_ms, counts);
-            (name, history)
-        });
         Self {
-            exchanges: exchanges.collect(),
+            exchanges: Self::next_exchanges(before, &vhost, epoch, now_ms),
             epoch,
             queues,
             messages: next(before.map(|before| &before.messages), now_ms, all),
@@ -175,6 +177,22 @@ impl VhostStats {
             busy,
             vhost,
         }
+    }
+
+    fn next_exchanges(
+        before: Option<&Self>,
+        vhost: &VirtualHost,
+        epoch: u64,
+        now_ms: u64,
+    ) -> Vec<(Arc<str>, History<ExchangeCounts>)> {
+        if before.is_none_or(|before| before.epoch != epoch) {
+            forget_deleted_exchanges(vhost);
+        }
+        let exchanges = vhost.activity().exchanges().into_iter().map(|(name, counts)| {
+            let history = next(before.and_then(|before| before.exchange(&name)), now_ms, counts);
+            (name, history)
+        });
+        exchanges.collect()
     }
 
     /// Adds its events to those of other virtual hosts. Publishes are counted up to now.
@@ -219,6 +237,11 @@ impl QueueStats {
         changed.unwrap_or_else(|| History::new(self.since_ms, Counts::default())).until(self.taken_ms)
     }
 
+    /// Messages that this node has confirmed for the queue, and buffers until its home node takes them.
+    pub fn buffered(&self) -> u64 {
+        if !self.is_led_here && self.queue.is_proxy { self.counts().for_leader } else { 0 }
+    }
+
     /// Takes the statistics of a queue that no sample has.
     pub fn new(queue: Arc<QueueHandle>) -> Self {
         Self::read(None, queue, Turn::now(), &mut Stored::default())
@@ -240,30 +263,35 @@ impl QueueStats {
 
     /// Adds the events of the queue, which is deleted, including those since this sample.
     pub(super) fn add_last_events(&self, deleted: &mut ByKind) {
-        let counts = Self::counts_of(&self.queue.lock(), &mut Stored::default());
-        deleted[self.kind as usize].add_queue(&counts, self.dead_letters);
+        let counts = Self::counts_of(&self.queue, &self.queue.lock(), &mut Stored::default());
+        deleted[self.kind as usize].add_queue(&self.queue, &counts, self.dead_letters);
     }
 
     /// A queue that was deleted before any sample had it counts as [unsampled](super::totals::Unsampled).
-    fn counts_of(state: &QueueState, stored: &mut Stored) -> Counts {
-        if state.deleted && !state.is_sampled { Counts::default() } else { Counts::of(state, stored) }
+    fn counts_of(queue: &QueueHandle, state: &QueueState, stored: &mut Stored) -> Counts {
+        if state.deleted && !state.is_sampled { Counts::default() } else { Counts::of(queue, state, stored) }
     }
 
     /// Leaves the events up to this sample in the totals that have them, if the queue now counts towards others: it was
     /// converted, or has gained or lost its dead-letter exchange.
     fn leave_events(&self, next: &Self, corrections: &mut ByKind) {
         if (self.kind, self.dead_letters) != (next.kind, next.dead_letters) {
-            corrections[self.kind as usize].add_queue(&self.counts(), self.dead_letters);
-            corrections[next.kind as usize].add_queue(&self.counts().negated(), next.dead_letters);
+            corrections[self.kind as usize].add_queue(&self.queue, &self.counts(), self.dead_letters);
+            corrections[next.kind as usize].add_queue(
+                &self.queue,
+                &self.counts().negated(),
+                next.dead_letters,
+            );
         }
     }
 
     fn read(before: Option<&Self>, queue: Arc<QueueHandle>, turn: Turn, stored: &mut Stored) -> Self {
         let Turn { now_ms, kept_ms } = turn;
         let state = queue.lock();
-        let counts = Self::counts_of(&state, stored);
-        let consumers = state.machine.consumers().len() as u32;
-        let is_able = if state.machine.consumers().any_active() { u16::MAX } else { 0 };
+        let counts = Self::counts_of(&queue, &state, stored);
+        let is_led_here = is_led_here(&queue, &state);
+        let consumers = if is_led_here { state.machine.consumers().len() as u32 } else { 0 };
+        let is_able = if is_led_here && state.machine.consumers().any_active() { u8::MAX } else { 0 };
         let memory = state.machine.memory_bytes() + state.machine.descriptor_bytes();
         let dead_letters = match before {
             Some(before) if state.deleted => before.dead_letters,
@@ -286,6 +314,7 @@ impl QueueStats {
             kind,
             capacity: before.map_or(is_able, |before| approach(before.capacity, is_able)),
             dead_letters,
+            is_led_here,
             queue,
         };
         let delay = Delay::of(&stats.messages(), before.map(|before| (before.delay, before.taken_ms)));
@@ -294,7 +323,7 @@ impl QueueStats {
 
     /// The share of the time in which a consumer could have been given a message at once, lately.
     pub fn capacity(&self) -> f32 {
-        f32::from(self.capacity) / f32::from(u16::MAX)
+        f32::from(self.capacity) / f32::from(u8::MAX)
     }
 
     /// Whether the queue has been idle for its whole history, including these counts.
@@ -314,7 +343,7 @@ pub(super) fn forget_deleted_exchanges(vhost: &VirtualHost) {
 }
 
 /// Updates a moving average with a sample. Rounds towards the sample, so that it converges.
-fn approach(average: u16, sample: u16) -> u16 {
+fn approach(average: u8, sample: u8) -> u8 {
     let next = f32::from(average) + (f32::from(sample) - f32::from(average)) * LATEST;
-    (if sample > average { next.ceil() } else { next.floor() }) as u16
+    (if sample > average { next.ceil() } else { next.floor() }) as u8
 }

@@ -1,10 +1,11 @@
 //! Why MQTT clients were disconnected: the last reason of each client identifier, for an hour, and whether that happens
 //! repeatedly.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 
 use posthouse_model::sync::Mutex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::session::connections::{self, ConnectionInfo};
 
@@ -21,7 +22,7 @@ const CLIENTS_MAX: usize = 50_000;
 const REASON_BYTES_MAX: usize = 500;
 
 /// The end of a client's last connection.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LastDisconnect {
     /// The client identifier.
     pub client_id: String,
@@ -34,7 +35,7 @@ pub struct LastDisconnect {
     /// The client's port.
     pub peer_port: u16,
     /// Such as `MQTT 5.0`.
-    pub protocol: &'static str,
+    pub protocol: Cow<'static, str>,
     /// When it had connected, in milliseconds since the Unix epoch.
     pub connected_at: u64,
     /// When it was disconnected, in milliseconds since the Unix epoch.
@@ -47,7 +48,7 @@ pub struct LastDisconnect {
 }
 
 /// A series of disconnects, each within an hour of the one before.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Repeats {
     /// How many there were.
     #[serde(rename = "unexpected")]
@@ -100,7 +101,7 @@ impl Disconnects {
             user: info.user.clone(),
             peer_host: peer_host.to_owned(),
             peer_port,
-            protocol: info.protocol.name(),
+            protocol: info.protocol.name().into(),
             connected_at: info.connected_at_ms,
             disconnected_at: now_ms,
             reason: reason.to_owned(),

@@ -84,6 +84,12 @@ impl Connections {
         self.next.fetch_add(1, Ordering::Relaxed) + 1
     }
 
+    /// Begins the range of ids of the node with this number, so that a `pid` means the same on all nodes.
+    pub(crate) fn use_ids_of(&self, node: u16) {
+        const IDS_PER_NODE: u64 = 1_000_000_000_000;
+        self.next.fetch_max(u64::from(node) * IDS_PER_NODE, Ordering::Relaxed);
+    }
+
     /// Counts a socket that was closed without reading from it.
     pub fn count_turned_away(&self) {
         self.turned_away.fetch_add(1, Ordering::Relaxed);

@@ -30,6 +30,7 @@ use posthouse_queue::schedule::Agenda;
 use posthouse_queue::schedule::wheel::{Place, lead_ms, on_wheel_of};
 
 use crate::clock::now_ms;
+use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::GroupId;
 use crate::queue::capacity::AwaitsCapacity;
 use crate::queue::handle::QueueHandle;
@@ -94,9 +95,15 @@ impl Schedule {
     pub(crate) fn next_id(&self, now_ms: u64) -> u64 {
         /// The ids available per millisecond without running ahead of the clock, in bits.
         const PER_MS_BITS: u32 = 16;
+        /// The bits above the time tell the schedules of single nodes apart.
+        const NODE_SHIFT: u32 = 58;
         let next = |last: u64| Some((last + 2).max(now_ms << PER_MS_BITS));
         let last = self.last_id.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
-        last.ok().and_then(next).unwrap_or_default() | u64::from(self.queue.is_shared_schedule())
+        let schedule = match self.queue.is_shared_schedule() {
+            true => 1,
+            false => u64::from(NodeNumber::of(self.queue.id).0) << NODE_SHIFT,
+        };
+        last.ok().and_then(next).unwrap_or_default() | schedule
     }
 
     /// Notes that messages have entered a slot, and wakes the thread in time for it.

@@ -38,7 +38,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["reason"],
         vhost: true,
         answer: Answer::Done("Closed {connections} connections, reason: {reason}"),
-        about: "close all connections, or with -p those of a virtual host",
+        about: "close the connections of all nodes, or with -p those of a virtual host",
         ..DONE
     },
 ];
@@ -58,6 +58,7 @@ const CONNECTION_COLUMNS: &[&str] = &[
     "protocol",
     "connected_at",
     "client_properties",
+    "node",
 ];
 
 const CHANNEL_COLUMNS: &[&str] = &[
@@ -76,4 +77,5 @@ const CHANNEL_COLUMNS: &[&str] = &[
     "messages_unconfirmed",
     "prefetch_count",
     "global_prefetch_count",
+    "node",
 ];

@@ -16,6 +16,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 "address",
                 "state",
                 "since",
+                "node",
                 "problem",
                 "messages",
                 "bytes",
@@ -39,6 +40,7 @@ pub(super) const COMMANDS: &[Command] = &[
             columns: &[
                 "client_id",
                 "conn_name",
+                "node",
                 "user",
                 "vhost",
                 "protocol",

@@ -26,6 +26,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 "messages_ready",
                 "messages_unacknowledged",
                 "messages_delayed",
+                "messages_buffered",
                 "messages_dlx",
                 "messages_persistent",
                 "messages_ram",

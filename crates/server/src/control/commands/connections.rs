@@ -1,9 +1,8 @@
 //! Closing connections, and deleting sessions of absent clients.
 
 use posthouse_node::admin::mqtt::sessions::{self, Which};
-use posthouse_node::admin::{self, AdminError};
+use posthouse_node::admin::{self, AdminError, ConnectionFilter};
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::now_ms;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -33,19 +32,15 @@ pub(super) enum Command {
 pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError> {
     match command {
         Command::CloseConnection { name, reason } => {
-            admin::close_connection(broker.connections(), &name, &reason)?
+            admin::close_connections(broker, ConnectionFilter::Named(name), &reason)?;
         }
         Command::CloseAllConnections { vhost, reason } => {
-            let closed = admin::close_all_connections(
-                broker.vhosts(),
-                broker.connections(),
-                vhost.as_deref(),
-                &reason,
-            )?;
+            let which = vhost.map_or(ConnectionFilter::All, ConnectionFilter::InVhost);
+            let closed = admin::close_connections(broker, which, &reason)?;
             return Ok(json!({"connections": closed}));
         }
         Command::TraceMqttClient { client_id, seconds } => {
-            broker.connections().trace_client(&client_id, now_ms() + u64::from(seconds) * 1_000);
+            admin::trace_mqtt_client(broker, client_id, seconds)?;
         }
         Command::DeleteMqttSessions(chosen) => {
             let which = chosen.which();

@@ -15,6 +15,7 @@ mod streams;
 mod super_stream_options;
 mod users;
 mod vhosts;
+mod warnings;
 
 use posthouse_model::name::Name;
 use posthouse_node::admin::{self, AdminError};
@@ -126,6 +127,8 @@ pub(crate) enum Outcome {
     Done(Value),
     /// Another node has run the command, and answered with this line.
     Relayed(String),
+    /// The same without some nodes of the cluster, which the warnings name.
+    Partial { value: Value, warnings: Vec<String> },
     /// The broker is to stop.
     Stop,
 }
@@ -175,6 +178,7 @@ pub(crate) fn encode(outcome: &Result<Outcome, Failure>) -> String {
     let answer = match outcome {
         Ok(Outcome::Done(value)) => json!({"v": VERSION, "ok": value}),
         Ok(Outcome::Relayed(line)) => return line.clone(),
+        Ok(Outcome::Partial { value, warnings }) => json!({"v": VERSION, "ok": value, "warnings": warnings}),
         Ok(Outcome::Stop) => json!({"v": VERSION, "ok": {"pid": std::process::id()}}),
         Err(Failure { kind, text, is_pending: true, .. }) => {
             json!({"v": VERSION, "error": text, "kind": kind, "pending": true})
@@ -213,6 +217,21 @@ pub(crate) fn run(
     payload: &[u8],
     held: &Held,
 ) -> Result<Outcome, Failure> {
+    let covers_all_nodes = matches!(
+        command.0,
+        Subject::Reading(_)
+            | Subject::Connections(_)
+            | Subject::Vhosts(_)
+            | Subject::Messages(_)
+            | Subject::Cluster(cluster::Command::ClusterStatus {})
+    );
+    match covers_all_nodes && shared.broker.is_in_cluster() {
+        true => warnings::naming_silent_nodes(&shared.broker, || dispatch(shared, command, payload, held)),
+        false => dispatch(shared, command, payload, held),
+    }
+}
+
+fn dispatch(shared: &Shared, command: Command, payload: &[u8], held: &Held) -> Result<Outcome, Failure> {
     match command.0 {
         Subject::Broker(command) => broker::run(shared, &command),
         Subject::Cluster(command) => cluster::run(shared, &command).map(Outcome::Done),

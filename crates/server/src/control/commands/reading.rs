@@ -2,13 +2,12 @@
 
 use posthouse_model::policy::PolicyKind;
 use posthouse_node::admin;
+use posthouse_node::admin::all_nodes::clients::{ListClients, mqtt_disconnects};
 use posthouse_node::admin::listings;
 use posthouse_node::admin::messages::filter::MessageFilter;
 use posthouse_node::admin::messages::{browse, scheduled, unacknowledged};
-use posthouse_node::admin::mqtt::bridges;
 use posthouse_node::admin::mqtt::sessions;
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::now_ms;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -174,21 +173,17 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
         }
         Command::ListUserLimits {} => rows(listings::user_limits(broker.authorities(), broker.accounts())),
         Command::ListVhostLimits {} => rows(listings::vhost_limits(broker.vhosts())),
-        Command::ListVhosts {} => rows(listings::vhosts(broker.vhosts())),
+        Command::ListVhosts {} => rows(listings::vhosts(broker)),
         Command::ListQueues { vhost } => rows(listings::all_queues(broker, &vhost)?),
         Command::ListExchanges { vhost } => rows(listings::exchanges(broker.vhosts(), &vhost)?),
         Command::ListBindings { vhost } => rows(listings::bindings(broker.vhosts(), &vhost)?),
         Command::ListConsumers { vhost } => rows(listings::consumers(broker, &vhost)?),
-        Command::ListConnections {} => rows(listings::connections(broker.connections(), broker.alarms())),
-        Command::ListMqttBridges {} => rows(bridges::list(broker.vhosts(), broker.connections())),
-        Command::ListMqttConnections {} => rows(sessions::connections(broker.vhosts(), broker.connections())),
+        Command::ListConnections {} => ListClients::Connections.of_all_nodes(broker)?.into(),
+        Command::ListChannels {} => ListClients::Channels.of_all_nodes(broker)?.into(),
+        Command::ListMqttBridges {} => ListClients::MqttBridges.of_all_nodes(broker)?.into(),
+        Command::ListMqttConnections {} => ListClients::MqttConnections.of_all_nodes(broker)?.into(),
         Command::ListMqttSessions(chosen) => rows(sessions::list(broker, &chosen.vhost, &chosen.which())?),
-        Command::ListMqttDisconnects { client } => {
-            let mut all = broker.connections().disconnects().list(now_ms());
-            all.retain(|gone| gone.client_id.contains(&client));
-            rows(all)
-        }
-        Command::ListChannels {} => rows(listings::channels(broker.connections(), |_| true)?),
+        Command::ListMqttDisconnects { client } => rows(mqtt_disconnects(broker, &client)),
         Command::BrowseQueue(which) => {
             rows(browse::browse(broker, &which.vhost, &which.name, &which.request()?)?)
         }

@@ -70,8 +70,8 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
         }
         Command::AddVhost(notes) => admin::add_vhost(broker, &notes.name, &notes.metadata())?,
         Command::DeleteVhost { name } => admin::delete_vhost(broker, &name)?,
-        Command::TraceOn { vhost } => admin::set_tracing(broker.vhosts(), &vhost, true)?,
-        Command::TraceOff { vhost } => admin::set_tracing(broker.vhosts(), &vhost, false)?,
+        Command::TraceOn { vhost } => admin::set_tracing(broker, &vhost, true)?,
+        Command::TraceOff { vhost } => admin::set_tracing(broker, &vhost, false)?,
     }
     Ok(Value::Null)
 }

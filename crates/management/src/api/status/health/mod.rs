@@ -6,6 +6,7 @@ use posthouse_node::broker::condition::Minority;
 use serde_json::{Value, json};
 
 use super::nodes;
+use crate::cluster::Reach;
 use crate::http::access::Needs::{Management, Nothing};
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Refusal, Reply};
@@ -71,7 +72,9 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "aliveness-test/:vhost", Management, aliveness)
         .about("Fails while no message can be published in a virtual host"),
     Route::new(Get, "healthchecks/node", Management, alarms).about("The same as health/checks/alarms"),
-    Route::new(Get, "healthchecks/node/:node", Management, node_alarms).about("The same for a node"),
+    Route::new(Get, "healthchecks/node/:node", Management, node_alarms)
+        .reach(Reach::Node)
+        .about("The same for a node"),
 ];
 
 fn healthy(_call: &Call<'_>) -> Answer {

@@ -133,14 +133,24 @@ impl Tailing {
 
     /// Returns the messages that passed since the last call. Up to about 1,000 messages between two calls are examined.
     pub fn take(&mut self) -> Passed {
+        self.take_with(Vec::new())
+    }
+
+    /// Like [`Self::take`], with the messages that passed the same exchange on other nodes.
+    pub fn take_with(&mut self, others: Vec<Passed>) -> Passed {
         if self.shown.0.elapsed() >= Duration::from_secs(1) {
             self.shown = (Instant::now(), 0);
         }
         let most = (self.rate - self.shown.1) as usize;
-        let passed = match self.fetched.get() {
+        let mut passed = match self.fetched.get() {
             Some(fetched) => std::mem::take(&mut *fetched.lock()).limited_to(most),
             None => Passed::of(&self.tail, &self.filters, most),
         };
+        for other in others {
+            passed.messages.extend(other.messages);
+            passed.dropped += other.dropped;
+        }
+        let passed = passed.limited_to(most);
         self.shown.1 += passed.messages.len() as u32;
         passed
     }

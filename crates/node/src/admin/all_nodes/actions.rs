@@ -1,0 +1,100 @@
+//! Operators' actions on what each node has for itself: its connections, and its switches for tracing.
+
+use posthouse_model::errors::BrokerError;
+use serde::{Deserialize, Serialize};
+
+use super::Inquiry;
+use crate::admin::relay::Command;
+use crate::admin::{AdminError, Result, check_vhost, find_vhost};
+use crate::broker::Broker;
+use crate::clock::now_ms;
+use crate::session::connections::ConnectionInfo;
+
+/// Selects connections.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ConnectionFilter {
+    /// All connections.
+    All,
+    /// The one with this name or `pid`.
+    Named(String),
+    /// Those of a user.
+    OfUser(String),
+    /// Those to a virtual host.
+    InVhost(String),
+}
+
+impl ConnectionFilter {
+    fn matches(&self, info: &ConnectionInfo) -> bool {
+        match self {
+            Self::All => true,
+            Self::Named(name) => info.name == *name || name.parse() == Ok(info.id),
+            Self::OfUser(user) => info.user == *user,
+            Self::InVhost(vhost) => info.vhost == *vhost,
+        }
+    }
+}
+
+/// Closes connections on all nodes, and sends the reason to their clients. Returns their number.
+///
+/// # Errors
+/// The named connection or virtual host does not exist.
+pub fn close_connections(broker: &Broker, which: ConnectionFilter, reason: &str) -> Result<usize> {
+    if let ConnectionFilter::InVhost(vhost) = &which {
+        check_vhost(broker.vhosts(), vhost)?;
+    }
+    let action = NodeAction::Close { which: which.clone(), reason: reason.to_owned() };
+    match (action.run_on_all(broker)?, which) {
+        (0, ConnectionFilter::Named(name)) => Err(AdminError::NoSuchConnection(name)),
+        (closed, _) => Ok(closed),
+    }
+}
+
+/// Starts or stops the firehose of a virtual host on all nodes: copies of published and delivered messages go to
+/// `amq.rabbitmq.trace`. It is off again on a node that restarts.
+///
+/// # Errors
+/// The virtual host does not exist.
+pub fn set_tracing(broker: &Broker, vhost: &str, on: bool) -> Result<()> {
+    NodeAction::TraceVhost { vhost: vhost.to_owned(), on }.run_on_all(broker).map(drop)
+}
+
+/// Logs the packets of an MQTT client for some time, on whichever node it connects to.
+pub fn trace_mqtt_client(broker: &Broker, client_id: String, seconds: u32) -> Result<()> {
+    NodeAction::TraceMqttClient { client_id, seconds }.run_on_all(broker).map(drop)
+}
+
+/// One node's part of an action. Its result is the number of closed connections.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(in crate::admin) enum NodeAction {
+    Close { which: ConnectionFilter, reason: String },
+    TraceVhost { vhost: String, on: bool },
+    TraceMqttClient { client_id: String, seconds: u32 },
+}
+
+impl Command for NodeAction {
+    const NAME: &str = "node_action";
+    type Output = usize;
+}
+
+impl NodeAction {
+    fn run_on_all(&self, broker: &Broker) -> Result<usize> {
+        let own = self.run(broker)?;
+        Ok(Inquiry::of_others(broker, self).with_own(own).into_iter().sum())
+    }
+
+    pub(in crate::admin) fn run(&self, broker: &Broker) -> Result<usize> {
+        match self {
+            Self::Close { which, reason } => {
+                let why = BrokerError::ClosedByOperator(reason.clone());
+                return Ok(broker.connections().close(|info| which.matches(info), &why));
+            }
+            Self::TraceVhost { vhost, on } => find_vhost(broker.vhosts(), vhost)?.set_traced(*on),
+            Self::TraceMqttClient { client_id, seconds } => {
+                broker.connections().trace_client(client_id, now_ms() + u64::from(*seconds) * 1_000);
+            }
+        }
+        Ok(0)
+    }
+}

@@ -8,6 +8,32 @@ import { store } from './store.js';
 /** Since when the broker has not answered, in ms since the Unix epoch; 0 while it does. */
 export const silence = store(0);
 
+/** The nodes of the cluster that the latest answers lack; empty while all answer. */
+export const silentNodes = store('');
+
+/** The same for each path that this page has read: not every call asks all nodes. @type {Map<string, string[]>} */
+const silentByPath = new Map();
+
+function showSilentNodes() {
+  const names = [...new Set([...silentByPath.values()].flat())].sort().join(', ');
+  if (names !== silentNodes.get()) silentNodes.set(names);
+}
+
+/** @param {string} url @param {Response} response */
+function noteSilentNodes(url, response) {
+  const [path = ''] = url.split('?');
+  const names = response.headers.get('x-silent-nodes')?.split(', ') ?? [];
+  // A node is back, also for the paths that are not read again.
+  if (silentByPath.get(path)?.some((name) => !names.includes(name))) silentByPath.clear();
+  if (names.length) silentByPath.set(path, names);
+  showSilentNodes();
+}
+
+addEventListener('hashchange', () => {
+  silentByPath.clear();
+  showSilentNodes();
+});
+
 /** A request may take long. After this time without any answer the broker is asked whether it is there, */
 const PATIENCE_MS = 2_000;
 /** has so long to say so, */
@@ -47,6 +73,7 @@ export async function request(url, options) {
   try {
     const response = await fetch(url, options);
     hear();
+    noteSilentNodes(url, response);
     return response;
   } catch (problem) {
     if (!options.signal?.aborted) miss();

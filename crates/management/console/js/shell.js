@@ -9,7 +9,7 @@ import { refreshNow } from './live.js';
 import { PAGES, pageOf } from './pages.js';
 import { choices, choose, dismiss, has, isReadOnly, notices, notify, session, store, useStore } from './store.js';
 import { language, t } from './text.js';
-import { Choice, Silence, Tag } from './ui/widgets/parts.js';
+import { Choice, Silence, SilentNodes, Tag } from './ui/widgets/parts.js';
 
 const PACES = [0, 2, 5, 15, 60];
 
@@ -103,6 +103,7 @@ function Page() {
   return html`
     <main ref=${main} tabindex="-1">
       <${Silence} />
+      ${page.at && html`<${SilentNodes} />`}
       ${loaded?.page === page && html`<${loaded.View} key=${object} parts=${parts.slice(1)} query=${query} />`}
     </main>`;
 }

@@ -5,6 +5,7 @@ import { duration, rate } from './format.js';
 import { html } from './html.js';
 import { has } from './store.js';
 import { rich, t, word } from './text.js';
+import { bufferedText } from './ui/outages.js';
 
 /** @typedef {import('./html.js').Children} Children */
 /** @typedef {{tone: '' | 'warn' | 'bad', text: Children, to?: string, action?: string, isDead?: boolean}} Why `isDead`: it has dead letters. */
@@ -53,6 +54,16 @@ function advice({ arriving, leaving, consumers }) {
     : t('Look at what its consumers wait for.');
 }
 
+/** @param {Facts} facts @returns {Why | null} */
+function down({ queue: { state, node, members, messages_buffered: buffered } }) {
+  if (state !== 'down') return null;
+  const reason = members?.length > 1
+    ? t('It is down: it has no leader, which takes a majority of its replicas.')
+    : t('It is down: its messages are on {node}, which cannot be reached.', { node });
+  return { tone: 'bad', text: html`<strong>${reason}</strong> ${bufferedText(buffered)}`,
+    ...(has('monitoring') ? { to: link(['cluster']), action: t('See the cluster') } : {}) };
+}
+
 /** What a stream or a queue is that does nothing by itself. @param {Facts} facts @returns {Why | null} */
 function special({ queue: { type, state, consumers } }) {
   if (type === 'stream') {
@@ -65,8 +76,9 @@ function special({ queue: { type, state, consumers } }) {
 }
 
 /** @param {Facts} facts @returns {Why | null} */
-function empty({ queue: { messages, consumers } }) {
+function empty({ queue: { messages, consumers, messages_buffered: buffered } }) {
   if (messages) return null;
+  if (buffered) return { tone: 'warn', text: bufferedText(buffered) };
   return consumers
     ? { tone: '', text: t('It is empty: consumers keep up.') }
     : { tone: '', text: t('It is empty, and has no consumer.') };
@@ -165,5 +177,5 @@ export function why(queue, oldest) {
     isGrowing: delay?.is_growing ?? false,
     consumers: queue.consumer_details ?? [],
   };
-  return special(facts) ?? empty(facts) ?? ofMqtt(facts) ?? unconsumed(facts) ?? failing(facts) ?? busy(facts) ?? growing(facts) ?? shrinking(facts);
+  return down(facts) ?? special(facts) ?? empty(facts) ?? ofMqtt(facts) ?? unconsumed(facts) ?? failing(facts) ?? busy(facts) ?? growing(facts) ?? shrinking(facts);
 }

@@ -153,6 +153,7 @@ function Connection({ name }) {
         <h2>${t('Client')}</h2>
         <${Facts} of=${[
           [t('User'), connection.user],
+          [t('Node'), connection.node],
           [t('Virtual host'), html`<a href=${link(['queues'], { vhost: connection.vhost })}>${connection.vhost}</a>`],
           [t('MQTT session'), connection.client_id && html`<${SessionLink} vhost=${connection.vhost} client=${connection.client_id} />`],
           [t('Program'), [properties?.product, properties?.version].filter(Boolean).join(' ')],

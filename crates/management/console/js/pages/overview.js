@@ -10,6 +10,7 @@ import { rich, t, word } from '../text.js';
 import { shortageOf } from '../ui/alarms.js';
 import { Chart } from '../ui/charts/chart.js';
 import { FirstSteps } from '../ui/first_steps.js';
+import { OUTAGES } from '../ui/outages.js';
 import { ExchangeLink, QueueLink, exchangeAddress } from '../ui/widgets/links.js';
 import { Figures, Head, Pending } from '../ui/widgets/parts.js';
 import { DAY, Range, secondsOf } from '../ui/charts/range.js';
@@ -118,22 +119,27 @@ const LINES = {
     to: link(['mqtt', 'bridges']),
     action: t('See the bridges'),
   }),
-  certificate: ({ expires_in_seconds: seconds, file }) => ({
+  certificate: ({ expires_in_seconds: seconds, file, node }) => ({
     tone: seconds < 7 * 86_400 ? 'bad' : 'warn',
     text: html`
       <strong>${seconds > 0 ? t('A TLS certificate ends in {time}.', { time: duration(seconds) }) : t('A TLS certificate has ended: clients refuse it.')}</strong>
       ${' '}${rich('Put a new one into {file}: it is read without a restart.', { file: file ? html`<code>${file}</code>` : t('its file') })}`,
-    to: link(['nodes']),
+    to: link(node ? ['nodes', node] : ['nodes']),
     action: t('See the listeners'),
   }),
 };
 
 /** The lines that a problem takes. One that is not known is of a newer broker. @param {any} problem @param {any} node @returns {Line[]} */
 function lines(problem, node) {
+  const outage = OUTAGES[problem.problem];
+  if (outage) return outage(problem);
   if (QUEUE_ACTIONS[problem.problem]) return queueLines(problem);
   if (problem.problem === 'unroutable') return unroutable(problem);
   const line = LINES[problem.problem];
-  return line ? [line(problem, node)] : [];
+  if (!line) return [];
+  if (!problem.node) return [line(problem, node)];
+  const ofNode = line(problem, problem.node === node?.name ? node : null);
+  return [{ ...ofNode, text: html`${problem.node}: ${ofNode.text}` }];
 }
 
 /** @param {{of: any[], node: any}} props */
@@ -212,8 +218,8 @@ export function Overview({ query }) {
   isNew.current ||= isEmpty;
   return html`
     ${head}
-    ${isNew.current
-      ? html`<${FirstSteps} listeners=${overview.listeners ?? []} />`
+    ${isNew.current && !overview.silent_nodes?.length
+      ? html`<${FirstSteps} listeners=${overview.listeners?.filter((/** @type {any} */ listener) => listener.node === overview.node) ?? []} />`
       : html`<${Problems} of=${problems} node=${node} />`}
     <${Figures} of=${[
       [t('In queues'), count(lengths.messages)],
@@ -222,7 +228,7 @@ export function Overview({ query }) {
       [t('Queues'), html`<a href="#/queues">${count(objects.queues)}</a>`],
       [t('Connections'), html`<a href="#/connections">${count(objects.connections)}</a>`],
       [t('Consumers'), count(objects.consumers)],
-      ...(node ? [
+      ...(node?.running ? [
         [t('Memory'), html`${bytes(node.mem_used)} <small>${t('of {most}', { most: bytes(node.mem_limit) })}</small>`],
         [t('Disk free'), node.disk_free ? bytes(node.disk_free) : '–'],
         [t('Running for'), duration(node.uptime / 1000)],
@@ -231,5 +237,5 @@ export function Overview({ query }) {
     ${!isEmpty && html`
       <${Range} seconds=${seconds} most=${DAY} />
       <${MessageCharts} overview=${overview} seconds=${shown} />`}
-    ${!isEmpty && node && html`<${ResourceCharts} overview=${overview} node=${node} seconds=${shown} />`}`;
+    ${!isEmpty && node?.running && html`<${ResourceCharts} overview=${overview} node=${node} seconds=${shown} />`}`;
 }

@@ -1,5 +1,6 @@
 /** The cluster: its nodes, and the replicas that each has of the replication groups. */
 
+import { link } from '../../address.js';
 import { get } from '../../api.js';
 import { bytes, count, duration } from '../../format.js';
 import { html } from '../../html.js';
@@ -63,7 +64,7 @@ export function Cluster() {
   return html`
     ${head}
     <${Table} label=${t('Nodes')} rows=${nodes} id=${(/** @type {any} */ node) => node.name} columns=${columns([
-      { name: t('Node'), cell: (node) => node.name },
+      { name: t('Node'), cell: (node) => html`<a href=${link(['nodes', node.name])}>${node.name}</a>` },
       { name: t('State'), cell: (node) => html`<${NodeState} node=${node} />` },
       { name: t('Groups led'), kind: 'number', cell: (node) => count(led(node)) },
       { name: t('Memory'), kind: 'number', cell: (node) => node.mem_used && bytes(node.mem_used) },

@@ -5,6 +5,7 @@ import { follow, get } from '../../api.js';
 import { moment, time } from '../../format.js';
 import { html, onValue, useEffect, useRef, useState } from '../../html.js';
 import { useLive } from '../../live.js';
+import { session } from '../../store.js';
 import { t } from '../../text.js';
 import { exchangeName } from '../../ui/widgets/links.js';
 import { Empty, Facts, Failure, Head, Pending, Tabs, tableText, valueText } from '../../ui/widgets/parts.js';
@@ -49,9 +50,9 @@ class Clients {
   }
 }
 
-/** @param {{wanted: string}} props */
-function Log({ wanted }) {
-  const live = useLive(() => get('logs', { count: LINES_MAX }), []);
+/** @param {{wanted: string, node: string}} props */
+function Log({ wanted, node }) {
+  const live = useLive(() => get('logs', { count: LINES_MAX, node }), [node]);
   if (!live.data) return html`<${Pending} of=${live} />`;
   const lines = live.data.filter((/** @type {string} */ line) => line.toLowerCase().includes(wanted.toLowerCase()));
   // The latest is what one looks for.
@@ -150,9 +151,9 @@ function Happening({ wanted, only }) {
 const KINDS = () => [['', t('all')], ['changes', t('changes')], ['clients', t('clients')]];
 
 /** @param {import('../../pages.js').PageProps} props */
-export function Events({ parts: [view = ''], query: { filter: wanted = '', only = '' } }) {
+export function Events({ parts: [view = ''], query: { filter: wanted = '', only = '', node = session.get()?.node ?? '' } }) {
   return html`
-    <${Head} title=${t('Events')} about=${view ? t('The last lines of the log, the latest first.') : t('Who came and went, and who changed what, the latest first.')} />
+    <${Head} title=${t('Events')} about=${view ? `${node}: ${t('The last lines of the log, the latest first.')}` : t('Who came and went, and who changed what, the latest first.')} />
     <${Tabs} label=${t('Events')} of=${[
       { to: '#/events', text: t('Events'), isCurrent: !view }, { to: '#/events/log', text: t('Log'), isCurrent: view === 'log' }]} />
     <div class="row">
@@ -163,5 +164,5 @@ export function Events({ parts: [view = ''], query: { filter: wanted = '', only 
             <button type="button" key=${value} aria-pressed=${value === only} onClick=${() => refine({ only: value })}>${text}</button>`)}
         </div>`}
     </div>
-    ${view ? html`<${Log} wanted=${wanted} />` : html`<${Happening} wanted=${wanted} only=${only} />`}`;
+    ${view ? html`<${Log} wanted=${wanted} node=${node} />` : html`<${Happening} wanted=${wanted} only=${only} />`}`;
 }

@@ -1,5 +1,6 @@
 /** The node: what it uses and may use, where clients connect, and what takes memory. */
 
+import { link } from '../../address.js';
 import { get, path } from '../../api.js';
 import { bytes, count, duration } from '../../format.js';
 import { html } from '../../html.js';
@@ -39,15 +40,16 @@ function Memory({ memory }) {
     </section>`;
 }
 
-export function Node() {
-  const name = session.get()?.node ?? '';
+/** @param {import('../../pages.js').PageProps} props */
+export function Node({ parts: [name = session.get()?.node ?? ''] }) {
   const live = useLive(async () => {
     const [node, overview] = await Promise.all([get(path('nodes', name), { memory: true }), get('overview', { columns: 'listeners' })]);
-    return { node, listeners: overview.listeners };
+    return { node, listeners: overview.listeners?.filter((/** @type {any} */ listener) => listener.node === name) };
   }, [name]);
   const head = html`<${Head} title=${name} about=${t('Resources and their limits.')} />`;
   if (!live.data) return html`${head}<${Pending} of=${live} />`;
   const { node, listeners } = live.data;
+  if (!node.running) return html`${head}<p class="state bad">${t('{node} is down or cannot be reached.', { node: name })}</p>`;
   return html`
     ${head}
     ${alarmOf(node) && html`<p class="state bad">${t('Publishers are blocked: the broker is {reason}.', { reason: alarmOf(node) })} ${shortageOf(node)}</p>`}
@@ -60,11 +62,12 @@ export function Node() {
     ]} />
     <div class="columns">
       <${Listeners} listeners=${listeners ?? []} />
-      <${Memory} memory=${node.memory} />
+      <${Memory} memory=${node.memory ?? {}} />
     </div>
     <${Facts} of=${[
-      [t('Version'), session.get()?.version], [t('Data directory'), node.db_dir ? html`<code>${node.db_dir}</code>` : t('none: everything is in memory')],
+      [t('Version'), node.applications[0].version], [t('Data directory'), node.db_dir ? html`<code>${node.db_dir}</code>` : t('none: everything is in memory')],
       [t('Process'), node.os_pid], [t('Processors'), count(node.processors)],
+      [t('Log'), html`<a href=${link(['events', 'log'], { node: name })}>${t('See the last lines')}</a>`],
       [t('Built-in features of plugins'), node.enabled_plugins.map((/** @type {string} */ plugin) => plugin.replace('rabbitmq_', '')).join(', ')],
     ]} />`;
 }

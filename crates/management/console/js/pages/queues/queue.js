@@ -5,7 +5,7 @@ import { call, get, getIfAllowed, path } from '../../api.js';
 import { age, bytes, count, rate } from '../../format.js';
 import { html, useMemo, useState } from '../../html.js';
 import { refreshNow, useLive } from '../../live.js';
-import { has, session } from '../../store.js';
+import { has } from '../../store.js';
 import { t, word } from '../../text.js';
 import { alarmOf } from '../../ui/alarms.js';
 import { Bindings } from '../../ui/bindings.js';
@@ -105,6 +105,9 @@ function Settings({ queue }) {
       <h2>${t('Settings')}</h2>
       <${Facts} of=${[
         [t('Type'), word(queue.type)],
+        [queue.members ? t('Leader') : t('Node'), queue.members && queue.state === 'down' ? t('no leader') : queue.node],
+        [t('Replicas'), queue.members?.map((/** @type {string} */ node) => html`
+          <div>${node} ${!queue.online.includes(node) && html`<${Tag} tone="bad">${t('down')}<//>`}</div>`)],
         [t('Durable'), queue.durable ? t('yes') : t('no: a restart deletes it')],
         [t('Deleted'), queue.auto_delete ? t('with its last consumer') : ''],
         [t('Exclusive to'), queue.owner_pid_details && html`<${ConnectionLink} name=${queue.owner_pid_details.name} />`],
@@ -165,7 +168,8 @@ function Actions({ queue, reload }) {
       <//>`}
     ${open === 'delete' && html`
       <${Confirm} title=${t('Delete {name}', { name })} action=${t('Delete')} name=${name} onSubmit=${remove} onClose=${() => setOpen('')}>
-        ${queue.messages ? t('The queue and its {n} message are lost.|The queue and its {n} messages are lost.', values) : t('The queue is empty.')}
+        ${queue.state === 'down' ? t('The queue and all its messages are lost.')
+          : queue.messages ? t('The queue and its {n} message are lost.|The queue and its {n} messages are lost.', values) : t('The queue is empty.')}
         ${' '}${queue.consumers ? t('{n} consumer ends.|{n} consumers end.', { n: queue.consumers }) : ''}
       <//>`}`;
 }
@@ -178,7 +182,7 @@ function Overview({ queue, seconds, wanted, reload }) {
     const [bindings, messages, node] = await Promise.all([
       get(`${at}/bindings`),
       getIfAllowed(`${at}/messages`, { count: 1, body_bytes: 0 }),
-      has('monitoring') ? get(path('nodes', session.get()?.node ?? ''), { columns: 'mem_alarm,disk_free_alarm' }) : null,
+      has('monitoring') ? get(path('nodes', queue.node), { columns: 'mem_alarm,disk_free_alarm' }) : null,
     ]);
     return { bindings, oldest: messages?.[0], node };
   }, [at]);
@@ -191,6 +195,7 @@ function Overview({ queue, seconds, wanted, reload }) {
       [t('Unacknowledged'), html`<a href=${queueAddress(vhost, name, 'unacknowledged')}>${count(queue.messages_unacknowledged)}</a>`],
       ...(queue.messages_delayed
         ? [[t('Delayed'), html`<a href=${link(['queues', vhost, name, 'messages'], { only: 'delayed' })}>${count(queue.messages_delayed)}</a>`]] : []),
+      ...(queue.messages_buffered ? [[t('Buffered on other nodes'), count(queue.messages_buffered)]] : []),
       ...(queue.messages_dlx ? [[t('Dead letters on their way'), count(queue.messages_dlx)]] : []),
       [t('In'), rate(events.publish_details.rate)],
       [t('Out'), rate(events.deliver_get_details.rate)],
@@ -236,6 +241,7 @@ export function Queue({ vhost, name, view, query }) {
         tab('unacknowledged', withCount(t('Unacknowledged'), queue?.messages_unacknowledged)), ...(has('monitoring') ? [tab('scheduled', t('Scheduled'))] : [])]),
     ]} />
     ${!queue ? html`<${Pending} of=${live} name=${name} />`
+      : queue.state === 'down' && !view ? html`<${Why} queue=${queue} reload=${reload} /><${Settings} queue=${queue} />`
       : view === 'messages' || view === 'unacknowledged' ? html`<${Messages} key=${view} queue=${queue} list=${view} query=${query} />`
       : view === 'readers' ? html`<${Readers} vhost=${vhost} name=${name} />`
       : view === 'scheduled' ? html`<${ScheduledMessages} vhost=${vhost} queue=${name} query=${query} />`

@@ -21,7 +21,7 @@ import { Queue } from './queue.js';
 const COLUMNS = [
   'name', 'vhost', 'type', 'state', 'durable', 'exclusive', 'policy', 'messages', 'messages_ready', 'messages_unacknowledged',
   'messages_delayed', 'consumers', 'memory', 'arguments', 'message_stats.publish_details.rate', 'message_stats.deliver_get_details.rate',
-  'message_stats.ack_details.rate', 'delay.delay_seconds', 'delay.is_growing',
+  'message_stats.ack_details.rate', 'delay.delay_seconds', 'delay.is_growing', 'messages_buffered',
 ].join(',');
 
 /** @type {() => [string, string][]} */
@@ -88,7 +88,8 @@ const columnsOf = (vhosts, chosen, onChange) => columns([
     name: t('Name'), sort: 'name', isText: true, isFixed: true, kind: 'name',
     cell: (queue) => html`
       ${chosen ? html`<${Choose} queue=${queue} chosen=${chosen} onChange=${onChange} />` : html`<${Star} ...${queue} />`}<${QueueLink} ...${queue} />
-      ${queue.state !== 'running' && html` <${Tag} tone="warn">${word(queue.state)}<//>`}
+      ${queue.state !== 'running' && html` <${Tag} tone=${queue.state === 'down' ? 'bad' : 'warn'}>${word(queue.state)}<//>`}
+      ${queue.messages_buffered > 0 && html` <${Tag} tone="warn">${t('{n} buffered', { n: queue.messages_buffered })}<//>`}
       ${queue.exclusive && html` <${Tag}>${t('exclusive')}<//>`}`,
   },
   vhostColumn(vhosts, { isSorted: true }),

@@ -1,7 +1,7 @@
 /** Small parts that most pages have. */
 
 import { link } from '../../address.js';
-import { silence } from '../../connection.js';
+import { silence, silentNodes } from '../../connection.js';
 import { clock } from '../../format.js';
 import { html, useEffect, useRef } from '../../html.js';
 import { has, session, useStore } from '../../store.js';
@@ -51,6 +51,16 @@ export function Silence() {
       <strong>${t('No connection to the broker since {time}.', { time: clock(since) })}</strong>
       ${' '}${t('This page shows what it has, and goes on by itself. If this lasts, look whether the broker runs.')}
     </p></div>`;
+}
+
+/** Names the nodes whose part of the page is missing. */
+export function SilentNodes() {
+  const nodes = useStore(silentNodes);
+  return Boolean(nodes) && html`
+    <div class="state warn" role="status">
+      <p>${t('No answer from {nodes}: this page lacks the clients and messages there.', { nodes })}</p>
+      <a href="#/">${t('Overview')}</a>
+    </div>`;
 }
 
 /** @param {{error: Error | undefined}} props */

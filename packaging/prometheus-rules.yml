@@ -13,6 +13,16 @@ groups:
         for: 1m
         annotations:
           summary: "The quorum queues and streams of replication group {{ $labels.group }} neither confirm nor deliver"
+      - alert: PosthouseNodeUnreachable
+        expr: rabbitmq_unreachable_cluster_peers_count > 0
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach {{ $value }} of the other nodes"
+      - alert: PosthouseMessagesBuffered
+        expr: posthouse_messages_buffered > 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} holds confirmed messages for classic queues whose node is down"
       - alert: PosthousePublishersBlocked
         expr: >-
           rabbitmq_alarms_memory_used_watermark == 1 or rabbitmq_alarms_free_disk_space_watermark == 1

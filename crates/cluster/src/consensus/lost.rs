@@ -3,10 +3,9 @@
 //! removed it, and restarts with empty state behind a [fence](super::fence).
 //!
 //! A replica whose messages are damaged still has its log, and the group may need its vote. It first asks while it
-//! runs, with the body `1`, and is removed but not released. It then stops, and asks like any other. An older leader
-//! releases it both times, and removes it again if it has added it in between.
+//! runs, with the body `1`, and is removed but not released. It then stops, and asks like any other.
 //!
-//! The leader's answer has that fence, or is empty in protocols before 4:
+//! The leader's answer has that fence:
 //!
 //! ```text
 //! | term u32 | index u64 |
@@ -144,11 +143,13 @@ impl Lost {
 
 /// Waits until the group's leader has removed this node's replica, which must stay silent until then. Returns
 /// its fence.
-pub(crate) async fn wait_until_removed(peers: &Peers, group: u16) -> Option<EntryId> {
+pub(crate) async fn wait_until_removed(peers: &Peers, group: u16) -> EntryId {
+    let fence = |mut answer: Bytes| {
+        Some(EntryId { term: answer.try_get_u32_le().ok()?, index: answer.try_get_u64_le().ok()? })
+    };
     loop {
-        if let Some(mut answer) = ask_all(peers, group, &[]).await {
-            let term = answer.try_get_u32_le().ok()?;
-            return Some(EntryId { term, index: answer.try_get_u64_le().ok()? });
+        if let Some(fence) = ask_all(peers, group, &[]).await.and_then(fence) {
+            return fence;
         }
     }
 }

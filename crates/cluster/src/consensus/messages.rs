@@ -1,4 +1,4 @@
-//! Raft messages between replicas, in protocol 1. Little-endian:
+//! Raft messages between replicas. Little-endian:
 //!
 //! ```text
 //! vote:       term u64 | replica u64 | made a leader u8 |

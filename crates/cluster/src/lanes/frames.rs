@@ -1,10 +1,10 @@
-//! The frames of lanes, in protocol 1. Little-endian, by their kinds:
+//! The frames of lanes. Little-endian, by their kinds:
 //!
 //! ```text
 //! 0x20 batch:   epoch | number u64 | oldest unanswered u64 | parts u32 | part x parts | records of all parts |
 //! part:         flags u8 (1 numbered, 2 must enter, 4 failed, 8 moved, 16 connected, 32 replies) | messages u32 |
-//!               bytes of records u32 | queues u32 | queue u64 x queues | failures u32, if failed; since protocol 6 |
-//!               group u16 | term u32, if moved; since protocol 7 | entry u64, if connected; since protocol 8 |
+//!               bytes of records u32 | queues u32 | queue u64 x queues | failures u32, if failed |
+//!               group u16 | term u32, if moved | entry u64, if connected |
 //!               length u8 | virtual host, if replies; since protocol 9 |
 //! 0x21 welcome: epoch | last batch taken u64 | answers |
 //! 0x22 answers: epoch | answers |

@@ -80,6 +80,13 @@ pub struct Protocols {
     pub highest: u16,
 }
 
+impl fmt::Display for Protocols {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { lowest, highest } = self;
+        if lowest == highest { write!(f, "{lowest}") } else { write!(f, "{lowest} to {highest}") }
+    }
+}
+
 /// The purpose of a connection. Two nodes have one of each, so that a large message delays no heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Purpose {
@@ -121,8 +128,16 @@ pub enum Refusal {
     )]
     Successor,
     /// There is no common protocol.
-    #[error("the nodes are too many versions apart: upgrade the older one")]
-    Protocol,
+    #[error(
+        "the nodes are too many versions apart: the calling node speaks link protocol {caller} and the called node \
+         {answerer}; upgrade the older one"
+    )]
+    Protocol {
+        /// The versions of the node that has connected.
+        caller: Protocols,
+        /// The versions of the other node.
+        answerer: Protocols,
+    },
     /// The peer has a copy of the same data directory.
     #[error(
         "both nodes have the same identity: one data directory is a copy of the other; start one with an empty one"
@@ -212,7 +227,7 @@ impl Hello {
         } else if own != others && own != NONE && others != NONE {
             Err(Refusal::Cluster)
         } else if highest < self.protocols.lowest.max(other.protocols.lowest) {
-            Err(Refusal::Protocol)
+            Err(Refusal::Protocol { caller: other.protocols, answerer: self.protocols })
         } else {
             Ok(highest)
         }
@@ -250,7 +265,7 @@ impl Refusal {
         match self {
             Self::Secret => 1,
             Self::Cluster | Self::Successor => 2,
-            Self::Protocol => 3,
+            Self::Protocol { .. } => 3,
             Self::Identity => 4,
             Self::Itself => 5,
             Self::Twin => 6,
@@ -260,8 +275,9 @@ impl Refusal {
         }
     }
 
+    /// The reason with this code, unless it needs details from the hellos.
     pub(super) fn of_code(code: u8) -> Option<Self> {
-        let all = [Self::Secret, Self::Cluster, Self::Protocol, Self::Identity];
+        let all = [Self::Secret, Self::Cluster, Self::Identity];
         all.into_iter()
             .chain([Self::Itself, Self::Twin, Self::Encryption, Self::Forgotten, Self::Outdated])
             .find(|refusal| refusal.code() == code)
@@ -328,7 +344,8 @@ mod tests {
         let own = hello(1, 7, (2, 5));
         assert_eq!(own.agree(&hello(2, 7, (4, 9))), Ok(5));
         assert_eq!(own.agree(&hello(2, 0, (1, 2))), Ok(2), "a new node has no cluster");
-        assert_eq!(own.agree(&hello(2, 7, (6, 9))), Err(Refusal::Protocol));
+        let apart = own.agree(&hello(2, 7, (6, 6))).unwrap_err().to_string();
+        assert!(apart.contains("calling node speaks link protocol 6 and the called node 2 to 5"), "{apart}");
         assert_eq!(own.agree(&hello(2, 8, (2, 5))), Err(Refusal::Cluster));
         assert_eq!(own.agree(&hello(1, 7, (2, 6))), Err(Refusal::Identity));
         assert_eq!(own.agree(&own), Err(Refusal::Itself));

@@ -1,4 +1,4 @@
-//! Kinds of requests between nodes, in protocol 1.
+//! Kinds of requests between nodes.
 
 /// Raft pre-vote request.
 pub const PRE_VOTE: u8 = 0x10;
@@ -25,20 +25,19 @@ pub const PART: u8 = 0x1a;
 pub const LOST: u8 = 0x1c;
 /// Up to which entry has the group committed its log? Only its leader answers.
 pub const READ: u8 = 0x1d;
-/// Is the node drained or troubled, or its replica damaged, so that it should not lead the group? Nodes that cannot be
-/// drained do not respond.
+/// Is the node drained or troubled, or its replica damaged, so that it should not lead the group?
 pub const DRAINED: u8 = 0x1e;
-/// Which groups does the node lead, and who has their replicas? Since protocol 4.
+/// Which groups does the node lead, and who has their replicas?
 pub const LEADING: u8 = 0x1f;
 /// Some commands of protocol 8, which are of the kind [`RELAY`] since.
 pub const DESCRIBE: u8 = 0x18;
-/// Adds or removes a cluster node: see `joining`. Since protocol 2.
+/// Adds or removes a cluster node: see `joining`.
 pub const JOIN: u8 = 0x1b;
-/// Asks for the node's clock and its shortages. Older nodes do not respond.
+/// Asks for the node's clock and its shortages.
 pub const CONDITION: u8 = 0x40;
-/// Answered once the node acts on the definitions up to an entry. Older nodes do not respond.
+/// Answered once the node acts on the definitions up to an entry.
 pub const ADOPTED: u8 = 0x41;
-/// Which of some nodes does the node reach? Older nodes do not respond.
+/// Which of some nodes does the node reach?
 pub const REACHED: u8 = 0x42;
 /// A command for the node, or for a queue that it leads.
 pub const RELAY: u8 = 0x44;

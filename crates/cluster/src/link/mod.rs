@@ -142,9 +142,10 @@ impl Host {
         if refusal_in(&given).is_some_and(Refusal::is_final) && !proof(Side::Answerer).is(&given.body[1..]) {
             return Err(Refusal::Secret.into());
         }
-        // Some reasons share a code, so that older versions understand them. The hellos tell them apart.
+        // Some reasons share a code or have details, which follow from the hellos.
         if let Err(reason) = answer.agree(&own)
-            && refusal_in(&given).is_some_and(|given| given.code() == reason.code())
+            && given.kind == REFUSAL
+            && given.body.first() == Some(&reason.code())
         {
             return Err(reason.into());
         }

@@ -69,10 +69,11 @@ async fn both_sides_name_why_a_node_is_refused() {
     elsewhere.identity.cluster = [2; 16];
     let mut newer = host(2, "secret");
     newer.protocols = Protocols { lowest: 2, highest: 3 };
+    let apart = Refusal::Protocol { caller: host(1, "secret").protocols, answerer: newer.protocols };
     for (other, refusal) in [
         (host(2, "guess"), Refusal::Secret),
         (elsewhere, Refusal::Cluster),
-        (newer, Refusal::Protocol),
+        (newer, apart),
         (host(1, "secret"), Refusal::Identity),
     ] {
         let (here, there) = connect(&host(1, "secret"), &other).await;

@@ -26,7 +26,7 @@ use crate::link::kind::{JOIN, WHERE};
 use crate::link::{Frame, Identity, Purpose};
 use crate::membership::joining::{self, Reply, Request};
 use crate::membership::node_file::{Cluster, Member, NodeFile, NodeFileError, random_cluster_id};
-use crate::peers::{Answer, CHANGING_MEMBERS, Peers, Service};
+use crate::peers::{Answer, Peers, Service};
 
 /// How long a node may take to answer, and how often all are asked.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -229,11 +229,6 @@ fn obstacle(own: &Identity, expects: usize, others: Vec<(Identity, Situation)>) 
 
 async fn ask_to_join(peers: &Peers, member: &Identity) -> Reply {
     let name = &member.name;
-    if peers.protocol(member.node).is_some_and(|protocol| protocol < CHANGING_MEMBERS) {
-        return Err(format!(
-            "node {name} runs a version that cannot add nodes: upgrade all nodes of the cluster first"
-        ));
-    }
     let question = Frame { kind: JOIN, body: Request::Join.encode(), ..Frame::default() };
     let answer = timeout(JOIN_TIME, peers.ask(member.node, Purpose::Control, question)).await;
     let reply = answer.ok().and_then(Result::ok).and_then(|answer| joining::decode_reply(&answer));

@@ -225,14 +225,6 @@ impl NodeFile {
         self.store()
     }
 
-    /// Fails if [`Self::record_start`] would, as on a full disk.
-    ///
-    /// # Errors
-    /// The file cannot be written.
-    pub fn check_writable(dir: &Path) -> Result<(), NodeFileError> {
-        Self::load(dir)?.map_or(Ok(()), |file| file.store())
-    }
-
     /// Takes back the start with this number if it was recorded, so that an outdated directory does not come to look
     /// current by being started often.
     ///

@@ -36,34 +36,7 @@ use asking::Line;
 pub(crate) use dialing::RECONNECT_TIME;
 
 /// The supported inter-node protocol versions.
-const PROTOCOLS: Protocols = Protocols { lowest: 1, highest: 9 };
-
-/// The first version that supports membership changes.
-pub const CHANGING_MEMBERS: u16 = 2;
-
-/// The first version that supports queue snapshots.
-const COPIES: u16 = 2;
-
-/// The first version whose nodes can have replicas of streams.
-pub const STREAMS: u16 = 3;
-
-/// The first version whose nodes can lack a replica of a group.
-pub const PLACEMENT: u16 = 4;
-
-/// The first version whose nodes can replace a queue by a replicated one.
-pub const CONVERSIONS: u16 = 5;
-
-/// The first version whose lanes carry the failed deliveries of dead letters.
-pub const FAILURES: u16 = 6;
-
-/// The first version whose nodes can replicate scheduled messages.
-pub const SCHEDULES: u16 = 7;
-
-/// The first version whose lanes say which leadership has moved messages.
-pub const SOURCES: u16 = 7;
-
-/// The first version whose lanes say when an MQTT client has connected.
-pub const CONNECTIONS: u16 = 8;
+const PROTOCOLS: Protocols = Protocols { lowest: 8, highest: 9 };
 
 /// The first version whose nodes take all messages through lanes, and all requests as typed commands.
 pub const ONE_PATH: u16 = 9;
@@ -156,7 +129,7 @@ impl Peers {
         getrandom::fill(&mut process).map_err(io::Error::other)?;
         let Options { identity, secret, tls, peers, protocol_max } = options;
         let highest = protocol_max.map_or(PROTOCOLS.highest, |most| most.min(PROTOCOLS.highest));
-        let protocols = Protocols { highest, ..PROTOCOLS };
+        let protocols = Protocols { lowest: PROTOCOLS.lowest.min(highest), highest };
         let host = Host { identity, protocols, secret, port, body_bytes_max: BODY_BYTES_MAX };
         let shared = Arc::new(Shared {
             host: Mutex::new(host),
@@ -238,11 +211,6 @@ impl Peers {
     pub(crate) async fn wait_for(&self, node: u64, purpose: Purpose) {
         let mut changes = self.changes();
         while !self.can_ask(node, purpose) && changes.changed().await.is_ok() {}
-    }
-
-    /// Whether a node supports queue snapshots. Assumed true for a node that has never connected, since it may be new.
-    pub(crate) fn takes_copies(&self, node: u64) -> bool {
-        self.may_speak(node, COPIES)
     }
 
     /// Whether a node supports this version. Assumed true for a node that has never connected.

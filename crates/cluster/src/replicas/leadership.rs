@@ -24,7 +24,7 @@ use crate::consensus::{Changing, PartialCuts, ready_replicas};
 use crate::group::{Timing, Types};
 use crate::link::kind::DRAINED;
 use crate::link::{Frame, Purpose};
-use crate::peers::{Answer, AskError, Peers, Service};
+use crate::peers::{Answer, Peers, Service};
 use crate::tasks::Beat;
 
 /// How often a leader checks whether another node should lead.
@@ -230,7 +230,6 @@ impl Balancer {
         let asked = self.peers.ask(node, Purpose::Control, question);
         match timeout(self.timing.election.start, asked).await {
             Ok(Ok(answer)) => Reluctance::of_answer(&answer),
-            Ok(Err(AskError::Unanswered)) => Reluctance::None,
             Ok(Err(_)) | Err(_) => Reluctance::Drained,
         }
     }

@@ -159,10 +159,7 @@ impl Replica {
     /// Returns how many entries, counted from index 0, need not be retained, given that all replicas have `floor`.
     /// Replicas that lag too far get a snapshot instead.
     fn given_up(&self, floor: u64) -> u64 {
-        let members = self.raft.metrics().borrow_watched().membership_config.clone();
-        let takes_copies =
-            |peers: &Peers| members.membership().nodes().all(|(node, ())| peers.takes_copies(*node));
-        if !self.peers.as_ref().is_some_and(takes_copies) {
+        if self.peers.is_none() {
             return floor;
         }
         let before_last = |bytes| {

@@ -174,7 +174,7 @@ impl Slot {
     /// all of them or none.
     async fn discard(&self, members: &Members) -> Result<(), ReplicasError> {
         let (context, group) = (Arc::clone(&self.context), self.group);
-        let fence = wait_until_removed(&members.peers, group).await.or_else(|| context.logs.fence(group));
+        let fence = Some(wait_until_removed(&members.peers, group).await);
         let discard = move || {
             let from = context.logs.close(group)?;
             context.apply.begin_anew(group, from, fence).map_err(ReplicasError::of(group))?;

@@ -72,9 +72,6 @@ impl Broker {
     pub fn set_membership(&self, membership: Arc<dyn Membership>) {
         // Only the first call has an effect.
         let _ = self.membership.set(membership);
-        if self.vhosts().streams_here().any(|queue| queue.definition.group.is_some()) {
-            self.replicates_streams();
-        }
         if self.vhosts().list().iter().any(|vhost| vhost.shared_schedule().is_some()) {
             self.membership().inspect(|membership| membership.require_shared_schedules());
         }
@@ -83,12 +80,6 @@ impl Broker {
     /// The handler of cluster membership changes; `None` while the broker is not in a cluster.
     pub fn membership(&self) -> Option<&dyn Membership> {
         self.membership.get().map(|membership| &**membership)
-    }
-
-    /// Whether new streams are replicated, if the broker has replication groups. If so, nodes that cannot replicate
-    /// streams are refused.
-    pub(crate) fn replicates_streams(&self) -> bool {
-        self.membership().is_none_or(|membership| membership.replicates_streams())
     }
 
     /// Reports that the cluster has committed a membership change.

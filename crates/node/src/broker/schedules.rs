@@ -47,7 +47,7 @@ impl Broker {
             return Ok(None);
         };
         let known = vhost.shared_schedule();
-        if known.is_some() || !membership.can_share_schedules() {
+        if known.is_some() {
             return Ok(known);
         }
         membership.require_shared_schedules();

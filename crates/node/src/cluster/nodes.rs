@@ -74,19 +74,7 @@ pub trait Membership: Send + Sync + 'static {
     /// Reports a committed change of members or placement: see [`members`](crate::cluster::shared::members).
     fn changed(&self);
 
-    /// Whether all nodes can have replicas of streams. If so, older ones are refused from now on.
-    fn replicates_streams(&self) -> bool;
-
-    /// Checks that all nodes can follow the replacement of a queue by a replicated one.
-    ///
-    /// # Errors
-    /// One may not; the reason is one line.
-    fn check_conversions(&self) -> Result<(), String>;
-
-    /// Whether all nodes are known to be able to replicate scheduled messages.
-    fn can_share_schedules(&self) -> bool;
-
-    /// Refuses versions from now on that cannot, as other nodes and on this data directory.
+    /// Gives the data directory the format of a node with replicated scheduled messages.
     fn require_shared_schedules(&self);
 
     /// Whether the named node is still receiving its replicas.

@@ -10,9 +10,7 @@ use posthouse_cluster::link::{Frame, Purpose};
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::membership::joining::{self, Newcomer, Reply, Request};
 use posthouse_cluster::membership::node_file::{self, Cluster, NodeFile};
-use posthouse_cluster::peers::{
-    Answer, CHANGING_MEMBERS, CONVERSIONS, PLACEMENT, Peers, SCHEDULES, STREAMS, Service,
-};
+use posthouse_cluster::peers::{Answer, Peers, Service};
 use posthouse_cluster::placement::Placement;
 use posthouse_cluster::shared::Shared;
 use posthouse_model::sync::Mutex;
@@ -74,8 +72,6 @@ impl MembershipManager {
 
     /// Sends a request to the leader, which may be this node. Waits for an election while a majority is reachable.
     async fn decide(self: &Arc<Self>, request: Request) -> Reply {
-        // The leader may run an older version, which would not respond.
-        self.check_versions(&self.members())?;
         let begun = Instant::now();
         while self.missing_for_majority().is_none() && begun.elapsed() < ELECTION_TIME {
             if let Some(reply) = self.ask_leader(&request).await {
@@ -185,10 +181,6 @@ impl MembershipManager {
                 other.name
             ));
         }
-        self.check_versions(&members)?;
-        if !self.peers.may_speak(*id, PLACEMENT) && !self.definitions.node_settings().is_empty() {
-            return Err(format!("node {name} has an older version: upgrade it first"));
-        }
         let ids: BTreeSet<u64> = live().map(|member| member.id).collect();
         // A replica that was placed on a lost node never becomes complete, so its replacement cannot wait for that.
         let replaces_placed = self.place.borrow().is_some() && live().any(|member| member.name == *name);
@@ -218,7 +210,6 @@ impl MembershipManager {
         if runs {
             return Err(format!("node {name} runs: stop it first"));
         }
-        self.check_versions(&members)?;
         self.check_placed_majorities()?;
         self.change(&members, *number, &Member { state: MemberState::Gone, ..member.clone() })
     }
@@ -241,17 +232,6 @@ impl MembershipManager {
         let cluster = self.nodes.cluster();
         let names: Vec<_> = cluster.members.iter().map(|member| &*member.name).collect();
         format!("{name} is not in the cluster: its nodes are {}", names.join(", "))
-    }
-
-    /// Checks that no node is too old to support membership changes.
-    fn check_versions(&self, members: &Members) -> Result<(), String> {
-        let is_old = |member: &&Member| {
-            self.peers.protocol(member.id).is_some_and(|protocol| protocol < CHANGING_MEMBERS)
-        };
-        match members.values().find(is_old) {
-            Some(old) => Err(format!("node {} has an older version: upgrade all nodes first", old.name)),
-            None => Ok(()),
-        }
     }
 
     /// Changes one of the members, and returns the cluster after that. The first change also records the other members.
@@ -298,7 +278,6 @@ impl MembershipManager {
         if self.definitions.node_settings().is_empty() {
             return;
         }
-        self.peers.require(PLACEMENT);
         if let Err(problem) = self.file.lock().require_placement() {
             tracing::error!(%problem, "cannot persist cluster membership");
         }
@@ -343,11 +322,10 @@ impl MembershipManager {
 impl Membership for MembershipManager {
     fn changed(&self) {
         self.adopt_placement();
-        if self.definitions.has_conversions() {
-            self.peers.require(CONVERSIONS);
-            if let Err(problem) = self.file.lock().require_conversions() {
-                tracing::error!(%problem, "cannot persist cluster membership");
-            }
+        if self.definitions.has_conversions()
+            && let Err(problem) = self.file.lock().require_conversions()
+        {
+            tracing::error!(%problem, "cannot persist cluster membership");
         }
         let members = self.definitions.members();
         let cluster = self.cluster(&members);
@@ -355,7 +333,6 @@ impl Membership for MembershipManager {
         if cluster.member(self.own()).is_none() {
             return;
         }
-        self.peers.require(CHANGING_MEMBERS);
         for member in members.values() {
             match (member.state, member.address) {
                 (MemberState::Gone, _) => self.peers.forget(member.id),
@@ -383,35 +360,7 @@ impl Membership for MembershipManager {
         }
     }
 
-    fn replicates_streams(&self) -> bool {
-        let all_can = self.nodes.ids().iter().all(|node| self.peers.may_speak(*node, STREAMS));
-        if all_can {
-            self.peers.require(STREAMS);
-        }
-        all_can
-    }
-
-    fn check_conversions(&self) -> Result<(), String> {
-        let cluster = self.nodes.cluster();
-        let mut others = cluster.members.iter().filter(|member| member.id != self.own());
-        match others.find(|member| self.peers.known_protocol(member.id) < CONVERSIONS) {
-            None => Ok(()),
-            Some(unknown) if self.peers.may_speak(unknown.id, CONVERSIONS) => {
-                Err(format!("the version of node {} is unknown: start it first", unknown.name))
-            }
-            Some(old) => Err(format!("node {} runs an older version: upgrade it first", old.name)),
-        }
-    }
-
-    fn can_share_schedules(&self) -> bool {
-        self.nodes
-            .ids()
-            .iter()
-            .all(|&node| node == self.own() || self.peers.known_protocol(node) >= SCHEDULES)
-    }
-
     fn require_shared_schedules(&self) {
-        self.peers.require(SCHEDULES);
         if let Err(problem) = self.file.lock().require_schedules() {
             tracing::error!(%problem, "cannot persist cluster membership");
         }

@@ -273,9 +273,9 @@ impl Prepared {
         };
         // Of two nodes, one may still be joining.
         let needs_others = file.cluster().is_some_and(|cluster| cluster.members.len() > 2);
-        // Earlier releases count a start as soon as they accept it.
-        if needs_others { NodeFile::check_writable(&self.data_dir) } else { file.record_start() }
-            .map_err(text)?;
+        if !needs_others {
+            file.record_start().map_err(text)?;
+        }
         let peers = self.link(identity, tls)?;
         // Held while the file is written.
         let data_dir = Arc::new(Mutex::new(self.data_dir.clone()));

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use posthouse_cluster::peers::PLACEMENT;
 use posthouse_cluster::placement::{Layout, Placement};
 use posthouse_node::cluster::shared::placement::NodeSettings;
 use tokio::task::spawn_blocking;
@@ -29,15 +28,15 @@ pub(super) struct Placer {
 impl Placer {
     /// Runs as long as the node does. Changes that find no majority are tried again.
     pub(super) async fn run(self) {
-        let (own, mut said) = (self.members.own(), None);
+        let (own, mut was_contradicted) = (self.members.own(), false);
         loop {
             let (definitions, recorded) =
                 (self.members.definitions.clone(), self.members.definitions.node_settings());
-            let obstacle = self.obstacle(&recorded);
-            if said != obstacle {
-                obstacle.inspect(|obstacle| warn!("cluster.replicas has no effect yet: {obstacle}"));
-                said = obstacle;
+            let is_contradicted = self.is_contradicted(&recorded);
+            if is_contradicted && !was_contradicted {
+                warn!("cluster.replicas has no effect yet: set the same value on all nodes");
             }
+            was_contradicted = is_contradicted;
             if self.must_record(&recorded) {
                 let settings = self.settings.clone();
                 let _ = spawn_blocking(move || definitions.put_node_settings(own, settings)).await;
@@ -50,29 +49,21 @@ impl Placer {
         }
     }
 
-    /// Whether this node must record its settings. The first record waits until all nodes are known to understand it.
+    /// Whether this node must record its settings. No node does while all have the defaults.
     fn must_record(&self, recorded: &Recorded) -> bool {
-        let (own, peers) = (self.members.own(), &self.members.peers);
-        if !recorded.is_empty() {
-            return recorded.get(&own) != Some(&self.settings);
+        match recorded.is_empty() {
+            true => self.settings != NodeSettings::default(),
+            false => recorded.get(&self.members.own()) != Some(&self.settings),
         }
-        let understands = |node: &u64| *node == own || peers.protocol(*node) >= Some(PLACEMENT);
-        self.settings != NodeSettings::default() && self.members.nodes.ids().iter().all(understands)
     }
 
-    /// Returns why this node's `cluster.replicas` is not in force, if that needs the operator.
-    fn obstacle(&self, recorded: &Recorded) -> Option<&'static str> {
+    /// Whether this node's `cluster.replicas` is not in force because another node has a different one.
+    fn is_contradicted(&self, recorded: &Recorded) -> bool {
         let (own, replicas) = (self.members.own(), self.settings.replicas);
         let in_force = self.members.place.borrow().as_ref().and_then(|placement| placement.layout.replicas);
-        if replicas == in_force {
-            return None;
-        }
-        self.members.nodes.ids().iter().filter(|node| **node != own).find_map(|node| {
-            match recorded.get(node) {
-                Some(other) => (other.replicas != replicas).then_some("set the same value on all nodes"),
-                None => (!self.members.peers.may_speak(*node, PLACEMENT)).then_some("upgrade all nodes"),
-            }
-        })
+        let differs =
+            |node: &u64| *node != own && recorded.get(node).is_some_and(|other| other.replicas != replicas);
+        replicas != in_force && self.members.nodes.ids().iter().any(differs)
     }
 
     /// Returns the placement that should replace the present one, if this node leads the definitions.

@@ -57,7 +57,7 @@ pub(super) fn replicate(broker: &Broker, vhost: &str, name: &str) -> Result<Opti
 
 /// Proposes the queue's replacement, and waits until this node has adopted the decision.
 fn begin(broker: &Broker, definitions: &Definitions, former: &Stored) -> Result<(), AdminError> {
-    let Some((groups, membership)) = broker.services().groups().zip(broker.membership()) else {
+    let Some(groups) = broker.services().groups() else {
         return Ok(());
     };
     let (id, definition, setup) = former;
@@ -67,7 +67,6 @@ fn begin(broker: &Broker, definitions: &Definitions, former: &Stored) -> Result<
     if let Some(home) = broker.nodes().home_of(*id).filter(|home| !broker.is_online(home)) {
         return Err(refused(name, &format!("its node {home} is down")));
     }
-    membership.check_conversions().map_err(|why| refused(name, &why))?;
     let group = Some(groups.of_new_queue(&definition.vhost, &definition.name));
     let successor = (
         broker.store().next_queue_id(),

@@ -271,7 +271,7 @@ impl Broker {
         let is_replicated = match setup.kind() {
             QueueKind::Classic => false,
             QueueKind::Quorum => definition.durable && !mqtt_names::is_own(&definition.name),
-            QueueKind::Stream => self.replicates_streams(),
+            QueueKind::Stream => true,
         };
         let groups = self.services().groups().filter(|_| is_replicated);
         definition.group = groups.map(|groups| groups.of_new_queue(&definition.vhost, &definition.name));

@@ -189,9 +189,6 @@ fn put_replicated_queue(
     }
     let former = former.map(|queue| Former { queue, is_resumed: false });
     let queue = restore_empty(broker, vhost, id, (definition, setup), former)?;
-    if queue.has_stream_here {
-        broker.replicates_streams();
-    }
     if queue.is_shared_schedule() {
         broker.membership().inspect(|membership| membership.require_shared_schedules());
     }

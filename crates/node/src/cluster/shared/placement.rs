@@ -7,7 +7,7 @@
 //!                                    "groups":{"1":[8, 7], "6":[7, 8]}}
 //! ```
 //!
-//! Nodes are named by their ids. Only nodes of protocol 4 know these records; older ones would ignore them.
+//! Nodes are named by their ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 

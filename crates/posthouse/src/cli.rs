@@ -92,6 +92,9 @@ struct ServeArgs {
     /// Listen here for other cluster nodes
     #[arg(long, value_name = "ADDR")]
     cluster: Option<String>,
+    /// HOST:PORT at which other nodes reach this one behind NAT or a proxy
+    #[arg(long, value_name = "ADDR")]
+    cluster_advertise: Option<String>,
     /// HOST:PORT of the nodes, separated by commas; this one may be among them
     #[arg(long, value_name = "ADDRS")]
     cluster_peers: Vec<String>,
@@ -124,6 +127,7 @@ impl ServeArgs {
         one("--control-socket", "server", "control_socket", self.control_socket);
         one("--log", "logging", "filter", self.log);
         one("--cluster", "cluster", "listen", self.cluster);
+        one("--cluster-advertise", "cluster", "advertise", self.cluster_advertise);
         one("--cluster-secret-file", "cluster", "secret_file", self.cluster_secret_file);
         one("--node-name", "server", "node_name", self.node_name);
         for (flag, section, key, values) in [

@@ -41,6 +41,12 @@ pub const ADOPTED: u8 = 0x41;
 pub const REACHED: u8 = 0x42;
 /// A command for the node, or for a queue that it leads.
 pub const RELAY: u8 = 0x44;
+/// Tells a node where the asking one is reached, and asks where others are. Since protocol 9, as are the next two.
+pub const ADDRESSES: u8 = 0x50;
+/// Asks for the ends of the node's logs, before groups are recovered.
+pub const INSPECT: u8 = 0x51;
+/// Makes the node's replica the only voter of a group that has lost its majority.
+pub const RECOVER: u8 = 0x52;
 
 /// Messages for the leader of their queues; these and the next ones need no response.
 pub const BATCH: u8 = 0x20;

@@ -58,7 +58,8 @@ pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
                     shared.clear_last_error(&source);
                     let (node, name) = (peer.identity.node, &peer.identity.name);
                     if peer.port > 0 {
-                        shared.know(node, SocketAddr::new(address.ip(), peer.port));
+                        let source = Some(SocketAddr::new(address.ip(), peer.port));
+                        shared.know(node, |known| (known.advertised, known.observed) = (None, source));
                     }
                     if !shared.lines.lock().contains_key(&(node, peer.purpose)) {
                         shared.returns.send_replace(());
@@ -146,7 +147,8 @@ impl Shared {
                             Err(error) => return error,
                         };
                         let (kind, stream) = (question.kind, question.stream);
-                        if kind != PING && !std::mem::replace(&mut has_asked, true) {
+                        let is_of_links = matches!(kind, PING | link::kind::ADDRESSES);
+                        if !is_of_links && !std::mem::replace(&mut has_asked, true) {
                             self.count_start(node);
                         }
                         let mut answer = self.answer(node, question);

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
+use super::addresses::Addresses;
 use super::answering::Socket;
 use super::asking::Line;
 use super::{SILENCE, Shared};
@@ -31,22 +32,9 @@ pub(super) async fn follow(shared: Arc<Shared>, peers: Vec<String>) {
     let mut calls: BTreeMap<SocketAddr, JoinSet<()>> = BTreeMap::new();
     loop {
         for name in &peers {
-            // A separate key: the name may also be an address, whose connection errors are tracked separately.
-            let looking_up = format!("looking up {name}");
-            match lookup_host(name).await {
-                Ok(addresses) => {
-                    shared.clear_last_error(&looking_up);
-                    // These addresses are kept if a later lookup fails.
-                    shared.called.lock().insert(name.clone(), addresses.collect());
-                }
-                Err(problem) => {
-                    if shared.is_new(&looking_up, &problem.to_string()) {
-                        warn!(
-                            name, %problem,
-                            "cannot resolve a node's name, trying again: correct cluster.peers, or the name service"
-                        );
-                    }
-                }
+            // These addresses are kept if a later lookup fails.
+            if let Some(addresses) = shared.resolve(name, "cluster.peers").await {
+                shared.called.lock().insert(name.clone(), addresses);
             }
         }
         let current: BTreeSet<SocketAddr> = shared.called.lock().values().flatten().copied().collect();
@@ -88,34 +76,70 @@ async fn wait(pause: Duration, returns: &mut watch::Receiver<()>) -> Duration {
     (pause * 2).min(PAUSES.1)
 }
 
-/// Maintains a connection to a node's advertised address, unless the node is connected at another address.
+/// Maintains a connection to a node's known addresses, unless the node is connected at another address.
 async fn call_back(shared: Arc<Shared>, node: u64, purpose: Purpose) {
     let (mut pause, mut returns) = (PAUSES.0, shared.returns.subscribe());
     loop {
         // Wait first, because the node may also be a configured peer.
         pause = wait(pause, &mut returns).await;
-        let Some(address) = shared.known.lock().get(&node).copied() else { return };
+        let Some(known) = shared.known.lock().get(&node).cloned() else { return };
         if shared.lines.lock().contains_key(&(node, purpose)) {
             continue;
         }
-        match shared.connect(address, purpose).await {
-            Ok((link, peer)) if peer.identity.node == node => {
-                if shared.hold(link, peer, address).await {
-                    pause = PAUSES.0;
-                }
-            }
-            // Another node has the address now, and will advertise it itself.
-            Ok(_) | Err(LinkError::Refused(Refusal::Itself)) => {}
-            Err(problem) => shared.report(address, purpose, &problem),
+        if let Some((link, peer, address)) = shared.connect_to_any(node, known, purpose).await
+            && shared.hold(link, peer, address).await
+        {
+            pause = PAUSES.0;
         }
     }
 }
 
 impl Shared {
-    /// Records a node's address, and maintains connections to it.
-    pub(super) fn know(self: &Arc<Self>, node: u64, address: SocketAddr) {
-        let is_own = self.host.lock().identity.node == node;
-        if !is_own && self.known.lock().insert(node, address).is_none() {
+    /// Looks up `HOST:PORT`, which comes from this setting.
+    async fn resolve(&self, name: &str, setting: &str) -> Option<Vec<SocketAddr>> {
+        // A separate key: the name may also be an address, whose connection errors are tracked separately.
+        let looking_up = format!("looking up {name}");
+        let found = lookup_host(name).await;
+        match &found {
+            Ok(_) => self.clear_last_error(&looking_up),
+            Err(problem) if self.is_new(&looking_up, &problem.to_string()) => warn!(
+                name, %problem,
+                "cannot resolve a node's name, trying again: correct {setting}, or the name service"
+            ),
+            Err(_) => {}
+        }
+        found.ok().map(Iterator::collect)
+    }
+
+    /// Connects to a node at the first of its addresses at which it answers.
+    async fn connect_to_any(
+        &self,
+        node: u64,
+        known: Addresses,
+        purpose: Purpose,
+    ) -> Option<(Link<Box<dyn Socket>>, Peer, SocketAddr)> {
+        for name in known.in_order() {
+            for address in self.resolve(&name, "its cluster.advertise").await.unwrap_or_default() {
+                match self.connect(address, purpose).await {
+                    Ok((link, peer)) if peer.identity.node == node => return Some((link, peer, address)),
+                    // Another node has the address now, and will advertise it itself.
+                    Ok(_) | Err(LinkError::Refused(Refusal::Itself)) => {}
+                    Err(problem) => self.report(address, purpose, &problem),
+                }
+            }
+        }
+        None
+    }
+
+    /// Changes a node's addresses, and maintains connections to it.
+    pub(super) fn know(self: &Arc<Self>, node: u64, change: impl FnOnce(&mut Addresses)) {
+        if self.host.lock().identity.node == node || self.forgotten.lock().contains(&node) {
+            return;
+        }
+        let mut known = self.known.lock();
+        let is_new = !known.contains_key(&node);
+        change(known.entry(node).or_default());
+        if is_new {
             for purpose in PURPOSES {
                 self.runtime.spawn(call_back(self.clone(), node, purpose));
             }

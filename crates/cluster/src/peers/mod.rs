@@ -3,6 +3,7 @@
 //! Every node connects to every other. It sends requests on outgoing connections and serves requests on incoming ones.
 //! There is one connection for each [`Purpose`], so that a large message cannot delay a vote.
 
+mod addresses;
 mod answering;
 mod asking;
 pub mod conditions;
@@ -28,9 +29,11 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::consensus::{Groups, KINDS};
-use crate::link::kind::REACHED;
+use crate::link::kind::{ADDRESSES, REACHED};
 use crate::link::{End, Frame, Host, Identity, Peer, Protocols, Purpose, Refusal, Secret};
 use crate::membership::node_file::ClusterId;
+pub use addresses::is_address;
+use addresses::{AddressBook, Addresses};
 pub use asking::AskError;
 use asking::Line;
 pub(crate) use dialing::RECONNECT_TIME;
@@ -62,6 +65,8 @@ pub struct Options {
     /// `HOST:PORT` of other nodes. A host may have several addresses, and this node may be among them. This node also
     /// connects back to nodes that connect to it.
     pub peers: Vec<String>,
+    /// `HOST:PORT` at which other nodes reach this one, if not at the source of its connections and its own port.
+    pub advertised: Option<String>,
     /// Offers no later protocol version than this, as an earlier release does.
     pub protocol_max: Option<u16>,
 }
@@ -95,7 +100,7 @@ struct Shared {
     called: Mutex<BTreeMap<String, Vec<SocketAddr>>>,
     reached: Mutex<BTreeSet<SocketAddr>>,
     /// Node addresses, advertised by the nodes themselves or by others.
-    known: Mutex<BTreeMap<u64, SocketAddr>>,
+    known: Mutex<BTreeMap<u64, Addresses>>,
     /// Nodes that were removed from the cluster.
     forgotten: Mutex<BTreeSet<u64>>,
     /// Why this node must exit, once another has told it.
@@ -115,9 +120,15 @@ impl Peers {
     ///
     /// # Errors
     /// The system has no random numbers.
-    pub fn start(options: Options, listener: TcpListener) -> io::Result<Self> {
+    pub fn start(mut options: Options, listener: TcpListener) -> io::Result<Self> {
+        let advertised = options.advertised.clone();
+        // From behind NAT, a node may not reach itself.
+        options.peers.retain(|peer| Some(peer) != advertised.as_ref());
         let addresses = options.peers.clone();
-        let peers = Self::unconnected(options, listener.local_addr()?.port())?;
+        let port = if advertised.is_some() { 0 } else { listener.local_addr()?.port() };
+        let peers = Self::unconnected(options, port)?;
+        peers.serve(ADDRESSES, Arc::new(AddressBook(peers.clone())));
+        tokio::spawn(addresses::exchange(peers.clone(), advertised));
         tokio::spawn(answering::accept(peers.0.clone(), listener));
         tokio::spawn(dialing::follow(peers.0.clone(), addresses));
         Ok(peers)
@@ -127,7 +138,7 @@ impl Peers {
     pub(crate) fn unconnected(options: Options, port: u16) -> io::Result<Self> {
         let mut process = [0; 8];
         getrandom::fill(&mut process).map_err(io::Error::other)?;
-        let Options { identity, secret, tls, peers, protocol_max } = options;
+        let Options { identity, secret, tls, peers, protocol_max, .. } = options;
         let highest = protocol_max.map_or(PROTOCOLS.highest, |most| most.min(PROTOCOLS.highest));
         let protocols = Protocols { lowest: PROTOCOLS.lowest.min(highest), highest };
         let host = Host { identity, protocols, secret, port, body_bytes_max: BODY_BYTES_MAX };
@@ -260,18 +271,29 @@ impl Peers {
     /// Returns a node's address, if known.
     pub fn address(&self, node: u64) -> Option<SocketAddr> {
         let connected = self.0.lines.lock().get(&(node, Purpose::Control)).map(|line| line.address);
-        connected.or_else(|| self.0.known.lock().get(&node).copied())
+        connected.or_else(|| self.0.known.lock().get(&node)?.observed)
     }
 
     /// Connects to a node at this address, unless it is connected at another.
     pub fn know(&self, node: u64, address: SocketAddr) {
-        self.0.know(node, address);
+        self.0.know(node, |known| known.observed = Some(address));
     }
 
     /// Refuses further connections from a removed node.
     pub fn forget(&self, node: u64) {
         self.0.forgotten.lock().insert(node);
         self.0.known.lock().remove(&node);
+    }
+
+    /// Whether a node has any connection with this one, in either direction.
+    pub(crate) fn is_linked(&self, node: u64) -> bool {
+        let calls = self.0.starts.lock().get(&node).is_some_and(|starts| starts.connections > 0);
+        calls || self.0.lines.lock().keys().any(|(called, _)| *called == node)
+    }
+
+    /// Whether this node [refuses](Self::forget) another one.
+    pub(crate) fn has_forgotten(&self, node: u64) -> bool {
+        self.0.forgotten.lock().contains(&node)
     }
 
     /// Returns when another node refuses this one for good: it was removed, or its data directory is outdated.

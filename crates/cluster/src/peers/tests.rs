@@ -65,8 +65,14 @@ fn start(
     tls: Option<NodeTls>,
 ) -> Node {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let options =
-        Options { identity, secret: Secret::new(secret), tls, peers: peers.to_vec(), protocol_max: None };
+    let options = Options {
+        identity,
+        secret: Secret::new(secret),
+        tls,
+        peers: peers.to_vec(),
+        advertised: None,
+        protocol_max: None,
+    };
     let peers =
         runtime.block_on(async { Peers::start(options, TcpListener::from_std(listener).unwrap()).unwrap() });
     peers.serve(ECHO, Arc::new(Echo));

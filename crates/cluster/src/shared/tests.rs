@@ -138,9 +138,11 @@ impl Node {
                     break listener;
                 }
             };
-            let peers =
-                Peers::start(Options { identity, secret, tls: None, peers, protocol_max: None }, listener)
-                    .unwrap();
+            let peers = Peers::start(
+                Options { identity, secret, tls: None, peers, advertised: None, protocol_max: None },
+                listener,
+            )
+            .unwrap();
             let options = SharedOptions { timing, log_entries: 20, wanted: self.wanted.clone() };
             Shared::start(self.store.clone(), Box::new(List(changes)), &peers, &options).await.unwrap()
         });

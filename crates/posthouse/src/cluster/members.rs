@@ -405,7 +405,7 @@ impl Service for MembershipManager {
                     Some(newcomer) => deciding.decide(Request::JoinFor(newcomer)).await,
                     None => Err(format!(
                         "node {} cannot reach this one: the address of cluster.listen (--cluster) must be open to all \
-                         nodes",
+                         nodes; behind NAT or a proxy, set cluster.advertise (--cluster-advertise)",
                         deciding.peers.identity().name
                     )),
                 },

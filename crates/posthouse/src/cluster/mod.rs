@@ -296,7 +296,8 @@ impl Prepared {
     fn link(&self, identity: Identity, tls: Option<Arc<Tls>>) -> Result<Peers, String> {
         let tls = tls.map(NodeTls::new).transpose().map_err(|error| format!("tls: {error}"))?;
         let (secret, peers) = (self.secret.clone(), self.settings.peers.clone());
-        let options = Options { identity, secret, tls, peers, protocol_max: protocol_max()? };
+        let advertised = self.settings.advertise.clone();
+        let options = Options { identity, secret, tls, peers, advertised, protocol_max: protocol_max()? };
         let listener = self.listener.try_clone().and_then(tokio::net::TcpListener::from_std).map_err(text)?;
         Peers::start(options, listener).map_err(text)
     }

@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use posthouse_cluster::peers::is_address;
+
 use super::settings::Settings;
 use super::units::Given;
 
@@ -14,6 +16,8 @@ const PORT: u16 = 25_672;
 pub(crate) struct Cluster {
     /// The listener for other nodes; `None` for a standalone broker.
     pub(crate) listen: Option<SocketAddr>,
+    /// `HOST:PORT` at which other nodes reach the listener; `None` for the source of its connections.
+    pub(crate) advertise: Option<String>,
     /// `HOST:PORT` of the nodes.
     pub(crate) peers: Vec<String>,
     /// File with the secret shared by all nodes.
@@ -34,6 +38,7 @@ impl Default for Cluster {
     fn default() -> Self {
         Self {
             listen: None,
+            advertise: None,
             peers: Vec::new(),
             secret_file: None,
             expect: 0,
@@ -72,21 +77,37 @@ pub(super) fn listen(given: &Given) -> Result<Option<SocketAddr>, String> {
     }
 }
 
+/// Reads `HOST` or `HOST:PORT`.
+fn with_port(text: &str) -> Option<String> {
+    let is_port = |port: &str| port.parse::<u16>().is_ok_and(|port| port > 0);
+    match text.rsplit_once(':') {
+        // An IPv6 address has brackets before its port.
+        Some((host, port))
+            if !host.is_empty() && is_port(port) && (!host.contains(':') || host.ends_with(']')) =>
+        {
+            Some(text.to_owned())
+        }
+        None if !text.is_empty() => Some(format!("{text}:{PORT}")),
+        _ => None,
+    }
+}
+
+pub(super) fn advertise(given: &Given) -> Result<Option<String>, String> {
+    const EXPECTED: &str =
+        "HOST or HOST:PORT that other nodes can reach, like \"a.example:25672\", or \"none\"";
+    let is_usable = |address: &String| {
+        let is_wildcard = address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified());
+        is_address(address) && !is_wildcard && !address.contains(',')
+    };
+    match given.text(EXPECTED)? {
+        "none" => Ok(None),
+        text => with_port(text).filter(is_usable).map(Some).ok_or_else(|| EXPECTED.to_owned()),
+    }
+}
+
 pub(super) fn peers(given: &Given) -> Result<Vec<String>, String> {
     let expected = || "HOST or HOST:PORT of each node, like \"a.example:25672\"".to_owned();
-    let read = |text: &str| {
-        let is_port = |port: &str| port.parse::<u16>().is_ok_and(|port| port > 0);
-        match text.rsplit_once(':') {
-            // An IPv6 address has brackets before its port.
-            Some((host, port))
-                if !host.is_empty() && is_port(port) && (!host.contains(':') || host.ends_with(']')) =>
-            {
-                Ok(text.to_owned())
-            }
-            None if !text.is_empty() => Ok(format!("{text}:{PORT}")),
-            _ => Err(expected()),
-        }
-    };
+    let read = |text| with_port(text).ok_or_else(expected);
     // Each occurrence of a repeated flag may list several peers.
     given.list()?.into_iter().flat_map(|text| text.split(',')).map(str::trim).map(read).collect()
 }
@@ -121,6 +142,15 @@ mod tests {
         let read = |text: &str| replicas(&Given::One(text.to_owned()));
         assert_eq!((read("3"), read("all")), (Ok(Some(3)), Ok(None)));
         assert!(["0", "1", "4", "many"].into_iter().all(|wrong| read(wrong).is_err()));
+    }
+
+    #[test]
+    fn advertised_address_is_one_that_can_be_called() {
+        let read = |text: &str| advertise(&Given::One(text.to_owned()));
+        assert_eq!((read("a.example"), read("none")), (Ok(Some("a.example:25672".to_owned())), Ok(None)));
+        for wrong in ["", "0.0.0.0", "[::]:7", "a:0", "a b", "a,b", &"a".repeat(300)] {
+            assert!(read(wrong).is_err(), "{wrong}");
+        }
     }
 
     #[test]

@@ -118,6 +118,12 @@ pub(super) const FIELDS: &[Field] = &[
         |g| cluster::listen(g),
         |v| quoted(&v.map_or("off".into(), |address| address.to_string()))
     ),
+    field!(
+        cluster.advertise,
+        "HOST:PORT at which other nodes reach this one behind NAT or a proxy, \"none\" for its source address",
+        |g| cluster::advertise(g),
+        |v| quoted(v.as_deref().unwrap_or("none"))
+    ),
     field!(cluster.peers, "HOST:PORT of the nodes, this one may be among them", |g| cluster::peers(g), |v| {
         list(v.iter())
     }),

@@ -359,6 +359,7 @@ impl Linked {
             secret: Secret::new("secret"),
             tls: None,
             peers: self.addresses.clone(),
+            advertised: None,
             protocol_max: None,
         };
         let address = &self.address;

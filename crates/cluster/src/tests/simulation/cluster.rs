@@ -86,6 +86,7 @@ impl Cluster {
             secret: Secret::new("secret"),
             tls: None,
             peers: Vec::new(),
+            advertised: None,
             protocol_max: None,
         };
         let members = Members {

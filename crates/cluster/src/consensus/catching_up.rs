@@ -10,6 +10,7 @@ use openraft::storage::RaftStateMachine;
 use tokio::time::{sleep, timeout};
 
 use super::service::committed;
+use super::stopping::has_stopped;
 use crate::group::Types;
 use crate::link::kind::READ;
 use crate::link::{Frame, Purpose};
@@ -21,21 +22,22 @@ const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// The delay between attempts.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Waits until a replica has applied everything that its group had committed before the call.
+/// Waits until a replica has applied everything that its group had committed before the call. Returns false if
+/// it stops first.
 pub(crate) async fn catch_up<M: RaftStateMachine<Types>>(
     raft: &Raft<Types, M>,
     group: u16,
     peers: Option<&Peers>,
-) {
+) -> bool {
     let index = loop {
         match commit_index(raft, group, peers).await {
             Some(index) => break index,
+            None if has_stopped(raft) => return false,
             None => sleep(PAUSE).await,
         }
     };
     let has_all = |metrics: &RaftMetrics<Types>| metrics.last_applied.is_some_and(|id| id.index >= index);
-    // An error means that the replica has ended.
-    let _ = raft.wait(None).metrics(has_all, "what was committed").await;
+    raft.wait(None).metrics(has_all, "what was committed").await.is_ok()
 }
 
 /// The last entry that the group has committed; `None` while no leader responds.

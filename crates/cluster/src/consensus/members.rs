@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, watch};
 use tracing::{info, warn};
 
 use super::lost::Lost;
+use super::stopping::has_stopped;
 use crate::group::{Timing, Types};
 use crate::tasks::Beat;
 
@@ -60,11 +61,11 @@ pub(crate) async fn follow<M>(
     let mut said = String::new();
     loop {
         beat.next(INTERVAL).await;
+        if has_stopped(&raft) {
+            return;
+        }
         let change = {
             let metrics = metrics.borrow_watched();
-            if metrics.running_state.is_err() {
-                return;
-            }
             let members = metrics.membership_config.membership();
             let (all, voters): (_, BTreeSet<u64>) =
                 (members.nodes().map(|(node, ())| *node).collect(), members.voter_ids().collect());

@@ -9,6 +9,7 @@ mod messages;
 mod network;
 mod partial_cuts;
 mod service;
+mod stopping;
 #[cfg(test)]
 mod tests;
 
@@ -22,3 +23,4 @@ pub(crate) use messages::{decode_members, encode_members};
 pub(crate) use network::Network;
 pub(crate) use partial_cuts::{PartialCuts, ready_replicas};
 pub(crate) use service::{Groups, KINDS, floor};
+pub(crate) use stopping::{cause_of_stop, has_stopped, stopped};

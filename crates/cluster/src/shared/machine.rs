@@ -15,6 +15,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{EntryPayload, OptionalSend, Snapshot, StoredMembership};
 use posthouse_storage::meta::{MetaOp, MetaPos, MetaStore, MetaTable};
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::changes::{self, Applied};
 use super::log::{Marks, wait};
@@ -26,9 +27,22 @@ use crate::log::log_store::{to_log_id, to_term};
 
 const APPLIED: &[u8] = b"applied";
 
+/// The shared state, which one state machine after the other holds for its lifetime.
+pub(super) struct Lent {
+    state: Box<dyn State>,
+    /// The state may have changes that the store lacks.
+    pub(super) is_ahead_of_store: bool,
+}
+
+impl Lent {
+    pub(super) fn new(state: Box<dyn State>) -> Arc<Mutex<Self>> {
+        Arc::new(Mutex::new(Self { state, is_ahead_of_store: false }))
+    }
+}
+
 pub(super) struct Machine {
     store: Arc<MetaStore>,
-    state: Box<dyn State>,
+    lent: OwnedMutexGuard<Lent>,
     applied: Option<LogIdOf<Types>>,
     members: StoredMembershipOf<Types>,
     changes: Applied,
@@ -38,12 +52,12 @@ impl Machine {
     /// Resumes from the stored state.
     pub(super) fn open(
         store: Arc<MetaStore>,
-        state: Box<dyn State>,
+        lent: OwnedMutexGuard<Lent>,
         marks: &Marks,
     ) -> Result<Self, SharedError> {
         let new = Self {
             store,
-            state,
+            lent,
             applied: None,
             members: StoredMembership::default(),
             changes: Applied::default(),
@@ -64,7 +78,8 @@ impl Machine {
     fn store(&mut self, mut ops: Vec<MetaOp>) -> io::Result<MetaPos> {
         ops.push(put_applied(self.applied, &self.members, &self.changes)?);
         let position = self.store.store(ops);
-        self.state.stored_at(position, self.applied.map_or(0, |id| id.index));
+        self.lent.state.stored_at(position, self.applied.map_or(0, |id| id.index));
+        self.lent.is_ahead_of_store = false;
         Ok(position)
     }
 
@@ -121,13 +136,14 @@ impl RaftStateMachine<Types> for Machine {
     {
         let (mut ops, mut responders) = (Vec::new(), Vec::new());
         while let Some((entry, responder)) = entries.try_next().await? {
+            self.lent.is_ahead_of_store = true;
             match entry.payload {
                 EntryPayload::Blank => {}
                 EntryPayload::Normal(Change(changes)) => {
                     let unknown = || io::Error::other(format!("entry {} has an unknown form", entry.log_id));
                     for (origin, change) in changes::decode(changes).ok_or_else(unknown)? {
                         if self.changes.note(origin) {
-                            ops.append(&mut self.state.apply(origin, change));
+                            ops.append(&mut self.lent.state.apply(origin, change));
                         }
                     }
                 }
@@ -150,7 +166,10 @@ impl RaftStateMachine<Types> for Machine {
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, mut copy: Bytes) -> io::Result<()> {
         let unknown = || other("malformed definitions snapshot from another node");
         self.changes = Applied::take(&mut copy).ok_or_else(unknown)?;
-        let ops = self.state.replace(copy, &self.changes).ok_or_else(unknown)?;
+        self.lent.is_ahead_of_store = true;
+        let ops = self.lent.state.replace(copy, &self.changes);
+        self.lent.is_ahead_of_store = ops.is_some();
+        let ops = ops.ok_or_else(unknown)?;
         (self.applied, self.members) = (meta.last_log_id, meta.last_membership.clone());
         let position = self.store(ops)?;
         // The leader never sends again what this replica has acknowledged, and no log here can repeat it.
@@ -163,7 +182,7 @@ impl RaftStateMachine<Types> for Machine {
         }
         let mut copy = BytesMut::new();
         self.changes.put(&mut copy);
-        copy.put_slice(&self.state.copy());
+        copy.put_slice(&self.lent.state.copy());
         Ok(Some(Snapshot { meta: self.meta(), snapshot: copy.freeze() }))
     }
 }

@@ -8,6 +8,7 @@ mod changes;
 pub(crate) mod log;
 mod machine;
 mod proposals;
+mod replica;
 mod spreading;
 #[cfg(test)]
 mod tests;
@@ -15,29 +16,31 @@ mod tests;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
-use openraft::{Config, Raft, SnapshotPolicy};
 use posthouse_storage::meta::{MetaError, MetaOp, MetaPos, MetaStore, MetaTable};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::consensus::{Changing, Fence, Lost, Network, PartialCuts, Wanted, follow, is_of, ready_replicas};
-use crate::group::{Timing, Types, config};
+use crate::consensus::{Changing, PartialCuts, Wanted, has_stopped, is_of, ready_replicas};
+use crate::group::{Timing, Types};
 use crate::membership::first_member;
 use crate::peers::Peers;
-use crate::tasks::Beat;
 pub use changes::{Applied, Origin};
 use log::SharedLog;
 pub(crate) use log::store_and_wait;
-use machine::Machine;
+use machine::{Lent, Machine};
+use replica::{Replica, Supervisor};
 pub use spreading::Spread;
 use spreading::Spreading;
 
 /// The number of the group. Queues are in others.
-const GROUP: u16 = 0;
+pub const GROUP: u16 = 0;
 
 /// Log size in bytes that forces compaction.
 const LOG_BYTES: usize = 64 << 20;
@@ -104,11 +107,10 @@ pub enum SharedError {
 
 /// State that every node of a cluster has. It ends with the runtime that it was started on.
 pub struct Shared {
-    raft: Raft<Types, Machine>,
+    current: watch::Receiver<Replica>,
+    supervisor: Arc<Supervisor>,
     changes: UnboundedSender<Bytes>,
     spreading: Spreading,
-    changing: Changing,
-    timing: Timing,
 }
 
 impl Shared {
@@ -120,38 +122,44 @@ impl Shared {
         store: Arc<MetaStore>,
         state: Box<dyn State>,
         peers: &Peers,
-        SharedOptions { timing, log_entries, wanted }: &SharedOptions,
+        options: &SharedOptions,
     ) -> Result<Self, SharedError> {
-        let failed = |problem: &dyn std::fmt::Display| SharedError::Start(problem.to_string());
-        let config = Config {
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(*log_entries),
-            max_in_snapshot_log_to_keep: *log_entries,
-            replication_lag_threshold: 4 * log_entries,
-            ..(*config(timing).map_err(|error| failed(&error))?).clone()
-        };
-        let (log, marks) = SharedLog::open(store.clone())?;
         let revise = state.reviser();
-        let machine = Machine::open(store, state, &marks)?;
-        let identity = peers.identity();
-        let network = Network::<Bytes>::new(peers.clone(), GROUP);
-        let raft = Raft::new(identity.node, Arc::new(config), network, log.clone(), machine).await;
-        let raft = raft.map_err(|error| failed(&error))?;
-        peers.groups().add(GROUP, raft.clone(), (), Lost::default(), Fence::default());
-        proposals::serve(peers, raft.clone());
-        tokio::spawn(bound(raft.clone(), log));
-        let changing = Changing::default();
-        tokio::spawn(bypass_cuts(raft.clone(), peers.clone(), timing.clone(), changing.clone()));
-        let wanted = wanted.clone();
-        tokio::spawn(follow(
-            raft.clone(),
-            move || wanted.borrow().clone(),
-            (Lost::default(), changing.clone()),
-            Beat::new(),
-            "definitions".to_owned(),
-        ));
+        let supervisor = Arc::new(Supervisor {
+            store,
+            state: Lent::new(state),
+            peers: peers.clone(),
+            options: options.clone(),
+            changing: Changing::default(),
+            is_stopping: false.into(),
+            breakdown: watch::Sender::default(),
+        });
+        let (replace, current) = watch::channel(supervisor.start().await?);
+        tokio::spawn(supervisor.clone().run(replace));
         let (changes, receiver) = unbounded_channel();
-        tokio::spawn(proposals::propose_all(raft.clone(), peers.clone(), receiver, revise));
-        Ok(Self { raft, changes, spreading: Spreading::start(peers), changing, timing: timing.clone() })
+        tokio::spawn(proposals::propose_all(current.clone(), peers.clone(), receiver, revise));
+        Ok(Self { current, supervisor, changes, spreading: Spreading::start(peers) })
+    }
+
+    fn raft(&self) -> Replica {
+        self.current.borrow().clone()
+    }
+
+    /// Whether this node's replica has stopped, and does not run again yet.
+    pub fn has_failed(&self) -> bool {
+        has_stopped(&self.raft())
+    }
+
+    /// Waits until this node's replica has failed in a way that only a new process mends, and says how.
+    pub async fn breakdown(&self) -> String {
+        let mut breakdown = self.supervisor.breakdown.subscribe();
+        // Cannot fail: `self` owns the sender.
+        breakdown.wait_for(Option::is_some).await.ok().and_then(|why| why.clone()).unwrap_or_default()
+    }
+
+    /// The nodes whose replicas vote, as far as this one knows.
+    pub fn voters(&self) -> BTreeSet<u64> {
+        self.raft().voter_ids().collect()
     }
 
     /// Initializes the group with these nodes. Only one node does so, once in the group's life; later calls do nothing.
@@ -160,10 +168,10 @@ impl Shared {
     /// When the log has stopped.
     pub async fn found(&self, nodes: BTreeSet<u64>) -> Result<(), SharedError> {
         let failed = |problem: &dyn std::fmt::Display| SharedError::Start(problem.to_string());
-        if self.raft.is_initialized().await.map_err(|error| failed(&error))? {
+        if self.raft().is_initialized().await.map_err(|error| failed(&error))? {
             return Ok(());
         }
-        self.raft.initialize(nodes).await.map_err(|error| failed(&error))
+        self.raft().initialize(nodes).await.map_err(|error| failed(&error))
     }
 
     /// Proposes a change. Each has the next [`Origin::number`], from 1 on.
@@ -185,24 +193,25 @@ impl Shared {
 
     /// Whether exactly these nodes are the voters, as far as this node knows.
     pub fn is_of(&self, nodes: &BTreeSet<u64>) -> bool {
-        is_of(&self.raft, nodes)
+        is_of(&self.raft(), nodes)
     }
 
     /// The node that leads the group, as far as this one knows.
     pub fn leader(&self) -> Option<u64> {
-        self.raft.metrics().borrow_watched().current_leader
+        let leader = self.raft().metrics().borrow_watched().current_leader;
+        leader.filter(|_| !self.has_failed())
     }
 
     /// Waits until the group has a leader, as far as this node knows.
     pub async fn wait_for_leader(&self) -> u64 {
-        let mut metrics = self.raft.metrics();
+        let mut metrics = self.raft().metrics();
         loop {
             if let Some(leader) = metrics.borrow_and_update().current_leader {
                 return leader;
             }
             if metrics.changed().await.is_err() {
-                // The process is ending.
-                std::future::pending::<()>().await;
+                sleep(self.supervisor.options.timing.heartbeat).await;
+                metrics = self.raft().metrics();
             }
         }
     }
@@ -211,18 +220,20 @@ impl Shared {
     pub async fn stop(&self) {
         // It has no clients any more, so other nodes need not wait for it.
         self.note_adopted(u64::MAX);
-        let own = Some(*self.raft.node_id());
-        let ready = ready_replicas(&self.raft, &self.timing).unwrap_or_default();
-        let other = self.raft.voter_ids().find(|node| Some(*node) != own && ready.contains(node));
+        let (raft, Supervisor { options, changing, is_stopping, .. }) = (self.raft(), &*self.supervisor);
+        is_stopping.store(true, Ordering::Release);
+        let own = Some(*raft.node_id());
+        let ready = ready_replicas(&raft, &options.timing).unwrap_or_default();
+        let other = raft.voter_ids().find(|node| Some(*node) != own && ready.contains(node));
         // Otherwise the other nodes hold a normal election.
         if let Some(other) = other
-            && self.changing.transfer(&self.raft, other).await
+            && changing.transfer(&raft, other).await
         {
-            let mut metrics = self.raft.metrics();
+            let mut metrics = raft.metrics();
             let given = metrics.wait_until(|metrics| metrics.current_leader != own);
             let _ = timeout(TRANSFER_TIME, given).await.map(drop);
         }
-        let _ = self.raft.shutdown().await;
+        let _ = raft.shutdown().await;
     }
 }
 
@@ -266,7 +277,7 @@ pub fn continue_alone(store: &Arc<MetaStore>, own: u64) -> Result<(), SharedErro
 /// Transfers the leadership whenever another node reaches more voters than this one.
 async fn bypass_cuts(raft: Raft<Types, Machine>, peers: Peers, timing: Timing, changing: Changing) {
     let mut cuts = PartialCuts::default();
-    while raft.metrics().borrow_watched().running_state.is_ok() {
+    while !has_stopped(&raft) {
         sleep(timing.election.start).await;
         if let Some(&better) = cuts.better_leaders(&raft, &peers, &timing).await.first() {
             changing.transfer(&raft, better).await;

@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::changes::{self, Origin};
-use super::machine::Machine;
+use super::replica::Replica;
 use super::{GROUP, Revise};
 use crate::consensus::catch_up;
-use crate::group::{Change, Types};
+use crate::group::Change;
 use crate::link::kind::PROPOSE;
 use crate::link::{Frame, Purpose};
 use crate::peers::{Answer, Peers, Service};
@@ -25,16 +25,15 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The delay between attempts.
 const PAUSE: Duration = Duration::from_millis(20);
 
-type Replica = Raft<Types, Machine>;
-
 /// Proposes changes until the channel closes. Changes that arrive during a proposal are batched into the next.
 pub(super) async fn propose_all(
-    raft: Replica,
+    current: watch::Receiver<Replica>,
     peers: Peers,
     mut changes: UnboundedReceiver<Bytes>,
     revise: Revise,
 ) {
     let (own, mut number) = (peers.identity(), 1);
+    let raft = || current.borrow().clone();
     while let Some(first) = changes.recv().await {
         let (mut bytes, mut together) = (first.len(), vec![first]);
         while bytes < ENTRY_BYTES
@@ -47,12 +46,14 @@ pub(super) async fn propose_all(
         number += together.len() as u64;
         loop {
             revise(&mut together);
-            if propose(&raft, &peers, own.node, changes::encode(origin, &together)).await {
+            if propose(&raft(), &peers, own.node, changes::encode(origin, &together)).await {
                 break;
             }
             sleep(PAUSE).await;
             // The entry that a leader names may be lost with it.
-            while timeout(PATIENCE, catch_up(&raft, GROUP, Some(&peers))).await.is_err() {}
+            while timeout(PATIENCE, catch_up(&raft(), GROUP, Some(&peers))).await != Ok(true) {
+                sleep(PAUSE).await;
+            }
         }
     }
 }
@@ -86,6 +87,10 @@ struct Leader(Replica);
 impl Service for Leader {
     fn answer(&self, _: u64, question: Frame) -> Answer {
         let raft = self.0.clone();
-        Box::pin(async move { commit(&raft, question.body).await.map(|()| Bytes::new()) })
+        Box::pin(async move {
+            // An entry that cannot be applied would stop every replica.
+            changes::decode(question.body.clone())?;
+            commit(&raft, question.body).await.map(|()| Bytes::new())
+        })
     }
 }

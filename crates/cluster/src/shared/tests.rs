@@ -38,6 +38,7 @@ fn read(bytes: &[u8]) -> Changes {
 
 impl State for List {
     fn apply(&mut self, _: Origin, change: Bytes) -> Vec<MetaOp> {
+        assert_ne!(change, "poison");
         self.0.send_modify(|all| all.push(String::from_utf8(change.to_vec()).unwrap()));
         put(&self.0.borrow())
     }
@@ -237,7 +238,8 @@ async fn snapshot_is_on_the_disk_before_it_is_acknowledged() {
     let directory = tempfile::tempdir().unwrap();
     let store = Arc::new(MetaStore::open(&directory.path().join("meta"), Arc::new(|_| {})).unwrap());
     let state = Box::new(List(watch::Sender::default()));
-    let mut machine = Machine::open(store.clone(), state, &log::Marks::new()).unwrap();
+    let mut machine =
+        Machine::open(store.clone(), Lent::new(state).lock_owned().await, &log::Marks::new()).unwrap();
     for index in 1..=20 {
         let last_log_id = Some(to_log_id(EntryId { term: 1, index }));
         let meta = SnapshotMetaOf::<Types> { last_log_id, ..Default::default() };
@@ -262,4 +264,25 @@ fn survivor_continues_from_a_snapshot_that_is_ahead_of_its_log() {
     continue_alone(&survivor.store, survivor.id).unwrap();
     survivor.start(&cluster.addresses);
     assert_eq!(cluster.propose(1), [changes, vec!["1:1".to_owned()]].concat());
+}
+
+#[test]
+fn failed_replica_steps_down_and_is_restarted_unless_a_change_is_half_applied() {
+    let mut cluster = Cluster::new();
+    cluster.propose(5);
+    for node in &cluster.nodes {
+        let (runtime, shared, _) = node.running.as_ref().unwrap();
+        let raft = shared.raft();
+        runtime.block_on(raft.external_request(|_| panic!("a bug in openraft"))).unwrap();
+        runtime.block_on(crate::consensus::stopped(&raft));
+        assert!(has_stopped(&raft));
+    }
+    cluster.propose(5);
+    let (runtime, shared, _) = cluster.nodes[cluster.leader()].running.as_ref().unwrap();
+    assert!(!shared.has_failed());
+
+    shared.propose("poison".into());
+    let why = runtime.block_on(async { timeout(PATIENCE, shared.breakdown()).await }).unwrap();
+    assert!(why.contains("in the middle of a change"), "{why}");
+    assert_eq!((shared.has_failed(), shared.leader()), (true, None));
 }

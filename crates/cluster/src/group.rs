@@ -31,6 +31,20 @@ impl fmt::Display for Change {
     }
 }
 
+/// A group that is recovered from a minority continues at the next multiple of so many terms. That outranks the terms
+/// which only lost nodes knew, and tells the other nodes that committed entries may be gone.
+const ERA_TERMS: u32 = 1_000_000;
+
+/// The term after which a group is recovered, given the highest one that any node knows.
+pub(crate) fn next_era(term: u32) -> u32 {
+    (term / ERA_TERMS + 1).saturating_mul(ERA_TERMS)
+}
+
+/// Whether a group may have been recovered between two of its terms; 0 stands for no earlier term.
+pub(crate) fn is_new_era(earlier: u32, later: u32) -> bool {
+    earlier > 0 && later >= next_era(earlier)
+}
+
 /// Heartbeat and election timing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Timing {

@@ -26,4 +26,7 @@ pub use link::body::Malformed;
 pub use log::group_log::ReplicaLost;
 pub use log::log_store::LogStore;
 pub use log::logs::{LogOptions, Logs, Replay};
-pub use replicas::{Apply, GroupMembers, Members, Placed, ReplicaStatus, Replicas, ReplicasError, Role};
+pub use replicas::{
+    Apply, GroupMembers, Members, Placed, RecoveredGroup, RecoveryError, ReplicaStatus, Replicas,
+    ReplicasError, Role,
+};

@@ -8,9 +8,9 @@
 //! That is as strict as the discarded log and vote were: every entry that the replica helped to commit precedes the
 //! fence, and a candidate that has the fence knows that the earlier votes are void.
 
-use openraft::Raft;
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::{LogIdOf, VoteOf};
+use openraft::{Raft, RaftMetrics};
 
 use crate::group::Types;
 use crate::log::entry::EntryId;
@@ -34,8 +34,12 @@ impl Fence {
     /// Lets a replica stand for election once its log has reached the fence. Until then, elections must be disabled.
     pub(crate) async fn enable_elections<M: RaftStateMachine<Types>>(self, raft: Raft<Types, M>) {
         let (index, wait) = (self.0.map(|fence| fence.index), raft.wait(None));
+        // A recovered group may have a shorter log, in a later term.
+        let has_reached = |metrics: &RaftMetrics<Types>| {
+            metrics.last_log_index >= index || self.allows_candidate(metrics.last_applied)
+        };
         // An error means that the replica has ended.
-        if wait.metrics(|metrics| metrics.last_log_index >= index, "the fence").await.is_ok() {
+        if wait.metrics(has_reached, "the fence").await.is_ok() {
             raft.runtime_config().elect(true);
         }
     }

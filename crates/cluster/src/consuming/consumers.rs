@@ -312,6 +312,18 @@ impl Consumers {
         self.lacks_recalls = !are_known;
     }
 
+    /// Forgets all deliveries and settlements if a welcome comes from a group that was recovered from a minority: it
+    /// may give their numbers to other messages. Returns whether it does.
+    pub fn forget_if_recovered(&mut self, epoch: Epoch) -> bool {
+        let is_recovered = crate::group::is_new_era(self.epoch.term, epoch.term);
+        if is_recovered {
+            self.disconnect();
+            self.held = Held::default();
+            self.settled.iter_mut().for_each(|settled| settled.ranges = Arc::default());
+        }
+        is_recovered
+    }
+
     /// Handles a welcome from a new or reconnected leader.
     pub fn welcome(&mut self, epoch: Epoch) {
         if epoch <= self.epoch {

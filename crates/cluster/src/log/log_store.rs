@@ -36,11 +36,19 @@ const MESSAGE_BYTES: usize = 1 << 20;
 pub struct LogStore {
     log: Log,
     bookmark: Bookmark,
+    /// See [`Self::after`].
+    hidden: Option<RaftLogId>,
 }
 
 impl LogStore {
     pub(crate) fn new(log: Log) -> Self {
-        Self { log, bookmark: Bookmark::default() }
+        Self { log, bookmark: Bookmark::default(), hidden: None }
+    }
+
+    /// Reports the entries up to an applied one as purged, so that openraft sends snapshots instead of reading them.
+    /// They stay in the log until a checkpoint has them.
+    pub(crate) fn after(self, applied: Option<RaftLogId>) -> Self {
+        Self { hidden: applied, ..self }
     }
 
     /// The entries in `range` that are here, about `limit` bytes of them and at least one.
@@ -128,7 +136,10 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let (purged, last) = self.log.with(|log| (log.purged(), log.last()));
-        Ok(LogState { last_purged_log_id: purged.map(to_log_id), last_log_id: last.map(to_log_id) })
+        let (purged, last_log_id) = (purged.map(to_log_id), last.map(to_log_id));
+        // openraft itself purges a log that ends before a snapshot.
+        let hidden = self.hidden.filter(|hidden| Some(*hidden) <= last_log_id);
+        Ok(LogState { last_purged_log_id: purged.max(hidden), last_log_id })
     }
 
     async fn get_log_reader(&mut self) -> Self {

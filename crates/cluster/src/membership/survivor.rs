@@ -28,6 +28,11 @@ pub enum Forced {
 }
 
 impl Cluster {
+    /// The part of its id that all generations share.
+    pub fn lineage(&self) -> u64 {
+        split(self.id).0
+    }
+
     /// Returns the next generation of this cluster, whose only member has this name. `recorded` are the node numbers in
     /// the definitions.
     ///

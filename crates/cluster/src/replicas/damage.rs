@@ -25,7 +25,7 @@ impl Damaged {
     }
 
     /// Returns whether the group is new.
-    fn insert(&self, group: u16) -> bool {
+    pub(super) fn insert(&self, group: u16) -> bool {
         self.0.send_if_modified(|groups| groups.insert(group))
     }
 

@@ -20,7 +20,7 @@ use tracing::info;
 use super::damage::Damaged;
 use super::machine::Machine;
 use super::{Placed, Replicas};
-use crate::consensus::{Changing, PartialCuts, ready_replicas};
+use crate::consensus::{Changing, PartialCuts, has_stopped, ready_replicas};
 use crate::group::{Timing, Types};
 use crate::link::kind::DRAINED;
 use crate::link::{Frame, Purpose};
@@ -135,7 +135,7 @@ impl Balancer {
     pub(super) async fn run(self: Arc<Self>, beat: Beat) {
         let (mut calm_since, mut patience) = (Instant::now(), self.timing.calm);
         let mut cuts = PartialCuts::default();
-        while self.raft.metrics().borrow_watched().running_state.is_ok() {
+        while !has_stopped(&self.raft) {
             beat.next(INTERVAL).await;
             let ready = ready_replicas(&self.raft, &self.timing);
             if self.leader() == self.preferred() {

@@ -13,7 +13,7 @@ use openraft::{EntryPayload, Membership, OptionalSend, Snapshot, StoredMembershi
 use posthouse_storage::meta::MetaError;
 
 use super::Apply;
-use super::progress::Progress;
+use super::progress::{Position, Progress};
 use super::stored_members::Stored;
 use crate::consensus::QueuesCopy;
 use crate::group::{Change, Types};
@@ -55,8 +55,20 @@ impl Machine {
         Ok(Self { group, log, apply, progress, applied, members, stored })
     }
 
+    /// Continues where an earlier state machine of this process has ended, rather than where recovery has.
+    pub(super) fn resume(&mut self, position: Position) {
+        (self.applied, self.members) = (position.last_log_id, position.last_membership);
+        self.progress.applied.store(self.applied.map_or(0, |id| id.index + 1), Ordering::Release);
+    }
+
     fn meta(&self) -> SnapshotMetaOf<Types> {
         SnapshotMetaOf::<Types> { last_log_id: self.applied, last_membership: self.members.clone() }
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        self.progress.ended_at.send_replace(Some(self.meta()));
     }
 }
 
@@ -101,7 +113,7 @@ impl RaftStateMachine<Types> for Machine {
         Name(self.meta(), self.stored.clone())
     }
 
-    /// Everything was checked when it arrived: an error here ends the group.
+    /// Everything was checked when it arrived: an error here stops the replica.
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, copy: QueuesCopy) -> io::Result<()> {
         let (QueuesCopy::Incoming(copy), Some(last)) = (copy, meta.last_log_id) else {
             return Err(io::Error::other("a queue replica received a snapshot marker instead of a snapshot"));

@@ -5,9 +5,11 @@
 
 mod alone;
 mod damage;
+mod healing;
 mod leadership;
 mod machine;
 mod progress;
+mod recovery;
 mod replica;
 mod reports;
 mod role;
@@ -36,7 +38,7 @@ use tokio::time::timeout;
 use crate::consensus::{Wanted, catch_up, is_of};
 use crate::copying::{Incoming, Outgoing};
 use crate::group::{Timing, Types};
-use crate::link::kind::{DRAINED, LEADING};
+use crate::link::kind::{DRAINED, INSPECT, LEADING, RECOVER};
 use crate::log::entry::EntryId;
 use crate::log::group_log::ReplicaLost;
 use crate::log::logs::Logs;
@@ -44,6 +46,7 @@ use crate::peers::Peers;
 use crate::placement::Placement;
 use crate::tasks::{Beat, spawn};
 use leadership::Fitness;
+pub use recovery::{RecoveredGroup, RecoveryError};
 use replica::Replica;
 pub use reports::GroupMembers;
 use reports::Reports;
@@ -234,6 +237,11 @@ impl Replicas {
         }
         // Concurrently, so that they share syncs.
         try_join_all(slots.0.values().map(Slot::start)).await?;
+        if let Some(members) = members {
+            let service = Arc::new(recovery::Survivors::new(&slots, members));
+            members.peers.serve(INSPECT, service.clone());
+            members.peers.serve(RECOVER, service);
+        }
         Ok(Self { context, slots, runtime: None })
     }
 
@@ -293,8 +301,11 @@ impl Replicas {
             return false;
         };
         let caught_up = async {
-            if let Some(replica) = slot.wait_for_replica().await {
-                catch_up(&replica.raft, group, replica.peers.as_ref()).await;
+            while let Some(replica) = slot.wait_for_replica().await
+                && !catch_up(&replica.raft, group, replica.peers.as_ref()).await
+                && !slot.has_ended().await
+            {
+                self.context.beat.next(slot::INTERVAL).await;
             }
         };
         runtime.block_on(async { timeout(patience, caught_up).await }).is_ok()

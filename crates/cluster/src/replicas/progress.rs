@@ -5,8 +5,14 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use openraft::type_config::alias::SnapshotMetaOf;
 use posthouse_model::sync::Mutex;
 use tokio::sync::{Mutex as Turn, MutexGuard, watch};
+
+use crate::group::Types;
+
+/// The last entry that a replica's queues have, and the group's members as of that entry.
+pub(super) type Position = SnapshotMetaOf<Types>;
 
 #[derive(Default)]
 pub(super) struct Progress {
@@ -23,6 +29,10 @@ pub(super) struct Progress {
     /// The last entry of each snapshot being sent, by a unique number.
     copies: Mutex<BTreeMap<u64, u64>>,
     next_copy: AtomicU64,
+    /// Orders the replica to [continue alone](super::recovery) after this term; 0 until then.
+    pub(super) recover_after: watch::Sender<u32>,
+    /// Set when the state machine ends.
+    pub(super) ended_at: watch::Sender<Option<Position>>,
 }
 
 impl Progress {
@@ -38,6 +48,24 @@ impl Progress {
     /// Waits for the change in progress, and refuses later ones: openraft's tasks outlive its shutdown.
     pub(super) async fn retire(&self) {
         *self.is_retired.lock().await = true;
+    }
+
+    /// Waits until the state machine has ended, and returns how far it has come.
+    pub(super) async fn final_position(&self) -> Position {
+        let mut ended_at = self.ended_at.subscribe();
+        // Cannot fail: `self` owns the sender.
+        ended_at
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|position| position.clone())
+            .unwrap_or_default()
+    }
+
+    /// Waits for the order to continue alone, and returns its term.
+    pub(super) async fn recovery_term(&self) -> u32 {
+        // Cannot fail: `self` owns the sender.
+        self.recover_after.subscribe().wait_for(|term| *term > 0).await.map_or(0, |term| *term)
     }
 
     /// Marks a snapshot as being installed until the result is dropped.

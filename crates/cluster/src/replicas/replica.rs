@@ -18,14 +18,15 @@ use tokio::time::{sleep, timeout};
 use super::alone::Alone;
 use super::leadership::Balancer;
 use super::machine::Machine;
-use super::progress::Progress;
+use super::progress::{Position, Progress};
 use super::role::Watch;
 use super::stored_members::Stored;
 use super::{Context, Members, ReplicasError};
-use crate::consensus::{Arrivals, Changing, Fence, Lost, Network, QueuesCopy, floor, follow};
+use crate::consensus::{Arrivals, Changing, Fence, Lost, Network, QueuesCopy, floor, follow, stopped};
 use crate::group::{Change, Types, config};
 use crate::link::kind::FLOOR;
 use crate::link::{Frame, Purpose};
+use crate::log::log_store::LogStore;
 use crate::log::logs::Log;
 use crate::peers::Peers;
 use crate::tasks::spawn;
@@ -62,23 +63,33 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    /// Starts a replica with the recovered log of its group, or with an empty one.
-    pub(super) async fn start(context: &Context, group: u16) -> Result<Self, ReplicasError> {
+    /// Starts a replica with the log of its group, which may be empty. Its queues are as recovered, or at `resumed`.
+    pub(super) async fn start(
+        context: &Context,
+        group: u16,
+        resumed: Option<Position>,
+        progress: Arc<Progress>,
+    ) -> Result<Self, ReplicasError> {
         let (Context { logs, apply, fitness, .. }, members) = (context, context.members.as_ref());
-        let (log, progress, lost) = (logs.log(group)?, Arc::<Progress>::default(), Lost::default());
+        let (log, lost) = (logs.log(group)?, Lost::default());
         let founders = members.map_or_else(|| BTreeSet::from([ALONE]), |members| members.founders.clone());
         let stored = members.map(|members| Stored::new(members.store.clone(), group));
         if let Some(stored) = stored.as_ref().filter(|_| logs.has_begun_anew(group) && log.is_empty()) {
             // It belongs to the discarded log, and would hide the memberships in the new one.
             stored.clear().await.map_err(ReplicasError::of(group))?;
         }
-        let machine = Machine::new(
+        let mut machine = Machine::new(
             (group, log.clone()),
             (founders.clone(), stored),
             Arc::clone(apply),
             Arc::clone(&progress),
         )?;
-        let raft = start_raft(context, group, machine, lost.clone()).await?;
+        let mut store = logs.open(group)?;
+        if let Some(position) = resumed {
+            store = store.after(position.last_log_id);
+            machine.resume(position);
+        }
+        let raft = start_raft(context, group, store, machine, lost.clone()).await?;
         progress.has_started.store(true, Ordering::Release);
         let own = *raft.node_id();
         match raft.is_initialized().await.map_err(ReplicasError::of(group))? {
@@ -137,7 +148,16 @@ impl Replica {
         let _ = self.raft.shutdown().await;
     }
 
-    /// Stops a replica whose state will be discarded. It neither answers nor changes anything once this returns.
+    /// Waits until openraft has stopped, or the state machine: openraft notices that only with the next entry.
+    pub(super) async fn stopped(&self) {
+        tokio::select! {
+            biased;
+            () = stopped(&self.raft) => {}
+            _ = self.progress.final_position() => {}
+        }
+    }
+
+    /// Stops a replica that will be discarded or resumed. It neither answers nor changes anything once this returns.
     pub(super) async fn retire(&self) {
         self.peers.iter().for_each(|peers| peers.groups().remove(self.group));
         let _ = self.raft.shutdown().await;
@@ -204,11 +224,12 @@ impl Replica {
 async fn start_raft(
     Context { logs, apply, members, .. }: &Context,
     group: u16,
+    store: LogStore,
     machine: Machine,
     lost: Lost,
 ) -> Result<Raft<Types, Machine>, ReplicasError> {
     let timing = members.as_ref().map(|members| members.timing.clone()).unwrap_or_default();
-    let (config, store) = (config(&timing).map_err(ReplicasError::of(group))?, logs.open(group)?);
+    let config = config(&timing).map_err(ReplicasError::of(group))?;
     let Some(Members { peers, .. }) = members else {
         return Raft::new(ALONE, config, Alone, store, machine).await.map_err(ReplicasError::of(group));
     };

@@ -17,6 +17,7 @@ use tokio::time::timeout_at;
 use super::Apply;
 use super::machine::Machine;
 use super::progress::Progress;
+use crate::consensus::has_stopped;
 use crate::group::{Timing, Types};
 use crate::tasks::Beat;
 
@@ -57,11 +58,12 @@ impl Watch {
         loop {
             let was_refused =
                 timeout_at(beat.next(INTERVAL).deadline(), self.refused.notified()).await.is_ok();
+            if has_stopped(&self.raft) {
+                // Its slot makes the node follow.
+                return;
+            }
             let (next, applied) = {
                 let metrics = metrics.borrow_watched();
-                if metrics.running_state.is_err() {
-                    return;
-                }
                 let next =
                     if was_refused { Role::Follows { leader: None } } else { self.role(&metrics, role) };
                 (next, metrics.last_applied.map(|id| id.index))

@@ -4,21 +4,25 @@
 //! Neither the placement nor [damage](super::damage) alone ends a replica: the group must have removed it first.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
 use tracing::{error, info, warn};
 
+use super::healing::Failures;
+use super::progress::{Position, Progress};
 use super::replica::Replica;
 use super::reports::Report;
 use super::role::Role;
 use super::{Context, Members, ReplicasError};
 use crate::consensus::wait_until_removed;
+use crate::log::entry::EntryId;
 use crate::tasks::{spawn, spawn_blocking};
 
 /// How often the placement and the leaders' reports are checked.
-const INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const INTERVAL: Duration = Duration::from_millis(50);
 
 /// The slots of all groups.
 pub(super) struct Slots(pub(super) BTreeMap<u16, Arc<Slot>>);
@@ -32,8 +36,9 @@ impl Slots {
 
 /// The place for a node's replica of a group.
 pub(super) struct Slot {
-    group: u16,
-    context: Arc<Context>,
+    pub(super) group: u16,
+    pub(super) context: Arc<Context>,
+    pub(super) failures: Failures,
     replica: watch::Sender<Option<Arc<Replica>>>,
     /// Whether the node is stopping. Held while a replica starts or stops.
     has_ended: Mutex<bool>,
@@ -42,7 +47,13 @@ pub(super) struct Slot {
 impl Slot {
     pub(super) fn new(context: &Arc<Context>, group: u16) -> Arc<Self> {
         let (context, replica) = (Arc::clone(context), watch::Sender::new(None));
-        Arc::new(Self { group, context, replica, has_ended: Mutex::new(false) })
+        Arc::new(Self {
+            group,
+            context,
+            failures: Failures::default(),
+            replica,
+            has_ended: Mutex::new(false),
+        })
     }
 
     pub(super) fn replica(&self) -> Option<Arc<Replica>> {
@@ -70,8 +81,9 @@ impl Slot {
         let (slot, members) = (Arc::clone(self), members.clone());
         spawn(async move {
             if let Err(problem) = slot.follow_placement(&members).await
-                && !*slot.has_ended.lock().await
+                && !slot.has_ended().await
             {
+                slot.failures.begin();
                 error!(%problem, "replica cannot be added or removed until the next restart");
             }
         });
@@ -86,11 +98,26 @@ impl Slot {
         }
     }
 
-    async fn start_replica(&self) -> Result<(), ReplicasError> {
+    /// Whether the node is stopping.
+    pub(super) async fn has_ended(&self) -> bool {
+        *self.has_ended.lock().await
+    }
+
+    pub(super) async fn start_replica(&self) -> Result<(), ReplicasError> {
+        self.start_replica_at(None, Arc::default()).await
+    }
+
+    /// See [`Replica::start`].
+    pub(super) async fn start_replica_at(
+        &self,
+        resumed: Option<Position>,
+        progress: Arc<Progress>,
+    ) -> Result<(), ReplicasError> {
         let has_ended = self.has_ended.lock().await;
         if !*has_ended {
-            let replica = Box::pin(Replica::start(&self.context, self.group)).await?;
+            let replica = Box::pin(Replica::start(&self.context, self.group, resumed, progress)).await?;
             self.replica.send_replace(Some(Arc::new(replica)));
+            self.failures.end();
         }
         Ok(())
     }
@@ -105,12 +132,24 @@ impl Slot {
     }
 
     /// Discards and starts replicas until the node stops.
-    async fn follow_placement(&self, members: &Members) -> Result<(), ReplicasError> {
+    async fn follow_placement(self: &Arc<Self>, members: &Members) -> Result<(), ReplicasError> {
         loop {
             let had_replica = self.replica().is_some();
             if let Some(replica) = self.replica() {
                 tokio::select! {
                     biased;
+                    () = replica.stopped() => {
+                        if self.retire_replica().await {
+                            self.heal(&replica, members).await?;
+                            continue;
+                        }
+                    }
+                    term = replica.progress.recovery_term() => {
+                        if self.retire_replica().await {
+                            self.continue_alone(&replica, members, term).await?;
+                            continue;
+                        }
+                    }
                     () = self.wait_until_moved(members) => {}
                     () = self.context.fitness.damaged.leave_group(&replica, &members.peers) => {}
                 }
@@ -126,12 +165,7 @@ impl Slot {
                 self.wait_until(|| self.is_placed_here(members)).await;
                 Ok::<_, ReplicasError>(())
             };
-            tokio::select! {
-                // The queues must be followers before they are discarded.
-                biased;
-                () = self.follow_leaders(members) => {}
-                ended = absence => ended?,
-            }
+            self.as_follower(members, absence).await?;
             self.start_replica().await?;
         }
     }
@@ -157,8 +191,17 @@ impl Slot {
         })
     }
 
-    /// Reports the group's leader to the node, at once and after each change. Never returns.
-    async fn follow_leaders(&self, members: &Members) {
+    /// Makes the queues followers, and then does something that needs no running replica.
+    pub(super) async fn as_follower<T>(&self, members: &Members, work: impl Future<Output = T>) -> T {
+        tokio::select! {
+            biased;
+            never = self.follow_leaders(members) => match never {},
+            done = work => done,
+        }
+    }
+
+    /// Reports the group's leader to the node, at once and after each change.
+    async fn follow_leaders(&self, members: &Members) -> Infallible {
         let (own, mut role) = (members.peers.identity().node, None);
         loop {
             let leader = self.context.reports.current(self.group).map(|report| report.leader);
@@ -173,8 +216,12 @@ impl Slot {
     /// Discards the log and the queues of a replica that does not run, once its group has released it. A crash leaves
     /// all of them or none.
     async fn discard(&self, members: &Members) -> Result<(), ReplicasError> {
-        let (context, group) = (Arc::clone(&self.context), self.group);
-        let fence = Some(wait_until_removed(&members.peers, group).await);
+        self.discard_behind(wait_until_removed(&members.peers, self.group).await).await
+    }
+
+    /// Like [`Self::discard`], for a replica that is released.
+    pub(super) async fn discard_behind(&self, fence: EntryId) -> Result<(), ReplicasError> {
+        let (context, group, fence) = (Arc::clone(&self.context), self.group, Some(fence));
         let discard = move || {
             let from = context.logs.close(group)?;
             context.apply.begin_anew(group, from, fence).map_err(ReplicasError::of(group))?;

@@ -5,13 +5,15 @@ use openraft::async_runtime::WatchReceiver;
 
 use super::Replicas;
 use super::replica::Replica;
+use super::slot::Slot;
 
 /// The state of one replica. Indexes count the entries of its group's log.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ReplicaStatus {
     /// Its group.
     pub group: u16,
-    /// `leader`, `follower`, `candidate`, `learner` while it has no vote, or `noproc` when it has ended.
+    /// `leader`, `follower`, `candidate`, `learner` while it has no vote, `noproc` when it has ended, or
+    /// [`Self::FAILED`].
     pub state: &'static str,
     /// Rises with each election.
     pub term: u64,
@@ -23,21 +25,44 @@ pub struct ReplicaStatus {
     pub applied_index: u64,
     /// The last entry that a checkpoint has.
     pub snapshot_index: u64,
+    /// How often this node's replica of the group has failed since the node started.
+    pub failures: u64,
+}
+
+impl ReplicaStatus {
+    /// The state of a replica that has stopped with an error, until it runs again. It has no term and no indexes.
+    pub const FAILED: &str = "failed";
 }
 
 impl Replicas {
     /// Returns the state of each replica, by group.
     pub fn status(&self) -> Vec<ReplicaStatus> {
-        self.slots.replicas().map(|replica| replica.status()).collect()
+        self.slots.0.values().filter_map(|slot| slot.status()).collect()
+    }
+}
+
+impl Slot {
+    fn status(&self) -> Option<ReplicaStatus> {
+        let (group, failures) = (self.group, self.failures.count());
+        if self.failures.is_ongoing() {
+            return Some(ReplicaStatus {
+                group,
+                state: ReplicaStatus::FAILED,
+                failures,
+                ..ReplicaStatus::default()
+            });
+        }
+        self.replica().map(|replica| replica.status(failures))
     }
 }
 
 impl Replica {
-    fn status(&self) -> ReplicaStatus {
+    fn status(&self, failures: u64) -> ReplicaStatus {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         ReplicaStatus {
             group: self.group,
+            failures,
             state: match metrics.state {
                 ServerState::Leader => "leader",
                 ServerState::Follower => "follower",

@@ -202,6 +202,10 @@ impl Cluster {
                 && process.replicas.get().is_some_and(|replicas| {
                     let is_level = |status: &crate::ReplicaStatus| status.applied_index == status.last_index;
                     let status = replicas.status().into_iter().find(|status| status.group == group);
+                    assert!(
+                        status.is_none_or(|status| status.failures == 0),
+                        "healing hides a bug: {status:?}"
+                    );
                     status.is_some_and(|status| status.applied_index > 0 && is_level(&status))
                         && replicas.are_of(&self.listed())
                 })

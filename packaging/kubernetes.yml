@@ -82,7 +82,7 @@ spec:
                   - sh
                   - -c
                   - |
-                    posthouse ctl ping || exit 0
+                    posthouse ctl cluster_status || exit 0
                     timeout 240 sh -c 'until posthouse ctl check_if_node_is_quorum_critical; do sleep 2; done'
                     posthouse ctl drain
           volumeMounts:

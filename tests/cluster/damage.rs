@@ -47,7 +47,7 @@ fn read(node: &Broker, consume: &Consume<'_>, last: u32) -> BTreeSet<u32> {
 
 impl Cluster {
     /// Makes a node the leader, once it votes. It has then applied all messages.
-    fn let_lead(&self, node: usize) {
+    pub(super) fn let_lead(&self, node: usize) {
         self.nodes[node].ctl(&["add_member", "orders", &name(node)]);
         self.nodes[node].ctl(&["transfer_leadership", "orders", &name(node)]);
         eventually(|| (self.leader(&[node]) == node).then_some(()));

@@ -120,7 +120,10 @@ fn clients_of_a_node_without_a_replica_survive_the_loss_of_a_zone() {
     // The schedule is in another group, which this node may have.
     let (_, answer) = critical(home);
     let mut needing = answer["queues"].as_array().into_iter().flatten();
-    assert!(needing.all(|queue| queue["name"] == "amq.posthouse.schedule.cluster"), "{answer}");
+    assert!(
+        needing.all(|queue| queue["name"] == "amq.posthouse.schedule.cluster" || queue["type"] == "process"),
+        "{answer}"
+    );
     eventually(|| {
         let shown = cluster.nodes[home].http().get("queues/%2F/orders");
         shown["online"].as_array()?.iter().map(index).eq(online.iter().copied()).then_some(())

@@ -7,7 +7,9 @@ use posthouse_cluster::membership::node_file::NodeFile;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::nodes::Nodes;
 use posthouse_node::lifecycle::start::StartOptions;
+use posthouse_server::control::starting::StartingControl;
 use posthouse_tls::server::Tls;
+use tokio::runtime::Runtime;
 
 use crate::config::{Settings, Storage};
 use crate::output::terminal::absolute;
@@ -41,6 +43,10 @@ pub(crate) fn prepare(settings: &Settings) -> Result<Option<Prepared>, String> {
 }
 
 impl Prepared {
+    pub(crate) fn answer_operators(&self, _: &Runtime, _: &Settings) -> Option<StartingControl> {
+        match self.never {}
+    }
+
     pub(crate) fn convert(&mut self, _: &str, _: Option<Arc<Tls>>) -> Result<(), String> {
         match self.never {}
     }

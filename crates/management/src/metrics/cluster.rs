@@ -8,12 +8,13 @@ use super::text::{Family, Kind, Text};
 /// The name and help of a gauge, and its value.
 type Row = (&'static str, &'static str, fn(&ReplicaRow) -> Option<u64>);
 
-const OF_REPLICAS: [Row; 5] = [
+const OF_REPLICAS: [Row; 6] = [
     ("replica_leader", "Whether this node leads the replication group", |row| Some(row.leads().into())),
     ("replica_term", "Raft term, which rises with each election", |row| row.term),
     ("replica_last_index", "Last entry in the replica's log", |row| row.last_index),
     ("replica_commit_index", "Last entry that the replica knows to be committed", |row| row.commit_index),
     ("replica_applied_index", "Last entry that the replica's queues have", |row| row.applied_index),
+    ("replica_failures", "How often the replica has failed since the node started", |row| row.failures),
 ];
 
 /// Writes whether the node is drained, what it buffers, and the state of its replicas, if it has any.

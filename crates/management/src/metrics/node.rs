@@ -45,11 +45,12 @@ pub(super) fn write_identity(text: &mut Text, view: &View, endpoint: &str) {
     text.set_prefix("rabbitmq_");
     text.single(BUILD, &labels, 1);
     let cluster = view.shared.broker.cluster_name();
-    let hash = URL_SAFE_NO_PAD.encode(&Sha256::digest(&cluster)[..16]);
+    let hash = || URL_SAFE_NO_PAD.encode(&Sha256::digest(&cluster)[..16]);
+    let id = view.shared.broker.cluster_id().map_or_else(hash, str::to_owned);
     let labels = [
         ("rabbitmq_node", view.shared.broker.settings().node_name.as_str()),
         ("rabbitmq_cluster", &cluster),
-        ("rabbitmq_cluster_permanent_id", &format!("rabbitmq-cluster-id-{hash}")),
+        ("rabbitmq_cluster_permanent_id", &format!("rabbitmq-cluster-id-{id}")),
         ("rabbitmq_endpoint", endpoint),
     ];
     text.single(IDENTITY, &labels, 1);

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_cluster::shared::GROUP as DEFINITIONS;
 use posthouse_cluster::{ReplicaStatus, Replicas};
 use posthouse_model::errors::BrokerError;
 use serde::{Deserialize, Serialize};
@@ -25,13 +26,13 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// A replica of a replication group. Only group, node, zone and state are known of one that cannot be reached.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ReplicaRow {
-    /// Its group.
+    /// Its group. That of the definitions, 0, is listed only while the replica has failed.
     pub group: u16,
     /// Its node.
     pub node: String,
     /// The zone of its node.
     pub zone: Option<String>,
-    /// As in [`ReplicaStatus::state`]; `noproc` if its node does not run, `unknown` if that has an older version.
+    /// As in [`ReplicaStatus::state`]; `noproc` if its node does not run, `unknown` if that does not answer.
     pub state: String,
     /// Rises with each election.
     pub term: Option<u64>,
@@ -43,6 +44,8 @@ pub struct ReplicaRow {
     pub applied_index: Option<u64>,
     /// The last entry that a checkpoint has.
     pub snapshot_index: Option<u64>,
+    /// How often it has failed since its node started.
+    pub failures: Option<u64>,
 }
 
 impl ReplicaRow {
@@ -52,7 +55,8 @@ impl ReplicaRow {
     }
 }
 
-fn shared_replicas(services: &Services) -> Option<&Replicas> {
+/// This node's replicas, if it shares its groups with other nodes.
+pub fn shared_replicas(services: &Services) -> Option<&Replicas> {
     services.groups()?.shared_replicas()
 }
 
@@ -74,18 +78,45 @@ pub fn groups_on(services: &Services, node: &str) -> Vec<u16> {
 /// Lists this node's replicas by group; a broker without a cluster has none.
 pub fn own_replicas(broker: &Broker) -> Vec<ReplicaRow> {
     let zone = zone_of(broker.membership(), &broker.settings().node_name);
-    let row = |status: ReplicaStatus| ReplicaRow {
-        group: status.group,
-        node: broker.settings().node_name.clone(),
-        zone: zone.clone(),
-        state: status.state.to_owned(),
-        term: Some(status.term),
-        last_index: Some(status.last_index),
-        commit_index: Some(status.commit_index),
-        applied_index: Some(status.applied_index),
-        snapshot_index: Some(status.snapshot_index),
+    let row = |status: ReplicaStatus| {
+        let known = |value| (status.state != ReplicaStatus::FAILED).then_some(value);
+        ReplicaRow {
+            group: status.group,
+            node: broker.settings().node_name.clone(),
+            zone: zone.clone(),
+            state: status.state.to_owned(),
+            term: known(status.term),
+            last_index: known(status.last_index),
+            commit_index: known(status.commit_index),
+            applied_index: known(status.applied_index),
+            snapshot_index: known(status.snapshot_index),
+            failures: (status.group != DEFINITIONS).then_some(status.failures),
+        }
     };
-    shared_replicas(broker.services()).into_iter().flat_map(Replicas::status).map(row).collect()
+    own_statuses(broker).map(row).collect()
+}
+
+fn own_statuses(broker: &Broker) -> impl Iterator<Item = ReplicaStatus> {
+    let failed =
+        ReplicaStatus { group: DEFINITIONS, state: ReplicaStatus::FAILED, ..ReplicaStatus::default() };
+    let of_definitions =
+        broker.membership().is_some_and(Membership::have_definitions_failed).then_some(failed);
+    of_definitions
+        .into_iter()
+        .chain(shared_replicas(broker.services()).into_iter().flat_map(Replicas::status))
+}
+
+/// Lists the groups whose replicas on this node have failed, and do not run again yet.
+pub fn failed_groups(broker: &Broker) -> Vec<u16> {
+    own_statuses(broker)
+        .filter(|status| status.state == ReplicaStatus::FAILED)
+        .map(|status| status.group)
+        .collect()
+}
+
+/// Why the consumers of a recovered group are disconnected: their acknowledgements could remove other messages.
+pub(crate) fn closed_by_recovery() -> BrokerError {
+    BrokerError::ClosedByOperator("a queue was recovered after the loss of most of its replicas".to_owned())
 }
 
 /// Asks another node for [`own_replicas`].

@@ -1,7 +1,9 @@
-//! Whether this node can be stopped without stalling replicated queues.
+//! Whether this node can be stopped without stalling replicated queues or the definitions.
 
 use std::sync::Arc;
 use std::time::Duration;
+
+use posthouse_cluster::shared::GROUP as DEFINITIONS;
 
 use super::cluster::{ReplicaRow, replicas};
 use crate::broker::Broker;
@@ -20,6 +22,17 @@ pub fn queues(broker: &Broker) -> Vec<Arc<QueueHandle>> {
         behind = lacking(&replicas(broker), &before);
     }
     broker.queues_that_need_this_node(|group, node| behind.contains(&(group, node.to_owned())))
+}
+
+/// Whether nothing could be declared without this node, because too few others have a running replica of the
+/// definitions. A node that answers has caught up with them since its start. Blocks while the other nodes are asked.
+pub fn definitions(broker: &Broker) -> bool {
+    let Some(membership) = broker.membership() else { return false };
+    let (others, replicas) = (broker.other_nodes(), replicas(broker));
+    membership.do_definitions_need_this_node(&|node| {
+        others.iter().any(|(name, answer)| name.as_str() == node && answer.is_some())
+            && !replicas.iter().any(|failed| failed.group == DEFINITIONS && failed.node == node)
+    })
 }
 
 /// The groups and nodes of the replicas that are silent, or lack entries that were committed `before`.

@@ -269,10 +269,16 @@ impl Broker {
         &self.parameters
     }
 
-    /// The cluster's name: this node's, unless one was set.
+    /// The cluster's name: that of its first node, unless one was set.
     pub fn cluster_name(&self) -> String {
         let set = self.parameters.look(Self::CLUSTER_NAME, |name| name.as_str().map(str::to_owned));
-        set.flatten().unwrap_or_else(|| self.settings.node_name.clone())
+        let first_node = self.membership().map(|membership| &membership.identity().default_name);
+        set.flatten().unwrap_or_else(|| first_node.unwrap_or(&self.settings.node_name).clone())
+    }
+
+    /// The cluster's permanent id; a standalone broker has none.
+    pub fn cluster_id(&self) -> Option<&str> {
+        Some(&self.membership()?.identity().id)
     }
 
     /// Accounts that users' publishing is charged to.

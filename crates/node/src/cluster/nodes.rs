@@ -1,5 +1,6 @@
 //! The broker's view of the other cluster nodes: data and notification interfaces. The logic is in `shared`.
 
+use posthouse_cluster::RecoveredGroup;
 use posthouse_cluster::membership::first_member::{FIRST, STANDALONE};
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
@@ -69,6 +70,15 @@ impl Nodes {
 /// A virtual host, and the identifier of an MQTT client there.
 pub type ClientName = (String, String);
 
+/// What all nodes say about their cluster, whichever nodes join or leave.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ClusterIdentity {
+    /// Tells it from all other clusters.
+    pub id: String,
+    /// Its name unless one is set: that of its first node.
+    pub default_name: String,
+}
+
 /// Changes the nodes of the cluster.
 pub trait Membership: Send + Sync + 'static {
     /// Reports a committed change of members or placement: see [`members`](crate::cluster::shared::members).
@@ -76,6 +86,22 @@ pub trait Membership: Send + Sync + 'static {
 
     /// Gives the data directory the format of a node with replicated scheduled messages.
     fn require_shared_schedules(&self);
+
+    /// The cluster's id and name. The node must have caught up with the definitions.
+    fn identity(&self) -> &ClusterIdentity;
+
+    /// Whether this node's replica of the definitions has failed, and does not run again yet.
+    fn have_definitions_failed(&self) -> bool;
+
+    /// Whether the definitions would lack a majority without this node, if another one counts only if it `takes_over`.
+    fn do_definitions_need_this_node(&self, takes_over: &dyn Fn(&str) -> bool) -> bool;
+
+    /// Removes nodes that are lost for good, and recovers the groups that have no majority without them. Blocks until
+    /// all groups have a leader, and returns the recovered ones, each with the name of its surviving node.
+    ///
+    /// # Errors
+    /// That is not safe now; the reason is one line. The call can be repeated.
+    fn force_forget(&self, nodes: &[String]) -> Result<Vec<(RecoveredGroup, String)>, String>;
 
     /// Whether the named node is still receiving its replicas.
     fn is_joining(&self, node: &str) -> bool;

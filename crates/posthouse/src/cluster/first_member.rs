@@ -19,7 +19,7 @@ use posthouse_storage::meta::MetaStore;
 use posthouse_tls::server::Tls;
 use tokio::runtime::Builder;
 
-use super::{Prepared, expected, nodes, say_waiting, text};
+use super::{Prepared, expected, nodes, text};
 
 impl Prepared {
     /// If the data directory is that of a standalone broker, waits until all other nodes are known to be empty, and
@@ -37,7 +37,10 @@ impl Prepared {
         let runtime = Builder::new_current_thread().enable_all().build().map_err(text)?;
         runtime.block_on(async {
             let peers = self.link(identity.clone(), tls)?;
-            forming::wait_for_empty_nodes(&peers, expected(&self.settings), say_waiting).await;
+            forming::wait_for_empty_nodes(&peers, expected(&self.settings), |why| {
+                self.waiting.for_cluster(why)
+            })
+            .await;
             Ok::<_, String>(())
         })?;
         self.nodes = nodes(&cluster, own_name)?;

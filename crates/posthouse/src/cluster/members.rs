@@ -2,9 +2,10 @@
 //! and its effects on every node.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use posthouse_cluster::RecoveredGroup;
 use posthouse_cluster::link::kind;
 use posthouse_cluster::link::{Frame, Purpose};
 use posthouse_cluster::membership::directory::Directory;
@@ -15,7 +16,7 @@ use posthouse_cluster::placement::Placement;
 use posthouse_cluster::shared::Shared;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::nodes::{Membership, NodeNumber};
+use posthouse_node::cluster::nodes::{ClusterIdentity, Membership, NodeNumber};
 use posthouse_node::cluster::shared::Definitions;
 use posthouse_node::cluster::shared::members::{Member, MemberState, Members, heir_of};
 use tokio::runtime::Handle;
@@ -49,6 +50,14 @@ pub(super) struct MembershipManager {
     pub(super) place: watch::Sender<Option<Arc<Placement>>>,
     /// Held while this node decides.
     pub(super) turn: Mutex<()>,
+    pub(super) identity: OnceLock<ClusterIdentity>,
+}
+
+/// Whether a node may be removed while a replication group has no majority.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Removal {
+    Safe,
+    Forced,
 }
 
 impl MembershipManager {
@@ -57,7 +66,7 @@ impl MembershipManager {
     }
 
     /// Returns the members from the definitions, or the founders if no member is recorded yet.
-    fn members(&self) -> Members {
+    pub(super) fn members(&self) -> Members {
         let mut members = self.definitions.members();
         if members.is_empty() {
             let made_it = |member: &node_file::Member| {
@@ -137,7 +146,7 @@ impl MembershipManager {
             match request {
                 Request::Join => Err("malformed request".to_owned()),
                 Request::JoinFor(newcomer) => deciding.add_node(&newcomer),
-                Request::Forget { name } => deciding.remove_node(&name),
+                Request::Forget { name } => deciding.remove_node(&name, Removal::Safe),
             }
         });
         decided.await.unwrap_or_else(|problem| Err(problem.to_string()))
@@ -200,7 +209,7 @@ impl MembershipManager {
     }
 
     /// Removes a node.
-    fn remove_node(&self, name: &str) -> Reply {
+    pub(super) fn remove_node(&self, name: &str, removal: Removal) -> Reply {
         let members = self.members();
         let found =
             members.iter().find(|(_, member)| member.name == name && member.state != MemberState::Gone);
@@ -210,7 +219,9 @@ impl MembershipManager {
         if runs {
             return Err(format!("node {name} runs: stop it first"));
         }
-        self.check_placed_majorities()?;
+        if removal == Removal::Safe {
+            self.check_placed_majorities()?;
+        }
         self.change(&members, *number, &Member { state: MemberState::Gone, ..member.clone() })
     }
 
@@ -222,13 +233,14 @@ impl MembershipManager {
         match needed.is_empty() {
             true => Ok(()),
             false => Err(format!(
-                "replication groups have no majority without {}: start these nodes first, or enough of them",
+                "replication groups have no majority without {}: start these nodes first, or enough of them; if \
+                 they are lost for good, use force_forget_cluster_nodes",
                 needed.join(", ")
             )),
         }
     }
 
-    fn not_in_cluster(&self, name: &str) -> String {
+    pub(super) fn not_in_cluster(&self, name: &str) -> String {
         let cluster = self.nodes.cluster();
         let names: Vec<_> = cluster.members.iter().map(|member| &*member.name).collect();
         format!("{name} is not in the cluster: its nodes are {}", names.join(", "))
@@ -364,6 +376,31 @@ impl Membership for MembershipManager {
         if let Err(problem) = self.file.lock().require_schedules() {
             tracing::error!(%problem, "cannot persist cluster membership");
         }
+    }
+
+    fn identity(&self) -> &ClusterIdentity {
+        self.identity.get_or_init(|| ClusterIdentity {
+            id: format!("{:016x}", self.nodes.cluster().lineage()),
+            // A removed node stays on the list.
+            default_name: self.members().into_values().next().map(|first| first.name).unwrap_or_default(),
+        })
+    }
+
+    fn have_definitions_failed(&self) -> bool {
+        self.group.has_failed()
+    }
+
+    fn do_definitions_need_this_node(&self, takes_over: &dyn Fn(&str) -> bool) -> bool {
+        let (own, voters, cluster) = (self.own(), self.group.voters(), self.nodes.cluster());
+        let others = cluster.members.iter().filter(|member| member.id != own && voters.contains(&member.id));
+        // Nobody misses the definitions of a cluster of one while it is stopped.
+        cluster.members.len() > 1
+            && voters.contains(&own)
+            && 2 * others.filter(|member| takes_over(&member.name)).count() <= voters.len()
+    }
+
+    fn force_forget(&self, nodes: &[String]) -> Result<Vec<(RecoveredGroup, String)>, String> {
+        self.recover_without(nodes)
     }
 
     fn is_joining(&self, node: &str) -> bool {

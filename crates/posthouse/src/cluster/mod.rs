@@ -5,14 +5,16 @@ mod condition;
 mod first_member;
 mod members;
 mod placement;
+mod recovery;
 mod relayed;
 mod remote;
 mod survivor;
+mod waiting;
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use posthouse_cluster::Members;
@@ -46,6 +48,7 @@ use crate::output::terminal::{self, absolute};
 use members::MembershipManager;
 use placement::Placer;
 use relayed::Relayed;
+use waiting::{Step, Waiting};
 
 /// The minimum length of a secret, in characters.
 const SECRET_MIN: usize = 16;
@@ -62,6 +65,7 @@ pub(crate) struct Prepared {
     /// The data directory is that of a broker that has run alone.
     is_standalone: bool,
     settings: config::Cluster,
+    waiting: Waiting,
     /// The cluster that the data directory belongs to; without names when it belongs to none.
     pub(crate) nodes: Nodes,
 }
@@ -112,6 +116,7 @@ pub(crate) fn prepare(settings: &Settings) -> Result<Option<Prepared>, String> {
         data_dir,
         is_standalone,
         settings: settings.cluster.clone(),
+        waiting: Waiting::default(),
         nodes,
     }))
 }
@@ -223,6 +228,7 @@ impl Prepared {
             want,
             place: watch::Sender::new(None),
             turn: Mutex::default(),
+            identity: OnceLock::new(),
         });
         broker.set_membership(members.clone());
         // The node may have stopped before it had persisted the last change.
@@ -233,7 +239,9 @@ impl Prepared {
         if is_first || cluster.has_only_first_member() || options.definitions.is_some() {
             start::define_first(broker, options).map_err(text)?;
         }
+        self.waiting.enter(Step::FirstDefinitions);
         node.wait_for_first_definitions();
+        self.waiting.enter(Step::Groups);
         node.definitions.share_formerly_own();
         let (peers, placed, timing) = (node.peers.clone(), node.members.place.subscribe(), Timing::default());
         let store = broker.store().shared_meta();
@@ -255,7 +263,7 @@ impl Prepared {
 
     /// Links this node with the others, and waits until they are a cluster.
     async fn find_others(
-        self,
+        &self,
         file: &mut NodeFile,
         own_name: &str,
         tls: Option<Arc<Tls>>,
@@ -281,8 +289,9 @@ impl Prepared {
         let data_dir = Arc::new(Mutex::new(self.data_dir.clone()));
         tokio::spawn(exit_when_refused(peers.clone(), data_dir.clone()));
         file.cluster().inspect(|cluster| call_members(&peers, cluster));
-        let cluster =
-            forming::join(&peers, file, expected(&self.settings), say_waiting).await.map_err(text)?;
+        let say = |reason: &str| self.waiting.for_cluster(reason);
+        let cluster = forming::join(&peers, file, expected(&self.settings), say).await.map_err(text)?;
+        self.waiting.enter(Step::Majority(peers.clone(), cluster.clone()));
         if needs_others {
             // A copy of the data directory would otherwise overtake the original with starts that no node accepts.
             wait_until_accepted(&peers, &cluster).await;
@@ -357,6 +366,7 @@ fn share_definitions(
     }
     let group = runtime.block_on(Shared::start(store, definitions.state(), peers, options));
     let group = Arc::new(group.map_err(text)?);
+    runtime.spawn(exit_on_breakdown(group.clone()));
     definitions.share(group.clone());
     broker.finish_deletions();
     // Before the broker follows the list of members, which still has the lost ones.
@@ -369,8 +379,11 @@ fn start_threads() -> Result<Runtime, String> {
     runtime.map_err(|error| format!("cannot start the cluster's threads: {error}"))
 }
 
-fn say_waiting(reason: &str) {
-    tracing::info!("waiting for the cluster: {reason}");
+/// Exits the process when its definitions in memory can no longer be trusted. The next start reads them from the disk.
+async fn exit_on_breakdown(group: Arc<Shared>) {
+    let problem = group.breakdown().await;
+    terminal::warn(format_args!("{problem}: start this node again"));
+    std::process::exit(terminal::STATE.into());
 }
 
 /// Exits the process when another node refuses this one for good. It has nothing left to decide, and everything it

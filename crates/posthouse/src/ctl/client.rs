@@ -63,7 +63,13 @@ pub(crate) fn ask(broker: &Target, command: &str, args: Value, payload: &[u8]) -
 /// Waits until the broker has started, or the timeout expires.
 pub(crate) fn wait_for_broker(broker: &Target) {
     let until = Instant::now() + broker.timeout.unwrap_or(PATIENCE);
-    while UnixStream::connect(&broker.socket).is_err() && Instant::now() < until {
+    let has_started = || {
+        let answer = Connection::to(broker).and_then(|mut connection| connection.ask("ping", json!({})));
+        // No wait mends a wrong `--node`.
+        matches!(answer, Err(CtlError::Usage(_)))
+            || answer.is_ok_and(|answer| answer.get("waiting_for").is_none())
+    };
+    while !has_started() && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -152,8 +158,10 @@ impl Connection {
         let shown = cli::absolute(path);
         let socket = UnixStream::connect(path).map_err(|error| {
             let cure = match error.kind() {
-                ErrorKind::NotFound | ErrorKind::ConnectionRefused if path.with_file_name("NODE").exists() => {
-                    "; the node is stopped, or is waiting for other nodes of its cluster: its log says for which"
+                ErrorKind::NotFound | ErrorKind::ConnectionRefused
+                    if path.with_file_name("NODE").exists() =>
+                {
+                    "; the node is stopped"
                 }
                 ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
                     "; start the broker, or specify its data directory: --data-dir DIR"

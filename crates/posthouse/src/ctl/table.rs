@@ -46,9 +46,9 @@ pub(crate) fn table(columns: &[String], rows: &Value, headers: bool, aligned: bo
     text
 }
 
-/// Formats one `name: value` per line.
+/// Formats one `name: value` per line, for the names that the answer has.
 pub(crate) fn facts(names: &[&str], of: &Value) -> String {
-    let lines = names.iter().map(|name| format!("{name}: {}\n", cell(&of[*name])));
+    let lines = names.iter().filter_map(|name| Some(format!("{name}: {}\n", cell(of.get(*name)?))));
     lines.collect()
 }
 

@@ -72,6 +72,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     let tls = tls::load(settings)?;
     let mut cluster = cluster::prepare(settings)?;
     let sockets = Sockets::take(loaded)?;
+    let control = cluster.as_ref().and_then(|cluster| cluster.answer_operators(runtime, settings));
     if let Some(cluster) = &mut cluster {
         cluster.convert(&settings.node_name(), tls.clone())?;
         options.nodes = Some(cluster.nodes.clone());
@@ -79,11 +80,14 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     let first_user = options.default_user.clone();
     let broker = start::start(options.clone()).map_err(|e| e.to_string())?;
     runtime.spawn(crate::process::memory::give_back());
+    // A new node has its data directory only now.
+    let control = control.or_else(|| cluster.as_ref()?.answer_operators(runtime, settings));
     let node = cluster.map(|cluster| cluster.join(&broker, &options, tls.clone()));
     let node = node.transpose().inspect_err(|_| start::abandon(&broker))?;
     runtime.block_on(async {
         let stop = StopSignals::new().map_err(|e| format!("cannot watch for signals: {e}"));
         starting.abort();
+        drop(control);
         let ready = stop.and_then(|stop| Ok((stop, start_servers(&broker, loaded, (sockets, tls), places)?)));
         let (mut stop, doors) = ready.inspect_err(|_| start::abandon(&broker))?;
         report_users(&broker, settings, &first_user);

@@ -26,6 +26,7 @@
 pub mod addressee;
 pub mod commands;
 mod other_nodes;
+pub mod starting;
 
 use std::io;
 use std::path::{Path, PathBuf};

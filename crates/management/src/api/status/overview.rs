@@ -68,6 +68,7 @@ fn overview(call: &Call<'_>) -> Answer {
         "product_name": "Posthouse",
         "product_version": facts.version,
         "cluster_name": broker.cluster_name(),
+        "cluster_id": broker.cluster_id(),
         "cluster_tags": broker.parameters().all().remove(CLUSTER_TAGS).unwrap_or_else(|| json!({})),
         "node_tags": {},
         "rates_mode": "basic",

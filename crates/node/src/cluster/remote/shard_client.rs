@@ -166,6 +166,10 @@ impl ShardClient {
         let is_used = self.lane.welcome(welcome, &mut answers)?;
         self.answer(answers);
         if is_used {
+            if self.consumers.forget_if_recovered(epoch) {
+                let why = crate::admin::cluster::closed_by_recovery();
+                self.wakers.values().for_each(|consumer| consumer.session().close(why.clone()));
+            }
             self.consumers.welcome(epoch);
         }
         Ok(is_used)

@@ -19,6 +19,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "ping",
         answer: Answer::Done("Ping succeeded"),
         about: "whether the broker answers",
+        details: "So does a node that still waits for its cluster: status says what for.",
         ..DONE
     },
     Command {
@@ -55,6 +56,9 @@ pub(crate) const STATUS: &[&str] = &[
     "version",
     "pid",
     "uptime_seconds",
+    "waiting_for",
+    "cluster_name",
+    "cluster_id",
     "listeners",
     "data_dir",
     "alarm",

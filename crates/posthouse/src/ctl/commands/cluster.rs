@@ -14,6 +14,7 @@ const ALL_REPLICA_COLUMNS: &[&str] = &[
     "commit_index",
     "applied_index",
     "snapshot_index",
+    "failures",
 ];
 
 /// In the order of `help`.
@@ -35,7 +36,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["name"],
         answer: Answer::Done("Setting cluster name to {name} ..."),
         about: "set the name of the cluster or standalone broker",
-        details: "The default is the name of the node that is queried.",
+        details: "The default is the name of the cluster's first node.",
         ..DONE
     },
     Command {
@@ -70,9 +71,9 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "check_if_node_is_quorum_critical",
-        answer: Answer::Done("All quorum queues can do without this node"),
-        about: "whether quorum queues need this node now; fails if so",
-        details: "Run this before stopping the node: quorum queues are unavailable without a majority.",
+        answer: Answer::Done("All quorum queues can do without this node, and so can the definitions"),
+        about: "whether quorum queues or the definitions need this node now; fails if so",
+        details: "Run this before stopping the node: without a majority, quorum queues and declarations wait.",
         ..DONE
     },
     Command {

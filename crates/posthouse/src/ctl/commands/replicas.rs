@@ -1,6 +1,6 @@
 //! RabbitMQ's commands for the replicas of quorum queues. Here they concern the queues' replication groups.
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind};
+use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
 
 const PATTERNS: &[CtlOption] = &[
     CtlOption { name: "vhost_pattern", kind: OptionKind::Text, default: Some(".*") },
@@ -18,6 +18,16 @@ pub(super) const COMMANDS: &[Command] = &[
         ),
         about: "make a node the leader of a quorum queue or stream, and of its whole group",
         details: "The node leads until rebalance or the next election, unless it is drained or short of resources.",
+        ..DONE
+    },
+    Command {
+        name: "force_forget_cluster_nodes",
+        rest: Rest::List("nodes"),
+        answer: Answer::Done("Removed from the cluster: {nodes}. {summary}"),
+        about: "remove lost nodes, and recover the replication groups that lack a majority without them",
+        details: "Name all nodes that are lost for good; all others must run, and be a majority of the cluster. Each \
+                  such group continues from its most recent replica. Confirmed messages that only the lost nodes had \
+                  are lost. If the command is interrupted, repeat it.",
         ..DONE
     },
     Command {

@@ -34,6 +34,8 @@ fn status(shared: &Shared) -> Value {
         "version": facts.version,
         "pid": std::process::id(),
         "uptime_seconds": shared.started.elapsed().as_secs(),
+        "cluster_name": shared.broker.cluster_name(),
+        "cluster_id": shared.broker.cluster_id(),
         "listeners": facts.listeners,
         "data_dir": facts.data_dir.as_ref().map(|path| path.display().to_string()),
     });

@@ -50,6 +50,11 @@ pub(super) fn run(shared: &Shared, command: &Command) -> Result<Value, Failure> 
         Command::JoinCluster { node } => join_cluster(shared, node)?,
         Command::ForgetClusterNode { node } => forget_cluster_node(shared, node)?,
         Command::CheckIfNodeIsQuorumCritical {} => match quorum_critical::queues(broker).len() {
+            0 if quorum_critical::definitions(broker) => {
+                return Err(Failure::state(
+                    "without this node there would be no majority for the definitions",
+                ));
+            }
             0 => Value::Null,
             queues => {
                 let problem =

@@ -24,6 +24,7 @@ pub(super) enum Command {
     DeleteMember(OfQueue),
     Grow { node: String, strategy: String, vhost_pattern: String, queue_pattern: String },
     Shrink { node: String },
+    ForceForgetClusterNodes { nodes: Vec<String> },
 }
 
 #[derive(Deserialize)]
@@ -63,6 +64,7 @@ pub(super) fn run(shared: &Shared, command: &Command) -> Result<Value, Failure> 
             let groups = groups_to_grow(broker, node, strategy, (vhost_pattern, queue_pattern))?;
             return await_votes(broker, members, &groups, node).map(|()| json!({"groups": groups.len()}));
         }
+        Command::ForceForgetClusterNodes { nodes } => return force_forget(members, nodes),
         Command::Shrink { node } => {
             check_is_node(shared, "shrink", node)?;
             return check_has_none(broker, node, |_| true).map(|()| Value::Null);
@@ -178,4 +180,24 @@ fn transfer_leadership(broker: &Broker, group: u16, node: &str) -> Result<(), Fa
         "{node} cannot lead replication group {group} now: it must be up to date, not drained and without alarms, and \
          the group needs a leader of this version; see list_replicas"
     )))
+}
+
+fn force_forget(members: &dyn Membership, nodes: &[String]) -> Result<Value, Failure> {
+    if nodes.is_empty() {
+        return Err(Failure::usage(
+            "force_forget_cluster_nodes: expected the names of the lost nodes, got none",
+        ));
+    }
+    let refused = |reason| Failure::state(format!("force_forget_cluster_nodes: {reason}"));
+    let (mut groups, mut lines) = (Vec::new(), Vec::new());
+    for (recovered, node) in members.force_forget(nodes).map_err(refused)? {
+        let group = recovered.group;
+        lines.push(match recovered.last_index {
+            Some(index) => format!("Group {group} continues from entry {index} of {node}."),
+            None => format!("Group {group} had no replica left: its queues are empty."),
+        });
+        groups.push(json!({"group": group, "node": node, "last_index": recovered.last_index}));
+    }
+    let summary = if lines.is_empty() { "No group had to be recovered.".to_owned() } else { lines.join(" ") };
+    Ok(json!({"groups": groups, "summary": summary}))
 }

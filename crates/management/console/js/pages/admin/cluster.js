@@ -23,7 +23,7 @@ function NodeState({ node }) {
 /** @param {{replica: any, leader: any}} props */
 function ReplicaState({ replica, leader }) {
   if (!replica) return '';
-  if (replica.state === 'noproc') return html`<${Tag} tone="bad">${t('down')}<//>`;
+  if (['noproc', 'failed'].includes(replica.state)) return html`<${Tag} tone="bad">${t('down')}<//>`;
   if (replica.state === 'leader') return html`<${Tag}>${t('leader')}<//>`;
   if (replica.state === 'learner') return html`<${Tag} tone="warn">${t('joining')}<//>`;
   const lag = (leader?.applied_index ?? 0) - (replica.applied_index ?? Infinity);

@@ -2,6 +2,7 @@
 
 mod quorum;
 
+use posthouse_node::admin::cluster::failed_groups;
 use posthouse_node::broker::condition::Minority;
 use serde_json::{Value, json};
 
@@ -30,7 +31,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Fails when there are as many connections as there may be"),
     // These checks hold whenever the API responds, because the broker has started by then.
     Route::new(Get, "health/checks/is-in-service", Nothing, in_service)
-        .about("Passes once the broker has started, unless the node is drained or in a minority"),
+        .about("Fails while the node is drained, is in a minority, or has a failed replica"),
     Route::new(Get, "health/checks/reached-target-cluster-size", Nothing, all_nodes_run)
         .about("Fails while a node of the cluster does not serve clients"),
     Route::new(Get, "health/checks/virtual-hosts", Management, healthy)
@@ -40,7 +41,7 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "health/checks/metadata-store/initialized/with-data", Management, healthy)
         .about("Passes once definitions are loaded"),
     Route::new(Get, "health/checks/node-is-quorum-critical", Management, quorum::needed)
-        .about("Fails when quorum queues would stand still without this node"),
+        .about("Fails when quorum queues or the definitions would stand still without this node"),
     Route::new(
         Get,
         "health/checks/quorum-queues-without-elected-leaders/all-vhosts",
@@ -88,6 +89,13 @@ fn failed(reason: &str, mut more: Value) -> Answer {
 }
 
 fn in_service(call: &Call<'_>) -> Answer {
+    let groups = failed_groups(call.broker());
+    if !groups.is_empty() {
+        return failed(
+            "replicas on this node have failed, and do not run again yet",
+            json!({"groups": groups}),
+        );
+    }
     match (call.broker().connections().is_drained(), call.broker().minority()) {
         (true, _) => failed("this node is drained for maintenance", json!({})),
         (false, Some(minority @ Minority::InCluster)) => failed(minority.reason(), json!({})),

@@ -12,10 +12,24 @@ use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Refusal};
 
 const NEEDED: &str = "There are quorum queues that would lose their quorum if the target node is shut down";
+const NEEDED_BY_DEFINITIONS: &str = "The definitions would lose their quorum if the target node is shut down";
 const NOT_LED: &str = "There are quorum queues without an elected leader";
 
 pub(super) fn needed(call: &Call<'_>) -> Answer {
-    fails_for(call, NEEDED, &quorum_critical::queues(call.broker()))
+    let (queues, definitions) =
+        (quorum_critical::queues(call.broker()), quorum_critical::definitions(call.broker()));
+    if !definitions {
+        return fails_for(call, NEEDED, &queues);
+    }
+    let mut needing = describe(call, &queues);
+    // Under the name of RabbitMQ's metadata store.
+    needing.push(json!({
+        "name": "rabbitmq_metadata",
+        "readable_name": "the definitions",
+        "type": "process",
+        "virtual_host": "(not applicable)",
+    }));
+    failed(if queues.is_empty() { NEEDED_BY_DEFINITIONS } else { NEEDED }, json!({"queues": needing}))
 }
 
 pub(super) fn led(call: &Call<'_>) -> Answer {
@@ -52,6 +66,10 @@ fn fails_for(call: &Call<'_>, reason: &str, queues: &[Arc<QueueHandle>]) -> Answ
     if queues.is_empty() {
         return healthy(call);
     }
+    failed(reason, json!({"queues": describe(call, queues)}))
+}
+
+fn describe(call: &Call<'_>, queues: &[Arc<QueueHandle>]) -> Vec<Value> {
     let seen = queues.iter().filter(|queue| call.sees(&queue.definition.vhost));
     let described = seen.map(|queue| {
         let (vhost, name) = (&queue.definition.vhost, &queue.definition.name);
@@ -62,5 +80,5 @@ fn fails_for(call: &Call<'_>, reason: &str, queues: &[Arc<QueueHandle>]) -> Answ
             "virtual_host": vhost.as_str(),
         })
     });
-    failed(reason, json!({"queues": described.collect::<Value>()}))
+    described.collect()
 }

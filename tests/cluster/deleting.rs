@@ -1,14 +1,12 @@
 //! Deletions at a node that has missed the declaration, and declarations after a deletion that it has missed.
 
-use std::thread;
-
 use posthouse_testkit::calls::persistent;
 use posthouse_testkit::{Exchange, FieldTable, Method, Peer, Queue};
 use rustix::process::Signal;
 
+use super::Cluster;
 use super::first_member::store;
 use super::replicated::quorum;
-use super::{Cluster, name};
 
 #[test]
 fn node_that_has_missed_declarations_deletes_them_under_the_usual_conditions() {
@@ -121,32 +119,4 @@ fn node_that_has_missed_deletions_uses_the_next_queues_of_those_names() {
 fn node_that_gets_a_snapshot_uses_the_next_queues_of_deleted_names() {
     // More than the log keeps.
     declare_again_while_a_node_is_away(10_500);
-}
-
-#[test]
-fn queues_of_a_lone_node_give_way_to_replicated_ones_of_the_same_names() {
-    let mut cluster = Cluster::start();
-    let losers = [Queue::named("transient"), Queue::durable("durable"), Queue::exclusive("exclusive")];
-    let mut lonely = [(); 3].map(|()| cluster.nodes[2].peer());
-    (0..2).for_each(|node| cluster.nodes[node].kill());
-    for (peer, queue) in lonely.iter_mut().zip(&losers) {
-        peer.send(1, &queue.method());
-        peer.publish(1, "", queue.queue, "early");
-        cluster.all_print(&[2], &["list_queues", "name"], queue.queue);
-    }
-    cluster.nodes[2].process().signal(Signal::STOP);
-    thread::scope(|scope| {
-        cluster.nodes[..2].iter_mut().for_each(|node| _ = scope.spawn(|| node.start_again()))
-    });
-    let mut ahead = cluster.nodes[0].peer();
-    losers.iter().for_each(|queue| _ = ahead.declare(1, &quorum(queue.queue)));
-    cluster.nodes[2].process().signal(Signal::CONT);
-    for (peer, Queue { queue, exclusive, .. }) in lonely.iter_mut().zip(losers) {
-        peer.method(1);
-        ahead.await_counts(1, queue, (u32::from(!exclusive), 0));
-        cluster.nodes[0].ctl(&["transfer_leadership", queue, &name(2)]);
-        super::publish(&mut ahead, "", queue, "late");
-        ahead.await_counts(1, queue, (u32::from(!exclusive) + 1, 0));
-        assert_eq!(ahead.drain(1, queue), ["early", "late"][usize::from(exclusive)..], "{queue}");
-    }
 }

@@ -216,10 +216,10 @@ fn node_that_is_gone_is_forgotten() {
     command.args(["ctl", "--data-dir"]).arg(cluster.nodes[1].data_dir());
     let said = command.args(["forget_cluster_node", "rabbit-3@test"]).output().unwrap();
     let said = String::from_utf8([said.stdout, said.stderr].concat()).unwrap();
-    assert!(said.ends_with("Queues without replicas deleted with it: 1\n"), "{said}");
+    assert!(said.ends_with("another node: 1. Queues without replicas deleted with it: 0\n"), "{said}");
     let left = ["rabbit-1@test", "rabbit-2@test"];
     cluster.wait_for_members(&[0, 1], &left);
-    cluster.none_prints(&[0, 1], &["list_queues"], "classic");
+    cluster.all_print(&[0, 1], &["list_queues"], "classic");
     assert_refused(&cluster.nodes[2], &cluster.options[2]);
     load.check(&cluster.nodes[1]);
     // Without a majority no node can be removed.

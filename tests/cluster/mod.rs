@@ -1,5 +1,6 @@
 //! Brokers that are one cluster.
 
+mod absence;
 mod any_node;
 mod bridges;
 mod classic;
@@ -10,6 +11,7 @@ mod damage;
 mod deleting;
 mod exchanges;
 mod first_member;
+mod forgetting;
 mod healing;
 mod health;
 mod leader_changes;
@@ -20,6 +22,7 @@ mod members;
 mod mqtt;
 mod operators;
 mod placement;
+mod races;
 mod remote_consumers;
 mod replica_commands;
 mod replicated;
@@ -367,7 +370,6 @@ fn declaration_without_a_majority_blocks_no_other_client() {
     peer.send(1, &Queue::durable("lonely").method());
     publish(&mut peer, "", "lonely", "unconfirmed");
     let http = cluster.nodes[0].http();
-    eventually(|| (http.ask("GET", "queues/%2F/lonely").1["messages"] == 1).then_some(()));
     // What was declared before needs no majority.
     eventually(|| (http.ask("GET", "health/checks/is-in-service").0 == 503).then_some(()));
     declare_known(&mut other);

@@ -150,6 +150,11 @@ impl Consumers {
         }
     }
 
+    /// Returns all consumers with their queues.
+    pub fn queues(&self) -> impl Iterator<Item = (ConsumerId, QueueId)> {
+        self.consumers.iter().map(|(id, consumer)| (*id, consumer.queue))
+    }
+
     /// Queues a request if connected. Otherwise it is not needed: all consumers are announced to the next leader.
     fn change(&mut self, request: Request) {
         if self.is_connected {

@@ -30,8 +30,8 @@ impl Peers {
         join_all(answers).await.into_iter().flatten().collect()
     }
 
-    /// Asks another node for [`Self::reached`]; `None` if it does not answer.
-    pub(crate) async fn reached_by(&self, other: u64, nodes: &BTreeSet<u64>) -> Option<BTreeSet<u64>> {
+    /// Asks another node which of the nodes answer it; `None` if it does not answer.
+    pub async fn reached_by(&self, other: u64, nodes: &BTreeSet<u64>) -> Option<BTreeSet<u64>> {
         let question = Frame { kind: REACHED, body: encode(nodes), ..Frame::default() };
         let answer = timeout(2 * PATIENCE, self.ask(other, Purpose::Control, question)).await;
         Some(decode(&answer.ok()?.ok()?))

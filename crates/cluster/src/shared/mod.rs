@@ -49,7 +49,7 @@ const LOG_BYTES: usize = 64 << 20;
 const TRANSFER_TIME: Duration = Duration::from_secs(2);
 
 /// Revises a node's next changes before each attempt to propose them, because other nodes may have overtaken them.
-/// After a failed attempt, the node catches up first. An earlier attempt may still be the one that counts.
+/// After a failed attempt or a lost link, the node catches up first. An earlier attempt may still take effect.
 pub type Revise = Box<dyn Fn(&mut [Bytes]) + Send>;
 
 /// The state that is shared. Called on one thread.

@@ -34,6 +34,7 @@ pub(super) async fn propose_all(
 ) {
     let (own, mut number) = (peers.identity(), 1);
     let raft = || current.borrow().clone();
+    let mut links = peers.changes();
     while let Some(first) = changes.recv().await {
         let (mut bytes, mut together) = (first.len(), vec![first]);
         while bytes < ENTRY_BYTES
@@ -44,16 +45,22 @@ pub(super) async fn propose_all(
         }
         let origin = Origin { node: own.node, boot: own.boot, number };
         number += together.len() as u64;
+        let mut has_failed = false;
         loop {
+            // A node whose link is new may have been away, and the others may have given its queues' names away.
+            if has_failed || links.has_changed().unwrap_or(false) {
+                links.mark_unchanged();
+                // The entry that a leader names may be lost with it.
+                while timeout(PATIENCE, catch_up(&raft(), GROUP, Some(&peers))).await != Ok(true) {
+                    sleep(PAUSE).await;
+                }
+            }
             revise(&mut together);
             if propose(&raft(), &peers, own.node, changes::encode(origin, &together)).await {
                 break;
             }
+            has_failed = true;
             sleep(PAUSE).await;
-            // The entry that a leader names may be lost with it.
-            while timeout(PATIENCE, catch_up(&raft(), GROUP, Some(&peers))).await != Ok(true) {
-                sleep(PAUSE).await;
-            }
         }
     }
 }

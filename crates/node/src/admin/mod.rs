@@ -350,10 +350,9 @@ pub fn delete_queue(broker: &Broker, vhost: &str, name: &str, when: DeleteIf) ->
 ///
 /// # Errors
 /// The virtual host does not exist, or refuses the declaration.
-pub fn declare_queue(broker: &Broker, vhost: &str, declaration: QueueDeclaration) -> Result<String> {
-    /// A connection id that owns no queue.
-    const NO_CONNECTION: u64 = 0;
-    let declared = broker.declare_queue(&*find_vhost(broker.vhosts(), vhost)?, declaration, NO_CONNECTION)?;
+pub fn declare_queue(broker: &Arc<Broker>, vhost: &str, declaration: QueueDeclaration) -> Result<String> {
+    let mut operator = Client::operator(broker.clone(), find_vhost(broker.vhosts(), vhost)?);
+    let (declared, _) = operator.declare_queue(&declaration)?;
     broker.store().meta().flush()?;
     Ok(declared.queue.definition.name.to_string())
 }

@@ -1,11 +1,12 @@
 //! One running broker: the state that all its sessions share.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use posthouse_auth::authorities::Authorities;
 use posthouse_model::ids::Lsn;
+use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, MutexGuard, RwLock};
 use posthouse_storage::meta::{MetaPos, MetaWaiter};
@@ -16,6 +17,7 @@ use crate::broker::accounts::Accounts;
 use crate::broker::alarms::Alarms;
 use crate::broker::global_parameters::GlobalParameters;
 use crate::broker::retained_topics::RetainedTopics;
+use crate::cluster::absence::Absences;
 use crate::cluster::converting::Remainders;
 use crate::cluster::nodes::{Membership, Nodes};
 use crate::cluster::of_cluster::OfCluster;
@@ -109,7 +111,9 @@ pub struct Broker {
     /// The nodes of the cluster; absent in a broker that is in none.
     nodes: RwLock<Option<Nodes>>,
     /// Queues whose deletion was interrupted, until the cluster's nodes agree on it.
-    pub(crate) interrupted_deletions: Mutex<BTreeSet<Vec<u8>>>,
+    pub(crate) interrupted_deletions: Mutex<BTreeMap<(String, String), QueueId>>,
+    /// What depends on nodes that are out of reach.
+    pub(crate) absences: OfCluster<Absences>,
     /// Queues that other nodes may still send messages to, in a cluster.
     pub(crate) deleted_queues: OfCluster<DeletedQueues>,
     /// Queues that replicated ones have replaced, in a cluster.
@@ -175,6 +179,7 @@ impl Broker {
             spans: OnceLock::new(),
             on_fatal: OnceLock::new(),
             nodes: RwLock::default(),
+            absences: OfCluster::new(),
             interrupted_deletions: Mutex::default(),
             deleted_queues: OfCluster::new(),
             remainders: OfCluster::new(),

@@ -1,6 +1,7 @@
 //! The broker's cluster features: shared definitions, replicated queues, and queues led by other nodes.
 //! `posthouse_cluster` provides the connections and protocols.
 
+pub mod absence;
 pub(crate) mod converting;
 mod exchanges;
 pub mod nodes;

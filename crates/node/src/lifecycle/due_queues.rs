@@ -53,6 +53,9 @@ fn handle_due(broker: &Broker, queue: &Arc<QueueHandle>, stopping: &Stopping) {
         }
     }
     let is_over = update(services, queue, |state, effects| {
+        if let Some(absences) = broker.absences.get().filter(|_| state.lease_left_ms() == Some(0)) {
+            absences.extend_lease(queue, state);
+        }
         expiry::await_lease(effects, queue, state);
         state.lease_left_ms() == Some(0)
     });

@@ -6,9 +6,12 @@ use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
 use posthouse_model::field::FieldValue;
 use posthouse_model::name::strip_cr_lf;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
+use tokio::sync::oneshot;
 
+use crate::admin::AdminError;
 use crate::admin::queues::on_leader::Removed;
 use crate::broker::declare::{Declared, DeleteIf, QueueDeclaration, name_prefix, unique_name};
+use crate::cluster::shared::claims::Claim;
 use crate::monitoring::events;
 use crate::monitoring::events::declarations::{PURGED, purge_fields};
 use crate::publish::lazy::LazyPublishing;
@@ -29,23 +32,52 @@ impl Client {
         self.vhost.queue_anywhere(name, self.info.id)
     }
 
-    /// Declares a queue, or checks that the existing one is equivalent.
-    pub fn declare_queue(&mut self, declaration: QueueDeclaration) -> Result<Reply<Declared>, BrokerError> {
-        let declared = self.declare_queue_here(declaration)?;
-        Ok(self.with_counts_of_leader(declared))
+    /// Declares a queue, or checks that the existing one is equivalent. Returns also whether it existed. In a cluster
+    /// this blocks, so sessions take the steps themselves.
+    pub fn declare_queue(&mut self, declaration: &QueueDeclaration) -> Result<(Declared, bool), AdminError> {
+        loop {
+            let claim = Claim::wait(self, |client, claim| client.claim_queue(claim, declaration))?;
+            let existed = !claim.has_won() && self.vhost.find_queue(&declaration.name).is_some();
+            let declared = self.declare_queue_here(declaration.clone())?;
+            if let Some(declared) = self.with_counts_of_leader(&claim, declared).wait() {
+                return Ok((declared, existed));
+            }
+        }
     }
 
-    /// Replaces the counts of a declared queue with its leader's, if that answers.
-    pub fn with_counts_of_leader(&self, declared: Declared) -> Reply<Declared> {
-        self.recount(&declared).map(|counts| match counts {
-            Ok((messages, consumers)) => Declared { messages, consumers, ..declared },
-            // The queue can be published to without its leader.
-            Err(_) => declared,
+    /// Replaces the counts of a declared queue with its leader's, if that answers. Yields `None` if the leader has just
+    /// deleted the queue: the declaration must then begin again.
+    pub fn with_counts_of_leader(&self, claim: &Claim, declared: Declared) -> Reply<Option<Declared>> {
+        if claim.has_won() || !self.broker.shares_definitions() {
+            return Reply::ready(Some(declared));
+        }
+        let (broker, counts) = (self.broker.clone(), self.recount(&declared));
+        Reply::new(async move {
+            match counts.await {
+                Ok((messages, consumers)) => Some(Declared { messages, consumers, ..declared }),
+                Err(BrokerError::NotFound(_)) => {
+                    let (done, caught_up) = oneshot::channel();
+                    broker.catch_up_then(Box::new(move || _ = done.send(())));
+                    let is_gone = caught_up.await.is_ok() && declared.queue.lock().deleted;
+                    (!is_gone).then_some(declared)
+                }
+                // The queue can be published to without its leader.
+                Err(_) => Some(declared),
+            }
         })
     }
 
     /// Like [`Self::declare_queue`], with the counts that this node has: no other node is asked.
     pub fn declare_queue_here(&mut self, declaration: QueueDeclaration) -> Result<Declared, BrokerError> {
+        self.check_queue_declaration(&declaration)?;
+        self.broker.declare_queue(&self.vhost, declaration, self.info.id)
+    }
+
+    /// Refuses a queue that the user may not declare.
+    pub(crate) fn check_queue_declaration(
+        &mut self,
+        declaration: &QueueDeclaration,
+    ) -> Result<(), BrokerError> {
         let name = &declaration.name;
         if !name.is_empty() {
             self.check_access(Permission::Configure, ResourceKind::Queue, name)?;
@@ -54,8 +86,7 @@ impl Client {
             let like = unique_name(&format!("{prefix}-"));
             self.check_access(Permission::Configure, ResourceKind::Queue, &like)?;
         }
-        self.check_dead_letters(&declaration)?;
-        self.broker.declare_queue(&self.vhost, declaration, self.info.id)
+        self.check_dead_letters(declaration)
     }
 
     /// Refuses (403) a new queue with a dead-letter exchange unless the user may read the queue and write to that
@@ -124,6 +155,15 @@ impl Client {
 
     /// Declares an exchange, or checks that the existing one is equivalent.
     pub fn declare_exchange(&mut self, exchange: ExchangeRecord) -> Result<(), BrokerError> {
+        self.check_exchange_declaration(&exchange)?;
+        self.broker.declare_exchange(&self.vhost, exchange)
+    }
+
+    /// Refuses an exchange that the user may not declare.
+    pub(crate) fn check_exchange_declaration(
+        &mut self,
+        exchange: &ExchangeRecord,
+    ) -> Result<(), BrokerError> {
         let name = &exchange.name;
         refuse_default_exchange(name)?;
         self.check_access(Permission::Configure, ResourceKind::Exchange, name)?;
@@ -132,7 +172,7 @@ impl Client {
             let alternate = String::from_utf8_lossy(alternate);
             self.check_access(Permission::Write, ResourceKind::Exchange, &strip_cr_lf(&alternate))?;
         }
-        self.broker.declare_exchange(&self.vhost, exchange)
+        Ok(())
     }
 
     /// Checks that an exchange exists.

@@ -27,6 +27,14 @@ pub(crate) fn apply(services: &Services, vhost: &VirtualHost) {
     }
 }
 
+/// Like [`apply`], for one queue of this node.
+pub(crate) fn apply_to(services: &Services, vhost: &VirtualHost, queue: &Arc<QueueHandle>) {
+    if vhost.change(|inner| inner.match_policies(queue)) {
+        apply_settings(services, queue);
+        vhost.change(|inner| inner.topology.forget_routes());
+    }
+}
+
 /// Applies a queue's setup and policy to its messages. Both are read here and not earlier, so that the last of several
 /// changes counts. When the queue begins or ceases to refuse messages, the virtual host must get a new epoch, which
 /// sessions check.
@@ -53,20 +61,16 @@ impl Inner {
             queue.definition.group.is_some() || !self.elsewhere.contains_key(&queue.id)
         };
         let queues: Vec<_> = self.queues.values().filter(is_here).cloned().collect();
-        let mut changed = Vec::new();
-        for queue in queues {
-            let differs = {
-                let mut state = queue.lock();
-                let applied = self.queue_policy(state.setup.kind(), &queue.definition.name);
-                let settings = effective_settings(&state.setup, applied.as_deref());
-                state.policy = applied;
-                *state.machine.settings() != settings
-            };
-            if differs {
-                changed.push(queue);
-            }
-        }
-        changed
+        queues.into_iter().filter(|queue| self.match_policies(queue)).collect()
+    }
+
+    /// Records the policies that apply to a queue. Returns whether its settings change.
+    fn match_policies(&mut self, queue: &QueueHandle) -> bool {
+        let mut state = queue.lock();
+        let applied = self.queue_policy(state.setup.kind(), &queue.definition.name);
+        let settings = effective_settings(&state.setup, applied.as_deref());
+        state.policy = applied;
+        *state.machine.settings() != settings
     }
 
     /// Applies policies to every exchange.

@@ -113,12 +113,7 @@ impl Inner {
         self.schedule.iter().chain(&self.shared_schedule)
     }
 
-    /// Refuses another queue when the queue limit is reached.
-    pub(crate) fn check_queue_limit(&self, vhost: &str, name: &str) -> Result<(), BrokerError> {
-        self.check_queues_limit(vhost, name, 1)
-    }
-
-    /// Like [`Self::check_queue_limit`], for several queues.
+    /// Refuses `more` queues if they would exceed the queue limit.
     pub(crate) fn check_queues_limit(&self, vhost: &str, name: &str, more: usize) -> Result<(), BrokerError> {
         let queues = self.queue_count() + more;
         match limits::bound(self.limits.max_queues).filter(|max| queues > *max as usize) {

@@ -11,7 +11,7 @@ use posthouse_cluster::link::{Frame, Purpose};
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::membership::joining::{self, Newcomer, Reply, Request};
 use posthouse_cluster::membership::node_file::{self, Cluster, NodeFile};
-use posthouse_cluster::peers::{Answer, Peers, Service};
+use posthouse_cluster::peers::{Answer, ONE_PATH, Peers, Service};
 use posthouse_cluster::placement::Placement;
 use posthouse_cluster::shared::Shared;
 use posthouse_model::sync::Mutex;
@@ -222,7 +222,29 @@ impl MembershipManager {
         if removal == Removal::Safe {
             self.check_placed_majorities()?;
         }
+        self.check_queues_can_move(name)?;
+        let broker = self.broker.upgrade().ok_or("the node is stopping")?;
+        self.definitions.inherit_queues(&broker, *number).map_err(|problem| problem.to_string())?;
         self.change(&members, *number, &Member { state: MemberState::Gone, ..member.clone() })
+    }
+
+    /// Checks that the remaining nodes can follow when the queues of a node move, if it has any.
+    fn check_queues_can_move(&self, node: &str) -> Result<(), String> {
+        let cluster = self.nodes.cluster();
+        let (leaving, staying): (Vec<_>, Vec<_>) =
+            cluster.members.iter().partition(|member| member.name == node);
+        let old = staying.iter().find(|member| !self.peers.may_speak(member.id, ONE_PATH));
+        match (old, leaving.first(), self.broker.upgrade()) {
+            (Some(old), Some(leaving), Some(broker))
+                if self.definitions.has_queues_to_inherit(&broker, NodeNumber(leaving.number)) =>
+            {
+                Err(format!(
+                    "node {} has an older version, which cannot take over queues: upgrade it first",
+                    old.name
+                ))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks that every placed group has a majority, before a node is refused for good. That of the cluster does not
@@ -334,6 +356,9 @@ impl MembershipManager {
 impl Membership for MembershipManager {
     fn changed(&self) {
         self.adopt_placement();
+        if self.definitions.has_moved_queues() {
+            self.peers.require(ONE_PATH);
+        }
         if self.definitions.has_conversions()
             && let Err(problem) = self.file.lock().require_conversions()
         {
@@ -414,6 +439,8 @@ impl Membership for MembershipManager {
 
     fn forget(&self, node: &str) -> Result<(), String> {
         let deciding = self.itself.upgrade().ok_or("the node is stopping")?;
+        // An older leader would delete the queues.
+        self.check_queues_can_move(node)?;
         let request = Request::Forget { name: node.to_owned() };
         let cluster = self.runtime.block_on(deciding.decide(request))?;
         let ids = cluster.members.iter().map(|member| member.id).collect();

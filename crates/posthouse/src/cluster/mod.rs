@@ -1,6 +1,7 @@
 //! Makes the broker a node of a cluster: it finds the others, shares definitions with them, and only then serves
 //! clients.
 
+mod absence;
 mod condition;
 mod first_member;
 mod members;
@@ -235,6 +236,7 @@ impl Prepared {
         definitions.adopt_members(broker);
         let node = Node { runtime, peers, group, definitions, members, arrivals: Arc::default() };
         node.catch_up();
+        broker.finish_deletions();
         node.members.want_founders(&founders);
         if is_first || cluster.has_only_first_member() || options.definitions.is_some() {
             start::define_first(broker, options).map_err(text)?;
@@ -368,7 +370,6 @@ fn share_definitions(
     let group = Arc::new(group.map_err(text)?);
     runtime.spawn(exit_on_breakdown(group.clone()));
     definitions.share(group.clone());
-    broker.finish_deletions();
     // Before the broker follows the list of members, which still has the lost ones.
     survived.map_or(Ok(()), |cluster| survivor::replace_members(definitions, cluster))?;
     Ok(group)
@@ -432,6 +433,7 @@ impl Node {
         self.peers.serve(kind::JOIN, self.members.clone());
         self.runtime.spawn(self.members.clone().settle());
         self.runtime.spawn(Placer { members: self.members.clone(), settings }.run());
+        self.runtime.spawn(absence::watch(self.members.clone()));
         condition::start(&self.members);
     }
 

@@ -6,6 +6,7 @@ use posthouse_model::errors::Resource;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_node::admin::listings::{self, ExchangeRow};
 use posthouse_node::clock;
+use posthouse_node::cluster::shared::claims::Claim;
 use posthouse_node::monitoring::statistics::VhostStats;
 use posthouse_node::monitoring::statistics::history::History;
 use posthouse_node::vhost::activity::ExchangeCounts;
@@ -111,7 +112,7 @@ fn exists(call: &Call<'_>) -> Result<bool, Refusal> {
 }
 
 fn declare(call: &Call<'_>) -> Answer {
-    let (vhost, body, existed) = (call.vhost()?, call.body()?, exists(call)?);
+    let (vhost, body) = (call.vhost()?, call.body()?);
     let name = name(call.exchange(1))?;
     let kind = match text(&body, "type")? {
         "" => ExchangeKind::Direct,
@@ -125,7 +126,10 @@ fn declare(call: &Call<'_>) -> Answer {
         internal: flag(&body, "internal")?,
         arguments: table(&body)?,
     };
-    call.client(&vhost)?.declare_exchange(exchange)?;
+    let mut client = call.client(&vhost)?;
+    let claim = Claim::wait(&mut client, |client, claim| client.claim_exchange(claim, &exchange));
+    let existed = !claim?.has_won() && exists(call)?;
+    client.declare_exchange(exchange)?;
     wait_until_persisted(call)?;
     Ok(if existed { Reply::Done } else { Reply::Created(None) })
 }

@@ -401,8 +401,7 @@ fn declare(call: &Call<'_>) -> Answer {
         auto_delete: flag(&body, "auto_delete")?,
         arguments: table(&body)?,
     };
-    let existed = vhost.find_queue(&name).is_some();
-    call.client(&vhost)?.declare_queue(declaration)?.wait();
+    let (_, existed) = call.client(&vhost)?.declare_queue(&declaration)?;
     wait_until_persisted(call)?;
     Ok(if existed { Reply::Done } else { Reply::Created(None) })
 }

@@ -3,6 +3,7 @@
 pub(super) mod as_leader;
 pub mod convert;
 pub mod effective;
+pub mod forgetting;
 pub(crate) mod on_leader;
 pub mod pause;
 pub(super) mod replicate;

@@ -73,12 +73,13 @@ fn begin(broker: &Broker, definitions: &Definitions, former: &Stored) -> Result<
         QueueDefinition { group, ..definition.clone() },
         QueueSetup { paused: setup.paused, ..QueueSetup::declared(arguments) },
     );
-    broker.store().persist(vec![Conversion::new(former, &successor).put()]);
+    let conversion = Conversion::new(former, &successor).after(broker.conversion_to(*id, definition));
+    broker.store().persist(vec![conversion.put()]);
     Ok(definitions.catch_up()?)
 }
 
 /// Whether a running node has yet to move messages into the queue.
-fn is_unfinished(broker: &Broker, queue: &QueueHandle) -> Result<bool, AdminError> {
+pub(super) fn is_unfinished(broker: &Broker, queue: &QueueHandle) -> Result<bool, AdminError> {
     let Some(conversion) = broker.conversion_to(queue.id, &queue.definition) else { return Ok(false) };
     let (QueueDefinition { vhost, name, .. }, nodes) = (&queue.definition, broker.nodes());
     let filler = conversion.filler(&nodes);
@@ -117,7 +118,10 @@ impl Command for HasConverted {
 pub(in crate::admin) fn has_converted(broker: &Broker, vhost: &str, name: &str) -> bool {
     let queue = broker.vhost(vhost).ok().and_then(|vhost| vhost.find_queue(name));
     let queue = queue.filter(|queue| queue.definition.durable);
-    queue.is_none_or(|queue| queue.definition.group.is_some() && !queue.lock().converting)
+    let is_successor = |queue: &QueueHandle| {
+        queue.definition.group.is_some() || broker.conversion_to(queue.id, &queue.definition).is_some()
+    };
+    queue.is_none_or(|queue| is_successor(&queue) && !queue.lock().converting)
 }
 
 fn refused(queue: &str, why: &str) -> AdminError {

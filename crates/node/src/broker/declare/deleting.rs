@@ -65,6 +65,9 @@ impl Broker {
     ) -> Result<u64, BrokerError> {
         let (mut effects, mut groups) = (Effects::default(), Vec::new());
         let messages = vhost.change(|inner| {
+            if self.is_deleted_by_others(queue) {
+                return Ok(0);
+            }
             let mut state = queue.lock();
             // A remainder is deleted with its successor, which has the name.
             if state.is_replaced() || !may(&state, &inner.topology)? || state.deleted {

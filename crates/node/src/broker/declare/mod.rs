@@ -19,6 +19,7 @@ use posthouse_storage::meta::MetaOp;
 
 use crate::broker::Broker;
 use crate::clock::now_ms;
+use crate::cluster::replicated::groups::Groups;
 use crate::cluster::shared::replies;
 use crate::definitions::records;
 use crate::queue::expiry;
@@ -31,6 +32,7 @@ use crate::vhost::activity::Counted;
 use crate::vhost::policies::effective_settings;
 use crate::vhost::{Inner, VirtualHost};
 
+mod claiming;
 mod deleting;
 mod lifetime;
 mod mqtt_absence;
@@ -160,7 +162,12 @@ impl Broker {
             if !generated && name.starts_with("amq.") {
                 return Err(BrokerError::ReservedPrefix(resource.into()));
             }
-            inner.check_queue_limit(vhost.name(), &name)?;
+            let claimed = |all: Arc<_>| claiming::claimed_queues(inner, &all, vhost.name(), &name);
+            inner.check_queues_limit(
+                vhost.name(),
+                &name,
+                1 + self.shared_definitions().map_or(0, claimed),
+            )?;
             let declaration = with_default_type(inner.metadata.default_queue_type, declaration);
             let machine = new_machine(&declaration, resource)?;
             let arguments = &declaration.arguments;
@@ -250,9 +257,22 @@ impl Broker {
         machine: Machine,
     ) -> Arc<QueueHandle> {
         let (queue, ops) = self.insert_queue(inner, definition, arguments, machine);
-        self.store().persist(ops);
-        queue.set_defined_at(self.store().applied());
+        if !ops.is_empty() {
+            self.store().persist(ops);
+            queue.set_defined_at(self.store().applied());
+        }
         queue
+    }
+
+    /// The replication groups, if a new queue belongs into one.
+    fn groups_for(&self, definition: &QueueDefinition, setup: &QueueSetup) -> Option<&Groups> {
+        // Some MQTT queues are local to their node.
+        let is_replicated = match setup.kind() {
+            QueueKind::Classic => false,
+            QueueKind::Quorum => definition.durable && !mqtt_names::is_own(&definition.name),
+            QueueKind::Stream => true,
+        };
+        self.services().groups().filter(|_| is_replicated)
     }
 
     /// Adds a queue, to a replication group if it is replicated and there are any. `machine` has the settings of the
@@ -267,13 +287,7 @@ impl Broker {
         let mut ops = Vec::new();
         let id = self.store().next_queue_id();
         let setup = QueueSetup::declared(arguments);
-        // Some MQTT queues are local to their node.
-        let is_replicated = match setup.kind() {
-            QueueKind::Classic => false,
-            QueueKind::Quorum => definition.durable && !mqtt_names::is_own(&definition.name),
-            QueueKind::Stream => true,
-        };
-        let groups = self.services().groups().filter(|_| is_replicated);
+        let groups = self.groups_for(&definition, &setup);
         definition.group = groups.map(|groups| groups.of_new_queue(&definition.vhost, &definition.name));
         groups.inspect(|groups| groups.placing.note_queue(&definition));
         let led = definition.group.zip(groups).filter(|(group, groups)| !groups.leads(*group));

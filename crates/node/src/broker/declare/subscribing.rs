@@ -109,7 +109,8 @@ impl Broker {
             false => update(self.services(), queue, remove),
         };
         let unused = unused.unwrap_or(false);
-        if unused && queue.definition.auto_delete {
+        let is_awaited = || self.absences.get().is_some_and(|absences| absences.awaits_consumers(queue.id));
+        if unused && queue.definition.auto_delete && !is_awaited() {
             // The queue stays if another consumer was added meanwhile.
             let _ = self.remove_queue(vhost, queue, DeleteIf { unused: true, empty: false });
         }

@@ -5,7 +5,8 @@
 //! successor (`filling.rs`). Until a remainder is empty, the node's publishers go on using it, so that they overtake no
 //! earlier message.
 //!
-//! A queue that has lost a concurrent declaration is replaced in the same way, by the proxy for the winner's.
+//! A queue of a removed node is replaced in the same way (`shared/inheriting.rs`), and so is an imported one that has
+//! lost a concurrent declaration.
 //!
 //! An emptied remainder stays until the node stops, or the successor is deleted: clients may still hold deliveries from
 //! it, and a dead letter may be on its way there.

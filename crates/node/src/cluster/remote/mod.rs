@@ -21,6 +21,7 @@ mod remote_consumers;
 mod sending;
 mod serving;
 mod shard_client;
+mod stranded;
 mod threads;
 mod withheld;
 

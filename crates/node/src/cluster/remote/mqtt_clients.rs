@@ -4,6 +4,7 @@
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
 
+use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldValue;
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,7 @@ use crate::admin::relay::{BRIEF_TIME, Command};
 use crate::broker::Broker;
 use crate::cluster::nodes::ClientName;
 use crate::queue::handle::QueueHandle;
+use crate::queue::mqtt_names;
 use crate::vhost::VirtualHost;
 
 /// The argument of a session's queue of marks: the entry of the definitions at which its last connection began.
@@ -18,6 +20,9 @@ const FENCE: &str = "x-mqtt-fence";
 
 /// Tracks the MQTT clients connected to this node.
 pub trait MqttClients: Debug + Send + Sync {
+    /// Asks the other nodes for their messages again, if sessions that only this node stores need them.
+    fn listen_again(&self, vhost: &VirtualHost);
+
     /// Ends the connections of clients that have connected to the node `to`. Returns when they have ended, or after a
     /// second.
     fn give_up(&self, clients: &[ClientName], to: &str);
@@ -50,6 +55,22 @@ impl Broker {
     pub fn take_mqtt_clients(&self, clients: Vec<ClientName>) {
         let order = TakeMqttClients { clients, to: self.settings().node_name.clone() };
         self.call_others_within(&order, BRIEF_TIME).wait();
+    }
+
+    /// Disconnects the subscribers whose queues only this node knows, because the other nodes have stopped sending
+    /// messages for them. MQTT has no other way to tell a client that it has missed some.
+    pub(crate) fn disconnect_mqtt_subscribers(&self, vhost: &VirtualHost) {
+        let why = BrokerError::ClosedByOperator(
+            "the node was cut off from its cluster: subscribe again".to_owned(),
+        );
+        let is_of_session = |name: &str| mqtt_names::is_own(name) && mqtt_names::session_in(name).is_some();
+        for queue in vhost.queues_where(|queue| is_of_session(&queue.definition.name)) {
+            for (_, consumer) in queue.lock().machine.consumers().iter() {
+                consumer.waker.session().close(why.clone());
+            }
+        }
+        let clients = self.shards.get().and_then(|shards| shards.mqtt_clients.get()?.upgrade());
+        clients.inspect(|clients| clients.listen_again(vhost));
     }
 
     /// Takes a session's queue of marks from the connections that began before this entry of the definitions. Their

@@ -13,6 +13,7 @@ use posthouse_queue::stream::progress::Progress;
 use super::reading::Reader;
 use super::{Origins, Shard};
 use crate::broker::Broker;
+use crate::cluster::nodes::NodeNumber;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations;
 use crate::queue::remote_deliveries;
@@ -205,6 +206,9 @@ impl Changing<'_> {
                 .map(|begins_at| attached = Attached { is_reader: true, begins_at }),
         };
         added.map_err(|error| error.to_string())?;
+        if let Some(absences) = self.broker.absences.get().filter(|_| !gets) {
+            absences.note_consumer(queue.id, NodeNumber(node as u16));
+        }
         self.seats.by_consumer.insert((node, consumer), slot);
         self.seats.origins.lock().insert(id, (node as u16, consumer));
         if let Some(since) = since {
@@ -292,6 +296,14 @@ impl Queues for Changing<'_> {
                 self.seats.auto_deleted = Some((self.broker.store().applied(), Instant::now()));
             }
         }
+    }
+
+    fn abandon(&mut self, node: u64, consumer: ConsumerId, queue: QueueId) {
+        let seat = self.seats.by_consumer.get(&(node, consumer)).and_then(|slot| self.seats.get(*slot));
+        if let Some((seat, absences)) = seat.filter(|seat| !seat.gets).zip(self.broker.absences.get()) {
+            absences.await_consumer(&seat.queue, NodeNumber(node as u16));
+        }
+        self.detach(node, consumer, queue);
     }
 
     fn serve(&mut self, node: u64, consumer: ConsumerId, _: QueueId) {

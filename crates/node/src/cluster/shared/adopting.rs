@@ -54,6 +54,13 @@ pub(super) fn adopt(broker: &Arc<Broker>, (table, key): &Key, value: Option<&[u8
     }
 }
 
+/// Returns the key of a binding's source, if the broker lacks that exchange.
+pub(super) fn missing_source(broker: &Broker, (table, key): &Key) -> Option<Key> {
+    let [vhost, source, ..] = (*table == MetaTable::Bindings).then(|| names::<6>(key))??;
+    let is_missing = !broker.vhost(&vhost).ok()?.has_exchange(&source);
+    is_missing.then(|| (MetaTable::Exchanges, records::key(&[&vhost, &source])))
+}
+
 fn put(
     broker: &Arc<Broker>,
     (table, key): (MetaTable, &[u8]),
@@ -78,7 +85,12 @@ fn put(
         }
         MetaTable::Exchanges => {
             let (vhost, change) = records::read_exchange(key, value)?;
-            put_exchange(broker.vhosts(), broker.store(), &vhost, &change)?;
+            let put = || put_exchange(broker.vhosts(), broker.store(), &vhost, &change);
+            match broker.shared_definitions().and_then(|all| all.claims.winner(&(table, key.to_vec()), value))
+            {
+                Some(proposal) => proposal.create(put)?,
+                None => put()?,
+            }
         }
         MetaTable::Queues => put_queue(broker, key, value, superseded)?,
         MetaTable::Bindings => {
@@ -122,7 +134,11 @@ fn put_exchange(
             );
             inner.topology.delete_exchange(&exchange.name, false)?;
         }
-        if inner.topology.exchange(&exchange.name).is_none() && inner.topology.restore(change) {
+        if inner.topology.exchange(&exchange.name).is_none() {
+            // A declaration emits the event, but refuses reserved names.
+            if inner.topology.declare_exchange(exchange.clone()).is_err() && !inner.topology.restore(change) {
+                return Ok(());
+            }
             inner.apply_exchange_policy(&exchange.name);
             let ops = vhost.topology_ops(store, std::slice::from_ref(change));
             store.persist(ops);
@@ -194,6 +210,9 @@ fn delete(broker: &Broker, table: MetaTable, key: &[u8]) -> Result<(), Problem> 
                 // The queue may have been declared here again since.
                 let is_deleted = || broker.is_deleted(&(table, key.to_vec()));
                 broker.remove_queue_if(&vhost, &queue, |_, _| Ok(is_deleted()))?;
+                if broker.listens_by(&queue.definition.name) && queue.lock().deleted {
+                    broker.absences.get().inspect(|absences| absences.note_missed_messages(vhost));
+                }
             }
         }
         MetaTable::Bindings => {

@@ -9,17 +9,20 @@ use posthouse_storage::meta::MetaTable;
 use tracing::warn;
 
 use super::adopting::Problem;
+use super::conversions::Stored;
+use super::ops::Key;
 use super::tables::{names, was_own};
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
 use crate::cluster::converting::Former;
 use crate::cluster::nodes::NodeNumber;
-use crate::cluster::replicated::groups::Groups;
 use crate::definitions::records;
 use crate::lifecycle::start::restore_empty;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::queue::setup::QueueSetup;
 use crate::queue::update::Effects;
+use crate::session::protocol::Protocol;
+use crate::vhost::activity::Counted;
 use crate::vhost::{VirtualHost, apply_policies};
 
 /// Returns the broker's queue for a key of the table `queues`.
@@ -35,11 +38,11 @@ pub(super) fn put_queue(
     value: &[u8],
     superseded: &[QueueId],
 ) -> Result<(), Problem> {
-    let (id, definition, setup) = records::read_queue(key, value)?;
+    let (id, mut definition, setup) = records::read_queue(key, value)?;
     let Ok(vhost) = broker.vhost(&definition.vhost) else { return Ok(()) };
     let is_deleted = |known: &Arc<QueueHandle>| {
-        let former = || broker.conversion_to(id, &definition).and_then(|conversion| conversion.former());
-        let is_converted = || former().is_some_and(|(former, ..)| former == known.id);
+        let conversion = || broker.conversion_to(id, &definition);
+        let is_converted = || conversion().is_some_and(|conversion| conversion.has_replaced(known.id));
         // Each node had its own, so another node's snapshot lacks it.
         let was_unshared = || was_own(MetaTable::Queues, key) && can_give_way(broker, known);
         known.id != id && superseded.contains(&known.id) && !is_converted() && !was_unshared()
@@ -47,10 +50,18 @@ pub(super) fn put_queue(
     let deleted = vhost.find_shared_queue(&definition.name).filter(is_deleted);
     let delete = |queue: Arc<QueueHandle>| make_way(&vhost, &queue, || delete_queue(broker, &queue));
     let routes = deleted.map(delete).unwrap_or_default();
-    if definition.group.is_some() && broker.services().groups().is_some_and(Groups::are_shared) {
-        put_replicated_queue(broker, &vhost, id, (definition, setup))?;
+    let Some(definitions) = broker.shared_definitions() else { return Ok(()) };
+    let key = (MetaTable::Queues, key.to_vec());
+    if let Some(proposal) = definitions.claims.winner(&key, value) {
+        definition.owner = definition.owner.and(Some(proposal.connection));
+        let created = proposal.create(|| put_in_place(broker, &vhost, &key, (id, definition, setup)))?;
+        vhost.activity().count(Protocol::default(), Counted::QueueCreated, 1);
+        *proposal.exclusive.lock() = created.filter(|queue| queue.definition.owner.is_some());
     } else {
-        put_queue_of_node(broker, &vhost, id, (definition, setup))?;
+        let created = put_in_place(broker, &vhost, &key, (id, definition, setup))?;
+        // It was declared before a crash, and its lifetime has ended with that.
+        let is_stale = |queue: &Arc<QueueHandle>| !queue.definition.durable && !queue.is_proxy;
+        definitions.claims.abandoned.lock().extend(created.filter(is_stale));
     }
     restore_routes(broker, &vhost, &routes);
     Ok(())
@@ -87,58 +98,6 @@ fn restore_routes(broker: &Broker, vhost: &VirtualHost, routes: &[TopologyChange
     }
 }
 
-/// Adopts a queue that one node has.
-fn put_queue_of_node(
-    broker: &Arc<Broker>,
-    vhost: &VirtualHost,
-    id: QueueId,
-    (definition, setup): (QueueDefinition, QueueSetup),
-) -> Result<(), Problem> {
-    let home = broker.nodes().home_of(id);
-    let Some(known) = vhost.find_queue(&definition.name) else {
-        // A queue of this node was declared before a crash, and the other nodes already knew it.
-        restore_empty(broker, vhost, id, (definition, setup), None)?;
-        return Ok(());
-    };
-    let Some(home) = home else {
-        // This node's own queues are changed here only.
-        return Ok(());
-    };
-    let (vhost_name, name) = (vhost.name(), &definition.name);
-    if known.id == id {
-        // Only the queue on the owning node is paused.
-        known.lock().setup = QueueSetup { paused: false, ..setup };
-    } else if can_give_way(broker, &known) {
-        if (known.definition.durable, &known.lock().setup.arguments) != (definition.durable, &setup.arguments)
-        {
-            warn!(
-                vhost = %vhost_name, queue = %name, node = %home,
-                "conflicting queue declaration: another node declared it first and owns it"
-            );
-        }
-        let former = Former { queue: known, is_resumed: false };
-        restore_empty(broker, vhost, id, (definition, setup), Some(former))?;
-    } else if known.definition.durable {
-        warn!(
-            vhost = %vhost_name, queue = %name, node = %home,
-            "conflicting queue declaration: another node declared it first and owns it"
-        );
-        restore_empty(
-            broker,
-            vhost,
-            id,
-            (definition, setup),
-            Some(Former { queue: known, is_resumed: false }),
-        )?;
-    } else {
-        warn!(
-            vhost = %vhost_name, queue = %name, node = %home,
-            "another node's queue is shadowed by a local transient queue"
-        );
-    }
-    Ok(())
-}
-
 /// Whether a queue of this node can pass its messages and consumers to one that another node has declared first.
 fn can_give_way(broker: &Broker, queue: &QueueHandle) -> bool {
     let QueueDefinition { owner, group, .. } = &queue.definition;
@@ -146,13 +105,24 @@ fn can_give_way(broker: &Broker, queue: &QueueHandle) -> bool {
     is_own && owner.is_none() && group.is_none() && !queue.is_stream && broker.stores(&queue.definition)
 }
 
-/// Adopts a queue of a replication group, which every node has.
-fn put_replicated_queue(
+/// Brings the arguments of a known queue up to date.
+fn put_setup(broker: &Broker, queue: &Arc<QueueHandle>, setup: QueueSetup) {
+    if queue.definition.group.is_some() {
+        queue.lock().setup = setup;
+        apply_policies::apply_settings(broker.services(), queue);
+    } else if queue.is_proxy {
+        // A queue of one node is changed only there, and its proxies are not paused.
+        queue.lock().setup = QueueSetup { paused: false, ..setup };
+    }
+}
+
+/// Gives a queue its name, whichever queue has that here. Returns the queue if it is new.
+fn put_in_place(
     broker: &Arc<Broker>,
     vhost: &VirtualHost,
-    id: QueueId,
-    (definition, setup): (QueueDefinition, QueueSetup),
-) -> Result<(), Problem> {
+    key: &Key,
+    (id, definition, setup): Stored,
+) -> Result<Option<Arc<QueueHandle>>, Problem> {
     let (vhost_name, name) = (vhost.name().clone(), definition.name.clone());
     let (mut routes, mut former) = (Vec::new(), None);
     let conversion = broker.conversion_to(id, &definition);
@@ -161,10 +131,11 @@ fn put_replicated_queue(
     let replaced = conversion.and_then(|conversion| conversion.former());
     match vhost.find_shared_queue(&name) {
         Some(known) if known.id == id => {
-            known.lock().setup = setup;
-            apply_policies::apply_settings(broker.services(), &known);
-            return Ok(());
+            put_setup(broker, &known, setup);
+            return Ok(None);
         }
+        // This node has just deleted or declared the name, which is adopted again when that is decided.
+        _ if definition.group.is_none() && broker.is_changing(key) => return Ok(None),
         Some(known) if known.is_shared_schedule() => {}
         // Its id is another one if this node has lost a concurrent declaration.
         Some(known) if replaced.is_some() && known.definition.durable && known.definition.group.is_none() => {
@@ -192,12 +163,15 @@ fn put_replicated_queue(
     if queue.is_shared_schedule() {
         broker.membership().inspect(|membership| membership.require_shared_schedules());
     }
+    if !queue.is_proxy {
+        // A policy that was set just now has not found the queue.
+        apply_policies::apply_to(broker.services(), vhost, &queue);
+    }
     restore_routes(broker, vhost, &routes);
-    Ok(())
+    Ok(Some(queue))
 }
 
-/// Removes the loser of concurrent declarations from this node only. Every node needs the winner, even at the price of
-/// an exclusive queue: it may come to lead it.
+/// Removes the loser of concurrent declarations from this node only.
 fn evict(broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>) {
     let mut effects = Effects::default();
     match queue.definition.group {

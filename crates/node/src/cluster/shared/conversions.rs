@@ -1,4 +1,4 @@
-//! The record that replaces a queue of one node by a replicated queue of the same name.
+//! The record that replaces a queue of one node by a queue of the same name: a replicated one, or one of another node.
 //!
 //! ```text
 //! system   ["converted", "/", "orders"]    {"v":1, "from":{"id":7, ..}, "to":{"id":9, "group":2, ..}, "filling":true}
@@ -7,6 +7,7 @@
 //! * `from` and `to` are values of the table `queues`. Storing the record replaces the first by the second.
 //! * The queue is `filling` until the home node of the former queue has moved its messages.
 //! * The record lives as long as the queue: a node that is offline may have buffered messages under the former id.
+//! * A queue that has moved to another node can be replaced again. `earlier` then lists the queues before `from`.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -39,6 +40,8 @@ pub(crate) struct Conversion {
     from: Value,
     to: Value,
     filling: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    earlier: Vec<Value>,
     /// The key of the queue.
     #[serde(skip)]
     pub(super) queue: Vec<u8>,
@@ -62,7 +65,29 @@ impl Conversion {
             MetaOp::Delete { .. } => Value::Null,
         };
         let queue = records::key(&[&from.1.vhost, &from.1.name]);
-        Self { v: VERSION, from: value(from), to: value(to), filling: true, queue }
+        Self { v: VERSION, from: value(from), to: value(to), filling: true, earlier: Vec::new(), queue }
+    }
+
+    /// Keeps track of the queues of the conversion that has made the former queue, if there was one.
+    pub(crate) fn after(self, before: Option<Self>) -> Self {
+        let earlier = before.into_iter().flat_map(|before| before.earlier.into_iter().chain([before.from]));
+        Self { earlier: earlier.collect(), ..self }
+    }
+
+    /// All queues that the name has had before the present one, oldest first.
+    pub(crate) fn predecessors(&self) -> impl Iterator<Item = Stored> {
+        let values = self.earlier.iter().chain([&self.from]);
+        values.filter_map(|value| records::read_queue(&self.queue, value.to_string().as_bytes()).ok())
+    }
+
+    /// Whether this queue is among the [predecessors](Self::predecessors).
+    pub(crate) fn has_replaced(&self, queue: QueueId) -> bool {
+        self.predecessors().any(|(id, ..)| id == queue)
+    }
+
+    /// Whether the queue has ever moved to another node.
+    pub(super) fn has_moved(&self) -> bool {
+        self.to["group"].is_null() || !self.earlier.is_empty()
     }
 
     /// Decodes an entry of the table `system`; `None` for other entries, and if the format is unknown.
@@ -101,7 +126,7 @@ impl Conversion {
         !self.filling && self.to == before.to
     }
 
-    /// The value of the replicated queue.
+    /// The value of the new queue.
     pub(super) fn successor(&self) -> Vec<u8> {
         self.to.to_string().into_bytes()
     }
@@ -127,8 +152,9 @@ impl Definitions {
     /// The id of the queue that has replaced this one by a conversion.
     pub(crate) fn converted_to(&self, former: QueueId) -> Option<QueueId> {
         let tables = self.tables.lock();
-        let mut all = tables.system().filter_map(|(key, value)| Conversion::read(key, value));
-        all.find(|conversion| conversion.from["id"] == former.0)?.to["id"].as_u64().map(QueueId)
+        let mut all =
+            tables.entries(MetaTable::System).filter_map(|(key, value)| Conversion::read(key, value));
+        all.find(|conversion| conversion.has_replaced(former))?.to["id"].as_u64().map(QueueId)
     }
 
     /// Returns a queue as the nodes have agreed on it.
@@ -149,6 +175,7 @@ impl Definitions {
 
 impl Broker {
     /// The definitions that all nodes have, in a cluster.
+    #[inline]
     pub(crate) fn shared_definitions(&self) -> Option<Arc<Definitions>> {
         self.shared.get().and_then(Weak::upgrade)
     }

@@ -1,5 +1,5 @@
-//! Declarations that change nothing. Replies wait for all earlier changes of definitions, so in a minority one client's
-//! change would hold up every client that declares what it uses.
+//! Declarations that change nothing. Positions are passed in order, so a reply that waited for the latest one would be
+//! held up by any other client's change, in a minority for long.
 
 use std::sync::Weak;
 
@@ -8,7 +8,6 @@ use posthouse_storage::meta::MetaTable;
 
 use super::tables::is_predeclared;
 use crate::broker::Broker;
-use crate::broker::condition::Minority;
 use crate::definitions::records;
 
 /// What a client has declared.
@@ -23,17 +22,20 @@ pub enum Definition<'a> {
 }
 
 impl Broker {
-    /// Whether this node is in a minority, and the cluster has agreed on a definition before.
-    pub fn answers_alone_for(&self, vhost: &str, definition: Definition<'_>) -> bool {
-        let in_minority = self.shared.get().filter(|_| self.minority() == Some(Minority::InCluster));
-        let Some(definitions) = in_minority.and_then(Weak::upgrade) else { return false };
+    /// Returns the position in the metadata store that the reply to a declaration must wait for.
+    pub fn position_of(&self, vhost: &str, definition: Definition<'_>) -> u64 {
+        let Some(definitions) = self.shared.get().and_then(Weak::upgrade) else {
+            return self.store().applied();
+        };
         let key = match definition {
-            Definition::Exchange(name) if is_predeclared(name) => return true,
+            Definition::Exchange(name) if is_predeclared(name) => return 0,
             Definition::Exchange(name) => (MetaTable::Exchanges, records::key(&[vhost, name])),
             Definition::Queue(name) => (MetaTable::Queues, records::key(&[vhost, name])),
             Definition::Binding(binding) => (MetaTable::Bindings, records::binding_key(vhost, binding)),
         };
         let tables = definitions.tables.lock();
-        tables.get(&key).is_some() && !definitions.progress.lock().is_changing(&key)
+        let progress = definitions.progress.lock();
+        let is_decided = tables.get(&key).is_some() && !progress.is_changing(&key);
+        if is_decided { progress.before_undecided() } else { self.store().applied() }
     }
 }

@@ -4,11 +4,14 @@
 //!
 //! Changes from other nodes are *adopted*: the broker's in-memory state is brought in line with the tables. The same
 //! happens to local changes that lost against an earlier change from another node. A definition with a pending local
-//! change is left alone until that is decided.
+//! change is left alone until that is decided. Clients' new queues and exchanges are decided first (`claims`).
 
 mod adopting;
 mod adopting_queues;
+mod applying;
+pub mod claims;
 pub(crate) mod conversions;
+mod inheriting;
 pub mod known;
 pub(crate) mod listeners;
 pub mod members;
@@ -19,7 +22,7 @@ mod proxy_queues;
 pub(crate) mod replies;
 mod tables;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
 use std::sync::{Arc, OnceLock, Weak};
@@ -27,14 +30,16 @@ use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use posthouse_cluster::shared::{Applied, Origin, Revise, Shared, State};
+use posthouse_cluster::shared::{Shared, State};
 use posthouse_model::sync::{Condvar, Mutex};
 use posthouse_storage::meta::{Consensus, MetaError, MetaOp, MetaPos, MetaStore, MetaTable, MetaWaiter};
-use tracing::error;
 
 use crate::broker::Broker;
+use crate::cluster::absence::Absences;
+use crate::definitions::records;
 use crate::monitoring::events;
-use crate::queue::handle::QueueHandle;
+use crate::queue::handle::{QueueDefinition, QueueHandle};
+use claims::Claims;
 use ops::Key;
 use progress::{Progress, Reached, Stage};
 use tables::{Tables, is_shared};
@@ -68,6 +73,7 @@ pub struct Definitions {
     own: (u64, u32),
     tables: Mutex<Tables>,
     progress: Mutex<Progress>,
+    pub(crate) claims: Claims,
     /// Decisions not yet persisted on this node, in order.
     storing: Mutex<VecDeque<Storing>>,
     /// Notifies of decisions.
@@ -98,6 +104,7 @@ impl Definitions {
             own: (node, boot),
             tables: Mutex::new(tables),
             progress: Mutex::new(Progress::after(MetaPos(broker.store().applied()))),
+            claims: Claims::default(),
             storing: Mutex::default(),
             decided: Condvar::new(),
             group: OnceLock::new(),
@@ -112,14 +119,14 @@ impl Definitions {
         let thread = thread.map_err(|error| MetaError::Stopped(error.to_string()))?;
         // There is nothing to adopt before the group is started.
         let _ = definitions.adopter.set(thread.thread().id());
+        let _ = broker_of.absences.set(Absences::default());
         let _ = broker_of.shared.set(definitions.itself.clone());
         Ok(definitions)
     }
 
     /// The state that the group of nodes replicates.
     pub fn state(&self) -> Box<dyn State> {
-        let definitions = self.itself.clone();
-        Box::new(Replicated { definitions, decided: Vec::new(), changed: Vec::new() })
+        Box::new(applying::Replicated::new(self.itself.clone()))
     }
 
     /// Routes the broker's further changes through the group.
@@ -161,9 +168,13 @@ impl Definitions {
 
     /// Calls `done` when the broker has everything that was decided before the call.
     fn catch_up_then(&self, done: Notify) {
-        let position = self.put(Vec::new(), true);
+        self.when_adopted(Stage::Stored, self.put(Vec::new(), true), done);
+    }
+
+    /// Calls `done` when a position has reached a stage, and the broker has everything that was decided before it.
+    fn when_adopted(&self, stage: Stage, position: MetaPos, done: Notify) {
         let waiter = CaughtUp { definitions: self.itself.clone(), done: Mutex::new(Some(done)) };
-        self.notify_at(Stage::Stored, position, Arc::new(waiter));
+        self.notify_at(stage, position, Arc::new(waiter));
     }
 
     /// Shares the definitions that an earlier release stored only on this node. The node must have caught up, or
@@ -182,7 +193,7 @@ impl Definitions {
             let (MetaOp::Put { table, key, .. } | MetaOp::Delete { table, key }) = op;
             is_shared(*table, key)
         });
-        if self.adopter.get() == Some(&thread::current().id()) {
+        if self.is_adopter() {
             shared.clear();
         }
         let mut progress = self.progress.lock();
@@ -207,6 +218,10 @@ impl Definitions {
             });
         }
         MetaPos(position)
+    }
+
+    fn is_adopter(&self) -> bool {
+        self.adopter.get() == Some(&thread::current().id())
     }
 
     fn finish_when_stored(&self, storing: Storing) {
@@ -255,52 +270,6 @@ impl Definitions {
         Ok(())
     }
 
-    /// Applies a committed change. Returns its effects, the position it decides, and the definitions to adopt.
-    fn apply(&self, origin: Origin, change: &[u8]) -> (Vec<MetaOp>, Option<u64>, Vec<Key>) {
-        let Some(ops) = ops::decode(change) else {
-            // Unexpected: nodes with the same protocol use the same format.
-            error!(node = origin.node, "ignoring a definition change in an unknown format");
-            return Default::default();
-        };
-        let (mut tables, mut done, mut made) = (self.tables.lock(), Vec::new(), HashMap::new());
-        let mut created = Vec::new();
-        for op in ops {
-            let value = if let MetaOp::Put { value, .. } = &op { Some(value.clone()) } else { None };
-            let key = key_of(op.clone());
-            created.extend(tables.get(&key).is_none().then(|| key.clone()));
-            done.append(&mut tables.apply(op));
-            // The last change of a definition counts.
-            made.insert(key, value);
-        }
-        created.retain(|key| tables.get(key).is_some());
-        let changed = done.iter().cloned().map(key_of);
-        if (origin.node, origin.boot) != self.own {
-            let (changed, mut progress) = (changed.collect(), self.progress.lock());
-            progress.note_overtaking(deleted(&done), created);
-            return (done, None, progress.changed_by_others(changed));
-        }
-        let besides = changed.filter(|key| !made.contains_key(key)).collect();
-        let made = made.into_iter().map(|(key, value)| {
-            if value.is_none() {
-                // This node has deleted it itself.
-                tables.forget_superseded(&key, |_| true);
-            }
-            let is_as_made = tables.get(&key) == value.as_ref();
-            (key, is_as_made)
-        });
-        let (made, mut progress) = (made.collect(), self.progress.lock());
-        progress.note_overtaking(deleted(&done), Vec::new());
-        // These could not be adopted while this node lacked what they belong to.
-        let dependents: Vec<_> =
-            progress.overtaken().iter().flat_map(|(table, key)| tables.dependents(*table, key)).collect();
-        let (position, mut changed) = progress.decide(made, besides);
-        if !dependents.is_empty() {
-            changed.extend(progress.changed_by_others(dependents));
-            changed.sort_by_key(|(table, _)| tables::depth(*table));
-        }
-        (done, position, changed)
-    }
-
     fn adopt(&self, changed: Vec<Key>) {
         if !changed.is_empty() {
             self.unadopted.fetch_add(1, Ordering::SeqCst);
@@ -311,6 +280,10 @@ impl Definitions {
 
     /// Brings a definition of the broker in line with the tables, unless a local change to it is pending.
     fn adopt_now(&self, broker: &Arc<Broker>, key: &Key) {
+        // A node that is behind skips bindings, and may have deleted an auto-delete exchange that these have kept.
+        if let Some(source) = adopting::missing_source(broker, key) {
+            self.adopt_now(broker, &source);
+        }
         if !self.progress.lock().begin_adopting(key) {
             return;
         }
@@ -374,6 +347,22 @@ impl Broker {
         })
     }
 
+    /// Whether this node has a pending change to a definition.
+    fn is_changing(&self, key: &Key) -> bool {
+        self.shared_definitions().is_some_and(|definitions| definitions.progress.lock().is_changing(key))
+    }
+
+    /// Whether the cluster has deleted a transient queue, and another thread is about to adopt that. A deletion of its
+    /// name could hit a newer queue.
+    #[inline]
+    pub(crate) fn is_deleted_by_others(&self, queue: &QueueHandle) -> bool {
+        let QueueDefinition { vhost, name, durable, .. } = &queue.definition;
+        self.shared.get().filter(|_| !durable).and_then(Weak::upgrade).is_some_and(|definitions| {
+            let key = (MetaTable::Queues, records::key(&[vhost, name]));
+            !definitions.is_adopter() && definitions.tables.lock().superseded(&key).contains(&queue.id)
+        })
+    }
+
     /// Once awaited, deletes a queue here whose deletion the nodes have agreed on.
     pub(crate) fn adopt_deletion(&self, queue: &Arc<QueueHandle>) -> impl Future<Output = ()> + use<> {
         let (definitions, queue) = (self.shared.get().cloned(), queue.clone());
@@ -408,11 +397,6 @@ fn key_of(op: MetaOp) -> Key {
     (table, key)
 }
 
-/// The definitions that these changes delete.
-fn deleted(ops: &[MetaOp]) -> impl Iterator<Item = Key> {
-    ops.iter().filter(|op| matches!(op, MetaOp::Delete { .. })).cloned().map(key_of)
-}
-
 /// Adopts changed definitions until the broker or the definitions are dropped.
 fn adopt_all(definitions: &Weak<Definitions>, broker: &Weak<Broker>, work: &Receiver<Work>) {
     events::repeat_other_nodes();
@@ -436,75 +420,6 @@ fn adopt_all(definitions: &Weak<Definitions>, broker: &Weak<Broker>, work: &Rece
         let (Some(definitions), Some(broker)) = (definitions.upgrade(), broker.upgrade()) else { return };
         keys.iter().for_each(|key| definitions.adopt_now(&broker, key));
         definitions.unadopted.fetch_sub(1, Ordering::SeqCst);
-    }
-}
-
-/// The replicated state machine for definitions.
-struct Replicated {
-    definitions: Weak<Definitions>,
-    /// Positions that were decided since the last [`State::stored_at`], and definitions that have changed.
-    decided: Vec<u64>,
-    changed: Vec<Key>,
-}
-
-impl State for Replicated {
-    fn apply(&mut self, origin: Origin, change: Bytes) -> Vec<MetaOp> {
-        let Some(definitions) = self.definitions.upgrade() else { return Vec::new() };
-        let (done, decided, changed) = definitions.apply(origin, &change);
-        self.decided.extend(decided);
-        self.changed.extend(changed);
-        done
-    }
-
-    fn stored_at(&mut self, position: MetaPos, entry: u64) {
-        let (decided, changed) = (std::mem::take(&mut self.decided), std::mem::take(&mut self.changed));
-        let Some(definitions) = self.definitions.upgrade() else { return };
-        if !(decided.is_empty() && changed.is_empty()) {
-            definitions.entry.store(entry, Ordering::Release);
-        }
-        definitions.spread(decided.clone(), entry);
-        definitions.finish_when_stored(Storing {
-            stored: position,
-            positions: decided,
-            changed,
-            entry: Some(entry),
-        });
-    }
-
-    fn reviser(&self) -> Revise {
-        let definitions = self.definitions.clone();
-        Box::new(move |changes| {
-            if let Some(definitions) = definitions.upgrade() {
-                definitions.progress.lock().withdraw_overtaken(changes);
-            }
-        })
-    }
-
-    fn copy(&self) -> Bytes {
-        self.definitions
-            .upgrade()
-            .map_or_else(Bytes::new, |definitions| definitions.tables.lock().encode().into())
-    }
-
-    fn replace(&mut self, copy: Bytes, applied: &Applied) -> Option<Vec<MetaOp>> {
-        let definitions = self.definitions.upgrade()?;
-        let (new, mut tables) = (Tables::decode(&copy)?, definitions.tables.lock());
-        let created = tables.created_in(&new);
-        let ops = tables.replace(new);
-        let mut adopted: Vec<_> = ops.iter().cloned().map(key_of).collect();
-        // As in the log, nodes come before their queues.
-        adopted.sort_by_key(|(table, key)| *table != MetaTable::System || members::number_in(key).is_none());
-        // A copy does not show what was deleted and declared again. Deleting the rest can remove that here, too.
-        adopted.extend(tables.routes());
-        drop(tables);
-        let mut progress = definitions.progress.lock();
-        progress.note_overtaking(deleted(&ops), created);
-        let (decided, changed) =
-            progress.decide_through(applied.last_of(definitions.own.0, definitions.own.1));
-        self.decided.extend(decided);
-        self.changed.extend(changed);
-        self.changed.extend(progress.changed_by_others(adopted));
-        Some(ops)
     }
 }
 

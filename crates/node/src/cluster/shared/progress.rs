@@ -118,6 +118,24 @@ impl Progress {
         self.open(position);
     }
 
+    /// Records a proposed change that this node adopts like any other's, and returns its position.
+    pub(super) fn propose_unapplied(&mut self, bytes: usize) -> u64 {
+        let position = self.begin();
+        self.propose(position, std::iter::empty(), bytes);
+        self.unspread.insert(position);
+        position
+    }
+
+    /// Whether the next local change to be decided has changed nothing here yet.
+    pub(super) fn is_next_unapplied(&self) -> bool {
+        self.proposed.front().is_some_and(|(_, _, keys)| keys.is_empty())
+    }
+
+    /// The position before the first undecided change. It is reached without a majority.
+    pub(super) fn before_undecided(&self) -> u64 {
+        self.proposed.front().map_or(self.last, |(position, ..)| position - 1)
+    }
+
     /// Records the decision on the next local change. `made` lists the definitions it targeted, and whether each turned
     /// out as proposed; `besides` lists others that changed as a result. Returns its position and the definitions to
     /// adopt.
@@ -186,6 +204,7 @@ impl Progress {
         for (key, is_overtaken) in all {
             if let Some(changing) = self.changing.get_mut(&key) {
                 changing.is_overtaken = is_overtaken;
+                changing.needs_adoption |= is_overtaken;
             }
         }
     }

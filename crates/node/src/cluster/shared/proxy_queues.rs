@@ -9,9 +9,9 @@ use posthouse_model::name::Name;
 use posthouse_model::policy::Object;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::QueueSettings;
-use posthouse_storage::meta::{MetaOp, MetaTable};
 
 use crate::broker::Broker;
+use crate::broker::declare::DeleteIf;
 use crate::cluster::nodes::Nodes;
 use crate::definitions::records;
 use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
@@ -76,19 +76,6 @@ impl Broker {
         }
     }
 
-    /// Counts the known queues that exist only on `node`.
-    pub fn queues_at(&self, node: &str) -> usize {
-        let is_there = |vhost: &VirtualHost| {
-            vhost.look(|inner| {
-                let all = inner.elsewhere.iter().filter(|(_, home)| ***home == *node);
-                let queues =
-                    all.filter_map(|(id, _)| inner.queues.get(id)).filter(|queue| !inner.is_remainder(queue));
-                queues.filter(|queue| self.replicated_shard_of(queue).is_none()).count()
-            })
-        };
-        self.vhosts().list().iter().map(|vhost| is_there(vhost)).sum()
-    }
-
     /// Creates the proxy for another node's queue.
     pub(crate) fn stand_in(
         &self,
@@ -111,21 +98,28 @@ impl Broker {
 
     /// Schedules a local queue's deletion for when the cluster can commit it: a crash interrupted it after the messages
     /// were gone.
-    pub(crate) fn delete_later(&self, vhost: &str, queue: &str) {
-        let mut deletions = self.interrupted_deletions.lock();
-        deletions.insert(records::key(&[vhost, queue]));
+    pub(crate) fn delete_later(&self, id: QueueId, QueueDefinition { vhost, name, .. }: &QueueDefinition) {
+        self.interrupted_deletions.lock().insert((vhost.to_string(), name.to_string()), id);
     }
 
     /// Whether a queue is to be deleted when the nodes can agree on that.
     pub(crate) fn is_deleted_later(&self, vhost: &str, queue: &str) -> bool {
         let deletions = self.interrupted_deletions.lock();
-        !deletions.is_empty() && deletions.contains(&records::key(&[vhost, queue]))
+        !deletions.is_empty() && deletions.contains_key(&(vhost.to_owned(), queue.to_owned()))
     }
 
-    /// Deletes the queues whose deletion was interrupted.
+    /// Deletes the transient queues of this node's last run, and the queues whose deletion was interrupted. The node
+    /// must have caught up: newer queues may have their names.
     pub fn finish_deletions(&self) {
-        let mut deletions = self.interrupted_deletions.lock();
-        let queues = std::mem::take(&mut *deletions).into_iter();
-        self.store().persist(queues.map(|key| MetaOp::Delete { table: MetaTable::Queues, key }).collect());
+        let Some(definitions) = self.shared_definitions() else { return };
+        self.delete_transient_queues_of(self.nodes().own);
+        let interrupted = std::mem::take(&mut *self.interrupted_deletions.lock());
+        for ((vhost, name), id) in interrupted {
+            if definitions.queue(&vhost, &name).is_some_and(|(current, ..)| current == id) {
+                self.store().persist(vec![records::delete_queue(&vhost, &name)]);
+                // Catching up may have brought it back.
+                self.vhosts().queue_by_id(id).inspect(|queue| self.end_queue(queue, DeleteIf::default()));
+            }
+        }
     }
 }

@@ -5,7 +5,7 @@
 //! * Nothing is created inside something that another node has deleted meanwhile.
 //! * Deleting a virtual host, user, queue or exchange deletes everything that belongs to it.
 //! * A joining node replaces a departed node of the same name, and inherits its durable queues. Removing a node deletes
-//!   its queues, except replicated ones.
+//!   the unreplicated queues that it still has.
 //! * A conversion replaces a queue, unless that has changed meanwhile.
 //! * Otherwise the last change wins.
 
@@ -167,10 +167,7 @@ impl Tables {
 
     /// The shared entries of the table `system`, except conversions.
     pub(super) fn system(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let from = self.all.range((MetaTable::System, Vec::new())..);
-        from.take_while(|((table, _), _)| *table == MetaTable::System)
-            .map(|((_, key), value)| (&key[..], &value[..]))
-            .filter(|(key, _)| !conversions::is_key(key))
+        self.entries(MetaTable::System).filter(|(key, _)| !conversions::is_key(key))
     }
 
     pub(super) fn has_conversions(&self) -> bool {
@@ -354,12 +351,10 @@ impl Tables {
     /// Checks that a queue is replaced once, and only as it was when that was asked for.
     fn allows_conversion(&self, key: &[u8], value: &[u8]) -> bool {
         let Some(new) = Conversion::read(key, value) else { return false };
-        match self.get(&(MetaTable::System, key.to_vec())) {
-            Some(known) => Conversion::read(key, known).is_some_and(|known| new.ends(&known)),
-            None => {
-                self.get(&(MetaTable::Queues, new.queue.clone())).is_some_and(|queue| new.replaces(queue))
-            }
-        }
+        let known =
+            self.get(&(MetaTable::System, key.to_vec())).and_then(|known| Conversion::read(key, known));
+        known.is_some_and(|known| new.ends(&known))
+            || self.get(&(MetaTable::Queues, new.queue.clone())).is_some_and(|queue| new.replaces(queue))
     }
 
     /// Checks that one node joins at a time, and that a removed node never returns.
@@ -417,9 +412,15 @@ impl Tables {
         }
     }
 
-    fn of_table(&self, table: MetaTable) -> impl Iterator<Item = &[u8]> {
+    /// The keys and values of a table.
+    pub(super) fn entries(&self, table: MetaTable) -> impl Iterator<Item = (&[u8], &[u8])> {
         let from = self.all.range((table, Vec::new())..);
-        from.take_while(move |((found, _), _)| *found == table).map(|((_, key), _)| &key[..])
+        from.take_while(move |((found, _), _)| *found == table)
+            .map(|((_, key), value)| (&key[..], &value[..]))
+    }
+
+    fn of_table(&self, table: MetaTable) -> impl Iterator<Item = &[u8]> {
+        self.entries(table).map(|(key, _)| key)
     }
 
     /// The definitions whose names begin with those of `key`.

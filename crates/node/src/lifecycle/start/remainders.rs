@@ -19,14 +19,18 @@ pub(super) fn restore(
     conversion: &Conversion,
     found: &mut Found,
 ) -> Result<Option<Former>, StartError> {
-    let Some((id, definition, setup)) = conversion.former() else { return Ok(None) };
-    let has_messages = found.get(&id).into_iter().flatten().any(|backlog| backlog.state.live() > 0);
-    if !has_messages && conversion.filler(&broker.nodes()).is_none() {
-        return Ok(None);
+    let (is_filling, mut former) = (conversion.filler(&broker.nodes()).is_some(), None);
+    let last = conversion.former().map(|(id, ..)| id);
+    // Each passes its messages on to the next one that is restored.
+    for (id, definition, setup) in conversion.predecessors() {
+        let has_messages = found.get(&id).into_iter().flatten().any(|backlog| backlog.state.live() > 0);
+        if has_messages || is_filling && last == Some(id) {
+            let backlogs = found.remove(&id).unwrap_or_default();
+            let queue = restore_queue(broker, vhost, id, (definition, setup), backlogs, former)?;
+            former = Some(Former { queue, is_resumed: true });
+        }
     }
-    let backlogs = found.remove(&id).unwrap_or_default();
-    let queue = restore_queue(broker, vhost, id, (definition, setup), backlogs, None)?;
-    Ok(Some(Former { queue, is_resumed: true }))
+    Ok(former)
 }
 
 /// Whether this node was deleting the queue while another one converted it.

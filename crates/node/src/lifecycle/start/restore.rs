@@ -153,21 +153,15 @@ fn restore_queues(
     for (key, value) in broker.store().meta().scan(MetaTable::Queues)? {
         let (id, definition, setup) = records::read_queue(&key, &value)?;
         let Ok(vhost) = broker.vhost(&definition.vhost) else { continue };
-        if !definition.durable && broker.nodes().home_of(id).is_none() {
-            // The queue's lifetime ended with the last run of this node.
-            broker.deleted_queues.get().inspect(|deleted| deleted.add(id, &definition));
-            broker.delete_later(vhost.name(), &definition.name);
-            continue;
-        }
         let conversion = conversions.as_ref().and_then(|all| all.get(&key));
         if conversion.is_some_and(|conversion| remainders::was_deleted(conversion, &recovered.deleted)) {
-            broker.delete_later(vhost.name(), &definition.name);
+            broker.delete_later(id, &definition);
             continue;
         }
         let (id, backlogs) = match recovered.deleted.contains(&id) {
             true if broker.nodes().home_of(id).is_some() => (id, Vec::new()),
             true if broker.is_in_cluster() => {
-                broker.delete_later(vhost.name(), &definition.name);
+                broker.delete_later(id, &definition);
                 continue;
             }
             true => (renew_id(broker.store(), id, &definition, &setup), Vec::new()),

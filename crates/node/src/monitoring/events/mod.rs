@@ -54,6 +54,14 @@ pub(crate) fn actor() -> Option<Name> {
     ACTOR.with_borrow(Clone::clone)
 }
 
+/// Like [`acting`], for a change that this node has made, on a thread that otherwise [repeats](repeat_other_nodes).
+pub(crate) fn acting_first<T>(user: &Name, act: impl FnOnce() -> T) -> T {
+    let before = REPEATS.replace(false);
+    let outcome = acting(user, act);
+    REPEATS.set(before);
+    outcome
+}
+
 /// The headers of an event. They are encoded at once: there is an event for every queue and connection, and few are
 /// read.
 #[derive(Debug, Default)]

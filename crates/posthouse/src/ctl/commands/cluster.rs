@@ -61,12 +61,13 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "forget_cluster_node",
         positional: &["node"],
         answer: Answer::Done(
-            "{node} is no longer a node of the cluster. Queues without replicas deleted with it: {queues}",
+            "{node} is no longer a node of the cluster. Queues moved to another node: {moved}. Queues without replicas \
+             deleted with it: {queues}",
         ),
         about: "remove a permanently stopped node from the cluster",
-        details: "Its queues without replicas are deleted, with what other nodes hold for them. To keep these \
-                  queues, without the messages that only the lost node had, start a node of the same name with an \
-                  empty data directory instead.",
+        details: "Its durable classic queues move to a running node, with their bindings and the messages that other \
+                  nodes have buffered for them. The messages that only the removed node had are lost, and its \
+                  transient queues are deleted.",
         ..DONE
     },
     Command {

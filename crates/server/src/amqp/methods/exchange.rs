@@ -3,13 +3,14 @@
 use posthouse_amqp::errors;
 use posthouse_amqp::method::Method;
 use posthouse_amqp::reply::ReplyError;
-use posthouse_model::errors::{BrokerError, Resource};
+use posthouse_model::errors::Resource;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::{Name, strip_cr_lf};
 use posthouse_node::cluster::shared::known::Definition;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, sorted_arguments};
 
+use super::claims::Declaration;
 use crate::amqp::session::Session;
 
 impl Session {
@@ -18,11 +19,10 @@ impl Session {
         match method {
             Method::ExchangeDeclare { exchange, passive, nowait, .. } => {
                 let name = strip_cr_lf(exchange);
-                if *passive {
-                    self.client.look_up_exchange(&name)?;
-                } else {
-                    self.exchange_declare(&name, method)?;
+                if !passive {
+                    return self.exchange_declare(number, &name, method);
                 }
+                self.client.look_up_exchange(&name)?;
                 self.reply_declared(
                     number,
                     *nowait,
@@ -65,9 +65,15 @@ impl Session {
         })
     }
 
-    fn exchange_declare(&mut self, name: &str, method: &Method<'_>) -> Result<(), BrokerError> {
+    fn exchange_declare(&mut self, number: u16, name: &str, method: &Method<'_>) -> Result<(), ReplyError> {
         let Method::ExchangeDeclare {
-            exchange_type: kind, durable, auto_delete, internal, arguments, ..
+            exchange_type: kind,
+            durable,
+            auto_delete,
+            internal,
+            nowait,
+            arguments,
+            ..
         } = method
         else {
             return Ok(());
@@ -81,7 +87,7 @@ impl Session {
             internal: *internal,
             arguments: arguments.clone(),
         };
-        self.client.declare_exchange(exchange)
+        self.declare(number, method.ids(), *nowait, Declaration::Exchange(exchange))
     }
 
     /// Like [`Self::reply`], for a definition that may have been there before.
@@ -92,9 +98,8 @@ impl Session {
         method: &Method<'_>,
         what: Definition<'_>,
     ) {
-        if !self.client.broker.answers_alone_for(self.client.vhost.name(), what) {
-            self.reply(number, nowait, method);
-        } else if !nowait {
+        self.gate.meta = self.gate.meta.max(self.client.broker.position_of(self.client.vhost.name(), what));
+        if !nowait {
             self.send(number, method);
         }
     }

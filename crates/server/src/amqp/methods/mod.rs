@@ -1,5 +1,6 @@
 //! The methods of channels, besides `basic.publish`.
 
+pub(super) mod claims;
 pub(super) mod consume;
 pub(super) mod exchange;
 pub(super) mod queue;
@@ -64,7 +65,7 @@ impl Session {
         match *method {
             Method::ChannelOpen {} => Err(errors::second_channel_open()),
             Method::ChannelClose { .. } => {
-                self.release_channel(number);
+                self.freeing_names(|session| session.release_channel(number));
                 self.forget_channel(number);
                 self.reply_when_handled(number, move |session| {
                     session.send(number, &Method::ChannelCloseOk {})
@@ -94,7 +95,7 @@ impl Session {
             }
             Method::BasicConsume { .. } => self.basic_consume(number, method),
             Method::BasicCancel { consumer_tag, nowait } => {
-                self.basic_cancel(number, consumer_tag, nowait);
+                self.freeing_names(|session| session.basic_cancel(number, consumer_tag, nowait));
                 Ok(())
             }
             Method::BasicGet { queue, no_ack } => self.basic_get(number, queue, no_ack),

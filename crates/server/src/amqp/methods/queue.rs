@@ -10,10 +10,12 @@ use posthouse_model::field::FieldTable;
 use posthouse_model::name::{Name, strip_cr_lf};
 use posthouse_node::broker::declare::{Declared, DeleteIf, QueueDeclaration};
 use posthouse_node::cluster::shared::known::Definition;
+use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::vhost::{REPLY_QUEUE, REPLY_QUEUE_PREFIX};
 use posthouse_queue::topology::{BindingRecord, DestinationName, sorted_arguments};
 
+use super::claims::Declaration;
 use crate::amqp::session::Session;
 
 /// A queue's name, and its counts of ready messages and consumers.
@@ -23,17 +25,7 @@ impl Session {
     /// Handles a queue method.
     pub(crate) fn on_queue_method(&mut self, number: u16, method: &Method<'_>) -> Result<(), ReplyError> {
         match method {
-            Method::QueueDeclare { queue, nowait, .. } => {
-                let (declared, nowait) = (self.queue_declare(number, &strip_cr_lf(queue), method)?, *nowait);
-                self.finish_with(number, method.ids(), declared, move |session, declared| {
-                    let (name, messages, consumers) = declared?;
-                    session.remember_queue(number, &name);
-                    let (message_count, consumer_count) = (saturate(messages), saturate(consumers));
-                    let reply = Method::QueueDeclareOk { queue: &name, message_count, consumer_count };
-                    session.reply_declared(number, nowait, &reply, Definition::Queue(&name));
-                    Ok(())
-                })?;
-            }
+            Method::QueueDeclare { queue, .. } => self.queue_declare(number, &strip_cr_lf(queue), method)?,
             Method::QueueBind { queue, exchange, routing_key, nowait, arguments } => {
                 let binding = self.queue_binding(number, queue, exchange, routing_key, arguments)?;
                 self.bind(number, method.ids(), binding, *nowait, Method::QueueBindOk {})?;
@@ -67,39 +59,49 @@ impl Session {
         Ok(())
     }
 
-    /// Declares a queue. Returns its name and its counts of ready messages and consumers.
-    fn queue_declare(
-        &mut self,
-        number: u16,
-        name: &str,
-        method: &Method<'_>,
-    ) -> Result<Reply<Result<Counts, BrokerError>>, ReplyError> {
-        let Method::QueueDeclare { passive, durable, exclusive, auto_delete, arguments, .. } = method else {
+    fn queue_declare(&mut self, number: u16, name: &str, method: &Method<'_>) -> Result<(), ReplyError> {
+        let Method::QueueDeclare { passive, durable, exclusive, auto_delete, nowait, ref arguments, .. } =
+            *method
+        else {
             return Err(errors::internal_error());
         };
-        if name == REPLY_QUEUE || name.starts_with(REPLY_QUEUE_PREFIX) {
-            return Ok(Reply::ready(self.check_reply_queue(name)));
-        }
-        if *passive {
+        let found = if name == REPLY_QUEUE || name.starts_with(REPLY_QUEUE_PREFIX) {
+            Reply::ready(self.check_reply_queue(name))
+        } else if passive {
             let name = self.queue_name(number, name)?;
-            return Ok(self.client.look_up_queue(&name)?.map(|found| found.map(counts)));
-        }
-        let declaration = QueueDeclaration {
-            name: name.to_owned(),
-            durable: *durable,
-            exclusive: *exclusive,
-            auto_delete: *auto_delete,
-            arguments: arguments.clone(),
+            self.client.look_up_queue(&name)?.map(|found| found.map(counts))
+        } else {
+            let (name, arguments) = (name.to_owned(), arguments.clone());
+            let queue = QueueDeclaration { name, durable, exclusive, auto_delete, arguments };
+            return self.declare(number, method.ids(), nowait, Declaration::Queue(queue));
         };
-        let declared = self.client.declare_queue_here(declaration)?;
-        if *exclusive && !self.exclusive.iter().any(|queue| Arc::ptr_eq(queue, &declared.queue)) {
+        self.finish_with(number, method.ids(), found, move |session, found| {
+            session.queue_declare_ok(number, nowait, found?);
+            Ok(())
+        })
+    }
+
+    pub(super) fn queue_declare_ok(
+        &mut self,
+        number: u16,
+        nowait: bool,
+        (name, messages, consumers): Counts,
+    ) {
+        self.remember_queue(number, &name);
+        let (message_count, consumer_count) = (saturate(messages), saturate(consumers));
+        let reply = Method::QueueDeclareOk { queue: &name, message_count, consumer_count };
+        self.reply_declared(number, nowait, &reply, Definition::Queue(&name));
+    }
+
+    /// Has a queue that the client has declared deleted with the connection, if it is exclusive.
+    pub(super) fn own(&mut self, queue: &Arc<QueueHandle>) {
+        if queue.definition.owner.is_some() && !self.exclusive.iter().any(|own| Arc::ptr_eq(own, queue)) {
             if self.exclusive.len() == self.exclusive.capacity() {
                 // Queues deleted in other ways, such as with their last consumer, must not accumulate.
                 self.exclusive.retain(|queue| !queue.lock().deleted);
             }
-            self.exclusive.push(declared.queue.clone());
+            self.exclusive.push(queue.clone());
         }
-        Ok(self.client.with_counts_of_leader(declared).map(|declared| Ok(counts(declared))))
     }
 
     /// Handles the declaration of a reply queue, which only checks that it exists. The channel's own always does.
@@ -144,7 +146,7 @@ impl Session {
     }
 }
 
-fn counts(declared: Declared) -> Counts {
+pub(super) fn counts(declared: Declared) -> Counts {
     (declared.queue.definition.name.to_string(), declared.messages, declared.consumers as u64)
 }
 

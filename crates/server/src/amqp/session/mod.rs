@@ -30,6 +30,7 @@ use posthouse_node::session::waker::Inbox;
 
 use super::channel::{self, Channel};
 use super::handshake::{Agreed, write_close};
+use super::methods::claims::DeferredClaim;
 use super::methods::removals::DeferredRemoval;
 use super::methods::replies::DeferredReply;
 use crate::net::outbox::{Outbox, STOP_READING_BYTES};
@@ -44,6 +45,7 @@ impl fmt::Display for Failure {
 /// A method that waits. Later frames of the connection wait with it.
 #[derive(Debug)]
 pub(crate) enum Deferred {
+    Claim(Box<DeferredClaim>),
     Get(DeferredGet),
     Removal(DeferredRemoval),
     Reply(DeferredReply),
@@ -52,6 +54,7 @@ pub(crate) enum Deferred {
 impl Deferred {
     pub(super) fn channel(&self) -> u16 {
         match self {
+            Self::Claim(claim) => claim.channel,
             Self::Get(DeferredGet { channel, .. })
             | Self::Removal(DeferredRemoval { channel, .. })
             | Self::Reply(DeferredReply { channel, .. }) => *channel,
@@ -221,6 +224,7 @@ impl Session {
 
     fn retry_deferred(&mut self) -> Result<(), Failure> {
         match self.deferred.take() {
+            Some(Deferred::Claim(claim)) => self.retry_claim(*claim),
             Some(Deferred::Get(get)) => self.retry_get(get),
             Some(Deferred::Removal(removal)) => self.retry_removal(removal),
             Some(Deferred::Reply(reply)) => self.retry_reply(reply),
@@ -253,7 +257,7 @@ impl Session {
                 self.is_closed = true;
                 self.end_batch();
                 // A client that sees close-ok may rely on the exclusive queues being deleted.
-                self.release();
+                self.freeing_names(Self::release);
                 self.reply_when_handled(0, |session| session.send(0, &Method::ConnectionCloseOk {}));
                 Ok(())
             }

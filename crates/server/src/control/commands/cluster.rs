@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::queue_kind::QueueKind;
+use posthouse_node::admin::queues::forgetting::QueuesOfNode;
 use posthouse_node::admin::{AdminError, cluster, quorum_critical};
 use posthouse_node::broker::condition::Minority;
 use serde::Deserialize;
@@ -147,10 +148,11 @@ fn forget_cluster_node(shared: &Shared, node: &str) -> Result<Value, Failure> {
         return Err(Failure::state("this broker is in no cluster".to_owned()));
     };
     check_is_node(shared, "forget_cluster_node", node)?;
-    let queues = shared.broker.queues_at(node);
+    let queues = QueuesOfNode::list(&shared.broker, node);
     let refused = |reason| Failure::state(format!("forget_cluster_node: {reason}"));
     members.forget(node).map_err(refused)?;
-    Ok(json!({"node": node, "queues": queues}))
+    let (moved, deleted) = queues.wait_until_moved(&shared.broker);
+    Ok(json!({"node": node, "moved": moved, "queues": deleted}))
 }
 
 fn await_online_nodes(shared: &Shared, count: &str) -> Result<Value, Failure> {

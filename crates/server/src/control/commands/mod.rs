@@ -17,6 +17,8 @@ mod users;
 mod vhosts;
 mod warnings;
 
+use std::sync::Arc;
+
 use posthouse_model::name::Name;
 use posthouse_node::admin::{self, AdminError};
 use posthouse_node::broker::Broker;
@@ -252,7 +254,7 @@ fn dispatch(shared: &Shared, command: Command, payload: &[u8], held: &Held) -> R
     }
 }
 
-fn change(broker: &Broker, subject: Subject, payload: &[u8]) -> Result<Value, AdminError> {
+fn change(broker: &Arc<Broker>, subject: Subject, payload: &[u8]) -> Result<Value, AdminError> {
     match subject {
         Subject::Users(command) => users::run(broker, command),
         Subject::Vhosts(command) => vhosts::run(broker, command),

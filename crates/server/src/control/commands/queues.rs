@@ -1,5 +1,7 @@
 //! Changes of queues and what is in them.
 
+use std::sync::Arc;
+
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::admin::queues::{convert, pause};
@@ -63,7 +65,7 @@ pub(super) enum Command {
 }
 
 /// Runs the command.
-pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError> {
+pub(super) fn run(broker: &Arc<Broker>, command: Command) -> Result<Value, AdminError> {
     match command {
         Command::DeclareQueue { vhost, name, kind, arguments, transient, auto_delete } => {
             let mut fields =

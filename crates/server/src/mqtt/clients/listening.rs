@@ -1,6 +1,7 @@
 //! Other nodes forward messages to this node as long as it has clients or sessions with node-local queues.
 
 use posthouse_model::errors::BrokerError;
+use posthouse_node::vhost::VirtualHost;
 use tracing::warn;
 
 use crate::mqtt::session::Session;
@@ -10,12 +11,18 @@ impl Mqtt {
     /// Asks the other nodes to forward messages here until this node stops, if it has persistent sessions from before
     /// the cluster. They need them while their clients are offline, too.
     pub(in crate::mqtt) fn listen_for_stored_sessions(&self) {
-        for vhost in self.broker.vhosts().list().into_iter().filter(|vhost| vhost.has_own_sessions()) {
-            match self.broker.listen(&vhost, &self.settings.exchange) {
-                Ok(()) => _ = self.listeners.lock().add(vhost.name(), self.broker.store().applied()),
-                Err(problem) => {
-                    warn!(vhost = %vhost.name(), %problem, "offline sessions get no messages from other nodes");
-                }
+        self.broker.vhosts().list().iter().for_each(|vhost| self.listen_for_sessions_in(vhost));
+    }
+
+    /// Like [`Self::listen_for_stored_sessions`], for one virtual host.
+    pub(super) fn listen_for_sessions_in(&self, vhost: &VirtualHost) {
+        if !vhost.has_own_sessions() {
+            return;
+        }
+        match self.broker.listen(vhost, &self.settings.exchange) {
+            Ok(()) => _ = self.listeners.lock().add(vhost.name(), self.broker.store().applied()),
+            Err(problem) => {
+                warn!(vhost = %vhost.name(), %problem, "offline sessions get no messages from other nodes");
             }
         }
     }

@@ -8,6 +8,7 @@ use posthouse_node::cluster::nodes::ClientName;
 use posthouse_node::cluster::remote::mqtt_clients::MqttClients;
 use posthouse_node::session::positions::Positions;
 use posthouse_node::session::waker::{Pending, SessionWaker};
+use posthouse_node::vhost::VirtualHost;
 
 use crate::mqtt::clients::ClientKey;
 use crate::mqtt::shared::Mqtt;
@@ -64,6 +65,10 @@ impl Mqtt {
 }
 
 impl MqttClients for Mqtt {
+    fn listen_again(&self, vhost: &VirtualHost) {
+        self.listen_for_sessions_in(vhost);
+    }
+
     fn give_up(&self, clients: &[ClientName], to: &str) {
         let keys = clients.iter().map(|(vhost, id)| (Name::truncated(vhost), Arc::from(&**id)));
         self.clients.give_up(keys, to, &self.broker.settings().node_name);

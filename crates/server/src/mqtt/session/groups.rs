@@ -62,6 +62,8 @@ impl Session {
             broker.extend_queue_lifetime(vhost, &queue, lifetime_ms(self.expiry_s));
         }
         self.update_limits(&queue, self.mqtt.settings.session_limits);
+        // Another member may just have made the binding.
+        self.wait_for_definitions();
         let SubscribeOptions { qos, retain_as_published, .. } = subscription.options;
         let terms = Terms { qos, retain_as_published, ids: Vec::from_iter(subscription.id) };
         let member = Member { terms, begins_with_wildcard: shared.filter.starts_with(['+', '#']) };

@@ -66,6 +66,7 @@ impl Session {
         if !self.introduce(connect) {
             return Ok(());
         }
+        let before = self.client.broker.store().applied();
         if let Some(will) = self.mqtt.take_will(&self.key) {
             will.client_returned(&self.mqtt, connect.clean);
         }
@@ -90,7 +91,7 @@ impl Session {
             self.stored_will = Some(will);
             self.gate = self.gate.max(needs);
         }
-        self.wait_for_definitions();
+        self.wait_for_own_definitions(before);
         trace::log(&self.client.info, "received", ShownConnect(connect));
         let greeting = self.greeting(connect, wanted_s, is_present);
         if greeting.len() > connect.packet_bytes_max() {
@@ -354,6 +355,15 @@ impl Session {
     pub(in crate::mqtt) fn wait_for_definitions(&mut self) {
         let meta = self.client.broker.store().applied();
         self.gate = self.gate.max(Positions { meta, ..Positions::default() });
+    }
+
+    /// Like [`Self::wait_for_definitions`], unless the session relies on none that are stored, and none have changed
+    /// since the position `before`. In a cluster, other clients' changes may wait long for a majority.
+    pub(in crate::mqtt) fn wait_for_own_definitions(&mut self, before: u64) {
+        let broker = &self.client.broker;
+        if self.is_durable || !broker.shares_definitions() || broker.store().applied() != before {
+            self.wait_for_definitions();
+        }
     }
 
     /// Ends the connection: requeues unacknowledged messages, and keeps or deletes the session.

@@ -34,10 +34,10 @@ impl Session {
             if let Err(refusal) = decision {
                 ack.reasons[*index] = self.note_refusal(filter, &refusal.into(), Kind::SubAck);
                 self.unsubscribe(filter)?;
+                self.wait_for_definitions();
             }
             ack.undecided.pop();
         }
-        self.wait_for_definitions();
         let start = self.out.bytes.len();
         write_sub_ack(&mut self.out.bytes, ack.id, self.version, &ack.reasons);
         self.check_size(start)?;

@@ -39,6 +39,7 @@ impl Session {
     pub(in crate::mqtt) fn on_subscribe(&mut self, subscribe: &Subscribe<'_>) -> Result<(), Failure> {
         let id = subscribe.subscription_id();
         let (mut reasons, mut undecided) = (Vec::new(), Vec::new());
+        let before = self.client.broker.store().applied();
         for (filter, options) in subscribe.filters.iter() {
             let granted = self.subscribe(filter, Subscription { options, id }).map(|(qos, consumer)| {
                 undecided.extend(consumer.map(|consumer| (reasons.len(), consumer)));
@@ -53,6 +54,7 @@ impl Session {
             });
         }
         self.store_feeding();
+        self.wait_for_own_definitions(before);
         self.answer_subscribe(SubAck { id: subscribe.id, reasons, undecided })
     }
 
@@ -70,7 +72,7 @@ impl Session {
 
     /// UNSUBSCRIBE
     pub(in crate::mqtt) fn on_unsubscribe(&mut self, unsubscribe: &Unsubscribe<'_>) -> Result<(), Failure> {
-        let mut reasons = Vec::new();
+        let (mut reasons, before) = (Vec::new(), self.client.broker.store().applied());
         for (filter, _) in unsubscribe.filters.iter() {
             reasons.push(match self.unsubscribe(filter) {
                 Ok(true) => Reason::SUCCESS,
@@ -78,7 +80,7 @@ impl Session {
                 Err(failure) => self.note_refusal(filter, &failure, Kind::UnsubAck),
             });
         }
-        self.wait_for_definitions();
+        self.wait_for_own_definitions(before);
         let start = self.out.bytes.len();
         write_unsub_ack(&mut self.out.bytes, unsubscribe.id, self.version, &reasons);
         self.check_size(start)?;

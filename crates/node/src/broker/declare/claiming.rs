@@ -1,0 +1,116 @@
+//! The step before a client's declaration in a cluster: a new name is [claimed](crate::cluster::shared::claims).
+//!
+//! Nothing is refused here. A declaration that is invalid or not permitted claims nothing, and then fails by itself.
+
+use std::time::{Duration, Instant};
+
+use posthouse_model::args::{is_understood, queue_arguments};
+use posthouse_model::errors::{BrokerError, Resource};
+use posthouse_model::name::Name;
+use posthouse_queue::topology::{ExchangeRecord, TopologyChange};
+use posthouse_storage::meta::MetaOp;
+
+use super::{NAME_PREFIX, QueueDeclaration, new_machine, with_default_type};
+use crate::cluster::shared::Definitions;
+use crate::cluster::shared::claims::Claim;
+use crate::definitions::records;
+use crate::queue::handle::{QueueDefinition, QueueHandle};
+use crate::queue::mqtt_names;
+use crate::queue::setup::QueueSetup;
+use crate::session::client::Client;
+use crate::vhost::Inner;
+
+/// How long a declaration waits for the deletion of an unreachable node's queue. Other nodes may still reach it.
+const OBSTRUCTION_TIMEOUT: Duration = Duration::from_secs(15);
+
+impl Client {
+    /// Returns whether a queue can be declared now. If not, call again with the same claim when the session is woken.
+    #[inline]
+    pub fn claim_queue(&mut self, claim: &mut Claim, declaration: &QueueDeclaration) -> bool {
+        let Some(definitions) = self.broker.shared_definitions() else { return true };
+        let name = &declaration.name;
+        // Generated names have no rivals.
+        let is_contestable = !name.is_empty() && !name.starts_with("amq.") && !mqtt_names::is_own(name);
+        if claim.is_pending() {
+            return false;
+        }
+        if claim.is_over() || !is_contestable || self.check_queue_declaration(declaration).is_err() {
+            return true;
+        }
+        if let Some(queue) = self.vhost.find_queue(name) {
+            return !self.awaits_deletion(claim, &queue);
+        }
+        // Under the lock, so that concurrent claims count towards the queue limit.
+        self.vhost.change(|inner| {
+            let record = self.new_queue_record(inner, &definitions, declaration.clone());
+            record.map(|record| definitions.claim(claim, self, record)).is_err()
+        })
+    }
+
+    /// Like [`Self::claim_queue`], for an exchange.
+    #[inline]
+    pub fn claim_exchange(&mut self, claim: &mut Claim, exchange: &ExchangeRecord) -> bool {
+        let Some(definitions) = self.broker.shared_definitions() else { return true };
+        if claim.is_pending() {
+            return false;
+        }
+        if claim.is_over() || self.check_exchange_declaration(exchange).is_err() {
+            return true;
+        }
+        self.vhost.look(|inner| {
+            let is_new = !inner.deleted && matches!(inner.topology.check_declaration(exchange), Ok(Some(_)));
+            if is_new {
+                let change = TopologyChange::PutExchange(exchange.clone());
+                definitions.claim(claim, self, records::topology_change(self.vhost.name(), &change));
+            }
+            !is_new
+        })
+    }
+
+    /// Whether to wait until a queue has ended with its node, or that is back. A client that fails over would otherwise
+    /// be locked out of its own exclusive queue, or publish to one that is doomed.
+    fn awaits_deletion(&self, claim: &mut Claim, queue: &QueueHandle) -> bool {
+        let Some(absences) = self.broker.absences.get().filter(|_| !queue.definition.durable) else {
+            return false;
+        };
+        let waits = self.vhost.home_elsewhere(queue.id).is_some_and(|home| !self.broker.is_online(&home))
+            && absences.has_majority()
+            && claim.obstructed_since.get_or_insert_with(Instant::now).elapsed() < OBSTRUCTION_TIMEOUT;
+        if waits {
+            absences.wake_after_next_check(self.waker());
+        }
+        waits
+    }
+
+    /// Checks the declaration of a new queue, and returns its definition.
+    fn new_queue_record(
+        &self,
+        inner: &Inner,
+        definitions: &Definitions,
+        mut declaration: QueueDeclaration,
+    ) -> Result<MetaOp, BrokerError> {
+        let (vhost, name) = (self.vhost.name(), Name::truncated(&declaration.name));
+        inner.check_not_deleted(vhost)?;
+        inner.check_queues_limit(vhost, &name, 1 + claimed_queues(inner, definitions, vhost, &name))?;
+        declaration.arguments.0.retain(|(name, _)| name != NAME_PREFIX);
+        let declaration = with_default_type(inner.metadata.default_queue_type, declaration);
+        let resource = Resource::queue(vhost, &name);
+        new_machine(&declaration, resource)?;
+        let QueueDeclaration { durable, exclusive, auto_delete, arguments, .. } = declaration;
+        let has_effect = |name: &str| is_understood(name, &arguments);
+        self.broker.unknown_arguments.warn(resource, &arguments, has_effect, queue_arguments());
+        let (durable, owner) = (durable && !exclusive, exclusive.then_some(self.info.id));
+        let mut definition =
+            QueueDefinition { vhost: vhost.clone(), name, durable, auto_delete, owner, group: None };
+        let setup = QueueSetup::declared(arguments);
+        let groups = self.broker.groups_for(&definition, &setup);
+        definition.group = groups.map(|groups| groups.of_new_queue(vhost, &definition.name));
+        Ok(records::put_queue(self.broker.store().next_queue_id(), &definition, &setup))
+    }
+}
+
+/// Counts the queues besides `name` that this node is about to create, if the virtual host limits their number.
+pub(super) fn claimed_queues(inner: &Inner, definitions: &Definitions, vhost: &Name, name: &str) -> usize {
+    let claimed = inner.limits.max_queues.map(|_| definitions.claims.queues_in(vhost)).unwrap_or_default();
+    claimed.iter().filter(|other| ***other != *name && inner.topology.queue_id(other).is_none()).count()
+}

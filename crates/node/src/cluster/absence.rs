@@ -1,0 +1,225 @@
+//! The lifetimes of queues while nodes are out of reach. No node can tell a dead node from one that is cut off.
+//!
+//! * A node that the majority has not reached for [`ABSENT_AFTER`] is *absent*. The leader of the definitions deletes
+//!   its transient queues. If the node was only cut off, it adopts that on its return, and cancels their consumers.
+//! * A durable auto-delete queue may have confirmed messages, so it waits for a consumer that was lost with its node,
+//!   until that node is back or removed.
+//! * A durable queue does not expire while its own node lacks a majority: the others may be buffering for it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use posthouse_model::ids::QueueId;
+use posthouse_model::sync::Mutex;
+use tracing::warn;
+
+use crate::broker::Broker;
+use crate::broker::declare::DeleteIf;
+use crate::clock::uptime_ms;
+use crate::cluster::nodes::{NodeNumber, Nodes};
+use crate::queue::handle::{QueueHandle, QueueState};
+use crate::queue::mqtt_names;
+use crate::session::waker::SessionWaker;
+use crate::vhost::VirtualHost;
+
+/// Counted from the loss of the links, which takes five seconds of silence unless they are closed.
+const ABSENT_AFTER: Duration = Duration::from_secs(6);
+
+/// How long a node that is back may take to connect all links, and to attach its consumers again.
+const RETURN_TIME: Duration = Duration::from_secs(10);
+
+/// What this node has found out about the others since its last check.
+#[derive(Debug)]
+pub struct Reachability {
+    /// The time for which this node has watched.
+    pub elapsed: Duration,
+    /// The nodes that neither this node reaches, nor one that it reaches.
+    pub unreached: Vec<NodeNumber>,
+    /// Whether this node reaches a majority.
+    pub has_majority: bool,
+    /// Whether this node leads the definitions.
+    pub leads: bool,
+}
+
+/// What depends on nodes that are out of reach. All locks are leaves.
+#[derive(Default)]
+pub(crate) struct Absences {
+    /// For how long nodes have been out of the majority's reach.
+    unreached: Mutex<BTreeMap<NodeNumber, Duration>>,
+    lost: Mutex<HashMap<QueueId, LostConsumers>>,
+    lacks_majority: AtomicBool,
+    /// When this node last lacked a majority, by [`uptime_ms`].
+    cut_off_at_ms: AtomicU64,
+    /// Sessions whose declarations wait for the name of an unreachable node's queue.
+    declaring: Mutex<Vec<Arc<SessionWaker>>>,
+    /// Virtual hosts for whose MQTT subscribers the other nodes have stopped sending messages.
+    missed: Mutex<Vec<Arc<VirtualHost>>>,
+}
+
+/// A queue that waits for lost consumers.
+struct LostConsumers {
+    queue: Arc<QueueHandle>,
+    /// Their nodes, and for how long each has been back.
+    nodes: BTreeMap<NodeNumber, Duration>,
+}
+
+impl Absences {
+    /// Whether this node reached a majority at the last check.
+    pub(crate) fn has_majority(&self) -> bool {
+        !self.lacks_majority.load(Ordering::Relaxed)
+    }
+
+    /// Wakes a session after the next [`Broker::check_absences`].
+    pub(crate) fn wake_after_next_check(&self, session: &Arc<SessionWaker>) {
+        let mut declaring = self.declaring.lock();
+        if !declaring.iter().any(|other| Arc::ptr_eq(other, session)) {
+            declaring.push(session.clone());
+        }
+    }
+
+    /// Records that the cluster has deleted the queue through which this node's MQTT subscribers get its messages.
+    pub(crate) fn note_missed_messages(&self, vhost: Arc<VirtualHost>) {
+        self.missed.lock().push(vhost);
+    }
+
+    /// Records that a node's consumer is about to be removed from a queue only because that node is lost.
+    pub(crate) fn await_consumer(&self, queue: &Arc<QueueHandle>, node: NodeNumber) {
+        if queue.definition.auto_delete && queue.definition.durable {
+            let new = || LostConsumers { queue: queue.clone(), nodes: BTreeMap::new() };
+            self.lost.lock().entry(queue.id).or_insert_with(new).nodes.insert(node, Duration::ZERO);
+        }
+    }
+
+    /// Records that a node consumes from a queue.
+    pub(crate) fn note_consumer(&self, queue: QueueId, node: NodeNumber) {
+        let mut lost = self.lost.lock();
+        if let Some(LostConsumers { nodes, .. }) = lost.get_mut(&queue) {
+            nodes.remove(&node);
+            if nodes.is_empty() {
+                lost.remove(&queue);
+            }
+        }
+    }
+
+    /// Whether a queue waits for lost consumers.
+    pub(crate) fn awaits_consumers(&self, queue: QueueId) -> bool {
+        self.lost.lock().contains_key(&queue)
+    }
+
+    /// Counts a queue as used for as long as clients of other nodes may have tried to use it.
+    pub(crate) fn extend_lease(&self, queue: &QueueHandle, state: &mut QueueState) {
+        if queue.definition.durable && !mqtt_names::is_own(&queue.definition.name) {
+            let until_ms =
+                if self.has_majority() { self.cut_off_at_ms.load(Ordering::Relaxed) } else { uptime_ms() };
+            state.used_at_ms = state.used_at_ms.max(until_ms as i64);
+        }
+    }
+
+    /// Advances the clocks, and returns the absent nodes.
+    fn advance(&self, seen: &Reachability) -> Vec<NodeNumber> {
+        if !seen.has_majority || !self.has_majority() {
+            self.cut_off_at_ms.store(uptime_ms(), Ordering::Relaxed);
+        }
+        self.lacks_majority.store(!seen.has_majority, Ordering::Relaxed);
+        let mut unreached = self.unreached.lock();
+        let time_of = |node| unreached.get(node).map_or(Duration::ZERO, |time| *time + seen.elapsed);
+        // In a minority, this node may be the one that is cut off.
+        *unreached =
+            seen.unreached.iter().filter(|_| seen.has_majority).map(|node| (*node, time_of(node))).collect();
+        unreached.iter().filter(|(_, time)| **time >= ABSENT_AFTER).map(|(node, _)| *node).collect()
+    }
+}
+
+impl Broker {
+    /// Whether this is a node of a cluster that has lately reached a majority of it.
+    #[inline]
+    pub fn is_in_majority(&self) -> bool {
+        self.absences.get().is_some_and(Absences::has_majority)
+    }
+
+    /// Ends the queues and consumers that have waited long enough for other nodes. Called about twice a second, on a
+    /// thread that may block.
+    pub fn check_absences(&self, seen: &Reachability) {
+        let Some(absences) = self.absences.get().filter(|_| !self.workers().are_stopping()) else { return };
+        let (absent, nodes) = (absences.advance(seen), self.nodes());
+        for (node, name) in nodes.others().filter(|(node, _)| seen.leads && absent.contains(node)) {
+            let queues = self.delete_transient_queues_of(*node);
+            if queues > 0 {
+                warn!(node = %name, queues, "deleted the transient and exclusive queues of an unreachable node");
+            }
+        }
+        self.give_up_consumers(absences, &nodes, seen.elapsed);
+        self.cancel_stranded_consumers();
+        let abandoned =
+            self.shared_definitions().map(|all| std::mem::take(&mut *all.claims.abandoned.lock()));
+        abandoned.iter().flatten().for_each(|queue| self.end_queue(queue, DeleteIf::default()));
+        let missed = std::mem::take(&mut *absences.missed.lock());
+        missed.iter().for_each(|vhost| self.disconnect_mqtt_subscribers(vhost));
+        let declaring = std::mem::take(&mut *absences.declaring.lock());
+        declaring.iter().for_each(|session| session.position_passed());
+    }
+
+    /// Deletes the shared queues that end with a node, with their bindings. Returns their number.
+    pub(crate) fn delete_transient_queues_of(&self, node: NodeNumber) -> usize {
+        let nodes = self.nodes();
+        let is_meant = |queue: &&Arc<QueueHandle>| {
+            !queue.definition.durable
+                && nodes.heir_of(NodeNumber::of(queue.id)) == node
+                && self.stores(&queue.definition)
+        };
+        let queues: Vec<_> =
+            self.vhosts().list().iter().flat_map(|vhost| vhost.queues_where(is_meant)).collect();
+        queues.iter().for_each(|queue| self.end_queue(queue, DeleteIf::default()));
+        queues.len()
+    }
+
+    /// Forgets lost consumers that will not return, and deletes the auto-delete queues that have no others.
+    fn give_up_consumers(&self, absences: &Absences, nodes: &Nodes, elapsed: Duration) {
+        let online: BTreeMap<_, _> = nodes
+            .names
+            .iter()
+            .map(|(node, name)| (*node, *node == nodes.own || self.is_online(name)))
+            .collect();
+        let has_none_left = |_: &QueueId, LostConsumers { nodes, .. }: &mut LostConsumers| {
+            nodes.retain(|node, back_for| {
+                *back_for =
+                    if online.get(node) == Some(&true) { *back_for + elapsed } else { Duration::ZERO };
+                online.contains_key(node) && *back_for < RETURN_TIME
+            });
+            nodes.is_empty()
+        };
+        let left: Vec<_> = absences.lost.lock().extract_if(has_none_left).map(|(_, it)| it.queue).collect();
+        // Only the present leader of a replicated queue knows its consumers.
+        for queue in left.iter().filter(|queue| !self.is_opening(queue)) {
+            self.end_queue(queue, DeleteIf { unused: true, empty: false });
+        }
+    }
+
+    /// Deletes a queue here, on the broker's own behalf.
+    pub(crate) fn end_queue(&self, queue: &Arc<QueueHandle>, when: DeleteIf) {
+        if let Ok(vhost) = self.vhost(&queue.definition.vhost) {
+            // A queue that is in use stays.
+            let _ = self.remove_queue(&vhost, queue, when);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_is_absent_only_after_an_unbroken_time_out_of_a_majoritys_reach() {
+        let absences = Absences::default();
+        let is_absent = |(is_reached, has_majority): (bool, bool)| {
+            let unreached = Vec::from_iter((!is_reached).then_some(NodeNumber(2)));
+            let seen = Reachability { elapsed: ABSENT_AFTER / 2, unreached, has_majority, leads: true };
+            !absences.advance(&seen).is_empty()
+        };
+        let (away, back, alone) = ((false, true), (true, true), (false, false));
+        assert_eq!([away, away, back, away, away, alone, away, away].map(is_absent), [false; 8]);
+        assert_eq!([away, back].map(is_absent), [true, false]);
+    }
+}

@@ -1,0 +1,166 @@
+//! Applies committed changes and snapshots to the tables, and determines what the broker must adopt.
+
+use std::collections::HashMap;
+use std::sync::Weak;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use posthouse_cluster::shared::{Applied, Origin, Revise, State};
+use posthouse_queue::topology::TopologyChange;
+use posthouse_storage::meta::{MetaOp, MetaPos, MetaTable};
+use tracing::error;
+
+use super::ops::{self, Key};
+use super::tables::{self, Tables};
+use super::{Definitions, Storing, key_of, members};
+use crate::definitions::records;
+
+impl Definitions {
+    /// Applies a committed change. Returns its effects, the position it decides, and the definitions to adopt.
+    fn apply(&self, origin: Origin, change: &[u8]) -> (Vec<MetaOp>, Option<u64>, Vec<Key>) {
+        let Some(ops) = ops::decode(change) else {
+            // Unexpected: nodes with the same protocol use the same format.
+            error!(node = origin.node, "ignoring a definition change in an unknown format");
+            return Default::default();
+        };
+        let (mut tables, mut done, mut made) = (self.tables.lock(), Vec::new(), HashMap::new());
+        let mut created = Vec::new();
+        for op in ops {
+            let value = if let MetaOp::Put { value, .. } = &op { Some(value.clone()) } else { None };
+            let key = key_of(op.clone());
+            created.extend(tables.get(&key).is_none().then(|| key.clone()));
+            done.append(&mut tables.apply(op));
+            // The last change of a definition counts.
+            made.insert(key, value);
+        }
+        created.retain(|key| tables.get(key).is_some());
+        let changed = done.iter().cloned().map(key_of);
+        if (origin.node, origin.boot) != self.own {
+            let (changed, mut progress) = (changed.collect(), self.progress.lock());
+            progress.note_overtaking(deleted(&done), with_kept_sources(&tables, created));
+            return (done, None, progress.changed_by_others(changed));
+        }
+        if self.progress.lock().is_next_unapplied() {
+            for key in &created {
+                tables.get(key).inspect(|value| self.claims.note_first(key, value));
+            }
+            let (position, changed) = self.progress.lock().decide(Vec::new(), made.into_keys().collect());
+            return (done, position, changed);
+        }
+        let besides = changed.filter(|key| !made.contains_key(key)).collect();
+        let made = made.into_iter().map(|(key, value)| {
+            if value.is_none() {
+                // This node has deleted it itself.
+                tables.forget_superseded(&key, |_| true);
+            }
+            let is_as_made = tables.get(&key) == value.as_ref();
+            (key, is_as_made)
+        });
+        let (made, mut progress) = (made.collect(), self.progress.lock());
+        progress.note_overtaking(deleted(&done), Vec::new());
+        // These could not be adopted while this node lacked what they belong to.
+        let dependents: Vec<_> =
+            progress.overtaken().iter().flat_map(|(table, key)| tables.dependents(*table, key)).collect();
+        let (position, mut changed) = progress.decide(made, besides);
+        if !dependents.is_empty() {
+            changed.extend(progress.changed_by_others(dependents));
+            changed.sort_by_key(|(table, _)| tables::depth(*table));
+        }
+        (done, position, changed)
+    }
+}
+
+/// Adds to new definitions the auto-delete exchanges that they are bound to. This node may have deleted those with what
+/// it took for their last binding.
+fn with_kept_sources(tables: &Tables, mut created: Vec<Key>) -> Vec<Key> {
+    let is_auto_delete = |source: &Key| {
+        let read = tables.get(source).and_then(|value| records::read_exchange(&source.1, value).ok());
+        matches!(read, Some((_, TopologyChange::PutExchange(exchange))) if exchange.auto_delete)
+    };
+    let bindings = created.iter().filter(|(table, _)| *table == MetaTable::Bindings);
+    let sources = bindings.filter_map(|(_, key)| tables::names::<6>(key));
+    let sources = sources.map(|[vhost, source, ..]| (MetaTable::Exchanges, records::key(&[&vhost, &source])));
+    let kept: Vec<_> = sources.filter(is_auto_delete).collect();
+    created.extend(kept);
+    created
+}
+
+/// The definitions that these changes delete.
+fn deleted(ops: &[MetaOp]) -> impl Iterator<Item = Key> {
+    ops.iter().filter(|op| matches!(op, MetaOp::Delete { .. })).cloned().map(key_of)
+}
+
+/// The replicated state machine for definitions.
+pub(super) struct Replicated {
+    definitions: Weak<Definitions>,
+    /// Positions that were decided since the last [`State::stored_at`], and definitions that have changed.
+    decided: Vec<u64>,
+    changed: Vec<Key>,
+}
+
+impl Replicated {
+    pub(super) fn new(definitions: Weak<Definitions>) -> Self {
+        Self { definitions, decided: Vec::new(), changed: Vec::new() }
+    }
+}
+
+impl State for Replicated {
+    fn apply(&mut self, origin: Origin, change: Bytes) -> Vec<MetaOp> {
+        let Some(definitions) = self.definitions.upgrade() else { return Vec::new() };
+        let (done, decided, changed) = definitions.apply(origin, &change);
+        self.decided.extend(decided);
+        self.changed.extend(changed);
+        done
+    }
+
+    fn stored_at(&mut self, position: MetaPos, entry: u64) {
+        let (decided, changed) = (std::mem::take(&mut self.decided), std::mem::take(&mut self.changed));
+        let Some(definitions) = self.definitions.upgrade() else { return };
+        if !(decided.is_empty() && changed.is_empty()) {
+            definitions.entry.store(entry, Ordering::Release);
+        }
+        definitions.spread(decided.clone(), entry);
+        definitions.finish_when_stored(Storing {
+            stored: position,
+            positions: decided,
+            changed,
+            entry: Some(entry),
+        });
+    }
+
+    fn reviser(&self) -> Revise {
+        let definitions = self.definitions.clone();
+        Box::new(move |changes| {
+            if let Some(definitions) = definitions.upgrade() {
+                definitions.progress.lock().withdraw_overtaken(changes);
+            }
+        })
+    }
+
+    fn copy(&self) -> Bytes {
+        self.definitions
+            .upgrade()
+            .map_or_else(Bytes::new, |definitions| definitions.tables.lock().encode().into())
+    }
+
+    fn replace(&mut self, copy: Bytes, applied: &Applied) -> Option<Vec<MetaOp>> {
+        let definitions = self.definitions.upgrade()?;
+        let (new, mut tables) = (Tables::decode(&copy)?, definitions.tables.lock());
+        let created = with_kept_sources(&new, tables.created_in(&new));
+        let ops = tables.replace(new);
+        let mut adopted: Vec<_> = ops.iter().cloned().map(key_of).collect();
+        // As in the log, nodes come before their queues.
+        adopted.sort_by_key(|(table, key)| *table != MetaTable::System || members::number_in(key).is_none());
+        // A copy does not show what was deleted and declared again. Deleting the rest can remove that here, too.
+        adopted.extend(tables.routes());
+        drop(tables);
+        let mut progress = definitions.progress.lock();
+        progress.note_overtaking(deleted(&ops), created);
+        let (decided, changed) =
+            progress.decide_through(applied.last_of(definitions.own.0, definitions.own.1));
+        self.decided.extend(decided);
+        self.changed.extend(changed);
+        self.changed.extend(progress.changed_by_others(adopted));
+        Some(ops)
+    }
+}

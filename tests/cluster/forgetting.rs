@@ -1,0 +1,91 @@
+//! The durable classic queues of a forgotten node move to another one.
+
+use posthouse_testkit::calls::persistent;
+use posthouse_testkit::{Consume, FieldValue, Properties, Queue, table};
+
+use super::first_member::store;
+use super::{Cluster, name, publish};
+
+impl Cluster {
+    /// Kills a node, and waits until these have noticed that.
+    fn lose(&mut self, node: usize, others: &[usize]) {
+        self.nodes[node].kill();
+        self.all_print(others, &["cluster_status"], &format!("{}\tfalse", name(node)));
+    }
+}
+
+fn with_argument<'a>(queue: &'a str, name: &str, value: i32) -> Queue<'a> {
+    Queue { arguments: table([(name, FieldValue::I32(value))]), ..Queue::durable(queue) }
+}
+
+#[test]
+fn queues_move_with_bindings_settings_consumers_and_buffered_messages() {
+    let mut cluster = Cluster::start();
+    let mut home = cluster.nodes[2].peer();
+    let queues = [
+        Queue::durable("orders"),
+        Queue::durable("consumed"),
+        with_argument("short", "x-max-length", 3),
+        with_argument("stale", "x-message-ttl", 1),
+        Queue::named("transient"),
+    ];
+    for queue in &queues {
+        home.declare(1, queue);
+        home.bind(1, queue.queue, "amq.fanout", "");
+    }
+    home.declare(1, &with_argument("ranked", "x-max-priority", 5));
+    let mut consumers = [0, 1].map(|node| cluster.nodes[node].peer());
+    for consumer in &mut consumers {
+        consumer.prefetch(1, 1, false);
+        consumer.consume(1, &Consume::from("consumed"));
+    }
+    cluster.lose(2, &[0, 1]);
+    let mut peers = [0, 1].map(|node| cluster.nodes[node].peer());
+    let bodies = |node: usize| (0..250).map(move |number| format!("{node}.{number}"));
+    for (node, peer) in peers.iter_mut().enumerate() {
+        peer.select_confirms(1);
+        bodies(node).for_each(|body| publish(peer, "amq.fanout", "", &body));
+        peer.confirmed(1, 250);
+        for priority in [1, 4] {
+            store(
+                peer,
+                ("", "ranked"),
+                &priority.to_string(),
+                Properties { priority: Some(priority), ..persistent() },
+            );
+        }
+    }
+    cluster.nodes[0].ctl(&["forget_cluster_node", &name(2)]);
+
+    for peer in &mut peers {
+        assert_eq!(["orders", "short", "stale"].map(|queue| peer.counts(1, queue).0), [500, 3, 0]);
+    }
+    assert_eq!(peers[0].drain(1, "ranked"), ["4", "4", "1", "1"]);
+    consumers.iter_mut().for_each(|consumer| _ = consumer.message(1));
+    cluster.none_prints(&[0, 1], &["list_queues"], "transient");
+    peers.iter_mut().for_each(|peer| store(peer, ("amq.fanout", ""), "later", persistent()));
+    for node in &mut cluster.nodes[..2] {
+        node.kill();
+        node.start_again();
+    }
+    cluster.nodes[1].ctl(&["convert_queue", "orders", "--to", "quorum"]);
+    let mut orders = cluster.nodes[0].peer().drain(1, "orders");
+    assert_eq!(orders.split_off(500), ["later"; 2]);
+    orders.sort_by_key(|body| body.starts_with('1'));
+    assert_eq!(orders, Vec::from_iter(bodies(0).chain(bodies(1))));
+}
+
+#[test]
+fn node_that_was_offline_delivers_its_buffer_to_a_queue_that_was_replaced_twice() {
+    let mut cluster = Cluster::start_nodes(5, |_, options| options);
+    cluster.nodes[4].peer().declare(1, &Queue::durable("orders"));
+    cluster.lose(4, &[0, 1, 2, 3]);
+    store(&mut cluster.nodes[3].peer(), ("", "orders"), "buffered", persistent());
+    cluster.lose(3, &[0, 1, 2]);
+    cluster.nodes[0].ctl(&["forget_cluster_node", &name(4)]);
+    cluster.nodes[0].ctl(&["convert_queue", "orders", "--to", "quorum"]);
+    cluster.nodes[3].start_again();
+    let mut peer = cluster.nodes[1].peer();
+    peer.await_counts(1, "orders", (1, 0));
+    assert_eq!(peer.drain(1, "orders"), ["buffered"]);
+}

@@ -776,6 +776,7 @@ export const chinese = {
   'no leader': '没有领导者',
   'Elections': '选举次数',
   'Cluster': '集群',
+  'no answer': '没有响应',
   'No answer from {nodes}: this page lacks the clients and messages there.': '{nodes} 没有响应：本页缺少那里的客户端和消息。',
   'Other nodes hold {n} new message for it.|Other nodes hold {n} new messages for it.': '其他节点为它暂存了 {n} 条新消息。',
   'See the cluster': '查看集群',

@@ -24,6 +24,7 @@ function NodeState({ node }) {
 function ReplicaState({ replica, leader }) {
   if (!replica) return '';
   if (['noproc', 'failed'].includes(replica.state)) return html`<${Tag} tone="bad">${t('down')}<//>`;
+  if (replica.state === 'unknown') return html`<${Tag} tone="warn">${t('no answer')}<//>`;
   if (replica.state === 'leader') return html`<${Tag}>${t('leader')}<//>`;
   if (replica.state === 'learner') return html`<${Tag} tone="warn">${t('joining')}<//>`;
   const lag = (leader?.applied_index ?? 0) - (replica.applied_index ?? Infinity);

@@ -257,10 +257,19 @@ impl Consumers {
 
     /// Returns the next requests for the current connection. After each change, call until it returns `None`.
     pub fn next_requests(&mut self) -> Option<Requests> {
+        self.next_frame(REQUESTS_MAX)
+    }
+
+    /// Like [`Self::next_requests`], but only up to the last settlement.
+    pub fn next_settlements(&mut self) -> Option<Requests> {
+        self.next_frame(REQUESTS_MAX.min(self.holds.len() + self.settled.len() - self.sent))
+    }
+
+    fn next_frame(&mut self, max_requests: usize) -> Option<Requests> {
         if !self.is_connected {
             return None;
         }
-        let requests: Vec<Request> = std::iter::from_fn(|| self.next_request()).take(REQUESTS_MAX).collect();
+        let requests: Vec<Request> = std::iter::from_fn(|| self.next_request()).take(max_requests).collect();
         (!requests.is_empty()).then_some(Requests { epoch: self.epoch, requests })
     }
 
@@ -458,5 +467,15 @@ impl Consumers {
     fn release(&mut self, queue: QueueId, ranges: &[(Seq, Seq)]) {
         self.held.add(queue, ranges);
         self.settle(queue, ranges, Settlement::Requeued(Return::Released));
+    }
+}
+
+impl Requests {
+    /// Splits off the holds and settlements with which it begins.
+    pub fn take_settlements(&mut self) -> Option<Self> {
+        let is_settlement =
+            |request: &&Request| matches!(request, Request::Hold { .. } | Request::Settle { .. });
+        let count = self.requests.iter().take_while(is_settlement).count();
+        (count > 0).then(|| Self { epoch: self.epoch, requests: self.requests.drain(..count).collect() })
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use posthouse_cluster::consuming::ConsumingFrame;
+use posthouse_cluster::consuming::{self, ConsumingFrame};
 use posthouse_cluster::lanes::{LaneFrame, Receiver};
 use posthouse_cluster::peers::ONE_PATH;
 use posthouse_model::ids::QueueId;
@@ -244,20 +244,33 @@ impl Shard {
         let mut awaited = self.lock().wants.attach_defined(committed);
         loop {
             // Taken first and sent last, so that a `basic.get` follows the messages that were published before it.
-            let requests = self.next_for_leader(|wants| wants.consumers.next_requests());
+            let mut requests = self.next_for_leader(|wants| wants.consumers.next_requests());
             match buffering {
                 Some(buffering) => buffering.turn(broker, self),
                 None => awaited = self.fill_lane(broker, committed).into_iter().chain(awaited).min(),
             }
             let takes_batches = self.home.is_none_or(|home| self.wire.may_speak(&self.name(home), ONE_PATH));
             while takes_batches && let Some((leader, batch)) = self.next_for_leader(ShardClient::next_batch) {
+                self.send_settlements(requests.as_mut());
                 self.send(leader, PeerMessage::Lane(LaneFrame::Batch(batch)));
             }
             let Some((leader, requests)) = requests else { break };
-            self.send_consuming(leader, ConsumingFrame::Requests(requests));
+            if !requests.requests.is_empty() {
+                self.send_consuming(leader, ConsumingFrame::Requests(requests));
+            }
         }
         if let Some(position) = awaited {
             meta.notify_when_committed(MetaPos(position), self.waker.clone());
+        }
+    }
+
+    /// Sends all settlements so far, beginning with those in `taken`. A publish must not overtake them: they may have
+    /// made room for it, or removed the message that it would duplicate.
+    fn send_settlements(self: &Arc<Self>, taken: Option<&mut (NodeNumber, consuming::Requests)>) {
+        let first = taken.and_then(|(leader, requests)| Some((*leader, requests.take_settlements()?)));
+        let later = std::iter::from_fn(|| self.next_for_leader(|wants| wants.consumers.next_settlements()));
+        for (leader, settlements) in first.into_iter().chain(later) {
+            self.send_consuming(leader, ConsumingFrame::Requests(settlements));
         }
     }
 

@@ -1,11 +1,15 @@
 //! A consumer gets the same answers through any node, and their effects show on all nodes at once.
 
+use posthouse_mqtt::packet::{Qos, Version};
+use posthouse_mqtt::reason::Reason;
 use posthouse_testkit::calls::Consume;
-use posthouse_testkit::{FieldValue, Method, Queue, expect_method, table};
+use posthouse_testkit::{Broker, FieldValue, Method, Queue, expect_method, table, text};
 
-use super::Cluster;
 use super::leader_changes::expect_numbers;
 use super::replicated::quorum;
+use super::{Cluster, name};
+use crate::mqtt::bridges::relay::Relay;
+use crate::mqtt::client;
 
 #[test]
 fn consumers_of_other_nodes_get_the_answers_of_a_single_broker() {
@@ -37,6 +41,10 @@ fn one_rival_wins(cluster: &Cluster, queue: &str) {
     });
     codes.sort_unstable();
     assert_eq!(codes, [200, 403, 403]);
+    let reasons = [0, 1, 2].map(|node| {
+        client(&cluster.nodes[node], Version::V5).subscribe(&format!("$queue/{queue}"), Qos::AtMostOnce)
+    });
+    assert!(reasons[0] != Reason::SUCCESS && reasons == [reasons[0]; 3], "{reasons:?}");
     rivals.into_iter().for_each(|rival| rival.close());
 }
 
@@ -96,5 +104,41 @@ fn last_consumer_deletes_the_queue_on_all_nodes(cluster: &Cluster) {
         let consumer = &mut peers[(round + 2) % 3];
         let tag = consumer.consume(1, &Consume::from("brief"));
         consumer.cancel(1, &tag);
+    }
+}
+
+#[test]
+fn active_consumers_stay_active_when_their_links_break() {
+    let mut cluster = Cluster::start_nodes(1, |_, options| options);
+    // The second node is only reached through the relay.
+    let (relay, mut options) = (Relay::start(), cluster.options_of(&name(1), 0));
+    let (_, address) = options.listeners.iter_mut().find(|(flag, _)| *flag == "--cluster").unwrap();
+    *address = address.replace("127.0.0.1", "127.0.0.2");
+    let target = address.parse().ok();
+    relay.lead_to(target);
+    cluster.nodes.push(Broker::start(options.flag("--cluster-advertise", relay.address)));
+    cluster.nodes[1].ctl(&["join_cluster", &name(0)]);
+
+    let single = || ("x-single-active-consumer", FieldValue::Bool(true));
+    let mut pairs = ["classic", "quorum", "stream"].map(|kind| {
+        let mut queue = Queue { arguments: table([("x-queue-type", text(kind))]), ..Queue::durable(kind) };
+        let mut consume = Consume::from(kind);
+        match kind {
+            "stream" => consume.arguments = table([single(), ("x-stream-consumer-name", text("app"))]),
+            _ => queue.arguments.0.extend(table([single()]).0),
+        }
+        cluster.nodes[0].peer().declare(1, &queue);
+        (kind, [1, 0].map(|node| cluster.consumer_on(node, 9, &consume)))
+    });
+    for round in 0..4 {
+        for (queue, [active, _]) in &mut pairs {
+            cluster.publish_range(queue, round..round + 1);
+            let message = active.message(1);
+            assert_eq!(message.text(), round.to_string());
+            if round % 2 == 0 {
+                active.ack(1, message.tag);
+            }
+        }
+        relay.lead_to(target);
     }
 }

@@ -1,6 +1,6 @@
 //! MQTT as its clients see it.
 
-mod bridges;
+pub(crate) mod bridges;
 mod connections;
 mod conversation;
 mod operating;

@@ -2,4 +2,4 @@
 
 mod forwarding;
 mod loops;
-mod relay;
+pub(crate) mod relay;

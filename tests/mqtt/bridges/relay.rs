@@ -11,8 +11,8 @@ use posthouse_model::sync::Mutex;
 use posthouse_testkit::TIMEOUT;
 
 /// See the module's documentation.
-pub(super) struct Relay {
-    pub(super) address: SocketAddr,
+pub(crate) struct Relay {
+    pub(crate) address: SocketAddr,
     state: Arc<Mutex<State>>,
     cuts: Receiver<()>,
 }
@@ -28,7 +28,7 @@ struct State {
 
 impl Relay {
     /// Starts listening, without a target.
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (address, state, (cut, cuts)) =
             (listener.local_addr().unwrap(), Arc::<Mutex<State>>::default(), channel());
@@ -43,7 +43,7 @@ impl Relay {
     }
 
     /// Sets or clears the target, and cuts open connections.
-    pub(super) fn lead_to(&self, target: Option<SocketAddr>) {
+    pub(crate) fn lead_to(&self, target: Option<SocketAddr>) {
         let mut state = self.state.lock();
         state.target = target;
         for socket in state.open.drain(..) {

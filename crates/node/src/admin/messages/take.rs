@@ -13,7 +13,6 @@ use crate::admin::{AdminError, operator};
 use crate::broker::Broker;
 use crate::cluster::remote::deliver;
 use crate::publish::lazy::LazyPublishing;
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 use crate::session::consuming::deliveries::Deliveries;
 use crate::session::consuming::settling::Verdict;
@@ -71,14 +70,12 @@ pub struct Lease {
     client: Client,
     consuming: Consuming<()>,
     deliveries: Deliveries,
-    /// The queue that messages were taken from.
-    source: Option<Arc<QueueHandle>>,
 }
 
 impl Lease {
     /// Creates an empty lease.
     pub fn new(client: Client) -> Self {
-        Self { client, consuming: Consuming::default(), deliveries: Deliveries::default(), source: None }
+        Self { client, consuming: Consuming::default(), deliveries: Deliveries::default() }
     }
 
     /// Takes ready messages of a queue, `count` at most. Returns them with their tags.
@@ -86,9 +83,8 @@ impl Lease {
     /// # Errors
     /// There is no such queue, it is a stream, or the user may not read it.
     pub fn take(&mut self, queue: &str, count: usize) -> Result<Vec<(u64, GotRow)>, AdminError> {
-        let Self { client, consuming, deliveries, source } = self;
+        let Self { client, consuming, deliveries } = self;
         let queue = client.queue_to_consume(queue)?;
-        *source = Some(queue.clone());
         let (mut publishing, mut inbox) = (LazyPublishing::default(), Inbox::default());
         let (mut rows, mut bytes) = (Vec::<(u64, GotRow)>::new(), 0);
         while rows.len() < count && bytes < ANSWER_BYTES_MAX {
@@ -115,7 +111,7 @@ impl Lease {
     /// # Errors
     /// The log has failed.
     pub fn settle(&mut self, tags: Option<&[u64]>, verdict: Verdict) -> Result<u64, AdminError> {
-        let Self { client, consuming, deliveries, source } = self;
+        let Self { client, consuming, deliveries } = self;
         let mut taken = Vec::new();
         match tags {
             Some(tags) => taken.extend(tags.iter().filter_map(|&tag| deliveries.unacked.take_one(tag))),
@@ -130,7 +126,7 @@ impl Lease {
             consuming.forget_deadline(client);
         }
         if messages > 0 {
-            source.iter().for_each(|queue| client.flush_to_leader(queue).wait());
+            consuming.until_handled(client).wait();
             client.broker.services().sync()?;
         }
         Ok(messages)

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_model::errors::{BrokerError, Resource};
-use tokio::time::{timeout, timeout_at};
+use tokio::time::timeout_at;
 
 use crate::admin::AdminError;
 use crate::admin::queues::as_leader::{Count, Delete, ForgetOffset, Outcome, Purge, Target};
 use crate::admin::queues::tracking;
-use crate::admin::relay::{BRIEF_TIME, Command, LeaderCall, Reply, out_of_reach, request};
+use crate::admin::relay::{Command, LeaderCall, Reply, out_of_reach, request};
 use crate::broker::Broker;
 use crate::broker::declare::{Declared, DeleteIf};
 use crate::cluster::requests::Backoff;
@@ -125,13 +125,6 @@ impl Client {
         let gone = BrokerError::no_queue(&queue.definition.vhost, &queue.definition.name);
         send(LeaderCall { deadline, ..call }, &Count(broker.target(queue)), Some(self))
             .map(|counts| counts?.ok_or(gone))
-    }
-
-    /// Waits briefly until a queue's leader has what this client has settled, so that other nodes see the result.
-    pub(in crate::admin) fn flush_to_leader(&self, queue: &Arc<QueueHandle>) -> Reply<()> {
-        let Some(requests) = self.broker.requests.get() else { return Reply::ready(()) };
-        let arrived = self.until_arrived(queue);
-        requests.begin(async move { _ = timeout(BRIEF_TIME, arrived).await })
     }
 
     /// Waits until a queue's leader has the queue, and what this client has published and settled. Gives up at once

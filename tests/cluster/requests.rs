@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use posthouse_testkit::{Method, Options, Peer, Queue};
+use posthouse_testkit::{Consume, Method, Options, Peer, Queue};
 
 use super::Cluster;
 use super::replicated::{publish, quorum};
@@ -46,6 +46,11 @@ fn requests_come_after_the_earlier_work_of_their_connection() {
             let mut peer = node.peer();
             publish(&mut peer, "goes with it");
             assert_eq!(peer.delete(1, "orders"), 2);
+
+            home.declare(1, &queue);
+            peer.consume(1, &Consume::from("orders"));
+            peer.delete(1, "orders");
+            assert!(matches!(peer.method(1).get(), Method::BasicCancel { .. }));
         }
     }
 }

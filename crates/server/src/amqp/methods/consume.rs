@@ -157,6 +157,9 @@ impl Session {
 
     /// Handles the loss of a consumer's queue.
     pub(crate) fn on_queue_gone(&mut self, slot: u32) {
+        if let Some(held) = self.held_consumers() {
+            return held.cancelled.push(slot);
+        }
         if self.consuming.follow_conversion(&self.client, slot) {
             return;
         }

@@ -53,6 +53,7 @@ impl Session {
                     session.reply(number, nowait, &Method::QueueDeleteOk { message_count });
                     Ok(())
                 })?;
+                self.hold_consumers();
             }
             _ => return Err(errors::unimplemented_method()),
         }

@@ -1,7 +1,10 @@
 //! Methods whose result may come from another node. The session records how to finish them, and the answer wakes it.
 
+use std::sync::Arc;
+
 use posthouse_amqp::reply::ReplyError;
 use posthouse_node::session::reply::Reply;
+use posthouse_node::session::waker::SessionWaker;
 
 use crate::amqp::session::{Deferred, Failure, Session};
 
@@ -15,9 +18,41 @@ pub(crate) struct DeferredReply {
     /// The class and the method that an error names.
     ids: (u16, u16),
     reply: Reply<Finish>,
+    held: Option<Box<HeldConsumers>>,
+}
+
+/// Keeps deliveries and cancellations from the client until it is dropped.
+#[derive(Debug)]
+pub(crate) struct HeldConsumers {
+    session: Arc<SessionWaker>,
+    /// The consumers whose queues have gone meanwhile.
+    pub(super) cancelled: Vec<u32>,
+}
+
+impl Drop for HeldConsumers {
+    fn drop(&mut self) {
+        self.cancelled.iter().for_each(|slot| self.session.cancelled(*slot));
+    }
 }
 
 impl Session {
+    /// Lets the reply that is waited for, if any, precede its effects on consumers, as on a standalone broker.
+    pub(super) fn hold_consumers(&mut self) {
+        if let Some(Deferred::Reply(deferred)) = &mut self.deferred {
+            deferred.held =
+                Some(Box::new(HeldConsumers { session: self.client.waker().clone(), cancelled: Vec::new() }));
+        }
+    }
+
+    /// See [`Self::hold_consumers`].
+    #[inline]
+    pub(crate) fn held_consumers(&mut self) -> Option<&mut HeldConsumers> {
+        match &mut self.deferred {
+            Some(Deferred::Reply(deferred)) => deferred.held.as_deref_mut(),
+            _ => None,
+        }
+    }
+
     /// Finishes a method with its result: now if that is there, and else before any later frame is read.
     pub(crate) fn finish_with<T: Send + 'static>(
         &mut self,
@@ -30,7 +65,7 @@ impl Session {
             return finish(self, result);
         }
         let reply = reply.map(|result| -> Finish { Box::new(move |session| finish(session, result)) });
-        self.deferred = Some(Deferred::Reply(DeferredReply { channel, ids, reply }));
+        self.deferred = Some(Deferred::Reply(DeferredReply { channel, ids, reply, held: None }));
         Ok(())
     }
 

@@ -407,6 +407,10 @@ impl protocol::Session for Session {
 
     fn serve_waiting(&mut self) -> bool {
         let any = self.consuming.any_ready();
+        if any && self.held_consumers().is_some() {
+            self.suspend_consumers();
+            return false;
+        }
         if any {
             self.deliver();
         }

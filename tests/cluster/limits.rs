@@ -5,6 +5,7 @@ use posthouse_testkit::mqtt::{MqttPeer, connect};
 use posthouse_testkit::{Broker, Handshake, Method, Peer, Publish, Queue};
 
 use super::replicated::quorum;
+use super::schedules::{now_ms, schedule};
 use super::{Cluster, eventually};
 
 /// Opens so many connections at the same moment, on these nodes in turn. Returns those that are admitted.
@@ -72,6 +73,19 @@ fn quotas_are_used_up_from_all_nodes() {
             rows.lines().any(|row| row.starts_with(&name) && row.ends_with(quota)).then_some(())
         });
     };
+    cluster.nodes[0].ctl(&["set_vhost_limits", r#"{"max-scheduled-messages":1000}"#]);
+    let tomorrow_ms = now_ms() + 86_400_000;
+    (0..500).for_each(|_| schedule(&mut peers[0], "replicated", tomorrow_ms, ""));
+    (0..500).for_each(|_| schedule(&mut peers[1], "classic", tomorrow_ms, ""));
+    let (mut late, mut attempts) = (cluster.nodes[2].peer(), 0);
+    late.select_confirms(1);
+    eventually(|| {
+        attempts += 1;
+        schedule(&mut late, "small", tomorrow_ms, "");
+        matches!(late.method(1).get(), Method::BasicNack { .. }).then_some(())
+    });
+    assert!(attempts < 500, "{attempts}");
+
     cluster.nodes[0].ctl(&["set_vhost_limits", r#"{"max-stored-bytes":1900000}"#]);
     fill(&mut peers[0], "replicated");
     fill(&mut peers[1], "classic");

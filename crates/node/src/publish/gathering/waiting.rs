@@ -10,6 +10,7 @@ use posthouse_queue::chunks::times::NEVER_MS;
 use posthouse_queue::schedule::wheel::{self, Place};
 
 use super::{BATCH_BYTES_MAX, Publisher, Slot, SlotId};
+use crate::publish::quotas::account::Account;
 use crate::queue::handle::QueueHandle;
 use crate::transfer::schedule::{Schedule, route_of, route_with_id};
 use crate::vhost::VirtualHost;
@@ -22,11 +23,15 @@ pub(super) struct Waits {
     start_ms: u64,
     /// Limit of scheduled messages in all.
     most: Option<u64>,
+    /// The virtual host's account, which knows of its other schedules.
+    account: Arc<Account>,
 }
 
 impl Waits {
     /// Appends to `refused` the positions of those of `count` messages that exceed the limit besides `waiting` others.
     pub(super) fn refuse(&self, waiting: u64, count: u32, refused: &mut Vec<u32>) {
+        let waiting =
+            waiting.saturating_add(self.account.scheduled_beside(self.schedule.queue().is_shared_schedule()));
         let capacity = self.most.map_or(u64::MAX, |most| most.saturating_sub(waiting));
         refused.extend(u32::try_from(capacity).unwrap_or(u32::MAX).min(count)..count);
     }
@@ -161,7 +166,8 @@ impl Publisher {
         let target = self.target_known_as(known_as, schedule.queue().clone());
         let marks = also.and_then(|id| vhost.queue_by_id(id)).map(|queue| self.target(queue));
         let most = vhost.max_scheduled_messages();
-        let waits = Waits { schedule: schedule.clone(), start_ms: NEVER_MS, most };
+        let waits =
+            Waits { schedule: schedule.clone(), start_ms: NEVER_MS, most, account: vhost.account().clone() };
         let slot = self.add_slot(ids, std::iter::once(target).chain(marks).collect(), backlog, Some(waits));
         self.slots[slot as usize].tracked |= most.is_some();
         slot
@@ -196,7 +202,12 @@ mod tests {
         let vhost = broker.vhost("/").unwrap();
         let schedule = broker.schedule_of(&vhost).unwrap();
         let refused = |most, waiting, count| {
-            let waits = Waits { schedule: schedule.clone(), start_ms: NEVER_MS, most };
+            let waits = Waits {
+                schedule: schedule.clone(),
+                start_ms: NEVER_MS,
+                most,
+                account: vhost.account().clone(),
+            };
             let mut refused = Vec::new();
             waits.refuse(waiting, count, &mut refused);
             refused

@@ -2,13 +2,14 @@
 //!
 //! A meter holds the allowance of one second at most, and may be overdrawn.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use posthouse_model::limits::PublishLimits;
 use posthouse_model::sync::Mutex;
 use serde::{Deserialize, Serialize};
+
+use crate::publish::quotas::shares::Shares;
 
 /// Pause before rechecking a quota with a rate of zero.
 const CLOSED_WAIT: Duration = Duration::from_secs(1);
@@ -16,12 +17,6 @@ const CLOSED_WAIT: Duration = Duration::from_secs(1);
 /// The part of other nodes' publishing that is charged. Reports are late, so the nodes' balances differ a little: if all
 /// were charged, a node that uses up the rate could keep another one overdrawn for ever.
 const REPORTED_SHARE: f64 = 0.95;
-
-/// How often a node repeats how much it stores.
-const REPEAT_TIME: Duration = Duration::from_secs(1);
-
-/// How long the other nodes believe that.
-const REPORT_LIFE: Duration = Duration::from_secs(5);
 
 /// An amount of published messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -120,9 +115,20 @@ impl Meter {
 pub struct Account {
     pub(in crate::publish) meter: Meter,
     pub(in crate::publish) stored: Stored,
+    pub(super) stored_shares: Shares,
+    /// The scheduled messages of a virtual host.
+    pub(super) scheduled_shares: Shares,
+    pub(super) beside_own_schedule: AtomicU64,
+    pub(super) beside_shared_schedule: AtomicU64,
 }
 
 impl Account {
+    /// The messages in all schedules of a cluster but the replicated one, or but this node's own.
+    pub(in crate::publish) fn scheduled_beside(&self, is_shared: bool) -> u64 {
+        let others = if is_shared { &self.beside_shared_schedule } else { &self.beside_own_schedule };
+        others.load(Ordering::Relaxed)
+    }
+
     /// Bytes stored in queues when they were last added up; 0 without a quota.
     pub fn stored_bytes(&self) -> u64 {
         self.stored.bytes()
@@ -197,50 +203,9 @@ pub(in crate::publish) struct Stored {
     bytes: AtomicU64,
     /// Whether they exceed the quota.
     is_full: AtomicBool,
-    shares: Mutex<Shares>,
-}
-
-/// The stored bytes of each node of a cluster.
-#[derive(Debug, Default)]
-struct Shares {
-    own: u64,
-    /// This node's last report, unless that was of nothing.
-    sent: Option<Report>,
-    /// By the numbers of the other nodes.
-    received: BTreeMap<u16, Report>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Report {
-    bytes: u64,
-    at: Instant,
 }
 
 impl Stored {
-    /// Notes the bytes of this node, and returns those of all nodes.
-    pub(super) fn with_other_nodes(&self, own: u64) -> u64 {
-        let mut shares = self.shares.lock();
-        shares.own = own;
-        shares.received.retain(|_, report| report.at.elapsed() < REPORT_LIFE);
-        own + shares.received.values().map(|report| report.bytes).sum::<u64>()
-    }
-
-    /// Notes the bytes of another node.
-    pub(super) fn note_reported(&self, node: u16, bytes: u64) {
-        self.shares.lock().received.insert(node, Report { bytes, at: Instant::now() });
-    }
-
-    /// The bytes of this node, if it is time to report them.
-    pub(super) fn take_unreported(&self) -> Option<u64> {
-        let mut shares = self.shares.lock();
-        let bytes = shares.own;
-        if shares.sent.map_or(bytes == 0, |sent| sent.bytes == bytes && sent.at.elapsed() < REPEAT_TIME) {
-            return None;
-        }
-        shares.sent = (bytes > 0).then(|| Report { bytes, at: Instant::now() });
-        Some(bytes)
-    }
-
     /// Whether publishers are throttled for it.
     #[inline]
     pub(in crate::publish) fn is_full(&self) -> bool {

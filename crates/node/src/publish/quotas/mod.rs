@@ -18,6 +18,7 @@ use crate::publish::quotas::account::{Account, Holder, Limited, Published, UsedU
 use crate::vhost::VirtualHost;
 
 pub mod account;
+mod shares;
 pub(crate) mod sharing;
 mod stored;
 

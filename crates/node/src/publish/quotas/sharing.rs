@@ -3,6 +3,7 @@
 //! repeated.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use posthouse_model::limits::PublishLimits;
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,8 @@ use crate::admin::relay::Command;
 use crate::broker::Broker;
 use crate::clock::monotonic_us;
 use crate::publish::quotas::account::{Account, Published};
+use crate::transfer::schedule::Schedule;
+use crate::vhost::VirtualHost;
 
 /// A node's use of quotas.
 #[derive(Serialize, Deserialize)]
@@ -32,6 +35,8 @@ struct Use {
     published: Published,
     /// Absent if the others know it.
     stored_bytes: Option<u64>,
+    /// Likewise.
+    scheduled: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -64,13 +69,17 @@ impl QuotaReport {
         }
         let mut uses = Vec::new();
         let mut add = |owner: fn(String) -> Owner, name: &str, account: &Account| {
-            let (published, stored_bytes) =
-                (account.meter.take_unreported(), account.stored.take_unreported());
-            if published != Published::default() || stored_bytes.is_some() {
-                uses.push(Use { owner: owner(name.to_owned()), published, stored_bytes });
+            let published = account.meter.take_unreported();
+            let stored_bytes = account.stored_shares.take_unreported();
+            let scheduled = account.scheduled_shares.take_unreported();
+            if published != Published::default() || stored_bytes.is_some() || scheduled.is_some() {
+                uses.push(Use { owner: owner(name.to_owned()), published, stored_bytes, scheduled });
             }
         };
-        broker.vhosts().list().iter().for_each(|vhost| add(Owner::Vhost, vhost.name(), vhost.account()));
+        for vhost in broker.vhosts().list() {
+            count_scheduled(&vhost);
+            add(Owner::Vhost, vhost.name(), vhost.account());
+        }
         broker.accounts().list().iter().for_each(|(user, account)| add(Owner::User, user, account));
         if !uses.is_empty() {
             drop(broker.call_others(&Self { node: broker.nodes().own.0, uses }));
@@ -79,12 +88,25 @@ impl QuotaReport {
 
     /// Charges another node's report to the accounts of this one.
     pub(crate) fn charge(self, broker: &Broker) {
-        for Use { owner, published, stored_bytes } in self.uses {
+        for Use { owner, published, stored_bytes, scheduled } in self.uses {
             let Some((account, limits)) = owner.quota(broker) else { continue };
             account.meter.charge_reported(monotonic_us(), limits, published);
-            if let Some(bytes) = stored_bytes {
-                account.stored.note_reported(self.node, bytes);
-            }
+            account.stored_shares.set_reported(self.node, stored_bytes);
+            account.scheduled_shares.set_reported(self.node, scheduled);
         }
     }
+}
+
+/// Counts the messages of the schedules that this node leads, if they are limited.
+fn count_scheduled(vhost: &VirtualHost) {
+    let is_limited = vhost.max_scheduled_messages().is_some();
+    let count = |schedule: Option<Arc<Schedule>>| {
+        let led =
+            schedule.filter(|schedule| is_limited && vhost.home_elsewhere(schedule.queue().id).is_none());
+        led.map_or(0, |schedule| schedule.messages())
+    };
+    let (own, shared, account) = (count(vhost.schedule()), count(vhost.shared_schedule()), vhost.account());
+    let total = account.scheduled_shares.set_own(own + shared);
+    account.beside_own_schedule.store(total - own, Ordering::Relaxed);
+    account.beside_shared_schedule.store(total - shared, Ordering::Relaxed);
 }

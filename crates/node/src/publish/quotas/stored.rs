@@ -73,7 +73,7 @@ impl StoredBytes {
             }
             let whose = |info: &ConnectionInfo| info.vhost == **vhost.name();
             let account = vhost.account();
-            let bytes = account.stored.with_other_nodes(if max.is_some() { bytes } else { 0 });
+            let bytes = account.stored_shares.set_own(if max.is_some() { bytes } else { 0 });
             let vhost = vhost.name();
             match set(broker.connections(), account, bytes, max, whose) {
                 Some(Quota::Exceeded) => {
@@ -84,7 +84,7 @@ impl StoredBytes {
             }
         }
         for LimitedUser { identity, account, max, bytes } in &mut self.users {
-            let (user, bytes) = (&identity.user, account.stored.with_other_nodes(std::mem::take(bytes)));
+            let (user, bytes) = (&identity.user, account.stored_shares.set_own(std::mem::take(bytes)));
             match set(broker.connections(), account, bytes, Some(*max), |info| info.user == **user) {
                 Some(Quota::Exceeded) => {
                     tracing::info!(%user, bytes, max, "publishers throttled: {EXCEEDED}")
@@ -117,7 +117,7 @@ impl StoredBytes {
         self.users.sort_unstable_by_key(|user| user.identity.number);
         for LimitedUser { identity, account, .. } in before {
             if self.find(identity.number).is_none() {
-                account.stored.with_other_nodes(0);
+                account.stored_shares.set_own(0);
                 set(broker.connections(), &account, 0, None, |info| info.user == *identity.user);
             }
         }

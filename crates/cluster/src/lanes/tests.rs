@@ -1,6 +1,6 @@
 //! A sender and a receiver side by side.
 
-use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_model::message::chunk::{ChunkBuilder, Records};
 
 use super::*;
 use crate::link::Frame;
@@ -60,6 +60,31 @@ fn messages_of_several_publishers_share_a_batch() {
     assert_eq!(serve(&mut receiver, &mut sender), 1);
     assert_eq!(answer(&mut receiver, &mut sender), [(1, vec![0]), (2, vec![])]);
     assert_eq!((receiver.answers(), sender.next_batch()), (vec![], None));
+}
+
+#[test]
+fn restarted_node_gets_unanswered_messages_as_redelivered_unless_it_has_said_goodbye() {
+    for is_orderly in [false, true] {
+        let (receiver, mut sender) = connected();
+        sender.push(messages(1, 1), 1);
+        sender.next_batch().unwrap();
+        sender.push(messages(1, 2), 2);
+        for (_, last) in receiver.last_answers().filter(|_| is_orderly) {
+            sender.answer(last, &mut Vec::new()).unwrap();
+        }
+        assert_eq!(sender.is_connected(), !is_orderly);
+
+        let (mut receiver, mut arrived) = (Receiver::default(), Vec::new());
+        receiver.lead(2);
+        sender.mark_forgotten(Epoch { term: 2, connection: 1 });
+        assert_eq!(greet(&mut receiver, &mut sender), Ok(vec![]));
+        while let Some(batch) = sender.next_batch() {
+            receiver.take(NODE, &batch).unwrap().unwrap();
+            let records = batch.parts.iter().flat_map(|part| Records::new(&part.records));
+            arrived.extend(records.map(|record| (record.body().len(), record.redelivered())));
+        }
+        assert_eq!(arrived, [(1, !is_orderly), (2, false)]);
+    }
 }
 
 #[test]

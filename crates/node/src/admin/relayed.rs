@@ -37,6 +37,7 @@ use crate::cluster::remote::capacity::MeasureRoom;
 use crate::cluster::remote::mqtt_clients::TakeMqttClients;
 use crate::cluster::requests::format::Request;
 use crate::cluster::requests::{Requests, Transport};
+use crate::cluster::shared::replies::HasCaller;
 use crate::publish::quotas::sharing::QuotaReport;
 use crate::session::connections::claims::CountUsage;
 
@@ -70,6 +71,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, command: NodeAction| command.run(broker));
     broker.serve_command(|broker, ListQueues { vhost }| listings::own_queues(broker, &vhost));
     broker.serve_command(|broker, command: MeasureRoom| Ok(command.run(broker)));
+    broker.serve_command(|broker, command: HasCaller| Ok(command.run(broker)));
     broker.serve_command(|broker, command: HasBuffered| Ok(command.run(broker)));
     broker.serve_command(|broker, ListReplicas| Ok(cluster::own_replicas(broker)));
     broker.serve_command(|broker, CountUsage(limited)| Ok(broker.connections().usage(&limited)));

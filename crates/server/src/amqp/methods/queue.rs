@@ -67,7 +67,7 @@ impl Session {
             return Err(errors::internal_error());
         };
         let found = if name == REPLY_QUEUE || name.starts_with(REPLY_QUEUE_PREFIX) {
-            Reply::ready(self.check_reply_queue(name))
+            self.check_reply_queue(name)
         } else if passive {
             let name = self.queue_name(number, name)?;
             self.client.look_up_queue(&name)?.map(|found| found.map(counts))
@@ -106,12 +106,12 @@ impl Session {
     }
 
     /// Handles the declaration of a reply queue, which only checks that it exists. The channel's own always does.
-    fn check_reply_queue(&mut self, name: &str) -> Result<(String, u64, u64), BrokerError> {
-        if name == REPLY_QUEUE || self.client.vhost.find_queue(name).is_some() {
-            Ok((name.to_owned(), 0, 1))
-        } else {
-            Err(BrokerError::no_queue(self.client.vhost.name(), name))
-        }
+    fn check_reply_queue(&self, name: &str) -> Reply<Result<Counts, BrokerError>> {
+        let (vhost, name) = (self.client.vhost.clone(), name.to_owned());
+        self.client.broker.has_caller(&vhost, &name).map(move |exists| match exists || name == REPLY_QUEUE {
+            true => Ok((name, 0, 1)),
+            false => Err(BrokerError::no_queue(vhost.name(), &name)),
+        })
     }
 
     pub(super) fn queue_binding(

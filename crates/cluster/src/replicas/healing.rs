@@ -119,3 +119,23 @@ impl Slot {
         started
     }
 }
+
+#[cfg(test)]
+impl super::Replicas {
+    /// Lets openraft panic. With `is_repeat`, the replica counts as one that has failed before.
+    pub(crate) fn cause_panic(&self, group: u16, is_repeat: bool) {
+        let (replica, fitness) = (self.replica(group).unwrap(), Arc::clone(&self.context.fitness));
+        let request = replica.raft.external_request(move |_| {
+            if is_repeat {
+                fitness.damaged.insert(group);
+            }
+            panic!("a bug in openraft");
+        });
+        self.runtime.as_ref().unwrap().block_on(request).unwrap();
+    }
+
+    /// Whether this node has ever discarded a replica of a group.
+    pub(crate) fn has_discarded(&self, group: u16) -> bool {
+        self.context.logs.has_begun_anew(group)
+    }
+}

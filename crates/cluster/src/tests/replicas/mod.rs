@@ -1,5 +1,6 @@
 //! Committed changes survive and do not pin the log for long, on a standalone node and on three nodes.
 
+mod failed;
 mod placed;
 
 use std::collections::{BTreeMap, BTreeSet};

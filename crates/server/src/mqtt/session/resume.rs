@@ -245,7 +245,13 @@ impl Session {
             properties.number(Property::ReceiveMaximum, self.mqtt.settings.receive_maximum.into());
             if connect.properties.user(BROKER_ID).is_some() {
                 let broker = &self.client.broker;
-                let id = BrokerId::new(broker.store().identity(), &broker.settings().node_name, &self.key.0);
+                let id = match broker.cluster_id() {
+                    // A bridge may come back to any node.
+                    Some(cluster) => BrokerId::new(0, cluster, &self.key.0),
+                    None => {
+                        BrokerId::new(broker.store().identity(), &broker.settings().node_name, &self.key.0)
+                    }
+                };
                 properties.user(BROKER_ID, &id.to_string());
             }
             if let Some(signature) = &self.signature {

@@ -11,6 +11,7 @@ use posthouse_model::ids::Seq;
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
+use posthouse_node::session::positions::Positions;
 use posthouse_node::session::waker::SessionWaker;
 use posthouse_queue::admission::limits::Capacity;
 
@@ -22,6 +23,9 @@ const PENDING: &str = "x-mqtt-retained-pending";
 
 /// Maximum filters in that argument, which is rewritten for each SUBSCRIBE.
 const STORED_MAX: usize = 1_000;
+
+/// Maximum topics that are left out of the copies. The messages of further ones may come twice.
+const LATER_TOPICS_MAX: usize = 1_000;
 
 /// Pending retained messages of a session's new subscriptions.
 #[derive(Debug)]
@@ -37,6 +41,10 @@ pub(super) struct State {
     pub(super) wanted: VecDeque<Wanted>,
     /// The filters of `wanted`.
     filters: HashSet<Arc<str>>,
+    /// In a cluster: the positions that the client's publishes before its last subscription have to pass.
+    pub(super) earlier_publishes: Positions,
+    /// In a cluster: the topics that the client has retained since then. Its subscriptions deliver those messages.
+    later_topics: HashSet<Box<str>>,
     /// Messages copied, plus the session's deliveries before copying began.
     pub(super) copied: u64,
     /// Whether a message was copied since the log was last synced for this backlog.
@@ -54,6 +62,14 @@ impl State {
             self.wanted.retain(|earlier| earlier.filter != wanted.filter);
         }
         self.wanted.push_back(wanted);
+        self.later_topics.clear();
+    }
+
+    /// Leaves a topic out of the copies, because the client has just replaced its message.
+    pub(super) fn leave_out(&mut self, topic: &str) {
+        if self.later_topics.len() < LATER_TOPICS_MAX {
+            self.later_topics.insert(topic.into());
+        }
     }
 
     /// Removes up to `most` leading subscriptions that no retained topic begins like. The last of all stays: it ends
@@ -71,7 +87,16 @@ impl RetainedBacklog {
     /// Creates the state for a connection with `delivered` deliveries so far.
     pub(super) fn new(waker: Arc<SessionWaker>, delivered: u64, stored_in: Option<Arc<QueueHandle>>) -> Self {
         let (wanted, filters, waker) = (VecDeque::new(), HashSet::new(), Some(waker));
-        let state = State { wanted, filters, copied: delivered, is_unsynced: false, is_busy: false, waker };
+        let state = State {
+            wanted,
+            filters,
+            earlier_publishes: Positions::default(),
+            later_topics: HashSet::new(),
+            copied: delivered,
+            is_unsynced: false,
+            is_busy: false,
+            waker,
+        };
         Self { state: Mutex::new(state), stored_in }
     }
 
@@ -141,7 +166,8 @@ impl RetainedBacklog {
 
     fn copy_portion(&self, client: &Client, topics: &Mutex<Topics>, capacity: Capacity) {
         let Some(mut wanted) = self.lock().wanted.front().cloned() else { return };
-        let copied = wanted.copy_portion(client, topics, capacity);
+        let left_out = self.lock().later_topics.clone();
+        let copied = wanted.copy_portion(client, topics, &left_out, capacity);
         let is_over = wanted.is_over || wanted.queue.lock().deleted;
         let mut state = self.lock();
         state.copied += copied;

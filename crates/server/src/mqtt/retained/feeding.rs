@@ -23,7 +23,19 @@ static COPYING: Semaphore = Semaphore::const_new(128);
 impl Session {
     /// Schedules the matching retained messages with numbers below `until` for a new subscription.
     pub(in crate::mqtt) fn feed_retained(&mut self, filter: &str, queue: Arc<QueueHandle>, until: Seq) {
-        self.retained_backlog().lock().add(Wanted::new(filter, queue, until));
+        // A replicated message can be found only once it is committed, which with QoS 0 nothing else waits for.
+        let earlier_publishes = self.client.broker.is_in_cluster().then(|| self.publishing.needs());
+        let mut state = self.retained_backlog().lock();
+        state.add(Wanted::new(filter, queue, until));
+        state.earlier_publishes = earlier_publishes.unwrap_or_default();
+    }
+
+    /// Notes that the client has retained a message. In a cluster its number does not tell that it is newer than the
+    /// subscriptions.
+    pub(in crate::mqtt) fn note_retained(&self, topic: &str) {
+        if let Some(feeding) = self.feeding.as_ref().filter(|_| self.client.broker.is_in_cluster()) {
+            feeding.lock().leave_out(topic);
+        }
     }
 
     fn retained_backlog(&mut self) -> &RetainedBacklog {
@@ -67,9 +79,8 @@ impl Session {
         let Some(feeding) = &self.feeding else { return };
         let mut state = feeding.lock();
         // A message that a node retains before it has the subscription would be neither copied nor delivered.
-        if state.is_busy
-            || !self.client.has_passed(Positions { meta: self.gate.meta, ..Positions::default() })
-        {
+        let subscribed = Positions { meta: self.gate.meta, ..Positions::default() };
+        if state.is_busy || !self.client.has_passed(subscribed.max(state.earlier_publishes)) {
             return;
         }
         let Some(wanted) = state.wanted.front() else {

@@ -1,5 +1,6 @@
 //! One batch of retained messages for a new subscription: how large it may be, which messages it has, and their copy.
 
+use std::collections::HashSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -92,11 +93,17 @@ impl Wanted {
     }
 
     /// Advances by one batch, and returns its sorted message numbers.
-    fn next_portion(&mut self, topics: &Topics, mut capacity: Capacity) -> Vec<Seq> {
+    fn next_portion(
+        &mut self,
+        topics: &Topics,
+        left_out: &HashSet<Box<str>>,
+        mut capacity: Capacity,
+    ) -> Vec<Seq> {
         let (mut numbers, mut last) = (Vec::new(), None);
         let (mut is_over, mut next_bytes) = (true, 0);
         for (compared, (name, kept)) in self.candidates(topics).enumerate() {
-            let is_wanted = kept.number < self.until && topic::matches(&self.filter, name);
+            let is_wanted =
+                kept.number < self.until && topic::matches(&self.filter, name) && !left_out.contains(name);
             let bytes = u64::from(kept.payload_bytes);
             let is_full = numbers.len() >= PORTION_TOPICS || !capacity.has_place_for(bytes);
             if is_wanted && is_full || compared >= COMPARED_MAX {
@@ -120,11 +127,12 @@ impl Wanted {
         &mut self,
         client: &Client,
         topics: &Mutex<Topics>,
+        left_out: &HashSet<Box<str>>,
         capacity: Capacity,
     ) -> u64 {
         let (numbers, source) = {
             let topics = Retained::lock(topics);
-            (self.next_portion(&topics, capacity), topics.queue.clone())
+            (self.next_portion(&topics, left_out, capacity), topics.queue.clone())
         };
         let Some(source) = source.filter(|_| !numbers.is_empty()) else { return 0 };
         let mut copied = 0;

@@ -126,6 +126,10 @@ impl Session {
                 self.log_refusal();
                 Reason::QUOTA_EXCEEDED
             }
+            Ok(_) if publish.head.retain => {
+                self.note_retained(name);
+                Reason::SUCCESS
+            }
             Ok(_) => Reason::SUCCESS,
             Err(failure) => self.refuse_publish(failure, qos)?,
         };

@@ -7,6 +7,7 @@
 //! | `~` | the broker closes the connection silently |
 //! | `~82` | the broker sends this reason first. Reasons from 80 on are not sent in 3.1.1 |
 //! | `00 0102` | bytes |
+//! | `#1` | the packet identifier of the first message in a persistent session |
 //! | `'text'` | length-prefixed text |
 //! | `=text` | the same without its length |
 //! | `[...]` | the bytes between the brackets, length-prefixed |
@@ -24,10 +25,15 @@ use posthouse_testkit::{Broker, TIMEOUT};
 
 use crate::mqtt::unique;
 
+/// The broker is free to choose packet identifiers, and derives them from the messages' numbers. Those begin elsewhere
+/// in a quorum queue, which a persistent session has in a cluster.
+const QUORUM_IDS_AFTER: u16 = 0x9097;
+
 /// A client that has a conversation.
 pub(super) struct Talk {
     socket: TcpStream,
     version: Version,
+    is_balanced: bool,
 }
 
 impl Talk {
@@ -36,7 +42,7 @@ impl Talk {
         let socket = TcpStream::connect(broker.mqtt_address()).unwrap();
         socket.set_nodelay(true).unwrap();
         socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-        Self { socket, version }
+        Self { socket, version, is_balanced: broker.is_balanced() }
     }
 
     /// Connects with a clean session.
@@ -61,14 +67,16 @@ impl Talk {
         let starts: Vec<usize> = script.match_indices(['>', '<', '~']).map(|(at, _)| at).collect();
         for (&start, end) in starts.iter().zip(starts.iter().skip(1).chain([&script.len()])) {
             let (direction, words) = script[start..*end].split_at(1);
-            let bytes = encode(words, self.version);
+            let ids_after = if self.is_balanced { QUORUM_IDS_AFTER } else { 0 };
+            let bytes = encode(words, self.version, ids_after);
             match direction {
                 ">" => self.socket.write_all(&bytes).unwrap(),
                 "<" => {
                     let mut answer = vec![0; bytes.len()];
                     let read = self.socket.read_exact(&mut answer);
+                    let is_reordered = self.is_balanced && acks_first(&answer) == acks_first(&bytes);
                     assert!(
-                        read.is_ok() && answer == bytes,
+                        read.is_ok() && (answer == bytes || is_reordered),
                         "{:?}: {script}\nexpected {bytes:02x?}\n     got {answer:02x?}",
                         self.version
                     );
@@ -116,8 +124,21 @@ pub(super) fn each_of_5(broker: &Broker, scripts: &[&str]) {
     scripts.iter().for_each(|script| Talk::open(broker, Version::V5).go(script));
 }
 
+/// Splits bytes into packets, and puts PUBACK and PUBREC first. They wait for disks and other nodes, and MQTT lets the
+/// delivery of their message overtake them.
+fn acks_first(mut bytes: &[u8]) -> Vec<&[u8]> {
+    let mut packets = Vec::new();
+    while let Ok(Some((_, length))) = next_frame(bytes, PACKET_BYTES_MAX) {
+        packets.push(&bytes[..length]);
+        bytes = &bytes[length..];
+    }
+    packets.sort_by_key(|packet| !matches!(packet[0], 0x40 | 0x50));
+    packets.push(bytes);
+    packets
+}
+
 /// Turns the words of a script into bytes.
-fn encode(words: &str, version: Version) -> Vec<u8> {
+fn encode(words: &str, version: Version, ids_after: u16) -> Vec<u8> {
     let (mut groups, mut rest) = (vec![Vec::new()], words.trim_start());
     while let Some(first) = rest.chars().next() {
         let until = |end: &[char]| rest[1..].split(end).next().unwrap_or_default();
@@ -139,6 +160,10 @@ fn encode(words: &str, version: Version) -> Vec<u8> {
                 put(&(text.len() as u16).to_be_bytes());
                 put(text.as_bytes());
                 text.len() + 2
+            }
+            '#' => {
+                put(&(ids_after + rest[1..2].parse::<u16>().expect(words)).to_be_bytes());
+                2
             }
             '=' => {
                 let text = until(&[' ', ']']);

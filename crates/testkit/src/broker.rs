@@ -182,11 +182,16 @@ impl Broker {
 
     /// Waits until each node of a cluster knows that the others serve clients.
     fn await_nodes(&self) {
-        if self.balancer.is_some() {
+        if self.is_balanced() {
             for _ in 0..NODES {
                 self.ctl(&["await_online_nodes", &NODES.to_string()]);
             }
         }
+    }
+
+    /// Whether it is three nodes behind a load balancer.
+    pub fn is_balanced(&self) -> bool {
+        self.balancer.is_some()
     }
 
     /// Returns the address it listens on.

@@ -48,7 +48,7 @@ fn quorum_queues_have_features_of_classic_queues() {
     let text = format!("PRECONDITION_FAILED - queue '{queue}' in vhost '/' not empty");
     peer.refused(1, &if_empty, 406, &text);
     peer.delete(1, &queue);
-    peer.declare(1, &Queue { exclusive: true, ..declared.clone() });
+    peer.declare_here(1, &Queue { exclusive: true, ..declared.clone() });
     let other = format!(
         "RESOURCE_LOCKED - cannot obtain exclusive access to locked queue '{queue}' in vhost '/'. It could be \
          originally declared on another connection or the exclusive property value does not match that of the \

@@ -84,7 +84,7 @@ fn sessions_stay_until_they_are_not_wanted() {
         other.go(&format!("> 32['{topic}' 0001 {{}} =missed] < 40[0001]"));
         // v3:3.1.2-5,3.1.3-2,3.2.2-2,4.1.0-1,4.1.0-2,4.5.0-1 v5:3.1.2-5,3.1.2-23,3.1.3-2,4.1.0-1,4.5.0-1
         return_as(&broker, version, &id, false, true)
-            .go(&format!("< 32['{topic}' 0001 {{}} =missed] > 40[0001] e0[] ~"));
+            .go(&format!("< 32['{topic}' #1 {{}} =missed] > 40[#1] e0[] ~"));
         // v3:3.1.2-6,3.1.4-3 v5:3.1.2-4,3.1.4-4
         return_as(&broker, version, &id, true, false)
             .go(&format!("> 32['{topic}' 0001 {{}} =x] < 40[0001] > c0[] < d0[]"));
@@ -110,14 +110,13 @@ fn what_was_in_flight_is_sent_again_in_order() {
         other.go(&format!("> 32['{t}' 0001 {{}} =1] < 40[0001] > 32['{t}' 0001 {{}} =2] < 40[0001]"));
         other.go(&format!("> 34['{t}' 0001 {{}} =3] < 50[0001] > 62[0001] < 70[0001]"));
         // v3:2.3.1-4,4.3.2-1,4.6.0-5,4.6.0-6 v5:4.3.2-3,4.6.0-5,4.6.0-6
-        let first = format!("< 32['{t}' 0001 {{}} =1] 32['{t}' 0002 {{}} =2] 34['{t}' 0003 {{}} =3]");
+        let first = format!("< 32['{t}' #1 {{}} =1] 32['{t}' #2 {{}} =2] 34['{t}' #3 {{}} =3]");
         return_as(&broker, version, &id, false, true).go(&first);
         // v3:2.3.1-3,3.3.1-1,4.4.0-1,4.6.0-1 v5:3.3.1-1,4.3.3-3,4.4.0-1,4.6.0-1
-        let again = format!("< 3a['{t}' 0001 {{}} =1] 3a['{t}' 0002 {{}} =2] 3c['{t}' 0003 {{}} =3]");
-        return_as(&broker, version, &id, false, true)
-            .go(&format!("{again} > 40[0001] 40[0002] 50[0003] < 62[0003]"));
+        let again = format!("< 3a['{t}' #1 {{}} =1] 3a['{t}' #2 {{}} =2] 3c['{t}' #3 {{}} =3]");
+        return_as(&broker, version, &id, false, true).go(&format!("{again} > 40[#1] 40[#2] 50[#3] < 62[#3]"));
         // PUBREL takes the place of the message: v5:4.3.3-5,4.3.3-6
-        return_as(&broker, version, &id, false, true).go("< 62[0003] > 70[0003] c0[] < d0[]");
+        return_as(&broker, version, &id, false, true).go("< 62[#3] > 70[#3] c0[] < d0[]");
         return_as(&broker, version, &id, false, true).go("> c0[] < d0[] > e0[] ~");
         return_as(&broker, version, &id, true, false);
     }
@@ -129,8 +128,8 @@ fn refused_message_is_not_sent_again() {
     let mut talk = return_as(&broker, Version::V5, &id, false, false);
     talk.go(&format!("> 82[0001 {{}} '{t}' 02] < 90[0001 {{}} 02]"));
     // v5:4.4.0-2
-    talk.go(&format!("> 32['{t}' 0001 {{}} =1] < 40[0001] 32['{t}' 0001 {{}} =1] > 40[0001 83]"));
-    talk.go(&format!("> 34['{t}' 0001 {{}} =2] < 50[0001] 34['{t}' 0002 {{}} =2] > 50[0002 83] e0[] ~"));
+    talk.go(&format!("> 32['{t}' 0001 {{}} =1] < 40[0001] 32['{t}' #1 {{}} =1] > 40[#1 83]"));
+    talk.go(&format!("> 34['{t}' 0001 {{}} =2] < 50[0001] 34['{t}' #2 {{}} =2] > 50[#2 83] e0[] ~"));
     return_as(&broker, Version::V5, &id, false, true).go("> c0[] < d0[]");
     return_as(&broker, Version::V5, &id, true, false);
 }

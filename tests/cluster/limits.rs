@@ -48,7 +48,8 @@ fn connections_and_channels_are_counted_on_all_nodes() {
     peers[0].close_channel(1);
     peers[2].open_channel(2);
     peers[0].send(1, &Method::ChannelOpen {});
-    let text = "NOT_ALLOWED - number of channels opened for user 'guest' has reached the maximum allowed user limit of 3";
+    let text = "NOT_ALLOWED - number of channels opened for user 'guest' has reached the \
+        maximum allowed user limit of 3";
     peers.remove(0).expect_connection_close(530, text, (0, 0));
 
     nodes[2].kill();

@@ -14,8 +14,8 @@ use crate::publish::quotas::shares::Shares;
 /// Pause before rechecking a quota with a rate of zero.
 const CLOSED_WAIT: Duration = Duration::from_secs(1);
 
-/// The part of other nodes' publishing that is charged. Reports are late, so the nodes' balances differ a little: if all
-/// were charged, a node that uses up the rate could keep another one overdrawn for ever.
+/// The part of other nodes' publishing that is charged. Reports are late, so the nodes' balances differ a little: if
+/// all were charged, a node that uses up the rate could keep another one overdrawn for ever.
 const REPORTED_SHARE: f64 = 0.95;
 
 /// An amount of published messages.

@@ -41,8 +41,8 @@ impl Broker {
         self.claim_within(limit.into_iter().collect()).map(|claimed| claimed.map_err(|(_, max)| max))
     }
 
-    /// Claims one more of each, or fails with the first limit that the cluster has reached. A standalone broker needs no
-    /// claim.
+    /// Claims one more of each, or fails with the first limit that the cluster has reached. A standalone broker needs
+    /// no claim.
     #[inline]
     pub(crate) fn claim_within(self: &Arc<Self>, limits: Vec<Limit>) -> Reply<Result<Claim, Limit>> {
         let Some(requests) = self.requests.get().filter(|_| !limits.is_empty()) else {

@@ -198,8 +198,9 @@ fn drain_hands_on_scheduled_and_buffered_messages() {
     let mut cluster = Cluster::start();
     cluster.nodes[0].peer().declare(1, &Queue::durable("orders"));
     let mut producer = Producer::on(&cluster, 2);
-    // Those for a queue that does not exist yet stay on their node.
-    for (queue, body) in ["orders", "later"].into_iter().cycle().zip(bodies(0..200)) {
+    // Those for a queue of the same node are not replicated.
+    producer.peer.declare(1, &Queue::durable("own"));
+    for (queue, body) in ["orders", "own"].into_iter().cycle().zip(bodies(0..200)) {
         schedule(&mut producer.peer, queue, now_ms() + 3_600_000, &body);
         producer.sent += 1;
     }

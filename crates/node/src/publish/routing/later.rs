@@ -50,7 +50,11 @@ impl Publishing {
             return Ok(route.no_queue(true));
         }
         let persistent = header.is_persistent() || slot.is_some_and(|slot| self.publisher.persists_all(slot));
-        let replicated = slot.is_some_and(|slot| self.publisher.has_replicated(slot));
+        let replicated = match slot {
+            Some(slot) => self.publisher.has_replicated(slot),
+            // Its queue may yet be declared on any node.
+            None => client.broker.is_in_cluster() && client.broker.minority().is_none(),
+        };
         let later =
             Later { due_ms, persistent, replicated, hidden_keys: &special.hidden_keys, also: route.also };
         let kept = special.header_to_store(header);

@@ -44,13 +44,20 @@ fn names_of_a_dead_nodes_transient_queues_become_free() {
         home.bind(1, queue.queue, "old", "");
         home.bind(1, queue.queue, "amq.direct", "old");
     }
+    let news = Exchange { auto_delete: true, ..Exchange::named("news", "fanout") };
+    home.declare_exchange(1, &news);
+    home.bind(1, "exclusive", "news", "");
+    let mut subscriber = cluster.nodes[1].peer();
     durable.iter().for_each(|queue| _ = home.declare(1, queue));
     other.consume(1, &Consume::no_ack("auto-delete"));
     cluster.nodes[0].kill();
     cluster.all_print(&[1], &["cluster_status"], "rabbit-1@test\tfalse");
 
-    // The first declaration waits for its name.
+    // The first declaration of each client waits for its name.
+    subscriber.send(1, &news.method());
     transient.iter().for_each(|queue| _ = next.declare(1, queue));
+    subscriber.method(1);
+    next.bind(1, "exclusive", "news", "");
     expect_cancel(&mut other);
     for listing in ["list_bindings", "list_exchanges"] {
         cluster.none_prints(&[1, 2], &[listing], "old");

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use posthouse_model::args::{is_understood, queue_arguments};
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::name::Name;
-use posthouse_queue::topology::{ExchangeRecord, TopologyChange};
+use posthouse_queue::topology::{DestinationName, ExchangeRecord, TopologyChange};
 use posthouse_storage::meta::MetaOp;
 
 use super::{NAME_PREFIX, QueueDeclaration, new_machine, with_default_type};
@@ -38,7 +38,7 @@ impl Client {
             return true;
         }
         if let Some(queue) = self.vhost.find_queue(name) {
-            return !self.awaits_deletion(claim, &queue);
+            return !(self.is_doomed(&queue) && self.awaits_deletion(claim));
         }
         // Under the lock, so that concurrent claims count towards the queue limit.
         self.vhost.change(|inner| {
@@ -57,6 +57,10 @@ impl Client {
         if claim.is_over() || self.check_exchange_declaration(exchange).is_err() {
             return true;
         }
+        if exchange.auto_delete && self.has_only_doomed_queues(&exchange.name) && self.awaits_deletion(claim)
+        {
+            return false;
+        }
         self.vhost.look(|inner| {
             let is_new = !inner.deleted && matches!(inner.topology.check_declaration(exchange), Ok(Some(_)));
             if is_new {
@@ -67,14 +71,32 @@ impl Client {
         })
     }
 
-    /// Whether to wait until a queue has ended with its node, or that is back. A client that fails over would otherwise
-    /// be locked out of its own exclusive queue, or publish to one that is doomed.
-    fn awaits_deletion(&self, claim: &mut Claim, queue: &QueueHandle) -> bool {
-        let Some(absences) = self.broker.absences.get().filter(|_| !queue.definition.durable) else {
+    /// Whether a queue ends with its node, and that is out of reach.
+    fn is_doomed(&self, queue: &QueueHandle) -> bool {
+        !queue.definition.durable
+            && self.vhost.home_elsewhere(queue.id).is_some_and(|home| !self.broker.is_online(&home))
+    }
+
+    /// Whether an exchange is about to lose its last binding.
+    fn has_only_doomed_queues(&self, exchange: &str) -> bool {
+        if self.broker.nodes().others().all(|(_, node)| self.broker.is_online(node)) {
             return false;
-        };
-        let waits = self.vhost.home_elsewhere(queue.id).is_some_and(|home| !self.broker.is_online(&home))
-            && absences.has_majority()
+        }
+        let bindings = self.vhost.with_topology(|topology| topology.bindings_from(exchange));
+        !bindings.is_empty()
+            && bindings.iter().all(|binding| match &binding.destination {
+                DestinationName::Queue(name) => {
+                    self.vhost.find_queue(name).is_none_or(|queue| self.is_doomed(&queue))
+                }
+                DestinationName::Exchange(_) => false,
+            })
+    }
+
+    /// Whether to wait until doomed queues are deleted, or their node is back. A client that fails over would otherwise
+    /// be locked out of its own exclusive queue, or lose what it has just declared.
+    fn awaits_deletion(&self, claim: &mut Claim) -> bool {
+        let Some(absences) = self.broker.absences.get() else { return false };
+        let waits = absences.has_majority()
             && claim.obstructed_since.get_or_insert_with(Instant::now).elapsed() < OBSTRUCTION_TIMEOUT;
         if waits {
             absences.wake_after_next_check(self.waker());

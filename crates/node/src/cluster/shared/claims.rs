@@ -35,7 +35,7 @@ type Abandoned = Arc<Mutex<Vec<Arc<QueueHandle>>>>;
 pub struct Claim {
     proposal: Option<Arc<Proposal>>,
     proposals: u8,
-    /// Since when the name belongs to a queue that is about to be deleted.
+    /// Since when the name belongs to something that is about to be deleted.
     pub(crate) obstructed_since: Option<Instant>,
 }
 

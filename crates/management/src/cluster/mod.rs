@@ -1,7 +1,7 @@
 //! Makes every node answer for the whole cluster.
 //!
-//! Handlers describe their own node. A route's [`Reach`] says which nodes run its handler, and how their *shares* become
-//! one answer. Each node runs the handler for the same user, so permissions filter all shares alike.
+//! Handlers describe their own node. A route's [`Reach`] says which nodes run its handler, and how their *shares*
+//! become one answer. Each node runs the handler for the same user, so permissions filter all shares alike.
 
 pub(crate) mod polling;
 pub(crate) mod sums;
@@ -43,8 +43,8 @@ pub(crate) enum Reach {
     Merged(fn(&Call<'_>, Value, Vec<Value>) -> Answer),
     /// The node that has the object: the others are asked if this one does not find it.
     Owner,
-    /// The node that the first variable part of the path names, or else the parameter `node`. If it does not answer, this
-    /// node runs the handler.
+    /// The node that the first variable part of the path names, or else the parameter `node`. If it does not answer,
+    /// this node runs the handler.
     Node,
 }
 

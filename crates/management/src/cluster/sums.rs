@@ -40,7 +40,8 @@ pub(crate) fn combine(all: &mut Value, more: &Value, operator: Operator) {
 }
 
 /// Combines two series, latest first. The result ends at the latest time that both have, and a shorter series counts
-/// with its oldest sample before that one. Otherwise charts of rates would have a dip at one end and a spike at the other.
+/// with its oldest sample before that one. Otherwise charts of rates would have a dip at one end and a spike at the
+/// other.
 fn combine_samples(a: &[Value], b: &[Value], operator: Operator) -> Vec<Value> {
     let time = |sample: &Value| sample["timestamp"].as_u64();
     let end = [a, b].into_iter().filter_map(|series| time(series.first()?)).min();

@@ -249,12 +249,14 @@ pub(crate) fn let_lead(services: &Services, group: u16, node: &str) -> bool {
 pub enum DrainError {
     /// It leads so many groups.
     #[error(
-        "this node serves no clients, but still leads {0} replication groups: no other node is up to date and not drained"
+        "this node serves no clients, but still leads {0} replication groups: no other node is up to date and \
+         not drained"
     )]
     StillLeads(usize),
     /// It has so many messages that have not reached their queues.
     #[error(
-        "this node serves no clients, but still has {0} scheduled or buffered messages that would be lost with it: repeat the command when the other nodes can take them"
+        "this node serves no clients, but still has {0} scheduled or buffered messages that would be lost with \
+         it: repeat the command when the other nodes can take them"
     )]
     StillHolds(u64),
 }

@@ -26,6 +26,7 @@ use crate::admin::messages::tailing::relayed::Catch;
 use crate::admin::messages::unacknowledged::{ListHolders, ListUnacknowledged};
 use crate::admin::mqtt::sessions::{self, ReportSessions};
 use crate::admin::queues::as_leader::{Count, Delete, ForgetOffset, Purge};
+use crate::admin::queues::callers::HasCaller;
 use crate::admin::queues::pause::SetPaused;
 use crate::admin::queues::replicate::{self, HasConverted};
 use crate::admin::queues::tracking::ListTracking;
@@ -37,7 +38,6 @@ use crate::cluster::remote::capacity::MeasureRoom;
 use crate::cluster::remote::mqtt_clients::TakeMqttClients;
 use crate::cluster::requests::format::Request;
 use crate::cluster::requests::{Requests, Transport};
-use crate::cluster::shared::replies::HasCaller;
 use crate::publish::quotas::sharing::QuotaReport;
 use crate::session::connections::claims::CountUsage;
 

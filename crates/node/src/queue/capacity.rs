@@ -6,8 +6,39 @@ use std::sync::Arc;
 
 use posthouse_model::ids::QueueId;
 use posthouse_queue::admission::limits::Capacity;
+use serde::{Deserialize, Serialize};
 
 use crate::queue::handle::{Machine, QueueHandle, QueueState};
+
+/// How much may enter a queue now, as its leader tells other nodes.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Room {
+    messages: u64,
+    bytes: u64,
+    /// A larger body would not fit into the empty queue either.
+    pub(crate) max_body_bytes: u64,
+}
+
+impl Room {
+    pub(crate) const UNLIMITED: Self = Self { messages: u64::MAX, bytes: u64::MAX, max_body_bytes: u64::MAX };
+
+    pub(crate) fn of(queue: &QueueHandle) -> Self {
+        let state = queue.lock();
+        let (Capacity { messages, bytes }, settings) = (state.machine.capacity(), state.machine.settings());
+        let max_bytes = settings.max_length_bytes.filter(|_| settings.refuses() && !queue.is_proxy);
+        Self { messages, bytes, max_body_bytes: max_bytes.unwrap_or(u64::MAX) }
+    }
+
+    pub(crate) fn capacity(self) -> Capacity {
+        Capacity { messages: self.messages, bytes: self.bytes }
+    }
+
+    /// Deducts messages that are about to enter.
+    pub(crate) fn take_up(&mut self, Capacity { messages, bytes }: Capacity) {
+        (self.messages, self.bytes) =
+            (self.messages.saturating_sub(messages), self.bytes.saturating_sub(bytes));
+    }
+}
 
 /// Messages that wait for capacity in a target queue.
 pub(crate) trait AwaitsCapacity: std::fmt::Debug + Send {

@@ -49,6 +49,9 @@ pub fn is_of_mqtt(queue: &str) -> bool {
     is_own(queue) || is_of_cluster(queue)
 }
 
+/// Begins the name of the queue through which a node's local queues get messages from others. The node's name follows.
+pub(crate) const LISTENING_PREFIX: &str = "mqtt.clients.";
+
 /// Whether a queue is local to this node: an MQTT queue that is not [cluster-wide](of_cluster).
 pub fn is_own(queue: &str) -> bool {
     let is_shared = || queue.strip_prefix(QUEUE_PREFIX).is_some_and(|rest| rest.starts_with(SHARED));

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::group::Group;
 use super::{Mode, Transfer};
-use crate::cluster::remote::capacity::Room;
+use crate::queue::capacity::Room;
 use crate::queue::handle::QueueHandle;
 
 /// Messages that were taken out of a group, and why they cannot be moved.

@@ -22,12 +22,11 @@ use posthouse_queue::removal::removed::Reason;
 use smallvec::SmallVec;
 
 use crate::cluster::of_cluster::OfCluster;
-use crate::cluster::remote::capacity::Room;
 use crate::cluster::remote::{Shard, Shards};
 use crate::cluster::replicated::bounds::Departure;
 use crate::cluster::replicated::groups::Leadership;
 use crate::cluster::shared::Definitions;
-use crate::queue::capacity::{AwaitsCapacity, Reservations, await_capacity};
+use crate::queue::capacity::{AwaitsCapacity, Reservations, Room, await_capacity};
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
 use crate::queue::update::{Effects, update};

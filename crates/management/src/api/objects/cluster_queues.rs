@@ -1,7 +1,7 @@
 //! Queues in a cluster. Every node knows their definitions, but only a queue's leader knows its numbers.
 //!
-//! A list takes two rounds: the nodes send an index, by which this node selects and sorts, and then the rows of the page.
-//! A queue for which no node sends a row is down. So no queue is missing or listed twice while leaders change.
+//! A list takes two rounds: the nodes send an index, by which this node selects and sorts, and then the rows of the
+//! page. A queue for which no node sends a row is down. So no queue is missing or listed twice while leaders change.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The events of all nodes as one stream. Each node numbers its own, so the id of an event has a position for each node,
-//! and a client can resume on any of them.
+//! The events of all nodes as one stream. Each node numbers its own, so the id of an event has a position for each
+//! node, and a client can resume on any of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

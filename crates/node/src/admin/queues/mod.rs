@@ -1,6 +1,7 @@
 //! Operators' actions on queues and streams, apart from their messages.
 
 pub(super) mod as_leader;
+pub(super) mod callers;
 pub mod convert;
 pub mod effective;
 pub mod forgetting;

@@ -1,12 +1,9 @@
 //! Asks a queue's leader how much it can take. Dead letters, scheduled messages and moves enter all their queues or
 //! none, so they cannot be refused like publishes: they ask first, and stay where they are while a queue is full.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use posthouse_model::ids::QueueId;
-use posthouse_model::sync::Mutex;
-use posthouse_queue::admission::limits::Capacity;
 use serde::{Deserialize, Serialize};
 
 use super::{Shard, Shards};
@@ -14,42 +11,9 @@ use crate::admin::relay::{Command, SURVEY_TIME, request};
 use crate::broker::Broker;
 use crate::cluster::requests::format::decode;
 use crate::cluster::requests::{Backoff, Requests};
-use crate::queue::capacity::AwaitsCapacity;
+use crate::queue::capacity::{AwaitsCapacity, Room};
 use crate::queue::handle::QueueHandle;
 use crate::vhost::VirtualHost;
-
-/// The queues whose leaders are being polled, each with the identity of its waiter.
-pub(super) type Polled = Arc<Mutex<HashSet<(QueueId, usize)>>>;
-
-/// How much may enter a queue now.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Room {
-    messages: u64,
-    bytes: u64,
-    /// A larger body would not fit into the empty queue either.
-    pub(crate) max_body_bytes: u64,
-}
-
-impl Room {
-    pub(crate) const UNLIMITED: Self = Self { messages: u64::MAX, bytes: u64::MAX, max_body_bytes: u64::MAX };
-
-    fn of(queue: &QueueHandle) -> Self {
-        let state = queue.lock();
-        let (Capacity { messages, bytes }, settings) = (state.machine.capacity(), state.machine.settings());
-        let max_bytes = settings.max_length_bytes.filter(|_| settings.refuses() && !queue.is_proxy);
-        Self { messages, bytes, max_body_bytes: max_bytes.unwrap_or(u64::MAX) }
-    }
-
-    pub(crate) fn capacity(self) -> Capacity {
-        Capacity { messages: self.messages, bytes: self.bytes }
-    }
-
-    /// Deducts messages that are about to enter.
-    pub(crate) fn take_up(&mut self, Capacity { messages, bytes }: Capacity) {
-        (self.messages, self.bytes) =
-            (self.messages.saturating_sub(messages), self.bytes.saturating_sub(bytes));
-    }
-}
 
 /// Returns the room in the queue with this id.
 #[derive(Serialize, Deserialize)]

@@ -7,7 +7,6 @@ use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 
-use crate::cluster::shared::listeners;
 use crate::queue::handle::QueueDefinition;
 use crate::queue::mqtt_names;
 use crate::vhost::all::VirtualHosts;
@@ -44,7 +43,7 @@ impl DeletedQueues {
     pub(super) fn is_replaced(&self, vhosts: &VirtualHosts, id: QueueId) -> Option<bool> {
         let (vhost, name) = self.0.lock().by_id.get(&id).cloned()?;
         // A new MQTT session has no claim to the messages for the last one.
-        let is_of_mqtt = mqtt_names::is_of_mqtt(&name) || listeners::is_listening_queue(&name);
+        let is_of_mqtt = mqtt_names::is_of_mqtt(&name) || name.starts_with(mqtt_names::LISTENING_PREFIX);
         Some(!is_of_mqtt && vhosts.get(&vhost).is_ok_and(|vhost| vhost.find_queue(&name).is_some()))
     }
 }

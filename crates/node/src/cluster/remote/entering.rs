@@ -144,7 +144,8 @@ impl Entrance {
         })
     }
 
-    /// Enqueues messages that were [resolved](Self::resolve), and refuses the parts that are `barred`, by their indexes.
+    /// Enqueues messages that were [resolved](Self::resolve), and refuses the parts that are `barred`, by their
+    /// indexes.
     pub(super) fn enter(&mut self, parts: &[Messages], barred: &[usize]) -> Receipt {
         let first = self.next_position;
         self.publisher.received_ms = now_ms();

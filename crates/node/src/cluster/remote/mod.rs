@@ -37,6 +37,7 @@ use posthouse_cluster::lanes::{LaneFrame, Receiver};
 use posthouse_cluster::link::Frame;
 use posthouse_cluster::link::kind;
 use posthouse_cluster::peers::ONE_PATH;
+use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, MutexGuard, RwLock};
 use posthouse_queue::delivery::consumers::ConsumerId;
@@ -101,7 +102,8 @@ pub struct Shards {
     here: Arc<Shard>,
     pub(crate) buffers: Buffers,
     requests: Option<Arc<Requests>>,
-    polled: capacity::Polled,
+    /// The full queues whose leaders are being polled, each with the identity of its waiter.
+    polled: Arc<Mutex<HashSet<(QueueId, usize)>>>,
     /// Shards by replication group.
     groups: BTreeMap<u16, Arc<Shard>>,
     /// Absent unless MQTT is enabled.

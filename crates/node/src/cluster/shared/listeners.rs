@@ -19,11 +19,8 @@ use smallvec::SmallVec;
 use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, QueueDeclaration};
 use crate::definitions::records;
-use crate::queue::mqtt_names;
+use crate::queue::mqtt_names::{self, LISTENING_PREFIX};
 use crate::vhost::VirtualHost;
-
-/// The prefix of such a queue's name, followed by the name of its node.
-const PREFIX: &str = "mqtt.clients.";
 
 /// The binding key for all topics.
 const ALL: &str = "#";
@@ -39,12 +36,12 @@ impl VirtualHost {
 
 impl Broker {
     fn listening_queue(&self) -> String {
-        format!("{PREFIX}{}", self.settings().node_name)
+        format!("{LISTENING_PREFIX}{}", self.settings().node_name)
     }
 
     /// Whether this is the queue through which this node's local queues receive messages from other nodes.
     pub(crate) fn listens_by(&self, queue: &str) -> bool {
-        queue.strip_prefix(PREFIX) == Some(&self.settings().node_name)
+        queue.strip_prefix(LISTENING_PREFIX) == Some(&self.settings().node_name)
     }
 
     /// Makes the other nodes forward messages published to an exchange, for this node's local queues.
@@ -79,11 +76,6 @@ impl Broker {
             let _ = self.remove_queue(vhost, &queue, DeleteIf::default());
         }
     }
-}
-
-/// Whether this is the name of the queue through which some node's local queues receive messages.
-pub(crate) fn is_listening_queue(name: &str) -> bool {
-    name.starts_with(PREFIX)
 }
 
 /// Routes a message of another node to the queues that only this one has.

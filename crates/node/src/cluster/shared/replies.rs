@@ -5,9 +5,7 @@
 use posthouse_model::field::FieldTable;
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
-use serde::{Deserialize, Serialize};
 
-use crate::admin::relay::{BRIEF_TIME, CallError, Command, Reply};
 use crate::broker::Broker;
 use crate::broker::declare::unique_name;
 use crate::cluster::nodes::{NodeNumber, Nodes};
@@ -26,7 +24,8 @@ pub(crate) fn new_name(nodes: &Nodes) -> String {
     }
 }
 
-fn node_of(queue: &str) -> Option<NodeNumber> {
+/// The node of the caller whose reply queue has this name.
+pub(crate) fn node_of(queue: &str) -> Option<NodeNumber> {
     let (node, _) = queue.strip_prefix(REPLY_QUEUE_PREFIX)?.split_once(AFTER_NODE)?;
     node.parse().ok().map(NodeNumber)
 }
@@ -49,37 +48,7 @@ impl Inner {
     }
 }
 
-/// Returns whether a node has the queue of a caller.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct HasCaller {
-    vhost: String,
-    queue: String,
-}
-
-impl Command for HasCaller {
-    const NAME: &str = "has_caller";
-    const IS_BULKY: bool = false;
-    type Output = bool;
-}
-
-impl HasCaller {
-    pub(crate) fn run(self, broker: &Broker) -> bool {
-        broker.vhost(&self.vhost).is_ok_and(|vhost| vhost.find_queue(&self.queue).is_some())
-    }
-}
-
 impl Broker {
-    /// Whether a caller on any node still waits for replies in this queue. In doubt it does, so that it gets its reply.
-    pub fn has_caller(&self, vhost: &VirtualHost, queue: &str) -> Reply<bool> {
-        let nodes = self.nodes();
-        let Some((_, node)) = nodes.others().find(|(number, _)| Some(*number) == node_of(queue)) else {
-            return Reply::ready(vhost.find_queue(queue).is_some());
-        };
-        let command = HasCaller { vhost: vhost.name().to_string(), queue: queue.to_owned() };
-        self.call_within(node, &command, BRIEF_TIME)
-            .map(|answer| !matches!(answer, Ok(false) | Err(CallError::Unreachable)))
-    }
-
     /// Lets replies reach callers on the other nodes, once these are known.
     pub(crate) fn open_ways_of_replies(&self, vhost: &VirtualHost) {
         let nodes = self.nodes();

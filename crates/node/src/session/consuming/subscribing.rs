@@ -22,8 +22,9 @@ use crate::session::waker::ConsumerWaker;
 type Decision = Option<Reply<Result<(), BrokerError>>>;
 
 impl<W> Consuming<W> {
-    /// Adds a consumer, which gets nothing before it is [started](Self::start). The caller has checked that the user may
-    /// read the queue, and that the tag is new. Returns its slot. A consumer that is refused later is also cancelled.
+    /// Adds a consumer, which gets nothing before it is [started](Self::start). The caller has checked that the user
+    /// may read the queue, and that the tag is new. Returns its slot. A consumer that is refused later is also
+    /// cancelled.
     ///
     /// # Errors
     /// The queue has an exclusive consumer, or the arguments are invalid for it.

@@ -1,4 +1,5 @@
-//! SUBACK, which waits until queues of other nodes have accepted or refused their consumers. No input is read meanwhile.
+//! SUBACK, which waits until queues of other nodes have accepted or refused their consumers. No input is read
+//! meanwhile.
 
 use posthouse_model::errors::BrokerError;
 use posthouse_mqtt::packet::{Kind, write_sub_ack};

@@ -1,5 +1,6 @@
 //! Whether this node may confirm a message that it buffers. Without a majority it may not: the others may have deleted
-//! the queue, or forgotten this node. Links notice a cut only after seconds, so the proof is a round of the definitions.
+//! the queue, or forgotten this node. Links notice a cut only after seconds, so the proof is a round of the
+//! definitions.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -114,7 +114,8 @@ impl Buffering {
         if reach == Reach::Down && shard.lock().wants.has_unanswered() {
             self.majority.renew(broker, &shard.waker);
             if !std::mem::replace(&mut self.has_warned, true) {
-                warn!(node = %shard.name(self.home), "node is down: messages for its queues are buffered, or wait for a majority");
+                let node = shard.name(self.home);
+                warn!(%node, "node is down: messages for its queues are buffered, or wait for a majority");
             }
         }
         // The lane may hold many messages, and seldom one that is late.

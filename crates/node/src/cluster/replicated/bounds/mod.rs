@@ -1,7 +1,7 @@
 //! How far messages may have left each replicated queue, so that a new leader marks no others as redelivered.
 //!
-//! Each backlog has a *bound* in its group's log, and a message is delivered or moved only once a bound above its number
-//! is committed. Messages leave a schedule in the order of their due times, so its bound is a time.
+//! Each backlog has a *bound* in its group's log, and a message is delivered or moved only once a bound above its
+//! number is committed. Messages leave a schedule in the order of their due times, so its bound is a time.
 //!
 //! A leader of an older version delivers without bounds. So each leader begins by recording its term with all bounds,
 //! and its successor relies on them only if the log has no other term in between.

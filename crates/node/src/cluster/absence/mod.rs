@@ -6,6 +6,8 @@
 //!   until that node is back or removed.
 //! * A durable queue does not expire while its own node lacks a majority: the others may be buffering for it.
 
+mod checks;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,12 +15,9 @@ use std::time::Duration;
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
-use tracing::warn;
 
-use crate::broker::Broker;
-use crate::broker::declare::DeleteIf;
 use crate::clock::uptime_ms;
-use crate::cluster::nodes::{NodeNumber, Nodes};
+use crate::cluster::nodes::NodeNumber;
 use crate::queue::handle::{QueueHandle, QueueState};
 use crate::queue::mqtt_names;
 use crate::session::waker::SessionWaker;
@@ -26,9 +25,6 @@ use crate::vhost::VirtualHost;
 
 /// Counted from the loss of the links, which takes five seconds of silence unless they are closed.
 const ABSENT_AFTER: Duration = Duration::from_secs(6);
-
-/// How long a node that is back may take to connect all links, and to attach its consumers again.
-const RETURN_TIME: Duration = Duration::from_secs(10);
 
 /// What this node has found out about the others since its last check.
 #[derive(Debug)]
@@ -71,7 +67,7 @@ impl Absences {
         !self.lacks_majority.load(Ordering::Relaxed)
     }
 
-    /// Wakes a session after the next [`Broker::check_absences`].
+    /// Wakes a session after the next [`crate::broker::Broker::check_absences`].
     pub(crate) fn wake_after_next_check(&self, session: &Arc<SessionWaker>) {
         let mut declaring = self.declaring.lock();
         if !declaring.iter().any(|other| Arc::ptr_eq(other, session)) {
@@ -129,80 +125,6 @@ impl Absences {
         *unreached =
             seen.unreached.iter().filter(|_| seen.has_majority).map(|node| (*node, time_of(node))).collect();
         unreached.iter().filter(|(_, time)| **time >= ABSENT_AFTER).map(|(node, _)| *node).collect()
-    }
-}
-
-impl Broker {
-    /// Whether this is a node of a cluster that has lately reached a majority of it.
-    #[inline]
-    pub fn is_in_majority(&self) -> bool {
-        self.absences.get().is_some_and(Absences::has_majority)
-    }
-
-    /// Ends the queues and consumers that have waited long enough for other nodes. Called about twice a second, on a
-    /// thread that may block.
-    pub fn check_absences(&self, seen: &Reachability) {
-        let Some(absences) = self.absences.get().filter(|_| !self.workers().are_stopping()) else { return };
-        let (absent, nodes) = (absences.advance(seen), self.nodes());
-        for (node, name) in nodes.others().filter(|(node, _)| seen.leads && absent.contains(node)) {
-            let queues = self.delete_transient_queues_of(*node);
-            if queues > 0 {
-                warn!(node = %name, queues, "deleted the transient and exclusive queues of an unreachable node");
-            }
-        }
-        self.give_up_consumers(absences, &nodes, seen.elapsed);
-        self.cancel_stranded_consumers();
-        let abandoned =
-            self.shared_definitions().map(|all| std::mem::take(&mut *all.claims.abandoned.lock()));
-        abandoned.iter().flatten().for_each(|queue| self.end_queue(queue, DeleteIf::default()));
-        let missed = std::mem::take(&mut *absences.missed.lock());
-        missed.iter().for_each(|vhost| self.disconnect_mqtt_subscribers(vhost));
-        let declaring = std::mem::take(&mut *absences.declaring.lock());
-        declaring.iter().for_each(|session| session.position_passed());
-    }
-
-    /// Deletes the shared queues that end with a node, with their bindings. Returns their number.
-    pub(crate) fn delete_transient_queues_of(&self, node: NodeNumber) -> usize {
-        let nodes = self.nodes();
-        let is_meant = |queue: &&Arc<QueueHandle>| {
-            !queue.definition.durable
-                && nodes.heir_of(NodeNumber::of(queue.id)) == node
-                && self.stores(&queue.definition)
-        };
-        let queues: Vec<_> =
-            self.vhosts().list().iter().flat_map(|vhost| vhost.queues_where(is_meant)).collect();
-        queues.iter().for_each(|queue| self.end_queue(queue, DeleteIf::default()));
-        queues.len()
-    }
-
-    /// Forgets lost consumers that will not return, and deletes the auto-delete queues that have no others.
-    fn give_up_consumers(&self, absences: &Absences, nodes: &Nodes, elapsed: Duration) {
-        let online: BTreeMap<_, _> = nodes
-            .names
-            .iter()
-            .map(|(node, name)| (*node, *node == nodes.own || self.is_online(name)))
-            .collect();
-        let has_none_left = |_: &QueueId, LostConsumers { nodes, .. }: &mut LostConsumers| {
-            nodes.retain(|node, back_for| {
-                *back_for =
-                    if online.get(node) == Some(&true) { *back_for + elapsed } else { Duration::ZERO };
-                online.contains_key(node) && *back_for < RETURN_TIME
-            });
-            nodes.is_empty()
-        };
-        let left: Vec<_> = absences.lost.lock().extract_if(has_none_left).map(|(_, it)| it.queue).collect();
-        // Only the present leader of a replicated queue knows its consumers.
-        for queue in left.iter().filter(|queue| !self.is_opening(queue)) {
-            self.end_queue(queue, DeleteIf { unused: true, empty: false });
-        }
-    }
-
-    /// Deletes a queue here, on the broker's own behalf.
-    pub(crate) fn end_queue(&self, queue: &Arc<QueueHandle>, when: DeleteIf) {
-        if let Ok(vhost) = self.vhost(&queue.definition.vhost) {
-            // A queue that is in use stays.
-            let _ = self.remove_queue(&vhost, queue, when);
-        }
     }
 }
 

@@ -1,0 +1,40 @@
+//! Finds the reply queues of callers, which only their own nodes know.
+
+use serde::{Deserialize, Serialize};
+
+use crate::admin::relay::{BRIEF_TIME, CallError, Command, Reply};
+use crate::broker::Broker;
+use crate::cluster::shared::replies::node_of;
+use crate::vhost::VirtualHost;
+
+/// Returns whether a node has the queue of a caller.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HasCaller {
+    vhost: String,
+    queue: String,
+}
+
+impl Command for HasCaller {
+    const NAME: &str = "has_caller";
+    const IS_BULKY: bool = false;
+    type Output = bool;
+}
+
+impl HasCaller {
+    pub(crate) fn run(self, broker: &Broker) -> bool {
+        broker.vhost(&self.vhost).is_ok_and(|vhost| vhost.find_queue(&self.queue).is_some())
+    }
+}
+
+impl Broker {
+    /// Whether a caller on any node still waits for replies in this queue. In doubt it does, so that it gets its reply.
+    pub fn has_caller(&self, vhost: &VirtualHost, queue: &str) -> Reply<bool> {
+        let nodes = self.nodes();
+        let Some((_, node)) = nodes.others().find(|(number, _)| Some(*number) == node_of(queue)) else {
+            return Reply::ready(vhost.find_queue(queue).is_some());
+        };
+        let command = HasCaller { vhost: vhost.name().to_string(), queue: queue.to_owned() };
+        self.call_within(node, &command, BRIEF_TIME)
+            .map(|answer| !matches!(answer, Ok(false) | Err(CallError::Unreachable)))
+    }
+}

@@ -158,14 +158,15 @@ fn sizes_of_messages_have_the_names_of_rabbitmq() {
     };
     publish(&"x".repeat(1_000), json!({"delivery_mode": 2}));
     let queue = http.get("queues/%2F/work");
+    // In memory nothing survives a restart, but the nodes of a cluster have a log.
+    let stored = i32::from(broker.is_balanced());
     let sizes = [
         ("message_bytes", 1_003),
         ("message_bytes_ready", 1_001),
         ("message_bytes_unacknowledged", 2),
-        // With this storage nothing survives a restart.
-        ("message_bytes_persistent", 0),
+        ("message_bytes_persistent", 1_000 * stored),
         ("message_bytes_ram", 1_003),
-        ("messages_persistent", 0),
+        ("messages_persistent", stored),
         ("messages_ram", 4),
     ];
     for (field, bytes) in sizes {
@@ -318,7 +319,8 @@ fn rabbitmqs_other_names_and_views_are_served() {
     assert_eq!(http.send("POST", "all-configuration", &json!({"queues": [stream]})).0, 204);
     assert_eq!(http.get("all-configuration")["queues"][0]["name"], "s");
     assert_eq!(http.get("stream/%2F/s/tracking"), json!({"offsets": {}, "writers": {}}));
-    assert_eq!(http.get("queues/%2F/s")["readers"], json!({(&node): 0}));
+    let stream = http.get("queues/%2F/s");
+    assert_eq!(stream["readers"], json!({(stream["leader"].as_str().unwrap()): 0}));
     let memory = &http.get(&format!("nodes/{node}/memory/relative"))["memory"];
     assert!(memory["total"] == 100 && memory["atom"] == 0 && memory["other_proc"].is_u64(), "{memory}");
     assert_eq!(http.get("health/checks/protocol-listener/prometheus")["status"], "ok");

@@ -152,7 +152,7 @@ fn delay_is_endless_where_nobody_takes_messages_but_for_streams() {
 /// Dashboard 11340 asks for the names of earlier versions; those of now are per queue.
 #[test]
 fn quorum_queue_has_the_log_of_its_only_replica() {
-    let broker = broker();
+    let broker = Broker::start(Options::memory().http().standalone("it is about a queue with one replica"));
     let mut peer = broker.peer();
     let arguments = table([("x-queue-type", text("quorum"))]);
     peer.declare(1, &Queue { arguments, ..Queue::durable("safe") });
@@ -273,9 +273,10 @@ fn detailed_metrics_are_those_asked_for() {
     let mut peer = broker.peer();
     peer.declare(1, &Queue::durable("a\"b"));
     let metrics = broker.metrics();
+    let nodes = broker.http().get("nodes").as_array().unwrap().len() as f64;
     let (_, text) = metrics.text("metrics/detailed?family=queue_coarse_metrics&family=vhost_status");
     assert_eq!(value(&text, "rabbitmq_detailed_queue_messages{vhost=\"/\",queue=\"a\\\"b\"}"), 0.0);
-    assert_eq!(value(&text, "rabbitmq_cluster_vhost_status{vhost=\"/\"}"), 1.0);
+    assert_eq!(value(&text, "rabbitmq_cluster_vhost_status{vhost=\"/\"}"), nodes);
     assert!(!text.contains("queue_consumers"), "{text}");
     let (_, text) = metrics.text("metrics/detailed?family=queue_coarse_metrics&vhost=other");
     assert!(!text.contains("queue_messages{"), "{text}");

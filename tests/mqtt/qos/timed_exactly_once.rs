@@ -65,7 +65,7 @@ fn queued(broker: &Broker) -> usize {
 
 /// Resends one message whose write a crash has torn, and one that has survived. Returns the broker.
 fn resend_after_crashes(options: Options, topic: &str, write: Write<'_>) -> Broker {
-    let mut broker = start(options);
+    let mut broker = start(options.standalone("it tears a write in the log of one process"));
     for (id, is_torn) in [(1, true), (2, false)] {
         assert_eq!(send(&broker, topic, id, write), Reason::SUCCESS);
         broker.kill();

@@ -45,7 +45,8 @@ fn group_of_a_clean_client_persists_messages_for_a_later_persistent_member() {
     let _ends_with_the_crash = join(client(&broker, Version::V5), "$share/clean/jobs");
     broker.kill();
     broker.start_again();
-    assert!(!has_queue(&broker, "$share/clean/jobs"));
+    // A cluster leaves the queue to its expiry: see docs/mqtt.md.
+    assert!(broker.is_balanced() || !has_queue(&broker, "$share/clean/jobs"));
     assert_eq!(persistent(&broker, "second").message().payload, b"stored");
 }
 
@@ -64,7 +65,12 @@ fn group_outlives_the_session_of_its_first_member() {
 
 #[test]
 fn group_is_deleted_with_its_last_subscription() {
-    let (broker, id) = (broker(), unique("member"));
+    let (broker, id) = (
+        Broker::start(
+            Options::memory().standalone("a cluster leaves the queue to its expiry: see docs/mqtt.md"),
+        ),
+        unique("member"),
+    );
     let filter = format!("$share/{}/a.b/+/#", unique("group"));
     let mut talk = Talk::open(&broker, Version::V311);
     let come_and_go = format!("> 82[0001 '{filter}' 01] < 90[0001 01] > a2[0002 '{filter}'] < b0[0002]");

@@ -23,6 +23,8 @@ pub(super) struct Consumer {
     pub(super) rank: u64,
     /// Whether the leader has yet to confirm a recall. Deliveries until then are void.
     pub(super) is_recalling: bool,
+    /// Whether it is in line for more credit.
+    pub(super) is_creditor: bool,
     /// How many more messages the consumer can take.
     pub(super) wanted: u32,
     pub(super) arrived: VecDeque<Run>,
@@ -44,6 +46,7 @@ impl Consumer {
             is_accepted: false,
             rank: 0,
             is_recalling: false,
+            is_creditor: false,
             wanted: 0,
             arrived: VecDeque::new(),
             left: None,

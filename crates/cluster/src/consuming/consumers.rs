@@ -1,6 +1,6 @@
 //! A node's consumers of queues led by another node, and the messages they hold.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -45,8 +45,8 @@ pub struct Consumers {
     is_holding: bool,
     /// Consumers to be attached or detached.
     changes: VecDeque<Request>,
-    /// Consumers whose credit may need renewing.
-    creditors: BTreeSet<ConsumerId>,
+    /// Consumers whose credit needs renewing, first come first served.
+    creditors: VecDeque<ConsumerId>,
     /// Consumers that cannot take what has arrived, and whether [`Self::recall_stuck`] has seen them so.
     stuck: BTreeMap<ConsumerId, bool>,
 }
@@ -171,7 +171,7 @@ impl Consumers {
                 true => _ = self.stuck.entry(id).or_default(),
                 false => _ = self.stuck.remove(&id),
             }
-            self.creditors.insert(id);
+            self.line_up(id);
         }
     }
 
@@ -199,17 +199,17 @@ impl Consumers {
         let (queue, has_more) = (consumer.queue, !consumer.arrived.is_empty());
         let taken: Vec<(Seq, Seq)> = runs[from..].iter().map(|run| (run.first_seq, run.last_seq())).collect();
         if !taken.is_empty() {
-            self.creditors.insert(id);
             if let Some(Reading { is_named, progress }) = consumer.reading.as_deref_mut() {
                 taken.iter().for_each(|&(first, last)| progress.take(first, last, *is_named));
-                return has_more;
-            }
-            self.held.add(queue, &taken);
-            if settle {
-                self.settle(queue, &taken, Settlement::Consumed);
             } else {
-                self.holders.add(queue, &taken, id);
+                self.held.add(queue, &taken);
+                if settle {
+                    self.settle(queue, &taken, Settlement::Consumed);
+                } else {
+                    self.holders.add(queue, &taken, id);
+                }
             }
+            self.line_up(id);
         }
         has_more
     }
@@ -307,12 +307,23 @@ impl Consumers {
         self.next_credit()
     }
 
+    /// Puts a consumer in line if it needs more credit. A welcome does so for all.
+    fn line_up(&mut self, id: ConsumerId) {
+        let window = window_bytes(self.consumers.len());
+        if let Some(consumer) = self.consumers.get_mut(&id).filter(|_| self.is_connected)
+            && consumer.next_credit(window).is_some()
+            && !std::mem::replace(&mut consumer.is_creditor, true)
+        {
+            self.creditors.push_back(id);
+        }
+    }
+
     fn next_credit(&mut self) -> Option<Request> {
         let window = window_bytes(self.consumers.len());
-        while let Some(id) = self.creditors.pop_first() {
-            if let Some(consumer) = self.consumers.get_mut(&id)
-                && let Some(credit) = consumer.next_credit(window)
-            {
+        while let Some(id) = self.creditors.pop_front() {
+            let Some(consumer) = self.consumers.get_mut(&id) else { continue };
+            consumer.is_creditor = false;
+            if let Some(credit) = consumer.next_credit(window) {
                 consumer.granted = credit;
                 return Some(Request::Credit { consumer: id, credit, taken: Some(consumer.taken.messages) });
             }
@@ -366,8 +377,8 @@ impl Consumers {
             let standing =
                 (consumer.is_accepted || !held.is_empty()).then_some(Standing { rank: consumer.rank, held });
             self.changes.push_back(Request::Attach { consumer: id, queue, arguments, standing });
-            self.creditors.insert(id);
         }
+        self.creditors = self.consumers.keys().copied().collect();
     }
 
     /// Handles the loss of the current connection. Messages that no client has taken are redelivered, possibly
@@ -444,7 +455,7 @@ impl Consumers {
         }
         for id in notices.recalled {
             self.consumers.entry(id).and_modify(|consumer| consumer.is_recalling = false);
-            self.creditors.insert(id);
+            self.line_up(id);
         }
         for (id, next) in notices.begun {
             let consumer = self.consumers.get_mut(&id);

@@ -289,7 +289,7 @@ impl Serving {
             return self.postponed.push(slot);
         }
         let (limits, services) = (self.leader.limits(node, consumer), services);
-        let (mut runs, mut left, mut timeout_ms) = (Vec::new(), None, None);
+        let (mut runs, mut left, mut timeout_ms, mut is_spent) = (Vec::new(), None, None, false);
         match limits {
             None if gets => {}
             None => operations::block(services, &queue, id),
@@ -310,7 +310,8 @@ impl Serving {
                 let limits = Limits { messages, bytes: bytes.min(TURN_BYTES) };
                 let taken = operations::take(services, &queue, id, limits, false, &mut runs);
                 timeout_ms = taken.timeout_ms;
-                if taken.end == TakeEnd::Limit {
+                is_spent = runs.iter().map(|run| run.count).sum::<u32>() == messages;
+                if taken.end == TakeEnd::Limit && !is_spent {
                     self.consumers.ready.push_back(slot);
                 }
             }
@@ -335,6 +336,10 @@ impl Serving {
                 let ranges: Vec<_> = runs.iter().map(|run| (run.first_seq, run.last_seq())).collect();
                 operations::requeue(services, &queue, &ranges, Return::Released);
             }
+        }
+        if is_spent {
+            // Its next credit puts it at the end of the line.
+            operations::block(services, &queue, id);
         }
     }
 }

@@ -212,6 +212,21 @@ fn windows_and_histories_outlive_each_node_and_reach_a_new_one() {
 }
 
 #[test]
+fn node_that_misses_the_replacement_of_an_exchange_forgets_its_values() {
+    let mut cluster = Cluster::start();
+    let mut peer = deduplicate(&cluster.nodes[1], &Queue::durable("once"), "disk");
+    publish(&cluster.nodes[0], "once", 0..3);
+    cluster.nodes[0].stop();
+    peer.call(1, &Method::ExchangeDelete { exchange: "once", if_unused: false, nowait: false });
+    deduplicate(&cluster.nodes[1], &Queue::durable("once"), "disk");
+    publish(&cluster.nodes[1], "once", 0..1);
+    cluster.nodes[0].start_again();
+    cluster.nodes[0].restart();
+    publish(&cluster.nodes[0], "once", 0..3);
+    assert_eq!(peer.drain(1, "once"), [numbers(0..3), numbers(0..3)].concat());
+}
+
+#[test]
 fn paused_node_learns_what_it_has_missed() {
     let mut cluster = Cluster::start();
     let mut peer = deduplicate(&cluster.nodes[1], &Queue::durable("once"), "memory");

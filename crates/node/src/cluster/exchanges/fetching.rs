@@ -27,8 +27,20 @@ enum Merge {
 /// Returns when this node has the state of all that answer. The others are asked until they do.
 pub(super) async fn fetch_from_all(broker: &Arc<Broker>) {
     for node in broker.other_names() {
-        if fetch(broker, &node, Merge::Evicting).await.is_err() {
+        if fetch(broker, &node, ExchangeState::all(broker), Merge::Evicting).await.is_err() {
             tokio::spawn(fetch_later(Arc::downgrade(broker), node));
+        }
+    }
+}
+
+impl Broker {
+    /// Begins to fetch the state of an exchange whose window was cleared here.
+    pub(crate) fn fetch_exchange(self: &Arc<Self>, vhost: &str, name: &str) {
+        let Some(requests) = self.requests.get().filter(|_| self.has_joined()) else { return };
+        for node in self.other_names() {
+            let (broker, states) = (self.clone(), Vec::from_iter(ExchangeState::find(self, vhost, name)));
+            // Without an answer, duplicates may pass.
+            requests.spawn(async move { _ = fetch(&broker, &node, states, Merge::Filling).await });
         }
     }
 }
@@ -37,14 +49,16 @@ async fn fetch_later(broker: Weak<Broker>, node: Name) {
     loop {
         sleep(RETRY_TIME).await;
         let Some(broker) = broker.upgrade().filter(|broker| broker.nodes().has(&node)) else { return };
-        if broker.is_online(&node) && fetch(&broker, &node, Merge::Filling).await.is_ok() {
+        if broker.is_online(&node)
+            && fetch(&broker, &node, ExchangeState::all(&broker), Merge::Filling).await.is_ok()
+        {
             return;
         }
     }
 }
 
-async fn fetch(broker: &Broker, node: &Name, merge: Merge) -> CallResult<()> {
-    for state in ExchangeState::all(broker) {
+async fn fetch(broker: &Broker, node: &Name, states: Vec<ExchangeState>, merge: Merge) -> CallResult<()> {
+    for state in states {
         let mut command =
             Fetch { vhost: state.vhost.name().to_string(), exchange: state.name.to_string(), from: 0 };
         // Added at the end: a value that an earlier page has evicted would look new in a later one.

@@ -20,7 +20,6 @@ use crate::broker::Broker;
 use crate::definitions::records::{self, LIMITS, RecordError, VHOST_LIMITS};
 use crate::lifecycle::start::StartError;
 use crate::queue::services::Services;
-use crate::store::Store;
 use crate::vhost::all::VirtualHosts;
 use crate::vhost::apply_policies;
 
@@ -85,7 +84,7 @@ fn put(
         }
         MetaTable::Exchanges => {
             let (vhost, change) = records::read_exchange(key, value)?;
-            let put = || put_exchange(broker.vhosts(), broker.store(), &vhost, &change);
+            let put = || put_exchange(broker, &vhost, &change);
             match broker.shared_definitions().and_then(|all| all.claims.winner(&(table, key.to_vec()), value))
             {
                 Some(proposal) => proposal.create(put)?,
@@ -117,15 +116,21 @@ fn put(
     Ok(())
 }
 
-fn put_exchange(
-    vhosts: &VirtualHosts,
-    store: &Store,
-    vhost: &str,
-    change: &TopologyChange,
-) -> Result<(), Problem> {
-    let (Ok(vhost), TopologyChange::PutExchange(exchange)) = (vhosts.get(vhost), change) else {
+fn put_exchange(broker: &Arc<Broker>, vhost: &str, change: &TopologyChange) -> Result<(), Problem> {
+    let (Ok(vhost), TopologyChange::PutExchange(exchange)) = (broker.vhost(vhost), change) else {
         return Ok(());
     };
+    let store = broker.store();
+    if vhost.with_topology(|topology| topology.window_limits(&exchange.name)).is_some() {
+        // It may have been deleted and declared again, and the old values would drop new messages.
+        let mut windows = vhost.windows();
+        windows.retain(|other| *other != *exchange.name);
+        let waiting = windows.take_waiting();
+        drop(windows);
+        waiting.iter().for_each(|session| session.decided());
+        store.persist(vhost.topology_ops(store, std::slice::from_ref(change)));
+        broker.fetch_exchange(vhost.name(), &exchange.name);
+    }
     vhost.change(|inner| {
         if inner.topology.exchange(&exchange.name).is_some_and(|known| known != exchange) {
             warn!(

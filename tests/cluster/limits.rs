@@ -106,3 +106,28 @@ fn quotas_are_used_up_from_all_nodes() {
     fill(&mut peers[1], "classic");
     await_throttle(&mut peers[2], "user max-publish-bytes-per-second");
 }
+
+#[test]
+fn starting_node_warns_of_settings_that_earlier_releases_applied_differently() {
+    let mut cluster = Cluster::start();
+    let warnings_at_restart = |node: &mut Broker| {
+        node.restart();
+        let log = node.log();
+        Vec::from_iter(log.lines().filter(|line| line.contains("check these settings")).map(str::to_owned))
+    };
+    let nodes = &mut cluster.nodes;
+    nodes[0].peer().declare(1, &quorum("replicated"));
+    nodes[0].peer().declare(1, &Queue::durable("remote"));
+    nodes[0].peer().declare(1, &Queue::durable("plain"));
+    nodes[0].ctl(&["set_vhost_limits", r#"{"max-queues":9,"max-connections":-1}"#]);
+    assert_eq!(warnings_at_restart(&mut nodes[2]), [""; 0]);
+
+    nodes[0].ctl(&["set_vhost_limits", r#"{"max-stored-bytes":1900000}"#]);
+    nodes[0].ctl(&["set_user_limits", "guest", r#"{"max-channels":30}"#]);
+    nodes[0].ctl(&["set_policy", "timeout", "^re", r#"{"consumer-timeout":60000}"#]);
+    let warnings = warnings_at_restart(&mut nodes[2]);
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    for named in ["together ('guest')", "together ('/')", "nodes ('remote' in '/', 'replicated' in '/')"] {
+        assert!(warnings[0].contains(named), "{warnings:?}");
+    }
+}

@@ -11,6 +11,7 @@ pub mod remote;
 pub mod replicated;
 pub mod requests;
 pub mod shared;
+pub mod upgrade_warning;
 
 /// Whether a broker of this build can be a node of a cluster.
 pub const IS_BUILT: bool = cfg!(feature = "cluster");

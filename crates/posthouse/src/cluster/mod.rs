@@ -36,6 +36,7 @@ use posthouse_node::cluster::nodes::{NodeNumber, Nodes};
 use posthouse_node::cluster::protocol_8::forwarded::Arrivals;
 use posthouse_node::cluster::shared::Definitions;
 use posthouse_node::cluster::shared::placement::NodeSettings;
+use posthouse_node::cluster::upgrade_warning::warn_of_changed_settings;
 use posthouse_node::lifecycle::start::{self, StartOptions};
 use posthouse_storage::datadir::{GROUP_FORMAT, format_of};
 use posthouse_tls::nodes::NodeTls;
@@ -259,6 +260,9 @@ impl Prepared {
         broker.finish_joining();
         relayed.serve(&node.peers);
         node.serve_nodes(broker, NodeSettings { zone, replicas });
+        if !is_new {
+            warn_of_changed_settings(broker);
+        }
         tracing::info!(node = own_name, nodes = directory.ids().len(), "joined the cluster");
         Ok(node)
     }

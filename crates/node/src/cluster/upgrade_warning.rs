@@ -1,0 +1,56 @@
+//! Warns of stored settings that acted differently in clusters with version 8 of the links.
+//!
+//! A data directory does not say which release has used it last, so the warning comes at every restart.
+
+use posthouse_model::limits::VhostLimits;
+use serde_json::Value;
+
+use crate::broker::Broker;
+
+/// How many objects of each kind are named.
+const NAMED: usize = 5;
+
+/// Logs one warning if there are such settings.
+pub fn warn_of_changed_settings(broker: &Broker) {
+    let users = broker.authorities().users();
+    let users = users.iter().filter(|user| has_share(&user.limits.to_value()));
+    let users = users.map(|user| format!("'{}'", user.name)).collect();
+    let (mut vhosts, mut queues) = (Vec::new(), Vec::new());
+    for vhost in broker.vhosts().list() {
+        // Queues have always been counted for the whole cluster.
+        if has_share(&VhostLimits { max_queues: None, ..vhost.limits() }.to_value()) {
+            vhosts.push(format!("'{}'", vhost.name()));
+        }
+        for queue in vhost.queues().iter().filter(|queue| !queue.is_stream) {
+            if vhost.settings_at_leader(queue).consumer_timeout_ms.is_some() {
+                queues.push(format!("'{}' in '{}'", queue.definition.name, vhost.name()));
+            }
+        }
+    }
+    let changes = [
+        ("the limits of users count for all nodes together", users),
+        ("the limits of virtual hosts count for all nodes together", vhosts),
+        ("consumer timeouts also apply to quorum queues and to consumers on other nodes", queues),
+    ];
+    let changes: Vec<_> = changes.into_iter().filter_map(|(change, names)| describe(change, names)).collect();
+    if !changes.is_empty() {
+        tracing::warn!(
+            "check these settings if they were made for an earlier release: {}",
+            changes.join("; ")
+        );
+    }
+}
+
+/// Whether any of these limits allows an amount that the nodes must share. A negative one is off, and 0 allows nothing.
+fn has_share(limits: &Value) -> bool {
+    limits.as_object().is_some_and(|limits| limits.values().any(|max| max.as_i64() > Some(0)))
+}
+
+fn describe(change: &str, mut names: Vec<String>) -> Option<String> {
+    names.sort();
+    match names.len() {
+        0 => None,
+        1..=NAMED => Some(format!("{change} ({})", names.join(", "))),
+        all => Some(format!("{change} ({} and {} more)", names[..NAMED].join(", "), all - NAMED)),
+    }
+}

@@ -71,6 +71,7 @@ fn racing_declarations_have_one_winner() {
     }
     equivalent_declarations_share_one_creation(&cluster, &mut peers);
     freed_names_are_free_on_all_nodes(&cluster, &mut peers);
+    exclusive_queue_works_as_a_lock(&cluster);
     refused_declarations_create_nothing(&cluster);
 }
 
@@ -112,6 +113,25 @@ fn freed_names_are_free_on_all_nodes(cluster: &Cluster, peers: &mut [Peer]) {
         assert_eq!(consumer.message(1).text(), "job");
         consumer.cancel(1, &tag);
     }
+}
+
+fn exclusive_queue_works_as_a_lock(cluster: &Cluster) {
+    let contend = |mut peer: Peer, body: String| {
+        for _ in 0..20 * ROUNDS {
+            peer.send(1, &Queue::exclusive("contended").method());
+            if reply_code(&mut peer) == 200 {
+                store(&mut peer, ("", "contended"), &body, persistent());
+                assert_eq!(peer.drain(1, "contended"), [body.as_str()]);
+                peer.delete(1, "contended");
+            }
+        }
+    };
+    thread::scope(|scope| {
+        for number in 0..6 {
+            let peer = cluster.nodes[number % 3].peer();
+            scope.spawn(move || contend(peer, number.to_string()));
+        }
+    });
 }
 
 fn refused_declarations_create_nothing(cluster: &Cluster) {

@@ -36,11 +36,10 @@ impl Client {
     /// this blocks, so sessions take the steps themselves.
     pub fn declare_queue(&mut self, declaration: &QueueDeclaration) -> Result<(Declared, bool), AdminError> {
         loop {
-            let claim = Claim::wait(self, |client, claim| client.claim_queue(claim, declaration))?;
-            let existed = !claim.has_won() && self.vhost.find_queue(&declaration.name).is_some();
-            let declared = self.declare_queue_here(declaration.clone())?;
+            let (claim, declared) =
+                Claim::wait(self, |client, claim| client.claim_queue(claim, declaration))?;
             if let Some(declared) = self.with_counts_of_leader(&claim, declared).wait() {
-                return Ok((declared, existed));
+                return Ok((declared, claim.existed));
             }
         }
     }
@@ -48,7 +47,7 @@ impl Client {
     /// Replaces the counts of a declared queue with its leader's, if that answers. Yields `None` if the leader has just
     /// deleted the queue: the declaration must then begin again.
     pub fn with_counts_of_leader(&self, claim: &Claim, declared: Declared) -> Reply<Option<Declared>> {
-        if claim.has_won() || !self.broker.shares_definitions() {
+        if !claim.existed || !self.broker.shares_definitions() {
             return Reply::ready(Some(declared));
         }
         let (broker, counts) = (self.broker.clone(), self.recount(&declared));

@@ -127,11 +127,9 @@ fn declare(call: &Call<'_>) -> Answer {
         arguments: table(&body)?,
     };
     let mut client = call.client(&vhost)?;
-    let claim = Claim::wait(&mut client, |client, claim| client.claim_exchange(claim, &exchange));
-    let existed = !claim?.has_won() && exists(call)?;
-    client.declare_exchange(exchange)?;
+    let (claim, ()) = Claim::wait(&mut client, |client, claim| client.claim_exchange(claim, &exchange))?;
     wait_until_persisted(call)?;
-    Ok(if existed { Reply::Done } else { Reply::Created(None) })
+    Ok(if claim.existed { Reply::Done } else { Reply::Created(None) })
 }
 
 fn delete(call: &Call<'_>) -> Answer {

@@ -1,7 +1,7 @@
-//! The step before a client's declaration in a cluster: a new name is [claimed](crate::cluster::shared::claims).
-//!
-//! Nothing is refused here. A declaration that is invalid or not permitted claims nothing, and then fails by itself.
+//! Declarations of clients. In a cluster a new name is [claimed](crate::cluster::shared::claims), and the declaration
+//! is checked against whatever has got it.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_model::args::{is_understood, queue_arguments};
@@ -10,7 +10,7 @@ use posthouse_model::name::Name;
 use posthouse_queue::topology::{DestinationName, ExchangeRecord, TopologyChange};
 use posthouse_storage::meta::MetaOp;
 
-use super::{NAME_PREFIX, QueueDeclaration, new_machine, with_default_type};
+use super::{Declared, NAME_PREFIX, QueueDeclaration, new_machine, redeclare, with_default_type};
 use crate::cluster::shared::Definitions;
 use crate::cluster::shared::claims::Claim;
 use crate::definitions::records;
@@ -18,57 +18,98 @@ use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::queue::mqtt_names;
 use crate::queue::setup::QueueSetup;
 use crate::session::client::Client;
+use crate::session::protocol::Protocol;
 use crate::vhost::Inner;
+use crate::vhost::activity::Counted;
 
 /// How long a declaration waits for the deletion of an unreachable node's queue. Other nodes may still reach it.
 const OBSTRUCTION_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Client {
-    /// Returns whether a queue can be declared now. If not, call again with the same claim when the session is woken.
+    /// Declares a queue, or checks that the existing one is equivalent. Returns `None` while its name is not settled:
+    /// call again with the same claim when the session is woken.
     #[inline]
-    pub fn claim_queue(&mut self, claim: &mut Claim, declaration: &QueueDeclaration) -> bool {
-        let Some(definitions) = self.broker.shared_definitions() else { return true };
+    pub fn claim_queue(
+        &mut self,
+        claim: &mut Claim,
+        declaration: &QueueDeclaration,
+    ) -> Result<Option<Declared>, BrokerError> {
         let name = &declaration.name;
         // Generated names have no rivals.
         let is_contestable = !name.is_empty() && !name.starts_with("amq.") && !mqtt_names::is_own(name);
+        let Some(definitions) =
+            self.broker.shared_definitions().filter(|_| is_contestable && !claim.is_exhausted())
+        else {
+            claim.existed = self.vhost.find_queue(name).is_some();
+            return self.declare_queue_here(declaration.clone()).map(Some);
+        };
         if claim.is_pending() {
-            return false;
+            return Ok(None);
         }
-        if claim.is_over() || !is_contestable || self.check_queue_declaration(declaration).is_err() {
-            return true;
+        let queue = match claim.take_queue() {
+            Some(created) => Some(created),
+            None => self.find_or_propose(&definitions, claim, declaration)?,
+        };
+        self.vhost.activity().count(Protocol::default(), Counted::QueueDeclared, u64::from(queue.is_some()));
+        Ok(queue.map(Declared::of))
+    }
+
+    /// Returns the queue that has a name, if that is equivalent and stays. Proposes a queue if there is none.
+    fn find_or_propose(
+        &mut self,
+        definitions: &Definitions,
+        claim: &mut Claim,
+        declaration: &QueueDeclaration,
+    ) -> Result<Option<Arc<QueueHandle>>, BrokerError> {
+        self.check_queue_declaration(declaration)?;
+        let is_doomed = self.vhost.find_queue(&declaration.name).is_some_and(|queue| self.is_doomed(&queue));
+        if is_doomed && self.awaits_deletion(claim) {
+            return Ok(None);
         }
-        if let Some(queue) = self.vhost.find_queue(name) {
-            return !(self.is_doomed(&queue) && self.awaits_deletion(claim));
-        }
+        let mut declaration = declaration.clone();
+        declaration.arguments.0.retain(|(name, _)| name != NAME_PREFIX);
         // Under the lock, so that concurrent claims count towards the queue limit.
         self.vhost.change(|inner| {
-            let record = self.new_queue_record(inner, &definitions, declaration.clone());
-            record.map(|record| definitions.claim(claim, self, record)).is_err()
+            inner.check_not_deleted(self.vhost.name())?;
+            let found = redeclare(inner, &declaration, self.info.id)?;
+            claim.existed = found.is_some();
+            if found.is_none() {
+                definitions.claim(claim, self, self.new_queue_record(inner, definitions, declaration)?);
+            }
+            Ok(found)
         })
     }
 
     /// Like [`Self::claim_queue`], for an exchange.
     #[inline]
-    pub fn claim_exchange(&mut self, claim: &mut Claim, exchange: &ExchangeRecord) -> bool {
-        let Some(definitions) = self.broker.shared_definitions() else { return true };
+    pub fn claim_exchange(
+        &mut self,
+        claim: &mut Claim,
+        exchange: &ExchangeRecord,
+    ) -> Result<Option<()>, BrokerError> {
+        let Some(definitions) = self.broker.shared_definitions().filter(|_| !claim.is_exhausted()) else {
+            claim.existed = self.vhost.has_exchange(&exchange.name);
+            return self.declare_exchange(exchange.clone()).map(Some);
+        };
         if claim.is_pending() {
-            return false;
+            return Ok(None);
         }
-        if claim.is_over() || self.check_exchange_declaration(exchange).is_err() {
-            return true;
+        if claim.has_won() {
+            self.broker.warn_of_exchange_arguments(&self.vhost, &exchange.name, &exchange.arguments);
+            return Ok(Some(()));
         }
+        self.check_exchange_declaration(exchange)?;
         if exchange.auto_delete && self.has_only_doomed_queues(&exchange.name) && self.awaits_deletion(claim)
         {
-            return false;
+            return Ok(None);
         }
-        self.vhost.look(|inner| {
-            let is_new = !inner.deleted && matches!(inner.topology.check_declaration(exchange), Ok(Some(_)));
-            if is_new {
-                let change = TopologyChange::PutExchange(exchange.clone());
-                definitions.claim(claim, self, records::topology_change(self.vhost.name(), &change));
-            }
-            !is_new
-        })
+        self.vhost.check_not_deleted()?;
+        claim.existed = self.vhost.with_topology(|topology| topology.check_declaration(exchange))?.is_none();
+        if !claim.existed {
+            let change = TopologyChange::PutExchange(exchange.clone());
+            definitions.claim(claim, self, records::topology_change(self.vhost.name(), &change));
+        }
+        Ok(claim.existed.then_some(()))
     }
 
     /// Whether a queue ends with its node, and that is out of reach.
@@ -109,12 +150,10 @@ impl Client {
         &self,
         inner: &Inner,
         definitions: &Definitions,
-        mut declaration: QueueDeclaration,
+        declaration: QueueDeclaration,
     ) -> Result<MetaOp, BrokerError> {
         let (vhost, name) = (self.vhost.name(), Name::truncated(&declaration.name));
-        inner.check_not_deleted(vhost)?;
         inner.check_queues_limit(vhost, &name, 1 + claimed_queues(inner, definitions, vhost, &name))?;
-        declaration.arguments.0.retain(|(name, _)| name != NAME_PREFIX);
         let declaration = with_default_type(inner.metadata.default_queue_type, declaration);
         let resource = Resource::queue(vhost, &name);
         new_machine(&declaration, resource)?;

@@ -153,11 +153,8 @@ impl Broker {
         let stored = durable && !exclusive;
         let outcome = vhost.change(|inner| {
             inner.check_not_deleted(vhost.name())?;
-            if let Some(queue) = inner.topology.queue_id(&name).and_then(|id| inner.queues.get(&id)) {
-                check_equivalent(queue, stored, exclusive, auto_delete, connection, &declaration.arguments)?;
-                // Here, so that it does not expire before the reply.
-                queue.lock().renew_by_declaration();
-                return Ok(queue.clone());
+            if let Some(queue) = redeclare(inner, &declaration, connection)? {
+                return Ok(queue);
             }
             if !generated && name.starts_with("amq.") {
                 return Err(BrokerError::ReservedPrefix(resource.into()));
@@ -195,13 +192,21 @@ impl Broker {
             inner.check_not_deleted(vhost.name())?;
             let ExchangeRecord { name, arguments, .. } = exchange.clone();
             let changes = inner.topology.declare_exchange(exchange)?;
-            let resource = Resource::exchange(vhost.name(), &name);
-            let known = EXCHANGE_ARGUMENTS.into_iter().chain([SUPER_STREAM]);
-            let has_effect = |name: &str| known.clone().any(|known| known == name);
-            self.unknown_arguments.warn(resource, &arguments, has_effect, known.clone());
+            self.warn_of_exchange_arguments(vhost, &name, &arguments);
             inner.apply_exchange_policy(&name);
             Ok(changes)
         })
+    }
+
+    fn warn_of_exchange_arguments(&self, vhost: &VirtualHost, name: &str, arguments: &FieldTable) {
+        let known = EXCHANGE_ARGUMENTS.into_iter().chain([SUPER_STREAM]);
+        let has_effect = |name: &str| known.clone().any(|known| known == name);
+        self.unknown_arguments.warn(
+            Resource::exchange(vhost.name(), name),
+            arguments,
+            has_effect,
+            known.clone(),
+        );
     }
 
     /// Creates a queue from imported definitions, unless it exists. Its name may be a reserved one, and the virtual
@@ -316,6 +321,21 @@ impl Broker {
         inner.queues.insert(id, queue.clone());
         (queue, ops)
     }
+}
+
+/// Returns the queue that a declaration names, if it exists, and refuses one that is not equivalent.
+fn redeclare(
+    inner: &Inner,
+    declaration: &QueueDeclaration,
+    connection: u64,
+) -> Result<Option<Arc<QueueHandle>>, BrokerError> {
+    let QueueDeclaration { ref name, durable, exclusive, auto_delete, ref arguments } = *declaration;
+    let id = inner.topology.queue_id(name).filter(|_| !name.is_empty());
+    let Some(queue) = id.and_then(|id| inner.queues.get(&id)) else { return Ok(None) };
+    check_equivalent(queue, durable && !exclusive, exclusive, auto_delete, connection, arguments)?;
+    // Under the virtual host's lock, so that it does not expire before the reply.
+    queue.lock().renew_by_declaration();
+    Ok(Some(queue.clone()))
 }
 
 /// Creates an empty queue with the type and settings of a declaration.

@@ -56,7 +56,7 @@ pub(super) fn put_queue(
         definition.owner = definition.owner.and(Some(proposal.connection));
         let created = proposal.create(|| put_in_place(broker, &vhost, &key, (id, definition, setup)))?;
         vhost.activity().count(Protocol::default(), Counted::QueueCreated, 1);
-        *proposal.exclusive.lock() = created.filter(|queue| queue.definition.owner.is_some());
+        *proposal.queue.lock() = created;
     } else {
         let created = put_in_place(broker, &vhost, &key, (id, definition, setup))?;
         // It was declared before a crash, and its lifetime has ended with that.

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
+use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaPos, MetaTable};
@@ -35,6 +36,8 @@ type Abandoned = Arc<Mutex<Vec<Arc<QueueHandle>>>>;
 pub struct Claim {
     proposal: Option<Arc<Proposal>>,
     proposals: u8,
+    /// Whether the declaration has found its queue or exchange, rather than created it.
+    pub existed: bool,
     /// Since when the name belongs to something that is about to be deleted.
     pub(crate) obstructed_since: Option<Instant>,
 }
@@ -51,8 +54,8 @@ pub(super) struct Proposal {
     is_created: AtomicBool,
     /// It is decided, and the nodes have adopted the winner.
     is_settled: AtomicBool,
-    /// The exclusive queue that was created, until its owner takes it.
-    pub(super) exclusive: Mutex<Option<Arc<QueueHandle>>>,
+    /// The queue that was created, until its client takes it.
+    pub(super) queue: Mutex<Option<Arc<QueueHandle>>>,
     abandoned: Abandoned,
 }
 
@@ -67,29 +70,31 @@ impl Claim {
     /// Repeats a step such as [`Client::claim_queue`] until it succeeds, on a thread that may block.
     ///
     /// # Errors
-    /// No majority of the nodes has answered in time.
-    pub fn wait(
+    /// The step fails, or no majority of the nodes has answered in time.
+    pub fn wait<T>(
         client: &mut Client,
-        mut step: impl FnMut(&mut Client, &mut Self) -> bool,
-    ) -> Result<Self, AdminError> {
+        mut step: impl FnMut(&mut Client, &mut Self) -> Result<Option<T>, BrokerError>,
+    ) -> Result<(Self, T), AdminError> {
         let (mut claim, begun) = (Self::default(), Instant::now());
-        while !step(client, &mut claim) {
+        loop {
+            if let Some(declared) = step(client, &mut claim)? {
+                return Ok((claim, declared));
+            }
             if !client.waker().wait_at_most(PATIENCE.saturating_sub(begun.elapsed())) {
                 return Err(MetaError::Undecided(begun.elapsed().as_secs()).into());
             }
             client.waker().take(&mut Inbox::default());
         }
-        Ok(claim)
     }
 
     /// Whether it has created the queue or exchange.
-    pub fn has_won(&self) -> bool {
+    pub(crate) fn has_won(&self) -> bool {
         self.proposal.as_ref().is_some_and(|proposal| proposal.is_created.load(Ordering::Acquire))
     }
 
-    /// Takes the exclusive queue that it has created. The caller deletes that with its connection.
-    pub fn take_exclusive(&mut self) -> Option<Arc<QueueHandle>> {
-        self.proposal.as_ref()?.exclusive.lock().take()
+    /// Takes the queue that it has created. The caller deletes an exclusive one with its connection.
+    pub(crate) fn take_queue(&mut self) -> Option<Arc<QueueHandle>> {
+        self.proposal.as_ref()?.queue.lock().take()
     }
 
     /// Whether it waits for the cluster's decision.
@@ -97,9 +102,9 @@ impl Claim {
         self.proposal.as_ref().is_some_and(|proposal| !proposal.is_settled.load(Ordering::Acquire))
     }
 
-    /// Whether no other proposal follows.
-    pub(crate) fn is_over(&self) -> bool {
-        self.has_won() || self.proposals >= PROPOSALS_MAX
+    /// Whether it has lost too often.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.proposals >= PROPOSALS_MAX && !self.is_pending() && !self.has_won()
     }
 }
 
@@ -114,7 +119,9 @@ impl Proposal {
 
 impl Drop for Proposal {
     fn drop(&mut self) {
-        self.abandoned.lock().extend(self.exclusive.get_mut().take());
+        self.abandoned
+            .lock()
+            .extend(self.queue.get_mut().take().filter(|queue| queue.definition.owner.is_some()));
     }
 }
 
@@ -171,13 +178,13 @@ impl Definitions {
             is_first: false.into(),
             is_created: false.into(),
             is_settled: false.into(),
-            exclusive: Mutex::default(),
+            queue: Mutex::default(),
             abandoned: self.claims.abandoned.clone(),
         });
         let key = (table, key);
         self.claims.proposals.lock().entry(key.clone()).or_default().push(proposal.clone());
         claim.proposal = Some(proposal.clone());
-        claim.proposals += 1;
+        claim.proposals = claim.proposals.saturating_add(1);
 
         let mut progress = self.progress.lock();
         let position = progress.propose_unapplied(change.len());

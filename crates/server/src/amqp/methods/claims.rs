@@ -50,41 +50,32 @@ impl Session {
     }
 
     fn pursue_claim(&mut self, mut deferred: DeferredClaim) -> Result<(), ReplyError> {
-        let is_settled = match &deferred.declaration {
-            Declaration::Queue(queue) => self.client.claim_queue(&mut deferred.claim, queue),
-            Declaration::Exchange(exchange) => self.client.claim_exchange(&mut deferred.claim, exchange),
-        };
-        if !is_settled {
-            self.deferred = Some(Deferred::Claim(Box::new(deferred)));
-            return Ok(());
-        }
-        let DeferredClaim { channel, ids, nowait, declaration, mut claim } = deferred;
-        match declaration {
+        let (channel, ids, nowait) = (deferred.channel, deferred.ids, deferred.nowait);
+        match &deferred.declaration {
             Declaration::Queue(queue) => {
-                claim.take_exclusive().inspect(|queue| self.own(queue));
-                let declared = self.client.declare_queue_here(queue.clone())?;
-                self.own(&declared.queue);
-                let declared = self.client.with_counts_of_leader(&claim, declared);
-                self.finish_with(channel, ids, declared, move |session, declared| {
-                    let Some(declared) = declared else {
-                        return session.declare(channel, ids, nowait, Declaration::Queue(queue));
-                    };
-                    session.queue_declare_ok(channel, nowait, counts(declared));
-                    Ok(())
-                })
+                if let Some(declared) = self.client.claim_queue(&mut deferred.claim, queue)? {
+                    self.own(&declared.queue);
+                    let declared = self.client.with_counts_of_leader(&deferred.claim, declared);
+                    let declaration = deferred.declaration;
+                    return self.finish_with(channel, ids, declared, move |session, declared| {
+                        let Some(declared) = declared else {
+                            return session.declare(channel, ids, nowait, declaration);
+                        };
+                        session.queue_declare_ok(channel, nowait, counts(declared));
+                        Ok(())
+                    });
+                }
             }
             Declaration::Exchange(exchange) => {
-                let name = exchange.name.clone();
-                self.client.declare_exchange(exchange)?;
-                self.reply_declared(
-                    channel,
-                    nowait,
-                    &Method::ExchangeDeclareOk {},
-                    Definition::Exchange(&name),
-                );
-                Ok(())
+                if self.client.claim_exchange(&mut deferred.claim, exchange)?.is_some() {
+                    let what = Definition::Exchange(&exchange.name);
+                    self.reply_declared(channel, nowait, &Method::ExchangeDeclareOk {}, what);
+                    return Ok(());
+                }
             }
         }
+        self.deferred = Some(Deferred::Claim(Box::new(deferred)));
+        Ok(())
     }
 
     /// Runs an action that may delete exclusive or auto-delete queues. Further output waits until all nodes know that:

@@ -90,21 +90,22 @@ impl Entrance {
             self.addresses.clear();
             self.epochs.clear();
         }
+        let mut has_caught_up = false;
         for &id in parts.iter().filter(|part| part.replies_in.is_none()).flat_map(|part| part.queues.iter()) {
             // The name of a deleted queue can be declared again at any time.
             if matches!(self.addresses.get(&id), None | Some(Address::Deleted | Address::Replaced)) {
-                let address = self.address_of(id);
+                let address = self.address_of(id, &mut has_caught_up);
                 self.addresses.insert(id, address);
             }
         }
     }
 
-    fn address_of(&mut self, id: QueueId) -> Address {
+    fn address_of(&mut self, id: QueueId, has_caught_up: &mut bool) -> Address {
         if let Some(address) = self.known_address(id) {
             return address;
         }
-        // This node knows all queues that were declared on it.
-        if self.node != Some(NodeNumber::of(id)) {
+        // Also for a queue that was declared on this node: others may hear first that its claim has won.
+        if !std::mem::replace(has_caught_up, true) {
             self.broker.catch_up_definitions();
         }
         let successor = self.broker.shared_definitions().and_then(|definitions| definitions.converted_to(id));

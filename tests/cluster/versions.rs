@@ -1,6 +1,6 @@
 //! Clusters in which a node speaks an earlier protocol version.
 
-use posthouse_testkit::{Options, Queue};
+use posthouse_testkit::{FieldValue, Options, Queue, table, text};
 
 use super::Cluster;
 use super::replicated::{await_confirm, publish, quorum};
@@ -26,6 +26,18 @@ fn node_of_the_last_release_takes_part_and_an_older_one_is_told_the_versions() {
     assert_eq!(cluster.nodes[2].peer().drain(1, "orders"), ["understood"]);
 
     cluster.nodes[0].ctl(&["convert_queue", "classic", "--to", "quorum"]);
+
+    // A conversion takes over what is buffered for that node, here because its queue is full.
+    let arguments = table([("x-max-length", FieldValue::I32(1)), ("x-overflow", text("reject-publish"))]);
+    let mut home = cluster.nodes[2].peer();
+    home.declare(1, &Queue { arguments, ..Queue::durable("short") });
+    super::publish(&mut home, "", "short", "first");
+    home.await_counts(1, "short", (1, 0));
+    super::publish(&mut peer, "", "short", "buffered");
+    await_confirm(&mut peer, 2);
+    cluster.nodes[2].ctl(&["convert_queue", "short", "--to", "quorum"]);
+    home.await_counts(1, "short", (2, 0));
+    assert_eq!(home.drain(1, "short"), ["first", "buffered"]);
 
     let directory = tempfile::tempdir().unwrap();
     let old = cluster.start_stranger(directory.path(), &[(PROTOCOL_MAX, "7")]);

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_cluster::lanes::{BATCH_BYTES, Messages, Refused};
 use posthouse_cluster::peers::ONE_PATH;
-use posthouse_model::ids::QueueId;
+use posthouse_model::ids::{QueueId, Seq};
 use tracing::{info, warn};
 
 use super::entering::{Entrance, Receipt};
@@ -252,7 +252,11 @@ impl Buffering {
                 for copies in std::mem::take(&mut self.in_lane).into_values().flat_map(|sent| sent.copies) {
                     shard.lock().wants.withdraw_copies(copies.proxy.id);
                 }
-                let step = if is_forwarding { Vec::new() } else { self.read_step(broker, shards, shard) };
+                let mut step = if is_forwarding { Vec::new() } else { self.read_step(broker, shards, shard) };
+                // Such a node takes nothing for a converted queue: the conversion must move these messages.
+                for (_, copies) in step.extract_if(.., |(_, copies)| copies.proxy.lock().is_replaced()) {
+                    shards.buffers.remove(copies.proxy.id, Seq::MAX);
+                }
                 self.forwarder.send(step, shards.boot, &shard.waker, send);
             }
             Reach::Down | Reach::Never if has_changed || broker.connections().is_drained() => {

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use posthouse_cluster::lanes::{BATCH_BYTES, Messages, Refused};
 use posthouse_cluster::peers::ONE_PATH;
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, with_flags};
 use tracing::{info, warn};
 
 use super::entering::{Entrance, Receipt};
@@ -125,7 +126,11 @@ impl Buffering {
         }
         self.find_buffers(shards, shard);
         let buffered = shard.lock().wants.dispatch(reach == Reach::Lane, &self.buffers, is_buffered);
-        for PendingPublish { messages, ticket, .. } in buffered {
+        for PendingPublish { mut messages, ticket, .. } in buffered {
+            // Their group's next leader may move them too, and faster. A buffer keeps no term that would show this.
+            if messages.source.is_some() && reach != Reach::Forwarding {
+                messages.records = with_flags(&messages.records, FLAG_MAYBE_DELIVERED).into();
+            }
             self.buffer(messages.for_lane(|queue| queue.id), ticket);
         }
         while let Some((receipt, ticket)) =

@@ -65,19 +65,22 @@ impl ShardClient {
         is_buffered: impl Fn(&Ticket, Instant) -> bool,
     ) -> Vec<PendingPublish> {
         let (mut buffered, mut held) = (Vec::new(), BTreeSet::new());
-        let was_full = self.is_full();
+        let (was_full, mut awaited) = (self.is_full(), BTreeSet::new());
         for _ in 0..self.coming.len() {
             let Some(pending) = self.coming.pop_front() else { break };
             let PendingPublish { messages, ticket, published_at } = &pending;
             let (ids, bytes) = (messages.queues.iter().map(|queue| queue.id), messages.records.len());
             let is_behind = ids.clone().any(|id| buffers.contains(&id) || held.contains(&id));
-            if is_buffered(ticket, *published_at) || is_behind && !ticket.can_be_refused() {
+            // A steady flow of dead letters must not keep a buffer from emptying while publishers wait for that.
+            let gives_way = ids.clone().any(|id| awaited.contains(&id) && !self.lane.is_throttling(id));
+            if is_buffered(ticket, *published_at) || is_behind && !ticket.can_be_refused() && !gives_way {
                 held.extend(ids.filter(|_| is_open));
                 buffered.push(pending);
             } else if is_open && !is_behind {
                 let sent = Sent::Published(pending.ticket, pending.published_at);
                 self.lane.push(pending.messages.for_lane(|queue| queue.id), sent);
             } else {
+                awaited.extend(ids.clone().filter(|_| is_open));
                 held.extend(ids.filter(|_| is_open));
                 self.coming.push_back(pending);
                 continue;

@@ -110,9 +110,11 @@ fn group_without_a_majority_continues_from_its_last_replica_and_refuses_the_lost
     // The survivor misses two messages, which a client gets.
     cluster.nodes[survivor].kill();
     publish(&mut cluster.nodes[home].peer(), 100..102);
+    let mut getter = cluster.nodes[home].peer();
+    eventually(|| getter.get(1, "orders", false));
     let mut consumer = cluster.nodes[home].peer();
     consumer.consume(1, &Consume::from("orders"));
-    let tags: Vec<_> = (0..7).map(|_| consumer.message(1).tag).collect();
+    let tags: Vec<_> = (0..6).map(|_| consumer.message(1).tag).collect();
     let refusal = cluster.nodes[home].ctl_refused(&[FORCE_FORGET, &name(lost[0])]);
     assert!(refusal.contains("runs: stop it first"), "{refusal}");
     lose(&mut cluster, lost, &others);
@@ -123,12 +125,14 @@ fn group_without_a_majority_continues_from_its_last_replica_and_refuses_the_lost
     let refusal = cluster.nodes[home].ctl_refused(&[FORCE_FORGET, &name(lost[0])]);
     assert!(refusal.contains(&format!("node {} does not report", name(lost[1]))), "{refusal}");
     // New messages get the numbers of these, and must not be removed in their place.
-    tags[5..].iter().for_each(|tag| consumer.ack(1, *tag));
+    tags[4..].iter().for_each(|tag| consumer.ack(1, *tag));
 
     let command = [FORCE_FORGET, &name(lost[0]), &name(lost[1]), "--formatter=json"];
     let said = cluster.nodes[home].ctl(&command);
     assert!(said.contains(&format!("of {}.", name(survivor))), "{said}");
-    while !matches!(consumer.method(0).get(), Method::ConnectionClose { reply_code: 320, .. }) {}
+    for client in [&mut consumer, &mut getter] {
+        while !matches!(client.method(0).get(), Method::ConnectionClose { reply_code: 320, .. }) {}
+    }
     publish(&mut cluster.nodes[home].peer(), 5..10);
     assert!(cluster.nodes[home].ctl(&command).contains("No group had to be recovered"));
     let returned = lost.iter().map(|&node| spawn(cluster.nodes[node].data_dir(), &cluster.options[node]));

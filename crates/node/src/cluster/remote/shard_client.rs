@@ -1,7 +1,7 @@
 //! The client side of a shard: this node's pending publishes to it, and consumers of its queues.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -55,6 +55,8 @@ pub(super) struct ShardClient {
     settling: VecDeque<(u64, Ticket)>,
     /// Consumers of a single message, for `basic.get`, and when they began; by the addresses of their sessions' wakers.
     gets: HashMap<usize, (ConsumerId, Instant)>,
+    /// The sessions that may hold deliveries, which outlast their consumers; by the addresses of their wakers.
+    recipients: HashMap<usize, Weak<SessionWaker>>,
     /// Whether the shard has ever been used.
     pub(super) is_used: bool,
 }
@@ -114,6 +116,7 @@ impl Default for ShardClient {
             undefined: Vec::new(),
             settling: VecDeque::new(),
             gets: HashMap::new(),
+            recipients: HashMap::new(),
             is_used: false,
         }
     }
@@ -144,6 +147,14 @@ impl ShardClient {
         self.gets.values().filter_map(|(id, _)| self.wakers.get(id)).for_each(ConsumerWaker::wake);
     }
 
+    fn note_recipient(&mut self, session: &Arc<SessionWaker>) {
+        if self.recipients.len() == self.recipients.capacity() {
+            self.recipients.retain(|_, session| session.strong_count() > 0);
+            self.recipients.reserve(self.recipients.len());
+        }
+        self.recipients.insert(Arc::as_ptr(session).addr(), Arc::downgrade(session));
+    }
+
     /// Passes a leader's decision on a consumer to its session.
     fn notify(&mut self, event: Event) {
         let (id, answer) = match event {
@@ -168,7 +179,10 @@ impl ShardClient {
         if is_used {
             if self.consumers.forget_if_recovered(epoch) {
                 let why = crate::admin::cluster::closed_by_recovery();
-                self.wakers.values().for_each(|consumer| consumer.session().close(why.clone()));
+                self.recipients
+                    .values()
+                    .filter_map(Weak::upgrade)
+                    .for_each(|session| session.close(why.clone()));
             }
             self.consumers.welcome(epoch);
         }
@@ -391,6 +405,7 @@ impl Shard {
         let (waiter, answer) = oneshot::channel();
         self.change(|state| {
             state.wants.is_used = true;
+            state.wants.note_recipient(waker.session());
             state.wants.wakers.insert(consumer, waker);
             state.wants.attaching.insert(consumer, waiter);
             attach(&mut state.wants);

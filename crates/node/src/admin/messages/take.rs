@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_model::errors::BrokerError;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::run::Run;
 use posthouse_queue::queue::browse::MessageRun;
@@ -85,12 +86,17 @@ impl Lease {
     pub fn take(&mut self, queue: &str, count: usize) -> Result<Vec<(u64, GotRow)>, AdminError> {
         let Self { client, consuming, deliveries } = self;
         let queue = client.queue_to_consume(queue)?;
-        let (mut publishing, mut inbox) = (LazyPublishing::default(), Inbox::default());
+        let mut publishing = LazyPublishing::default();
         let (mut rows, mut bytes) = (Vec::<(u64, GotRow)>::new(), 0);
         while rows.len() < count && bytes < ANSWER_BYTES_MAX {
             match consuming.get(client, &mut publishing, deliveries, &queue, false)? {
                 Got::Nothing => break,
-                Got::NotYet if client.waker().wait_at_most(PATIENCE) => client.waker().take(&mut inbox),
+                Got::NotYet if client.waker().wait_at_most(PATIENCE) => {
+                    if let Some(why) = take_closing(client).filter(|_| !rows.is_empty()) {
+                        deliver::give_up_get(&client.broker.shards, client.waker());
+                        return Err(why.into());
+                    }
+                }
                 // The queue may have no leader.
                 Got::NotYet => {
                     deliver::give_up_get(&client.broker.shards, client.waker());
@@ -109,9 +115,13 @@ impl Lease {
     /// Settles the messages with these tags, or all. Returns their number, when that is on disk.
     ///
     /// # Errors
-    /// The log has failed.
+    /// The log has failed, or the queue was recovered meanwhile, which ends the lease.
     pub fn settle(&mut self, tags: Option<&[u64]>, verdict: Verdict) -> Result<u64, AdminError> {
         let Self { client, consuming, deliveries } = self;
+        if let Some(why) = take_closing(client) {
+            consuming.release(client, deliveries, Vec::new(), Return::Released);
+            return Err(why.into());
+        }
         let mut taken = Vec::new();
         match tags {
             Some(tags) => taken.extend(tags.iter().filter_map(|&tag| deliveries.unacked.take_one(tag))),
@@ -154,6 +164,13 @@ impl Drop for Lease {
         self.consuming.release(&self.client, &mut self.deliveries, held, Return::Released);
         self.consuming.forget_deadline(&self.client);
     }
+}
+
+/// Empties a client's inbox. Returns why its deliveries are void, where a connection would be closed.
+fn take_closing(client: &Client) -> Option<BrokerError> {
+    let mut inbox = Inbox::default();
+    client.waker().take(&mut inbox);
+    inbox.close.map(|why| *why)
 }
 
 fn row(position: u64, run: &Run, left: u64) -> Option<GotRow> {

@@ -135,6 +135,9 @@ fn shows_mqtt_clients(cluster: &Cluster) {
         "/consumer_details/0/channel_details/node",
         json!(name(2)),
     );
+    all_show(nodes, "queues/%2F/mqtt-subscription-lampqos1/bindings", "/1/routing_key", json!("lamp"));
+    all_show(nodes, "exchanges/%2F/amq.topic/bindings/source", "/0/routing_key", json!("lamp"));
+    cluster.all_print(&ALL, &["list_bindings"], "lampqos1\tqueue\tlamp");
     for command in ["list_mqtt_connections", "list_mqtt_sessions", "list_queues", "list_consumers"] {
         cluster.all_print(&ALL, &[command], "lamp");
     }

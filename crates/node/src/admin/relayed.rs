@@ -10,6 +10,7 @@ use tokio::runtime::Handle;
 
 use crate::admin::all_nodes::SignOfLife;
 use crate::admin::all_nodes::actions::NodeAction;
+use crate::admin::all_nodes::bindings::ListUnsharedBindings;
 use crate::admin::all_nodes::clients::{ListClients, ListDisconnects};
 use crate::admin::cluster::{self, Lead, ListReplicas, Rebalance};
 use crate::admin::descriptions::ListQueues;
@@ -64,6 +65,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, command: ListSeats| command.run(broker));
     broker.serve_command(|broker, command: ListSubscribers| command.run(broker));
     broker.serve_command(|broker, command: ListUnsharedConsumers| command.run(broker));
+    broker.serve_command(|broker, command: ListUnsharedBindings| Ok(command.run(broker)));
     broker.serve_command(|broker, command: ListBuffered| command.run(broker));
     broker.serve_command(|broker, command: ListClients| command.run(broker));
     broker.serve_command(|broker, command: ListUnreplicated| command.run(broker));

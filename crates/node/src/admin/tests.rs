@@ -138,7 +138,7 @@ fn virtual_hosts_are_deleted_with_everything_in_them() {
         close_connections(&broker, ConnectionFilter::InVhost("v".into()), "").map(drop),
         listings::queues(&broker, "v").map(drop),
         listings::exchanges(broker.vhosts(), "v").map(drop),
-        listings::bindings(broker.vhosts(), "v").map(drop),
+        listings::bindings(&broker, "v").map(drop),
         listings::consumers(&broker, "v").map(drop),
         listings::permissions(broker.vhosts(), broker.authorities(), "v").map(drop),
     ] {
@@ -153,7 +153,7 @@ fn queues_are_listed_purged_and_deleted() {
     let rows = listings::queues(&broker, "/").unwrap();
     assert_eq!((&*rows[0].name, rows[0].durable, rows[0].messages), ("q", true, 0));
     assert_eq!(rows[0].arguments, serde_json::json!({}));
-    let bindings = listings::bindings(broker.vhosts(), "/").unwrap();
+    let bindings = listings::bindings(&broker, "/").unwrap();
     assert_eq!((&*bindings[0].source_name, &*bindings[0].destination_name), ("", "q"));
     assert_eq!(listings::exchanges(broker.vhosts(), "/").unwrap().len(), 7);
     assert_eq!(listings::totals(&broker).queues, 1);

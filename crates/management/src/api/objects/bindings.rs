@@ -6,10 +6,11 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use posthouse_model::field::FieldTable;
+use posthouse_node::admin::all_nodes::bindings::BindingFilter;
 use posthouse_node::admin::listings::table_value;
 use posthouse_node::publish::lazy::LazyPublishing;
 use posthouse_node::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
-use posthouse_queue::topology::{BindingRecord, DestinationName, Topology, sorted_arguments};
+use posthouse_queue::topology::{BindingRecord, DestinationName, sorted_arguments};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -42,6 +43,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Binds an exchange to another one")
         .body(BINDING),
     Route::new(Get, "bindings/:vhost/e/:source/q/:destination/:properties", Management, show_to_queue)
+        .reach(Reach::Owner)
         .about("Shows a binding of a queue")
         .gives(Object),
     Route::new(Get, "bindings/:vhost/e/:source/e/:destination/:properties", Management, show_to_exchange)
@@ -58,7 +60,6 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Lists the bindings that lead to an exchange")
         .gives(List),
     Route::new(Get, "queues/:vhost/:queue/bindings", Management, list_into_queue)
-        .reach(Reach::Owner)
         .about("Lists the bindings of a queue")
         .gives(List),
 ];
@@ -129,10 +130,11 @@ fn quoted(text: &str) -> String {
     quoted
 }
 
-fn list_some(call: &Call<'_>, some: impl Fn(&Topology) -> Vec<BindingRecord>) -> Answer {
+fn list_some(call: &Call<'_>, filter: &BindingFilter) -> Answer {
     let mut rows = Vec::new();
-    for vhost in call.vhosts()? {
-        let records = vhost.with_topology(&some).into_iter();
+    let vhosts = call.vhosts()?;
+    for (vhost, records) in vhosts.iter().zip(filter.of_all_nodes(call.broker(), &vhosts)) {
+        let records = records.into_iter();
         let shown = records.filter(|record| !record.destination.name().starts_with(REPLY_QUEUE_PREFIX));
         rows.extend(shown.map(|record| Binding { vhost: vhost.clone(), record }));
     }
@@ -140,18 +142,18 @@ fn list_some(call: &Call<'_>, some: impl Fn(&Topology) -> Vec<BindingRecord>) ->
 }
 
 fn list(call: &Call<'_>) -> Answer {
-    list_some(call, Topology::bindings)
+    list_some(call, &BindingFilter::default())
 }
 
 // A deleted object has no bindings: RabbitMQ returns an empty list, by which programs see that a binding is gone.
 
 fn list_from_exchange(call: &Call<'_>) -> Answer {
     let source = name(call.exchange(1))?;
-    list_some(call, |topology| topology.bindings_from(&source))
+    list_some(call, &BindingFilter { source: Some(source), destination: None })
 }
 
 fn list_into(call: &Call<'_>, destination: &DestinationName) -> Answer {
-    list_some(call, |topology| topology.all_bindings_to(destination))
+    list_some(call, &BindingFilter { source: None, destination: Some(destination.clone()) })
 }
 
 fn list_into_exchange(call: &Call<'_>) -> Answer {
@@ -172,16 +174,13 @@ fn to_exchange(call: &Call<'_>) -> Result<DestinationName, Refusal> {
     Ok(DestinationName::Exchange(name(call.exchange(2))?))
 }
 
-/// Returns the bindings from an exchange to a queue or another exchange.
-fn between(topology: &Topology, source: &str, destination: &DestinationName) -> Vec<BindingRecord> {
-    let mut bindings = topology.all_bindings_to(destination);
-    bindings.retain(|binding| *binding.source == *source);
-    bindings
+/// Selects the bindings from the exchange that the path names to a queue or another exchange.
+fn between(call: &Call<'_>, destination: &DestinationName) -> Result<BindingFilter, Refusal> {
+    Ok(BindingFilter { source: Some(name(call.exchange(1))?), destination: Some(destination.clone()) })
 }
 
 fn list_between(call: &Call<'_>, destination: &DestinationName) -> Answer {
-    let source = name(call.exchange(1))?;
-    list_some(call, |topology| between(topology, &source, destination))
+    list_some(call, &between(call, destination)?)
 }
 
 fn list_to_queue(call: &Call<'_>) -> Answer {
@@ -194,12 +193,12 @@ fn list_to_exchange(call: &Call<'_>) -> Answer {
 
 /// Finds the binding that the path names. Programs send its key either as received or encoded a second time.
 fn find(call: &Call<'_>, destination: &DestinationName) -> Result<BindingRecord, Refusal> {
-    let (source, given) = (name(call.exchange(1))?, call.part(3));
+    let (filter, given) = (between(call, destination)?, call.part(3));
     let is_meant = |binding: &BindingRecord| {
         let key = properties_key(&binding.routing_key, &binding.arguments);
         key == given || decode(&key) == given || decode(&key.replace('+', " ")) == given
     };
-    let all = call.vhost()?.with_topology(|topology| between(topology, &source, destination));
+    let all = call.vhost()?.with_topology(|topology| filter.select(topology));
     all.into_iter().find(is_meant).ok_or_else(Refusal::not_found)
 }
 

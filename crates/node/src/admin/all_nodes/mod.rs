@@ -4,6 +4,7 @@
 //! they were: [`noting_silence`] collects them for a whole command or HTTP call, however many inquiries that takes.
 
 pub mod actions;
+pub mod bindings;
 pub mod clients;
 mod inquiry;
 

@@ -14,7 +14,9 @@ use posthouse_queue::topology::DestinationName;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::admin::all_nodes::bindings::BindingFilter;
 use crate::admin::{self, AdminError};
+use crate::broker::Broker;
 use crate::broker::alarms::Alarms;
 use crate::session::connections::{self, ConnectionInfo, ConnectionState, Connections};
 use crate::vhost::REPLY_QUEUE_PREFIX;
@@ -220,10 +222,11 @@ pub fn policies(vhosts: &VirtualHosts, vhost: &str, kind: PolicyKind) -> Result<
 }
 
 /// All bindings of a virtual host, those of the default exchange included.
-pub fn bindings(vhosts: &VirtualHosts, vhost: &str) -> Result<Vec<BindingRow>> {
-    let vhost = admin::find_vhost(vhosts, vhost)?;
+pub fn bindings(broker: &Broker, vhost: &str) -> Result<Vec<BindingRow>> {
+    let vhost = admin::find_vhost(broker.vhosts(), vhost)?;
+    let lists = BindingFilter::default().of_all_nodes(broker, std::slice::from_ref(&vhost));
     let mut rows = Vec::new();
-    for binding in vhost.with_topology(|topology| topology.bindings()) {
+    for binding in lists.into_iter().flatten() {
         let destination_kind = match &binding.destination {
             DestinationName::Queue(name) if name.starts_with(REPLY_QUEUE_PREFIX) => continue,
             DestinationName::Queue(_) => "queue",

@@ -176,7 +176,7 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
         Command::ListVhosts {} => rows(listings::vhosts(broker)),
         Command::ListQueues { vhost } => rows(listings::all_queues(broker, &vhost)?),
         Command::ListExchanges { vhost } => rows(listings::exchanges(broker.vhosts(), &vhost)?),
-        Command::ListBindings { vhost } => rows(listings::bindings(broker.vhosts(), &vhost)?),
+        Command::ListBindings { vhost } => rows(listings::bindings(broker, &vhost)?),
         Command::ListConsumers { vhost } => rows(listings::consumers(broker, &vhost)?),
         Command::ListConnections {} => ListClients::Connections.of_all_nodes(broker)?.into(),
         Command::ListChannels {} => ListClients::Channels.of_all_nodes(broker)?.into(),

@@ -141,6 +141,10 @@ fn shows_mqtt_clients(cluster: &Cluster) {
     for command in ["list_mqtt_connections", "list_mqtt_sessions", "list_queues", "list_consumers"] {
         cluster.all_print(&ALL, &[command], "lamp");
     }
+    for node in nodes {
+        let (status, exported) = node.http().ask("GET", "definitions");
+        assert!(status == 200 && !exported.to_string().contains("mqtt.clients."), "{exported}");
+    }
     drop(lamp);
     drop(open(&nodes[1], "lamp", true));
     all_show(nodes, "mqtt/disconnects?columns=unexpected", "", json!([{"unexpected": 2}]));

@@ -14,6 +14,7 @@ use crate::admin::listings::table_value;
 use crate::broker::Broker;
 use crate::definitions::records::{LIMITS, VHOST_LIMITS};
 use crate::queue::handle::QueueDefinition;
+use crate::queue::mqtt_names::LISTENING_PREFIX;
 use crate::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
 
 /// The algorithm of a user without a password.
@@ -229,9 +230,15 @@ fn exchanges(vhost: &VirtualHost) -> Vec<Value> {
     })
 }
 
+/// Whether a queue belongs in a document. The one by which a node listens for its MQTT clients does not: elsewhere it
+/// would collect every message of the exchange, and nothing would consume them.
+fn is_exported(queue: &QueueDefinition) -> bool {
+    queue.owner.is_none() && (queue.durable || !queue.name.starts_with(LISTENING_PREFIX))
+}
+
 fn queues(vhost: &VirtualHost) -> Vec<Value> {
     let default = vhost.metadata().default_queue_type;
-    let queues = vhost.queues().into_iter().filter(|queue| queue.definition.owner.is_none());
+    let queues = vhost.queues().into_iter().filter(|queue| is_exported(&queue.definition));
     queues
         .map(|queue| {
             let QueueDefinition { name, durable, auto_delete, .. } = &queue.definition;
@@ -256,15 +263,15 @@ fn queues(vhost: &VirtualHost) -> Vec<Value> {
 
 /// Leaves out bindings of the default exchange, and to queues that are left out.
 fn bindings(vhost: &VirtualHost) -> Vec<Value> {
-    let is_exclusive = |name: &str| {
+    let is_left_out = |name: &str| {
         name.starts_with(REPLY_QUEUE_PREFIX)
-            || vhost.find_queue(name).is_none_or(|queue| queue.definition.owner.is_some())
+            || vhost.find_queue(name).is_none_or(|queue| !is_exported(&queue.definition))
     };
     let all = vhost.with_topology(|topology| topology.bindings()).into_iter();
     all.filter(|binding| !binding.source.is_empty())
         .filter_map(|binding| {
             let (kind, destination) = match &binding.destination {
-                DestinationName::Queue(name) if is_exclusive(name) => return None,
+                DestinationName::Queue(name) if is_left_out(name) => return None,
                 DestinationName::Queue(name) => ("queue", name),
                 DestinationName::Exchange(name) => ("exchange", name),
             };

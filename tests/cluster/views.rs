@@ -273,9 +273,16 @@ fn silent_nodes_are_named_and_their_queues_are_down() {
 
     cluster.nodes[2].process().signal(Signal::STOP);
     std::thread::scope(|scope| {
-        for path in
-            ["overview", "connections", "consumers", "queues", "queues/%2F/orders", "problems", "nodes"]
-        {
+        for path in [
+            "overview",
+            "connections",
+            "consumers",
+            "queues",
+            "queues/%2F/orders",
+            "problems",
+            "nodes",
+            "replicas",
+        ] {
             let http = &http;
             scope.spawn(move || {
                 let began = Instant::now();

@@ -10,6 +10,7 @@ use posthouse_model::errors::BrokerError;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
+use crate::admin::all_nodes::Inquiry;
 use crate::admin::relay::{BRIEF_TIME, Command};
 use crate::broker::Broker;
 use crate::cluster::nodes::Membership;
@@ -133,9 +134,12 @@ impl Command for ListReplicas {
 /// Lists the replicas of all nodes, by group and node. Blocks while the other nodes are asked.
 pub fn replicas(broker: &Broker) -> Vec<ReplicaRow> {
     let mut rows = own_replicas(broker);
-    let answers = broker.call_others(&ListReplicas).wait();
-    rows.extend(answers.answered.into_iter().flat_map(|(_, rows)| rows));
-    for (node, _) in &answers.silent {
+    let mut silent_nodes = broker.other_names();
+    for (node, more) in Inquiry::of_others(broker, &ListReplicas).answers() {
+        silent_nodes.retain(|other| *other != node);
+        rows.extend(more);
+    }
+    for node in &silent_nodes {
         let state = if broker.is_online(node) { "unknown" } else { "noproc" };
         let (zone, state) = (zone_of(broker.membership(), node), state.to_owned());
         let silent = ReplicaRow { node: node.to_string(), zone, state, ..ReplicaRow::default() };

@@ -17,7 +17,8 @@ const LAG: Duration = Duration::from_secs(1);
 pub fn queues(broker: &Broker) -> Vec<Arc<QueueHandle>> {
     let before = replicas(broker);
     let mut behind = lacking(&before, &before);
-    if behind.iter().any(|(_, node)| broker.is_online(node)) {
+    let has_answered = |node: &str| before.iter().any(|row| row.node == node && row.term.is_some());
+    if behind.iter().any(|(_, node)| has_answered(node)) {
         std::thread::sleep(LAG);
         behind = lacking(&replicas(broker), &before);
     }

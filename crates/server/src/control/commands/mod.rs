@@ -225,7 +225,9 @@ pub(crate) fn run(
             | Subject::Connections(_)
             | Subject::Vhosts(_)
             | Subject::Messages(_)
-            | Subject::Cluster(cluster::Command::ClusterStatus {})
+            | Subject::Cluster(
+                cluster::Command::ClusterStatus {} | cluster::Command::CheckIfNodeIsQuorumCritical {}
+            )
     );
     match covers_all_nodes && shared.broker.is_in_cluster() {
         true => warnings::naming_silent_nodes(&shared.broker, || dispatch(shared, command, payload, held)),

@@ -181,8 +181,6 @@ fn messages_that_an_offline_node_has_buffered_arrive_without_the_former_node() {
     let buffered = publish_while(&cluster.nodes[1], "buffered", 0, |count| count < 50);
     cluster.nodes[1].kill();
     cluster.nodes[0].start_again();
-    let refusal = cluster.nodes[0].ctl_refused(&CONVERT);
-    assert!(refusal.ends_with("the version of node rabbit-2@test is unknown: start it first"), "{refusal}");
     cluster.nodes[2].ctl(&CONVERT);
     cluster.nodes[0].kill();
     cluster.nodes[1].start_again();

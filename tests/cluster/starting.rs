@@ -26,7 +26,11 @@ fn definitions_need_a_majority_and_a_node_without_one_says_what_it_waits_for() {
     let critical = |node: &Broker| node.http().ask("GET", "health/checks/node-is-quorum-critical");
     eventually(|| (critical(&cluster.nodes[0]).0 == 200).then_some(()));
     cluster.nodes[2].kill();
-    assert!(cluster.nodes[0].ctl_refused(&[CHECK]).ends_with("no majority for the definitions"));
+    assert!(
+        cluster.nodes[0]
+            .ctl_refused(&[CHECK])
+            .contains("no majority for the definitions (no answer from rabbit-3@test")
+    );
     let (status, answer) = critical(&cluster.nodes[1]);
     assert_eq!((status, answer["queues"][0]["name"].as_str()), (503, Some("rabbitmq_metadata")));
 

@@ -26,10 +26,11 @@ impl VirtualHost {
         self.look(|inner| inner.elsewhere.get(&id).cloned())
     }
 
-    /// The settings that a queue has on its leader. A proxy has others.
+    /// The settings that a queue has on its leader. A proxy or a follower has others.
     pub(crate) fn settings_at_leader(&self, queue: &QueueHandle) -> QueueSettings {
         if !queue.is_proxy {
-            return queue.lock().machine.settings().clone();
+            let state = queue.lock();
+            return effective_settings(&state.setup, state.policy.as_deref());
         }
         let object = Object::Queue(queue.kind());
         let applied = self.look(|inner| inner.policies.applied_now(object, &queue.definition.name));

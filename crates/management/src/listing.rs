@@ -8,7 +8,8 @@ use posthouse_model::text::pattern::Pattern;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::cluster::{Form, sums};
+use crate::cluster::reach::Form;
+use crate::cluster::sums;
 use crate::http::request::call::Request;
 use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::field::Field;

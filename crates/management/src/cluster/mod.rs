@@ -4,6 +4,7 @@
 //! become one answer. Each node runs the handler for the same user, so permissions filter all shares alike.
 
 pub(crate) mod polling;
+pub(crate) mod reach;
 pub(crate) mod sums;
 
 use std::sync::Arc;
@@ -27,38 +28,13 @@ use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Route;
 use crate::listing;
 use crate::shared::Shared;
+pub(crate) use reach::{Form, Reach};
 
 /// The response header that names the nodes which did not answer. RabbitMQ's lists have no place for them.
 pub(crate) const SILENT_NODES: &str = "x-silent-nodes";
 
 /// The request header with the reason for closing a connection; the only one that other nodes get.
 pub(crate) const REASON: &str = "x-reason";
-
-/// The nodes that run a route's handler. The route must take no body and change no definitions.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Reach {
-    /// All nodes, each of which lists its own rows.
-    Rows,
-    /// All nodes. The function adds the other nodes' documents, by node name, to this node's.
-    Merged(fn(&Call<'_>, Value, Vec<Value>) -> Answer),
-    /// The node that has the object: the others are asked if this one does not find it.
-    Owner,
-    /// The node that the first variable part of the path names, or else the parameter `node`. If it does not answer,
-    /// this node runs the handler.
-    Node,
-}
-
-/// How much of the selection of columns and pages a handler does.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Form {
-    /// All of it: the client gets this answer.
-    Final,
-    /// For [`Reach::Rows`]: the rows up to the end of the page, since no later row can be on the cluster's page.
-    Head,
-    /// None, for [`Reach::Merged`].
-    Whole,
-}
 
 /// A call that this node has authorised, for any node to run.
 #[derive(Clone, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ use posthouse_node::session::protocol::Protocol;
 use posthouse_node::vhost::VirtualHost;
 use serde_json::{Map, Value};
 
-use crate::cluster::Form;
+use crate::cluster::reach::Form;
 use crate::http::response::reply::Refusal;
 use crate::http::route::Route;
 use crate::http::route::field::Field;

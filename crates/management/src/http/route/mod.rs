@@ -2,7 +2,7 @@
 
 use hyper::Method;
 
-use crate::cluster::Reach;
+use crate::cluster::reach::Reach;
 use crate::http::access::Needs;
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};

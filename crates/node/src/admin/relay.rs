@@ -69,15 +69,6 @@ pub(super) trait QueueCommand: Serialize + DeserializeOwned + 'static {
     fn run(&self, broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>) -> Result<Self::Output>;
 }
 
-/// What the other nodes have said to one command.
-#[derive(Debug)]
-pub struct Answers<T> {
-    /// The nodes that have carried it out, with their outputs.
-    pub answered: Vec<(Name, T)>,
-    /// The remaining nodes, each with the reason.
-    pub silent: Vec<(Name, CallError)>,
-}
-
 impl CallError {
     /// The error for the operator who has called `node`.
     pub fn on(self, node: &str) -> AdminError {
@@ -113,32 +104,19 @@ impl Broker {
         begin_call(requests, node, request(command), patience).map(decode)
     }
 
-    /// Sends a command to all other nodes at once, and gives them [`SURVEY_TIME`].
+    /// Sends a command to all other nodes at once, and returns the outputs that come within [`SURVEY_TIME`].
     #[inline]
-    pub fn call_others<C: Command>(&self, command: &C) -> Reply<Answers<C::Output>> {
+    pub fn call_others<C: Command>(&self, command: &C) -> Reply<Vec<C::Output>> {
         self.call_others_within(command, SURVEY_TIME)
     }
 
     /// Like [`Self::call_others`], with another timeout.
     #[inline]
-    pub fn call_others_within<C: Command>(
-        &self,
-        command: &C,
-        patience: Duration,
-    ) -> Reply<Answers<C::Output>> {
-        let mut answers = Answers { answered: Vec::new(), silent: Vec::new() };
-        let Some(requests) = self.requests.get() else { return Reply::ready(answers) };
+    pub fn call_others_within<C: Command>(&self, command: &C, patience: Duration) -> Reply<Vec<C::Output>> {
+        let Some(requests) = self.requests.get() else { return Reply::ready(Vec::new()) };
         let (nodes, request) = (self.other_names(), request(command));
         let calls = join_all(nodes.iter().map(|node| begin_call(requests, node, request.clone(), patience)));
-        Reply::new(async move {
-            for (node, result) in nodes.into_iter().zip(calls.await) {
-                match decode(result) {
-                    Ok(output) => answers.answered.push((node, output)),
-                    Err(why) => answers.silent.push((node, why)),
-                }
-            }
-            answers
-        })
+        Reply::new(async move { calls.await.into_iter().flat_map(decode).collect() })
     }
 
     /// Runs a command on the leader of a queue, which may be this node. Blocks, and waits for one election.

@@ -202,11 +202,10 @@ impl Prepared {
         if cluster.has_only_first_member() {
             first_member::share_definitions(broker.store().meta(), file.id(), &own_name).map_err(text)?;
         }
-        let directory = Directory::new(cluster.clone());
-        let handle = runtime.handle().clone();
-        let relayed = Relayed::start(broker, &handle, &peers, &directory);
-        remote::start(broker, &handle, &peers, &directory, file.boot(), buffer_limit).map_err(text)?;
-        let definitions = Definitions::new(broker, file.id(), file.boot()).map_err(text)?;
+        let (directory, boot) = (Directory::new(cluster.clone()), file.boot());
+        let relayed = Relayed::start(broker, runtime.handle(), &peers, &directory);
+        remote::start(broker, runtime.handle(), &peers, &directory, boot, buffer_limit).map_err(text)?;
+        let definitions = Definitions::new(broker, file.id(), boot).map_err(text)?;
         // The founders remain the groups' members until a membership change is committed.
         let (want, wanted) = watch::channel(None);
         let shared = SharedOptions::new(wanted.clone());
@@ -224,7 +223,7 @@ impl Prepared {
             definitions: definitions.clone(),
             group: group.clone(),
             peers: peers.clone(),
-            runtime: handle,
+            runtime: runtime.handle().clone(),
             nodes: directory.clone(),
             file: Mutex::new(file),
             want,
@@ -242,9 +241,7 @@ impl Prepared {
         if is_first || cluster.has_only_first_member() || options.definitions.is_some() {
             start::define_first(broker, options).map_err(text)?;
         }
-        self.waiting.enter(Step::FirstDefinitions);
-        node.wait_for_first_definitions();
-        self.waiting.enter(Step::Groups);
+        node.wait_for_first_definitions(&self.waiting);
         node.definitions.share_formerly_own();
         let (peers, placed, timing) = (node.peers.clone(), node.members.place.subscribe(), Timing::default());
         let store = broker.store().shared_meta();
@@ -255,11 +252,7 @@ impl Prepared {
         } else if is_new && cluster.is_as_made {
             wait_for_groups(broker);
         }
-        broker.start_converting().map_err(text)?;
-        broker.share_exchanges(node.runtime.handle());
-        broker.finish_joining();
-        relayed.serve(&node.peers);
-        node.serve_nodes(broker, NodeSettings { zone, replicas });
+        node.serve_nodes(broker, relayed, NodeSettings { zone, replicas })?;
         if !is_new {
             warn_of_changed_settings(broker);
         }
@@ -431,7 +424,16 @@ fn text(error: impl std::fmt::Display) -> String {
 impl Node {
     /// Accepts forwarded messages and joining nodes, takes part in the placement, and reports its condition. Before its
     /// groups have started, this node might not know the queues that messages are for, and would have nothing to copy.
-    fn serve_nodes(&self, broker: &Arc<Broker>, settings: NodeSettings) {
+    fn serve_nodes(
+        &self,
+        broker: &Arc<Broker>,
+        relayed: Relayed,
+        settings: NodeSettings,
+    ) -> Result<(), String> {
+        broker.start_converting().map_err(text)?;
+        broker.share_exchanges(self.runtime.handle());
+        broker.finish_joining();
+        relayed.serve(&self.peers);
         let arriving = Arriving { broker: broker.clone(), arrivals: self.arrivals.clone() };
         self.peers.serve(kind::FORWARD, Arc::new(arriving));
         self.peers.serve(kind::JOIN, self.members.clone());
@@ -439,16 +441,19 @@ impl Node {
         self.runtime.spawn(Placer { members: self.members.clone(), settings }.run());
         self.runtime.spawn(absence::watch(self.members.clone()));
         condition::start(&self.members);
+        Ok(())
     }
 
     /// Waits until a new cluster has its first virtual host and user.
-    fn wait_for_first_definitions(&self) {
+    fn wait_for_first_definitions(&self, waiting: &Waiting) {
+        waiting.enter(Step::FirstDefinitions);
         if self.definitions.is_empty() {
             while self.definitions.is_empty() {
                 std::thread::sleep(PAUSE);
             }
             self.catch_up();
         }
+        waiting.enter(Step::Groups);
     }
 
     /// Waits for a majority of the nodes.

@@ -83,7 +83,7 @@ impl Sessions {
             None => SURVEY_TIME,
         };
         let answers = broker.call_others_within(&Check(key), patience).await;
-        answers.answered.iter().for_each(|(_, news)| self.learn(news));
+        answers.iter().for_each(|news| self.learn(news));
         self.known.lock().entry(key).and_modify(|session| session.checked = Some(now));
     }
 

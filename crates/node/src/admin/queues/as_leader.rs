@@ -124,8 +124,8 @@ impl Delete {
             return None;
         }
         // Confirmed messages wait on other nodes for a moment after this one is back.
-        let buffered = || broker.call_others(&HasBuffered(queue.id.0)).wait().answered;
-        if empty && queue.definition.group.is_none() && buffered().iter().any(|(_, has_some)| *has_some) {
+        let buffered = || broker.call_others(&HasBuffered(queue.id.0)).wait();
+        if empty && queue.definition.group.is_none() && buffered().contains(&true) {
             return Some(Outcome::NotEmpty);
         }
         let remove = || broker.remove_queue(&vhost, &queue, DeleteIf { unused, empty });

@@ -72,7 +72,7 @@ impl Broker {
 async fn attempt(broker: &Broker, limits: &[Limit]) -> Result<Option<Claim>, Limit> {
     let question = CountUsage(limits.iter().map(|(limited, _)| limited.clone()).collect());
     let (claim, mut totals) = broker.connections().claim(&question.0);
-    for (_, usages) in broker.call_others_within(&question, BRIEF_TIME).await.answered {
+    for usages in broker.call_others_within(&question, BRIEF_TIME).await {
         for (total, usage) in totals.iter_mut().zip(usages) {
             total.open += usage.open;
             total.claimed += usage.claimed;

@@ -24,7 +24,6 @@ use crate::cluster::requests::format::CallError;
 use crate::definitions::DefinitionsError;
 use crate::monitoring::events::declarations::{PURGED, purge_fields};
 use crate::monitoring::events::{self, Fields};
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 use crate::session::connections::Connections;
 use crate::store::Store;
@@ -383,18 +382,6 @@ pub fn operator(broker: &Arc<Broker>, vhost: &str) -> Result<Client> {
 /// The virtual host of that name.
 pub(crate) fn find_vhost(vhosts: &VirtualHosts, name: &str) -> Result<Arc<VirtualHost>> {
     vhosts.get(name).map_err(|_| AdminError::NoSuchVhost(name.to_owned()))
-}
-
-/// The queue of that name, which this node must lead, and its virtual host.
-pub(crate) fn find_queue(
-    vhosts: &VirtualHosts,
-    vhost: &str,
-    name: &str,
-) -> Result<(Arc<VirtualHost>, Arc<QueueHandle>)> {
-    let vhost = find_vhost(vhosts, vhost)?;
-    let queue = vhost.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost.name(), name))?;
-    vhost.check_is_here(&queue)?;
-    Ok((vhost, queue))
 }
 
 /// Removes permissions, including those that this node does not know yet.

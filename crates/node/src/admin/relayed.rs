@@ -28,6 +28,7 @@ use crate::admin::messages::unacknowledged::{ListHolders, ListUnacknowledged};
 use crate::admin::mqtt::sessions::{self, ReportSessions};
 use crate::admin::queues::as_leader::{Count, Delete, ForgetOffset, Purge};
 use crate::admin::queues::callers::HasCaller;
+use crate::admin::queues::convert::Convert;
 use crate::admin::queues::pause::SetPaused;
 use crate::admin::queues::replicate::{self, HasConverted};
 use crate::admin::queues::tracking::ListTracking;
@@ -52,6 +53,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_queue_command::<ListUnacknowledged>();
     broker.serve_queue_command::<ListScheduled>();
     broker.serve_queue_command::<CancelScheduled>();
+    broker.serve_queue_command::<Convert>();
     broker.serve_queue_command::<SetPaused>();
     broker.serve_queue_command::<ListTracking>();
     broker.serve_as_leader(Count::run);

@@ -17,9 +17,11 @@ use posthouse_model::args::QueueArguments;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::durability::Durability;
+use serde::{Deserialize, Serialize};
 
+use crate::admin::AdminError;
 use crate::admin::queues::replicate::replicate;
-use crate::admin::{AdminError, find_queue};
+use crate::admin::relay::QueueCommand;
 use crate::broker::Broker;
 use crate::definitions::records;
 use crate::monitoring::events::declarations::queue_fields;
@@ -43,17 +45,42 @@ pub fn convert(broker: &Broker, vhost: &str, name: &str, to: QueueKind) -> Resul
     {
         return Ok(from);
     }
-    let (vhost, queue) = find_queue(broker.vhosts(), vhost, name)?;
-    let (from, setup) = begin(&queue, to)?;
-    if from == to {
-        return Ok(from);
+    kind_named(&broker.on_leader(vhost, name, &Convert { to: to.name().to_owned() })?)
+}
+
+/// Converts a queue in its place, and tells the name of the type that it had.
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct Convert {
+    to: String,
+}
+
+impl QueueCommand for Convert {
+    const NAME: &str = "convert";
+    type Output = String;
+
+    fn run(
+        &self,
+        broker: &Broker,
+        vhost: &VirtualHost,
+        queue: &Arc<QueueHandle>,
+    ) -> Result<String, AdminError> {
+        let to = kind_named(&self.to)?;
+        let (from, setup) = begin(queue, to)?;
+        if from != to {
+            let converted = carry_out(broker, vhost, queue, (from, to), setup);
+            if converted.is_err() {
+                queue.set_persists_all(from != QueueKind::Classic);
+            }
+            queue.lock().converting = false;
+            converted?;
+        }
+        Ok(from.name().to_owned())
     }
-    let converted = carry_out(broker, &vhost, &queue, (from, to), setup);
-    if converted.is_err() {
-        queue.set_persists_all(from != QueueKind::Classic);
-    }
-    queue.lock().converting = false;
-    converted.map(|()| from)
+}
+
+fn kind_named(name: &str) -> Result<QueueKind, AdminError> {
+    QueueKind::from_name(name)
+        .ok_or_else(|| AdminError::Invalid(format!("expected a queue type, got {name:?}")))
 }
 
 /// Checks that a queue can be converted, and marks it as converting. Returns its type and its new setup.

@@ -35,6 +35,7 @@ impl RetainedTopics for Mqtt {
         count: usize,
     ) -> Vec<TopicRow> {
         let topics = self.retained.of(vhost.name());
+        Retained::catch_up(&self.broker, vhost, &topics);
         match which {
             Which::Top => level(&Retained::lock(&topics).kept, "", after, count),
             Which::Below(topic) => level(&Retained::lock(&topics).kept, &format!("{topic}/"), after, count),
@@ -53,12 +54,14 @@ impl RetainedTopics for Mqtt {
 
     fn find(&self, vhost: &VirtualHost, topic: &str) -> Option<(Arc<QueueHandle>, Seq)> {
         let topics = self.retained.of(vhost.name());
+        Retained::catch_up(&self.broker, vhost, &topics);
         let topics = Retained::lock(&topics);
         Some((topics.queue.clone()?, topics.kept.get(topic)?.number))
     }
 
     fn remove(&self, vhost: &Arc<VirtualHost>, topic: &str) -> bool {
         let topics = self.retained.of(vhost.name());
+        Retained::catch_up(&self.broker, vhost, &topics);
         let mut topics = Retained::lock(&topics);
         let exists = topics.kept.contains_key(topic);
         let client = Client::operator(self.broker.clone(), vhost.clone());

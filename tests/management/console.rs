@@ -85,7 +85,12 @@ fn problems_name_queues_without_consumers_and_dead_letters() {
 
 #[test]
 fn problems_begin_with_an_alarm_and_whom_it_blocks() {
-    let broker = Broker::start(Options::log().http().set("POSTHOUSE__MEMORY__WATERMARK", "16MiB"));
+    let broker = Broker::start(
+        Options::log()
+            .standalone("it fills the memory of one process")
+            .http()
+            .set("POSTHOUSE__MEMORY__WATERMARK", "16MiB"),
+    );
     let mut peer = broker.peer();
     let queue = peer.server_named(1);
     peer.publish_with(1, &Publish { body: &vec![1; 16 << 20], ..Publish::to("", &queue) });

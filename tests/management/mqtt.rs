@@ -6,6 +6,7 @@ use posthouse_testkit::{HttpClient, MqttPeer};
 use serde_json::{Value, json};
 
 use crate::management::{broker, eventually};
+use crate::mqtt::durable_queue;
 
 #[test]
 fn sessions_are_shown_while_clients_are_absent_and_can_be_deleted() {
@@ -60,7 +61,7 @@ fn only_groups_are_missed_and_topics_may_have_no_subscriber() {
         let page = http.get("queues?page=1&only=no_consumer");
         page["items"].as_array().unwrap().iter().map(|queue| queue["name"].clone()).collect::<Vec<_>>()
     };
-    eventually(|| (named() == ["mqtt-subscription-$share/workers/t"]).then_some(()));
+    eventually(|| (named() == [durable_queue(&broker, "mqtt-subscription-$share/workers/t")]).then_some(()));
     let counted = || http.get("overview")["message_stats"]["drop_unroutable"] == 1;
     eventually(|| counted().then_some(()));
     let problems = || -> Vec<Value> {

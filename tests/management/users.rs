@@ -1,6 +1,6 @@
 //! A user's tags and permissions determine what the user may see and do.
 
-use posthouse_testkit::{Broker, HttpClient};
+use posthouse_testkit::{Broker, HttpClient, Options};
 use serde_json::{Value, json};
 
 use crate::management::{broker, eventually};
@@ -108,7 +108,7 @@ fn probes_need_no_login() {
 
 #[test]
 fn logins_are_counted_by_protocol_and_source() {
-    let broker = broker();
+    let broker = Broker::start(Options::memory().http().standalone("the route names one node"));
     let http = broker.http();
     let stranger = HttpClient::new(broker.http_address(), "nobody", "x");
     assert_eq!(stranger.ask("GET", "whoami").0, 401);

@@ -23,6 +23,11 @@ pub(crate) fn client(broker: &Broker, version: Version) -> MqttPeer {
     MqttPeer::open(broker.mqtt_address(), &connect(&unique("client"), version, true)).0
 }
 
+/// Returns the name of a durable queue that MQTT declares, which has a suffix where it is replicated.
+pub(crate) fn durable_queue(broker: &Broker, name: &str) -> String {
+    format!("{name}{}", if broker.is_balanced() { ".cluster" } else { "" })
+}
+
 /// Waits for a message and checks its topic and payload.
 #[track_caller]
 pub(crate) fn expect(peer: &mut MqttPeer, topic: &str, payload: &str) {

@@ -194,7 +194,11 @@ fn moved_messages_count_for_their_publisher() {
 
 #[test]
 fn list_connections_shows_blocked_and_blocking_connections() {
-    let broker = Broker::start(Options::log().set("POSTHOUSE__MEMORY__WATERMARK", "16MiB"));
+    let broker = Broker::start(
+        Options::log()
+            .standalone("it fills the memory of one process")
+            .set("POSTHOUSE__MEMORY__WATERMARK", "16MiB"),
+    );
     let (mut peer, idle) = (broker.peer(), broker.peer());
     let queue = peer.server_named(1);
     await_state(&broker, &peer, "running");

@@ -213,7 +213,9 @@ fn policy_turns_delays_on_and_off_for_delayed_messages() {
 
 #[test]
 fn conversion_keeps_delays() {
-    let broker = Broker::start(Options::log());
+    let broker = Broker::start(
+        Options::log().standalone("a cluster moves the messages into a new queue, where delays start anew"),
+    );
     let mut peer = broker.peer();
     peer.declare(1, &Queue { arguments: delays("all", LONG_MS, LONG_MS), ..Queue::durable("q") });
     peer.publish(1, "", "q", "before");

@@ -26,7 +26,9 @@ fn nack(peer: &mut Peer, delivery_tag: u64) {
 
 #[test]
 fn consumers_and_publishers_stay_and_messages_keep_their_places() {
-    let broker = Broker::start(Options::log());
+    let broker = Broker::start(
+        Options::log().standalone("a cluster moves the messages into a new queue: see cluster::converting"),
+    );
     let (mut peer, mut consumer) = (broker.peer(), broker.peer());
     peer.declare(1, &Queue::durable("q"));
     peer.select_confirms(1);
@@ -71,7 +73,9 @@ fn consumers_and_publishers_stay_and_messages_keep_their_places() {
 
 #[test]
 fn converted_queue_survives_restarts_and_can_be_converted_back() {
-    let mut broker = Broker::start(Options::log());
+    let mut broker = Broker::start(
+        Options::log().standalone("a cluster moves the messages into a new queue: see cluster::converting"),
+    );
     let mut peer = broker.peer();
     peer.declare(1, &Queue::durable("q"));
     publish(&mut peer, Some(1), "old 1");
@@ -129,7 +133,9 @@ fn declaration_without_a_type_matches_a_queue_of_any_type() {
 
 #[test]
 fn impossible_conversions_are_refused_without_changes() {
-    let broker = Broker::start(Options::log());
+    let broker = Broker::start(
+        Options::log().standalone("a cluster moves the messages into a new queue: see cluster::converting"),
+    );
     let mut peer = broker.peer();
     let argument = |name, value| Queue { arguments: table([(name, value)]), ..Queue::durable(name) };
     peer.declare(1, &Queue::named("transient"));
@@ -216,7 +222,9 @@ fn queue_can_be_converted_repeatedly_while_old_messages_are_consumed() {
 
 #[test]
 fn old_messages_limit_the_number_of_conversions() {
-    let broker = Broker::start(Options::log());
+    let broker = Broker::start(
+        Options::log().standalone("a cluster moves the messages into a new queue: see cluster::converting"),
+    );
     let mut peer = broker.peer();
     let argument = |value| table([("x-max-priority", FieldValue::I32(value))]);
     for (queue, arguments, times) in

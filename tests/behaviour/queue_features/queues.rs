@@ -148,8 +148,9 @@ fn exclusive_queue_is_locked_for_other_connections() {
     }
     // Any connection may unbind it, as with RabbitMQ, and publish to it.
     other.unbind(1, queue, exchange, routing_key);
+    other.select_confirms(1);
     other.publish(1, "", queue, "from elsewhere");
-    other.expect_quiet(1);
+    other.confirmed(1, 1);
     assert_eq!(owner.get(1, queue, true).map(|m| m.text()), Some("from elsewhere".into()));
     owner.close();
     let text = format!("NOT_FOUND - no queue '{queue}' in vhost '/'");

@@ -1,6 +1,6 @@
 //! An object that is put can be read back unchanged, and is gone after it is deleted.
 
-use posthouse_testkit::Consume;
+use posthouse_testkit::{Broker, Consume, Options};
 use serde_json::{Value, json};
 
 use crate::management::broker;
@@ -124,7 +124,7 @@ fn closed_connection_is_told_the_reason() {
 
 #[test]
 fn super_streams_are_created_and_quorum_queues_tell_their_replicas() {
-    let broker = broker();
+    let broker = Broker::start(Options::memory().http().standalone("it expects the only replica of a queue"));
     let http = broker.http();
     let path = "stream/super-streams/%2F/orders";
     assert_eq!(http.send("PUT", path, &json!({"partitions": 2, "arguments": {"x-max-age": "1D"}})).0, 201);

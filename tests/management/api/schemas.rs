@@ -13,7 +13,8 @@ use crate::management::eventually;
 /// Beginnings of the names of fields that need TLS, a cluster, an alarm or a lasting problem.
 const NOT_PROVOKED: &str = "Alarm. Connection.ssl_ Connection.peer_cert_ Health.alarms Health.expired Health.queues \
     Problem.reason Problem.connections Problem.name Problem.address Problem.messages Problem.expires_in_seconds \
-    Problem.file QuorumStatus.Last QuorumStatus.Commit QuorumStatus.Snapshot Replica.";
+    Problem.file QuorumStatus.Last QuorumStatus.Commit QuorumStatus.Snapshot Replica. Problem.nodes \
+    ProblemQueue.messages_buffered";
 
 const SERIES: &str = "lengths_age=10&lengths_incr=1&msg_rates_age=10&msg_rates_incr=1";
 
@@ -258,7 +259,12 @@ fn answers_have_exactly_the_documented_fields_and_types() {
     let address = far.local_addr().unwrap();
     let bridge = format!("[bridge.far]\naddress = \"mqtt://{address}\"\ntopics = [\"up/# out 1\"]\n");
     std::fs::write(&config, bridge).unwrap();
-    let broker = Broker::start(Options::log().http().flag("--config", config.display()));
+    let broker = Broker::start(
+        Options::log()
+            .standalone("its health checks ask one node about its own ports")
+            .http()
+            .flag("--config", config.display()),
+    );
     let http = broker.http();
     fill(&http);
     let _clients = connect_clients(&broker);

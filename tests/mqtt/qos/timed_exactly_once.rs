@@ -10,6 +10,7 @@ use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{Broker, MqttPeer, Options};
 
 use crate::management::eventually;
+use crate::mqtt::durable_queue;
 
 const READER_QUEUE: &str = "mqtt-subscription-readerqos1";
 
@@ -60,7 +61,9 @@ fn tear_last_mark(broker: &Broker) {
 /// Returns the messages in the subscriber's queue.
 fn queued(broker: &Broker) -> usize {
     let rows = broker.ctl(&["list_queues", "name", "messages"]);
-    rows.lines().find_map(|row| row.strip_prefix(READER_QUEUE)?.trim().parse().ok()).unwrap()
+    rows.lines()
+        .find_map(|row| row.strip_prefix(&durable_queue(broker, READER_QUEUE))?.trim().parse().ok())
+        .unwrap()
 }
 
 /// Resends one message whose write a crash has torn, and one that has survived. Returns the broker.

@@ -5,7 +5,7 @@ use posthouse_mqtt::reason::Reason;
 use posthouse_testkit::{Broker, Method, MqttPeer, Options};
 
 use crate::mqtt::conversation::Talk;
-use crate::mqtt::{broker, client, unique};
+use crate::mqtt::{broker, client, durable_queue, unique};
 
 /// Publishes a message to be retained, and waits until it is.
 #[track_caller]
@@ -65,12 +65,15 @@ fn policies_and_other_clients_leave_retained_messages_alone() {
     broker.ctl(&["set_policy", "--apply-to", "queues", "all", ".*", r#"{"max-length": 1}"#]);
     retain(&mut peer, "d", "x");
     assert_eq!(peer.subscribe("$queue/mqtt-retained", Qos::AtLeastOnce), Reason::TOPIC_FILTER_INVALID);
-    let mut program = broker.peer();
-    program.send(1, &Method::BasicGet { queue: "mqtt-retained", no_ack: true });
+    let (mut program, queue) = (broker.peer(), &durable_queue(&broker, "mqtt-retained"));
+    program.send(1, &Method::BasicGet { queue, no_ack: true });
     assert_eq!(program.channel_closed(1).reply_code, 403);
     let http = broker.http();
-    assert_eq!(http.ask("GET", "queues/%2F/mqtt-retained/messages").0, 401);
-    assert_eq!(http.send("POST", "queues/%2F/mqtt-retained/messages/purge", &serde_json::json!({})).0, 401);
+    assert_eq!(http.ask("GET", &format!("queues/%2F/{queue}/messages")).0, 401);
+    assert_eq!(
+        http.send("POST", &format!("queues/%2F/{queue}/messages/purge"), &serde_json::json!({})).0,
+        401
+    );
     assert_eq!(found(&broker, "+", 4).len(), 4);
 }
 

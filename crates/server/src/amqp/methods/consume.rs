@@ -264,6 +264,7 @@ impl Session {
         }
         if reply {
             self.reply_when_handled(number, move |session| session.send(number, &Method::BasicRecoverOk {}));
+            self.hold_consumers();
         }
         Ok(())
     }

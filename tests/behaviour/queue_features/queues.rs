@@ -352,3 +352,13 @@ fn generated_names_begin_with_the_requested_prefix() {
         assert_eq!(peer.channel_closed(5).reply_code, code);
     }
 }
+
+#[test]
+fn exclusive_queue_is_free_when_its_connection_gets_an_error() {
+    let (broker, name) = (broker(), unique("q"));
+    for mut peer in [(); 4].map(|()| broker.peer()) {
+        peer.declare_here(1, &Queue::exclusive(&name));
+        peer.send(1, &Method::BasicRecover { requeue: false });
+        assert_eq!(peer.connection_closed().reply_code, 540);
+    }
+}

@@ -106,6 +106,11 @@ async fn finish<S: Session>(
         Err(End::Failed(failure)) => Some(session.farewell(failure)),
         _ => None,
     };
+    if farewell.is_some() && session.may_write() {
+        session.free_names();
+        // The error is sent in any case.
+        let _ = timeout(CLOSE_WAIT, pass_gate(&mut session)).await;
+    }
     let (broker, info) = (&shared.broker, session.client().info.clone());
     drop(session);
     events::connection_closed(broker, &info);

@@ -133,6 +133,10 @@ pub(crate) trait Session: Sized + Send {
     /// Encodes a heartbeat.
     fn write_heartbeat(&mut self);
 
+    /// Deletes what ends with a failed connection, and holds the output until all nodes know of that: the client may
+    /// come back through another node as soon as it has the error.
+    fn free_names(&mut self) {}
+
     /// Encodes the error that is sent to the client for a failure.
     fn farewell(&self, failure: &Self::Failure) -> FinalOutput;
 }

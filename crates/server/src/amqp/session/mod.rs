@@ -425,6 +425,11 @@ impl protocol::Session for Session {
         self.out.bytes.extend_from_slice(&frame::HEARTBEAT);
     }
 
+    fn free_names(&mut self) {
+        self.consuming.flush(&self.client);
+        self.freeing_names(Self::release);
+    }
+
     fn farewell(&self, failure: &Failure) -> FinalOutput {
         let mut bytes = Vec::new();
         write_close(&mut bytes, failure);

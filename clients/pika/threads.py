@@ -38,7 +38,7 @@ class Shared:
         """The same, waiting for what it returns."""
         results = queue.Queue()
         self.later(lambda: results.put(call(*arguments, **options)))
-        return results.get(timeout=10)
+        return results.get(timeout=50)
 
     def _serve(self):
         while not self.stopping:

@@ -4,6 +4,8 @@ use posthouse_testkit::{
     Broker, Consume, FieldValue, Method, Options, Peer, Properties, Publish, Queue, repeat_if_slow, table,
 };
 
+use crate::management::eventually;
+
 fn publish(peer: &mut Peer, queue: &str, delay_ms: i32, body: &str) {
     let headers = Some(table([("x-delay", FieldValue::I32(delay_ms))]));
     let properties = Properties { headers, delivery_mode: Some(2), ..Properties::default() };
@@ -66,6 +68,8 @@ fn scheduled_messages_beyond_the_limit_are_refused() {
     // The limit holds after a restart, and a lower one drops no messages.
     broker.kill();
     broker.start_again();
+    // A node serves clients while its replicas still apply their last entries.
+    eventually(|| (!broker.is_balanced() || waiting(&broker) == "5").then_some(()));
     assert_eq!(waiting(&broker), "5");
     broker.ctl(&["set_vhost_limits", r#"{"max-scheduled-messages":2}"#]);
     assert_eq!(waiting(&broker), "5");

@@ -220,8 +220,23 @@ pub(super) fn merge(call: &Call<'_>, mut row: Value, others: Vec<Value>) -> Answ
     if row.get("consumer_details").is_none() {
         let queue = call.vhost()?.find_queue(call.part(1));
         row["consumer_details"] = channels::consumers(call, queue.as_slice())?.into();
+        name_sole_consumer(&mut row);
     }
     shown(call.request, row)
+}
+
+/// Fills in the tag of an exclusive or single active consumer, which its session knows and the leader may not.
+fn name_sole_consumer(row: &mut Value) {
+    for (field, property, wanted) in [
+        ("exclusive_consumer_tag", "exclusive", Value::from(true)),
+        ("single_active_consumer_tag", "activity_status", Value::from("single_active")),
+    ] {
+        let consumers = row["consumer_details"].as_array().map_or(&[][..], Vec::as_slice);
+        let sole = consumers.iter().find(|consumer| consumer[property] == wanted);
+        if let Some(tag) = sole.map(|consumer| consumer["consumer_tag"].clone()) {
+            row[field] = tag;
+        }
+    }
 }
 
 /// Fetches the row of a list from a leader whose version runs no handlers for other nodes.

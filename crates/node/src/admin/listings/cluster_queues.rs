@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::admin::all_nodes::Inquiry;
 use crate::admin::descriptions::ListQueues;
 use crate::admin::find_vhost;
+use crate::admin::listings::consumers::consumers_of;
 use crate::admin::listings::{Result, paced_queues};
 use crate::admin::relay::Command;
 use crate::broker::Broker;
@@ -42,7 +43,30 @@ pub fn all_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
     for row in &mut rows {
         row["messages_buffered"] = buffered.iter().filter_map(|node| node.get(name(row))).sum::<u64>().into();
     }
+    if broker.is_in_cluster() {
+        name_active_consumers(broker, vhost, &mut rows)?;
+    }
     Ok(rows)
+}
+
+/// Fills in the single active consumers whose tags and channels only their sessions know. The rows are sorted by name.
+fn name_active_consumers(broker: &Broker, vhost: &str, rows: &mut [Value]) -> Result<()> {
+    const TAG: &str = "single_active_consumer_tag";
+    let host = find_vhost(broker.vhosts(), vhost)?;
+    let unnamed = rows.iter().filter(|row| row["consumers"].as_u64() > Some(0) && row[TAG] == "");
+    let queues = unnamed.filter_map(|row| host.find_queue(name(row)));
+    let queues: Vec<_> =
+        queues.filter(|queue| queue.lock().setup.settings().single_active_consumer).collect();
+    if queues.is_empty() {
+        return Ok(());
+    }
+    for consumer in consumers_of(broker, &queues)?.into_iter().filter(|consumer| consumer.active) {
+        if let Ok(at) = rows.binary_search_by(|row| name(row).cmp(consumer.queue_name.as_str())) {
+            rows[at][TAG] = consumer.consumer_tag.into();
+            rows[at]["single_active_consumer_pid"] = consumer.channel_pid.into();
+        }
+    }
+    Ok(())
 }
 
 fn name(row: &Value) -> &str {

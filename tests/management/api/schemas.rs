@@ -13,7 +13,7 @@ use crate::management::eventually;
 /// Beginnings of the names of fields that need TLS, a cluster, an alarm or a lasting problem.
 const NOT_PROVOKED: &str = "Alarm. Connection.ssl_ Connection.peer_cert_ Health.alarms Health.expired Health.queues \
     Problem.reason Problem.connections Problem.name Problem.address Problem.messages Problem.expires_in_seconds \
-    Problem.file QuorumStatus.Last QuorumStatus.Commit QuorumStatus.Snapshot Replica. Problem.nodes \
+    Problem.file QuorumStatus.Last QuorumStatus.Commit QuorumStatus.Snapshot Replica. Problem.node \
     ProblemQueue.messages_buffered";
 
 const SERIES: &str = "lengths_age=10&lengths_incr=1&msg_rates_age=10&msg_rates_incr=1";

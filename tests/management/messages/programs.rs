@@ -107,7 +107,7 @@ fn a_call_waits_for_the_first_message() {
     assert_eq!(payloads(&leased["messages"]), ["1,2"]);
     assert_eq!(leased["messages"][0]["properties"]["content_type"], "text/csv");
     let mut owner = broker.peer();
-    owner.declare(1, &Queue::exclusive("mine"));
+    owner.declare_here(1, &Queue::exclusive("mine"));
     let (status, refused) = http.send("POST", "queues/%2F/mine/leases", &json!({}));
     let reason = refused["reason"].as_str().unwrap();
     assert!(status == 400 && reason.starts_with("cannot obtain exclusive access"), "{status} {refused}");

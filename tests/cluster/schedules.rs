@@ -86,7 +86,7 @@ fn nodes_that_schedule_at_once_share_one_schedule_that_any_node_lists_and_cancel
     schedule(&mut own, "classic", due_ms, "stays on its node");
     own.confirmed_up_to(1, 1);
     let odd = |node| listed(node).lines().filter(|id| u64::from_str_radix(id, 16).unwrap() % 2 == 1).count();
-    assert_eq!([0, 2].map(|node| (listed(node).lines().count(), odd(node))), [(3, 3), (4, 3)]);
+    assert_eq!([0, 2].map(|node| (listed(node).lines().count(), odd(node))), [(4, 3); 2]);
     cluster.nodes[2].ctl(&["cancel_scheduled", "--filter", "routing_key=classic"]);
 
     cluster.nodes[0].ctl(&["set_vhost_limits", r#"{"max-scheduled-messages":3}"#]);

@@ -97,7 +97,8 @@ fn survivor_without_all_replicas_keeps_the_other_queues_empty() {
     let here = is_here.iter().filter(|is_here| **is_here).count();
     assert!(here < QUEUES.len());
     eventually(|| {
-        (cluster.nodes[0].http().get("overview")["queue_totals"]["messages"] == here).then_some(())
+        let of_this_node = cluster.nodes[0].ctl(&["status"]);
+        of_this_node.contains(&format!("messages_ready: {here}\n")).then_some(())
     });
     // Stopped, because a follower may apply an entry before it has stored it.
     cluster.nodes[0].stop();

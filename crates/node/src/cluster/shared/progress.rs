@@ -389,7 +389,8 @@ mod tests {
         progress.withdraw_overtaken(&mut changes);
         assert_eq!(changes.map(|change| ops::decode(&change).unwrap()), [vec![delete("gone")], vec![put]]);
         assert_eq!(progress.overtaken(), [key("again")]);
-        assert_eq!(progress.decide(vec![(key("gone"), true)], Vec::new()).1, [key("again")]);
+        let (_, adopted) = progress.decide(vec![(key("gone"), true)], Vec::new());
+        assert_eq!(adopted, [key("again"), key("gone")], "another node has changed both");
         assert!(!progress.is_changing(&key("again")));
     }
 }

@@ -24,7 +24,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "force_forget_cluster_nodes",
         rest: Rest::List("nodes"),
         answer: Answer::Done("Removed from the cluster: {nodes}. {summary}"),
-        about: "remove lost nodes, and recover the replication groups that lack a majority without them",
+        about: "remove lost nodes, and recover the replication groups that needed them",
         details: "Name all nodes that are lost for good; all others must run, and be a majority of the cluster. Each \
                   such group continues from its most recent replica. Confirmed messages that only the lost nodes had \
                   are lost. If the command is interrupted, repeat it.",

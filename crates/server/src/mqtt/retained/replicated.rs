@@ -15,6 +15,7 @@ use posthouse_node::publish::publishing::{Destination, Message, Publishing};
 use posthouse_node::queue::mqtt_names::{RETAINED, of_cluster};
 use posthouse_node::queue::operations;
 use posthouse_node::session::client::Client;
+use posthouse_node::session::positions::Positions;
 use posthouse_node::vhost::VirtualHost;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::warn;
@@ -84,9 +85,9 @@ impl Topics {
         outdated
     }
 
-    /// Clears a topic's retained message on all nodes, by storing a tombstone.
-    pub(in crate::mqtt) fn clear(&mut self, client: &Client, exchange: &str, name: &str) {
-        let Ok(queue) = self.queue(client) else { return };
+    /// Clears a topic's retained message on all nodes, by storing a tombstone. Returns its positions.
+    pub(in crate::mqtt) fn clear(&mut self, client: &Client, exchange: &str, name: &str) -> Positions {
+        let Ok(queue) = self.queue(client) else { return Positions::default() };
         let (mut header, mut publishing) = (Vec::new(), Publishing::new(client));
         Properties { delivery_mode: Some(2), ..Properties::default() }.encode(0, &mut header);
         let routing_key = topic_keys::translate(name);
@@ -97,6 +98,7 @@ impl Topics {
             let _ = publishing.store_into(client, &queue, named, Message { header, body: b"" });
         }
         publishing.flush();
+        publishing.needs()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 use posthouse_model::ids::Seq;
 use posthouse_mqtt::topic;
@@ -10,6 +11,8 @@ use posthouse_node::admin::mqtt::retained::{COUNTED_MAX, RetainedTopics, TopicRo
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
 use posthouse_node::vhost::VirtualHost;
+use tokio::runtime::Handle;
+use tokio::time::timeout;
 
 use crate::mqtt::Mqtt;
 use crate::mqtt::retained::{Kept, Retained};
@@ -19,6 +22,9 @@ const AFTER_SLASH: char = '0';
 
 /// Topics compared per hold of the lock, which blocks the storing of retained messages.
 const COMPARED_MAX: usize = 10_000;
+
+/// How long an operator waits until a deletion is replicated.
+const CLEARING_TIME: Duration = Duration::from_secs(10);
 
 type Topics = BTreeMap<Box<str>, Kept>;
 
@@ -66,7 +72,13 @@ impl RetainedTopics for Mqtt {
         let exists = topics.kept.contains_key(topic);
         let client = Client::operator(self.broker.clone(), vhost.clone());
         match self.broker.is_in_cluster() {
-            true if exists => topics.clear(&client, &self.settings.exchange, topic),
+            true if exists => {
+                let needs = topics.clear(&client, &self.settings.exchange, topic);
+                drop(topics);
+                let cleared = self.broker.until_passed(client.waker(), needs);
+                // Without a majority the tombstone takes effect later.
+                let _ = Handle::current().block_on(timeout(CLEARING_TIME, cleared));
+            }
             _ => topics.remove(&client, topic),
         }
         exists

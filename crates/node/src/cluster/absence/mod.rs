@@ -1,6 +1,6 @@
 //! The lifetimes of queues while nodes are out of reach. No node can tell a dead node from one that is cut off.
 //!
-//! * A node that the majority has not reached for [`ABSENT_AFTER`] is *absent*. The leader of the definitions deletes
+//! * A node that the majority has not reached for six seconds is *absent*. The leader of the definitions deletes
 //!   its transient queues. If the node was only cut off, it adopts that on its return, and cancels their consumers.
 //! * A durable auto-delete queue may have confirmed messages, so it waits for a consumer that was lost with its node,
 //!   until that node is back or removed.

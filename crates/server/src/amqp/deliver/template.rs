@@ -27,7 +27,7 @@ impl<'a> Template<'a> {
     }
 
     /// Appends the delivery of a message of the same run, if it is like this one. Returns whether it is.
-    #[inline]
+    #[inline(always)] // A call costs 60 instructions for each message.
     pub(super) fn repeat(
         &self,
         out: &mut Vec<u8>,

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use posthouse_model::ids::{Seq, join};
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, FLAG_MOVED, Record, stamp};
@@ -19,11 +18,11 @@ use tracing::{info, warn};
 use super::{Former, Remainder};
 use crate::admin::messages::browse;
 use crate::broker::Broker;
-use crate::cluster::remote::Outgoing;
+use crate::cluster::remote::{Moves, Outgoing};
 use crate::queue::handle::{Intake, QueueHandle, QueueState};
 use crate::queue::paging;
 use crate::queue::update::{Effects, update};
-use crate::session::waker::{Inbox, SessionWaker};
+use crate::session::waker::Inbox;
 use crate::workers::Stopping;
 
 /// Deliveries are waited for until none has been settled for this long.
@@ -223,23 +222,12 @@ impl Filling {
             return goes_on();
         }
         let shard = broker.shards.get()?.lane_to(&self.successor);
-        let messages = Outgoing {
-            queues: vec![self.successor.clone()],
-            is_numbered: false,
-            must_enter: true,
-            failures: 0,
-            source: None,
-            connected_at: 0,
-            count: records.count(),
-            records: Bytes::copy_from_slice(records.bytes()),
-            origins: Vec::new(),
-        };
-        let session = Arc::<SessionWaker>::default();
-        let number = shard.publish(messages, &session);
-        shard.waker().resume();
-        while session.answered() < number || shard.is_throttling(self.successor.id) {
+        let moves = Moves::default();
+        moves.send(&shard, Outgoing::moved_to(self.successor.clone(), records));
+        moves.wait(|| goes_on().is_none()).then_some(())?;
+        while shard.is_throttling(self.successor.id) {
             goes_on()?;
-            session.wait_at_most(PAUSE);
+            moves.session.wait_at_most(PAUSE);
         }
         Some(())
     }

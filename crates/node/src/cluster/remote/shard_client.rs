@@ -62,6 +62,7 @@ pub(super) struct ShardClient {
 }
 
 /// Messages of one session for queues of the shard.
+#[derive(Clone)]
 pub(crate) struct Outgoing {
     /// The queues.
     pub(crate) queues: Vec<Arc<QueueHandle>>,

@@ -1,10 +1,7 @@
 //! Moves a node's own scheduled messages into the replicated schedule, so that they outlive the node.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
 use posthouse_cluster::lanes::BATCH_BYTES;
 use posthouse_model::ids::{Seq, backlog_of, join};
 use posthouse_model::message::chunk::ChunkBuilder;
@@ -12,13 +9,9 @@ use posthouse_model::message::record::stamp;
 
 use super::Schedule;
 use super::walk::walk;
-use crate::cluster::remote::Outgoing;
+use crate::cluster::remote::{Moves, Outgoing};
 use crate::queue::operations;
-use crate::session::waker::SessionWaker;
 use crate::transfer::Mover;
-
-/// How often the wait for the leader checks whether the broker is stopping.
-const INTERVAL: Duration = Duration::from_millis(100);
 
 impl Schedule {
     /// Moves the messages to the replicated schedule. Blocks until its leader has answered, or the broker stops.
@@ -52,29 +45,15 @@ impl Schedule {
         let Some(shard) = mover.leader_of(&shared.queue).filter(|_| !seqs.is_empty()) else {
             return ControlFlow::Break(());
         };
-        let messages = Outgoing {
-            queues: vec![shared.queue.clone()],
-            is_numbered: false,
-            must_enter: true,
-            failures: 0,
-            source: None,
-            connected_at: 0,
-            count: records.count(),
-            records: Bytes::copy_from_slice(records.bytes()),
-            origins: seqs.iter().map(|&seq| (0, seq)).collect(),
-        };
-        let session = Arc::<SessionWaker>::default();
-        shard.publish(messages, &session);
-        shard.waker().resume();
-        while session.has_open_batches() {
-            if !session.wait_at_most(INTERVAL) && mover.workers.are_stopping() {
-                if let Some(queue) = self.queue.lock().machine.queue() {
-                    seqs.iter().for_each(|&seq| queue.maybe_moved(seq));
-                }
-                return ControlFlow::Break(());
+        let (moves, origins) = (Moves::default(), seqs.iter().map(|&seq| (0, seq)).collect());
+        moves.send(&shard, Outgoing { origins, ..Outgoing::moved_to(shared.queue.clone(), &records) });
+        if !moves.wait(|| mover.workers.are_stopping()) {
+            if let Some(queue) = self.queue.lock().machine.queue() {
+                seqs.iter().for_each(|&seq| queue.maybe_moved(seq));
             }
+            return ControlFlow::Break(());
         }
-        let (mut refused, mut taken) = (session.take_refused().into_iter().peekable(), Vec::new());
+        let (mut refused, mut taken) = (moves.session.take_refused().into_iter().peekable(), Vec::new());
         for seq in seqs.into_iter().filter(|&seq| refused.next_if_eq(&(0, seq)).is_none()) {
             join(&mut taken, seq, seq);
         }

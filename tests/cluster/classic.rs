@@ -216,3 +216,20 @@ fn drain_hands_on_scheduled_and_buffered_messages() {
     assert_eq!(home.drain(1, "orders"), bodies(0..100));
     assert_eq!(cluster.nodes[0].ctl(&["list_scheduled", "id", "--count", "1000"]).lines().count(), 200);
 }
+
+/// The crash may have interrupted an earlier drain.
+#[test]
+fn drain_marks_the_scheduled_messages_from_before_a_crash() {
+    let mut cluster = Cluster::start();
+    let mut producer = Producer::on(&cluster, 2);
+    producer.peer.declare(1, &Queue::durable("own"));
+    schedule(&mut producer.peer, "own", now_ms() + 15_000, "late");
+    producer.sent += 1;
+    assert_eq!(producer.answers(), (1, 0));
+    cluster.nodes[2].kill();
+    cluster.nodes[2].start_again();
+    cluster.nodes[2].ctl(&["drain"]);
+    let mut peer = cluster.nodes[0].peer();
+    let message = eventually(|| peer.get(1, "own", true));
+    assert!(message.redelivered);
+}

@@ -74,7 +74,7 @@ impl Publisher {
                 None => self.schedule.insert(self.broker.schedule_of(vhost)?).clone(),
             };
         let stamp = record::stamp(later.due_ms, self.user);
-        Ok(self.gather_waiting((vhost, &schedule), later, stamp, route, header, body))
+        Ok(self.gather_waiting((vhost, &schedule), later, (0, stamp), route, header, body))
     }
 
     /// Gathers, on the leader of a replicated schedule, a batch that a session has gathered for it. Their origins are
@@ -90,8 +90,9 @@ impl Publisher {
             let (due_ms, persistent) = (record.received_ms(), record.persistent());
             let later = Later { due_ms, persistent, replicated: true, hidden_keys, also: None };
             let stamp = record::stamp(later.due_ms, record.publisher());
+            let head = (record.flags() & record::FLAG_MAYBE_DELIVERED, stamp);
             let id =
-                self.gather_waiting((&vhost, &schedule), later, stamp, route, record.header(), record.body());
+                self.gather_waiting((&vhost, &schedule), later, head, route, record.header(), record.body());
             let slot = &mut self.slots[id as usize];
             slot.origins.push((0, position));
             // This publisher outlives the epochs of virtual hosts.
@@ -103,7 +104,7 @@ impl Publisher {
         &mut self,
         (vhost, schedule): (&VirtualHost, &Arc<Schedule>),
         later: Later<'_>,
-        stamp: u64,
+        (flags, stamp): (u16, u64),
         route: &[u8],
         header: &[u8],
         body: &[u8],
@@ -123,7 +124,7 @@ impl Publisher {
             self.prepare(id, later.persistent, full || flips);
         }
         let slot = &mut self.slots[id as usize];
-        let flags = if later.persistent { FLAG_PERSISTENT } else { 0 };
+        let flags = flags | if later.persistent { FLAG_PERSISTENT } else { 0 };
         slot.builder.push(flags, stamp, &route, header, body);
         if let Some(waits) = &mut slot.waits {
             waits.start_ms = start_ms.min(waits.start_ms);

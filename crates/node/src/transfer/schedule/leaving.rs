@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use posthouse_cluster::lanes::BATCH_BYTES;
 use posthouse_model::ids::{Seq, backlog_of, join};
 use posthouse_model::message::chunk::ChunkBuilder;
-use posthouse_model::message::record::stamp;
+use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, stamp};
 
 use super::Schedule;
 use super::walk::walk;
@@ -19,10 +19,13 @@ impl Schedule {
     pub(crate) fn hand_on(&self, mover: Mover<'_>, shared: &Self) {
         let turn = self.turn.lock();
         let mut step = (ChunkBuilder::default(), Vec::new());
-        walk(mover.services, self, |_, records| {
+        walk(mover.services, self, |chunk, records| {
             for (waiting, record) in records.unwrap_or_default() {
+                // An earlier start may have handed it on, too.
+                let run = chunk.ready.get(chunk.ready.partition_point(|run| run.last < waiting.seq));
+                let mark = if run.is_some_and(|run| run.redelivered) { FLAG_MAYBE_DELIVERED } else { 0 };
                 let stamp = stamp(waiting.due_ms, record.publisher());
-                step.0.push(record.flags(), stamp, record.routes(), record.header(), record.body());
+                step.0.push(record.flags() | mark, stamp, record.routes(), record.header(), record.body());
                 step.1.push(waiting.seq);
             }
             if step.0.bytes().len() >= BATCH_BYTES {

@@ -36,7 +36,7 @@ use crate::admin::relay::{CallError, CallResult, Command, QueueCommand};
 use crate::admin::{AdminError, Result, listings};
 use crate::broker::Broker;
 use crate::cluster::remote::buffering::HasBuffered;
-use crate::cluster::remote::capacity::MeasureRoom;
+use crate::cluster::remote::capacity::{AwaitRoom, MeasureRoom};
 use crate::cluster::remote::mqtt_clients::TakeMqttClients;
 use crate::cluster::requests::format::Request;
 use crate::cluster::requests::{Requests, Transport};
@@ -75,6 +75,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, command: NodeAction| command.run(broker));
     broker.serve_command(|broker, ListQueues { vhost }| listings::own_queues(broker, &vhost));
     broker.serve_command(|broker, command: MeasureRoom| Ok(command.run(broker)));
+    broker.serve_command(|broker, command: AwaitRoom| Ok(command.run(broker)));
     broker.serve_command(|broker, command: HasCaller| Ok(command.run(broker)));
     broker.serve_command(|broker, command: HasBuffered| Ok(command.run(broker)));
     broker.serve_command(|broker, ListReplicas| Ok(cluster::own_replicas(broker)));

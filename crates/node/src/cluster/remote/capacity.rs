@@ -1,7 +1,9 @@
 //! Asks a queue's leader how much it can take. Dead letters, scheduled messages and moves enter all their queues or
 //! none, so they cannot be refused like publishes: they ask first, and stay where they are while a queue is full.
 
-use std::sync::Arc;
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use posthouse_model::ids::QueueId;
 use serde::{Deserialize, Serialize};
@@ -11,9 +13,12 @@ use crate::admin::relay::{Command, SURVEY_TIME, request};
 use crate::broker::Broker;
 use crate::cluster::requests::format::decode;
 use crate::cluster::requests::{Backoff, Requests};
-use crate::queue::capacity::{AwaitsCapacity, Room};
+use crate::queue::capacity::{AwaitsCapacity, Room, await_capacity};
 use crate::queue::handle::QueueHandle;
 use crate::vhost::VirtualHost;
+
+/// How long a leader holds back its answer while a queue is full.
+const WATCH_TIME: Duration = Duration::from_millis(500);
 
 /// Returns the room in the queue with this id.
 #[derive(Serialize, Deserialize)]
@@ -28,6 +33,50 @@ impl Command for MeasureRoom {
 impl MeasureRoom {
     pub(crate) fn run(self, broker: &Broker) -> Room {
         broker.vhosts().queue_by_id(QueueId(self.0)).map_or(Room::UNLIMITED, |queue| Room::of(&queue))
+    }
+}
+
+/// Returns as soon as a queue has room for a message, or after [`WATCH_TIME`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AwaitRoom {
+    queue: u64,
+    body_bytes: u64,
+}
+
+impl Command for AwaitRoom {
+    const NAME: &str = "await_room";
+    const IS_BULKY: bool = false;
+    /// Whether there is room.
+    type Output = bool;
+}
+
+impl AwaitRoom {
+    pub(crate) fn run(self, broker: &Broker) -> bool {
+        let Some(queue) = broker.vhosts().queue_by_id(QueueId(self.queue)) else { return false };
+        let (sender, notified) = channel();
+        let sender = Arc::new(sender);
+        await_capacity(&queue, self.body_bytes, Caller(Arc::downgrade(&sender)));
+        notified.recv_timeout(WATCH_TIME).is_ok()
+    }
+}
+
+/// A running [`AwaitRoom`].
+#[derive(Debug)]
+struct Caller(Weak<Sender<()>>);
+
+impl AwaitsCapacity for Caller {
+    fn has_capacity(&self, _: QueueId) {
+        if let Some(sender) = self.0.upgrade() {
+            let _ = sender.send(());
+        }
+    }
+
+    fn identity(&self) -> usize {
+        self.0.as_ptr().addr()
+    }
+
+    fn is_gone(&self) -> bool {
+        self.0.strong_count() == 0
     }
 }
 
@@ -58,6 +107,17 @@ impl LedQueue {
             }
             _ => Room::UNLIMITED,
         }
+    }
+
+    /// Waits a while for its leader to report room for a message. Returns whether it has.
+    async fn gets_room_for(&self, body_bytes: u64) -> bool {
+        let leader = {
+            let state = self.shard.lock();
+            state.leader.filter(|_| state.wants.is_open)
+        };
+        let request = request(&AwaitRoom { queue: self.queue.id.0, body_bytes });
+        let Some((leader, request)) = leader.zip(request.ok()) else { return false };
+        decode(self.requests.call(&self.shard.name(leader), &request, SURVEY_TIME).await).unwrap_or(false)
     }
 }
 
@@ -92,7 +152,8 @@ impl Shards {
         }
         led.requests.clone().spawn(async move {
             let mut backoff = Backoff::default();
-            loop {
+            while !led.gets_room_for(body_bytes).await {
+                // The leader may be down, or have too many callers.
                 backoff.pause().await;
                 let room = led.clone().room().await;
                 if room.capacity().has_place_for(body_bytes)

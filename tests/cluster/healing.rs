@@ -31,12 +31,14 @@ fn cluster_with_unreadable_log() -> Cluster {
     cluster.nodes[0].peer().declare(1, &quorum("orders"));
     cluster.let_lead(0);
     cluster.nodes[2].kill();
+    // The leader reads the first megabyte ahead of each attempt to reach the node, so the damage must be behind that.
+    publish(&mut cluster.nodes[0].peer(), 0..32);
     // More than a group has in memory.
-    publish(&mut cluster.nodes[0].peer(), 0..192);
-    take(&cluster.nodes[0], 0..10);
+    publish(&mut cluster.nodes[0].peer(), 32..192);
+    take(&cluster.nodes[0], 0..40);
     publish(&mut cluster.nodes[0].peer(), 192..193);
     cluster.let_lead(0);
-    let (path, at) = cluster.find_in_log(0, 3).unwrap();
+    let (path, at) = cluster.find_in_log(0, 33).unwrap();
     OpenOptions::new().write(true).open(path).unwrap().write_all_at(b"y", at as u64 + 500).unwrap();
     cluster
 }
@@ -67,7 +69,7 @@ fn leader_that_cannot_read_its_log_steps_down_reports_it_and_is_replaced() {
     });
     await_line(leader.process(), "replica failed: it has stepped down");
     publish(&mut peer, 193..200);
-    expect_healing(cluster, 10..200);
+    expect_healing(cluster, 40..200);
 }
 
 #[test]
@@ -76,10 +78,10 @@ fn failed_replica_keeps_its_group_going_while_no_other_has_its_messages() {
     cluster.nodes[1].kill();
     cluster.nodes[2].start_again();
     await_line(cluster.nodes[0].process(), "replica restarted after its failure");
-    take(&cluster.nodes[2], 10..20);
+    take(&cluster.nodes[2], 40..50);
     publish(&mut cluster.nodes[2].peer(), 193..200);
     cluster.nodes[1].start_again();
-    expect_healing(cluster, 20..200);
+    expect_healing(cluster, 50..200);
 }
 
 /// Starts nodes with three replicas of each group, and returns those of the queue `orders` and the others.

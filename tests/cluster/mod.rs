@@ -4,6 +4,7 @@ mod absence;
 mod any_node;
 mod bridges;
 mod classic;
+mod conflicts;
 mod consuming;
 mod converting;
 mod copying;

@@ -18,7 +18,7 @@ use crate::mqtt::{client, expect};
 const ROUNDS: usize = 10;
 
 /// Returns the code that answers a declaration, 200 for success. The channel is open afterwards.
-fn reply_code(peer: &mut Peer) -> u16 {
+pub(super) fn reply_code(peer: &mut Peer) -> u16 {
     let Method::ChannelClose { reply_code, .. } = peer.method(1).get() else { return 200 };
     peer.send(1, &Method::ChannelCloseOk {});
     peer.open_channel(1);

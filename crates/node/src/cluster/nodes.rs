@@ -87,6 +87,9 @@ pub trait Membership: Send + Sync + 'static {
     /// Gives the data directory the format of a node with replicated scheduled messages.
     fn require_shared_schedules(&self);
 
+    /// Whether all nodes are known to support a version of the links.
+    fn all_speak(&self, protocol: u16) -> bool;
+
     /// The cluster's id and name. The node must have caught up with the definitions.
     fn identity(&self) -> &ClusterIdentity;
 

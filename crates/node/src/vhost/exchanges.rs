@@ -2,9 +2,10 @@
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::exchange::ExchangeKind;
-use posthouse_queue::topology::{BindingRecord, TopologyChange};
+use posthouse_queue::topology::{BindingRecord, DestinationName, TopologyChange};
 use posthouse_storage::meta::MetaOp;
 
+use crate::cluster::shared::conditions;
 use crate::definitions::records;
 use crate::store::Store;
 use crate::vhost::deduplication;
@@ -14,7 +15,15 @@ use crate::vhost::{Inner, VirtualHost};
 impl VirtualHost {
     /// Deletes an exchange; a missing one is no error.
     pub fn delete_exchange(&self, store: &Store, name: &str, if_unused: bool) -> Result<(), BrokerError> {
-        self.change_topology(store, |inner| inner.topology.delete_exchange(name, if_unused))
+        self.change(|inner| {
+            let mut ops = self.topology_ops(store, &inner.topology.delete_exchange(name, if_unused)?);
+            if !if_unused {
+                let condition = conditions::if_unused(self.name(), name);
+                ops.retain(|op| *op != condition);
+            }
+            store.persist(ops);
+            Ok(())
+        })
     }
 
     /// Binds a queue or an exchange. Returns the source's history for a new binding, oldest first, to be published
@@ -55,10 +64,14 @@ impl VirtualHost {
         })
     }
 
-    /// Returns the records to store for changes that were just made.
+    /// Returns the records to store for changes that were just made. Exchanges are deleted only if they are unused.
     pub(crate) fn topology_ops(&self, store: &Store, changes: &[TopologyChange]) -> Vec<MetaOp> {
         let mut ops = Vec::new();
-        for change in changes {
+        for (at, change) in changes.iter().enumerate() {
+            if let TopologyChange::DeleteExchange(name) = change {
+                let incoming = changes[..at].iter().rev().take_while(|before| unbinds_incoming(before, name));
+                ops.insert(ops.len() - incoming.count(), conditions::if_unused(self.name(), name));
+            }
             ops.push(records::topology_change(self.name(), change));
             match change {
                 TopologyChange::PutExchange(exchange) if deduplication::keeps(exchange, self) => {
@@ -72,4 +85,13 @@ impl VirtualHost {
         }
         ops
     }
+}
+
+/// Whether a change removes a binding from another exchange to this one.
+fn unbinds_incoming(change: &TopologyChange, exchange: &str) -> bool {
+    let TopologyChange::DeleteBinding(BindingRecord { source, destination, .. }) = change else {
+        return false;
+    };
+    source.as_str() != exchange
+        && matches!(destination, DestinationName::Exchange(to) if to.as_str() == exchange)
 }

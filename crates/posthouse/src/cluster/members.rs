@@ -397,6 +397,11 @@ impl Membership for MembershipManager {
         }
     }
 
+    fn all_speak(&self, protocol: u16) -> bool {
+        let own = self.peers.identity().node;
+        self.nodes.ids().into_iter().all(|id| id == own || self.peers.known_protocol(id) >= protocol)
+    }
+
     fn require_shared_schedules(&self) {
         if let Err(problem) = self.file.lock().require_schedules() {
             tracing::error!(%problem, "cannot persist cluster membership");

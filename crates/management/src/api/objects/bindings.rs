@@ -221,9 +221,15 @@ fn bind(call: &Call<'_>, destination: DestinationName, kind: &str) -> Answer {
     let [vhost_name, source, destination, properties] =
         [&**vhost.name(), &*binding.source, &**binding.destination.name(), &*properties].map(quoted);
     let mut client = call.client(&vhost)?;
-    let claim = client.claim_history(&binding).wait();
-    client.bind_claimed(&mut LazyPublishing::default(), binding, claim)?;
-    wait_until_persisted(call)?;
+    loop {
+        let claim = client.claim_history(&binding).wait();
+        client.bind_claimed(&mut LazyPublishing::default(), binding.clone(), claim)?;
+        let stands = client.verify_binding(&binding, false);
+        wait_until_persisted(call)?;
+        if stands.wait() {
+            break;
+        }
+    }
     let path = format!("/api/bindings/{vhost_name}/e/{source}/{kind}/{destination}/{properties}");
     Ok(Reply::Created(Some(path)))
 }

@@ -137,7 +137,10 @@ fn delete(call: &Call<'_>) -> Answer {
     if !exists(call)? {
         return Err(Refusal::not_found());
     }
-    call.client(&vhost)?.delete_exchange(exchange, call.request.guard("if-unused")?)?;
+    let (mut client, if_unused) = (call.client(&vhost)?, call.request.guard("if-unused")?);
+    client.delete_exchange(exchange, if_unused)?;
+    let verified = client.verify_exchange_deletion(exchange, if_unused);
     wait_until_persisted(call)?;
+    verified.wait()?;
     Ok(Reply::Done)
 }

@@ -10,6 +10,7 @@ use posthouse_queue::topology::TopologyChange;
 use posthouse_storage::meta::{MetaOp, MetaPos, MetaTable};
 use tracing::error;
 
+use super::conditions::Failed;
 use super::ops::{self, Key};
 use super::tables::{self, Tables};
 use super::{Definitions, Storing, key_of, members};
@@ -24,12 +25,17 @@ impl Definitions {
             return Default::default();
         };
         let (mut tables, mut done, mut made) = (self.tables.lock(), Vec::new(), HashMap::new());
-        let mut created = Vec::new();
+        let (mut created, mut failed) = (Vec::new(), Failed::default());
         for op in ops {
+            if failed.check(&tables, &op) {
+                continue;
+            }
             let value = if let MetaOp::Put { value, .. } = &op { Some(value.clone()) } else { None };
             let key = key_of(op.clone());
             created.extend(tables.get(&key).is_none().then(|| key.clone()));
-            done.append(&mut tables.apply(op));
+            if !failed.spares(&key) {
+                done.append(&mut tables.apply(op));
+            }
             // The last change of a definition counts.
             made.insert(key, value);
         }
@@ -57,7 +63,7 @@ impl Definitions {
             (key, is_as_made)
         });
         let (made, mut progress) = (made.collect(), self.progress.lock());
-        progress.note_overtaking(deleted(&done), Vec::new());
+        progress.note_overtaking(deleted(&done), failed.in_use);
         // These could not be adopted while this node lacked what they belong to.
         let dependents: Vec<_> =
             progress.overtaken().iter().flat_map(|(table, key)| tables.dependents(*table, key)).collect();

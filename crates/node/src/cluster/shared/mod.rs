@@ -10,12 +10,14 @@ mod adopting;
 mod adopting_queues;
 mod applying;
 pub mod claims;
+pub(crate) mod conditions;
 pub(crate) mod conversions;
 mod inheriting;
 pub mod known;
 pub(crate) mod listeners;
 pub mod members;
 mod ops;
+mod outcomes;
 pub mod placement;
 mod progress;
 mod proxy_queues;
@@ -30,6 +32,7 @@ use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use posthouse_cluster::peers::ONE_PATH;
 use posthouse_cluster::shared::{Shared, State};
 use posthouse_model::sync::{Condvar, Mutex};
 use posthouse_storage::meta::{Consensus, MetaError, MetaOp, MetaPos, MetaStore, MetaTable, MetaWaiter};
@@ -68,6 +71,7 @@ pub type Notify = Box<dyn FnOnce() + Send>;
 /// Definitions that all nodes of a cluster have.
 pub struct Definitions {
     itself: Weak<Self>,
+    broker: Weak<Broker>,
     store: Arc<MetaStore>,
     /// This node's id and boot number.
     own: (u64, u32),
@@ -100,6 +104,7 @@ impl Definitions {
         let (work, wanted) = channel();
         let definitions = Arc::new_cyclic(|itself| Self {
             itself: itself.clone(),
+            broker: Arc::downgrade(broker),
             store,
             own: (node, boot),
             tables: Mutex::new(tables),
@@ -196,10 +201,14 @@ impl Definitions {
         if self.is_adopter() {
             shared.clear();
         }
+        if shared.iter().any(conditions::is_condition) && !self.all_check_conditions() {
+            shared.retain(|op| !conditions::is_condition(op));
+        }
         let mut progress = self.progress.lock();
         let position = progress.begin();
         if !shared.is_empty() || anyway {
             let change = Bytes::from(ops::encode(&shared));
+            shared.retain(|op| !conditions::is_condition(op));
             progress.propose(position, shared.into_iter().map(key_of), change.len());
             if let Some(group) = self.group.get() {
                 // Under the lock, so that the order is that of the positions.
@@ -218,6 +227,13 @@ impl Definitions {
             });
         }
         MetaPos(position)
+    }
+
+    /// A node of version 8 would ignore a condition, and then have other definitions than the rest.
+    fn all_check_conditions(&self) -> bool {
+        self.broker
+            .upgrade()
+            .is_some_and(|broker| broker.membership().is_some_and(|all| all.all_speak(ONE_PATH)))
     }
 
     fn is_adopter(&self) -> bool {

@@ -424,7 +424,7 @@ impl Tables {
     }
 
     /// The definitions whose names begin with those of `key`.
-    fn starting_with(&self, table: MetaTable, key: &[u8]) -> impl Iterator<Item = Key> {
+    pub(super) fn starting_with(&self, table: MetaTable, key: &[u8]) -> impl Iterator<Item = Key> {
         // `["a","b"]` becomes `["a","b",`.
         let prefix = [key.strip_suffix(b"]").unwrap_or(key), b","].concat();
         let from = self.all.range((Bound::Included((table, prefix.clone())), Bound::Unbounded));

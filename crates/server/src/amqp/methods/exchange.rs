@@ -31,8 +31,14 @@ impl Session {
                 );
             }
             Method::ExchangeDelete { exchange, if_unused, nowait } => {
-                self.client.delete_exchange(&strip_cr_lf(exchange), *if_unused)?;
-                self.reply(number, *nowait, &Method::ExchangeDeleteOk {});
+                let (name, nowait) = (strip_cr_lf(exchange), *nowait);
+                self.client.delete_exchange(&name, *if_unused)?;
+                let verified = self.client.verify_exchange_deletion(&name, *if_unused);
+                self.finish_with(number, method.ids(), verified, move |session, verified| {
+                    verified?;
+                    session.reply(number, nowait, &Method::ExchangeDeleteOk {});
+                    Ok(())
+                })?;
             }
             Method::ExchangeBind { destination, source, routing_key, nowait, arguments } => {
                 let binding = exchange_binding(source, destination, routing_key, arguments);
@@ -48,7 +54,7 @@ impl Session {
         Ok(())
     }
 
-    /// Binds a queue or an exchange, and answers with `ok`. A binding to a history may wait for other nodes.
+    /// Binds a queue or an exchange, and answers with `ok`. A new binding may wait for other nodes.
     pub(super) fn bind(
         &mut self,
         number: u16,
@@ -60,7 +66,15 @@ impl Session {
         let claim = self.client.claim_history(&binding);
         self.finish_with(number, ids, claim, move |session, claim| {
             session.client.bind_claimed(&mut session.publishing, binding.clone(), claim)?;
-            session.reply_declared(number, nowait, &ok, Definition::Binding(&binding));
+            let stands = session.client.verify_binding(&binding, nowait);
+            session.finish_with(number, ids, stands, move |session, stands| {
+                if !stands {
+                    return session.bind(number, ids, binding, nowait, ok);
+                }
+                session.reply_declared(number, nowait, &ok, Definition::Binding(&binding));
+                Ok(())
+            })?;
+            session.hold_consumers();
             Ok(())
         })
     }

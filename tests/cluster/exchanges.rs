@@ -249,6 +249,7 @@ fn paused_node_learns_what_it_has_missed() {
 fn binding_under_load_gets_the_history_and_then_every_message_once() {
     let cluster = Cluster::start();
     history_has_mqtt_messages_and_dead_letters(&cluster);
+    replaced_exchange_has_no_history(&cluster);
     declare_history(&cluster.nodes[0], "history");
     (0..7).for_each(|number| publish(&cluster.nodes[number as usize % 3], "history", number..number + 1));
     for node in &cluster.nodes {
@@ -296,4 +297,18 @@ fn history_has_mqtt_messages_and_dead_letters(cluster: &Cluster) {
     peer.await_counts(1, "bound", (3, 0));
     assert_eq!(peer.drain(1, "bound"), numbers(1..4));
     assert_eq!(history(&cluster.nodes[2], "ways"), numbers(1..4));
+}
+
+fn replaced_exchange_has_no_history(cluster: &Cluster) {
+    let exchange = Exchange::named("replaced", "x-recent-history");
+    for (number, node) in (0..6).zip(cluster.nodes.iter().cycle()) {
+        let mut peer = node.peer();
+        // In one go, so that other nodes adopt both changes together.
+        peer.send(1, &Method::ExchangeDelete { exchange: "replaced", if_unused: false, nowait: true });
+        peer.declare_exchange(1, &exchange);
+        publish(node, "replaced", number..number + 1);
+        for node in &cluster.nodes {
+            assert_eq!(history(node, "replaced"), [number.to_string()]);
+        }
+    }
 }

@@ -49,6 +49,16 @@ impl VirtualHost {
         self.change_topology(store, |inner| inner.topology.unbind(binding))
     }
 
+    /// Drops the histories and deduplication windows of all other exchanges.
+    pub(crate) fn retain_exchange_states(&self, is_kept: impl Fn(&str) -> bool) {
+        self.histories().retain(&is_kept);
+        let mut windows = self.windows();
+        windows.retain(&is_kept);
+        let waiting = windows.take_waiting();
+        drop(windows);
+        waiting.iter().for_each(|session| session.decided());
+    }
+
     /// Changes the topology, and stores the changes.
     pub(crate) fn change_topology(
         &self,

@@ -340,13 +340,7 @@ impl VirtualHost {
         }
         self.events.emit_changes(&self.name, &mut inner);
         if inner.topology.exchange_count() < exchanges {
-            self.histories.lock().retain(|exchange| inner.topology.exchange(exchange).is_some());
-            let waiting = {
-                let mut windows = self.windows();
-                windows.retain(|exchange| inner.topology.exchange(exchange).is_some());
-                windows.take_waiting()
-            };
-            waiting.iter().for_each(|session| session.decided());
+            self.retain_exchange_states(|exchange| inner.topology.exchange(exchange).is_some());
         }
         self.epoch.store(inner.topology.epoch(), Ordering::Release);
         outcome

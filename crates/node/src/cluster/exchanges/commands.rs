@@ -64,6 +64,8 @@ pub(super) struct Fetch {
     pub(super) vhost: String,
     pub(super) exchange: String,
     pub(super) from: u64,
+    /// The node first catches up with the definitions, since it may still have an earlier exchange of the name.
+    pub(super) catches_up: bool,
 }
 
 impl Command for Fetch {

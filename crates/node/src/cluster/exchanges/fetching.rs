@@ -34,7 +34,7 @@ pub(super) async fn fetch_from_all(broker: &Arc<Broker>) {
 }
 
 impl Broker {
-    /// Begins to fetch the state of an exchange whose window was cleared here.
+    /// Begins to fetch the state of an exchange whose window or history was cleared here.
     pub(crate) fn fetch_exchange(self: &Arc<Self>, vhost: &str, name: &str) {
         let Some(requests) = self.requests.get().filter(|_| self.has_joined()) else { return };
         for node in self.other_names() {
@@ -59,8 +59,12 @@ async fn fetch_later(broker: Weak<Broker>, node: Name) {
 
 async fn fetch(broker: &Broker, node: &Name, states: Vec<ExchangeState>, merge: Merge) -> CallResult<()> {
     for state in states {
-        let mut command =
-            Fetch { vhost: state.vhost.name().to_string(), exchange: state.name.to_string(), from: 0 };
+        let mut command = Fetch {
+            vhost: state.vhost.name().to_string(),
+            exchange: state.name.to_string(),
+            from: 0,
+            catches_up: merge == Merge::Filling,
+        };
         // Added at the end: a value that an earlier page has evicted would look new in a later one.
         let mut unknown = Vec::new();
         loop {
@@ -70,7 +74,7 @@ async fn fetch(broker: &Broker, node: &Name, states: Vec<ExchangeState>, merge: 
             if !contents.is_full() {
                 break;
             }
-            command.from = next;
+            (command.from, command.catches_up) = (next, false);
         }
         let excess = if merge == Merge::Filling { unknown.len().saturating_sub(state.room()) } else { 0 };
         state.add_values(broker.services(), &unknown[excess..], Through::AnyNode);

@@ -54,7 +54,10 @@ impl Broker {
         runtime.spawn(expire_claims(Arc::downgrade(self), arbiter));
         runtime.block_on(fetching::fetch_from_all(self));
         // Not earlier: other starting nodes would take outdated values for new ones.
-        self.serve_command(|broker, Fetch { vhost, exchange, from }| {
+        self.serve_command(|broker, Fetch { vhost, exchange, from, catches_up }| {
+            if let Some(definitions) = broker.shared_definitions().filter(|_| catches_up) {
+                definitions.catch_up()?;
+            }
             Ok(ExchangeState::find(broker, &vhost, &exchange)
                 .map(|state| state.read(from))
                 .unwrap_or_default())

@@ -8,7 +8,7 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
 use posthouse_model::limits::VhostLimits;
 use posthouse_model::policy::{Policy, PolicyKind};
-use posthouse_queue::topology::TopologyChange;
+use posthouse_queue::topology::{DestinationName, TopologyChange};
 use posthouse_storage::meta::MetaTable;
 use tracing::warn;
 
@@ -120,36 +120,51 @@ fn put_exchange(broker: &Arc<Broker>, vhost: &str, change: &TopologyChange) -> R
     let (Ok(vhost), TopologyChange::PutExchange(exchange)) = (broker.vhost(vhost), change) else {
         return Ok(());
     };
-    let store = broker.store();
-    if vhost.with_topology(|topology| topology.window_limits(&exchange.name)).is_some() {
-        // It may have been deleted and declared again, and the old values would drop new messages.
-        let mut windows = vhost.windows();
-        windows.retain(|other| *other != *exchange.name);
-        let waiting = windows.take_waiting();
-        drop(windows);
-        waiting.iter().for_each(|session| session.decided());
-        store.persist(vhost.topology_ops(store, std::slice::from_ref(change)));
-        broker.fetch_exchange(vhost.name(), &exchange.name);
-    }
+    let (store, name) = (broker.store(), &exchange.name);
+    let key = (MetaTable::Exchanges, records::key(&[vhost.name(), name]));
+    let mut is_outdated = broker.take_outdated(&key);
     vhost.change(|inner| {
-        if inner.topology.exchange(&exchange.name).is_some_and(|known| known != exchange) {
+        let mut bindings = Vec::new();
+        if inner.topology.exchange(name).is_some_and(|known| known != exchange) {
             warn!(
-                vhost = %vhost.name(), exchange = %exchange.name,
+                vhost = %vhost.name(), exchange = %name,
                 "conflicting exchange declaration: another node declared it first"
             );
-            inner.topology.delete_exchange(&exchange.name, false)?;
+            // The winner may have the same, and their own deletions are adopted separately.
+            bindings = inner.topology.bindings_from(name);
+            bindings.extend(inner.topology.bindings_to(&DestinationName::Exchange(name.clone())));
+            inner.topology.delete_exchange(name, false)?;
+            is_outdated = true;
         }
-        if inner.topology.exchange(&exchange.name).is_none() {
+        if is_outdated {
+            vhost.retain_exchange_states(|other| other != name.as_str());
+        }
+        let is_new = inner.topology.exchange(name).is_none();
+        if is_new {
             // A declaration emits the event, but refuses reserved names.
             if inner.topology.declare_exchange(exchange.clone()).is_err() && !inner.topology.restore(change) {
                 return Ok(());
             }
-            inner.apply_exchange_policy(&exchange.name);
-            let ops = vhost.topology_ops(store, std::slice::from_ref(change));
-            store.persist(ops);
+            inner.apply_exchange_policy(name);
+            // Another type of exchange may refuse some.
+            bindings.into_iter().for_each(|binding| _ = inner.topology.bind(binding));
         }
-        Ok(())
-    })
+        if is_new || is_outdated {
+            store.persist(vhost.topology_ops(store, std::slice::from_ref(change)));
+        }
+        Ok::<(), Problem>(())
+    })?;
+    if is_outdated && vhost.with_topology(|topology| topology.has_state(name)) {
+        broker.fetch_exchange(vhost.name(), name);
+    }
+    Ok(())
+}
+
+impl Broker {
+    /// Whether this node's history or window of an exchange is to be dropped, which the caller does.
+    fn take_outdated(&self, exchange: &Key) -> bool {
+        self.shared_definitions().is_some_and(|definitions| definitions.outdated.lock().remove(exchange))
+    }
 }
 
 fn put_parameter(
@@ -204,6 +219,7 @@ fn delete(broker: &Broker, table: MetaTable, key: &[u8]) -> Result<(), Problem> 
         }
         MetaTable::Exchanges => {
             let [vhost, name] = two()?;
+            broker.take_outdated(&(table, key.to_vec()));
             if let Ok(vhost) = broker.vhost(&vhost) {
                 vhost.delete_exchange(broker.store(), &name, false)?;
             }

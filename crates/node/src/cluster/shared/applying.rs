@@ -42,6 +42,7 @@ impl Definitions {
         created.retain(|key| tables.get(key).is_some());
         let changed = done.iter().cloned().map(key_of);
         if (origin.node, origin.boot) != self.own {
+            self.note_outdated(deleted(&done));
             let (changed, mut progress) = (changed.collect(), self.progress.lock());
             progress.note_overtaking(deleted(&done), with_kept_sources(&tables, created));
             return (done, None, progress.changed_by_others(changed));
@@ -67,12 +68,17 @@ impl Definitions {
         // These could not be adopted while this node lacked what they belong to.
         let dependents: Vec<_> =
             progress.overtaken().iter().flat_map(|(table, key)| tables.dependents(*table, key)).collect();
+        self.note_outdated(progress.overtaken().into_iter());
         let (position, mut changed) = progress.decide(made, besides);
         if !dependents.is_empty() {
             changed.extend(progress.changed_by_others(dependents));
             changed.sort_by_key(|(table, _)| tables::depth(*table));
         }
         (done, position, changed)
+    }
+
+    fn note_outdated(&self, keys: impl Iterator<Item = Key>) {
+        self.outdated.lock().extend(keys.filter(|(table, _)| *table == MetaTable::Exchanges));
     }
 }
 
@@ -159,6 +165,7 @@ impl State for Replicated {
         adopted.sort_by_key(|(table, key)| *table != MetaTable::System || members::number_in(key).is_none());
         // A copy does not show what was deleted and declared again. Deleting the rest can remove that here, too.
         adopted.extend(tables.routes());
+        definitions.note_outdated(tables.routes());
         drop(tables);
         let mut progress = definitions.progress.lock();
         progress.note_overtaking(deleted(&ops), created);

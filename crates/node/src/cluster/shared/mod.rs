@@ -24,7 +24,7 @@ mod proxy_queues;
 pub(crate) mod replies;
 mod tables;
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
 use std::sync::{Arc, OnceLock, Weak};
@@ -77,6 +77,8 @@ pub struct Definitions {
     own: (u64, u32),
     tables: Mutex<Tables>,
     progress: Mutex<Progress>,
+    /// Exchanges whose history or window here may be that of a deleted one: only the last state of a name is adopted.
+    outdated: Mutex<HashSet<Key>>,
     pub(crate) claims: Claims,
     /// Decisions not yet persisted on this node, in order.
     storing: Mutex<VecDeque<Storing>>,
@@ -109,6 +111,7 @@ impl Definitions {
             own: (node, boot),
             tables: Mutex::new(tables),
             progress: Mutex::new(Progress::after(MetaPos(broker.store().applied()))),
+            outdated: Mutex::default(),
             claims: Claims::default(),
             storing: Mutex::default(),
             decided: Condvar::new(),

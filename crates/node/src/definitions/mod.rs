@@ -239,17 +239,31 @@ pub fn import(
     let into = options.vhost.map(|vhost| admin::find_vhost(broker.vhosts(), vhost)).transpose()?;
     let definitions = read::read(document, into.as_ref().map(|vhost| vhost.name()))?;
     let counts = definitions.counts();
-    let imported =
-        check::check(broker.vhosts(), broker.authorities(), definitions, options.leaves_out_conflicts)
-            .and_then(|checked| import::apply(broker, checked));
+    let (vhosts, authorities) = (broker.vhosts(), broker.authorities());
+    let checked = check::check(vhosts, authorities, definitions, options.leaves_out_conflicts)?;
+    let contested = broker.shares_definitions().then(|| checked.topology());
+    let imported = import::apply(broker, checked);
+    let settled = broker.until_settled();
     // Also after a failure: the objects imported before it are in effect.
     let kept = broker.store().meta().flush();
-    let left_out = imported?.into_lines();
+    let mut left_out = imported?;
     kept.map_err(DefinitionsError::from)?;
-    Ok(Imported { counts, left_out })
+    if let Some(contested) = contested {
+        // Other nodes may have declared some of the names first.
+        settled.wait();
+        left_out = check::check(vhosts, authorities, Definitions { left_out, ..contested }, true)?.left_out;
+    }
+    Ok(Imported { counts, left_out: left_out.into_lines() })
 }
 
 impl Definitions {
+    /// Copies the exchanges, queues and bindings.
+    fn topology(&self) -> Self {
+        let (exchanges, queues, bindings) =
+            (self.exchanges.clone(), self.queues.clone(), self.bindings.clone());
+        Self { exchanges, queues, bindings, ..Self::default() }
+    }
+
     fn counts(&self) -> Vec<(&'static str, usize)> {
         let all = [
             ("users", self.users.len()),

@@ -9,11 +9,12 @@ use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
 use posthouse_queue::topology::super_streams::{PARTITION_ORDER, SUPER_STREAM};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
-use posthouse_storage::meta::MetaOp;
+use posthouse_storage::meta::{MetaOp, MetaTable};
 
 use crate::admin::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, QueueDeclaration, new_stream};
+use crate::cluster::shared::conditions::if_absent;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::vhost::{Inner, VirtualHost};
 
@@ -64,16 +65,32 @@ impl SuperStream {
 pub fn add_super_stream(broker: &Broker, vhost: &str, wanted: &SuperStream) -> Result<()> {
     check(wanted)?;
     let vhost = find_vhost(broker.vhosts(), vhost)?;
-    vhost.change(|inner| {
+    let partitions = vhost.change(|inner| {
         let declarations = check_free(inner, &vhost, wanted)?;
         let (partitions, made) = make(broker, inner, &vhost, wanted, declarations)?;
         // In one batch, so that a crash leaves all of it or nothing; under the lock, so that changes are stored in
         // order.
         broker.store().persist(made);
         partitions.iter().for_each(|queue| queue.set_defined_at(broker.store().applied()));
-        Ok::<(), AdminError>(())
+        Ok::<_, AdminError>(partitions)
     })?;
-    Ok(broker.store().meta().flush()?)
+    let settled = broker.until_settled();
+    broker.store().meta().flush()?;
+    settled.wait();
+    vhost.look(|inner| {
+        let stands = inner.topology.partitions(&wanted.name).is_some()
+            && partitions
+                .iter()
+                .all(|queue| inner.topology.queue_id(&queue.definition.name) == Some(queue.id));
+        if stands || !broker.shares_definitions() {
+            return Ok(());
+        }
+        check_free(inner, &vhost, wanted)?;
+        Err(invalid(format!(
+            "super stream '{}' was changed at the same time: repeat the request",
+            wanted.name
+        )))
+    })
 }
 
 /// Deletes a super stream's partitions and then its exchange. After a crash half way it can be deleted again.
@@ -170,6 +187,10 @@ fn make(
     let mut changes = inner.topology.declare_exchange(exchange)?;
     inner.apply_exchange_policy(&source);
     let (mut partitions, mut ops) = (Vec::new(), Vec::new());
+    if broker.shares_definitions() {
+        ops.push(if_absent(MetaTable::Exchanges, vhost.name(), &source));
+        ops.extend(wanted.partitions().map(|name| if_absent(MetaTable::Queues, vhost.name(), &name)));
+    }
     let made = declarations.into_iter().zip(machines).zip(&wanted.keys);
     for (order, ((declaration, machine), key)) in (0i64..).zip(made) {
         let name = Name::truncated(&declaration.name);

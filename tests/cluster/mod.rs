@@ -29,6 +29,7 @@ mod replica_commands;
 mod replicated;
 mod requests;
 mod schedules;
+mod silence;
 mod starting;
 mod streams;
 mod survivor;

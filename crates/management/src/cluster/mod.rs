@@ -10,13 +10,13 @@ pub(crate) mod sums;
 use std::sync::Arc;
 use std::time::Instant;
 
-use hyper::StatusCode;
 use hyper::header::HeaderMap;
+use hyper::{Method, StatusCode};
 use posthouse_auth::authorities::Identity;
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 use posthouse_node::admin::AdminError;
-use posthouse_node::admin::all_nodes::Inquiry;
+use posthouse_node::admin::all_nodes::{Inquiry, check_confirmed, silent_nodes};
 use posthouse_node::admin::messages::import_lines::Imported;
 use posthouse_node::admin::relay::Command;
 use serde::{Deserialize, Serialize};
@@ -103,8 +103,16 @@ pub(crate) fn answer(call: &Call<'_>, route: &Route, reach: Reach) -> Answer {
         Reach::Rows | Reach::Merged(_) => gather(call, &command, reach),
         Reach::Owner => {
             let own = command.run(call.shared, false)?;
-            let others = own.is_not_found().then(|| Inquiry::of_others(broker, &command).answers());
-            let mut shares = others.into_iter().flatten().map(|(_, share)| share);
+            // The other nodes would only wait for it again.
+            let is_owner_silent = !silent_nodes().is_empty() && names_known_queue(call);
+            if !own.is_not_found() || is_owner_silent {
+                return own.into_answer();
+            }
+            let others = Inquiry::of_others(broker, &command).answers();
+            if call.request.method == Method::DELETE && others.iter().all(|(_, share)| share.is_not_found()) {
+                check_confirmed(broker, &others)?;
+            }
+            let mut shares = others.into_iter().map(|(_, share)| share);
             shares.find(|share| !share.is_not_found()).unwrap_or(own).into_answer()
         }
         Reach::Node => {
@@ -115,6 +123,12 @@ pub(crate) fn answer(call: &Call<'_>, route: &Route, reach: Reach) -> Answer {
             inquiry.answers().pop().map_or_else(|| (route.answer)(call), |(_, share)| share.into_answer())
         }
     }
+}
+
+/// Whether a call is about a queue that this node knows.
+fn names_known_queue(call: &Call<'_>) -> bool {
+    let [vhost, queue] = call.parts[..] else { return false };
+    call.broker().vhost(vhost).is_ok_and(|vhost| vhost.find_queue(queue).is_some())
 }
 
 /// Combines the shares of all nodes. One that lacks the object, or the user's permission, contributes nothing.

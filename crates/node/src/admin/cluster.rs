@@ -193,8 +193,7 @@ impl QueueReplicas {
 /// Moves each group to its preferred leader now, which the nodes otherwise do after a calm half minute. Returns how
 /// many groups have another leader.
 pub fn rebalance(broker: &Broker) -> u64 {
-    let nodes = broker.nodes();
-    let of_others = nodes.others().filter_map(|(_, node)| broker.call(node, &Rebalance).wait().ok());
+    let of_others = Inquiry::of_others(broker, &Rebalance).answers().into_iter().map(|(_, groups)| groups);
     of_others.sum::<u64>() + rebalance_here(broker.services())
 }
 

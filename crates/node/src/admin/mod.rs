@@ -72,6 +72,9 @@ pub enum AdminError {
         /// Its error.
         reason: String,
     },
+    /// An action for all nodes has no result from these.
+    #[error("not confirmed by {}: the request is carried out on the other nodes", .0.join(", "))]
+    Unconfirmed(Vec<String>),
     /// Another node was needed, and has given no result.
     #[error("node '{node}' is not available: {why}")]
     NodeSilent {
@@ -337,9 +340,8 @@ pub fn clear_topic_permissions(
 /// Deletes a queue, an exclusive one too. Returns the number of its ready messages.
 pub fn delete_queue(broker: &Broker, vhost: &str, name: &str, when: DeleteIf) -> Result<u64> {
     let vhost = find_vhost(broker.vhosts(), vhost)?;
-    if vhost.find_queue(name).is_none() {
-        return Err(BrokerError::no_queue(vhost.name(), name).into());
-    }
+    let queue = vhost.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost.name(), name))?;
+    broker.probe_home(&vhost, &queue)?;
     let messages = broker.delete_queue(&vhost, name, when, None)?;
     broker.store().meta().flush()?;
     Ok(messages)
@@ -360,6 +362,7 @@ pub fn declare_queue(broker: &Arc<Broker>, vhost: &str, declaration: QueueDeclar
 pub fn purge_queue(broker: &Broker, vhost: &str, name: &str) -> Result<u64> {
     let vhost = find_vhost(broker.vhosts(), vhost)?;
     let queue = vhost.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost.name(), name))?;
+    broker.probe_home(&vhost, &queue)?;
     let messages = broker.purge(&vhost, &queue, None).wait()?;
     broker.events().emit(PURGED, |fields| purge_fields(fields, (vhost.name(), name), messages));
     broker.services().sync()?;

@@ -36,7 +36,7 @@ const WORK_TIME: Duration = Duration::from_secs(50);
 pub(super) const ELECTION_TIME: Duration = Duration::from_secs(10);
 
 /// How often a caller checks whether a silent leader has a successor.
-const SUCCESSOR_TIME: Duration = Duration::from_secs(1);
+const SUCCESSOR_TIME: Duration = Duration::from_millis(200);
 
 /// The output of a command, or why there is none.
 pub type CallResult<T> = std::result::Result<T, CallError>;
@@ -59,6 +59,8 @@ pub(super) trait QueueCommand: Serialize + DeserializeOwned + 'static {
     const NAME: &str;
     /// Whether it may be sent again when its answer was lost.
     const IS_REPEATABLE: bool = true;
+    /// Whether it fails if the queue's node is silent for a second. Work that is under way is more patient.
+    const IS_PROBED: bool = true;
     type Output: Serialize + DeserializeOwned;
 
     /// The queue that it is for.
@@ -132,6 +134,9 @@ impl Broker {
         let Some(requests) = self.requests.get().filter(|_| !self.serves(&host, &queue)) else {
             return command.run(self, &host, &queue);
         };
+        if C::IS_PROBED {
+            self.probe_home(&host, &queue)?;
+        }
         let target = Some((vhost.to_owned(), name.to_owned()));
         let request = Request::new(C::NAME, command).map(|request| Request { queue: target, ..request });
         let call = LeaderCall { is_repeatable: C::IS_REPEATABLE, ..LeaderCall::new(requests, &host, &queue) };

@@ -102,6 +102,9 @@ impl<'a> Relay<'a> {
         payload: Vec<u8>,
     ) -> Result<Outcome, Failure> {
         let (line, payload) = (String::from_utf8_lossy(line).into_owned(), STANDARD.encode(payload));
+        if !self.held.contains_key(&node) {
+            self.broker.probe(&node).await.map_err(|error| error.on(&node))?;
+        }
         let ran = self.broker.call(&node, &Run { line, payload, held: self.held.remove(&node) });
         let Ran { answer, held, stops } = ran.await.map_err(|error| error.on(&node))?;
         self.held.extend(held.map(|held| (node.clone(), held)));

@@ -413,10 +413,19 @@ fn client(call: &Call<'_>) -> Result<Client, Refusal> {
     call.client(&vhost)
 }
 
+/// Like [`client`], if the queue's node answers.
+fn client_of_home(call: &Call<'_>) -> Result<Client, Refusal> {
+    let client = client(call)?;
+    if let Some(queue) = client.vhost.find_queue(call.part(1)) {
+        call.broker().probe_home(&client.vhost, &queue)?;
+    }
+    Ok(client)
+}
+
 fn delete(call: &Call<'_>) -> Answer {
     let when = DeleteIf { unused: call.request.guard("if-unused")?, empty: call.request.guard("if-empty")? };
     let broker = call.shared.broker.clone();
-    Ok(Reply::after(client(call)?.delete_queue(call.part(1), when)?, move |deleted| {
+    Ok(Reply::after(client_of_home(call)?.delete_queue(call.part(1), when)?, move |deleted| {
         deleted?;
         broker.store().meta().flush().map_err(AdminError::from)?;
         Ok(Reply::Done)
@@ -429,7 +438,7 @@ fn purge(call: &Call<'_>) -> Answer {
         return Err(Refusal::bad_request(reason));
     }
     let broker = call.shared.broker.clone();
-    Ok(Reply::after(client(call)?.purge_queue(call.part(1))?, move |purged| {
+    Ok(Reply::after(client_of_home(call)?.purge_queue(call.part(1))?, move |purged| {
         purged?;
         broker.services().sync().map_err(AdminError::from)?;
         Ok(Reply::Done)

@@ -144,7 +144,12 @@ fn put(call: &Call<'_>) -> Answer {
         admin::update_vhost_metadata(broker.vhosts(), broker.store(), name, &metadata)?;
     }
     if let Some(on) = tracing {
-        admin::set_tracing(broker, name, on)?;
+        let stays_off = !on && !broker.vhost(name)?.is_traced();
+        match admin::set_tracing(broker, name, on) {
+            // Tools send `false` with every virtual host, and must be able to create one while a node is down.
+            Err(admin::AdminError::Unconfirmed(_)) if stays_off => {}
+            set => set?,
+        }
     }
     Ok(if is_new { Reply::Created(None) } else { Reply::Done })
 }

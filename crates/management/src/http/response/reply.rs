@@ -218,7 +218,9 @@ impl From<AdminError> for Refusal {
             | AdminError::Unreadable(_)
             | AdminError::Meta(_)
             | AdminError::Storage(_) => Self::fault(error.to_string()),
-            AdminError::Blocked(_) | AdminError::NodeSilent { .. } => Self::unavailable(error.to_string()),
+            AdminError::Blocked(_) | AdminError::NodeSilent { .. } | AdminError::Unconfirmed(_) => {
+                Self::unavailable(error.to_string())
+            }
             other => Self::bad_request(other.to_string()),
         }
     }

@@ -3,7 +3,7 @@
 use posthouse_model::errors::BrokerError;
 use serde::{Deserialize, Serialize};
 
-use super::Inquiry;
+use super::{Inquiry, check_confirmed};
 use crate::admin::relay::Command;
 use crate::admin::{AdminError, Result, check_vhost, find_vhost};
 use crate::broker::Broker;
@@ -38,7 +38,7 @@ impl ConnectionFilter {
 /// Closes connections on all nodes, and sends the reason to their clients. Returns their number.
 ///
 /// # Errors
-/// The named connection or virtual host does not exist.
+/// The named connection or virtual host does not exist, or a node that may have such connections is silent.
 pub fn close_connections(broker: &Broker, which: ConnectionFilter, reason: &str) -> Result<usize> {
     if let ConnectionFilter::InVhost(vhost) = &which {
         check_vhost(broker.vhosts(), vhost)?;
@@ -54,7 +54,7 @@ pub fn close_connections(broker: &Broker, which: ConnectionFilter, reason: &str)
 /// `amq.rabbitmq.trace`. It is off again on a node that restarts.
 ///
 /// # Errors
-/// The virtual host does not exist.
+/// The virtual host does not exist, or a node is silent.
 pub fn set_tracing(broker: &Broker, vhost: &str, on: bool) -> Result<()> {
     NodeAction::TraceVhost { vhost: vhost.to_owned(), on }.run_on_all(broker).map(drop)
 }
@@ -81,7 +81,13 @@ impl Command for NodeAction {
 impl NodeAction {
     fn run_on_all(&self, broker: &Broker) -> Result<usize> {
         let own = self.run(broker)?;
-        Ok(Inquiry::of_others(broker, self).with_own(own).into_iter().sum())
+        let answers = Inquiry::of_others(broker, self).answers();
+        let closed = own + answers.iter().map(|(_, closed)| closed).sum::<usize>();
+        let is_found = closed > 0 && matches!(self, Self::Close { which: ConnectionFilter::Named(_), .. });
+        if !is_found {
+            check_confirmed(broker, &answers)?;
+        }
+        Ok(closed)
     }
 
     pub(in crate::admin) fn run(&self, broker: &Broker) -> Result<usize> {

@@ -7,11 +7,13 @@ pub mod actions;
 pub mod bindings;
 pub mod clients;
 mod inquiry;
+mod probing;
 
 use std::cell::RefCell;
 
 use posthouse_model::name::Name;
 
+use crate::admin::AdminError;
 use crate::admin::relay::CallError;
 use crate::broker::Broker;
 use crate::broker::condition::Minority;
@@ -51,6 +53,16 @@ pub fn noting_silence<T>(serve: impl FnOnce() -> T) -> (T, Vec<SilentNode>) {
 /// The nodes that have not answered so far within [`noting_silence`], by name.
 pub fn silent_nodes() -> Vec<SilentNode> {
     SILENT.with_borrow(Clone::clone).unwrap_or_default()
+}
+
+/// Fails unless all other nodes have answered. A listing can do without a node, but an action is incomplete.
+///
+/// # Errors
+/// Names the nodes without an answer.
+pub fn check_confirmed<T>(broker: &Broker, answers: &[(Name, T)]) -> Result<(), AdminError> {
+    let silent = broker.other_names().into_iter().filter(|node| answers.iter().all(|(of, _)| of != node));
+    let silent: Vec<_> = silent.map(|node| node.to_string()).collect();
+    if silent.is_empty() { Ok(()) } else { Err(AdminError::Unconfirmed(silent)) }
 }
 
 /// The majority that is missing while these nodes are down. [`Broker::minority`] follows only after some seconds.

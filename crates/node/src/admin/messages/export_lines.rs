@@ -109,6 +109,7 @@ pub(in crate::admin) struct Lines {
 }
 
 impl QueueCommand for ExportPart {
+    const IS_PROBED: bool = false;
     const NAME: &str = "export_part";
     type Output = Lines;
 

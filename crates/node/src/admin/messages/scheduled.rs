@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use smallvec::SmallVec;
 
-use crate::admin::all_nodes::Inquiry;
+use crate::admin::all_nodes::{Inquiry, check_confirmed};
 use crate::admin::messages::browse::properties;
 use crate::admin::messages::filter::MessageFilter;
 use crate::admin::relay::{Command, QueueCommand, out_of_reach};
@@ -203,17 +203,21 @@ fn list_in(
 /// Cancels scheduled messages of a virtual host. Returns their number.
 ///
 /// # Errors
-/// There is no such virtual host or no scheduled message with the id that is selected, the leader of the schedule does
+/// There is no such virtual host or no scheduled message with the id that is selected, a node that may have some does
 /// not answer, or the log has failed.
 pub fn cancel(broker: &Broker, vhost: &str, which: &Which) -> Result<u64, AdminError> {
     let host = admin::find_vhost(broker.vhosts(), vhost)?;
     let command = CancelUnreplicated { vhost: vhost.to_owned(), which: which.clone() };
-    let mut cancelled = command.run(broker)?;
+    let (mut cancelled, mut answers) = (command.run(broker)?, Vec::new());
     if cancelled == 0 || which.id.is_none() {
-        cancelled = Inquiry::of_others(broker, &command).with_own(cancelled).into_iter().sum();
+        answers = Inquiry::of_others(broker, &command).answers();
+        cancelled += answers.iter().map(|(_, cancelled)| cancelled).sum::<u64>();
     }
     if host.shared_schedule().is_some() && (cancelled == 0 || which.id.is_none()) {
         cancelled += broker.on_leader(vhost, SHARED_SCHEDULE, &CancelScheduled(which.clone()))?;
+    }
+    if cancelled == 0 || which.id.is_none() {
+        check_confirmed(broker, &answers)?;
     }
     match which.id.filter(|_| cancelled == 0) {
         Some(id) => Err(AdminError::NotScheduled { id, vhost: vhost.to_owned() }),

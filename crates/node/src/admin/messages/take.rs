@@ -55,6 +55,9 @@ pub fn get(
 
 /// Takes messages from a queue, settles and returns them.
 fn take(client: Client, name: &str, count: usize, verdict: Verdict) -> Result<Vec<GotRow>, AdminError> {
+    if let Some(queue) = client.vhost.find_queue(name) {
+        client.broker.probe_home(&client.vhost, &queue)?;
+    }
     let mut lease = Lease::new(client);
     let rows = lease.take(name, count)?;
     // Settle all at once, after everything that can fail.

@@ -226,7 +226,9 @@ pub(crate) fn run(
             | Subject::Vhosts(_)
             | Subject::Messages(_)
             | Subject::Cluster(
-                cluster::Command::ClusterStatus {} | cluster::Command::CheckIfNodeIsQuorumCritical {}
+                cluster::Command::ClusterStatus {}
+                    | cluster::Command::Rebalance {}
+                    | cluster::Command::CheckIfNodeIsQuorumCritical {}
             )
     );
     match covers_all_nodes && shared.broker.is_in_cluster() {

@@ -1,0 +1,37 @@
+//! Asks a node for a sign of life before an operator's command is sent to it.
+//!
+//! The links of a paused node last for seconds. Giving up on the command itself would not recall it: a purge that was
+//! reported as failed would still happen when the node resumes.
+
+use super::{SignOfLife, note_silence};
+use crate::admin::Result;
+use crate::admin::relay::{CallError, CallResult, Reply, out_of_reach};
+use crate::broker::Broker;
+use crate::queue::handle::QueueHandle;
+use crate::vhost::VirtualHost;
+
+impl Broker {
+    /// Fails within a second if a node is silent.
+    #[inline]
+    pub fn probe(&self, node: &str) -> Reply<CallResult<()>> {
+        self.call(node, &SignOfLife {}).map(|answer| match answer {
+            // An older node's refusal is a sign of life, too.
+            Ok(_) | Err(CallError::Unsupported) => Ok(()),
+            Err(error) => Err(error),
+        })
+    }
+
+    /// Probes the only node of a queue, unless it is this one. Blocks. A replicated queue gets another leader instead.
+    ///
+    /// # Errors
+    /// The node is silent.
+    #[inline]
+    pub fn probe_home(&self, vhost: &VirtualHost, queue: &QueueHandle) -> Result<()> {
+        let home = self.leader_elsewhere(vhost, queue).filter(|_| queue.definition.group.is_none());
+        let Some(home) = home else { return Ok(()) };
+        self.probe(&home).wait().map_err(|error| {
+            note_silence(&home, &error);
+            out_of_reach(queue, &home).into()
+        })
+    }
+}

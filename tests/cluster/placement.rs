@@ -54,7 +54,7 @@ pub(super) fn await_members(node: &Broker, queue: &str) -> Vec<usize> {
 
 /// Waits until a node stores so many messages.
 fn await_stored(node: &Broker, messages: usize) {
-    eventually(|| node.ctl(&["status"]).contains(&format!("messages_ready: {messages}\n")).then_some(()));
+    eventually(|| node.ctl(&["status"]).contains(&format!("node_messages: {messages}\n")).then_some(()));
 }
 
 /// Uses the queue `orders` in all ways, and leaves it empty.

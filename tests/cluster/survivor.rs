@@ -98,7 +98,7 @@ fn survivor_without_all_replicas_keeps_the_other_queues_empty() {
     assert!(here < QUEUES.len());
     eventually(|| {
         let of_this_node = cluster.nodes[0].ctl(&["status"]);
-        of_this_node.contains(&format!("messages_ready: {here}\n")).then_some(())
+        of_this_node.contains(&format!("node_messages: {here}\n")).then_some(())
     });
     // Stopped, because a follower may apply an entry before it has stored it.
     cluster.nodes[0].stop();

@@ -213,6 +213,12 @@ fn totals_problems_and_metrics_count_everything_once() {
         json!(99),
     );
     all_show(nodes, "overview", "/object_totals/queues", json!(3));
+    cluster.all_print(
+        &ALL,
+        &["status"],
+        "\nconnections: 3\nchannels: 3\nqueues: 3\nconsumers: 1\nmessages_ready: 99\n",
+    );
+    cluster.all_print(&[0, 2], &["status"], "node_connections: 1\nnode_messages: 90\n");
     all_show(nodes, "overview", "/object_totals/consumers", json!(1));
     all_show(nodes, "vhosts", "/0/message_stats/publish", json!(99));
     all_show(nodes, "exchanges/%2F", "/0/message_stats/publish_in", json!(99));
@@ -239,7 +245,11 @@ fn totals_problems_and_metrics_count_everything_once() {
             assert_eq!(metric(nodes, path, name), sum, "{path}: {name}");
         }
     }
+    shows_dead_letters_and_scheduled_messages(&cluster, &mut peers);
+}
 
+fn shows_dead_letters_and_scheduled_messages(cluster: &Cluster, peers: &mut [Peer]) {
+    let nodes = &cluster.nodes[..];
     let arguments = table([("x-dead-letter-exchange", text("amq.fanout"))]);
     peers[2].declare(1, &Queue { arguments, ..Queue::durable("work") });
     peers[2].bind(1, "classic", "amq.fanout", "");
@@ -314,6 +324,7 @@ fn silent_nodes_are_named_and_their_queues_are_down() {
     assert_eq!(metric(&nodes[..1], "metrics", "posthouse_messages_buffered"), 3);
     assert_eq!(http.ask("GET", &format!("nodes/{}/memory", name(2))).0, 503);
     assert!(warnings(&nodes[0], "list_connections").contains(&name(2)));
+    assert!(warnings(&nodes[0], "status").contains(&name(2)));
     assert!(!warnings(&nodes[0], "cluster_status").contains("majority"));
 
     cluster.nodes[1].kill();

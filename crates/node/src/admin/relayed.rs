@@ -16,6 +16,7 @@ use crate::admin::cluster::{self, Lead, ListReplicas, Rebalance};
 use crate::admin::descriptions::ListQueues;
 use crate::admin::listings::cluster_queues::ListBuffered;
 use crate::admin::listings::consumers::{ListSeats, ListSubscribers, ListUnsharedConsumers};
+use crate::admin::listings::totals::CountTotals;
 use crate::admin::listings::vhost_rows::ReportVhosts;
 use crate::admin::messages::browse::Browse;
 use crate::admin::messages::export_lines::{BeginExport, ExportPart};
@@ -61,6 +62,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_as_leader(Delete::run);
     broker.serve_as_leader(ForgetOffset::run);
     broker.serve_command(|_, SignOfLife {}| Ok(true));
+    broker.serve_command(|broker, CountTotals {}| Ok(CountTotals::run(broker)));
     broker.serve_command(|broker, ReportVhosts {}| Ok(ReportVhosts::run(broker)));
     broker.serve_command(|broker, command: ListDisconnects| Ok(command.run(broker)));
     broker.serve_command(|broker, command: ListHolders| command.run(broker));

@@ -42,7 +42,7 @@ pub(super) mod consumers;
 mod parameter_rows;
 mod queue_sizes;
 mod queues;
-mod totals;
+pub(super) mod totals;
 mod users;
 pub(super) mod vhost_rows;
 

@@ -3,11 +3,14 @@
 use std::sync::atomic::Ordering;
 
 use posthouse_storage::segment::Class;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use crate::admin::all_nodes::Inquiry;
+use crate::admin::relay::Command;
 use crate::broker::Broker;
+use crate::queue::mqtt_names;
 
-/// Totals of a broker.
+/// Totals of a broker. In a cluster, the counts cover all nodes that answer; memory, disk and alarm are this node's.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Totals {
     /// Virtual hosts.
@@ -28,6 +31,15 @@ pub struct Totals {
     pub messages_unacknowledged: u64,
     /// Returned, and delayed before they are ready again.
     pub messages_delayed: u64,
+    /// In a cluster, the name of this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// In a cluster, the connections to this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_connections: Option<usize>,
+    /// In a cluster, the messages in this node's queues, replicas and buffers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_messages: Option<u64>,
     /// Bytes of memory that messages take.
     pub message_memory_bytes: usize,
     /// Memory in bytes above which queues are paged out almost entirely.
@@ -50,29 +62,24 @@ pub struct Totals {
 
 /// Reads the totals, locking one queue after the other.
 pub fn totals(broker: &Broker) -> Totals {
-    let connections = broker.connections().list();
-    let (mut queues, mut consumers, mut ready, mut unacked, mut delayed) = (0, 0, 0, 0, 0);
-    let vhosts = broker.vhosts().list();
-    for queue in vhosts.iter().flat_map(|vhost| vhost.queues()) {
-        let state = queue.lock();
-        queues += 1;
-        consumers += state.machine.consumers().len();
-        ready += state.machine.ready();
-        unacked += state.machine.unacked();
-        delayed += state.machine.delayed();
-    }
+    let others = Inquiry::of_others(broker, &CountTotals {});
+    let (own, is_node) = (CountTotals::run(broker), broker.is_in_cluster());
+    let all = others.with_own(own);
     let durable = broker.segments().map(|segments| segments.usage(Class::Durable));
     let transient = broker.segments().map(|segments| segments.usage(Class::Transient));
     Totals {
-        vhosts: vhosts.len(),
+        vhosts: broker.vhosts().list().len(),
         users: broker.authorities().users().len(),
-        connections: connections.len(),
-        channels: connections.iter().map(|info| u64::from(info.channels.load(Ordering::Relaxed))).sum(),
-        queues,
-        consumers,
-        messages_ready: ready,
-        messages_unacknowledged: unacked,
-        messages_delayed: delayed,
+        connections: all.iter().map(|node| node.connections).sum(),
+        channels: all.iter().map(|node| node.channels).sum(),
+        queues: own.shared_queues + all.iter().map(|node| node.unshared_queues).sum::<usize>(),
+        consumers: all.iter().map(|node| node.consumers).sum(),
+        messages_ready: all.iter().map(|node| node.ready).sum(),
+        messages_unacknowledged: all.iter().map(|node| node.unacked).sum(),
+        messages_delayed: all.iter().map(|node| node.delayed).sum(),
+        node: is_node.then(|| broker.settings().node_name.clone()),
+        node_connections: is_node.then_some(own.connections),
+        node_messages: is_node.then_some(own.stored),
         message_memory_bytes: broker.memory().bytes(),
         memory_budget_bytes: broker.settings().memory_budget_bytes,
         memory_watermark_bytes: broker.settings().memory_watermark_bytes,
@@ -82,5 +89,55 @@ pub fn totals(broker: &Broker) -> Totals {
         segment_bytes: durable.as_ref().map(|usage| usage.bytes),
         segment_live_bytes: durable.as_ref().map(|usage| usage.live_bytes),
         spill_bytes: transient.as_ref().map(|usage| usage.bytes),
+    }
+}
+
+/// One node's part of [`totals()`].
+#[derive(Serialize, Deserialize)]
+pub(in crate::admin) struct CountTotals {}
+
+/// Consumers and messages are those of the queues that the node leads, except for `stored`.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(in crate::admin) struct NodeCounts {
+    connections: usize,
+    channels: u64,
+    shared_queues: usize,
+    unshared_queues: usize,
+    consumers: usize,
+    ready: u64,
+    unacked: u64,
+    delayed: u64,
+    stored: u64,
+}
+
+impl Command for CountTotals {
+    const NAME: &str = "count_totals";
+    const IS_BULKY: bool = false;
+    type Output = NodeCounts;
+}
+
+impl CountTotals {
+    pub(in crate::admin) fn run(broker: &Broker) -> NodeCounts {
+        let connections = broker.connections().list();
+        let channels = connections.iter().map(|info| u64::from(info.channels.load(Ordering::Relaxed))).sum();
+        let mut counts = NodeCounts { connections: connections.len(), channels, ..NodeCounts::default() };
+        for vhost in broker.vhosts().list() {
+            for queue in vhost.queues() {
+                match mqtt_names::is_own(&queue.definition.name) {
+                    true => counts.unshared_queues += 1,
+                    false => counts.shared_queues += 1,
+                }
+                let is_led_here = broker.leader_elsewhere(&vhost, &queue).is_none();
+                let machine = &queue.lock().machine;
+                counts.stored += machine.ready() + machine.unacked() + machine.delayed();
+                if is_led_here {
+                    counts.consumers += machine.consumers().len();
+                    counts.ready += machine.ready();
+                    counts.unacked += machine.unacked();
+                    counts.delayed += machine.delayed();
+                }
+            }
+        }
+        counts
     }
 }

@@ -13,6 +13,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "status",
         answer: Answer::Status,
         about: "version, listeners, memory, disk and counts",
+        details: "In a cluster, the counts from vhosts on cover all nodes; the other lines describe this node.",
         ..DONE
     },
     Command {
@@ -59,6 +60,9 @@ pub(crate) const STATUS: &[&str] = &[
     "waiting_for",
     "cluster_name",
     "cluster_id",
+    "node",
+    "node_connections",
+    "node_messages",
     "listeners",
     "data_dir",
     "alarm",

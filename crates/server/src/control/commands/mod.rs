@@ -223,6 +223,7 @@ pub(crate) fn run(
         command.0,
         Subject::Reading(_)
             | Subject::Connections(_)
+            | Subject::Broker(broker::Command::Status {})
             | Subject::Vhosts(_)
             | Subject::Messages(_)
             | Subject::Cluster(

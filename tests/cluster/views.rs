@@ -6,7 +6,7 @@ use posthouse_mqtt::packet::{Kind, Qos, Version};
 use posthouse_testkit::calls::Consume;
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{
-    Broker, Handshake, HttpClient, MqttPeer, Peer, Queue, TIMEOUT, program, table, text,
+    Broker, FieldValue, Handshake, HttpClient, MqttPeer, Peer, Queue, TIMEOUT, program, table, text,
 };
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -74,6 +74,19 @@ fn clients_are_listed_watched_and_closed_through_any_node() {
     lists_and_closes_connections(&cluster);
     shows_mqtt_clients(&cluster);
     streams_events_and_messages(&cluster.nodes);
+    lists_the_tags_of_sole_consumers(&cluster.nodes);
+}
+
+fn lists_the_tags_of_sole_consumers(nodes: &[Broker]) {
+    let (mut home, mut consumer) = (nodes[0].peer(), nodes[1].peer());
+    let arguments = table([("x-single-active-consumer", FieldValue::Bool(true))]);
+    home.declare(1, &Queue { arguments, ..Queue::durable("sole-active") });
+    home.declare(1, &Queue::durable("sole-exclusive"));
+    let active = consumer.consume(1, &Consume::from("sole-active"));
+    home.consume(1, &Consume::from("sole-active"));
+    let exclusive = consumer.consume(1, &Consume { exclusive: true, ..Consume::from("sole-exclusive") });
+    all_show(nodes, "queues?page=1&name=sole", "/items/0/single_active_consumer_tag", json!(active));
+    all_show(nodes, "queues?page=1&name=sole", "/items/1/exclusive_consumer_tag", json!(exclusive));
 }
 
 fn lists_and_closes_connections(cluster: &Cluster) {

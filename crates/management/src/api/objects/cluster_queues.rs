@@ -9,6 +9,7 @@ use std::sync::Arc;
 use posthouse_model::name::Name;
 use posthouse_node::admin::all_nodes::Inquiry;
 use posthouse_node::admin::descriptions::DescribeQueues;
+use posthouse_node::admin::listings::consumers_of;
 use posthouse_node::admin::relay::Command;
 use posthouse_node::broker::Broker;
 use posthouse_node::queue::mqtt_names;
@@ -26,6 +27,8 @@ use crate::measures::LENGTHS;
 const ASKED_MAX: usize = 1_000;
 
 const BUFFERED: &str = "messages_buffered";
+const EXCLUSIVE_TAG: &str = "exclusive_consumer_tag";
+const ACTIVE_TAG: &str = "single_active_consumer_tag";
 
 /// Fields by which any node can sort the queues that it knows.
 const DEFINED: [&str; 5] = ["name", "vhost", "durable", "auto_delete", "type"];
@@ -98,7 +101,7 @@ struct ClusterQueues {
     own: Queues,
     /// By virtual host and name.
     entries: Vec<Entry>,
-    /// The rows that other nodes have sent, by entry.
+    /// The rows that other nodes have sent or completed, by entry.
     rows: HashMap<usize, Value>,
 }
 
@@ -137,6 +140,43 @@ pub(super) fn list(call: &Call<'_>, vhosts: Vec<String>, only: Option<Selection>
         entries.sort_by(|a, b| a.name(&own).cmp(&b.name(&own)));
     }
     listed_objects(call.request, ClusterQueues { own, entries, rows: HashMap::new() })
+}
+
+impl ClusterQueues {
+    /// Like [`name_sole_consumer`], for the entries that are shown.
+    fn name_sole_consumers(&mut self, shown: &[usize]) {
+        let (mut asked, mut entries) = (Vec::new(), HashMap::new());
+        for &at in shown {
+            let Entry::Known { place, .. } = self.entries[at] else { continue };
+            let queue = &self.own.stats(place).queue;
+            let (has_consumers, is_exclusive) = match self.rows.get(&at) {
+                Some(row) => (row["consumers"].as_u64() > Some(0), row[EXCLUSIVE_TAG].is_string()),
+                None => {
+                    let is_exclusive = queues::exclusive_consumer_tag(queue).is_some();
+                    (!queue.lock().machine.consumers().is_empty(), is_exclusive)
+                }
+            };
+            if is_exclusive || has_consumers && queue.lock().setup.settings().single_active_consumer {
+                asked.push(queue.clone());
+                entries.insert(place, at);
+            }
+        }
+        if asked.is_empty() {
+            return;
+        }
+        // A session that does not answer costs the list only these tags.
+        for consumer in consumers_of(&self.own.broker, &asked).unwrap_or_default() {
+            let place = self.own.place_of(&consumer.vhost, &consumer.queue_name);
+            let Some((&place, &at)) = place.and_then(|place| entries.get_key_value(&place)) else { continue };
+            let row = self.rows.entry(at).or_insert_with(|| self.own.take(place));
+            if consumer.exclusive {
+                row[EXCLUSIVE_TAG] = consumer.consumer_tag.as_str().into();
+            }
+            if consumer.activity_status == "single_active" {
+                row[ACTIVE_TAG] = consumer.consumer_tag.into();
+            }
+        }
+    }
 }
 
 impl Objects for ClusterQueues {
@@ -185,6 +225,9 @@ impl Objects for ClusterQueues {
         }
         // A session may have ended since the first round.
         shown.retain(|at| matches!(self.entries[*at], Entry::Known { .. }) || self.rows.contains_key(at));
+        if self.own.detail == Detail::Full {
+            self.name_sole_consumers(shown);
+        }
     }
 
     fn take(&mut self, at: usize) -> Value {
@@ -228,8 +271,8 @@ pub(super) fn merge(call: &Call<'_>, mut row: Value, others: Vec<Value>) -> Answ
 /// Fills in the tag of an exclusive or single active consumer, which its session knows and the leader may not.
 fn name_sole_consumer(row: &mut Value) {
     for (field, property, wanted) in [
-        ("exclusive_consumer_tag", "exclusive", Value::from(true)),
-        ("single_active_consumer_tag", "activity_status", Value::from("single_active")),
+        (EXCLUSIVE_TAG, "exclusive", Value::from(true)),
+        (ACTIVE_TAG, "activity_status", Value::from("single_active")),
     ] {
         let consumers = row["consumer_details"].as_array().map_or(&[][..], Vec::as_slice);
         let sole = consumers.iter().find(|consumer| consumer[property] == wanted);

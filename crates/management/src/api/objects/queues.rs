@@ -294,7 +294,7 @@ fn value(
     fields.into()
 }
 
-fn exclusive_consumer_tag(queue: &QueueHandle) -> Option<String> {
+pub(super) fn exclusive_consumer_tag(queue: &QueueHandle) -> Option<String> {
     let state = queue.lock();
     // An exclusive consumer is the only one.
     let (_, first) = state.machine.consumers().iter().next()?;

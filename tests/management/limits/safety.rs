@@ -36,8 +36,7 @@ fn head_over_the_limit_is_refused_before_it_ends() {
 
 #[test]
 fn repeated_wrong_passwords_are_answered_later() {
-    let broker =
-        Broker::start(Options::memory().http().standalone("each node counts failed logins for itself"));
+    let broker = Broker::start(Options::memory().http());
     let guesser = HttpClient::new(broker.http_address(), "guest", "wrong");
     let took = [(); 7].map(|()| {
         let began = Instant::now();

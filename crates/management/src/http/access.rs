@@ -77,7 +77,7 @@ pub(crate) async fn log_in(
     let peer = logins::Peer { protocol: "http", address };
     let broker = &shared.broker;
     let proof = Proof::Response("PLAIN".to_owned(), response);
-    logins::log_in(broker.authorities(), broker.logins(), peer, proof).await.map_err(|refusal| {
+    logins::verifying::log_in(broker, peer, proof).await.map_err(|refusal| {
         tracing::warn!(peer = %address, %refusal, "HTTP login refused");
         broker.events().emit("user.authentication.failure", |fields| {
             let fields = fields.text("error", &refusal.to_string()).text("peer_host", &address.to_string());

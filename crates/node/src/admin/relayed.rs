@@ -43,6 +43,7 @@ use crate::cluster::requests::format::Request;
 use crate::cluster::requests::{Requests, Transport};
 use crate::publish::quotas::sharing::QuotaReport;
 use crate::session::connections::claims::CountUsage;
+use crate::session::logins::sharing::LoginReport;
 
 /// Registers the handlers of this crate's commands.
 fn serve_commands(broker: &Arc<Broker>) {
@@ -84,6 +85,10 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, CountUsage(limited)| Ok(broker.connections().usage(&limited)));
     broker.serve_command(|broker, report: QuotaReport| {
         report.charge(broker);
+        Ok(())
+    });
+    broker.serve_command(|broker, report: LoginReport| {
+        report.run(broker);
         Ok(())
     });
     broker.serve_command(|broker, Rebalance| Ok(cluster::rebalance_here(broker.services())));

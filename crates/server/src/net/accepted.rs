@@ -91,7 +91,7 @@ async fn run_handshakes<O: Opening>(
             let from = logins::Peer { protocol: O::Session::METRICS_NAME, address: peer.ip() };
             let broker = &shared.broker;
             let proof = proof.or_token(broker.authorities());
-            let outcome = logins::log_in(broker.authorities(), broker.logins(), from, proof).await;
+            let outcome = logins::verifying::log_in(broker, from, proof).await;
             let connection = (name, O::Session::PROTOCOL, secured.is_some());
             events::login(broker, connection, &mechanism, outcome.as_deref());
             step = match outcome {

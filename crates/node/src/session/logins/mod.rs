@@ -4,25 +4,22 @@
 
 pub mod admission;
 pub mod pending;
+pub(crate) mod sharing;
 pub(super) mod token_expiry;
+pub mod verifying;
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use posthouse_auth::authorities::{Authorities, Identity, Refusal};
+use posthouse_auth::authorities::Authorities;
 use posthouse_auth::mechanism;
 use posthouse_auth::scram::SCRAM;
 use posthouse_auth::tokens::TOKEN_METHOD;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
-use tokio::sync::Semaphore;
-
-use crate::clock::monotonic_us;
-
-/// Passwords verified at a time: each takes 19 MiB and a core, and an attempt costs an attacker nothing.
-static VERIFYING: Semaphore = Semaphore::const_new(8);
+use serde::{Deserialize, Serialize};
 
 /// Failures in a row that are answered at once.
 const FREE_FAILURES: u32 = 3;
@@ -75,11 +72,28 @@ pub struct Logins(Mutex<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     protocols: HashMap<&'static str, LoginCounts>,
-    sources: HashMap<(Peer, String), Source>,
+    sources: HashMap<Origin, Source>,
+}
+
+/// A [`Peer`] and a user, of any node.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+struct Origin {
+    protocol: Cow<'static, str>,
+    address: IpAddr,
+    user: String,
+}
+
+impl Origin {
+    fn new(Peer { protocol, address }: Peer, user: &str) -> Self {
+        // Unauthenticated clients may send any user name.
+        Self { protocol: protocol.into(), address, user: Name::truncated(user).to_string() }
+    }
 }
 
 #[derive(Debug, Default)]
 struct Source {
+    /// None while all attempts were on other nodes.
+    peer: Option<Peer>,
     counts: LoginCounts,
     /// Failures since the last success.
     in_a_row: u32,
@@ -90,32 +104,21 @@ struct Source {
 impl Logins {
     /// Counts a login. Returns the delay of its answer.
     fn count(&self, peer: Peer, user: &str, succeeded: bool, now_us: u64) -> Duration {
-        // Unauthenticated clients may send any user name.
-        let key = (peer, Name::truncated(user).to_string());
         let mut inner = self.0.lock();
         let Inner { protocols, sources } = &mut *inner;
         protocols.entry(peer.protocol).or_default().count(succeeded);
-        if sources.len() >= SOURCES_MAX && !sources.contains_key(&key) {
-            forget_oldest(sources);
-        }
-        let source = sources.entry(key).or_default();
+        let source = note_attempt(sources, Origin::new(peer, user), succeeded, now_us);
+        source.peer = Some(peer);
         source.counts.count(succeeded);
-        let is_forgotten = now_us.saturating_sub(source.last_us) > FORGOTTEN_AFTER_US;
-        source.last_us = now_us;
-        source.in_a_row = match succeeded {
-            true => 0,
-            false if is_forgotten => 1,
-            false => source.in_a_row.saturating_add(1),
-        };
         // Guesses of many users from one address are as suspicious as many of one user. With IPv6, every client has
         // many addresses.
         let network = pending::network(peer.address);
-        let is_same = |of: &Peer| of.protocol == peer.protocol && pending::network(of.address) == network;
+        let is_same = |of: &Origin| of.protocol == peer.protocol && pending::network(of.address) == network;
         let failures: u32 = match succeeded {
             true => 0,
             false => sources
                 .iter()
-                .filter(|((of, _), source)| {
+                .filter(|(of, source)| {
                     is_same(of) && now_us.saturating_sub(source.last_us) <= FORGOTTEN_AFTER_US
                 })
                 .fold(0, |sum, (_, source)| sum.saturating_add(source.in_a_row)),
@@ -135,10 +138,8 @@ impl Logins {
     pub fn by_source(&self) -> Vec<LoginSource> {
         let inner = self.0.lock();
         let rows = inner.sources.iter();
-        let rows = rows.map(|((peer, user), source)| LoginSource {
-            peer: *peer,
-            user: user.clone(),
-            counts: source.counts,
+        let rows = rows.filter_map(|(origin, source)| {
+            Some(LoginSource { peer: source.peer?, user: origin.user.clone(), counts: source.counts })
         });
         let mut rows: Vec<_> = rows.collect();
         rows.sort_unstable_by(|a, b| (a.peer.address, &a.user).cmp(&(b.peer.address, &b.user)));
@@ -157,6 +158,27 @@ impl LoginCounts {
     }
 }
 
+/// Extends or ends a row of failures.
+fn note_attempt(
+    sources: &mut HashMap<Origin, Source>,
+    origin: Origin,
+    succeeded: bool,
+    now_us: u64,
+) -> &mut Source {
+    if sources.len() >= SOURCES_MAX && !sources.contains_key(&origin) {
+        forget_oldest(sources);
+    }
+    let source = sources.entry(origin).or_default();
+    let is_forgotten = now_us.saturating_sub(source.last_us) > FORGOTTEN_AFTER_US;
+    source.last_us = now_us;
+    source.in_a_row = match succeeded {
+        true => 0,
+        false if is_forgotten => 1,
+        false => source.in_a_row.saturating_add(1),
+    };
+    source
+}
+
 fn delay_of(failures: u32) -> Duration {
     let doublings = match failures.checked_sub(FREE_FAILURES + 1) {
         Some(doublings) => doublings.min(16),
@@ -166,7 +188,7 @@ fn delay_of(failures: u32) -> Duration {
 }
 
 /// Forgets sources, so that another one fits. Looking at all of them costs less than the password that was verified.
-fn forget_oldest(sources: &mut HashMap<(Peer, String), Source>) {
+fn forget_oldest(sources: &mut HashMap<Origin, Source>) {
     let oldest = sources.iter().min_by_key(|(_, source)| source.last_us).map(|(key, _)| key.clone());
     if let Some(oldest) = oldest {
         sources.remove(&oldest);
@@ -215,57 +237,6 @@ impl Proof {
             Self::Token(_) => TOKEN_METHOD,
         }
     }
-}
-
-/// Authenticates a client. A refusal may take seconds.
-///
-/// # Errors
-/// The mechanism is unknown, the response malformed, or the user or password wrong.
-pub async fn log_in(
-    authorities: &Arc<Authorities>,
-    logins: &Logins,
-    peer: Peer,
-    proof: Proof,
-) -> Result<Arc<Identity>, Refusal> {
-    let is_loopback = peer.address.is_loopback();
-    let login = match proof {
-        Proof::Response(mechanism, response) => {
-            authenticate(authorities.clone(), is_loopback, mechanism, response).await
-        }
-        Proof::Certificate(user) => authorities.authenticate_certified(&user, is_loopback),
-        Proof::Scram(user, is_right) => authorities.end_scram(&user, is_right, is_loopback),
-        Proof::Token(token) => authorities.authenticate_token(&token, is_loopback),
-    };
-    let user = match &login {
-        Ok(identity) => identity.user.as_str(),
-        Err(refusal) => refusal.user(),
-    };
-    let delay = logins.count(peer, user, login.is_ok(), monotonic_us());
-    if !delay.is_zero() {
-        tokio::time::sleep(delay).await;
-    }
-    login
-}
-
-async fn authenticate(
-    authorities: Arc<Authorities>,
-    is_loopback: bool,
-    mechanism: String,
-    response: Vec<u8>,
-) -> Result<Arc<Identity>, Refusal> {
-    if let Some(known) = authorities.authenticate_cached(&mechanism, &response, is_loopback) {
-        return known;
-    }
-    let name = mechanism.clone();
-    // Never closed, so never an error. The permit is held until the check ends, even if the client disconnects.
-    let turn = VERIFYING.acquire().await;
-    let checked = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
-        authorities.authenticate(&mechanism, &response, is_loopback)
-    })
-    .await;
-    // The check does not panic; if it did, the login would be refused.
-    checked.unwrap_or(Err(Refusal::UnknownMechanism(name)))
 }
 
 #[cfg(test)]

@@ -46,21 +46,15 @@ struct Links {
 }
 
 impl Wire for Links {
-    fn send(&self, node: &Name, boot: Option<u32>, frame: Frame, ended: Box<dyn FnOnce(bool) + Send>) {
+    fn send(&self, node: &Name, boot: Option<u32>, frame: Frame, ended: Responded) {
         let asked = self.nodes.id_of(node).map(|id| self.peers.ask_start(id, boot, Purpose::Data, frame));
         self.handle.spawn(async move {
-            let has_arrived = match asked {
-                Some(asked) => asked.await.is_ok(),
-                None => false,
+            let response = match asked {
+                Some(asked) => asked.await.ok(),
+                None => None,
             };
-            ended(has_arrived);
+            ended(response);
         });
-    }
-
-    fn ask(&self, node: &Name, frame: Frame, ended: Responded) {
-        let Some(id) = self.nodes.id_of(node) else { return ended(None) };
-        let asked = self.peers.ask(id, Purpose::Data, frame);
-        self.handle.spawn(async move { ended(asked.await.ok()) });
     }
 
     fn connected(&self) -> Vec<String> {

@@ -78,12 +78,8 @@ pub type Responded = Box<dyn FnOnce(Option<Bytes>) + Send>;
 
 /// The transport to other nodes.
 pub trait Wire: Send + Sync + 'static {
-    /// Sends a frame to a node, in order; with `boot`, only to that boot of the node. Calls `ended` with whether the
-    /// node handled the frame: if not, it may not have arrived.
-    fn send(&self, node: &Name, boot: Option<u32>, frame: Frame, ended: Box<dyn FnOnce(bool) + Send>);
-
-    /// Like [`Self::send`], for the messages of protocol 8, whose response has a body.
-    fn ask(&self, node: &Name, frame: Frame, ended: Responded);
+    /// Sends a frame to a node, in order; with `boot`, only to that boot of the node.
+    fn send(&self, node: &Name, boot: Option<u32>, frame: Frame, ended: Responded);
 
     /// The nodes with which this one is connected.
     fn connected(&self) -> Vec<String>;
@@ -474,9 +470,9 @@ impl Shard {
         let frame = said.encode(self.group);
         let (shard, bytes, name) = (self.clone(), frame.body_bytes(), neighbour.name.clone());
         neighbour.sent.fetch_add(bytes, Ordering::Relaxed);
-        let ended = move |has_arrived: bool| {
+        let ended = move |response: Option<Bytes>| {
             let before = neighbour.sent.fetch_sub(bytes, Ordering::Relaxed);
-            if !has_arrived {
+            if response.is_none() {
                 shard.lost(node);
             } else if before >= CONGESTED_BYTES && before - bytes < CONGESTED_BYTES {
                 shard.waker.resume();

@@ -303,12 +303,8 @@ mod tests {
     struct Watched(SyncSender<Name>);
 
     impl Wire for Watched {
-        fn send(&self, node: &Name, _: Option<u32>, _: Frame, ended: Box<dyn FnOnce(bool) + Send>) {
-            ended(self.0.send(node.clone()).is_ok());
-        }
-
-        fn ask(&self, _: &Name, _: Frame, ended: crate::cluster::remote::Responded) {
-            ended(None);
+        fn send(&self, node: &Name, _: Option<u32>, _: Frame, ended: crate::cluster::remote::Responded) {
+            ended(self.0.send(node.clone()).ok().map(|()| bytes::Bytes::new()));
         }
 
         fn connected(&self) -> Vec<String> {

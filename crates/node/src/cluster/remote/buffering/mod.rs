@@ -240,7 +240,7 @@ impl Buffering {
     fn drain(&mut self, broker: &Broker, shards: &Shards, shard: &Arc<Shard>, reach: Reach) {
         let has_changed = self.generation != Some(shards.buffers.generation());
         self.find_buffers(shards, shard);
-        let send = |frame, ended| shard.wire.ask(&shard.name(self.home), frame, ended);
+        let send = |frame, ended| shard.wire.send(&shard.name(self.home), None, frame, ended);
         let is_forwarding = self.forwarder.is_busy(broker.services(), reach == Reach::Lane);
         match reach {
             Reach::Lane if self.in_lane.is_empty() && !is_forwarding => {

@@ -1,6 +1,9 @@
 //! Limits and quotas of users and virtual hosts hold for all nodes together.
 
+use std::sync::Arc;
+
 use posthouse_mqtt::packet::{Packet, Version};
+use posthouse_storage::meta::{MetaOp, MetaStore, MetaTable};
 use posthouse_testkit::mqtt::{MqttPeer, connect};
 use posthouse_testkit::{Broker, Handshake, Method, Peer, Publish, Queue};
 
@@ -108,10 +111,18 @@ fn quotas_are_used_up_from_all_nodes() {
 }
 
 #[test]
-fn starting_node_warns_of_settings_that_earlier_releases_applied_differently() {
+fn upgraded_node_warns_once_of_settings_that_earlier_releases_applied_differently() {
     let mut cluster = Cluster::start();
-    let warnings_at_restart = |node: &mut Broker| {
-        node.restart();
+    let warnings_at_restart = |node: &mut Broker, is_upgraded: bool| {
+        node.stop();
+        if is_upgraded {
+            let meta =
+                MetaStore::open(&node.data_dir().join("meta.redb"), Arc::new(|why: &str| panic!("{why}")))
+                    .unwrap();
+            meta.store(vec![MetaOp::Delete { table: MetaTable::System, key: b"settings_checked".to_vec() }]);
+            meta.close().unwrap();
+        }
+        node.start_again();
         let log = node.log();
         Vec::from_iter(log.lines().filter(|line| line.contains("check these settings")).map(str::to_owned))
     };
@@ -120,14 +131,17 @@ fn starting_node_warns_of_settings_that_earlier_releases_applied_differently() {
     nodes[0].peer().declare(1, &Queue::durable("remote"));
     nodes[0].peer().declare(1, &Queue::durable("plain"));
     nodes[0].ctl(&["set_vhost_limits", r#"{"max-queues":9,"max-connections":-1}"#]);
-    assert_eq!(warnings_at_restart(&mut nodes[2]), [""; 0]);
+    assert_eq!(warnings_at_restart(&mut nodes[2], true), [""; 0]);
 
     nodes[0].ctl(&["set_vhost_limits", r#"{"max-stored-bytes":1900000}"#]);
     nodes[0].ctl(&["set_user_limits", "guest", r#"{"max-channels":30}"#]);
     nodes[0].ctl(&["set_policy", "timeout", "^re", r#"{"consumer-timeout":60000}"#]);
-    let warnings = warnings_at_restart(&mut nodes[2]);
+    let warnings = warnings_at_restart(&mut nodes[2], true);
     assert_eq!(warnings.len(), 1, "{warnings:?}");
     for named in ["together ('guest')", "together ('/')", "nodes ('remote' in '/', 'replicated' in '/')"] {
         assert!(warnings[0].contains(named), "{warnings:?}");
+    }
+    for node in &mut nodes[1..] {
+        assert_eq!(warnings_at_restart(node, false), [""; 0]);
     }
 }

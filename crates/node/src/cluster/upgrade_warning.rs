@@ -1,8 +1,7 @@
 //! Warns of stored settings that acted differently in clusters with version 8 of the links.
-//!
-//! A data directory does not say which release has used it last, so the warning comes at every restart.
 
 use posthouse_model::limits::VhostLimits;
+use posthouse_storage::meta::{MetaError, MetaOp, MetaTable};
 use serde_json::Value;
 
 use crate::broker::Broker;
@@ -10,8 +9,25 @@ use crate::broker::Broker;
 /// How many objects of each kind are named.
 const NAMED: usize = 5;
 
-/// Logs one warning if there are such settings.
-pub fn warn_of_changed_settings(broker: &Broker) {
+/// The key in this node's table `system` which says that it needs no warning. Earlier releases ignore it.
+const CHECKED: &[u8] = b"settings_checked";
+
+/// Logs one warning if there are such settings, at the first start after an upgrade. A new node logs none.
+///
+/// # Errors
+/// The metadata store cannot be read.
+pub fn warn_of_changed_settings(broker: &Broker, is_new: bool) -> Result<(), MetaError> {
+    let (meta, table) = (broker.store().meta(), MetaTable::System);
+    if meta.scan(table)?.iter().all(|(key, _)| key != CHECKED) {
+        if !is_new {
+            warn(broker);
+        }
+        meta.store(vec![MetaOp::Put { table, key: CHECKED.to_vec(), value: Vec::new() }]);
+    }
+    Ok(())
+}
+
+fn warn(broker: &Broker) {
     let users = broker.authorities().users();
     let users = users.iter().filter(|user| has_share(&user.limits.to_value()));
     let users = users.map(|user| format!("'{}'", user.name)).collect();

@@ -39,7 +39,7 @@ def scenarios(client):
     def monitoring():
         checks.true(client.is_alive(), "the virtual host is alive")
         checks.equal(client.get_whoami()["name"], "guest", "who asks")
-        checks.equal(len(client.get_nodes()), 1, "nodes")
+        checks.equal(len(client.get_nodes()), 3 if brokers.IN_CLUSTER in os.environ else 1, "nodes")
         checks.equal(client.get_overview()["queue_totals"]["messages"], 0, "messages of a fresh broker")
 
     def deployment():

@@ -16,7 +16,7 @@ from api import Api
 
 
 def scenarios(uri, api):
-    [node] = (node["name"] for node in api.get("nodes"))
+    node = api.get("nodes")[-1]["name"]
 
     def fresh_broker_has_what_tools_need():
         status, _, _ = api.call("PUT", f"queues/%2F/{tools.QUEUE}", {"durable": True})

@@ -34,6 +34,9 @@ def main():
         try:
             # One at a time, because some change the policies of all virtual hosts.
             command = [*rust.published_tests("rabbitmqadmin"), "--", "--test-threads=1", *rust.skips("rabbitmqadmin")]
+            if brokers.IN_CLUSTER in os.environ:
+                # It asks a node whether it listens on the load balancer's port.
+                command.append("--skip=test_health_check_port_listener_succeeds")
             code = subprocess.run(command, env=environment).returncode
         finally:
             brokers.stop_posthouse(process)

@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::thread;
 
 use posthouse_testkit::calls::persistent;
-use posthouse_testkit::{Broker, Exchange, FieldTable, Method, Queue, program};
+use posthouse_testkit::{Broker, Exchange, FieldTable, Method, Peer, Queue, program};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -69,33 +69,17 @@ fn import_and_super_streams_report_the_names_that_they_lose() {
         ],
     });
     std::fs::write(&file, document.to_string()).unwrap();
-    (0..2).for_each(|node| cluster.nodes[node].kill());
-    let commands = [
-        (["import_definitions", file.path().to_str().unwrap()], "queue\tkey"),
-        (["add_super_stream", "first"], "first-2"),
-        (["add_super_stream", "second"], "second-2"),
-    ];
-    let running = commands.map(|(words, binding)| {
-        let mut ctl = program();
-        ctl.args(["ctl", "--data-dir"]).arg(cluster.nodes[2].data_dir()).args(words);
-        let running = ctl.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        cluster.all_print(&[2], &["list_bindings"], binding);
-        running
+    let words = ["import_definitions", file.path().to_str().unwrap()];
+    let import = overtake(&mut cluster, words, "queue\tkey", |ahead| {
+        ahead.declare(1, &Queue::durable("imported"));
+        ahead.declare_exchange(1, &Exchange { durable: true, ..Exchange::named("imported", "fanout") });
     });
-    cluster.nodes[2].process().signal(Signal::STOP);
-    thread::scope(|scope| {
-        cluster.nodes[..2].iter_mut().for_each(|node| _ = scope.spawn(|| node.start_again()))
+    store(&mut cluster.nodes[2].peer(), ("imported", "key"), "routed", persistent());
+    let first = overtake(&mut cluster, ["add_super_stream", "first"], "first-2", |ahead| {
+        ahead.declare(1, &Queue::durable("first-1"));
     });
-    let mut ahead = cluster.nodes[0].peer();
-    for (queue, exchange) in [("imported", "imported"), ("first-1", "second")] {
-        ahead.declare(1, &Queue::durable(queue));
-        ahead.declare_exchange(1, &Exchange::named(exchange, "fanout"));
-    }
-    cluster.nodes[2].process().signal(Signal::CONT);
-
-    let [import, first, second] = running.map(|ctl| {
-        let output = ctl.wait_with_output().unwrap();
-        (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    let second = overtake(&mut cluster, ["add_super_stream", "second"], "second-2", |ahead| {
+        ahead.declare_exchange(1, &Exchange::named("second", "fanout"));
     });
     for kind in ["queue", "exchange"] {
         let left_out = format!("{kind} 'imported' in vhost '/': it exists and stays as it is");
@@ -109,7 +93,24 @@ fn import_and_super_streams_report_the_names_that_they_lose() {
             json!([{"name": "first-1"}, {"name": "imported"}])
         );
         assert!(!node.ctl(&["list_exchanges"]).contains("first"));
-        store(&mut node.peer(), ("imported", "key"), "routed", persistent());
     }
-    ahead.await_counts(1, "imported", (3, 0));
+    cluster.nodes[0].peer().await_counts(1, "imported", (1, 0));
+}
+
+/// Runs a command on a lone node until it shows a binding, and lets the majority decide on `rival` first. Returns
+/// whether the command succeeded, and what it printed.
+fn overtake(cluster: &mut Cluster, words: [&str; 2], binding: &str, rival: fn(&mut Peer)) -> (bool, String) {
+    (0..2).for_each(|node| cluster.nodes[node].kill());
+    let mut ctl = program();
+    ctl.args(["ctl", "--data-dir"]).arg(cluster.nodes[2].data_dir()).args(words);
+    let running = ctl.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    cluster.all_print(&[2], &["list_bindings"], binding);
+    cluster.nodes[2].process().signal(Signal::STOP);
+    thread::scope(|scope| {
+        cluster.nodes[..2].iter_mut().for_each(|node| _ = scope.spawn(|| node.start_again()));
+    });
+    rival(&mut cluster.nodes[0].peer());
+    cluster.nodes[2].process().signal(Signal::CONT);
+    let output = running.wait_with_output().unwrap();
+    (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }

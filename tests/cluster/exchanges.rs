@@ -231,15 +231,22 @@ fn paused_node_learns_what_it_has_missed() {
     let mut cluster = Cluster::start();
     let mut peer = deduplicate(&cluster.nodes[1], &Queue::durable("once"), "memory");
     declare_history(&cluster.nodes[1], "history");
+    declare_history(&cluster.nodes[1], "replaced");
+    publish(&cluster.nodes[1], "replaced", 0..2);
     cluster.nodes[0].process().signal(Signal::STOP);
     publish(&cluster.nodes[1], "once", 0..1);
     publish(&cluster.nodes[1], "once", 1..3);
     publish(&cluster.nodes[2], "once", 0..3);
     publish(&cluster.nodes[1], "history", 0..3);
+    peer.call(1, &Method::ExchangeDelete { exchange: "replaced", if_unused: false, nowait: false });
+    declare_history(&cluster.nodes[1], "replaced");
+    publish(&cluster.nodes[1], "replaced", 2..4);
     cluster.nodes[0].process().signal(Signal::CONT);
     peer.declare(1, &Queue::durable("late"));
     cluster.all_print(&[0], &["list_queues"], "late");
     eventually(|| (history(&cluster.nodes[0], "history") == numbers(0..3)).then_some(()));
+    let has_last = |history: &Vec<String>| history.last().is_some_and(|last| last == "3");
+    assert_eq!(eventually(|| Some(history(&cluster.nodes[0], "replaced")).filter(has_last)), numbers(2..4));
     publish(&cluster.nodes[0], "once", 0..4);
     peer.await_counts(1, "once", (4, 0));
     assert_eq!(peer.drain(1, "once"), numbers(0..4));
@@ -249,7 +256,6 @@ fn paused_node_learns_what_it_has_missed() {
 fn binding_under_load_gets_the_history_and_then_every_message_once() {
     let cluster = Cluster::start();
     history_has_mqtt_messages_and_dead_letters(&cluster);
-    replaced_exchange_has_no_history(&cluster);
     declare_history(&cluster.nodes[0], "history");
     (0..7).for_each(|number| publish(&cluster.nodes[number as usize % 3], "history", number..number + 1));
     for node in &cluster.nodes {
@@ -297,18 +303,4 @@ fn history_has_mqtt_messages_and_dead_letters(cluster: &Cluster) {
     peer.await_counts(1, "bound", (3, 0));
     assert_eq!(peer.drain(1, "bound"), numbers(1..4));
     assert_eq!(history(&cluster.nodes[2], "ways"), numbers(1..4));
-}
-
-fn replaced_exchange_has_no_history(cluster: &Cluster) {
-    let exchange = Exchange::named("replaced", "x-recent-history");
-    for (number, node) in (0..6).zip(cluster.nodes.iter().cycle()) {
-        let mut peer = node.peer();
-        // In one go, so that other nodes adopt both changes together.
-        peer.send(1, &Method::ExchangeDelete { exchange: "replaced", if_unused: false, nowait: true });
-        peer.declare_exchange(1, &exchange);
-        publish(node, "replaced", number..number + 1);
-        for node in &cluster.nodes {
-            assert_eq!(history(node, "replaced"), [number.to_string()]);
-        }
-    }
 }

@@ -12,6 +12,7 @@ use tracing::error;
 
 use super::conditions::Failed;
 use super::ops::{self, Key};
+use super::progress::Stage;
 use super::tables::{self, Tables};
 use super::{Definitions, Storing, key_of, members};
 use crate::definitions::records;
@@ -77,6 +78,28 @@ impl Definitions {
         (done, position, changed)
     }
 
+    /// Has the other nodes asked whether they have adopted the changes of these positions, which are in `entry`.
+    fn spread(&self, mut positions: Vec<u64>, entry: u64, changed: &[Key]) {
+        positions.retain(|&position| self.progress.lock().is_unspread(position));
+        let Some((group, &last)) = self.group.get().zip(positions.last()) else { return };
+        let definitions = self.itself.clone();
+        let done = Box::new(move || {
+            if let Some(definitions) = definitions.upgrade() {
+                let reached = definitions.progress.lock().spread(&positions);
+                definitions.notify(reached);
+            }
+        });
+        if changed.iter().all(|(table, _)| *table != MetaTable::Exchanges) {
+            return group.when_spread(entry, done);
+        }
+        // An exchange that this node has deleted in vain must be back before the client has its reply.
+        let definitions = self.itself.clone();
+        let adopt_here = move || {
+            _ = definitions.upgrade().inspect(|it| it.when_adopted(Stage::Stored, MetaPos(last), done))
+        };
+        group.when_spread(entry, Box::new(adopt_here));
+    }
+
     fn note_outdated(&self, keys: impl Iterator<Item = Key>) {
         self.outdated.lock().extend(keys.filter(|(table, _)| *table == MetaTable::Exchanges));
     }
@@ -131,7 +154,7 @@ impl State for Replicated {
         if !(decided.is_empty() && changed.is_empty()) {
             definitions.entry.store(entry, Ordering::Release);
         }
-        definitions.spread(decided.clone(), entry);
+        definitions.spread(decided.clone(), entry, &changed);
         definitions.finish_when_stored(Storing {
             stored: position,
             positions: decided,

@@ -249,20 +249,6 @@ impl Definitions {
         self.store.notify_when_stored(stored, Arc::new(Stored(self.itself.clone())));
     }
 
-    /// Has the other nodes asked whether they have adopted the changes of these positions, which are in `entry`.
-    fn spread(&self, mut positions: Vec<u64>, entry: u64) {
-        positions.retain(|&position| self.progress.lock().is_unspread(position));
-        let Some(group) = self.group.get().filter(|_| !positions.is_empty()) else { return };
-        let definitions = self.itself.clone();
-        let done = move || {
-            if let Some(definitions) = definitions.upgrade() {
-                let reached = definitions.progress.lock().spread(&positions);
-                definitions.notify(reached);
-            }
-        };
-        group.when_spread(entry, Box::new(done));
-    }
-
     fn notify(&self, reached: Vec<Reached>) {
         reached.into_iter().for_each(|(waiter, position)| waiter.committed(position));
         self.decided.notify_all();

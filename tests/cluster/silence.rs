@@ -1,6 +1,5 @@
 //! Operators' actions that need a silent node.
 
-use std::thread;
 use std::time::{Duration, Instant};
 
 use posthouse_testkit::Queue;
@@ -22,31 +21,22 @@ fn actions_that_need_a_paused_node_fail_soon_and_name_it() {
     store(&mut home, ("", "orders"), "stays", persistent());
     let (http, mut reached) = (cluster.nodes[0].http(), cluster.nodes[1].peer());
     cluster.nodes[2].process().signal(Signal::STOP);
-    let calls = [
-        ("DELETE", "connections/username/guest", 503),
-        ("DELETE", "connections/unknown", 503),
+    assert!(cluster.nodes[0].ctl_refused(&["-n", &name(2), "stop"]).contains(&name(2)));
+    for (method, path, expected) in [
         ("GET", "queues/%2F/orders/messages", 404),
         ("DELETE", "queues/%2F/orders/contents", 404),
         ("DELETE", "queues/%2F/orders", 404),
-    ];
-    thread::scope(|scope| {
-        for (method, path, expected) in calls {
-            let http = &http;
-            scope.spawn(move || {
-                let began = Instant::now();
-                let (status, body) = http.ask(method, path);
-                assert!(began.elapsed() < SOON, "{path}: {:?}", began.elapsed());
-                assert!(status == expected && body.to_string().contains(&name(2)), "{path}: {status} {body}");
-            });
-        }
-    });
+        ("DELETE", "connections/username/guest", 503),
+        ("DELETE", "connections/unknown", 503),
+    ] {
+        let began = Instant::now();
+        let (status, body) = http.ask(method, path);
+        assert!(began.elapsed() < SOON, "{path}: {:?}", began.elapsed());
+        assert!(status == expected && body.to_string().contains(&name(2)), "{path}: {status} {body}");
+    }
     assert_eq!(reached.connection_closed().reply_code, 320);
-    let commands: [&[&str]; 4] = [
-        &["purge_queue", "orders"],
-        &["-n", &name(2), "stop"],
-        &["close_all_connections", "why"],
-        &["trace_on"],
-    ];
+    let commands: [&[&str]; 3] =
+        [&["purge_queue", "orders"], &["close_all_connections", "why"], &["trace_on"]];
     for words in commands {
         let refusal = cluster.nodes[0].ctl_refused(words);
         assert!(refusal.contains(&name(2)), "{words:?}: {refusal}");

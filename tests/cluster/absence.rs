@@ -104,7 +104,7 @@ fn node_that_was_out_of_reach_cancels_its_subscribers_and_resumes_durable_queues
 
     cluster.nodes[2].process().signal(Signal::STOP);
     drop((leaving, quitter));
-    for name in ["staying", "moving", "casual", "mqtt.clients"] {
+    for name in ["staying", "moving", "casual"] {
         cluster.none_prints(&[0, 1], &["list_queues", "name"], name);
     }
     home.await_counts(1, "jobs", (0, 0));

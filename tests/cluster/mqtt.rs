@@ -9,7 +9,7 @@ use posthouse_mqtt::packet::{
 use posthouse_mqtt::property::{Properties, Property, PropertyWriter};
 use posthouse_mqtt::reason::Reason;
 use posthouse_testkit::mqtt::connect;
-use posthouse_testkit::{Broker, MqttPeer};
+use posthouse_testkit::{Broker, MqttPeer, Options};
 use rustix::process::Signal;
 
 use super::Cluster;
@@ -179,14 +179,14 @@ fn client_that_connects_at_another_node_ends_its_former_connection() {
 
 #[test]
 fn clients_receive_messages_published_on_other_nodes() {
-    let cluster = start();
+    let cluster = Cluster::start_with(Options::http);
     let mut clients: Vec<_> = cluster.nodes.iter().map(|node| client(node, Version::V5)).collect();
     for client in &mut clients {
         client.subscribe("news/#", Qos::AtLeastOnce);
     }
-    // Other nodes learn of each node's first subscription a moment later.
-    for (node, others) in [(1, [1, 2]), (2, [0, 2]), (3, [0, 1])] {
-        cluster.all_print(&others, &["list_bindings"], &format!("mqtt.clients.rabbit-{node}@test"));
+    for node in &cluster.nodes {
+        assert_eq!(node.ctl(&["list_queues", "name"]).lines().count(), clients.len());
+        assert!(!node.ctl(&["list_bindings"]).contains("mqtt.clients."));
     }
     for publisher in 0..clients.len() {
         let topic = format!("news/{publisher}");
@@ -195,8 +195,11 @@ fn clients_receive_messages_published_on_other_nodes() {
     }
     // Each came once, and nodes without clients get nothing.
     let last = clients.pop().unwrap();
+    let is_listening =
+        |node: &Broker| node.http().ask("GET", "queues/%2F/mqtt.clients.rabbit-3@test").0 == 200;
+    assert!(is_listening(&cluster.nodes[0]));
     last.disconnect();
-    cluster.none_prints(&[0, 1], &["list_bindings"], "mqtt.clients.rabbit-3@test");
+    eventually(|| (!cluster.nodes.iter().any(is_listening)).then_some(()));
     clients[0].publish("news/last", b"last", Qos::AtMostOnce, 0);
     clients.iter_mut().for_each(|client| expect(client, "news/last", "last"));
 }

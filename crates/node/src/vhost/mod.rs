@@ -32,6 +32,7 @@ use crate::monitoring::events::{self, Events};
 use crate::monitoring::statistics::totals::Unsampled;
 use crate::publish::quotas::account::Account;
 use crate::queue::handle::{QueueHandle, SHARED_SCHEDULE};
+use crate::queue::mqtt_names::LISTENING_PREFIX;
 use crate::session::waker::SessionWaker;
 use crate::transfer::schedule::Schedule;
 use crate::vhost::activity::Activity;
@@ -80,6 +81,8 @@ pub(crate) struct Inner {
     pub(crate) shared_schedule: Option<Arc<Schedule>>,
     /// Number of queues behind `amq.rabbitmq.reply-to`, which no limit counts.
     pub(crate) reply_queues: usize,
+    /// The queues by which nodes listen for their MQTT clients, which no limit counts. Some may be deleted.
+    listening: Vec<QueueId>,
     /// Live tails of exchanges.
     pub(crate) tails: ExchangeTails,
     /// Proxies for queues on other nodes, with the names of those nodes.
@@ -103,10 +106,21 @@ impl Inner {
         cfg!(feature = "cluster") && !self.remainders.is_empty() && self.remainders.contains(&queue.id)
     }
 
-    /// How many queues there are, without remainders, those behind `amq.rabbitmq.reply-to` and those of schedules.
+    /// Adds a queue that has a name.
+    pub(crate) fn insert_queue(&mut self, queue: Arc<QueueHandle>) {
+        if is_listening(&queue) {
+            self.listening.retain(|id| *id != queue.id && self.queues.contains_key(id));
+            self.listening.push(queue.id);
+        }
+        self.queues.insert(queue.id, queue);
+    }
+
+    /// How many queues there are, without remainders and [hidden](is_hidden) ones.
     fn queue_count(&self) -> usize {
         let schedules = self.schedules().filter(|schedule| self.queues.contains_key(&schedule.queue().id));
-        self.queues.len() - self.remainders.len() - self.reply_queues - schedules.count()
+        let is_counted = |id: &&QueueId| self.queues.contains_key(*id) && !self.remainders.contains(*id);
+        let listening = self.listening.iter().filter(is_counted).count();
+        self.queues.len() - self.remainders.len() - self.reply_queues - schedules.count() - listening
     }
 
     fn schedules(&self) -> impl Iterator<Item = &Arc<Schedule>> {
@@ -138,6 +152,7 @@ impl VirtualHost {
             schedule: None,
             shared_schedule: None,
             reply_queues: 0,
+            listening: Vec::new(),
             replies: Vec::new(),
             tails: ExchangeTails::default(),
             elsewhere: HashMap::default(),
@@ -401,9 +416,17 @@ impl VirtualHost {
     }
 }
 
-/// Whether a queue is behind `amq.rabbitmq.reply-to`, or that of a schedule.
+/// Whether a node gets the other nodes' messages for its MQTT clients through this queue.
+pub(crate) fn is_listening(queue: &QueueHandle) -> bool {
+    cfg!(feature = "cluster")
+        && !queue.definition.durable
+        && queue.definition.name.starts_with(LISTENING_PREFIX)
+}
+
+/// Whether a queue is behind `amq.rabbitmq.reply-to`, that of a schedule, or one by which a node listens.
 pub(crate) fn is_hidden(queue: &Arc<QueueHandle>, schedule: Option<&Schedule>) -> bool {
     schedule.is_some_and(|schedule| Arc::ptr_eq(schedule.queue(), queue))
         || queue.is_shared_schedule()
+        || is_listening(queue)
         || queue.definition.name.starts_with(REPLY_QUEUE_PREFIX)
 }

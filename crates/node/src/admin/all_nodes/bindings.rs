@@ -11,7 +11,7 @@ use super::Inquiry;
 use crate::admin::relay::Command;
 use crate::broker::Broker;
 use crate::queue::mqtt_names;
-use crate::vhost::VirtualHost;
+use crate::vhost::{VirtualHost, is_listening};
 
 /// Selects bindings by their ends; the default selects all.
 #[derive(Clone, Default, Debug)]
@@ -27,6 +27,9 @@ impl BindingFilter {
     pub fn of_all_nodes(&self, broker: &Broker, vhosts: &[Arc<VirtualHost>]) -> Vec<Vec<BindingRecord>> {
         let own = vhosts.iter().map(|vhost| vhost.with_topology(|topology| self.select(topology)));
         let mut lists: Vec<_> = own.collect();
+        for (list, vhost) in lists.iter_mut().zip(vhosts) {
+            list.retain(|binding| !is_hidden(vhost, &binding.destination));
+        }
         if !broker.is_in_cluster() || !self.destination.as_ref().is_none_or(is_unshared) {
             return lists;
         }
@@ -61,6 +64,12 @@ impl BindingFilter {
             }
         }
     }
+}
+
+fn is_hidden(vhost: &VirtualHost, destination: &DestinationName) -> bool {
+    let DestinationName::Queue(name) = destination else { return false };
+    name.starts_with(mqtt_names::LISTENING_PREFIX)
+        && vhost.find_queue(name).is_none_or(|queue| is_listening(&queue))
 }
 
 fn is_unshared(destination: &DestinationName) -> bool {

@@ -318,7 +318,7 @@ impl Broker {
         }
         // There is no record, so the log's staging lock is not taken under that of the virtual host.
         effects.carry_out(self.services());
-        inner.queues.insert(id, queue.clone());
+        inner.insert_queue(queue.clone());
         (queue, ops)
     }
 }

@@ -48,13 +48,13 @@ impl Broker {
     /// Deletes the shared queues that end with a node, with their bindings. Returns their number.
     pub(crate) fn delete_transient_queues_of(&self, node: NodeNumber) -> usize {
         let nodes = self.nodes();
-        let is_meant = |queue: &&Arc<QueueHandle>| {
+        let is_meant = |queue: &Arc<QueueHandle>| {
             !queue.definition.durable
                 && nodes.heir_of(NodeNumber::of(queue.id)) == node
                 && self.stores(&queue.definition)
         };
         let queues: Vec<_> =
-            self.vhosts().list().iter().flat_map(|vhost| vhost.queues_where(is_meant)).collect();
+            self.vhosts().all_queues().filter(is_meant).filter(|queue| !queue.lock().is_replaced()).collect();
         queues.iter().for_each(|queue| self.end_queue(queue, DeleteIf::default()));
         queues.len()
     }

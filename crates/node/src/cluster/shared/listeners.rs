@@ -47,7 +47,7 @@ impl Broker {
     /// Makes the other nodes forward messages published to an exchange, for this node's local queues.
     ///
     /// # Errors
-    /// The virtual host is deleted, or has too many queues.
+    /// The virtual host is deleted.
     pub fn listen(&self, vhost: &VirtualHost, exchange: &str) -> Result<(), BrokerError> {
         let name = self.listening_queue();
         if !self.is_in_cluster() || vhost.find_queue(&name).is_some() {
@@ -56,7 +56,7 @@ impl Broker {
         let kind = (QUEUE_TYPE.to_owned(), FieldValue::string(QueueKind::Classic.name()));
         let arguments = FieldTable(vec![kind]);
         let destination = DestinationName::Queue(Name::truncated(&name));
-        self.declare_queue(vhost, QueueDeclaration { name, arguments, ..QueueDeclaration::default() }, 0)?;
+        self.import_queue(vhost, &QueueDeclaration { name, arguments, ..QueueDeclaration::default() })?;
         let binding = BindingRecord {
             source: Name::truncated(exchange),
             destination,

@@ -284,7 +284,7 @@ pub(super) fn restore_queue(
         } else if !former.is_some_and(|former| broker.replace_queue(inner, former, &queue)) {
             inner.topology.add_queue(queue.definition.name.clone(), id, true);
         }
-        inner.queues.insert(id, queue.clone());
+        inner.insert_queue(queue.clone());
         inner.elsewhere.extend(home.or(leader).map(|node| (id, node)));
     });
     Ok(queue)

@@ -100,10 +100,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, ReportSessions { vhost, client }| {
         sessions::own_reports(broker.vhosts(), broker.connections(), &vhost, &client)
     });
-    broker.serve_command(|broker, TakeMqttClients { clients, to }| {
-        broker.give_up_mqtt_clients(&clients, &to);
-        Ok(true)
-    });
+    broker.serve_command(|broker, order: TakeMqttClients| Ok(broker.give_up_mqtt_clients(&order)));
 }
 
 impl Broker {

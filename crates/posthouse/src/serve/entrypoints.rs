@@ -48,6 +48,9 @@ impl Entrypoints {
     /// Closes all connections, and publishes the wills of MQTT clients.
     pub(super) async fn close(self) {
         let Self { server, mqtt, http, control, spans } = self;
+        if let Some(mqtt) = &mqtt {
+            mqtt.begin_stop();
+        }
         let commands = async {
             if let Some(control) = &control {
                 control.stop(STOP_PATIENCE).await;

@@ -1,11 +1,13 @@
 //! State shared by all MQTT clients of a broker.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::sync::Mutex;
+use posthouse_node::admin::AdminError;
 use posthouse_node::admin::mqtt::retained::RetainedTopics;
+use posthouse_node::admin::relay::Command;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::remote::mqtt_clients::MqttClients;
 
@@ -103,6 +105,8 @@ pub struct Mqtt {
     pub(super) wills: DelayedWills,
     pub(super) cluster_wills: ClusterWills,
     pub(super) ending: Ending,
+    /// Whether the broker stops, and has yet to publish its wills.
+    pub(super) is_stopping: AtomicBool,
     pub(super) packets: Packets,
     /// Connections since the broker started.
     pub(super) connects: AtomicU64,
@@ -129,6 +133,7 @@ impl Mqtt {
             wills,
             cluster_wills,
             ending,
+            is_stopping: AtomicBool::new(false),
             packets,
             connects,
             sys_topics,
@@ -140,6 +145,7 @@ impl Mqtt {
         if mqtt.broker.is_in_cluster() {
             mqtt.listen_for_stored_sessions();
             mqtt.follow_nodes();
+            mqtt.serve_stops();
         }
         mqtt.broker.restore_mqtt_queues();
         mqtt.restore_wills();
@@ -152,13 +158,13 @@ impl Mqtt {
         &self.broker
     }
 
-    /// Publishes the delayed wills at shutdown, after all sessions have ended. In a cluster, waits for the leaders.
-    pub async fn publish_wills(&self) {
-        for will in self.wills.take_all() {
-            will.publish(self);
-        }
-        if self.broker.is_in_cluster() {
-            self.ending.finish().await;
-        }
+    /// Sets the handler of a command from other nodes, which may block.
+    pub(super) fn serve<C: Command>(self: &Arc<Self>, run: fn(&Self, C) -> C::Output) {
+        let mqtt = Arc::downgrade(self);
+        self.broker.serve_command(move |_, command: C| {
+            let mqtt =
+                mqtt.upgrade().ok_or_else(|| AdminError::Invalid("the node is stopping".to_owned()))?;
+            Ok(run(&mqtt, command))
+        });
     }
 }

@@ -25,20 +25,46 @@ pub trait MqttClients: Debug + Send + Sync {
 
     /// Ends the connections of clients that have connected to the node `to`. Returns when they have ended, or after a
     /// second.
-    fn give_up(&self, clients: &[ClientName], to: &str);
+    fn give_up(&self, order: &TakeMqttClients) -> TakeoverReport;
 }
 
 /// Disconnects clients that have connected to the node `to`.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct TakeMqttClients {
-    pub(crate) clients: Vec<ClientName>,
-    pub(crate) to: String,
+pub struct TakeMqttClients {
+    /// The clients.
+    pub clients: Vec<ClientName>,
+    /// Whether each of them has asked for a clean start. Empty from version 8 of the links.
+    #[serde(default)]
+    pub clean: Vec<bool>,
+    /// Their new node.
+    pub to: String,
+}
+
+/// What a node knows about clients that it has given up.
+#[derive(Default, Debug, Serialize, Deserialize)]
+pub struct TakeoverReport {
+    /// Its name.
+    pub node: String,
+    /// Tells its present connections from those before its start; none while it serves no MQTT clients.
+    pub run: Option<u64>,
+    /// The clients that were connected there, each with the time since which takeovers are counted, and their count.
+    pub takeovers: Vec<(ClientName, u64, u32)>,
+}
+
+/// The answer to [`TakeMqttClients`].
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum TakeoverAnswer {
+    /// To and from version 8 of the links.
+    Done(bool),
+    /// Between later versions.
+    Report(TakeoverReport),
 }
 
 impl Command for TakeMqttClients {
     const NAME: &str = "take_mqtt_clients";
     const IS_BULKY: bool = false;
-    type Output = bool;
+    type Output = TakeoverAnswer;
 }
 
 impl Broker {
@@ -52,9 +78,14 @@ impl Broker {
 
     /// Asks the other nodes to disconnect clients that have now connected to this one, and blocks until they have.
     /// Unreachable nodes are assumed to have lost their clients.
-    pub fn take_mqtt_clients(&self, clients: Vec<ClientName>) {
-        let order = TakeMqttClients { clients, to: self.settings().node_name.clone() };
-        self.call_others_within(&order, BRIEF_TIME).wait();
+    pub fn take_mqtt_clients(&self, clients: Vec<ClientName>, clean: Vec<bool>) -> Vec<TakeoverReport> {
+        let order = TakeMqttClients { clients, clean, to: self.settings().node_name.clone() };
+        let answers = self.call_others_within(&order, BRIEF_TIME).wait();
+        let report = |answer| match answer {
+            TakeoverAnswer::Report(report) => Some(report),
+            TakeoverAnswer::Done(_) => None,
+        };
+        answers.into_iter().filter_map(report).collect()
     }
 
     /// Disconnects the subscribers whose queues only this node knows, because the other nodes have stopped sending
@@ -92,11 +123,12 @@ impl Broker {
     }
 
     /// Disconnects clients at another node's request.
-    pub(crate) fn give_up_mqtt_clients(&self, clients: &[ClientName], to: &str) {
+    pub(crate) fn give_up_mqtt_clients(&self, order: &TakeMqttClients) -> TakeoverAnswer {
         let known: Option<Arc<dyn MqttClients>> =
             self.shards.get().and_then(|shards| shards.mqtt_clients.get()?.upgrade());
-        if let Some(known) = known {
-            known.give_up(clients, to);
-        }
+        let without_clients =
+            || TakeoverReport { node: self.settings().node_name.clone(), ..TakeoverReport::default() };
+        let report = known.map_or_else(without_clients, |known| known.give_up(order));
+        if order.clean.is_empty() { TakeoverAnswer::Done(true) } else { TakeoverAnswer::Report(report) }
     }
 }

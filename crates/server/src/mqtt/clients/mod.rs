@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
-use posthouse_model::sync::{Condvar, Mutex};
+use posthouse_model::sync::{Condvar, Mutex, MutexGuard};
 use posthouse_node::clock::now_ms;
 use posthouse_node::session::connections::ConnectionInfo;
 use tracing::warn;
@@ -142,14 +142,21 @@ impl Clients {
     }
 
     /// Closes the local connections of clients that have connected to node `to`. Returns when they have ended, or after
-    /// a second.
-    pub(in crate::mqtt) fn give_up(&self, clients: impl Iterator<Item = ClientKey>, to: &str, own: &str) {
+    /// a second, with the takeovers of these clients, which that node goes on counting.
+    fn give_up(
+        &self,
+        clients: impl Iterator<Item = ClientKey>,
+        to: &str,
+        own: &str,
+    ) -> Vec<(ClientKey, Takeovers)> {
         let lost: Vec<ClientKey> = clients.filter(|key| self.lose(key, to, own)).collect();
         let is_there = |holders: &mut HashMap<ClientKey, Holder>| {
             lost.iter().any(|key| holders.get(key).is_some_and(Holder::is_lost))
         };
         // After the timeout the client is accepted anyway.
         drop(self.released.wait_timeout_while(self.holders.lock(), CLOSE_TIME, is_there));
+        let moves = self.moves.lock();
+        lost.iter().filter_map(|key| Some((key.clone(), *moves.get(key)?))).collect()
     }
 
     /// Closes the local connection of a client that has moved to another node. Returns false if there is no connection,
@@ -178,11 +185,16 @@ impl Clients {
 
     /// Counts a takeover by another node. Returns whether to log a warning.
     fn count_move(&self, key: &ClientKey) -> bool {
+        self.moves().entry(key.clone()).or_default().count(now_ms())
+    }
+
+    /// Locks the takeovers by other nodes, with room for another client.
+    fn moves(&self) -> MutexGuard<'_, HashMap<ClientKey, Takeovers>> {
         let mut moves = self.moves.lock();
         if moves.len() >= MOVES_MAX {
             moves.clear();
         }
-        moves.entry(key.clone()).or_default().count(now_ms())
+        moves
     }
 
     /// Returns the name of the connection that has taken over this connection's identifier, or is about to.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use posthouse_model::name::Name;
 use posthouse_node::cluster::nodes::ClientName;
-use posthouse_node::cluster::remote::mqtt_clients::MqttClients;
+use posthouse_node::cluster::remote::mqtt_clients::{MqttClients, TakeMqttClients, TakeoverReport};
 use posthouse_node::session::positions::Positions;
 use posthouse_node::session::waker::{Pending, SessionWaker};
 use posthouse_node::vhost::VirtualHost;
 
-use crate::mqtt::clients::ClientKey;
+use crate::mqtt::clients::{ClientKey, Takeovers};
 use crate::mqtt::shared::Mqtt;
 
 /// A client that has connected.
@@ -20,6 +20,8 @@ pub(in crate::mqtt) struct PendingClient {
     key: Option<ClientKey>,
     /// Whether it may have a persistent session.
     stays: bool,
+    /// Whether it has asked for a clean start.
+    is_clean: bool,
     /// Dropping this resumes the session.
     _pending: Pending,
 }
@@ -31,10 +33,11 @@ impl Mqtt {
         self: &Arc<Self>,
         key: Option<ClientKey>,
         stays: bool,
+        is_clean: bool,
         session: &Arc<SessionWaker>,
     ) -> Positions {
         let (pending, positions) = Pending::new(session);
-        if self.newcomers.add(PendingClient { key, stays, _pending: pending }) {
+        if self.newcomers.add(PendingClient { key, stays, is_clean, _pending: pending }) {
             let mqtt = self.clone();
             tokio::task::spawn_blocking(move || mqtt.request_takeovers());
         }
@@ -44,16 +47,18 @@ impl Mqtt {
     /// Sends takeover requests to the other nodes until no client is pending.
     fn request_takeovers(&self) {
         while let Some(mut newcomers) = self.newcomers.take() {
-            let named = newcomers.iter().filter_map(|newcomer| newcomer.key.as_ref());
-            let named: Vec<_> = named.map(|(vhost, id)| (vhost.to_string(), id.to_string())).collect();
-            if !named.is_empty() {
-                self.broker.take_mqtt_clients(named);
+            let named = newcomers.iter().filter_map(|new| Some((name_of(new.key.as_ref()?), new.is_clean)));
+            let (named, clean): (Vec<_>, Vec<_>) = named.unzip();
+            let reports =
+                if named.is_empty() { Vec::new() } else { self.broker.take_mqtt_clients(named, clean) };
+            for &(ref client, since_ms, count) in reports.iter().flat_map(|report| &report.takeovers) {
+                self.clients.moves().insert(key_of(client), Takeovers { since_ms, count });
             }
             for vhost in self.broker.vhosts().list() {
                 // A failed node may have left a will of one of these clients.
                 self.follow_wills(&vhost);
                 let clients = newcomers.iter().filter_map(|newcomer| newcomer.key.as_ref());
-                self.check_lost_wills(&vhost, clients);
+                self.check_lost_wills(&vhost, clients, &reports);
             }
             newcomers.retain(|newcomer| newcomer.stays);
             if !newcomers.is_empty() {
@@ -69,8 +74,24 @@ impl MqttClients for Mqtt {
         self.listen_for_sessions_in(vhost);
     }
 
-    fn give_up(&self, clients: &[ClientName], to: &str) {
-        let keys = clients.iter().map(|(vhost, id)| (Name::truncated(vhost), Arc::from(&**id)));
-        self.clients.give_up(keys, to, &self.broker.settings().node_name);
+    fn give_up(&self, TakeMqttClients { clients, clean, to }: &TakeMqttClients) -> TakeoverReport {
+        let node = self.broker.settings().node_name.clone();
+        let lost = self.clients.give_up(clients.iter().map(key_of), to, &node);
+        for (key, &is_clean) in clients.iter().map(key_of).zip(clean) {
+            // The client's new node handles the wills that a crash has left.
+            if let Some(will) = self.wills.take(&key).filter(|will| !will.is_lost) {
+                will.client_returned(self, is_clean);
+            }
+        }
+        let takeovers = lost.iter().map(|(key, counted)| (name_of(key), counted.since_ms, counted.count));
+        TakeoverReport { node, run: Some(self.cluster_wills.run), takeovers: takeovers.collect() }
     }
+}
+
+fn name_of((vhost, id): &ClientKey) -> ClientName {
+    (vhost.to_string(), id.to_string())
+}
+
+fn key_of((vhost, id): &ClientName) -> ClientKey {
+    (Name::truncated(vhost), Arc::from(&**id))
 }

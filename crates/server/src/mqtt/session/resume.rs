@@ -131,7 +131,7 @@ impl Session {
         }
         if self.gate == Positions::default() {
             self.mqtt.clients.note_asking(&self.key, true);
-            self.gate = self.mqtt.introduce(key, stays, self.client.waker());
+            self.gate = self.mqtt.introduce(key, stays, connect.clean, self.client.waker());
         }
         if !self.client.has_passed(self.gate) {
             return false;

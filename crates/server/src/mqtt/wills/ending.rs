@@ -15,7 +15,7 @@ use crate::mqtt::shared::Mqtt;
 use crate::mqtt::wills::stored::StoredWill;
 
 /// How long a stop waits for the leaders: longer than an election.
-const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The connections whose wills or tombstones are on their way to leaders.
 #[derive(Clone, Debug, Default)]

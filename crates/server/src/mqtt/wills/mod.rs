@@ -8,6 +8,7 @@ pub(super) mod delayed;
 pub(super) mod ending;
 mod lost;
 pub(super) mod replicated;
+mod stopping;
 pub(super) mod stored;
 
 use std::sync::Arc;
@@ -32,7 +33,7 @@ use crate::mqtt::session::Session;
 use crate::mqtt::session::publish::{Publisher, read_delay};
 use crate::mqtt::shared::Mqtt;
 use crate::mqtt::wills::delayed::DelayedWill;
-use crate::mqtt::wills::stored::FoundWill;
+use crate::mqtt::wills::stored::{FoundWill, StoredWill};
 
 /// Maximum delayed wills. Further wills are published at once.
 const WILLS_MAX: usize = 10_000;
@@ -43,7 +44,9 @@ const RETURN_S: u32 = 10;
 impl DelayedWill {
     /// Publishes the will on behalf of its user, under the user's current permissions.
     pub(in crate::mqtt) fn publish(self, mqtt: &Mqtt) {
-        if self.is_lost && mqtt.lost_will(&self.key).is_none() {
+        let connection = self.stored.as_ref().and_then(StoredWill::connection);
+        if self.is_lost && mqtt.lost_will(&self.key).is_none_or(|will| will.stored.connection() != connection)
+        {
             return;
         }
         let published = self.try_to_publish(mqtt);

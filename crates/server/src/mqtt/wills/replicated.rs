@@ -4,7 +4,7 @@
 //! exchange field names the connection: `run/connection/node`, where the run differs after each start of the node.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::props::{HeaderView, Properties};
@@ -28,7 +28,9 @@ use crate::mqtt::own_queue;
 pub(in crate::mqtt) struct ClusterWills {
     vhosts: Mutex<HashMap<Name, Known>>,
     /// Differs after each start.
-    run: u64,
+    pub(in crate::mqtt) run: u64,
+    /// Set once the replicas have the wills from before this start.
+    pub(super) caught_up: OnceLock<()>,
 }
 
 /// The will index of one virtual host.
@@ -47,11 +49,22 @@ pub(in crate::mqtt) struct Known {
 pub(in crate::mqtt) struct Latest {
     pub(in crate::mqtt) number: Seq,
     pub(in crate::mqtt) connection: Box<str>,
+    /// Whether its client has returned to this node, and its own node has been restarted meanwhile.
+    pub(super) is_orphan: bool,
+}
+
+impl Latest {
+    /// The node of its connection, and the run of that node.
+    pub(super) fn origin(&self) -> (&str, Option<u64>) {
+        let mut parts = self.connection.splitn(3, '/');
+        let run = parts.next().and_then(|run| run.parse().ok());
+        (parts.nth(1).unwrap_or_default(), run)
+    }
 }
 
 impl Default for ClusterWills {
     fn default() -> Self {
-        Self { vhosts: Mutex::default(), run: now_ms() }
+        Self { vhosts: Mutex::default(), run: now_ms(), caught_up: OnceLock::new() }
     }
 }
 
@@ -65,13 +78,12 @@ impl ClusterWills {
         format!("{}/{}/{}", self.run, client.info.id, client.broker.settings().node_name)
     }
 
-    /// Whether a connection was lost because its node was killed or is unreachable.
-    pub(in crate::mqtt) fn is_lost(&self, broker: &Broker, connection: &str) -> bool {
-        let mut parts = connection.splitn(3, '/');
-        let (run, node) = (parts.next(), parts.nth(1).unwrap_or_default());
+    /// Whether a will's connection was lost because its node was killed or is unreachable.
+    pub(in crate::mqtt) fn is_lost(&self, broker: &Broker, will: &Latest) -> bool {
+        let (node, run) = will.origin();
         match *node == *broker.settings().node_name {
-            true => run.and_then(|run| run.parse().ok()) != Some(self.run),
-            false => !broker.is_online(node),
+            true => run != Some(self.run),
+            false => will.is_orphan || !broker.is_online(node),
         }
     }
 }
@@ -95,7 +107,7 @@ impl Known {
             let [connection, client_id] = [connection, client_id].map(String::from_utf8_lossy);
             let is_of_connection = |latest: &Latest| *latest.connection == *connection;
             let former = if !record.body().is_empty() {
-                let latest = Latest { number, connection: (*connection).into() };
+                let latest = Latest { number, connection: (*connection).into(), is_orphan: false };
                 self.latest.insert((*client_id).into(), latest)
             } else {
                 outdated.push((number, number));

@@ -42,6 +42,7 @@ use crate::cluster::remote::mqtt_clients::TakeMqttClients;
 use crate::cluster::requests::format::Request;
 use crate::cluster::requests::{Requests, Transport};
 use crate::publish::quotas::sharing::QuotaReport;
+use crate::publish::refusing::RefuseInAdvance;
 use crate::session::connections::claims::CountUsage;
 use crate::session::logins::sharing::LoginReport;
 
@@ -79,6 +80,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, ListQueues { vhost }| listings::own_queues(broker, &vhost));
     broker.serve_command(|broker, command: MeasureRoom| Ok(command.run(broker)));
     broker.serve_command(|broker, command: AwaitRoom| Ok(command.run(broker)));
+    broker.serve_command(|broker, command: RefuseInAdvance| Ok(command.run(broker)));
     broker.serve_command(|broker, command: HasCaller| Ok(command.run(broker)));
     broker.serve_command(|broker, command: HasBuffered| Ok(command.run(broker)));
     broker.serve_command(|broker, ListReplicas| Ok(cluster::own_replicas(broker)));

@@ -14,6 +14,7 @@ pub mod lazy;
 mod own_messages;
 pub mod publishing;
 pub mod quotas;
+pub(crate) mod refusing;
 mod routing;
 pub mod throttling;
 

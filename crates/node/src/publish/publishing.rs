@@ -329,6 +329,11 @@ impl Publishing {
         self.routes.get(route).slot.is_some_and(|slot| self.publisher.refuses_now(slot, body_bytes as u64))
     }
 
+    /// The queues of the route, if any, that [`Client::ask_for_capacity`] asks in place of [`Self::refuses_now`].
+    pub fn limited_by_leaders(&mut self, client: &Client, route: RouteId) -> Option<Arc<[QueueId]>> {
+        self.publisher.limited_by_leaders(self.routes.get(route).slot?, &client.vhost)
+    }
+
     /// Runs the checks of a later publish of this message in advance. `reply_queue` is as in [`Source`].
     pub fn check(
         &mut self,

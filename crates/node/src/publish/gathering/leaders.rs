@@ -12,12 +12,13 @@ use posthouse_model::queue_settings::durability::Durability;
 use smallvec::SmallVec;
 
 use super::enqueue::Enqueuer;
-use super::{BATCH_BYTES_MAX, Publisher, Slot};
+use super::{BATCH_BYTES_MAX, Publisher, Slot, SlotId};
 use crate::broker::Broker;
 use crate::cluster::remote::{Outgoing, Shard};
 use crate::cluster::replicated::GroupId;
 use crate::queue::handle::{Machine, QueueHandle};
 use crate::session::waker::SessionWaker;
+use crate::vhost::VirtualHost;
 
 /// For whom a publisher works.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -128,6 +129,20 @@ impl Publisher {
         let mut enqueuer = self.take_enqueuer();
         enqueuer.connected_at = entry;
         self.enqueuer = Some(enqueuer);
+    }
+
+    /// The queues of a slot whose leaders may refuse messages, except those that dead-letter what they refuse.
+    pub(crate) fn limited_by_leaders(&mut self, id: SlotId, vhost: &VirtualHost) -> Option<Arc<[QueueId]>> {
+        let Slot { targets, limited_by_leaders, .. } = self.slots.get_mut(id as usize)?;
+        let queues = limited_by_leaders.get_or_insert_with(|| {
+            let led = targets.iter().filter(|target| target.is_led).map(|target| &target.queue);
+            let limited = led.filter(|queue| {
+                let settings = vhost.settings_at_leader(queue);
+                settings.refuses() && !settings.dead_letters_refused()
+            });
+            limited.map(|queue| queue.id).collect()
+        });
+        (!queues.is_empty()).then(|| queues.clone())
     }
 
     /// The shard whose leader must be asked for a queue, if any.

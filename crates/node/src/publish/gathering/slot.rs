@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use posthouse_model::ids::QueueId;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::queue_settings::durability::Durability;
 use smallvec::SmallVec;
@@ -34,6 +35,8 @@ pub(super) struct Slot {
     pub(super) builder: ChunkBuilder,
     /// Whether one of the queues may refuse messages, so that origins are recorded.
     pub(super) tracked: bool,
+    /// Those of the queues whose leaders may refuse messages; none until a publisher has asked.
+    pub(super) limited_by_leaders: Option<Arc<[QueueId]>>,
     /// Whether publishers number the messages, so that a queue can recognise repeated ones.
     pub(super) numbered: bool,
     pub(super) origins: Vec<Origin>,
@@ -79,6 +82,7 @@ impl Slot {
             persistent: false,
             builder: ChunkBuilder::default(),
             tracked,
+            limited_by_leaders: None,
             numbered: false,
             origins: Vec::new(),
             entries: EntriesOfBatch::default(),

@@ -8,17 +8,13 @@ use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::positions::Positions;
 use posthouse_queue::admission::limits::Capacity;
-use tokio::sync::Semaphore;
 
-use crate::mqtt::retained::RetainedBacklog;
 use crate::mqtt::retained::portion::Wanted;
+use crate::mqtt::retained::{READING, RetainedBacklog};
 use crate::mqtt::session::Session;
 
 /// The next batch is copied when the session's queue has fewer ready messages than this.
 const NEARLY_EMPTY: u64 = 100;
-
-/// Batches that are copied at once. Each takes a blocking thread and may wait for a leader; logins need the others.
-static COPYING: Semaphore = Semaphore::const_new(128);
 
 impl Session {
     /// Schedules the matching retained messages with numbers below `until` for a new subscription.
@@ -133,7 +129,7 @@ impl Session {
         let topics = self.mqtt.retained.of(vhost.name());
         tokio::spawn(async move {
             // The semaphore is never closed.
-            let _turn = COPYING.acquire().await;
+            let _turn = READING.acquire().await;
             let copy = move || feeding.copy(&Client::operator(broker, vhost), &topics, capacity);
             tokio::task::spawn_blocking(copy).await
         });

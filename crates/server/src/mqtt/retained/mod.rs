@@ -5,6 +5,7 @@
 //! the next batch when that queue is nearly empty, so a slow client costs no more than one batch.
 
 mod backlog;
+mod counting;
 mod feeding;
 mod portion;
 mod replicated;
@@ -24,6 +25,8 @@ use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::mqtt_names::RETAINED as QUEUE;
 use posthouse_node::queue::operations;
 use posthouse_node::session::client::Client;
+use posthouse_queue::admission::limits::Capacity;
+use tokio::sync::Semaphore;
 use tracing::warn;
 
 use crate::mqtt::failure::Failure;
@@ -32,6 +35,9 @@ pub(in crate::mqtt) use backlog::RetainedBacklog;
 
 /// One topic in so many may have lost its message before all are checked, which bounds the cost for each that expires.
 const STALE_SHARE: usize = 64;
+
+/// Copies and recounts at once. Each takes a blocking thread and may wait for a leader; logins need the others.
+static READING: Semaphore = Semaphore::const_new(128);
 
 /// Retained messages by virtual host.
 #[derive(Debug)]
@@ -60,6 +66,8 @@ pub(in crate::mqtt) struct Topics {
     bytes: u64,
     /// The next message to index from the replicated queue; none before the first.
     pub(in crate::mqtt) next: Option<Seq>,
+    /// In a cluster: the new topics and bytes that this node has admitted since its last recount.
+    unchecked: Capacity,
     /// Whether a bridge's message beyond the limits has been logged.
     pub(in crate::mqtt) has_logged_limit: bool,
 }

@@ -1,5 +1,6 @@
 //! One open MQTT connection. Bytes in, bytes out; the socket is elsewhere.
 
+mod admission;
 mod answers;
 mod consumers;
 mod deliver;
@@ -97,7 +98,7 @@ pub(crate) struct Session {
     pub(in crate::mqtt) stored_will: Option<StoredWill>,
     pub(in crate::mqtt) logged_in: LoggedIn,
     /// The final SCRAM message, until it is sent.
-    pub(in crate::mqtt) signature: Option<String>,
+    pub(in crate::mqtt) signature: Option<Box<str>>,
     /// Seconds for which the session outlives its connection.
     pub(in crate::mqtt) expiry_s: u32,
     /// Whether its queues are durable.
@@ -127,6 +128,7 @@ pub(crate) struct Session {
     pub(in crate::mqtt) gate: Positions,
     /// Stops the input while it waits.
     sub_ack: Option<Box<sub_acks::SubAck>>,
+    admission: Option<Box<admission::Admission>>,
     /// Its place among the connections of its user and virtual host.
     _place: Place,
 }
@@ -275,7 +277,7 @@ impl protocol::Session for Session {
             connect: Some(connect),
             stored_will: None,
             logged_in,
-            signature,
+            signature: signature.map(Box::from),
             expiry_s: 0,
             is_durable: false,
             is_replicated: false,
@@ -295,6 +297,7 @@ impl protocol::Session for Session {
             out: Outbox::default(),
             gate: Positions::default(),
             sub_ack: None,
+            admission: None,
             _place: place,
         }
     }
@@ -318,6 +321,7 @@ impl protocol::Session for Session {
             || self.out.pending() >= STOP_READING_BYTES
             || self.answers.are_too_many()
             || self.sub_ack.is_some()
+            || self.awaits_admission()
             || self.exactly_once.is_behind()
             || self.exactly_once.is_defining()
     }
@@ -339,11 +343,15 @@ impl protocol::Session for Session {
             if is_marked && self.is_durable && !self.prepare_marks()? {
                 break;
             }
+            if !self.admits(&packet) {
+                return Ok(at);
+            }
             at += bytes;
             self.delivering.counts.received += 1;
             trace::log(&self.client.info, "received", Shown(&packet));
             self.on_packet(packet)?;
         }
+        self.admission = None;
         Ok(at)
     }
 
@@ -378,6 +386,7 @@ impl protocol::Session for Session {
         if let Some(ack) = self.sub_ack.take() {
             self.answer_subscribe(*ack)?;
         }
+        self.check_admission();
         if inbox.decided {
             self.publishing.flush();
             self.note_answers();

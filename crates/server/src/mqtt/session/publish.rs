@@ -80,6 +80,7 @@ impl Session {
 
     fn publish_to(&mut self, name: &str, publish: &Publish<'_>) -> Result<(), Failure> {
         let (id, qos) = (publish.head.id, publish.head.qos);
+        let is_refused = self.take_refusal();
         let (name, delay_ms) = match read_delay(name) {
             Ok(read) => read,
             Err(failure) => {
@@ -119,7 +120,11 @@ impl Session {
             mqtt: &self.mqtt,
             is_bridge,
         };
-        let published = publisher.publish((name, delay_ms), publish, also);
+        let published = if is_refused {
+            Ok(Published::Refused)
+        } else {
+            publisher.publish((name, delay_ms), publish, also)
+        };
         let is_marked = matches!(published, Ok(Published::WithAlso));
         let reason = match published {
             Ok(Published::Refused) => {
@@ -297,7 +302,7 @@ impl Publisher<'_> {
     }
 
     /// Finds the route of a topic, with the additional queue `also`.
-    fn route(&mut self, name: &str, also: Option<QueueId>) -> Result<RouteId, Failure> {
+    pub(super) fn route(&mut self, name: &str, also: Option<QueueId>) -> Result<RouteId, Failure> {
         let marked;
         let sent = match also {
             None => name.as_bytes(),

@@ -69,13 +69,7 @@ fn limits_of_the_session_drop_no_retained_message() {
 
 #[test]
 fn resumed_session_gets_the_rest_once_although_its_queue_is_small() {
-    let broker = with_retained(
-        Options::memory()
-            .standalone("a replicated session does not keep its place among retained messages")
-            .set("POSTHOUSE__MQTT__MAX_SESSION_MESSAGES", 2),
-        50,
-        1,
-    );
+    let broker = with_retained(Options::memory().set("POSTHOUSE__MQTT__MAX_SESSION_MESSAGES", 2), 50, 1);
     let mut peer = reader(&broker);
     peer.subscribe("r/#", Qos::AtLeastOnce);
     peer.message();
@@ -85,11 +79,7 @@ fn resumed_session_gets_the_rest_once_although_its_queue_is_small() {
 
 #[test]
 fn resumed_session_gets_the_rest_after_a_crash() {
-    let mut broker = with_retained(
-        Options::log().standalone("a replicated session does not keep its place among retained messages"),
-        1_200,
-        1,
-    );
+    let mut broker = with_retained(Options::log(), 1_200, 1);
     let mut peer = reader(&broker);
     peer.subscribe("r/#", Qos::AtLeastOnce);
     peer.message();

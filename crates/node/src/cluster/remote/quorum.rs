@@ -62,7 +62,7 @@ impl Broker {
     }
 
     /// Whether a queue is replicated, and this node reaches enough of its replicas for an election.
-    pub(crate) fn can_elect(&self, queue: &QueueHandle) -> bool {
+    pub fn can_elect(&self, queue: &QueueHandle) -> bool {
         let replicated = queue.definition.group.zip(self.services().groups());
         let nodes = replicated.map(|(group, groups)| groups.nodes_of(group.get()));
         nodes.is_some_and(|nodes| self.count_online(&nodes) >= nodes.majority)

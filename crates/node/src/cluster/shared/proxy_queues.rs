@@ -27,7 +27,7 @@ impl VirtualHost {
     }
 
     /// The settings that a queue has on its leader. A proxy or a follower has others.
-    pub(crate) fn settings_at_leader(&self, queue: &QueueHandle) -> QueueSettings {
+    pub fn settings_at_leader(&self, queue: &QueueHandle) -> QueueSettings {
         if !queue.is_proxy {
             let state = queue.lock();
             return effective_settings(&state.setup, state.policy.as_deref());

@@ -44,6 +44,16 @@ impl Mqtt {
         positions
     }
 
+    /// Waits until the other nodes know how far these clients have got among the retained messages.
+    fn await_stored_backlogs(&self, clients: &[ClientName]) {
+        let meta = self.broker.store().meta();
+        let stored_at = |vhost: &str| self.retained.of(&Name::truncated(vhost)).lock().backlogs_stored_at;
+        if clients.iter().any(|(vhost, _)| stored_at(vhost) > meta.committed().0) {
+            // Without a majority, the other node does not resume the session either.
+            let _ = meta.flush();
+        }
+    }
+
     /// Sends takeover requests to the other nodes until no client is pending.
     fn request_takeovers(&self) {
         while let Some(mut newcomers) = self.newcomers.take() {
@@ -83,6 +93,7 @@ impl MqttClients for Mqtt {
                 will.client_returned(self, is_clean);
             }
         }
+        self.await_stored_backlogs(clients);
         let takeovers = lost.iter().map(|(key, counted)| (name_of(key), counted.since_ms, counted.count));
         TakeoverReport { node, run: Some(self.cluster_wills.run), takeovers: takeovers.collect() }
     }

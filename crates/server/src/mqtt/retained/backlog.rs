@@ -1,37 +1,49 @@
 //! The retained messages that a session's new subscriptions are still to get, and the task that copies them.
 //!
 //! The position is in memory. A persistent session also has the unfinished filters in an argument of its `qos1` queue,
-//! so that they start over after a restart.
+//! so that they start over after a restart. A replicated one adds the position when its connection ends, because the
+//! client may resume on another node.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::Seq;
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_node::queue::handle::QueueHandle;
+use posthouse_node::queue::mqtt_names::{RETAINED, of_cluster};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::positions::Positions;
 use posthouse_node::session::waker::SessionWaker;
 use posthouse_queue::admission::limits::Capacity;
+use tokio::runtime::Handle;
+use tokio::time::timeout;
 
+use crate::mqtt::own_queue;
 use crate::mqtt::retained::portion::Wanted;
 use crate::mqtt::retained::{Retained, Topics};
 
 /// The queue argument with the unfinished filters: a table of [`Wanted::until`] by filter.
 const PENDING: &str = "x-mqtt-retained-pending";
 
-/// Maximum filters in that argument, which is rewritten for each SUBSCRIBE.
+/// The queue argument with [`Wanted::after`] of the first of those filters.
+const AFTER: &str = "x-mqtt-retained-after";
+
+/// Maximum stored filters. Their argument is rewritten for each SUBSCRIBE.
 const STORED_MAX: usize = 1_000;
 
 /// Maximum topics that are left out of the copies. The messages of further ones may come twice.
 const LATER_TOPICS_MAX: usize = 1_000;
 
+/// How long a batch for a replicated session holds its thread while there is no leader.
+const COMMIT_TIME: Duration = Duration::from_secs(10);
+
 /// Pending retained messages of a session's new subscriptions.
 #[derive(Debug)]
 pub(in crate::mqtt) struct RetainedBacklog {
     state: Mutex<State>,
-    /// The queue that stores the filters; none unless the session is persistent and on this node alone.
+    /// The queue that stores the filters; none unless the session is persistent.
     pub(super) stored_in: Option<Arc<QueueHandle>>,
 }
 
@@ -45,8 +57,8 @@ pub(super) struct State {
     pub(super) earlier_publishes: Positions,
     /// In a cluster: the topics that the client has retained since then. Its subscriptions deliver those messages.
     later_topics: HashSet<Box<str>>,
-    /// Messages copied, plus the session's deliveries before copying began.
-    pub(super) copied: u64,
+    /// Whether a timer is about to wake the session.
+    pub(super) is_polling: bool,
     /// Whether a message was copied since the log was last synced for this backlog.
     is_unsynced: bool,
     /// Whether a task is copying.
@@ -84,15 +96,15 @@ impl State {
 }
 
 impl RetainedBacklog {
-    /// Creates the state for a connection with `delivered` deliveries so far.
-    pub(super) fn new(waker: Arc<SessionWaker>, delivered: u64, stored_in: Option<Arc<QueueHandle>>) -> Self {
+    /// Creates the state for a connection.
+    pub(super) fn new(waker: Arc<SessionWaker>, stored_in: Option<Arc<QueueHandle>>) -> Self {
         let (wanted, filters, waker) = (VecDeque::new(), HashSet::new(), Some(waker));
         let state = State {
             wanted,
             filters,
             earlier_publishes: Positions::default(),
             later_topics: HashSet::new(),
-            copied: delivered,
+            is_polling: false,
             is_unsynced: false,
             is_busy: false,
             waker,
@@ -109,30 +121,59 @@ impl RetainedBacklog {
         self.lock().wanted.iter().all(|wanted| wanted.queue.lock().deleted)
     }
 
-    /// Persists the unfinished filters. Filters that no retained topic begins like cost no write.
-    pub(super) fn store(&self, client: &Client, topics: &Mutex<Topics>) {
-        let Some(queue) = &self.stored_in else { return };
-        // Held until the argument is set, so that an older list cannot replace a newer one.
-        let state = self.lock();
-        let filters: Vec<_> = {
-            let topics = Retained::lock(topics);
-            let pending = state.wanted.iter().filter(|wanted| wanted.candidates(&topics).next().is_some());
-            let entry = |wanted: &Wanted| (wanted.filter.to_string(), FieldValue::I64(wanted.until as i64));
-            pending.take(STORED_MAX).map(entry).collect()
-        };
-        let argument =
-            (!filters.is_empty()).then(|| (PENDING.to_owned(), FieldValue::Table(FieldTable(filters))));
-        client.broker.replace_arguments(&client.vhost, queue, &[PENDING], Vec::from_iter(argument));
+    /// Whether the session is replicated.
+    pub(super) fn is_replicated(&self) -> bool {
+        self.stored_in.as_ref().is_some_and(|queue| queue.definition.group.is_some())
     }
 
-    /// Returns the filters that [`Self::store`] has persisted in a queue.
-    pub(super) fn stored(queue: &QueueHandle) -> Vec<(String, Seq)> {
+    /// Persists the unfinished filters. Filters that no retained topic begins like cost no write. The state is locked,
+    /// so that an older list cannot replace a newer one.
+    pub(super) fn store(&self, state: &State, client: &Client, topics: &Mutex<Topics>) {
+        let Some(queue) = &self.stored_in else { return };
+        let is_replicated = self.is_replicated();
+        if is_replicated && !client.broker.can_elect(queue) {
+            // The change would take effect when another node has the session.
+            return;
+        }
+        let source = client.vhost.find_queue(&of_cluster(RETAINED.to_owned())).filter(|_| is_replicated);
+        let pending: Vec<&Wanted> = {
+            let topics = Retained::lock(topics);
+            let is_behind = source.is_some() && (topics.queue.is_none() || topics.unindexed() > 0);
+            let is_pending = |wanted: &&Wanted| is_behind || wanted.candidates(&topics).next().is_some();
+            state.wanted.iter().filter(is_pending).take(STORED_MAX).collect()
+        };
+        // Once the subscriptions are in force on all nodes, later messages arrive through them.
+        let last =
+            source.and_then(|source| own_queue::last_number(&source)).filter(|_| state.waker.is_none());
+        let end = last.map_or(Seq::MAX, |last| last + 1);
+        let entry =
+            |wanted: &&Wanted| (wanted.filter.to_string(), FieldValue::I64(wanted.until.min(end) as i64));
+        let mut arguments = Vec::new();
+        if let Some(first) = pending.first() {
+            arguments.push((
+                PENDING.to_owned(),
+                FieldValue::Table(FieldTable(pending.iter().map(entry).collect())),
+            ));
+            let after = first.after.as_deref().filter(|_| is_replicated);
+            arguments.extend(after.map(|topic| (AFTER.to_owned(), FieldValue::string(topic))));
+        }
+        if client.broker.replace_arguments(&client.vhost, queue, &[PENDING, AFTER], arguments) {
+            Retained::lock(topics).backlogs_stored_at = client.broker.store().applied();
+        }
+    }
+
+    /// Returns the filters that [`Self::store`] has persisted in a queue, each with its end and its position.
+    pub(super) fn stored(queue: &QueueHandle) -> Vec<(String, Seq, Option<Box<str>>)> {
         let state = queue.lock();
         let Some(FieldValue::Table(filters)) = state.setup.arguments.get(PENDING) else { return Vec::new() };
+        let mut after: Option<Box<str>> = match state.setup.arguments.get(AFTER) {
+            Some(FieldValue::LongStr(topic)) => str::from_utf8(topic).ok().map(Box::from),
+            _ => None,
+        };
         filters
             .0
             .iter()
-            .filter_map(|(filter, until)| Some((filter.clone(), until.as_int()? as Seq)))
+            .filter_map(|(filter, until)| Some((filter.clone(), until.as_int()? as Seq, after.take())))
             .collect()
     }
 
@@ -143,6 +184,10 @@ impl RetainedBacklog {
         if client.broker.is_in_cluster() {
             Retained::catch_up(&client.broker, &client.vhost, topics);
         }
+        if self.is_replicated() {
+            // Only now is the replica sure to have the previous batch.
+            capacity = self.lock().wanted.front().and_then(|wanted| wanted.capacity(client));
+        }
         loop {
             if let Some(capacity) = capacity {
                 self.copy_portion(client, topics, capacity);
@@ -150,11 +195,7 @@ impl RetainedBacklog {
             let mut state = self.lock();
             state.skip_unmatched(&Retained::lock(topics), std::mem::take(&mut skipped_max));
             let next = state.wanted.front().filter(|_| state.waker.is_none());
-            capacity = next.and_then(|wanted| match self.stored_in {
-                Some(_) => wanted.capacity(0),
-                // The client may resume at another node, which knows nothing of this backlog.
-                None => Some(Capacity::UNLIMITED),
-            });
+            capacity = next.and_then(|wanted| wanted.capacity(client));
             if capacity.is_none() {
                 state.is_busy = false;
                 let waker = state.waker.clone();
@@ -170,8 +211,7 @@ impl RetainedBacklog {
         let copied = wanted.copy_portion(client, topics, &left_out, capacity);
         let is_over = wanted.is_over || wanted.queue.lock().deleted;
         let mut state = self.lock();
-        state.copied += copied;
-        state.is_unsynced |= copied > 0;
+        state.is_unsynced |= copied.is_some();
         // A repeated subscription may have replaced it meanwhile.
         let is_current =
             state.wanted.pop_front_if(|front| Arc::ptr_eq(&front.filter, &wanted.filter)).is_some();
@@ -180,6 +220,16 @@ impl RetainedBacklog {
         } else if is_current {
             state.filters.remove(&wanted.filter);
         }
+        if self.is_replicated() {
+            drop(state);
+            let committed = client.broker.until_passed(client.waker(), copied.unwrap_or_default());
+            let is_safe = Handle::current().block_on(timeout(COMMIT_TIME, committed)).is_ok();
+            let state = self.lock();
+            if is_safe && state.wanted.is_empty() && state.waker.is_some() {
+                self.store(&state, client, topics);
+            }
+            return;
+        }
         if !state.wanted.is_empty() || self.stored_in.is_none() {
             return;
         }
@@ -187,8 +237,9 @@ impl RetainedBacklog {
         drop(state);
         // The marker may go only when the copies are on disk. After an error it stays, and the filters start over.
         if !is_unsynced || client.broker.wal().is_none_or(|wal| wal.sync().is_ok()) {
-            self.lock().is_unsynced = false;
-            self.store(client, topics);
+            let mut state = self.lock();
+            state.is_unsynced = false;
+            self.store(&state, client, topics);
         }
     }
 }

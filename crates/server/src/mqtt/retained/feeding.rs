@@ -1,6 +1,7 @@
 //! Sends retained messages to new subscriptions, one batch whenever the session's queue is nearly empty.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use posthouse_model::ids::Seq;
 use posthouse_mqtt::packet::Qos;
@@ -15,6 +16,9 @@ use crate::mqtt::session::Session;
 
 /// The next batch is copied when the session's queue has fewer ready messages than this.
 const NEARLY_EMPTY: u64 = 100;
+
+/// How often a session checks whether its last acknowledgements have reached the replica, which wakes nobody.
+const SETTLE_TIME: Duration = Duration::from_millis(20);
 
 impl Session {
     /// Schedules the matching retained messages with numbers below `until` for a new subscription.
@@ -35,37 +39,39 @@ impl Session {
     }
 
     fn retained_backlog(&mut self) -> &RetainedBacklog {
-        let (delivered, stored_in) = (self.delivered(), self.local_durable_queue().cloned());
+        let stored_in = self.durable_queue().cloned();
         let waker = self.client.waker();
-        self.feeding.get_or_insert_with(|| RetainedBacklog::new(waker.clone(), delivered, stored_in).into())
+        self.feeding.get_or_insert_with(|| RetainedBacklog::new(waker.clone(), stored_in).into())
     }
 
-    /// Returns the `qos1` queue of a persistent session that is not replicated.
-    fn local_durable_queue(&self) -> Option<&Arc<QueueHandle>> {
-        self.queues[1].as_ref().filter(|queue| self.is_durable && queue.definition.group.is_none())
+    /// Returns the `qos1` queue of a persistent session.
+    fn durable_queue(&self) -> Option<&Arc<QueueHandle>> {
+        self.queues[1].as_ref().filter(|_| self.is_durable)
     }
 
     /// Persists which subscriptions are still to get retained messages.
     pub(in crate::mqtt) fn store_feeding(&self) {
         if let Some(feeding) = &self.feeding {
-            feeding.store(&self.client, &self.mqtt.retained.of(self.client.vhost.name()));
+            feeding.store(&feeding.lock(), &self.client, &self.mqtt.retained.of(self.client.vhost.name()));
         }
     }
 
     /// Continues the backlog of a resumed session, or starts it over after a restart.
     pub(in crate::mqtt) fn resume_feeding(&mut self) {
-        let Some(queue) = self.local_durable_queue() else { return };
+        let Some(queue) = self.durable_queue() else { return };
         let offline = self.mqtt.retained.offline.lock().remove(&queue.id);
         if let Some(feeding) = offline {
             feeding.lock().waker = Some(self.client.waker().clone());
             self.feeding = Some(feeding);
             return;
         }
-        for (filter, until) in RetainedBacklog::stored(queue) {
+        for (filter, until, after) in RetainedBacklog::stored(queue) {
             let Some(subscription) = self.delivering.subscriptions.get(&filter) else { continue };
             let index = usize::from(subscription.options.qos != Qos::AtMostOnce);
             if let Some(queue) = self.queues[index].clone() {
-                self.feed_retained(&filter, queue, until);
+                let mut wanted = Wanted::new(&filter, queue, until);
+                wanted.after = after;
+                self.retained_backlog().lock().add(wanted);
             }
         }
     }
@@ -84,26 +90,40 @@ impl Session {
             self.feeding = None;
             return;
         };
-        let ready = match wanted.queue.definition.group {
-            None => wanted.queue.lock().machine.ready(),
-            // Only the leader knows the count. All deliveries are subtracted, so this estimate errs low.
-            Some(_) => state.copied.saturating_sub(self.delivered()),
+        let unacked = self.deliveries.unacked.count();
+        let ready = {
+            let machine = &wanted.queue.lock().machine;
+            // A follower does not know which messages are delivered.
+            machine.ready().saturating_sub(if machine.is_following() { unacked } else { 0 })
         };
         if ready < NEARLY_EMPTY
-            && let Some(capacity) = wanted.capacity(ready)
+            && let Some(capacity) = wanted.capacity(&self.client)
         {
             state.is_busy = true;
             self.copy_retained(feeding.clone(), Some(capacity));
+        } else if feeding.is_replicated() && unacked == 0 && !std::mem::replace(&mut state.is_polling, true) {
+            let (feeding, session) = (feeding.clone(), self.client.waker().clone());
+            tokio::spawn(async move {
+                tokio::time::sleep(SETTLE_TIME).await;
+                feeding.lock().is_polling = false;
+                std::task::Wake::wake(session);
+            });
         }
     }
 
-    fn delivered(&self) -> u64 {
-        self.deliveries.counts.deliver + self.deliveries.counts.deliver_no_ack
-    }
-
     /// Copies the messages that fit when the connection of a persistent session ends. The rest waits for the client.
+    /// A replicated session only stores its position.
     pub(in crate::mqtt) fn finish_feeding(&mut self) {
-        let Some(feeding) = self.feeding.take().filter(|_| self.expiry_s > 0) else { return };
+        let Some(feeding) = self.feeding.take() else { return };
+        if feeding.is_replicated() {
+            let mut state = feeding.lock();
+            state.waker = None;
+            feeding.store(&state, &self.client, &self.mqtt.retained.of(self.client.vhost.name()));
+            return state.wanted.clear();
+        }
+        if self.expiry_s == 0 {
+            return;
+        }
         let was_busy = {
             let mut state = feeding.lock();
             state.waker = None;

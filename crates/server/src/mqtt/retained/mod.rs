@@ -68,6 +68,8 @@ pub(in crate::mqtt) struct Topics {
     pub(in crate::mqtt) next: Option<Seq>,
     /// In a cluster: the new topics and bytes that this node has admitted since its last recount.
     unchecked: Capacity,
+    /// The position of the definitions at which the backlog of a session was last stored.
+    pub(in crate::mqtt) backlogs_stored_at: u64,
     /// Whether a bridge's message beyond the limits has been logged.
     pub(in crate::mqtt) has_logged_limit: bool,
 }

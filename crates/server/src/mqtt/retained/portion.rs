@@ -17,6 +17,7 @@ use posthouse_node::clock::now_ms;
 use posthouse_node::publish::publishing::{Destination, Message, Publishing};
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
+use posthouse_node::session::positions::Positions;
 use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::queue::browse::Which;
 use tracing::warn;
@@ -46,7 +47,7 @@ pub(super) struct Wanted {
     /// Messages from this number on arrive through the subscription itself.
     pub(super) until: Seq,
     /// The last topic that was compared.
-    after: Option<Box<str>>,
+    pub(super) after: Option<Box<str>>,
     /// Payload bytes of the message that did not fit the last batch.
     next_bytes: u64,
     pub(super) is_over: bool,
@@ -59,15 +60,10 @@ impl Wanted {
 
     /// Returns how much the next batch may add to the queue; none while the next message does not fit. Batches use
     /// half of the queue's limits and leave the rest to live messages. Unacknowledged messages count, because a lost
-    /// connection requeues them. `undelivered` stands for the length of a replicated queue, which only its leader
-    /// knows.
-    pub(super) fn capacity(&self, undelivered: u64) -> Option<Capacity> {
-        let state = self.queue.lock();
-        let taken = match self.queue.definition.group {
-            None => state.machine.sizes(|_| 0).unwrap_or_default().all,
-            Some(_) => Capacity { messages: undelivered, bytes: undelivered.saturating_mul(self.next_bytes) },
-        };
-        let settings = state.machine.settings();
+    /// connection requeues them.
+    pub(super) fn capacity(&self, client: &Client) -> Option<Capacity> {
+        let taken = self.queue.lock().machine.sizes(|_| 0).unwrap_or_default().all;
+        let settings = client.vhost.settings_at_leader(&self.queue);
         let left = |limit: Option<u64>, taken| (limit.unwrap_or(u64::MAX) / 2).saturating_sub(taken);
         let mut capacity = Capacity {
             messages: left(settings.max_length, taken.messages),
@@ -122,20 +118,19 @@ impl Wanted {
         numbers
     }
 
-    /// Copies the next batch, within `capacity`. Returns how many messages it has copied. Reads from disk.
+    /// Copies the next batch, within `capacity`. Returns the positions of its messages, if any. Reads from disk.
     pub(super) fn copy_portion(
         &mut self,
         client: &Client,
         topics: &Mutex<Topics>,
         left_out: &HashSet<Box<str>>,
         capacity: Capacity,
-    ) -> u64 {
+    ) -> Option<Positions> {
         let (numbers, source) = {
             let topics = Retained::lock(topics);
             (self.next_portion(&topics, left_out, capacity), topics.queue.clone())
         };
-        let Some(source) = source.filter(|_| !numbers.is_empty()) else { return 0 };
-        let mut copied = 0;
+        let source = source.filter(|_| !numbers.is_empty())?;
         let mut publishing = Publishing::new(client);
         let mut rest = &numbers[..];
         while !rest.is_empty() {
@@ -164,12 +159,11 @@ impl Wanted {
                     let named = Destination { exchange, routing_key: key, mandatory: false };
                     // Refused only when the queue is deleted.
                     let _ = publishing.publish_into(client, &self.queue, named, message);
-                    copied += 1;
                 }
             }
             publishing.flush();
         }
-        copied
+        Some(publishing.needs())
     }
 }
 

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use super::relay::Relay;
 use crate::management::eventually;
-use crate::mqtt::client;
+use crate::mqtt::{client, durable_queue};
 
 /// Starts a broker with a bridge that has these settings besides its address.
 pub(super) fn edge(address: &str, settings: &str) -> (Broker, TempDir) {
@@ -307,7 +307,7 @@ fn state_of_a_bridge_is_shown_everywhere() {
     let settings = "topics = \"a out 1\"\nnotification_topic = \"edge/link\"";
     let (mut edge, _config) = edge(&format!("mqtt://{}", far.mqtt_address()), settings);
     await_column(&edge, "state", "running");
-    let (_, metrics) = edge.http().text("metrics");
+    let (_, metrics) = edge.metrics().text("metrics");
     assert!(metrics.contains("\nposthouse_mqtt_bridge_up{bridge=\"far\"} 1\n"), "{metrics}");
     let row = &edge.http().get("mqtt/bridges")[0];
     assert_eq!([&row["name"], &row["state"], &row["problem"]], ["far", "running", ""]);
@@ -389,7 +389,8 @@ fn buffer_of_a_bridge_is_closed_to_clients_and_returns_after_a_deletion() {
     assert_eq!(edge.http().ask("DELETE", "mqtt/sessions/%2F/bridge-far").0, 400);
     for (queue, key) in [("mqtt-subscription-bridge-farqos0", "b"), ("mqtt-subscription-bridge-farqos1", "a")]
     {
-        edge.ctl(&["delete_queue", queue]);
+        let queue = durable_queue(&edge, queue);
+        edge.ctl(&["delete_queue", &queue]);
         eventually(|| {
             edge.ctl(&["list_bindings"]).contains(&format!("{queue}\tqueue\t{key}\t")).then_some(())
         });

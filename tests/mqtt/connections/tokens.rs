@@ -129,10 +129,11 @@ fn refused_tokens_are_counted_and_not_logged() {
     assert!(by_password(&broker, Version::V311, Some(&foreign), "").is_none());
     let valid = token(&key, "guest", ALL, HOUR_S);
     assert_eq!(HttpClient::new(broker.http_address(), "guest", &valid).ask("GET", "overview").0, 401);
-    let node = broker.http().get("overview")["node"].as_str().unwrap().to_owned();
-    let attempts = broker.http().get(&format!("auth/attempts/{node}"));
-    let of_mqtt = attempts.as_array().unwrap().iter().find(|row| row["protocol"] == "mqtt").unwrap();
-    assert_eq!(of_mqtt["auth_attempts_failed"], 3);
+    let failures_on = |node: &serde_json::Value| {
+        let attempts = broker.http().get(&format!("auth/attempts/{}", node["name"].as_str().unwrap()));
+        attempts.as_array()?.iter().find(|row| row["protocol"] == "mqtt")?["auth_attempts_failed"].as_u64()
+    };
+    assert_eq!(broker.http().get("nodes").as_array().unwrap().iter().filter_map(failures_on).sum::<u64>(), 3);
     eventually(|| (broker.log().matches("invalid token").count() == 3).then_some(()));
     assert!(!broker.log().contains("eyJ"));
 }

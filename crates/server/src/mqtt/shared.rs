@@ -146,6 +146,7 @@ impl Mqtt {
             mqtt.listen_for_stored_sessions();
             mqtt.follow_nodes();
             mqtt.serve_stops();
+            mqtt.follow_links();
         }
         mqtt.broker.restore_mqtt_queues();
         mqtt.restore_wills();

@@ -79,7 +79,7 @@ pub(in crate::mqtt) struct Answers {
     pub(in crate::mqtt) is_stalled: bool,
     /// The bits of the [`Logged`] events so far.
     logged: u8,
-    /// Positions that all later acknowledgements also wait for. Only PUBRELs of persistent sessions set it.
+    /// Positions that all later acknowledgements also wait for. Few packets set it, such as PUBREL.
     needs: Rare<Positions>,
 }
 

@@ -139,6 +139,9 @@ impl Session {
             Err(failure) => self.refuse_publish(failure, qos)?,
         };
         if qos != Qos::AtMostOnce {
+            if name.starts_with(BRIDGES) && self.client.broker.is_in_cluster() {
+                self.answers.wait_for(self.mqtt.links_shown_at(self.client.waker()));
+            }
             self.answer_publish(publish.head, reason, is_marked);
         }
         Ok(())

@@ -3,6 +3,7 @@
 //! Updates bypass the exchange, where AMQP clients bound to everything would get them. They go straight into a
 //! subscriber's session queue, unless it has a backlog. An offline client gets none.
 
+mod spreading;
 mod subscribed;
 mod values;
 
@@ -22,8 +23,10 @@ use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
 use posthouse_node::vhost::VirtualHost;
 
+use crate::mqtt::clients::rounds::Rounds;
 use crate::mqtt::headers::{About, Headers, Retain};
 use crate::mqtt::shared::Mqtt;
+use spreading::{LinkState, Update};
 use values::{History, Value};
 
 /// The update interval, as in Mosquitto.
@@ -42,8 +45,10 @@ pub(in crate::mqtt) struct SysTopics {
     values: Mutex<Vec<Value>>,
     /// The first reading of all values. It visits every queue, so the broker's start does not wait for it.
     first_reading: OnceLock<()>,
-    /// Link states published by other brokers' bridges.
-    bridges: Mutex<BTreeMap<String, String>>,
+    /// Link states of the bridges of other brokers and other nodes, by name.
+    bridges: Mutex<BTreeMap<String, LinkState>>,
+    /// Changes that the other nodes are still to get.
+    updates: Arc<Rounds<Update>>,
 }
 
 #[derive(Clone, Debug)]
@@ -61,9 +66,9 @@ impl SysTopics {
         self.values.lock()
     }
 
-    /// Returns the link states published by other brokers' bridges.
+    /// Returns the link states of the bridges of other brokers and other nodes.
     fn bridges(&self) -> Vec<Value> {
-        self.bridges.lock().iter().map(|(topic, state)| (topic.clone(), state.clone())).collect()
+        self.bridges.lock().iter().map(|(name, state)| values::of_bridge(name, state.is_up)).collect()
     }
 }
 
@@ -103,6 +108,9 @@ impl Mqtt {
     }
 
     fn update_sys_topics(&self, history: &mut History, uptime_s: u64) {
+        if self.broker.is_in_cluster() {
+            self.refresh_links();
+        }
         let new = history.read(self, uptime_s, INTERVAL.as_secs_f64());
         let before = std::mem::replace(&mut *self.sys_topics.values(), new.clone());
         // From now on a subscriber need not read them.
@@ -114,26 +122,38 @@ impl Mqtt {
     /// Records the link state that another broker's bridge publishes as `NAME/state`.
     pub(in crate::mqtt) fn note_bridge(&self, topic: &str, state: &[u8]) {
         let (Some(name), Ok(state)) = (topic.strip_suffix("/state"), str::from_utf8(state)) else { return };
-        let is_own = self.broker.connections().bridges().list().iter().any(|bridge| *bridge.name == *name);
-        if is_own || !["0", "1"].contains(&state) {
-            return;
+        let is_of_node = self.sys_topics.bridges.lock().get(name).is_some_and(|known| known.node.is_some());
+        if ["0", "1"].contains(&state) && !is_of_node && !self.has_bridge(name) {
+            let state = LinkState { is_up: state == "1", node: None };
+            self.note_link(name, state.clone());
+            self.spread(Update::Link(name.to_owned(), state));
         }
-        let value = (values::of_bridge(name), state.to_owned());
+    }
+
+    fn has_bridge(&self, name: &str) -> bool {
+        self.broker.connections().bridges().list().iter().any(|bridge| *bridge.name == *name)
+    }
+
+    /// Records and shows the state of a bridge, unless this node has one of that name.
+    fn note_link(&self, name: &str, state: LinkState) {
+        let (value, is_own) = (values::of_bridge(name, state.is_up), self.has_bridge(name));
         {
             let mut bridges = self.sys_topics.bridges.lock();
-            let is_known = bridges.contains_key(&value.0);
-            if !is_known && bridges.len() >= BRIDGES_MAX
-                || bridges.insert(value.0.clone(), value.1.clone()).as_ref() == Some(&value.1)
-            {
+            let is_excess =
+                state.node.is_none() && bridges.len() >= BRIDGES_MAX && !bridges.contains_key(name);
+            if is_own || is_excess {
                 return;
             }
+            bridges.insert(name.to_owned(), state);
         }
         self.show(value);
     }
 
     /// Shows the link state of one of this broker's bridges without waiting for the next update.
     pub(in crate::mqtt) fn show_bridge(&self, name: &str, is_up: bool) {
-        self.show((values::of_bridge(name), u8::from(is_up).to_string()));
+        self.sys_topics.bridges.lock().remove(name);
+        self.show(values::of_bridge(name, is_up));
+        self.spread(Update::Link(name.to_owned(), self.own_link(is_up)));
     }
 
     /// Sets a value, and sends it to subscribers if it has changed.

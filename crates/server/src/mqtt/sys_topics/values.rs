@@ -83,9 +83,7 @@ impl History {
         }
         values.extend(counts.into_iter().map(|(name, count)| (name.to_owned(), count.to_string())));
         let bridges = mqtt.broker.connections().bridges().list();
-        values.extend(
-            bridges.iter().map(|bridge| (of_bridge(&bridge.name), u8::from(bridge.link().is_up).to_string())),
-        );
+        values.extend(bridges.iter().map(|bridge| of_bridge(&bridge.name, bridge.link().is_up)));
         values.extend(mqtt.sys_topics.bridges());
         values
     }
@@ -162,9 +160,9 @@ fn messages(mqtt: &Mqtt, sample: &Sample) -> Vec<(&'static str, u64)> {
     ]
 }
 
-/// The name of the value that says whether a bridge has a link.
-pub(in crate::mqtt) fn of_bridge(name: &str) -> String {
-    format!("connection/{name}/state")
+/// The value that says whether a bridge has a link.
+pub(in crate::mqtt) fn of_bridge(name: &str, is_up: bool) -> Value {
+    (format!("connection/{name}/state"), u8::from(is_up).to_string())
 }
 
 /// The topic of a value.

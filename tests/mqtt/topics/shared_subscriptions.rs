@@ -35,6 +35,15 @@ fn has_queue(broker: &Broker, name: &str) -> bool {
     broker.ctl(&["list_queues", "name"]).contains(name)
 }
 
+/// Checks for a deletion that no client has an answer for. In a cluster it takes a moment.
+#[track_caller]
+fn expect_deletion(broker: &Broker, name: &str) {
+    if broker.is_balanced() {
+        eventually(|| (!has_queue(broker, name)).then_some(()));
+    }
+    assert!(!has_queue(broker, name));
+}
+
 #[test]
 fn group_of_a_clean_client_persists_messages_for_a_later_persistent_member() {
     let mut broker = Broker::start(Options::log());
@@ -45,8 +54,7 @@ fn group_of_a_clean_client_persists_messages_for_a_later_persistent_member() {
     let _ends_with_the_crash = join(client(&broker, Version::V5), "$share/clean/jobs");
     broker.kill();
     broker.start_again();
-    // A cluster leaves the queue to its expiry: see docs/mqtt.md.
-    assert!(broker.is_balanced() || !has_queue(&broker, "$share/clean/jobs"));
+    expect_deletion(&broker, "$share/clean/jobs");
     assert_eq!(persistent(&broker, "second").message().payload, b"stored");
 }
 
@@ -65,12 +73,7 @@ fn group_outlives_the_session_of_its_first_member() {
 
 #[test]
 fn group_is_deleted_with_its_last_subscription() {
-    let (broker, id) = (
-        Broker::start(
-            Options::memory().standalone("a cluster leaves the queue to its expiry: see docs/mqtt.md"),
-        ),
-        unique("member"),
-    );
+    let (broker, id) = (Broker::start(Options::memory()), unique("member"));
     let filter = format!("$share/{}/a.b/+/#", unique("group"));
     let mut talk = Talk::open(&broker, Version::V311);
     let come_and_go = format!("> 82[0001 '{filter}' 01] < 90[0001 01] > a2[0002 '{filter}'] < b0[0002]");
@@ -82,7 +85,7 @@ fn group_is_deleted_with_its_last_subscription() {
     talk.go(&come_and_go);
     assert!(!has_queue(&broker, &filter), "the last member unsubscribes");
     join(client(&broker, Version::V5), &filter).disconnect();
-    assert!(!has_queue(&broker, &filter), "the last session ends");
+    expect_deletion(&broker, &filter);
 }
 
 #[test]

@@ -26,6 +26,7 @@ use crate::admin::messages::scheduled::{
 };
 use crate::admin::messages::tailing::relayed::Catch;
 use crate::admin::messages::unacknowledged::{ListHolders, ListUnacknowledged};
+use crate::admin::mqtt::groups::{EndGroup, IsGroupEmpty};
 use crate::admin::mqtt::sessions::{self, ReportSessions};
 use crate::admin::queues::as_leader::{Count, Delete, ForgetOffset, Purge};
 use crate::admin::queues::callers::HasCaller;
@@ -81,6 +82,8 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, command: MeasureRoom| Ok(command.run(broker)));
     broker.serve_command(|broker, command: AwaitRoom| Ok(command.run(broker)));
     broker.serve_command(|broker, command: RefuseInAdvance| Ok(command.run(broker)));
+    broker.serve_command(|broker, command: IsGroupEmpty| Ok(command.run(broker)));
+    broker.serve_command(|broker, command: EndGroup| Ok(command.run(broker)));
     broker.serve_command(|broker, command: HasCaller| Ok(command.run(broker)));
     broker.serve_command(|broker, command: HasBuffered| Ok(command.run(broker)));
     broker.serve_command(|broker, ListReplicas| Ok(cluster::own_replicas(broker)));

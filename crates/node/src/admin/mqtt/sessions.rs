@@ -14,6 +14,7 @@ use crate::admin::relay::Command;
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
+use crate::broker::declare::mqtt_groups::memberships;
 use crate::monitoring::statistics::Sample;
 use crate::publish::quotas::stored_bytes;
 use crate::queue::handle::QueueHandle;
@@ -428,8 +429,16 @@ fn remove_queues(broker: &Broker, vhost: &str, client_id: &str) -> Result<bool, 
     let session = Session::of(&vhost, client_id, None);
     let remove =
         |queue: &&Arc<QueueHandle>| broker.delete_queue(&vhost, &queue.definition.name, when, None).is_ok();
-    let removed = session.queues().filter(remove);
-    Ok(removed.count() > 0)
+    let groups: Vec<_> = vhost
+        .with_topology(|topology| session.queues().flat_map(|queue| memberships(topology, queue)).collect());
+    let removed = session.queues().filter(remove).count();
+    for filter in groups {
+        let (waiting, ended) = std::sync::mpsc::channel::<()>();
+        broker.end_mqtt_group(&vhost, &filter, waiting);
+        // The sender is dropped.
+        let _ = ended.recv();
+    }
+    Ok(removed > 0)
 }
 
 /// The sums over all sessions.

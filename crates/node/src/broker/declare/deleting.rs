@@ -100,7 +100,7 @@ impl Broker {
             Ok(messages)
         })?;
         effects.carry_out(self.services());
-        groups.iter().for_each(|filter| self.remove_unused_mqtt_group(vhost, filter));
+        groups.iter().for_each(|filter| self.remove_unused_mqtt_group(vhost, filter, ()));
         Ok(messages)
     }
 

@@ -1,8 +1,7 @@
 //! The lifetime of the queue of a shared MQTT subscription: it exists while a session has that subscription.
 //!
 //! A session records the subscription as a binding of its own queue, with the whole filter as the key. In a cluster
-//! the non-persistent sessions of other nodes are known only as consumers, so a replicated queue is not deleted at
-//! once. It expires instead, and its expiry is postponed while the group has members.
+//! the other nodes are asked first (`admin/mqtt/groups.rs`).
 
 use posthouse_model::text::topic_keys;
 use posthouse_queue::topology::{DestinationName, Topology};
@@ -13,8 +12,10 @@ use crate::queue::mqtt_names::{OF_CLUSTER, QUEUE_PREFIX, SHARED, session_in};
 use crate::vhost::VirtualHost;
 
 impl Broker {
-    /// Deletes the node-local queue of the shared subscription `filter`, unless it has a member or a consumer.
-    pub fn remove_unused_mqtt_group(&self, vhost: &VirtualHost, filter: &str) {
+    /// Deletes the queue of the shared subscription `filter`, unless it has a member or a consumer. In a cluster
+    /// that takes a moment, after which `waiting` is dropped.
+    pub fn remove_unused_mqtt_group(&self, vhost: &VirtualHost, filter: &str, waiting: impl Send + 'static) {
+        self.end_mqtt_group(vhost, filter, waiting);
         let queue = vhost.find_queue(&format!("{QUEUE_PREFIX}{filter}"));
         let Some(queue) = queue.filter(|queue| queue.definition.group.is_none()) else { return };
         // The condition returns no error.
@@ -28,7 +29,7 @@ impl Broker {
     pub(super) fn remove_abandoned_mqtt_group(&self, vhost: &VirtualHost, queue: &QueueHandle) {
         let is_empty = |_: &&str| queue.lock().machine.ready() == 0;
         if let Some(filter) = filter_of(&queue.definition).filter(is_empty) {
-            self.remove_unused_mqtt_group(vhost, filter);
+            self.remove_unused_mqtt_group(vhost, filter, ());
         }
     }
 }
@@ -47,7 +48,7 @@ pub(crate) fn has_members(topology: &Topology, queue: &QueueDefinition) -> bool 
 }
 
 /// Returns the shared subscriptions that a session's queue records; none for other queues.
-pub(super) fn memberships(topology: &Topology, queue: &QueueHandle) -> Vec<String> {
+pub(crate) fn memberships(topology: &Topology, queue: &QueueHandle) -> Vec<String> {
     let name = &queue.definition.name;
     if session_in(name).is_none() {
         return Vec::new();

@@ -106,6 +106,8 @@ pub struct Shards {
     groups: BTreeMap<u16, Arc<Shard>>,
     /// Absent unless MQTT is enabled.
     mqtt_clients: OnceLock<Weak<dyn MqttClients>>,
+    /// The queues of shared MQTT subscriptions that are being deleted, and since when.
+    pub(crate) closing_mqtt_groups: mqtt_clients::ClosingGroups,
 }
 
 /// The queues that one node leads.

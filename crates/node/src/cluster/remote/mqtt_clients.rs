@@ -1,11 +1,15 @@
 //! An MQTT client ID is in use on only one node of a cluster: connecting to another node closes the earlier connection,
 //! and fences off what that has left on its way to the leader.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldValue;
+use posthouse_model::ids::QueueId;
+use posthouse_model::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::relay::{BRIEF_TIME, Command};
@@ -17,6 +21,9 @@ use crate::vhost::VirtualHost;
 
 /// The argument of a session's queue of marks: the entry of the definitions at which its last connection began.
 const FENCE: &str = "x-mqtt-fence";
+
+/// See `admin/mqtt/groups.rs`.
+pub(crate) type ClosingGroups = Mutex<BTreeMap<QueueId, Instant>>;
 
 /// Tracks the MQTT clients connected to this node.
 pub trait MqttClients: Debug + Send + Sync {

@@ -49,6 +49,7 @@ impl Shards {
                 .map(|(group, receiver)| (group, Shard::new((own, wire), group, None, receiver)))
                 .collect(),
             mqtt_clients: OnceLock::new(),
+            closing_mqtt_groups: Mutex::default(),
         };
         shards.all().try_for_each(|shard| shard.start(broker, boot))?;
         shards.change_nodes(broker, &nodes)?;

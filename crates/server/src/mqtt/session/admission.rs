@@ -1,5 +1,6 @@
 //! In a cluster, holds a packet back until this node knows what a single broker knows at once: whether a queue is full,
-//! and how many messages are retained. The packet stays in the input meanwhile, and nothing after it is read.
+//! how many messages are retained, or whether a shared subscription still has its queue. The packet stays in the input
+//! meanwhile, and nothing after it is read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::sync::Arc;
 use posthouse_model::ids::QueueId;
 use posthouse_mqtt::packet::{Packet, Publish, Qos};
 use posthouse_mqtt::property::Property;
+use posthouse_node::queue::mqtt_names::SHARED;
 use posthouse_node::session::positions::Positions;
 use posthouse_node::session::reply::Reply;
 use posthouse_queue::admission::limits::Capacity;
@@ -32,6 +34,8 @@ enum Wait {
     /// For the session's earlier messages, which the answer must count.
     Earlier(Positions),
     Retained(Reply<()>),
+    /// For the deletion of a shared subscription's queue.
+    Group(Reply<()>),
     Capacities(Reply<Option<BTreeMap<QueueId, Capacity>>>),
 }
 
@@ -42,6 +46,9 @@ impl Session {
         match packet {
             Packet::Publish(publish) if publish.head.retain || self.resends_refused(publish.head.qos) => {
                 !self.client.broker.is_in_cluster() || self.admits_publish(publish)
+            }
+            Packet::Subscribe(subscribe) => {
+                subscribe.filters.iter().all(|(filter, _)| self.admits_filter(filter))
             }
             _ => true,
         }
@@ -58,6 +65,7 @@ impl Session {
         let is_over = match &mut admission.wait {
             None => return,
             Some(Wait::Earlier(needs)) => self.client.has_passed(*needs),
+            Some(Wait::Group(ended)) => ended.check(self.client.waker()).is_some(),
             Some(Wait::Retained(indexed)) => {
                 admission.knows_retained = indexed.check(self.client.waker()).is_some();
                 admission.knows_retained
@@ -84,6 +92,15 @@ impl Session {
     /// Whether the client repeats a refused message, and expects no duplicates from that.
     fn resends_refused(&self, qos: Qos) -> bool {
         qos == Qos::ExactlyOnce || qos == Qos::AtLeastOnce && self.is_any_bridge()
+    }
+
+    fn admits_filter(&mut self, filter: &str) -> bool {
+        let closing = || self.client.broker.closing_mqtt_group(&self.client.vhost, filter);
+        filter
+            .starts_with(SHARED)
+            .then(closing)
+            .flatten()
+            .is_none_or(|ended| self.begin_wait(Wait::Group(ended)))
     }
 
     fn admits_publish(&mut self, publish: &Publish<'_>) -> bool {

@@ -24,7 +24,7 @@ use crate::mqtt::session::Session;
 use crate::mqtt::session::consumers::{Member, Source, consume};
 use crate::mqtt::session::resume::{lifetime_ms, limits};
 
-/// How long a replicated queue outlives its group, unless a persistent member had a longer expiry.
+/// How long a replicated queue outlives its group while a node is down, unless a member had a longer expiry.
 const EXPIRY_MS: u64 = 60_000;
 
 /// The argument that keeps the messages of a durable queue in memory.

@@ -17,6 +17,7 @@ use posthouse_mqtt::topic::{self, Shared};
 use posthouse_node::admin::mqtt::subscriptions::OPTIONS;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::mqtt_names::{QUEUE_PREFIX, SHARED, is_for_qos_0};
+use posthouse_node::session::waker::Pending;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 use tracing::info;
 
@@ -177,7 +178,10 @@ impl Session {
             self.consuming.unsubscribe(&self.client, &mut self.deliveries, slot);
         }
         if filter.starts_with(SHARED) {
-            self.client.broker.remove_unused_mqtt_group(&self.client.vhost, filter);
+            let broker = &self.client.broker;
+            let (pending, ended) = broker.is_in_cluster().then(|| Pending::new(self.client.waker())).unzip();
+            broker.remove_unused_mqtt_group(&self.client.vhost, filter, pending);
+            self.gate = self.gate.max(ended.unwrap_or_default());
         }
         Ok(true)
     }

@@ -37,6 +37,7 @@ use crate::admin::queues::tracking::ListTracking;
 use crate::admin::relay::{CallError, CallResult, Command, QueueCommand};
 use crate::admin::{AdminError, Result, listings};
 use crate::broker::Broker;
+use crate::cluster::absence::mqtt_sessions::ReportAbsence;
 use crate::cluster::remote::buffering::HasBuffered;
 use crate::cluster::remote::capacity::{AwaitRoom, MeasureRoom};
 use crate::cluster::remote::mqtt_clients::TakeMqttClients;
@@ -84,6 +85,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, command: RefuseInAdvance| Ok(command.run(broker)));
     broker.serve_command(|broker, command: IsGroupEmpty| Ok(command.run(broker)));
     broker.serve_command(|broker, command: EndGroup| Ok(command.run(broker)));
+    broker.serve_command(|broker, ReportAbsence {}| Ok(broker.report_mqtt_absence()));
     broker.serve_command(|broker, command: HasCaller| Ok(command.run(broker)));
     broker.serve_command(|broker, command: HasBuffered| Ok(command.run(broker)));
     broker.serve_command(|broker, ListReplicas| Ok(cluster::own_replicas(broker)));
@@ -103,7 +105,7 @@ fn serve_commands(broker: &Arc<Broker>) {
         Ok(replicate::has_converted(broker, &vhost, &queue))
     });
     broker.serve_command(|broker, ReportSessions { vhost, client }| {
-        sessions::own_reports(broker.vhosts(), broker.connections(), &vhost, &client)
+        sessions::own_reports(broker, &vhost, &client)
     });
     broker.serve_command(|broker, order: TakeMqttClients| Ok(broker.give_up_mqtt_clients(&order)));
 }

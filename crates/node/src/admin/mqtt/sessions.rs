@@ -245,6 +245,7 @@ pub fn find(broker: &Broker, vhost: &str, which: &Which) -> Result<Vec<Session>,
 
 /// Adds the other nodes' reports to the replicated sessions, and returns the sessions that only those nodes have.
 fn ask_other_nodes(broker: &Broker, vhost: &str, client: &str, sessions: &mut [Session]) -> Vec<SessionRow> {
+    await_ages(broker, sessions);
     let question = ReportSessions { vhost: vhost.to_owned(), client: client.to_owned() };
     let mut reports: HashMap<String, Vec<SessionRow>> = HashMap::new();
     for row in Inquiry::of_others(broker, &question).rows() {
@@ -254,6 +255,16 @@ fn ask_other_nodes(broker: &Broker, vhost: &str, client: &str, sessions: &mut [S
         session.reports = reports.remove(session.client_id()).unwrap_or_default();
     }
     reports.into_values().flatten().collect()
+}
+
+/// The replicated sessions of a virtual host have one leader, so any of them stands for all.
+fn await_ages(broker: &Broker, sessions: &[Session]) {
+    if broker.is_in_cluster()
+        && let Some(session) = sessions.iter().find(|session| session.is_replicated())
+        && let Some(queue) = session.queues().next()
+    {
+        broker.await_mqtt_ages(&session.vhost, queue);
+    }
 }
 
 /// Asks another node for [`own_reports`].
@@ -269,13 +280,9 @@ impl Command for ReportSessions {
 }
 
 /// Lists the sessions of which this node knows more than the others do.
-pub(crate) fn own_reports(
-    vhosts: &VirtualHosts,
-    connections: &Connections,
-    vhost: &str,
-    client: &str,
-) -> Result<Vec<SessionRow>, AdminError> {
-    let sessions = find_here(vhosts, connections, vhost, client)?;
+pub(crate) fn own_reports(broker: &Broker, vhost: &str, client: &str) -> Result<Vec<SessionRow>, AdminError> {
+    let sessions = find_here(broker.vhosts(), broker.connections(), vhost, client)?;
+    await_ages(broker, &sessions);
     let adds = |row: &SessionRow| {
         row.connected
             || row.absent_seconds.is_some()

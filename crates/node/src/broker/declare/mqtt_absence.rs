@@ -1,7 +1,7 @@
 //! Carries the age of absent MQTT sessions over an orderly restart, as an argument of their queues.
 //!
 //! The argument exists only while the broker is stopped. So connects and disconnects write nothing, and a crash cannot
-//! leave an age from before the client's last connection. Replicated queues are left to their leader.
+//! leave an age from before the client's last connection. For replicated ones see `cluster/absence/`.
 
 use std::sync::Arc;
 
@@ -25,6 +25,7 @@ const BATCH_QUEUES: usize = 1_000;
 impl Broker {
     /// Stores how long the sessions that expire have been absent. No MQTT client may connect afterwards.
     pub fn store_mqtt_absence(&self) {
+        self.store_mqtt_departures();
         for vhost in self.vhosts().list() {
             let sessions = vhost.all_queues().into_iter().filter(|queue| is_of_local_session(queue));
             let with_age = |queue: Arc<QueueHandle>| {

@@ -7,6 +7,8 @@
 //! * A durable queue does not expire while its own node lacks a majority: the others may be buffering for it.
 
 mod checks;
+pub(crate) mod mqtt_departures;
+pub(crate) mod mqtt_sessions;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -109,7 +111,10 @@ impl Absences {
         if queue.definition.durable && !mqtt_names::is_own(&queue.definition.name) {
             let until_ms =
                 if self.has_majority() { self.cut_off_at_ms.load(Ordering::Relaxed) } else { uptime_ms() };
-            state.used_at_ms = state.used_at_ms.max(until_ms as i64);
+            // An MQTT session may have been unused since before this node started.
+            if until_ms > 0 {
+                state.used_at_ms = state.used_at_ms.max(until_ms as i64);
+            }
         }
     }
 

@@ -46,6 +46,7 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 use crate::broker::Broker;
+use crate::cluster::absence::mqtt_departures::SessionAges;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::protocol_8;
 use crate::cluster::requests::Requests;
@@ -108,6 +109,7 @@ pub struct Shards {
     mqtt_clients: OnceLock<Weak<dyn MqttClients>>,
     /// The queues of shared MQTT subscriptions that are being deleted, and since when.
     pub(crate) closing_mqtt_groups: mqtt_clients::ClosingGroups,
+    pub(crate) mqtt_ages: SessionAges,
 }
 
 /// The queues that one node leads.

@@ -17,6 +17,7 @@ use super::buffering::{Buffering, Buffers};
 use super::serving::Serving;
 use super::{Neighbour, PeerMessage, Shard, ShardClient, Shards, State, Wire};
 use crate::broker::Broker;
+use crate::cluster::absence::mqtt_departures::SessionAges;
 use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::queue::handle::QueueHandle;
 
@@ -50,6 +51,7 @@ impl Shards {
                 .collect(),
             mqtt_clients: OnceLock::new(),
             closing_mqtt_groups: Mutex::default(),
+            mqtt_ages: SessionAges::default(),
         };
         shards.all().try_for_each(|shard| shard.start(broker, boot))?;
         shards.change_nodes(broker, &nodes)?;

@@ -161,6 +161,7 @@ impl Mqtt {
                 ticks.tick().await;
                 let Some(mqtt) = Weak::upgrade(&mqtt) else { return };
                 let follow = move || {
+                    mqtt.broker.take_over_mqtt_ages();
                     for vhost in mqtt.broker.vhosts().list() {
                         mqtt.share_retained(&vhost);
                         Retained::follow(&mqtt.broker, &vhost, &mqtt.retained.of(vhost.name()));

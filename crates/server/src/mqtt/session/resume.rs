@@ -103,6 +103,7 @@ impl Session {
         self.note_sent(format_args!("CONNACK: {what}"));
         self.stage = Stage::Resuming;
         if self.is_replicated {
+            self.client.broker.note_mqtt_presence(&self.key.0, &self.key.1, true);
             // Consume first, so that the leader requeues the client's deliveries from another node.
             self.consume_own()?;
         }
@@ -391,6 +392,9 @@ impl Session {
             self.finish_feeding();
             self.stop_listening();
             self.release_queues();
+            if self.is_replicated {
+                self.client.broker.note_mqtt_presence(&self.key.0, &self.key.1, false);
+            }
         }
         self.delivering.counts.flush(&self.mqtt.packets, &self.client);
         self.mqtt.packets.close(self.client.info.traffic.counts());

@@ -62,7 +62,7 @@ pub fn list(vhost: &VirtualHost, exchange: &str, which: &Which, count: usize) ->
 }
 
 /// The subscriptions whose messages a queue gets.
-pub(super) fn of_queue(vhost: &VirtualHost, queue: &QueueHandle) -> impl Iterator<Item = SubscriptionRow> {
+pub fn of_queue(vhost: &VirtualHost, queue: &QueueHandle) -> impl Iterator<Item = SubscriptionRow> {
     let name = queue.definition.name.clone();
     let bindings =
         vhost.with_topology(|topology| topology.bindings_to(&DestinationName::Queue(name.clone())));

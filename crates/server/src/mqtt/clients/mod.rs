@@ -5,6 +5,7 @@
 
 pub(super) mod listeners;
 mod listening;
+mod moving;
 pub(super) mod rounds;
 pub(super) mod takeover;
 
@@ -42,6 +43,8 @@ pub(in crate::mqtt) struct Clients {
     released: Condvar,
     /// Takeovers by other nodes. They outlive the holder, which ends with each of them.
     moves: Mutex<HashMap<ClientKey, Takeovers>>,
+    /// Held while a node-local session is being replicated.
+    moving: Mutex<()>,
 }
 
 #[derive(Debug)]

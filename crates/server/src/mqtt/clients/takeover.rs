@@ -72,6 +72,8 @@ impl Mqtt {
             }
             newcomers.retain(|newcomer| newcomer.stays);
             if !newcomers.is_empty() {
+                // One of their sessions may be on its way from this node to all.
+                drop(self.clients.moving.lock());
                 // Catch up after the takeover, because closing a connection may change its session.
                 self.broker.catch_up_then(Box::new(move || drop(newcomers)));
             }
@@ -92,6 +94,7 @@ impl MqttClients for Mqtt {
             if let Some(will) = self.wills.take(&key).filter(|will| !will.is_lost) {
                 will.client_returned(self, is_clean);
             }
+            self.move_session(&key, is_clean);
         }
         self.await_stored_backlogs(clients);
         let takeovers = lost.iter().map(|(key, counted)| (name_of(key), counted.since_ms, counted.count));

@@ -101,7 +101,7 @@ pub(crate) fn answer(call: &Call<'_>, route: &Route, reach: Reach) -> Answer {
     let (broker, command) = (call.broker(), RunHandler::of(call, reach));
     match reach {
         Reach::Rows | Reach::Merged(_) => gather(call, &command, reach),
-        Reach::Owner => {
+        Reach::Owner | Reach::UnsharedQueue => {
             let own = command.run(call.shared, false)?;
             // The other nodes would only wait for it again.
             let is_owner_silent = !silent_nodes().is_empty() && names_known_queue(call);
@@ -174,7 +174,7 @@ impl RunHandler {
             form: match reach {
                 Reach::Rows => Form::Head,
                 Reach::Merged(_) => Form::Whole,
-                Reach::Owner | Reach::Node => Form::Final,
+                Reach::Owner | Reach::UnsharedQueue | Reach::Node => Form::Final,
             },
         }
     }
@@ -205,7 +205,11 @@ impl RunHandler {
             caller: Some(&caller),
             parts: route.values_in(&request.path),
         };
-        match (route.answer)(&call).map_err(Refusal::into_parts) {
+        let answer = match (route.answer)(&call) {
+            Ok(Reply::Awaiting(rest)) => rest.wait()(),
+            answer => answer,
+        };
+        match answer.map_err(Refusal::into_parts) {
             Ok(Reply::Json(document)) => Ok(Share::Document(document)),
             Ok(Reply::List(rows)) => Ok(Share::Document(rows.collect())),
             Ok(Reply::Done) => Ok(Share::Done),

@@ -130,7 +130,9 @@ impl Admitted {
         let (request, caller) = (&self.request, self.caller.as_ref());
         let call = Call { shared, request, payload, before, since, caller, parts };
         let answer = match (self.route.reach, &self.caller) {
-            (Some(reach), _) if shared.broker.is_in_cluster() => cluster::answer(&call, self.route, reach),
+            (Some(reach), _) if shared.broker.is_in_cluster() && reach.applies_to(&call) => {
+                cluster::answer(&call, self.route, reach)
+            }
             (_, Some(caller)) if !matches!(self.route.verb, Verb::Get | Verb::Use | Verb::Import) => {
                 admin::change(&shared.broker, &caller.user, || (self.route.answer)(&call))
             }

@@ -340,7 +340,7 @@ pub fn clear_topic_permissions(
 /// Deletes a queue, an exclusive one too. Returns the number of its ready messages.
 pub fn delete_queue(broker: &Broker, vhost: &str, name: &str, when: DeleteIf) -> Result<u64> {
     let vhost = find_vhost(broker.vhosts(), vhost)?;
-    let queue = vhost.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost.name(), name))?;
+    let Some(queue) = vhost.find_queue(name) else { return broker.delete_unshared(vhost.name(), name, when) };
     broker.probe_home(&vhost, &queue)?;
     let messages = broker.delete_queue(&vhost, name, when, None)?;
     broker.store().meta().flush()?;
@@ -361,9 +361,13 @@ pub fn declare_queue(broker: &Arc<Broker>, vhost: &str, declaration: QueueDeclar
 /// Purges a queue. Returns the number of removed messages.
 pub fn purge_queue(broker: &Broker, vhost: &str, name: &str) -> Result<u64> {
     let vhost = find_vhost(broker.vhosts(), vhost)?;
-    let queue = vhost.find_queue(name).ok_or_else(|| BrokerError::no_queue(vhost.name(), name))?;
-    broker.probe_home(&vhost, &queue)?;
-    let messages = broker.purge(&vhost, &queue, None).wait()?;
+    let messages = match vhost.find_queue(name) {
+        Some(queue) => {
+            broker.probe_home(&vhost, &queue)?;
+            broker.purge(&vhost, &queue, None).wait()?
+        }
+        None => broker.purge_unshared(vhost.name(), name)?,
+    };
     broker.events().emit(PURGED, |fields| purge_fields(fields, (vhost.name(), name), messages));
     broker.services().sync()?;
     Ok(messages)

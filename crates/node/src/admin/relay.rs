@@ -130,17 +130,24 @@ impl Broker {
         command: &C,
     ) -> Result<C::Output> {
         let host = find_vhost(self.vhosts(), vhost)?;
-        let queue = C::find(&host, name).ok_or_else(|| BrokerError::no_queue(vhost, name))?;
+        let request = || {
+            let queue = Some((vhost.to_owned(), name.to_owned()));
+            Request::new(C::NAME, command).map(|request| Request { queue, ..request })
+        };
+        let Some(queue) = C::find(&host, name) else {
+            let found = self.requests.get().zip(self.node_of_unshared(vhost, name));
+            let (requests, node) = found.ok_or_else(|| BrokerError::no_queue(vhost, name))?;
+            return decode(begin_call(requests, &node, request(), WORK_TIME).wait())
+                .map_err(|error| error.on(&node));
+        };
         let Some(requests) = self.requests.get().filter(|_| !self.serves(&host, &queue)) else {
             return command.run(self, &host, &queue);
         };
         if C::IS_PROBED {
             self.probe_home(&host, &queue)?;
         }
-        let target = Some((vhost.to_owned(), name.to_owned()));
-        let request = Request::new(C::NAME, command).map(|request| Request { queue: target, ..request });
         let call = LeaderCall { is_repeatable: C::IS_REPEATABLE, ..LeaderCall::new(requests, &host, &queue) };
-        let (leader, result) = requests.begin(call.send(request, WORK_TIME)).wait();
+        let (leader, result) = requests.begin(call.send(request(), WORK_TIME)).wait();
         decode(result).map_err(|error| match error {
             CallError::NotLeader | CallError::Unreachable | CallError::UnknownNode => {
                 out_of_reach(&queue, &leader).into()

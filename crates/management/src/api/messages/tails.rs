@@ -100,12 +100,16 @@ fn tail_exchange(call: &Call<'_>) -> Answer {
 
 fn tail_queue(call: &Call<'_>) -> Answer {
     let (vhost, name) = (call.vhost()?, call.part(1).to_owned());
-    let queue = vhost.find_queue(&name).ok_or_else(Refusal::not_found)?;
+    let queue = vhost.find_queue(&name);
+    if queue.is_none() && call.broker().node_of_unshared(vhost.name(), &name).is_none() {
+        return Err(Refusal::not_found());
+    }
     let mut client = call.client(&vhost)?;
     let mut check = move || client.check_access(Permission::Read, ResourceKind::Queue, &name);
     check()?;
-    live(
-        call,
-        Messages { tailing: Tailing::of_queue(call.broker(), &queue, request(call)?)?, remote: None, check },
-    )
+    let tailing = match queue {
+        Some(queue) => Tailing::of_queue(call.broker(), &queue, request(call)?)?,
+        None => Tailing::of_unshared(call.broker(), vhost.name(), call.part(1), request(call)?)?,
+    };
+    live(call, Messages { tailing, remote: None, check })
 }

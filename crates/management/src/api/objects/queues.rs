@@ -61,11 +61,15 @@ pub(crate) const ROUTES: &[Route] = &[
         Field::flag("auto_delete", "Whether it is deleted with its last consumer"),
         Field::object("arguments", "Its arguments, such as x-queue-type"),
     ]),
-    Route::new(Delete, "queues/:vhost/:queue", Management, delete).about("Deletes a queue").query(&[
-        Field::flag("if-unused", "Only if it has no consumers"),
-        Field::flag("if-empty", "Only if it has no messages"),
-    ]),
+    Route::new(Delete, "queues/:vhost/:queue", Management, delete)
+        .reach(Reach::UnsharedQueue)
+        .about("Deletes a queue")
+        .query(&[
+            Field::flag("if-unused", "Only if it has no consumers"),
+            Field::flag("if-empty", "Only if it has no messages"),
+        ]),
     Route::new(Delete, "queues/:vhost/:queue/contents", Management, purge)
+        .reach(Reach::UnsharedQueue)
         .about("Removes the ready messages of a queue"),
     Route::new(Post, "queues/:vhost/:queue/actions", Administrator, act)
         .about("Refuses the action, because RabbitMQ has none left")

@@ -7,11 +7,11 @@ use crate::broker::Broker;
 use crate::cluster::shared::replies::node_of;
 use crate::vhost::VirtualHost;
 
-/// Returns whether a node has the queue of a caller.
+/// Returns whether a node has the queue of a caller, or another one that only it would know.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct HasCaller {
-    vhost: String,
-    queue: String,
+    pub(super) vhost: String,
+    pub(super) queue: String,
 }
 
 impl Command for HasCaller {

@@ -10,3 +10,4 @@ pub mod pause;
 pub(super) mod replicate;
 pub mod super_streams;
 pub mod tracking;
+mod unshared;

@@ -171,15 +171,21 @@ fn send<C: Command>(
 fn change(call: LeaderCall, command: &impl Command<Output = Outcome>, client: Option<&Client>) -> Removed {
     let queue = call.queue.clone();
     send(call, command, client).map(move |outcome| {
-        let resource = Resource::queue(&queue.definition.vhost, &queue.definition.name);
-        match outcome? {
-            Outcome::Messages(messages) => Ok(messages),
-            Outcome::InUse => Err(BrokerError::InUse(resource.into())),
-            Outcome::NotEmpty => Err(BrokerError::NotEmpty(resource.into())),
-            Outcome::Replaced => {
+        outcome?.removed_from(Resource::queue(&queue.definition.vhost, &queue.definition.name))
+    })
+}
+
+impl Outcome {
+    /// The number of messages that were removed from a queue, or the error for its client.
+    pub(super) fn removed_from(self, resource: Resource<'_>) -> Result<u64, BrokerError> {
+        match self {
+            Self::Messages(messages) => Ok(messages),
+            Self::InUse => Err(BrokerError::InUse(resource.into())),
+            Self::NotEmpty => Err(BrokerError::NotEmpty(resource.into())),
+            Self::Replaced => {
                 let why = "the queue was declared again while this node was behind: repeat the request";
                 Err(BrokerError::ClosedByOperator(why.to_owned()))
             }
         }
-    })
+    }
 }

@@ -66,6 +66,8 @@ pub struct Tailing {
 enum Of {
     Exchange(Arc<VirtualHost>, String),
     Queue(Arc<QueueHandle>),
+    /// A queue that only another node knows.
+    Unshared,
 }
 
 impl Tailing {
@@ -104,10 +106,26 @@ impl Tailing {
         request: Request,
     ) -> Result<Self, AdminError> {
         let tailing = Self::new(Of::Queue(queue.clone()), request.clone());
+        let names = (&*queue.definition.vhost, &*queue.definition.name);
         match broker.shards.get().and_then(|shards| shards.of(queue)) {
-            Some(_) => drop(tailing.fetched.set(relayed::start(broker, queue, request)?)),
+            Some(_) => drop(tailing.fetched.set(relayed::start(broker, names, request)?)),
             None => queue.lock().tails.add(tailing.tail.clone()),
         }
+        Ok(tailing)
+    }
+
+    /// Like [`Self::of_queue`], for a queue that [only another node knows](Broker::node_of_unshared).
+    ///
+    /// # Errors
+    /// That node does not answer.
+    pub fn of_unshared(
+        broker: &Arc<Broker>,
+        vhost: &str,
+        queue: &str,
+        request: Request,
+    ) -> Result<Self, AdminError> {
+        let tailing = Self::new(Of::Unshared, request.clone());
+        drop(tailing.fetched.set(relayed::start(broker, (vhost, queue), request)?));
         Ok(tailing)
     }
 
@@ -128,6 +146,8 @@ impl Tailing {
         match &self.of {
             Of::Exchange(vhost, exchange) => !vhost.has_exchange(exchange),
             Of::Queue(queue) => queue.lock().deleted,
+            // The thread that fetches its messages has ended.
+            Of::Unshared => self.fetched.get().is_none_or(|fetched| Arc::weak_count(fetched) == 0),
         }
     }
 
@@ -192,6 +212,7 @@ impl Drop for Tailing {
                 inner.topology.forget_routes();
             }),
             Of::Queue(queue) => queue.lock().tails.remove(&self.tail),
+            Of::Unshared => {}
         }
         self.tail.close();
     }

@@ -16,6 +16,7 @@ use crate::broker::Broker;
 use crate::clock::uptime_ms;
 use crate::monitoring::tail::Watcher;
 use crate::queue::handle::QueueHandle;
+use crate::queue::mqtt_names;
 use crate::vhost::VirtualHost;
 
 /// The pause between two polls.
@@ -50,29 +51,31 @@ impl QueueCommand for Catch {
 /// Begins a buffer at the leader, and fetches its messages until the result is dropped.
 pub(super) fn start(
     broker: &Arc<Broker>,
-    queue: &Arc<QueueHandle>,
+    (vhost, queue): (&str, &str),
     request: Request,
 ) -> Result<Arc<Fetched>, AdminError> {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let watcher = (broker.nodes().own.0, NEXT.fetch_add(1, Ordering::Relaxed));
     let catch = Catch { watcher, request, is_last: false };
     // What the first poll finds was caught for an earlier start of this node.
-    broker.on_leader(&queue.definition.vhost, &queue.definition.name, &catch)?;
+    broker.on_leader(vhost, queue, &catch)?;
     let fetched = Arc::default();
     let (node, broker) = (broker.settings().node_name.clone(), Arc::downgrade(broker));
-    let (queue, into) = (queue.clone(), Arc::downgrade(&fetched));
+    let (vhost, queue, into) = (vhost.to_owned(), queue.to_owned(), Arc::downgrade(&fetched));
     let thread = thread::Builder::new().name("tail".to_owned());
-    let started = thread.spawn(move || fetch(&broker, &queue, catch, &into));
+    let started = thread.spawn(move || fetch(&broker, (&vhost, &queue), catch, &into));
     started.map(|_| fetched).map_err(|error| AdminError::OnNode { node, reason: error.to_string() })
 }
 
-fn fetch(broker: &Weak<Broker>, queue: &QueueHandle, mut catch: Catch, into: &Weak<Fetched>) {
+fn fetch(broker: &Weak<Broker>, (vhost, queue): (&str, &str), mut catch: Catch, into: &Weak<Fetched>) {
     while !catch.is_last {
         thread::sleep(PAUSE);
         let Some(broker) = broker.upgrade() else { return };
         catch.is_last = into.strong_count() == 0;
         // Without a leader no message enters the queue.
-        let passed = broker.on_leader(&queue.definition.vhost, &queue.definition.name, &catch);
+        let passed = broker.on_leader(vhost, queue, &catch);
+        // A queue that only its own node knows has no other leader.
+        catch.is_last |= passed.is_err() && mqtt_names::is_own(queue);
         if let (Ok(Passed { messages, dropped }), Some(into)) = (passed, into.upgrade()) {
             let mut fetched = into.lock();
             fetched.messages.extend(messages);

@@ -1,0 +1,49 @@
+//! Operators' commands for the MQTT queues that only another node knows, such as those of non-persistent sessions.
+
+use posthouse_model::errors::{BrokerError, Resource};
+use posthouse_model::name::Name;
+
+use crate::admin::Result;
+use crate::admin::all_nodes::Inquiry;
+use crate::admin::queues::as_leader::{Delete, Outcome, Purge, Target};
+use crate::admin::queues::callers::HasCaller;
+use crate::admin::relay::Command;
+use crate::broker::Broker;
+use crate::broker::declare::DeleteIf;
+use crate::monitoring::events;
+use crate::queue::mqtt_names;
+
+impl Broker {
+    /// Returns the other node that has a queue which this one does not know. Blocks.
+    #[inline]
+    pub fn node_of_unshared(&self, vhost: &str, queue: &str) -> Option<Name> {
+        if !self.is_in_cluster() || !mqtt_names::is_own(queue) {
+            return None;
+        }
+        let question = HasCaller { vhost: vhost.to_owned(), queue: queue.to_owned() };
+        Inquiry::of_others(self, &question).answers().into_iter().find_map(|(node, has)| has.then_some(node))
+    }
+
+    /// Purges such a queue. Returns the number of its messages.
+    pub(in crate::admin) fn purge_unshared(&self, vhost: &str, queue: &str) -> Result<u64> {
+        self.change_unshared(vhost, queue, Purge)
+    }
+
+    /// Deletes such a queue. Returns the number of its messages.
+    pub(in crate::admin) fn delete_unshared(&self, vhost: &str, queue: &str, when: DeleteIf) -> Result<u64> {
+        let (DeleteIf { unused, empty }, user) = (when, events::actor().map(|user| user.to_string()));
+        self.change_unshared(vhost, queue, |target| Delete { target, unused, empty, user })
+    }
+
+    fn change_unshared<C: Command<Output = Outcome>>(
+        &self,
+        vhost: &str,
+        queue: &str,
+        command: impl FnOnce(Target) -> C,
+    ) -> Result<u64> {
+        let node = self.node_of_unshared(vhost, queue).ok_or_else(|| BrokerError::no_queue(vhost, queue))?;
+        let command = command(Target { vhost: vhost.to_owned(), queue: queue.to_owned(), id: None });
+        let outcome = self.call(&node, &command).wait().map_err(|error| error.on(&node))?;
+        Ok(outcome.removed_from(Resource::queue(vhost, queue))?)
+    }
+}

@@ -21,6 +21,7 @@ mod links;
 mod maintenance;
 mod members;
 mod mqtt;
+mod mqtt_any_node;
 mod operators;
 mod placement;
 mod races;

@@ -85,7 +85,12 @@ fn message_that_the_client_has_is_not_delivered_again_after_a_crash() {
 }
 
 /// A will on the topic `gone`, after a delay in seconds.
-fn with_will<'a>(id: &'a str, delay: &'a mut Vec<u8>, session: &'a mut Vec<u8>, delay_s: u32) -> Connect<'a> {
+pub(crate) fn with_will<'a>(
+    id: &'a str,
+    delay: &'a mut Vec<u8>,
+    session: &'a mut Vec<u8>,
+    delay_s: u32,
+) -> Connect<'a> {
     PropertyWriter::new(delay).number(Property::WillDelay, delay_s);
     PropertyWriter::new(session).number(Property::SessionExpiry, 1_000);
     let will = Will {

@@ -1,6 +1,6 @@
 //! The guarantees of QoS 1 and 2 despite crashes, lost connections and expiry.
 
-mod crashes;
+pub(crate) mod crashes;
 mod lossy;
 pub(crate) mod sent_messages;
 mod timed_exactly_once;

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldValue;
 use serde::{Deserialize, Serialize};
 
@@ -434,18 +435,29 @@ fn remove_queues(broker: &Broker, vhost: &str, client_id: &str) -> Result<bool, 
     let vhost = admin::find_vhost(broker.vhosts(), vhost)?;
     let when = DeleteIf { unused: true, empty: false };
     let session = Session::of(&vhost, client_id, None);
-    let remove =
-        |queue: &&Arc<QueueHandle>| broker.delete_queue(&vhost, &queue.definition.name, when, None).is_ok();
     let groups: Vec<_> = vhost
         .with_topology(|topology| session.queues().flat_map(|queue| memberships(topology, queue)).collect());
-    let removed = session.queues().filter(remove).count();
+    let mut is_removed = false;
+    for queue in session.queues() {
+        match broker.delete_queue(&vhost, &queue.definition.name, when, None) {
+            Ok(_) => is_removed = true,
+            Err(BrokerError::InUse(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    if session.queues().next().is_none() {
+        // Another node may have the session for itself.
+        for index in 0..QUEUES {
+            is_removed |= broker.delete_unshared(vhost.name(), &queue_name(client_id, index), when).is_ok();
+        }
+    }
     for filter in groups {
         let (waiting, ended) = std::sync::mpsc::channel::<()>();
         broker.end_mqtt_group(&vhost, &filter, waiting);
         // The sender is dropped.
         let _ = ended.recv();
     }
-    Ok(removed > 0)
+    Ok(is_removed)
 }
 
 /// The sums over all sessions.

@@ -251,3 +251,16 @@ fn queue_that_is_deleted_during_its_conversion_leaves_nothing() {
     let expected: Vec<_> = (0..10).map(|number| format!("new {number} ")).collect();
     assert_eq!(cluster.nodes[0].peer().drain(1, "orders"), expected);
 }
+
+/// The log is kept for that node, so no checkpoint can reach its end.
+#[test]
+fn replicated_queue_changes_its_type_while_a_node_is_down() {
+    let mut cluster = cluster_with_queue();
+    cluster.nodes[0].ctl(&CONVERT);
+    cluster.nodes[0].ctl(&["convert_queue", "orders", "--to", "classic"]);
+    cluster.nodes[2].kill();
+    let count = publish_while(&cluster.nodes[0], "a", 0, |count| count < 20);
+    cluster.nodes[1].ctl(&CONVERT);
+    cluster.all_print(&[0, 1], &["list_queues", "name", "type"], "orders\tquorum");
+    consume_all(&cluster.nodes[1], &[("a", count)]);
+}

@@ -138,7 +138,8 @@ fn carry_out(
     (from, to): (QueueKind, QueueKind),
     setup: QueueSetup,
 ) -> Result<(), AdminError> {
-    if to == QueueKind::Quorum {
+    // A replicated queue has no transient messages.
+    if to == QueueKind::Quorum && queue.definition.group.is_none() {
         queue.set_persists_all(true);
         persist_all(broker, queue)?;
     }

@@ -15,9 +15,9 @@ impl Broker {
     #[inline]
     pub fn probe(&self, node: &str) -> Reply<CallResult<()>> {
         self.call(node, &SignOfLife {}).map(|answer| match answer {
-            // An older node's refusal is a sign of life, too.
-            Ok(_) | Err(CallError::Unsupported) => Ok(()),
-            Err(error) => Err(error),
+            Err(error @ CallError::TimedOut(_)) => Err(error),
+            // An older node's refusal is a sign of life, too. Without a link, the command itself fails at once.
+            _ => Ok(()),
         })
     }
 

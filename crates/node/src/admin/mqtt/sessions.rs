@@ -8,7 +8,7 @@ use posthouse_model::field::FieldValue;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::all_nodes::Inquiry;
-use crate::admin::all_nodes::clients::last_mqtt_disconnect;
+use crate::admin::all_nodes::clients::{ListClients, last_mqtt_disconnect};
 use crate::admin::mqtt::subscriptions::{self, SubscriptionRow};
 use crate::admin::queues::effective::{self, SettingRow};
 use crate::admin::relay::Command;
@@ -394,6 +394,13 @@ pub fn is_of_bridge(broker: &Broker, vhost: &str, client_id: &str) -> bool {
         || broker.is_in_cluster() && is_marked().is_some()
 }
 
+/// Whether a running node has the bridge of this session in its settings. May block.
+fn is_of_configured_bridge(broker: &Broker, vhost: &str, client_id: &str) -> bool {
+    let is_meant = |bridge: &serde_json::Value| bridge["vhost"] == vhost && bridge["client_id"] == client_id;
+    is_of_bridge(broker, vhost, client_id)
+        && ListClients::MqttBridges.of_all_nodes(broker).is_ok_and(|bridges| bridges.iter().any(is_meant))
+}
+
 /// Deletes the selected sessions with their messages and subscriptions, except those of connected clients and of the
 /// broker's bridges. If a client identifier matches exactly, only that session is deleted. Returns their number.
 ///
@@ -405,9 +412,7 @@ pub fn delete(broker: &Broker, vhost: &str, which: &Which) -> Result<usize, Admi
     let is_named = rows.iter().any(|row| row.client_id == which.client);
     let is_meant = |row: &&SessionRow| match is_named {
         // The bridge of another node may have been removed from its settings.
-        true => {
-            row.client_id == which.client && !broker.connections().bridges().has_client(vhost, &row.client_id)
-        }
+        true => row.client_id == which.client && !is_of_configured_bridge(broker, vhost, &row.client_id),
         false => !is_of_bridge(broker, vhost, &row.client_id),
     };
     for row in rows.iter().filter(|row| !row.connected).filter(is_meant) {
@@ -422,7 +427,7 @@ pub fn delete(broker: &Broker, vhost: &str, which: &Which) -> Result<usize, Admi
 /// # Errors
 /// The virtual host does not exist, or the session is the buffer of one of this broker's bridges.
 pub fn delete_one(broker: &Broker, vhost: &str, client_id: &str) -> Result<bool, AdminError> {
-    if broker.connections().bridges().has_client(vhost, client_id) {
+    if is_of_configured_bridge(broker, vhost, client_id) {
         return Err(AdminError::SessionOfBridge(client_id.to_owned()));
     }
     let removed = remove_queues(broker, vhost, client_id)?;

@@ -104,7 +104,12 @@ fn node_local_session_follows_its_client(nodes: &[Broker]) {
     let (mut peer, queue) = (nodes[0].peer(), "mqtt-subscription-doorqos1");
     peer.declare(1, &Queue::durable(queue));
     peer.bind(1, queue, "amq.topic", "door");
-    publish(&nodes[0], "door", "before");
+    // Its node asks for the messages of the others within a second.
+    eventually(|| {
+        publish(&nodes[2], "door", "probe");
+        peer.get(1, queue, true)
+    });
+    publish(&nodes[2], "door", "before");
     let (mut door, is_present) = persistent(&nodes[1], "door");
     assert!(is_present);
     assert_eq!(door.message().payload, b"before");

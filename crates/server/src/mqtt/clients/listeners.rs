@@ -6,7 +6,11 @@ use posthouse_model::name::Name;
 
 /// Such clients by virtual host.
 #[derive(Debug, Default)]
-pub(in crate::mqtt) struct Listeners(HashMap<Name, OfVhost>);
+pub(in crate::mqtt) struct Listeners {
+    vhosts: HashMap<Name, OfVhost>,
+    /// The epochs at which virtual hosts were searched for persistent sessions.
+    pub(super) searched_at: HashMap<Name, u64>,
+}
 
 #[derive(Debug)]
 struct OfVhost {
@@ -19,16 +23,17 @@ impl Listeners {
     /// Counts a client that arrives at a position of definitions. Returns the position that it must wait for, which is
     /// that of the first client.
     pub(in crate::mqtt) fn add(&mut self, vhost: &Name, position: u64) -> u64 {
-        let known = self.0.entry(vhost.clone()).or_insert(OfVhost { clients: 0, forwarded_from: position });
+        let known =
+            self.vhosts.entry(vhost.clone()).or_insert(OfVhost { clients: 0, forwarded_from: position });
         known.clients += 1;
         known.forwarded_from
     }
 
     /// Counts a client that leaves. Returns whether it was the last.
     pub(in crate::mqtt) fn remove(&mut self, vhost: &Name) -> bool {
-        let Some(known) = self.0.get_mut(vhost) else { return false };
+        let Some(known) = self.vhosts.get_mut(vhost) else { return false };
         known.clients -= 1;
-        known.clients == 0 && self.0.remove(vhost).is_some()
+        known.clients == 0 && self.vhosts.remove(vhost).is_some()
     }
 }
 

@@ -8,10 +8,14 @@ use crate::mqtt::session::Session;
 use crate::mqtt::shared::Mqtt;
 
 impl Mqtt {
-    /// Asks the other nodes to forward messages here until this node stops, if it has persistent sessions from before
-    /// the cluster. They need them while their clients are offline, too.
+    /// Asks the other nodes to forward messages here until this node stops, if it has persistent sessions that are
+    /// imported, or from before the cluster. They need them while their clients are offline, too.
     pub(in crate::mqtt) fn listen_for_stored_sessions(&self) {
-        self.broker.vhosts().list().iter().for_each(|vhost| self.listen_for_sessions_in(vhost));
+        let vhosts = self.broker.vhosts().list();
+        let epochs = vhosts.iter().map(|vhost| (vhost.name().clone(), vhost.epoch())).collect();
+        let before = std::mem::replace(&mut self.listeners.lock().searched_at, epochs);
+        let changed = vhosts.iter().filter(|vhost| before.get(vhost.name()) != Some(&vhost.epoch()));
+        changed.for_each(|vhost| self.listen_for_sessions_in(vhost));
     }
 
     /// Like [`Self::listen_for_stored_sessions`], for one virtual host.
@@ -19,8 +23,10 @@ impl Mqtt {
         if !vhost.has_own_sessions() {
             return;
         }
+        // Held throughout, so that the last client to disconnect cannot stop the forwarding meanwhile.
+        let mut listeners = self.listeners.lock();
         match self.broker.listen(vhost, &self.settings.exchange) {
-            Ok(()) => _ = self.listeners.lock().add(vhost.name(), self.broker.store().applied()),
+            Ok(()) => _ = listeners.add(vhost.name(), self.broker.store().applied()),
             Err(problem) => {
                 warn!(vhost = %vhost.name(), %problem, "offline sessions get no messages from other nodes");
             }

@@ -162,6 +162,7 @@ impl Mqtt {
                 let Some(mqtt) = Weak::upgrade(&mqtt) else { return };
                 let follow = move || {
                     mqtt.broker.take_over_mqtt_ages();
+                    mqtt.listen_for_stored_sessions();
                     for vhost in mqtt.broker.vhosts().list() {
                         mqtt.share_retained(&vhost);
                         Retained::follow(&mqtt.broker, &vhost, &mqtt.retained.of(vhost.name()));

@@ -233,3 +233,27 @@ fn drain_marks_the_scheduled_messages_from_before_a_crash() {
     let message = eventually(|| peer.get(1, "own", true));
     assert!(message.redelivered);
 }
+
+#[test]
+fn queue_is_not_empty_while_a_stopped_node_may_have_messages_for_it() {
+    let delete = |queue| Method::QueueDelete { queue, if_unused: false, if_empty: true, nowait: false };
+    let mut cluster = Cluster::start();
+    cluster.nodes[2].peer().declare(1, &Queue::durable("orders"));
+    cluster.nodes[2].kill();
+    assert_eq!(Producer::on(&cluster, 1).send("orders", 0..5).answers(), (5, 0));
+    cluster.nodes[1].stop();
+    cluster.nodes[2].start_again();
+    let not_empty = "queue 'orders' in vhost '/' not empty";
+    cluster.nodes[2].peer().refused(1, &delete("orders"), 406, &format!("PRECONDITION_FAILED - {not_empty}"));
+    assert_eq!(cluster.nodes[2].ctl_refused(&["delete_queue", "orders", "--if-empty"]), not_empty);
+
+    // That node knows no newer queue.
+    eventually(|| {
+        let mut peer = cluster.nodes[2].peer();
+        peer.delete(1, "newer");
+        peer.declare(1, &Queue::durable("newer"));
+        matches!(peer.call(1, &delete("newer")).get(), Method::QueueDeleteOk { .. }).then_some(())
+    });
+    cluster.nodes[1].start_again();
+    cluster.nodes[2].peer().await_counts(1, "orders", (5, 0));
+}

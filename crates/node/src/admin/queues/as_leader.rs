@@ -14,7 +14,6 @@ use crate::admin::queues::tracking;
 use crate::admin::relay::{BRIEF_TIME, Command, ELECTION_TIME};
 use crate::broker::Broker;
 use crate::broker::declare::{Declared, DeleteIf};
-use crate::cluster::remote::buffering::HasBuffered;
 use crate::cluster::shared::conversions::Stored;
 use crate::monitoring::events;
 use crate::queue::handle::QueueHandle;
@@ -123,9 +122,7 @@ impl Delete {
         if !broker.serves(&vhost, &queue) {
             return None;
         }
-        // Confirmed messages wait on other nodes for a moment after this one is back.
-        let buffered = || broker.call_others(&HasBuffered(queue.id.0)).wait();
-        if empty && queue.definition.group.is_none() && buffered().contains(&true) {
+        if empty && queue.definition.group.is_none() && broker.may_have_buffered(&queue) {
             return Some(Outcome::NotEmpty);
         }
         let remove = || broker.remove_queue(&vhost, &queue, DeleteIf { unused, empty });

@@ -17,7 +17,7 @@ use crate::vhost::{VirtualHost, is_hidden};
 
 impl Broker {
     /// Deletes a queue by name. Returns the number of its ready and delayed messages. A missing queue is no error.
-    /// Blocks if another node leads it.
+    /// Blocks if another node leads it, or may have messages for it.
     pub fn delete_queue(
         &self,
         vhost: &VirtualHost,
@@ -29,7 +29,7 @@ impl Broker {
         if let Some(connection) = connection {
             vhost.check_owner(&queue, connection)?;
         }
-        if !self.serves(vhost, &queue) {
+        if when.empty || !self.serves(vhost, &queue) {
             return self.delete_on_leader(vhost, &queue, when, None).wait();
         }
         self.remove_queue(vhost, &queue, when)

@@ -43,6 +43,7 @@ impl Broker {
         missed.iter().for_each(|vhost| self.disconnect_mqtt_subscribers(vhost));
         let declaring = std::mem::take(&mut *absences.declaring.lock());
         declaring.iter().for_each(|session| session.position_passed());
+        self.check_buffers(absences, &nodes, seen);
     }
 
     /// Deletes the shared queues that end with a node, with their bindings. Returns their number.

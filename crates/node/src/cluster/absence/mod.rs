@@ -6,6 +6,7 @@
 //!   until that node is back or removed.
 //! * A durable queue does not expire while its own node lacks a majority: the others may be buffering for it.
 
+mod buffers;
 mod checks;
 pub(crate) mod mqtt_departures;
 pub(crate) mod mqtt_sessions;
@@ -47,6 +48,7 @@ pub(crate) struct Absences {
     /// For how long nodes have been out of the majority's reach.
     unreached: Mutex<BTreeMap<NodeNumber, Duration>>,
     lost: Mutex<HashMap<QueueId, LostConsumers>>,
+    doubts: Mutex<buffers::Doubts>,
     lacks_majority: AtomicBool,
     /// When this node last lacked a majority, by [`uptime_ms`].
     cut_off_at_ms: AtomicU64,

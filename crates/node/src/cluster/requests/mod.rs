@@ -77,6 +77,11 @@ impl Requests {
         &self.own
     }
 
+    /// Whether a node knows all commands, judging by its last connection.
+    pub(crate) fn is_current(&self, node: &str) -> bool {
+        self.transport.may_speak(node, ONE_PATH)
+    }
+
     pub(crate) fn register(&self, name: &'static str, handler: Handler) {
         self.handlers.write().insert(name, handler);
     }
@@ -122,7 +127,7 @@ impl Requests {
         if *node == *self.own {
             return self.run(request.clone()).await;
         }
-        if !self.transport.may_speak(node, ONE_PATH)
+        if !self.is_current(node)
             && let Some(frame) = protocol_8::requests::encode(request)
         {
             return protocol_8::requests::read_answer(

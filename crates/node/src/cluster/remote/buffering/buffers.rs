@@ -124,9 +124,15 @@ fn messages_in(proxy: &QueueHandle) -> u64 {
     state.machine.ready() + state.machine.delayed()
 }
 
-/// Returns whether a node has buffered messages for the queue with this id.
+/// Returns whether a node has buffered messages.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct HasBuffered(pub(crate) u64);
+#[serde(rename_all = "snake_case")]
+pub(crate) enum HasBuffered {
+    /// For the queue with this id.
+    ForQueue(u64),
+    /// For any queue of the node with this number. Also true while it would buffer the next ones.
+    ForNode(u16),
+}
 
 impl Command for HasBuffered {
     const NAME: &str = "has_buffered";
@@ -136,10 +142,19 @@ impl Command for HasBuffered {
 
 impl HasBuffered {
     pub(crate) fn run(self, broker: &Broker) -> bool {
-        broker
-            .vhosts()
-            .queue_by_id(QueueId(self.0))
-            .is_some_and(|queue| queue.is_proxy && messages_in(&queue) > 0)
+        match self {
+            Self::ForQueue(id) => broker
+                .vhosts()
+                .queue_by_id(QueueId(id))
+                .is_some_and(|queue| queue.is_proxy && messages_in(&queue) > 0),
+            Self::ForNode(number) => {
+                let Some(shards) = broker.shards.get().filter(|_| broker.has_joined()) else { return true };
+                shards.node(NodeNumber(number)).is_none_or(|shard| {
+                    let is_open = shard.lock().wants.is_open;
+                    !is_open || !shards.buffers_for(&shard, NodeNumber(number)).is_empty()
+                })
+            }
+        }
     }
 }
 

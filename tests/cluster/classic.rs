@@ -257,3 +257,22 @@ fn queue_is_not_empty_while_a_stopped_node_may_have_messages_for_it() {
     cluster.nodes[1].start_again();
     cluster.nodes[2].peer().await_counts(1, "orders", (5, 0));
 }
+
+#[test]
+fn refused_purge_and_deletion_do_not_happen_when_a_paused_node_resumes() {
+    let mut cluster = Cluster::start();
+    cluster.nodes[2].peer().declare(1, &Queue::durable("orders"));
+    let mut producer = Producer::on(&cluster, 1);
+    assert_eq!(producer.send("orders", 0..5).answers(), (5, 0));
+    let mut peers = [0, 1].map(|node| cluster.nodes[node].peer());
+    cluster.nodes[2].process().signal(Signal::STOP);
+    peers[0].send(1, &Method::QueuePurge { queue: "orders", nowait: false });
+    peers[1]
+        .send(1, &Method::QueueDelete { queue: "orders", if_unused: false, if_empty: false, nowait: false });
+    for peer in &mut peers {
+        assert!(matches!(peer.method(1).get(), Method::ChannelClose { reply_code: 404, .. }));
+    }
+    cluster.nodes[2].process().signal(Signal::CONT);
+    assert_eq!(Producer::on(&cluster, 2).send("orders", 5..6).answers(), (1, 0));
+    cluster.all_print(&[0, 1], &["list_queues", "name", "messages"], "orders\t6");
+}

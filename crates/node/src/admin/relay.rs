@@ -14,6 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
+use crate::admin::all_nodes::SignOfLife;
 use crate::admin::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
 pub use crate::cluster::requests::format::CallError;
@@ -193,6 +194,8 @@ pub(super) struct LeaderCall {
     pub(super) queue: Arc<QueueHandle>,
     /// Whether it may be sent again when its answer was lost.
     pub(super) is_repeatable: bool,
+    /// Whether it removes messages, and must not wait for a paused node beyond its caller's patience.
+    pub(super) is_destructive: bool,
     /// It is not sent again after this.
     pub(super) deadline: Instant,
 }
@@ -200,7 +203,14 @@ pub(super) struct LeaderCall {
 impl LeaderCall {
     pub(super) fn new(requests: &Arc<Requests>, vhost: &Arc<VirtualHost>, queue: &Arc<QueueHandle>) -> Self {
         let (requests, vhost, queue) = (requests.clone(), vhost.clone(), queue.clone());
-        Self { requests, vhost, queue, is_repeatable: true, deadline: Instant::now() + ELECTION_TIME }
+        Self {
+            requests,
+            vhost,
+            queue,
+            is_repeatable: true,
+            is_destructive: false,
+            deadline: Instant::now() + ELECTION_TIME,
+        }
     }
 
     /// Returns the node that was asked last, and its answer. Each attempt may take `patience`.
@@ -221,7 +231,7 @@ impl LeaderCall {
             let leader = self.leader();
             let result = tokio::select! {
                 biased;
-                result = self.requests.call(&leader, &request, patience) => result,
+                result = self.attempt(&leader, &request, patience) => result,
                 () = self.until_succeeded(&leader), if self.is_repeatable => Err(CallError::NotLeader),
             };
             let may_repeat = match &result {
@@ -234,6 +244,14 @@ impl LeaderCall {
             }
             backoff.pause().await;
         }
+    }
+
+    /// A request cannot be recalled, so a destructive one goes only to a node that has just answered.
+    async fn attempt(&self, leader: &Name, command: &Request, patience: Duration) -> CallResult<Output> {
+        if self.is_destructive && leader != self.requests.own() && self.requests.is_current(leader) {
+            self.requests.call(leader, &request(&SignOfLife {})?, patience).await?;
+        }
+        self.requests.call(leader, command, patience).await
     }
 
     /// Empty during an election.

@@ -170,7 +170,7 @@ fn send<C: Command>(
 
 fn change(call: LeaderCall, command: &impl Command<Output = Outcome>, client: Option<&Client>) -> Removed {
     let queue = call.queue.clone();
-    send(call, command, client).map(move |outcome| {
+    send(LeaderCall { is_destructive: true, ..call }, command, client).map(move |outcome| {
         outcome?.removed_from(Resource::queue(&queue.definition.vhost, &queue.definition.name))
     })
 }

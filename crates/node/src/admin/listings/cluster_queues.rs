@@ -110,7 +110,7 @@ impl ListBuffered {
         let proxies = find_vhost(broker.vhosts(), &self.vhost)?.queues_where(|queue| queue.is_proxy);
         let counts = proxies.iter().filter_map(|queue| {
             let machine = &queue.lock().machine;
-            let messages = machine.ready() + machine.unacked();
+            let messages = machine.ready() + machine.delayed() + machine.unacked();
             (messages > 0).then(|| (queue.definition.name.to_string(), messages))
         });
         Ok(counts.collect())

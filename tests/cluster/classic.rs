@@ -5,8 +5,10 @@ use std::ops::Range;
 use posthouse_testkit::calls::{Consume, persistent};
 use posthouse_testkit::{FieldValue, Method, Peer, Properties, Publish, Queue, table, text};
 use rustix::process::Signal;
+use serde_json::json;
 
 use super::schedules::{now_ms, schedule};
+use super::views::metric;
 use super::{Cluster, name, publish};
 use crate::management::eventually;
 
@@ -275,4 +277,21 @@ fn refused_purge_and_deletion_do_not_happen_when_a_paused_node_resumes() {
     cluster.nodes[2].process().signal(Signal::CONT);
     assert_eq!(Producer::on(&cluster, 2).send("orders", 5..6).answers(), (1, 0));
     cluster.all_print(&[0, 1], &["list_queues", "name", "messages"], "orders\t6");
+}
+
+#[test]
+fn drained_node_hands_on_the_messages_that_it_gets_later() {
+    let mut cluster = Cluster::start();
+    cluster.nodes[0].peer().declare(1, &Queue::durable("orders"));
+    cluster.nodes[0].stop();
+    cluster.nodes[2].ctl(&["drain"]);
+    let properties = json!({"delivery_mode": 2, "headers": {"x-opt-delivery-time": now_ms() + 3_600_000}});
+    let message = json!({
+        "routing_key": "orders", "properties": properties, "payload": "late", "payload_encoding": "string",
+    });
+    assert_eq!(cluster.nodes[2].http().send("POST", "exchanges/%2F/amq.default/publish", &message).0, 200);
+    let buffered =
+        |node: usize| metric(&cluster.nodes[node..=node], "metrics", "posthouse_messages_buffered");
+    eventually(|| (buffered(1) == 1 && buffered(2) == 0).then_some(()));
+    cluster.all_print(&[1], &["list_queues", "name", "messages_buffered"], "orders\t1");
 }

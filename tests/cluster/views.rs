@@ -39,7 +39,7 @@ fn column(rows: &Value, field: &str) -> Value {
 }
 
 /// Sums the samples of a metric over all labels and nodes.
-fn metric(nodes: &[Broker], path: &str, name: &str) -> Value {
+pub(super) fn metric(nodes: &[Broker], path: &str, name: &str) -> Value {
     let texts: String =
         nodes.iter().map(|node| HttpClient::stranger(node.metrics_address()).text(path).1).collect();
     let lines = texts.lines().filter(|line| line.split([' ', '{']).next() == Some(name));

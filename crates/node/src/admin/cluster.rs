@@ -13,7 +13,7 @@ use tracing::{info, warn};
 use crate::admin::all_nodes::Inquiry;
 use crate::admin::relay::{BRIEF_TIME, Command};
 use crate::broker::Broker;
-use crate::cluster::nodes::Membership;
+use crate::cluster::nodes::{Membership, NodeNumber};
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::placement::ReplicaNodes;
 use crate::queue::handle::QueueHandle;
@@ -23,6 +23,8 @@ use crate::queue::services::Services;
 const DRAIN_TIME: Duration = Duration::from_secs(30);
 /// The delay between two checks meanwhile.
 const PAUSE: Duration = Duration::from_millis(20);
+/// How often a drained node looks for messages to hand on.
+const HAND_ON_PAUSE: Duration = Duration::from_millis(100);
 
 /// A replica of a replication group. Only group, node, zone and state are known of one that cannot be reached.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -271,7 +273,9 @@ pub enum DrainError {
 /// # Errors
 /// No other node could take over in time. The node stays drained, and hands over when one can.
 pub fn drain(broker: &Arc<Broker>) -> Result<usize, DrainError> {
-    set_drained(broker, true);
+    if set_drained(broker, true) && broker.is_in_cluster() {
+        begin_handing_on(broker);
+    }
     let (connections, began) = (broker.connections(), Instant::now());
     let mut open: Vec<u64> = connections.list().iter().map(|info| info.id).collect();
     let closed = connections.close(|_| true, &BrokerError::Drained);
@@ -285,16 +289,12 @@ pub fn drain(broker: &Arc<Broker>) -> Result<usize, DrainError> {
         open.is_empty()
     });
     let Some(shards) = broker.shards.get() else { return Ok(closed) };
-    hand_on_schedules(broker);
     let led = || own_replicas(broker).iter().filter(|row| row.leads()).count();
     let held = || {
         let schedules = broker.vhosts().list().into_iter().filter_map(|vhost| vhost.schedule());
         schedules.map(|schedule| schedule.messages()).sum::<u64>() + shards.count_buffered(broker.vhosts())
     };
-    wait_until(&mut || {
-        shards.hand_on_buffers();
-        led() == 0 && held() == 0
-    });
+    wait_until(&mut || led() == 0 && held() == 0);
     match (led(), held()) {
         (0, 0) => Ok(closed),
         (0, held) => Err(DrainError::StillHolds(held)),
@@ -302,21 +302,45 @@ pub fn drain(broker: &Arc<Broker>) -> Result<usize, DrainError> {
     }
 }
 
-/// Begins to move this node's own scheduled messages to the replicated schedules. That may outlast the command.
-fn hand_on_schedules(broker: &Arc<Broker>) {
-    let theirs = broker.clone();
-    let started = broker.workers().spawn("drain", move |_| {
-        for vhost in theirs.vhosts().list() {
-            if let Some(own) = vhost.schedule().filter(|own| own.messages() > 0)
-                && let Ok(Some(shared)) = theirs.shared_schedule_of(&vhost)
-            {
-                own.hand_on(theirs.mover(), &shared);
-            }
+/// Hands on scheduled and buffered messages for as long as the node is drained: its HTTP API and the dead letters of
+/// its queues bring new ones.
+fn begin_handing_on(broker: &Arc<Broker>) {
+    let theirs = Arc::downgrade(broker);
+    let started = broker.workers().spawn("drain", move |stopping| {
+        while stopping.pause(HAND_ON_PAUSE)
+            && let Some(broker) = theirs.upgrade().filter(|broker| broker.connections().is_drained())
+        {
+            hand_on(&broker);
         }
     });
     if let Err(problem) = started {
-        warn!(%problem, "scheduled messages stay on this node: cannot start a thread");
+        warn!(%problem, "scheduled and buffered messages stay on this node: cannot start a thread");
     }
+}
+
+fn hand_on(broker: &Broker) {
+    if let Some(shards) = broker.shards.get().filter(|shards| shards.count_buffered(broker.vhosts()) > 0) {
+        shards.hand_on_buffers(
+            broker.call_others(&FindHeir).wait().into_iter().flatten().map(NodeNumber).collect(),
+        );
+    }
+    for vhost in broker.vhosts().list() {
+        if let Some(own) = vhost.schedule().filter(|own| own.messages() > 0)
+            && let Ok(Some(shared)) = broker.shared_schedule_of(&vhost)
+        {
+            own.hand_on(broker.mover(), &shared);
+        }
+    }
+}
+
+/// Returns the number of a node, unless it is drained too, and would hand the messages back.
+#[derive(Serialize, Deserialize)]
+pub(super) struct FindHeir;
+
+impl Command for FindHeir {
+    const NAME: &str = "find_heir";
+    const IS_BULKY: bool = false;
+    type Output = Option<u16>;
 }
 
 /// Ends the maintenance: the node accepts clients again, and takes back its share of the groups.

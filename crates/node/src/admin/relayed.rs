@@ -12,7 +12,7 @@ use crate::admin::all_nodes::SignOfLife;
 use crate::admin::all_nodes::actions::NodeAction;
 use crate::admin::all_nodes::bindings::ListUnsharedBindings;
 use crate::admin::all_nodes::clients::{ListClients, ListDisconnects};
-use crate::admin::cluster::{self, Lead, ListReplicas, Rebalance};
+use crate::admin::cluster::{self, FindHeir, Lead, ListReplicas, Rebalance};
 use crate::admin::descriptions::ListQueues;
 use crate::admin::listings::cluster_queues::ListBuffered;
 use crate::admin::listings::consumers::{ListSeats, ListSubscribers, ListUnsharedConsumers};
@@ -97,6 +97,9 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, report: LoginReport| {
         report.run(broker);
         Ok(())
+    });
+    broker.serve_command(|broker, FindHeir| {
+        Ok((!broker.connections().is_drained()).then(|| broker.nodes().own.0))
     });
     broker.serve_command(|broker, Rebalance| Ok(cluster::rebalance_here(broker.services())));
     broker

@@ -32,6 +32,8 @@ pub(crate) struct Buffers {
     by_id: Mutex<BTreeMap<QueueId, Buffer>>,
     /// Rises when a buffer comes or goes, or is for another lane.
     generation: AtomicU64,
+    /// The nodes that take the buffers of this one while it is drained.
+    pub(super) heirs: Mutex<Vec<NodeNumber>>,
 }
 
 /// A proxy queue that has messages.
@@ -184,8 +186,9 @@ impl Shards {
         self.buffers.all().into_iter().filter(is_for_it).map(|buffer| buffer.proxy.id).collect()
     }
 
-    /// Sends what this node has buffered to any other, if the home nodes are down.
-    pub(crate) fn hand_on_buffers(&self) {
+    /// Sends what this node has buffered to one of `heirs`, if the home nodes are down.
+    pub(crate) fn hand_on_buffers(&self, heirs: Vec<NodeNumber>) {
+        *self.buffers.heirs.lock() = heirs;
         for Buffer { proxy, destination, .. } in self.buffers.all() {
             if destination == Destination::Home && replies::way_to(&proxy).is_none() {
                 self.buffers.set_destination(proxy.id, Destination::Anywhere);

@@ -309,12 +309,12 @@ impl Buffering {
 }
 
 impl Shards {
-    /// Another node that takes messages through its lane now.
+    /// Another node that takes buffers through its lane now.
     fn open_lane(&self) -> Option<NodeNumber> {
-        let open = self.all().filter_map(|shard| {
-            let node = shard.home.filter(|_| shard.lock().wants.is_open)?;
-            self.wire.may_speak(&shard.name(node), ONE_PATH).then_some(node)
-        });
-        open.min()
+        let heirs = self.buffers.heirs.lock().clone();
+        heirs
+            .into_iter()
+            .filter(|node| self.node(*node).is_some_and(|shard| shard.lock().wants.is_open))
+            .min()
     }
 }

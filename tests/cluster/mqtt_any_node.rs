@@ -118,17 +118,16 @@ fn node_local_session_follows_its_client(nodes: &[Broker]) {
 }
 
 fn absent_session_keeps_its_age_under_every_leader(nodes: &[Broker]) {
-    let absent_s = || {
-        nodes[0]
-            .ctl(&["list_mqtt_sessions", "--client", "sleeper", "absent_seconds"])
-            .trim()
-            .parse::<u64>()
-            .ok()
+    let ages = || {
+        let row = nodes[0].http().get("mqtt/sessions/%2F/sleeper");
+        row["absent_seconds"].as_u64().zip(row["expires_in_seconds"].as_u64())
     };
-    eventually(|| absent_s().filter(|seconds| *seconds >= 3));
+    let (absent_s, left_s) = eventually(|| ages().filter(|(absent_s, _)| *absent_s >= 4));
     for node in 0..2 {
         nodes[0].ctl(&["transfer_leadership", "mqtt-subscription-sleeperqos1.cluster", &super::name(node)]);
-        assert!(eventually(absent_s) >= 2);
+        // A leader that began anew would add the time so far to the session's life.
+        let (later_s, _) = eventually(|| ages().filter(|ages| ages.0 + ages.1 <= absent_s + left_s + 1));
+        assert!(later_s >= absent_s);
     }
 }
 

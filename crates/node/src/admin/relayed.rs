@@ -85,7 +85,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, command: RefuseInAdvance| Ok(command.run(broker)));
     broker.serve_command(|broker, command: IsGroupEmpty| Ok(command.run(broker)));
     broker.serve_command(|broker, command: EndGroup| Ok(command.run(broker)));
-    broker.serve_command(|broker, ReportAbsence {}| Ok(broker.report_mqtt_absence()));
+    broker.serve_command(|broker, ReportAbsence { client }| Ok(broker.report_mqtt_absence(&client)));
     broker.serve_command(|broker, command: HasCaller| Ok(command.run(broker)));
     broker.serve_command(|broker, command: HasBuffered| Ok(command.run(broker)));
     broker.serve_command(|broker, ListReplicas| Ok(cluster::own_replicas(broker)));
@@ -108,7 +108,7 @@ fn serve_commands(broker: &Arc<Broker>) {
         Ok(replicate::has_converted(broker, &vhost, &queue))
     });
     broker.serve_command(|broker, ReportSessions { vhost, client }| {
-        sessions::own_reports(broker, &vhost, &client)
+        sessions::own_reports(broker.vhosts(), broker.connections(), &vhost, &client)
     });
     broker.serve_command(|broker, order: TakeMqttClients| Ok(broker.give_up_mqtt_clients(&order)));
 }

@@ -246,7 +246,9 @@ pub fn find(broker: &Broker, vhost: &str, which: &Which) -> Result<Vec<Session>,
 
 /// Adds the other nodes' reports to the replicated sessions, and returns the sessions that only those nodes have.
 fn ask_other_nodes(broker: &Broker, vhost: &str, client: &str, sessions: &mut [Session]) -> Vec<SessionRow> {
-    await_ages(broker, sessions);
+    // The leader may be new, or not elected yet.
+    let has_replicated = broker.is_in_cluster() && sessions.iter().any(Session::is_replicated);
+    let ages = has_replicated.then(|| broker.mqtt_ages(client)).flatten().unwrap_or_default();
     let question = ReportSessions { vhost: vhost.to_owned(), client: client.to_owned() };
     let mut reports: HashMap<String, Vec<SessionRow>> = HashMap::new();
     for row in Inquiry::of_others(broker, &question).rows() {
@@ -254,18 +256,13 @@ fn ask_other_nodes(broker: &Broker, vhost: &str, client: &str, sessions: &mut [S
     }
     for session in sessions.iter_mut().filter(|session| session.is_replicated()) {
         session.reports = reports.remove(session.client_id()).unwrap_or_default();
+        let expires =
+            session.queues().any(|queue| session.vhost.settings_at_leader(queue).expires_ms.is_some());
+        let age = ages.get(&(vhost.to_owned(), session.client_id().to_owned())).filter(|_| expires);
+        let absent_seconds = age.map(|ms| ms.unsigned_abs() / 1_000);
+        session.reports.push(SessionRow { absent_seconds, ..SessionRow::default() });
     }
     reports.into_values().flatten().collect()
-}
-
-/// The replicated sessions of a virtual host have one leader, so any of them stands for all.
-fn await_ages(broker: &Broker, sessions: &[Session]) {
-    if broker.is_in_cluster()
-        && let Some(session) = sessions.iter().find(|session| session.is_replicated())
-        && let Some(queue) = session.queues().next()
-    {
-        broker.await_mqtt_ages(&session.vhost, queue);
-    }
 }
 
 /// Asks another node for [`own_reports`].
@@ -281,9 +278,13 @@ impl Command for ReportSessions {
 }
 
 /// Lists the sessions of which this node knows more than the others do.
-pub(crate) fn own_reports(broker: &Broker, vhost: &str, client: &str) -> Result<Vec<SessionRow>, AdminError> {
-    let sessions = find_here(broker.vhosts(), broker.connections(), vhost, client)?;
-    await_ages(broker, &sessions);
+pub(crate) fn own_reports(
+    vhosts: &VirtualHosts,
+    connections: &Connections,
+    vhost: &str,
+    client: &str,
+) -> Result<Vec<SessionRow>, AdminError> {
+    let sessions = find_here(vhosts, connections, vhost, client)?;
     let adds = |row: &SessionRow| {
         row.connected
             || row.absent_seconds.is_some()
@@ -527,7 +528,7 @@ fn add_report(row: &mut SessionRow, report: &SessionRow) {
     row.messages_unacknowledged = row.messages_unacknowledged.max(report.messages_unacknowledged);
     // A former leader has counted the drops of its own time.
     row.messages_dropped += report.messages_dropped;
-    row.absent_seconds = row.absent_seconds.or(report.absent_seconds).filter(|_| !row.connected);
+    row.absent_seconds = row.absent_seconds.max(report.absent_seconds).filter(|_| !row.connected);
     row.expires_in_seconds = row.expires_in_seconds.or(report.expires_in_seconds).filter(|_| !row.connected);
 }
 

@@ -11,7 +11,6 @@
 //! ```
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
 
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_storage::meta::{MetaOp, MetaTable};
@@ -26,14 +25,8 @@ use crate::cluster::nodes::ClientName;
 use crate::cluster::replicated::GroupId;
 use crate::definitions::records;
 use crate::queue::expiry;
-use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names::{client_id_in, of_cluster, queue_name};
 use crate::queue::update::update;
-use crate::vhost::VirtualHost;
-
-/// How long a listing waits for a leader, and the pause between its checks.
-const ELECTION_TIME: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(20);
 
 /// The key of the record, with its version.
 const KEY: [&str; 2] = ["mqtt_absence", "1"];
@@ -49,7 +42,9 @@ pub(crate) struct AbsenceReport {
 
 /// Asks a node for [`Broker::report_mqtt_absence`].
 #[derive(Serialize, Deserialize)]
-pub(crate) struct ReportAbsence {}
+pub(crate) struct ReportAbsence {
+    pub(crate) client: String,
+}
 
 impl Command for ReportAbsence {
     const NAME: &str = "report_mqtt_absence";
@@ -103,11 +98,14 @@ impl Broker {
         left_at.insert((vhost.to_owned(), client_id.to_owned()), (!is_connected).then(|| uptime_ms() as i64));
     }
 
-    /// Returns how long ago clients have left this node.
-    pub(crate) fn report_mqtt_absence(&self) -> AbsenceReport {
+    /// Returns how long ago the clients with this text in their identifiers have left this node.
+    pub(crate) fn report_mqtt_absence(&self, text: &str) -> AbsenceReport {
         let Some(departures) = self.departures() else { return AbsenceReport::default() };
         let (Departures { nodes, known_since, left_at }, now) = (&*departures, uptime_ms() as i64);
-        let ages = left_at.iter().map(|(client, at)| (client.clone(), at.map_or(0, |at| now - at)));
+        let ages = left_at
+            .iter()
+            .filter(|((_, id), _)| id.contains(text))
+            .map(|(client, at)| (client.clone(), at.map_or(0, |at| now - at)));
         AbsenceReport { nodes: nodes.clone(), known_for: now - known_since, absent_for: ages.collect() }
     }
 
@@ -115,7 +113,7 @@ impl Broker {
     #[inline]
     pub(crate) fn store_mqtt_departures(&self) {
         if self.is_in_cluster()
-            && let Ok(value) = serde_json::to_vec(&self.report_mqtt_absence())
+            && let Ok(value) = serde_json::to_vec(&self.report_mqtt_absence(""))
         {
             self.store().meta().store(vec![MetaOp::Put {
                 table: MetaTable::System,
@@ -125,16 +123,12 @@ impl Broker {
         }
     }
 
-    /// Prepares a listing of the session with this replicated queue. Only a leader has its age, so this waits for an
-    /// election, unless a node is down.
-    #[inline]
-    pub(crate) fn await_mqtt_ages(&self, vhost: &VirtualHost, queue: &QueueHandle) {
-        let is_electing = || vhost.home_elsewhere(queue.id).is_some_and(|leader| leader.is_empty());
-        let since = Instant::now();
-        while is_electing() && self.are_all_online() && since.elapsed() < ELECTION_TIME {
-            std::thread::sleep(PAUSE);
-        }
-        self.take_over_mqtt_ages();
+    /// Returns for how many milliseconds the clients with this text in their identifiers have been absent, if all
+    /// nodes answer. Blocks.
+    pub(crate) fn mqtt_ages(&self, client: &str) -> Option<HashMap<ClientName, i64>> {
+        let others = Inquiry::of_others(self, &ReportAbsence { client: client.to_owned() });
+        let reports = others.with_own(self.report_mqtt_absence(client));
+        (reports.len() > self.other_names().len()).then(|| lowest_ages(reports))
     }
 
     fn are_all_online(&self) -> bool {
@@ -148,8 +142,9 @@ impl Broker {
         // Notices new and removed nodes.
         drop(self.departures());
         let mut taken_as = shards.mqtt_ages.taken_as.lock();
-        let led = groups.all().iter().copied().filter_map(GroupId::new).filter(|group| groups.leads(*group));
-        let led: Vec<_> = led.filter_map(|group| Some((group, groups.term(group)?))).collect();
+        let led = groups.all().iter().copied().filter_map(GroupId::new);
+        let led: Vec<_> =
+            led.filter_map(|group| Some((group, u64::from(groups.leadership(group)?.term)))).collect();
         if *taken_as != led && self.are_all_online() && self.set_mqtt_ages(&led) {
             *taken_as = led;
         }
@@ -167,11 +162,8 @@ impl Broker {
         }
         let is_leading = queues.iter().all(|queue| !queue.lock().machine.is_following());
         let asked_at = uptime_ms() as i64;
-        let reports = Inquiry::of_others(self, &ReportAbsence {}).with_own(self.report_mqtt_absence());
-        if reports.len() <= self.other_names().len() {
-            return false;
-        }
-        let (ages, now) = (lowest_ages(reports), uptime_ms() as i64);
+        let Some(ages) = self.mqtt_ages("") else { return false };
+        let now = uptime_ms() as i64;
         for queue in &queues {
             let client_id = client_id_in(&queue.definition.name).unwrap_or_default();
             let Some(age) = ages.get(&(queue.definition.vhost.to_string(), client_id.to_owned())) else {

@@ -105,7 +105,7 @@ impl Serving {
     pub(super) fn review(&mut self, broker: &Broker, shard: &Shard) {
         let bounds = self.leads.and(broker.services().bounds(shard.group));
         let deserted = self.consumers.deserted.drain(..);
-        let has_bounds = bounds.is_some_and(|bounds| bounds.request_review(deserted));
+        let has_bounds = bounds.is_some_and(|bounds| bounds.request_review(broker.services(), deserted));
         if self.review_at.take_if(|at| *at <= Instant::now()).is_some() {
             bounds.inspect(|bounds| bounds.review(broker.services()));
             shard.lock().wants.consumers.recall_stuck();

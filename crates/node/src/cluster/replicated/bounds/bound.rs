@@ -60,8 +60,13 @@ impl Bound {
         }
         self.margin = self.margin.min(2 * self.recent[0]);
         self.recent = [0, self.recent[0]];
+        self.lower(min_margin)
+    }
+
+    /// Like [`Self::review`], within a period.
+    pub(super) fn lower(&mut self, min_margin: u64) -> Option<u64> {
         let margin = self.margin.max(min_margin);
-        (self.committed.saturating_sub(self.used) > 2 * margin).then(|| {
+        (self.proposed.is_empty() && self.committed.saturating_sub(self.used) > 2 * margin).then(|| {
             self.committed = self.used + margin;
             self.committed
         })

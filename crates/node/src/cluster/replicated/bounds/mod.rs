@@ -183,9 +183,30 @@ impl Bounds {
     }
 
     /// Asks for a review of queues whose consumers may no longer wait for messages. Returns whether any is due.
-    pub(crate) fn request_review(&self, queues: impl Iterator<Item = QueueId>) -> bool {
-        let unreviewed = &mut self.leading.lock().unreviewed;
-        unreviewed.extend(queues);
+    /// The margin for waiting consumers goes at once: the cluster may stop before the review.
+    pub(crate) fn request_review(
+        &self,
+        services: &Services,
+        deserted: impl Iterator<Item = QueueId>,
+    ) -> bool {
+        let Leading { leadership, queues, unreviewed, .. } = &mut *self.leading.lock();
+        let mut notes = Vec::new();
+        for id in deserted {
+            unreviewed.insert(id);
+            let Some(QueueBounds { queue, backlogs, .. }) = queues.get_mut(&id) else { continue };
+            let Some((_, applied)) = services.groups().and_then(|groups| groups.progress(self.group)) else {
+                continue;
+            };
+            if queue.upgrade().is_some_and(|queue| queue.lock().machine.consumers().is_empty()) {
+                for (id, bound) in backlogs {
+                    bound.note_applied(applied);
+                    notes.extend(bound.lower(0).map(|below| notes::of_bound(*id, Some(below))));
+                }
+            }
+        }
+        if !notes.is_empty() {
+            self.propose(services, *leadership, &notes);
+        }
         !unreviewed.is_empty()
     }
 

@@ -180,7 +180,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns whether another record has the same flags, route and header, and so a body of the same size.
-    #[inline]
+    #[inline(always)]
     pub fn is_like(&self, other: &Self) -> bool {
         (self.len(), self.route_end, self.flags()) == (other.len(), other.route_end, other.flags())
             && self.bytes[FIXED_BYTES..self.header_end] == other.bytes[FIXED_BYTES..other.header_end]

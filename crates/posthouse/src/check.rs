@@ -19,6 +19,7 @@ use std::fmt::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use posthouse_cluster::membership::node_file::NodeFile;
 use posthouse_cluster::{LogOptions, Replay};
 use posthouse_model::ids::QueueId;
 use posthouse_node::definitions::records;
@@ -45,7 +46,8 @@ pub(crate) fn run(args: &CheckArgs) -> ExitCode {
         Err(problem) => return cli::fail(cli::STATE, format_args!("{problem}")),
     };
     let scheduled = scheduled(&mut report);
-    let undefined = undefined(&mut report, &scheduled);
+    let is_in_cluster = cfg!(feature = "cluster") && matches!(NodeFile::cluster_in(&dir), Ok(Some(_)));
+    let undefined = undefined(&mut report, &scheduled, is_in_cluster);
     let printed = cli::print(&describe(&dir.display().to_string(), &report, &scheduled, undefined));
     if report.damages.is_empty() { printed } else { ExitCode::from(cli::STATE) }
 }
@@ -66,8 +68,9 @@ fn scheduled(report: &mut CheckReport) -> HashSet<QueueId> {
 }
 
 /// Returns the number of messages in queues that are not defined. After an orderly stop there can be none: the
-/// definitions and the messages come from different brokers, which is reported as damage.
-fn undefined(report: &mut CheckReport, scheduled: &HashSet<QueueId>) -> u64 {
+/// definitions and the messages come from different brokers, which is reported as damage. A node of a cluster
+/// is the exception, because it keeps the entries of deleted queues in its log for the other nodes.
+fn undefined(report: &mut CheckReport, scheduled: &HashSet<QueueId>, is_in_cluster: bool) -> u64 {
     let Some(meta) = &report.meta else { return 0 };
     let mut defined = scheduled.clone();
     for (key, value) in &meta.queues {
@@ -78,7 +81,7 @@ fn undefined(report: &mut CheckReport, scheduled: &HashSet<QueueId>) -> u64 {
     }
     let undefined = report.queues.iter().filter(|(id, _)| !defined.contains(id));
     let messages = undefined.map(|(_, messages)| messages).sum();
-    if messages > 0 && report.clean {
+    if messages > 0 && report.clean && !is_in_cluster {
         let damage =
             format!("meta.redb does not define the queues of {messages} messages, after an orderly stop");
         report.damages.push(damage);

@@ -4,7 +4,7 @@
 //! so that they start over after a restart. A replicated one adds the position when its connection ends, because the
 //! client may resume on another node.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,8 +55,9 @@ pub(super) struct State {
     filters: HashSet<Arc<str>>,
     /// In a cluster: the positions that the client's publishes before its last subscription have to pass.
     pub(super) earlier_publishes: Positions,
-    /// In a cluster: the topics that the client has retained since then. Its subscriptions deliver those messages.
-    later_topics: HashSet<Box<str>>,
+    /// In a cluster: the topics that the client has retained, each with the [`Wanted::order`] of its last subscription
+    /// at that time. The subscriptions up to that one deliver the message themselves.
+    later_topics: HashMap<Box<str>, u64>,
     /// Whether a timer is about to wake the session.
     pub(super) is_polling: bool,
     /// Whether a message was copied since the log was last synced for this backlog.
@@ -69,19 +70,28 @@ pub(super) struct State {
 
 impl State {
     /// Adds a subscription. A repeated one starts over, so that a client cannot grow the list.
-    pub(super) fn add(&mut self, wanted: Wanted) {
+    pub(super) fn add(&mut self, mut wanted: Wanted) {
+        match self.wanted.back() {
+            Some(last) => wanted.order = last.order + 1,
+            None => self.later_topics.clear(),
+        }
         if !self.filters.insert(wanted.filter.clone()) {
             self.wanted.retain(|earlier| earlier.filter != wanted.filter);
         }
         self.wanted.push_back(wanted);
-        self.later_topics.clear();
     }
 
     /// Leaves a topic out of the copies, because the client has just replaced its message.
     pub(super) fn leave_out(&mut self, topic: &str) {
-        if self.later_topics.len() < LATER_TOPICS_MAX {
-            self.later_topics.insert(topic.into());
+        if let Some(last) = self.wanted.back().filter(|_| self.later_topics.len() < LATER_TOPICS_MAX) {
+            self.later_topics.insert(topic.into(), last.order);
         }
+    }
+
+    /// The topics that the client has retained after a subscription.
+    fn topics_after(&self, wanted: &Wanted) -> HashSet<Box<str>> {
+        let later = self.later_topics.iter().filter(|(_, order)| **order >= wanted.order);
+        later.map(|(topic, _)| topic.clone()).collect()
     }
 
     /// Removes up to `most` leading subscriptions that no retained topic begins like. The last of all stays: it ends
@@ -103,7 +113,7 @@ impl RetainedBacklog {
             wanted,
             filters,
             earlier_publishes: Positions::default(),
-            later_topics: HashSet::new(),
+            later_topics: HashMap::new(),
             is_polling: false,
             is_unsynced: false,
             is_busy: false,
@@ -207,7 +217,7 @@ impl RetainedBacklog {
 
     fn copy_portion(&self, client: &Client, topics: &Mutex<Topics>, capacity: Capacity) {
         let Some(mut wanted) = self.lock().wanted.front().cloned() else { return };
-        let left_out = self.lock().later_topics.clone();
+        let left_out = self.lock().topics_after(&wanted);
         let copied = wanted.copy_portion(client, topics, &left_out, capacity);
         let is_over = wanted.is_over || wanted.queue.lock().deleted;
         let mut state = self.lock();

@@ -42,6 +42,8 @@ const GAP_MAX: Seq = 1_000;
 pub(super) struct Wanted {
     /// Shared by the clones of one subscription's state, and by no later subscription.
     pub(super) filter: Arc<str>,
+    /// Rises with each subscription of a backlog.
+    pub(super) order: u64,
     /// The session's queue that gets them.
     pub(super) queue: Arc<QueueHandle>,
     /// Messages from this number on arrive through the subscription itself.
@@ -55,7 +57,7 @@ pub(super) struct Wanted {
 
 impl Wanted {
     pub(super) fn new(filter: &str, queue: Arc<QueueHandle>, until: Seq) -> Self {
-        Self { filter: filter.into(), queue, until, after: None, next_bytes: 0, is_over: false }
+        Self { filter: filter.into(), order: 0, queue, until, after: None, next_bytes: 0, is_over: false }
     }
 
     /// Returns how much the next batch may add to the queue; none while the next message does not fit. Batches use

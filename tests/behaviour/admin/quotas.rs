@@ -7,6 +7,8 @@ use posthouse_testkit::{
     table, text,
 };
 
+use crate::management::eventually;
+
 /// Polls until a connection is in that state.
 fn await_state(broker: &Broker, peer: &Peer, expected: &str) {
     let name = broker.addresses_of(peer).0.to_string();
@@ -72,6 +74,13 @@ fn publishers_are_throttled_by_bytes_per_second_of_a_user() {
     second.publish(1, "", &queue, "read, and charged to the same user");
     other.await_counts(1, &queue, (2, 0));
     await_state(&broker, &first, "throttled");
+    // Another node learns of the debt a moment later, and checks it at the next publish.
+    eventually(|| {
+        if broker.is_balanced() {
+            second.publish(1, "", "nowhere", "");
+        }
+        (broker.ctl(&["list_connections", "-s", "state"]).matches("throttled").count() == 2).then_some(())
+    });
     await_state(&broker, &second, "throttled");
     for count in 3..=12 {
         other.publish(1, "", &queue, "of another user");

@@ -261,6 +261,40 @@ fn queue_is_not_empty_while_a_stopped_node_may_have_messages_for_it() {
 }
 
 #[test]
+fn late_acknowledgements_of_messages_that_a_crash_lost_remove_no_new_ones() {
+    let mut cluster = Cluster::start();
+    let features = [
+        ("plain", table([])),
+        ("ranked", table([("x-max-priority", FieldValue::I32(3))])),
+        ("timed", table([("x-message-ttl", FieldValue::I32(600_000)), ("x-max-length", FieldValue::I32(9))])),
+    ];
+    let ranked = |properties| Properties { priority: Some(2), ..properties };
+    let mut producer = Producer::on(&cluster, 0);
+    let consumers = features.map(|(name, arguments)| {
+        producer.peer.declare(1, &Queue { arguments, ..Queue::durable(name) });
+        producer.send_with(name, 0..1, &ranked(persistent()));
+        assert_eq!(producer.send_with(name, 1..4, &ranked(Properties::default())).answers(), (4, 0));
+        let mut consumer = cluster.nodes[1].peer();
+        (0..4).for_each(|_| assert!(consumer.get(1, name, false).is_some()));
+        (name, consumer)
+    });
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start_again();
+    let mut producer = Producer::on(&cluster, 0);
+    for (name, mut consumer) in consumers {
+        assert_eq!(producer.send_with(name, 4..7, &ranked(persistent())).answers(), (3, 0));
+        (1..=4).for_each(|tag| consumer.ack(1, tag));
+        consumer.await_counts(1, name, (3, 0));
+        consumer.close();
+    }
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start_again();
+    for name in ["plain", "ranked", "timed"] {
+        assert!(cluster.nodes[0].peer().drain(1, name).ends_with(&bodies(4..7)), "{name}");
+    }
+}
+
+#[test]
 fn refused_purge_and_deletion_do_not_happen_when_a_paused_node_resumes() {
     let mut cluster = Cluster::start();
     cluster.nodes[2].peer().declare(1, &Queue::durable("orders"));

@@ -38,7 +38,8 @@ use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
 use crate::queue::services::Services;
 use crate::queue::setup::QueueSetup;
 use crate::queue::update::{Effects, update_current};
-use crate::queue::{expiry, paging};
+use crate::queue::{expiry, mqtt_names, paging};
+use crate::random::Random;
 use crate::store::Store;
 use crate::transfer::schedule;
 use crate::vhost::all::VirtualHosts;
@@ -166,6 +167,13 @@ fn restore_queues(
             }
             true => (renew_id(broker.store(), id, &definition, &setup), Vec::new()),
             false => (id, found.remove(&id).unwrap_or_default()),
+        };
+        let backlogs = match !recovered.clean
+            && !was_standalone
+            && has_remote_consumers(broker, id, &definition, &setup)
+        {
+            true => after_crash(id, effective_settings(&setup, None).max_priority, backlogs),
+            false => backlogs,
         };
         let former = conversion.map_or(Ok(None), |it| remainders::restore(broker, &vhost, it, &mut found))?;
         queues.extend(former.as_ref().map(|former| former.queue.clone()));
@@ -370,13 +378,52 @@ fn after_former_node(
     if !found.is_empty() || own == NodeNumber::default() {
         return found;
     }
-    let empty = |backlog| {
-        let last = first_of_backlog(backlog) + (Seq::from(own.0) << SHIFT);
-        let mut state = DurableQueue::default();
-        state.apply(QueueRecord::Removed(vec![(last, last)].into()));
-        RecoveredQueue { id: id.with_backlog_of(last), lost: 0, state }
-    };
+    let empty = |backlog| skip(empty_backlog(id, backlog), backlog, Seq::from(own.0) << SHIFT);
     (0..=settings.max_priority).map(empty).collect()
+}
+
+/// Whether a queue is on this node alone, and consumers on other nodes may hold its messages.
+fn has_remote_consumers(
+    broker: &Broker,
+    id: QueueId,
+    definition: &QueueDefinition,
+    setup: &QueueSetup,
+) -> bool {
+    broker.is_in_cluster()
+        && broker.nodes().home_of(id).is_none()
+        && definition.group.is_none()
+        && setup.kind() != QueueKind::Stream
+        && !mqtt_names::is_own(&definition.name)
+}
+
+/// Skips the sequence numbers of the transient and unsynced messages that a crash has lost, so that their late
+/// acknowledgements remove no new ones. The distance is random, because the next crash may lose it too.
+fn after_crash(id: QueueId, max_priority: u8, mut found: Vec<RecoveredQueue>) -> Vec<RecoveredQueue> {
+    const DISTANCE_MIN: Seq = 1 << 32;
+    let distance = DISTANCE_MIN + Random::seeded().next_number() % (4 * DISTANCE_MIN);
+    let mut restore = |backlog| {
+        let empty = empty_backlog(id, backlog);
+        let place = found.iter().position(|other| other.id == empty.id);
+        skip(place.map_or(empty, |place| found.remove(place)), backlog, distance)
+    };
+    let mut skipped: Vec<_> = (0..=max_priority).map(&mut restore).collect();
+    skipped.append(&mut found);
+    skipped
+}
+
+fn empty_backlog(id: QueueId, backlog: u8) -> RecoveredQueue {
+    RecoveredQueue {
+        id: id.with_backlog_of(first_of_backlog(backlog)),
+        lost: 0,
+        state: DurableQueue::default(),
+    }
+}
+
+/// Leaves the next sequence numbers of a backlog unused.
+fn skip(mut found: RecoveredQueue, backlog: u8, distance: Seq) -> RecoveredQueue {
+    let last = found.state.next_seq().max(first_of_backlog(backlog)) + distance;
+    found.state.apply(QueueRecord::Removed(vec![(last, last)].into()));
+    found
 }
 
 /// Recovered messages of each queue, by backlog.

@@ -156,3 +156,19 @@ fn queue_expires_neither_while_other_nodes_use_it_nor_while_they_cannot() {
     cluster.nodes[2].start_again();
     used.iter().for_each(|name| cluster.none_prints(&[0, 2], &["list_queues", "name"], name));
 }
+
+#[test]
+fn queue_does_not_expire_while_the_node_of_its_consumer_is_out_of_reach() {
+    let mut cluster = Cluster::start();
+    let [mut home, mut other] = [0, 2].map(|node| cluster.nodes[node].peer());
+    home.declare(1, &expiring(Queue::durable("orders"), 3_000));
+    other.consume(1, &Consume::from("orders"));
+    cluster.nodes[2].process().signal(Signal::STOP);
+    // Listings do not count as a use.
+    cluster.all_print(&[0], &["list_queues", "name", "consumers"], "orders\t0");
+    home.declare(1, &expiring(Queue::named("clock"), 4_000));
+    cluster.none_prints(&[0], &["list_queues", "name"], "clock");
+    store(&mut home, ("", "orders"), "kept", persistent());
+    cluster.nodes[2].process().signal(Signal::CONT);
+    assert_eq!(other.message(1).body, b"kept");
+}

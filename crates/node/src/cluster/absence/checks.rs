@@ -77,7 +77,7 @@ impl Broker {
         };
         let left: Vec<_> = absences.lost.lock().extract_if(has_none_left).map(|(_, it)| it.queue).collect();
         // Only the present leader of a replicated queue knows its consumers.
-        for queue in left.iter().filter(|queue| !self.is_opening(queue)) {
+        for queue in left.iter().filter(|queue| queue.definition.auto_delete && !self.is_opening(queue)) {
             self.end_queue(queue, DeleteIf { unused: true, empty: false });
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! * A node that the majority has not reached for six seconds is *absent*. The leader of the definitions deletes
 //!   its transient queues. If the node was only cut off, it adopts that on its return, and cancels their consumers.
-//! * A durable auto-delete queue may have confirmed messages, so it waits for a consumer that was lost with its node,
-//!   until that node is back or removed.
+//! * A durable queue may have confirmed messages, so neither auto-delete nor `x-expires` ends it while a consumer is
+//!   lost with its node, until that node is back or removed.
 //! * A durable queue does not expire while its own node lacks a majority: the others may be buffering for it.
 
 mod buffers;
@@ -86,7 +86,8 @@ impl Absences {
 
     /// Records that a node's consumer is about to be removed from a queue only because that node is lost.
     pub(crate) fn await_consumer(&self, queue: &Arc<QueueHandle>, node: NodeNumber) {
-        if queue.definition.auto_delete && queue.definition.durable {
+        // An MQTT session expires from the loss of its connection.
+        if queue.definition.durable && !mqtt_names::is_of_mqtt(&queue.definition.name) {
             let new = || LostConsumers { queue: queue.clone(), nodes: BTreeMap::new() };
             self.lost.lock().entry(queue.id).or_insert_with(new).nodes.insert(node, Duration::ZERO);
         }
@@ -111,8 +112,8 @@ impl Absences {
     /// Counts a queue as used for as long as clients of other nodes may have tried to use it.
     pub(crate) fn extend_lease(&self, queue: &QueueHandle, state: &mut QueueState) {
         if queue.definition.durable && !mqtt_names::is_own(&queue.definition.name) {
-            let until_ms =
-                if self.has_majority() { self.cut_off_at_ms.load(Ordering::Relaxed) } else { uptime_ms() };
+            let is_unused = self.has_majority() && !self.awaits_consumers(queue.id);
+            let until_ms = if is_unused { self.cut_off_at_ms.load(Ordering::Relaxed) } else { uptime_ms() };
             // An MQTT session may have been unused since before this node started.
             if until_ms > 0 {
                 state.used_at_ms = state.used_at_ms.max(until_ms as i64);

@@ -1,5 +1,7 @@
 //! MQTT clients and their operators get the results of a single broker, whichever nodes they reach.
 
+use std::collections::BTreeSet;
+
 use posthouse_mqtt::packet::{Connect, Kind, Packet, PublishHead, Qos, Version};
 use posthouse_mqtt::reason::Reason;
 use posthouse_testkit::mqtt::connect;
@@ -22,6 +24,7 @@ fn mqtt_is_the_same_through_every_node() {
     retained_messages_have_one_limit(&cluster.nodes);
     group_ends_with_its_last_member(&cluster.nodes);
     node_local_session_follows_its_client(&cluster.nodes);
+    session_misses_nothing_while_it_follows_its_client(&cluster.nodes);
     absent_session_keeps_its_age_under_every_leader(&cluster.nodes);
     wills_follow_their_clients(&mut cluster.nodes);
 }
@@ -115,6 +118,25 @@ fn node_local_session_follows_its_client(nodes: &[Broker]) {
     assert_eq!(door.message().payload, b"before");
     publish(&nodes[2], "door", "after");
     assert_eq!(door.message().payload, b"after");
+}
+
+fn session_misses_nothing_while_it_follows_its_client(nodes: &[Broker]) {
+    let (mut peer, queue) = (nodes[0].peer(), "mqtt-subscription-gateqos1");
+    peer.declare(1, &Queue::durable(queue));
+    peer.bind(1, queue, "amq.topic", "gate");
+    let mut writer = client(&nodes[2], Version::V5);
+    let ids = 1..=500;
+    // They are still on their way when the client connects.
+    ids.clone().for_each(|id: u16| writer.publish("gate", id.to_string().as_bytes(), Qos::AtLeastOnce, id));
+    let (mut gate, is_present) = persistent(&nodes[1], "gate");
+    assert!(is_present);
+    ids.clone().for_each(|id| assert_eq!(writer.acknowledged(Kind::PubAck, id), Reason::SUCCESS));
+    let mut missing: BTreeSet<_> = ids.map(|id| id.to_string().into_bytes()).collect();
+    while !missing.is_empty() {
+        let message = gate.message();
+        gate.acknowledge(Kind::PubAck, message.id);
+        missing.remove(&message.payload);
+    }
 }
 
 fn absent_session_keeps_its_age_under_every_leader(nodes: &[Broker]) {

@@ -38,6 +38,7 @@ use crate::admin::relay::{CallError, CallResult, Command, QueueCommand};
 use crate::admin::{AdminError, Result, listings};
 use crate::broker::Broker;
 use crate::cluster::absence::mqtt_sessions::ReportAbsence;
+use crate::cluster::remote::AwaitArrival;
 use crate::cluster::remote::buffering::HasBuffered;
 use crate::cluster::remote::capacity::{AwaitRoom, MeasureRoom};
 use crate::cluster::remote::mqtt_clients::TakeMqttClients;
@@ -88,6 +89,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, ReportAbsence { client }| Ok(broker.report_mqtt_absence(&client)));
     broker.serve_command(|broker, command: HasCaller| Ok(command.run(broker)));
     broker.serve_command(|broker, command: HasBuffered| Ok(command.run(broker)));
+    broker.serve_command(|broker, command: AwaitArrival| Ok(command.run(broker)));
     broker.serve_command(|broker, ListReplicas| Ok(cluster::own_replicas(broker)));
     broker.serve_command(|broker, CountUsage(limited)| Ok(broker.connections().usage(&limited)));
     broker.serve_command(|broker, report: QuotaReport| {

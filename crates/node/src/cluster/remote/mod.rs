@@ -56,6 +56,7 @@ use barriers::Barrier;
 use buffering::Buffers;
 pub(crate) use moving::Moves;
 use mqtt_clients::MqttClients;
+pub(crate) use sending::AwaitArrival;
 pub(crate) use shard_client::Outgoing;
 use shard_client::ShardClient;
 

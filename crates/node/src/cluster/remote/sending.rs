@@ -7,15 +7,20 @@ use std::time::{Duration, Instant};
 
 use posthouse_cluster::lanes::Messages;
 use posthouse_model::ids::QueueId;
+use serde::{Deserialize, Serialize};
 
 use super::shard_client::{Outgoing, ShardClient, Ticket};
 use super::{Shard, Shards};
+use crate::admin::relay::{Command, SURVEY_TIME};
 use crate::broker::Broker;
 use crate::cluster::shared::replies;
 use crate::queue::handle::QueueHandle;
 
 /// How long a node that stops waits for the answers to its messages, and for the disk before its own last answers.
 const CLOSE_TIME: Duration = Duration::from_secs(2);
+
+/// How long [`AwaitArrival`] waits.
+const ARRIVAL_TIME: Duration = Duration::from_secs(1);
 
 /// The pause between two checks meanwhile.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -33,6 +38,34 @@ pub(super) enum Sent {
     Published(Ticket, Instant),
     /// Their copies in proxy queues, which the shard's thread knows by this number.
     Buffered(u64),
+}
+
+/// Waits until the queue with this id has the messages that were published for it so far. Returns false if it has not
+/// after [`ARRIVAL_TIME`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AwaitArrival(u64);
+
+impl Command for AwaitArrival {
+    const NAME: &str = "await_arrival";
+    const IS_BULKY: bool = false;
+    type Output = bool;
+}
+
+impl AwaitArrival {
+    pub(crate) fn run(self, broker: &Broker) -> bool {
+        let (id, asked_at) = (QueueId(self.0), Instant::now());
+        let Some((shards, queue)) = broker.shards.get().zip(broker.vhosts().queue_by_id(id)) else {
+            return true;
+        };
+        let shard = shards.lane_to(&queue);
+        while shard.lock().wants.has_published_by(id, asked_at) || shards.buffers.contains(id) {
+            if asked_at.elapsed() > ARRIVAL_TIME {
+                return false;
+            }
+            std::thread::sleep(PAUSE);
+        }
+        true
+    }
 }
 
 impl Outgoing {
@@ -105,6 +138,15 @@ impl ShardClient {
         !self.coming.is_empty() || self.oldest_in_lane().is_some()
     }
 
+    /// Whether messages for a queue that were published up to this time have no answer yet.
+    fn has_published_by(&mut self, queue: QueueId, time: Instant) -> bool {
+        let coming = self.coming.iter().filter(|pending| pending.published_at <= time);
+        let mut in_lane =
+            self.lane.parts_mut().filter(|(_, sent)| matches!(sent, Sent::Published(_, at) if *at <= time));
+        coming.flat_map(|pending| &pending.messages.queues).any(|other| other.id == queue)
+            || in_lane.any(|(messages, _)| messages.queues.contains(&queue))
+    }
+
     /// Whether messages are on their way to a queue, apart from buffered ones that wait for a closed lane.
     pub(super) fn has_messages_for(&mut self, queue: QueueId) -> bool {
         let is_open = self.is_open;
@@ -143,6 +185,13 @@ impl Shards {
 }
 
 impl Broker {
+    /// Waits until a queue of this node has the messages that the reachable nodes have routed to it so far. Returns
+    /// false if a node still has some. Blocks.
+    pub(crate) fn await_arrival(&self, queue: QueueId) -> bool {
+        let answers = self.call_others_within(&AwaitArrival(queue.0), ARRIVAL_TIME + SURVEY_TIME);
+        answers.wait().into_iter().all(|has_arrived| has_arrived)
+    }
+
     /// Ends the lanes between this node and the queues of single nodes, before it stops. Its own messages arrive or
     /// are buffered, and the other nodes learn exactly which of theirs it has taken.
     pub fn close_lanes(&self) {

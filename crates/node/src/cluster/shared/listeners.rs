@@ -69,6 +69,12 @@ impl Broker {
         Ok(())
     }
 
+    /// Waits until this node's local queues have what the other nodes have forwarded so far. Returns false if that takes
+    /// too long.
+    pub fn await_forwarded(&self, vhost: &VirtualHost) -> bool {
+        vhost.find_queue(&self.listening_queue()).is_none_or(|queue| self.await_arrival(queue.id))
+    }
+
     /// Stops the other nodes from forwarding messages to this one.
     pub fn stop_listening(&self, vhost: &VirtualHost) {
         if let Some(queue) = vhost.find_queue(&self.listening_queue()) {

@@ -84,6 +84,10 @@ fn replicate(client: &Client, queues: &[Option<Arc<QueueHandle>>; 3]) -> Result<
         moves.push((former, queue));
     }
     broker.store().meta().flush()?;
+    // Messages that were routed before the new bindings reach only the former queues.
+    if !broker.await_forwarded(&vhost) {
+        return Err("another node still has messages for it".into());
+    }
     moves.iter().try_for_each(|(former, queue)| copy(client, former, queue))
 }
 

@@ -95,6 +95,11 @@ impl Buffers {
         self.generation.fetch_add(1, Ordering::Release);
     }
 
+    /// Whether a proxy queue has messages to send.
+    pub(in crate::cluster::remote) fn contains(&self, id: QueueId) -> bool {
+        self.by_id.lock().contains_key(&id)
+    }
+
     pub(super) fn get(&self, id: QueueId) -> Option<Buffer> {
         self.by_id.lock().get(&id).cloned()
     }

@@ -83,11 +83,15 @@ pub fn own_replicas(broker: &Broker) -> Vec<ReplicaRow> {
     let zone = zone_of(broker.membership(), &broker.settings().node_name);
     let row = |status: ReplicaStatus| {
         let known = |value| (status.state != ReplicaStatus::FAILED).then_some(value);
+        // A leader learns of its successor only from other nodes.
+        let is_deposed = status.state == "leader"
+            && broker.minority().is_some()
+            && !broker.reaches_majority_of(status.group);
         ReplicaRow {
             group: status.group,
             node: broker.settings().node_name.clone(),
             zone: zone.clone(),
-            state: status.state.to_owned(),
+            state: if is_deposed { "candidate" } else { status.state }.to_owned(),
             term: known(status.term),
             last_index: known(status.last_index),
             commit_index: known(status.commit_index),
@@ -289,7 +293,7 @@ pub fn drain(broker: &Arc<Broker>) -> Result<usize, DrainError> {
         open.is_empty()
     });
     let Some(shards) = broker.shards.get() else { return Ok(closed) };
-    let led = || own_replicas(broker).iter().filter(|row| row.leads()).count();
+    let led = || own_statuses(broker).filter(|status| status.state == "leader").count();
     let held = || {
         let schedules = broker.vhosts().list().into_iter().filter_map(|vhost| vhost.schedule());
         schedules.map(|schedule| schedule.messages()).sum::<u64>() + shards.count_buffered(broker.vhosts())

@@ -146,6 +146,8 @@ impl Broker {
         };
         if C::IS_PROBED {
             self.probe_home(&host, &queue)?;
+        } else {
+            self.check_majority(&queue)?;
         }
         let call = LeaderCall { is_repeatable: C::IS_REPEATABLE, ..LeaderCall::new(requests, &host, &queue) };
         let (leader, result) = requests.begin(call.send(request(), WORK_TIME)).wait();

@@ -23,6 +23,7 @@ use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::strip_cr_lf;
 use smallvec::SmallVec;
 
+use crate::broker::condition::Minority;
 use crate::publish::duplicate_answers::{Duplicates, Wait};
 use crate::publish::held::HeldMessages;
 use crate::publish::routing::by_exchange::ByExchange;
@@ -30,6 +31,7 @@ use crate::publish::routing::routes::{Route, Routes, route_bytes};
 use crate::publish::routing::special::{HeaderCheck, check_numbered};
 use crate::publish::throttling::Throttle;
 use crate::publish::{Origin, Publisher, SlotId};
+use crate::queue::handle::QueueHandle;
 use crate::random::Random;
 use crate::session::client::Client;
 use crate::session::positions::Positions;
@@ -327,6 +329,16 @@ impl Publishing {
     /// before any other queue has it. A queue may still refuse the message after `false`.
     pub fn refuses_now(&self, route: RouteId, body_bytes: usize) -> bool {
         self.routes.get(route).slot.is_some_and(|slot| self.publisher.refuses_now(slot, body_bytes as u64))
+    }
+
+    /// The minority in which this node cannot get a confirm for a message of the route.
+    pub(crate) fn minority_of(&self, client: &Client, route: RouteId) -> Option<Minority> {
+        let minority = client.broker.minority()?;
+        let needs_majority = |queue: &QueueHandle| match queue.definition.group {
+            Some(_) => !client.broker.can_elect(queue),
+            None => minority == Minority::InCluster,
+        };
+        self.publisher.led_queues(self.routes.get(route).slot?).any(needs_majority).then_some(minority)
     }
 
     /// The queues of the route, if any, that [`Client::ask_for_capacity`] asks in place of [`Self::refuses_now`].

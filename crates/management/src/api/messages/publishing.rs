@@ -1,5 +1,7 @@
 //! Publishing and getting a few messages, for scripts and for looking into queues.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use posthouse_model::errors::{Permission, ResourceKind};
@@ -111,8 +113,12 @@ fn get(call: &Call<'_>) -> Answer {
         _ => return Err(Refusal::bad_request("Unsupported encoding. Please use auto or base64.")),
     };
     let truncate = number(&body, "truncate")?;
-    let rows = take::get(call.broker(), vhost.name(), queue, count, verdict)?;
-    Ok(Reply::Json(rows.into_iter().map(|row| value(row, as_text, truncate)).collect()))
+    let pending = take::begin_get(call.broker(), vhost.name(), queue, count, verdict)?;
+    // The queue may have taken long to answer. The messages stay in it if the client has given up meanwhile.
+    let finish = move || {
+        Ok(Reply::Json(pending.finish()?.into_iter().map(|row| value(row, as_text, truncate)).collect()))
+    };
+    Ok(Reply::Continue { after: Duration::ZERO, rest: Box::new(finish) })
 }
 
 /// Parses an integer field of the body, also from a string as RabbitMQ does; `None` when it is missing.

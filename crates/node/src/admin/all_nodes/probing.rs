@@ -24,14 +24,22 @@ impl Broker {
     /// Probes the only node of a queue, unless it is this one. Blocks. A replicated queue gets another leader instead.
     ///
     /// # Errors
-    /// The node is silent.
+    /// The node is silent, or the queue [cannot get a leader](Self::check_majority).
     #[inline]
     pub fn probe_home(&self, vhost: &VirtualHost, queue: &QueueHandle) -> Result<()> {
+        self.check_majority(queue)?;
         let home = self.leader_elsewhere(vhost, queue).filter(|_| queue.definition.group.is_none());
         let Some(home) = home else { return Ok(()) };
         self.probe(&home).wait().map_err(|error| {
             note_silence(&home, &error);
             out_of_reach(queue, &home).into()
         })
+    }
+
+    /// Fails for a replicated queue that lacks its majority. Calls that waited for its election would occupy the
+    /// handlers of the API just when operators need them.
+    #[inline]
+    pub(crate) fn check_majority(&self, queue: &QueueHandle) -> Result<()> {
+        self.minority_of(queue).map_or(Ok(()), |_| Err(out_of_reach(queue, "").into()))
     }
 }

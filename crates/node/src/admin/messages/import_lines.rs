@@ -39,6 +39,7 @@ pub fn import(
     client.check_access(Permission::Write, ResourceKind::Queue, queue)?;
     let found = client.vhost.find_queue(queue);
     let found = found.ok_or_else(|| BrokerError::no_queue(client.vhost.name(), queue))?;
+    client.broker.check_majority(&found)?;
     let mut done = before.clone();
     if lines.is_empty() {
         return Ok(done);

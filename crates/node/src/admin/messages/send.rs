@@ -8,6 +8,8 @@ use serde::Serialize;
 
 use crate::admin::AdminError;
 use crate::admin::messages::properties::check_short;
+use crate::admin::messages::take::MAJORITY_CHECK;
+use crate::broker::condition::Minority;
 use crate::clock::now_ms;
 use crate::publish::publishing::{Answers, Destination, Message, Outcome, Publishing, Source};
 use crate::publish::throttling::{Alarm, Pause};
@@ -20,6 +22,9 @@ pub(crate) const BATCH_BYTES: usize = 1 << 20;
 
 /// How long queues and quotas may throttle publishing, or leave it unanswered, before that is an error.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// How long a node without a majority waits for other nodes' confirms.
+const MINORITY_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Result of publishing messages.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -98,13 +103,13 @@ pub(crate) struct Sender {
     pub(crate) publishing: Publishing,
     /// Messages since the last [`Self::confirm`].
     pub(crate) sent: u64,
-    /// How long confirms may take.
-    pub(crate) patience: Duration,
+    /// Whether confirms may take any time.
+    pub(crate) is_patient: bool,
 }
 
 impl Sender {
     pub(crate) fn new(client: Client) -> Self {
-        Self { publishing: Publishing::new(&client), client, sent: 0, patience: PATIENCE }
+        Self { publishing: Publishing::new(&client), client, sent: 0, is_patient: false }
     }
 
     /// Returns why publishers are blocked, if they are.
@@ -135,6 +140,9 @@ impl Sender {
             Some(route) => route,
             None => publishing.add_route(client, sent_as, to)?,
         };
+        if let Some(minority) = publishing.minority_of(client, route) {
+            return Ok(Some(Refused::TakesNoMore(minority.reason().to_owned())));
+        }
         let mut header = Vec::new();
         properties.encode(bytes, &mut header);
         let header = HeaderView::parse(&header).map_err(|error| AdminError::Invalid(error.to_string()))?;
@@ -174,11 +182,20 @@ impl Sender {
                 Some(needs) => self.client.wake_after(needs),
                 None => {}
             }
-            if !self.client.waker().wait_at_most(self.patience.saturating_sub(begun.elapsed())) {
-                self.client.count(Counted::ConfirmWanted, std::mem::take(&mut self.sent));
-                let reason = format!("not confirmed within {} seconds", self.patience.as_secs());
-                refused.get_or_insert(Refused::TakesNoMore(reason));
-                return 0;
+            while !self.client.waker().wait_at_most(MAJORITY_CHECK) {
+                let waited = begun.elapsed();
+                let is_hopeless = needs.is_none_or(|needs| needs.handed > self.client.passed().handed)
+                    && self.client.broker.minority() == Some(Minority::InCluster);
+                if !self.is_patient && waited >= if is_hopeless { MINORITY_PATIENCE } else { PATIENCE } {
+                    let sent = std::mem::take(&mut self.sent);
+                    self.client.count(Counted::ConfirmWanted, sent);
+                    let reason = format!(
+                        "not confirmed within {} seconds: {sent} more of the messages may still arrive",
+                        waited.as_secs()
+                    );
+                    *refused = Some(Refused::TakesNoMore(reason));
+                    return 0;
+                }
             }
             self.client.waker().take(&mut inbox);
         }

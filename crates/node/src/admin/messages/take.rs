@@ -1,7 +1,7 @@
 //! Takes messages from queues for single requests, without a consumer.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::queue_record::attempts::Return;
@@ -10,10 +10,12 @@ use posthouse_queue::queue::browse::MessageRun;
 use serde::Serialize;
 
 use crate::admin::messages::browse::{self, ANSWER_BYTES_MAX, Browse, MessageRow, Request};
+use crate::admin::relay::out_of_reach;
 use crate::admin::{AdminError, operator};
 use crate::broker::Broker;
 use crate::cluster::remote::deliver;
 use crate::publish::lazy::LazyPublishing;
+use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 use crate::session::consuming::deliveries::Deliveries;
 use crate::session::consuming::settling::Verdict;
@@ -35,8 +37,8 @@ pub struct GotRow {
 /// nothing about them changes.
 ///
 /// # Errors
-/// There is no such virtual host or queue, a segment cannot be read, or messages would be removed from a
-/// stream.
+/// There is no such virtual host or queue, it has no leader, a segment cannot be read, or messages would be removed
+/// from a stream.
 pub fn get(
     broker: &Arc<Broker>,
     vhost: &str,
@@ -44,29 +46,56 @@ pub fn get(
     count: usize,
     verdict: Option<Verdict>,
 ) -> Result<Vec<GotRow>, AdminError> {
+    begin_get(broker, vhost, queue, count, verdict)?.finish()
+}
+
+/// Like [`get`], without the settlement, so that the caller can check that its client is still there.
+///
+/// # Errors
+/// As [`get`].
+pub fn begin_get(
+    broker: &Arc<Broker>,
+    vhost: &str,
+    queue: &str,
+    count: usize,
+    verdict: Option<Verdict>,
+) -> Result<PendingGet, AdminError> {
     if let Some(verdict) = verdict {
-        return take(operator(broker, vhost)?, queue, count, verdict);
+        let mut lease = Lease::new(operator(broker, vhost)?);
+        let rows = lease.take(queue, count)?.into_iter().map(|(_, row)| row).collect();
+        return Ok(PendingGet { rows, settlement: Some((lease, verdict)) });
     }
     let request = Request { count, only: browse::Only::Ready, body_bytes: usize::MAX, ..Request::default() };
     let (rows, ready) = broker.on_leader(vhost, queue, &Browse(request))?;
     let with_count = |(before, message)| GotRow { message, message_count: ready.saturating_sub(before + 1) };
-    Ok((0_u64..).zip(rows).map(with_count).collect())
+    Ok(PendingGet { rows: (0_u64..).zip(rows).map(with_count).collect(), settlement: None })
 }
 
-/// Takes messages from a queue, settles and returns them.
-fn take(client: Client, name: &str, count: usize, verdict: Verdict) -> Result<Vec<GotRow>, AdminError> {
-    if let Some(queue) = client.vhost.find_queue(name) {
-        client.broker.probe_home(&client.vhost, &queue)?;
+/// The messages of a [`get`] before their settlement. Dropping it requeues them.
+#[derive(Debug)]
+pub struct PendingGet {
+    rows: Vec<GotRow>,
+    settlement: Option<(Lease, Verdict)>,
+}
+
+impl PendingGet {
+    /// Settles the messages, and returns them.
+    ///
+    /// # Errors
+    /// As [`Lease::settle`].
+    pub fn finish(self) -> Result<Vec<GotRow>, AdminError> {
+        if let Some((mut lease, verdict)) = self.settlement {
+            lease.settle(None, verdict)?;
+        }
+        Ok(self.rows)
     }
-    let mut lease = Lease::new(client);
-    let rows = lease.take(name, count)?;
-    // Settle all at once, after everything that can fail.
-    lease.settle(None, verdict)?;
-    Ok(rows.into_iter().map(|(_, row)| row).collect())
 }
 
 /// Timeout for getting a message from a queue.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// How often a call that waits for a queue checks whether that still has its majority.
+pub(super) const MAJORITY_CHECK: Duration = Duration::from_millis(250);
 
 /// Messages that were taken from a queue and are not settled yet. Dropping the lease requeues them.
 #[derive(Debug)]
@@ -85,24 +114,30 @@ impl Lease {
     /// Takes ready messages of a queue, `count` at most. Returns them with their tags.
     ///
     /// # Errors
-    /// There is no such queue, it is a stream, or the user may not read it.
+    /// There is no such queue, it is a stream, it has no leader, or the user may not read it.
     pub fn take(&mut self, queue: &str, count: usize) -> Result<Vec<(u64, GotRow)>, AdminError> {
         let Self { client, consuming, deliveries } = self;
         let queue = client.queue_to_consume(queue)?;
+        client.broker.probe_home(&client.vhost, &queue)?;
         let mut publishing = LazyPublishing::default();
         let (mut rows, mut bytes) = (Vec::<(u64, GotRow)>::new(), 0);
         while rows.len() < count && bytes < ANSWER_BYTES_MAX {
             match consuming.get(client, &mut publishing, deliveries, &queue, false)? {
                 Got::Nothing => break,
-                Got::NotYet if client.waker().wait_at_most(PATIENCE) => {
+                Got::NotYet if wait_for_queue(client, &queue) => {
                     if let Some(why) = take_closing(client).filter(|_| !rows.is_empty()) {
                         deliver::give_up_get(&client.broker.shards, client.waker());
                         return Err(why.into());
                     }
                 }
-                // The queue may have no leader.
                 Got::NotYet => {
                     deliver::give_up_get(&client.broker.shards, client.waker());
+                    // An empty answer would say that the queue is empty.
+                    if rows.is_empty() {
+                        let home = client.vhost.home_elsewhere(queue.id);
+                        let leader = home.as_deref().unwrap_or(&client.broker.settings().node_name);
+                        return Err(out_of_reach(&queue, leader).into());
+                    }
                     break;
                 }
                 Got::Message { run, left, tag } => {
@@ -169,6 +204,17 @@ impl Drop for Lease {
     }
 }
 
+/// Waits until a client is woken. Returns false if its queue lacks a majority, or has not answered in time.
+fn wait_for_queue(client: &Client, queue: &QueueHandle) -> bool {
+    let begun = Instant::now();
+    while begun.elapsed() < PATIENCE && client.broker.minority_of(queue).is_none() {
+        if client.waker().wait_at_most(MAJORITY_CHECK) {
+            return true;
+        }
+    }
+    false
+}
+
 /// Empties a client's inbox. Returns why its deliveries are void, where a connection would be closed.
 fn take_closing(client: &Client) -> Option<BrokerError> {
     let mut inbox = Inbox::default();
@@ -217,6 +263,10 @@ mod tests {
         assert_eq!(bodies(&taken), [("a", false, 2), ("b", false, 1)]);
         let state = queue.lock();
         assert_eq!((state.machine.ready(), state.machine.unacked()), (1, 0));
+        drop(state);
+        // Its client has gone.
+        drop(begin_get(&broker, "/", "q", 1, Some(Verdict::Acknowledge)).unwrap());
+        assert_eq!(bodies(&get(&broker, "/", "q", 1, None).unwrap()), [("c", true, 0)]);
     }
 
     #[test]

@@ -526,6 +526,8 @@ fn add_report(row: &mut SessionRow, report: &SessionRow) {
         row.connection.clone_from(&report.connection);
     }
     row.messages_unacknowledged = row.messages_unacknowledged.max(report.messages_unacknowledged);
+    // Replicas differ in the room that they take for the same messages.
+    row.bytes = row.bytes.max(report.bytes);
     // A former leader has counted the drops of its own time.
     row.messages_dropped += report.messages_dropped;
     row.absent_seconds = row.absent_seconds.max(report.absent_seconds).filter(|_| !row.connected);

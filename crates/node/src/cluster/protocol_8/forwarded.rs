@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use posthouse_model::errors::BrokerError;
@@ -83,7 +82,7 @@ fn publish(broker: &Arc<Broker>, Arrived { vhost, queue, messages }: &Arrived) -
     let refuses = queue.lock().machine.settings().refuses();
     let mut sender = Sender::new(client);
     // The sending node discards the messages that are reported as accepted.
-    sender.patience = Duration::MAX;
+    sender.is_patient = true;
     if !refuses {
         let done = messages.iter().map_while(|message| sender.forward(&queue, message)).count() as u32;
         sender.confirm(&mut None);

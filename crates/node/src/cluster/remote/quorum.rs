@@ -63,8 +63,12 @@ impl Broker {
 
     /// Whether a queue is replicated, and this node reaches enough of its replicas for an election.
     pub fn can_elect(&self, queue: &QueueHandle) -> bool {
-        let replicated = queue.definition.group.zip(self.services().groups());
-        let nodes = replicated.map(|(group, groups)| groups.nodes_of(group.get()));
+        queue.definition.group.is_some_and(|group| self.reaches_majority_of(group.get()))
+    }
+
+    /// Whether this node reaches most voters of a replication group.
+    pub(crate) fn reaches_majority_of(&self, group: u16) -> bool {
+        let nodes = self.services().groups().map(|groups| groups.nodes_of(group));
         nodes.is_some_and(|nodes| self.count_online(&nodes) >= nodes.majority)
     }
 
@@ -78,7 +82,9 @@ impl Broker {
     /// while the queue has no leader.
     pub fn catch_up_queue(&self, queue: &QueueHandle) -> bool {
         let groups = self.services().groups().filter(|groups| groups.are_shared());
-        groups.zip(queue.definition.group).is_none_or(|(groups, group)| groups.catch_up(group))
+        let catch_up =
+            |(groups, group): (&Groups, GroupId)| self.minority_of(queue).is_none() && groups.catch_up(group);
+        groups.zip(queue.definition.group).is_none_or(catch_up)
     }
 
     /// Returns a quorum queue's Raft term.

@@ -131,6 +131,12 @@ impl Publisher {
         self.enqueuer = Some(enqueuer);
     }
 
+    /// The queues of a slot that other nodes or replication groups must confirm.
+    pub(crate) fn led_queues(&self, id: SlotId) -> impl Iterator<Item = &QueueHandle> {
+        let targets = self.slots.get(id as usize).into_iter().flat_map(|slot| &slot.targets);
+        targets.filter(|target| target.is_led).map(|target| &*target.queue)
+    }
+
     /// The queues of a slot whose leaders may refuse messages, except those that dead-letter what they refuse.
     pub(crate) fn limited_by_leaders(&mut self, id: SlotId, vhost: &VirtualHost) -> Option<Arc<[QueueId]>> {
         let Slot { targets, limited_by_leaders, .. } = self.slots.get_mut(id as usize)?;

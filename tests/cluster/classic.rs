@@ -295,6 +295,24 @@ fn late_acknowledgements_of_messages_that_a_crash_lost_remove_no_new_ones() {
 }
 
 #[test]
+fn node_that_is_behind_confirms_no_message_as_unroutable() {
+    let mut cluster = Cluster::start();
+    let mut producer = Producer::on(&cluster, 2);
+    assert_eq!(producer.send("orders", 0..5).answers(), (5, 0));
+    cluster.nodes[2].process().signal(Signal::STOP);
+    let mut home = cluster.nodes[1].peer();
+    home.declare(1, &Queue::durable("orders"));
+    producer.send("orders", 5..10);
+    cluster.nodes[2].process().signal(Signal::CONT);
+    assert_eq!(producer.answers(), (5, 0));
+    assert_eq!(home.drain(1, "orders"), bodies(5..10));
+
+    producer.peer.declare(1, &Queue::durable("local"));
+    (0..2).for_each(|node| cluster.nodes[node].kill());
+    eventually(|| (producer.send("unknown", 0..1).send("local", 0..1).answers() == (1, 1)).then_some(()));
+}
+
+#[test]
 fn refused_purge_and_deletion_do_not_happen_when_a_paused_node_resumes() {
     let mut cluster = Cluster::start();
     cluster.nodes[2].peer().declare(1, &Queue::durable("orders"));

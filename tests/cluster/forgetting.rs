@@ -1,7 +1,10 @@
 //! The durable classic queues of a forgotten node move to another one.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
 use posthouse_testkit::calls::persistent;
-use posthouse_testkit::{Consume, FieldValue, Properties, Queue, table};
+use posthouse_testkit::{Consume, FieldValue, Peer, Properties, Queue, table};
 
 use super::first_member::store;
 use super::{Cluster, name, publish};
@@ -73,6 +76,40 @@ fn queues_move_with_bindings_settings_consumers_and_buffered_messages() {
     assert_eq!(orders.split_off(500), ["later"; 2]);
     orders.sort_by_key(|body| body.starts_with('1'));
     assert_eq!(orders, Vec::from_iter(bodies(0).chain(bodies(1))));
+}
+
+#[test]
+fn publishers_keep_their_order_while_their_queue_moves() {
+    let mut cluster = Cluster::start();
+    cluster.nodes[2].peer().declare(1, &Queue::durable("orders"));
+    let peers = [0, 1].map(|node| cluster.nodes[node].peer());
+    let is_moved = AtomicBool::new(false);
+    let sent = std::thread::scope(|scope| {
+        let send = |node: usize, mut peer: Peer| {
+            peer.select_confirms(1);
+            let mut count = 0;
+            while !is_moved.load(Ordering::Relaxed) {
+                publish(&mut peer, "", "orders", &format!("{node} {count}"));
+                count += 1;
+                std::thread::sleep(Duration::from_millis(5));
+            }
+            peer.confirmed(1, count);
+            count
+        };
+        // They begin while the node is not known to be down, so that their first messages wait for it.
+        cluster.lose(2, &[0]);
+        let threads = [0, 1].into_iter().zip(peers).map(|(node, peer)| scope.spawn(move || send(node, peer)));
+        let threads: Vec<_> = threads.collect();
+        cluster.nodes[0].ctl(&["forget_cluster_node", &name(2)]);
+        is_moved.store(true, Ordering::Relaxed);
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<_>>()
+    });
+    let mut peer = cluster.nodes[0].peer();
+    peer.await_counts(1, "orders", (sent.iter().sum::<u64>() as u32, 0));
+    let mut arrived = peer.drain(1, "orders");
+    arrived.sort_by_key(|body| body.starts_with('1'));
+    let bodies = |node: usize| (0..sent[node]).map(move |number| format!("{node} {number}"));
+    assert_eq!(arrived, Vec::from_iter(bodies(0).chain(bodies(1))));
 }
 
 #[test]

@@ -4,11 +4,16 @@
 //! held messages, waits for their claim, and publishes them as a session would. The session reads on when they are
 //! enqueued, and confirms them when the claim is finished. The task outlives the connection, so a client that hangs up
 //! loses no message and leaves no value undecided.
+//!
+//! A message that would be confirmed and dropped as unroutable takes the same way if the node may lack definitions. It
+//! is routed again when the node has caught up, and refused if that is impossible. So does a session's first message for
+//! the successor of a queue: it waits for the earlier ones, which may still be on their way to the former home node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_model::ids::QueueId;
 use posthouse_model::message::props::HeaderView;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -16,6 +21,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use crate::publish::Origin;
 use crate::publish::held::{HeldBatch, HeldMessage};
 use crate::publish::publishing::{Message, Outcome, Publishing, Source};
+use crate::publish::routing::routes::Route;
 use crate::session::client::Client;
 use crate::session::positions::Positions;
 use crate::session::waker::SessionWaker;
@@ -26,11 +32,32 @@ use crate::vhost::deduplication::AcceptedEntry;
 const THROTTLE_POLL: Duration = Duration::from_millis(10);
 
 impl Publishing {
+    /// Whether one of these queues has replaced another for which the session's earlier messages may still be waiting.
+    #[inline]
+    pub(super) fn could_overtake(&self, client: &Client, queues: &[QueueId]) -> bool {
+        crate::cluster::IS_BUILT
+            && client.broker.replacements() > self.replacements
+            && client.broker.has_replaced_since(queues, self.replacements)
+    }
+
+    /// Whether a message without queues must wait until this node has caught up with the definitions: its publisher
+    /// would take it for safe.
+    #[inline]
+    pub(super) fn needs_definitions(&self, route: &Route, source: Source<'_>) -> bool {
+        self.may_lack_definitions && source.is_answered && !route.mandatory && route.also.is_none()
+    }
+
     /// Holds a message until the next flush.
     pub(super) fn hold(&mut self, client: &Client, message: HeldMessage, uses: Uses, origin: Origin) {
+        if message.follows_earlier {
+            self.replacements = client.broker.replacements();
+        }
         if self.held.is_none() {
+            // The batches of earlier messages must have lower numbers than the ticket.
+            self.publisher.flush();
             self.routes.make_per_message();
         }
+        self.doubted += u64::from(message.is_doubted);
         let open = &mut self.held.get_or_insert_default().open;
         let batch = open.get_or_insert_with(|| HeldBatch::new(client, self.publisher.received_ms));
         batch.messages.push(message);
@@ -61,10 +88,15 @@ impl Publishing {
         client: &Client,
         messages: Vec<HeldMessage>,
         origins: &[Origin],
+        is_current: bool,
     ) -> Vec<Origin> {
         let mut refused = Vec::new();
         for ((number, held), &(channel, _)) in (1..).zip(messages).zip(origins) {
-            let HeldMessage { mut route, special, draw, is_returned, header, body } = held;
+            let HeldMessage { mut route, special, draw, is_returned, is_doubted, header, body, .. } = held;
+            if is_doubted && !is_current {
+                refused.push((channel, number));
+                continue;
+            }
             route.place =
                 self.by_exchange.place_of_counted(client.vhost.activity().exchange(route.exchange()));
             let source = Source { origin: (channel, number), is_answered: true, reply_queue: None };
@@ -106,6 +138,12 @@ async fn publish_batch(
         let _ = earlier.await;
     }
     let Some(claims) = broker.exchange_claims.get() else { return };
+    if messages.iter().any(|held| held.follows_earlier) {
+        while client.waker().handed().answered() + 1 < ticket.number && !broker.workers().are_stopping() {
+            tokio::time::sleep(THROTTLE_POLL).await;
+        }
+    }
+    let is_current = !messages.iter().any(|held| held.is_doubted) || broker.until_current().await;
     let claim = claims.claim(vhost.name(), uses).await;
     if broker.workers().are_stopping() {
         return;
@@ -114,7 +152,7 @@ async fn publish_batch(
     let mut publishing = Box::new(Publishing::with_waker(&client, waker.clone()));
     publishing.claimed = Some(Vec::new());
     publishing.begin_batch(&client, received_ms);
-    let mut refused = publishing.enqueue_held(&client, messages, &ticket.unconfirmed);
+    let mut refused = publishing.enqueue_held(&client, messages, &ticket.unconfirmed, is_current);
     let (needs, entries) = (publishing.needs(), publishing.claimed.take().unwrap_or_default());
     let mut duplicates = std::mem::take(&mut publishing.duplicates);
     let read_on = async {

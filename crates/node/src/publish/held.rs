@@ -1,4 +1,5 @@
-//! Messages that wait for a claim on the exchanges on their way, in a cluster. `claimed.rs` publishes them.
+//! Messages that wait in a cluster, for a claim on the exchanges on their way, for definitions that may route them, or
+//! for earlier messages. `claimed.rs` publishes them.
 
 use std::sync::Arc;
 
@@ -40,6 +41,10 @@ pub(super) struct HeldMessage {
     pub(super) draw: u64,
     /// Whether the client has got it back as unroutable. A history records it all the same.
     pub(super) is_returned: bool,
+    /// Whether it has found no queue among definitions that may be outdated.
+    pub(super) is_doubted: bool,
+    /// Whether it waits until the session's earlier batches are answered.
+    pub(super) follows_earlier: bool,
     pub(super) header: Vec<u8>,
     pub(super) body: Vec<u8>,
 }

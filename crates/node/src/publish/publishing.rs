@@ -65,6 +65,12 @@ pub struct Publishing {
     pub(super) held: Option<Box<HeldMessages>>,
     /// The number of the last such batch among the session's batches in flight.
     pub(super) last_held: u64,
+    /// The [replacements](crate::broker::Broker::replacements) of queues that no message of the session is behind.
+    pub(super) replacements: u64,
+    /// Whether the routes of this batch may be outdated.
+    pub(super) may_lack_definitions: bool,
+    /// Messages that were held as [doubted](crate::publish::held::HeldMessage::is_doubted).
+    pub(super) doubted: u64,
     /// Set in the task that publishes held messages under their claim: their values, which are in flight.
     pub(super) claimed: Option<Vec<(Origin, AcceptedEntry)>>,
 }
@@ -148,6 +154,9 @@ impl Publishing {
             was_plain: false,
             held: None,
             last_held: 0,
+            doubted: 0,
+            replacements: client.broker.replacements(),
+            may_lack_definitions: false,
             claimed: None,
         }
     }
@@ -160,9 +169,14 @@ impl Publishing {
 
     /// Forgets routes and quotas when the topology, users or permissions have changed since.
     pub fn refresh(&mut self, client: &Client) {
+        // Before the epoch: another session's catch-up may end at any time.
+        self.may_lack_definitions = client.broker.may_lack_definitions();
         let epoch = (client.vhost.epoch(), client.broker.authorities().generation());
         if self.routes.is_stale(epoch) {
             self.publisher.forget_routes();
+            if !client.waker().has_open_batches() {
+                self.replacements = client.broker.replacements();
+            }
             self.routes.start(epoch);
             self.by_exchange.clear();
             self.throttle.load_quota(client);
@@ -223,7 +237,10 @@ impl Publishing {
         if self.routes.is_full() {
             self.routes.forget();
         }
-        let is_per_message = found.is_per_message || client.vhost.is_traced() || self.is_holding();
+        let is_per_message = found.is_per_message
+            || client.vhost.is_traced()
+            || self.is_holding()
+            || self.claimed.is_none() && self.could_overtake(client, &found.queues);
         let queues = found.queues.len() as u32;
         let route = Route {
             slot: self.slot_for(client, &with_queue(found.queues, also)),
@@ -276,8 +293,9 @@ impl Publishing {
         self.was_plain = false;
         self.sizes.count(message.body.len() as u64);
         let route = self.routes.get(route);
-        if is_special || route.is_slow {
-            let route = route.clone();
+        let is_doubted = route.slot.is_none() && self.needs_definitions(route, source);
+        if is_special || route.is_slow || is_doubted {
+            let route = Route { is_per_message: route.is_per_message || is_doubted, ..route.clone() };
             self.by_exchange.published(route.place, 0);
             return match client.broker.spans() {
                 Some(sink) => self.publish_traced(client, &route, message, source, sink),
@@ -374,9 +392,9 @@ impl Publishing {
         }
     }
 
-    /// Unroutable messages dropped since [`Self::throttle`] was called.
+    /// Rises with each message that finds no queue and is not returned. [`Self::throttle`] may lower it.
     pub fn dropped(&self) -> u64 {
-        self.unroutable.dropped
+        self.unroutable.dropped + self.doubted
     }
 
     /// Enqueues the gathered messages.

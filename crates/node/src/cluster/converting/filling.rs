@@ -77,7 +77,7 @@ struct Filling {
 }
 
 impl Filling {
-    fn new(Remainder { former: Former { queue, is_resumed }, successor }: Remainder) -> Self {
+    fn new(Remainder { former: Former { queue, is_resumed }, successor, .. }: Remainder) -> Self {
         let (copied, unsettled) = Default::default();
         Self { former: queue, successor, is_resumed, copied, unsettled, has_warned: false, is_done: false }
     }

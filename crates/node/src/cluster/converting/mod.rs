@@ -15,6 +15,7 @@ mod filling;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
@@ -31,6 +32,7 @@ pub(crate) struct Remainders {
     by_id: Mutex<HashMap<QueueId, Remainder>>,
     /// Those that the thread does not know yet.
     new: Mutex<Vec<Remainder>>,
+    replacements: AtomicU64,
     /// Wakes the thread.
     pub(crate) waker: Arc<SessionWaker>,
 }
@@ -47,6 +49,8 @@ pub(crate) struct Former {
 struct Remainder {
     former: Former,
     successor: Arc<QueueHandle>,
+    /// The replacements before this one.
+    number: u64,
 }
 
 impl Broker {
@@ -70,7 +74,8 @@ impl Broker {
         (state.intake, state.setup.paused) = (Intake::Draining, true);
         drop(state);
         successor.lock().converting = true;
-        let remainder = Remainder { former, successor: successor.clone() };
+        let number = remainders.replacements.fetch_add(1, Ordering::AcqRel);
+        let remainder = Remainder { former, successor: successor.clone(), number };
         remainders.by_id.lock().extend([id, successor.id].map(|id| (id, remainder.clone())));
         remainders.new.lock().push(remainder);
         remainders.waker.resume();
@@ -82,6 +87,19 @@ impl Broker {
     pub(crate) fn successor_of(&self, queue: &QueueHandle) -> Option<Arc<QueueHandle>> {
         let by_id = self.remainders.get()?.by_id.lock();
         by_id.get(&queue.id).map(|remainder| remainder.successor.clone()).filter(|next| next.id != queue.id)
+    }
+
+    /// Counts the queues that were replaced since this node's start.
+    #[inline]
+    pub(crate) fn replacements(&self) -> u64 {
+        self.remainders.get().map_or(0, |remainders| remainders.replacements.load(Ordering::Acquire))
+    }
+
+    /// Whether one of these queues has replaced another after so many [replacements](Self::replacements).
+    pub(crate) fn has_replaced_since(&self, queues: &[QueueId], replacements: u64) -> bool {
+        let Some(remainders) = self.remainders.get() else { return false };
+        let by_id = remainders.by_id.lock();
+        queues.iter().filter_map(|id| by_id.get(id)).any(|remainder| remainder.number >= replacements)
     }
 
     /// Returns where this node's publishers put messages for a queue, and the id under which these keep their order.

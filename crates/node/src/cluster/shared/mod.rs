@@ -12,6 +12,7 @@ mod applying;
 pub mod claims;
 pub(crate) mod conditions;
 pub(crate) mod conversions;
+pub(crate) mod currency;
 mod inheriting;
 pub mod known;
 pub(crate) mod listeners;
@@ -87,6 +88,8 @@ pub struct Definitions {
     group: OnceLock<Arc<Shared>>,
     /// The last entry of its log that has changed anything here.
     entry: AtomicU64,
+    /// When the last successful catch-up began.
+    caught_up_at: Mutex<Option<Instant>>,
     work: Sender<Work>,
     /// How many lists of changed definitions are yet to be adopted.
     unadopted: AtomicUsize,
@@ -117,6 +120,7 @@ impl Definitions {
             decided: Condvar::new(),
             group: OnceLock::new(),
             entry: AtomicU64::new(0),
+            caught_up_at: Mutex::default(),
             work,
             unadopted: AtomicUsize::new(0),
             adopter: OnceLock::new(),
@@ -176,7 +180,15 @@ impl Definitions {
 
     /// Calls `done` when the broker has everything that was decided before the call.
     fn catch_up_then(&self, done: Notify) {
-        self.when_adopted(Stage::Stored, self.put(Vec::new(), true), done);
+        let (definitions, begun) = (self.itself.clone(), Instant::now());
+        let note = move || {
+            if let Some(definitions) = definitions.upgrade() {
+                let mut caught_up_at = definitions.caught_up_at.lock();
+                *caught_up_at = caught_up_at.max(Some(begun));
+            }
+            done();
+        };
+        self.when_adopted(Stage::Stored, self.put(Vec::new(), true), Box::new(note));
     }
 
     /// Calls `done` when a position has reached a stage, and the broker has everything that was decided before it.

@@ -32,6 +32,10 @@ struct Target {
     entries: EntriesOfMessage,
     /// What it must claim, if it is to be held. It is routed again then.
     to_claim: Option<Uses>,
+    /// See [`HeldMessage::is_doubted`].
+    is_doubted: bool,
+    /// See [`HeldMessage::follows_earlier`].
+    follows_earlier: bool,
 }
 
 impl Publishing {
@@ -65,14 +69,31 @@ impl Publishing {
         source: Source<'_>,
     ) -> Result<Outcome, BrokerError> {
         let Message { header, body } = message;
-        let Target { slot, is_mandatory, is_swallowed, queues, entries, to_claim } =
-            self.find_target(client, route, message, &special, draw, source)?;
+        let Target {
+            slot,
+            is_mandatory,
+            is_swallowed,
+            queues,
+            entries,
+            to_claim,
+            is_doubted,
+            follows_earlier,
+        } = self.find_target(client, route, message, &special, draw, source)?;
         let is_numbered = slot.is_some_and(|slot| self.publisher.has_numbered(slot))
             && check_numbered(header).inspect_err(|_| client.vhost.forget_entries(&entries))?;
         if let Some(uses) = to_claim {
             let (header, body) = (header.payload().to_vec(), body.to_vec());
             let is_returned = is_mandatory && slot.is_none();
-            let held = HeldMessage { route: route.clone(), special, draw, is_returned, header, body };
+            let held = HeldMessage {
+                route: route.clone(),
+                special,
+                draw,
+                is_returned,
+                is_doubted,
+                follows_earlier,
+                header,
+                body,
+            };
             self.hold(client, held, uses, source.origin);
             return Ok(route.no_queue(is_returned));
         }
@@ -156,6 +177,8 @@ impl Publishing {
                 queues: route.queues,
                 entries: EntriesOfMessage::new(),
                 to_claim: None,
+                is_doubted: false,
+                follows_earlier: false,
             });
         }
         let Message { header, body } = message;
@@ -168,11 +191,16 @@ impl Publishing {
         let extra_keys: Vec<&str> = special.extra_keys.iter().map(String::as_str).collect();
         let routed = Routed { key: route.key(), extra_keys: &extra_keys, header: Some(header), draw };
         let received_ms = self.publisher.received_ms;
+        let (mut is_doubted, mut follows_earlier) = (false, false);
         let (found, to_claim) = if client.broker.exchange_claims.get().is_some() && self.claimed.is_none() {
             let (found, uses) = client.vhost.route_unclaimed(route.exchange(), routed, received_ms)?;
             // Only histories keep anything of a message without queues.
             let has_effect = !found.queues.is_empty() || !uses.histories.is_empty();
-            (found, Some(uses).filter(|uses| has_effect && (self.is_holding() || !uses.is_empty())))
+            is_doubted = found.queues.is_empty() && !found.swallowed && self.needs_definitions(route, source);
+            follows_earlier = self.could_overtake(client, &found.queues);
+            let must_wait =
+                is_doubted || follows_earlier || has_effect && (self.is_holding() || !uses.is_empty());
+            (found, must_wait.then_some(uses))
         } else {
             (client.vhost.route_and_keep(route.exchange(), routed, publication, received_ms)?, None)
         };
@@ -188,7 +216,16 @@ impl Publishing {
         let (is_swallowed, queues) = (found.swallowed, found.queues.len() as u32);
         let slot = self.slot_for(client, &with_queue(found.queues, route.also));
         let is_mandatory = route.mandatory && !is_swallowed;
-        Ok(Target { slot, is_mandatory, is_swallowed, queues, entries: found.compared.entries, to_claim })
+        Ok(Target {
+            slot,
+            is_mandatory,
+            is_swallowed,
+            queues,
+            entries: found.compared.entries,
+            to_claim,
+            is_doubted,
+            follows_earlier,
+        })
     }
 
     /// Shows a message to the live tails that it passes.

@@ -3,16 +3,14 @@
 //! definitions.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use posthouse_model::sync::Mutex;
 
 use crate::broker::Broker;
 use crate::broker::condition::Minority;
+use crate::cluster::shared::currency::LEASE;
 use crate::session::waker::SessionWaker;
-
-/// How long a round counts. A change of definitions waits longer than this for a node that was just cut off.
-const LEASE: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Majority(Arc<Mutex<Rounds>>);

@@ -113,6 +113,19 @@ fn publishers_keep_their_order_while_their_queue_moves() {
 }
 
 #[test]
+fn moved_queue_is_not_empty_while_a_stopped_node_may_have_messages_for_it() {
+    let mut cluster = Cluster::start_nodes(5, |_, options| options);
+    cluster.nodes[4].peer().declare(1, &Queue::durable("orders"));
+    cluster.lose(4, &[0, 3]);
+    store(&mut cluster.nodes[3].peer(), ("", "orders"), "buffered", persistent());
+    cluster.lose(3, &[0, 1, 2]);
+    cluster.nodes[0].ctl(&["forget_cluster_node", &name(4)]);
+    assert!(cluster.nodes[1].ctl_refused(&["delete_queue", "orders", "--if-empty"]).contains("not empty"));
+    cluster.nodes[3].start_again();
+    cluster.nodes[1].peer().await_counts(1, "orders", (1, 0));
+}
+
+#[test]
 fn node_that_was_offline_delivers_its_buffer_to_a_queue_that_was_replaced_twice() {
     let mut cluster = Cluster::start_nodes(5, |_, options| options);
     cluster.nodes[4].peer().declare(1, &Queue::durable("orders"));

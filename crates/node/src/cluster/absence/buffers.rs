@@ -81,6 +81,18 @@ impl Broker {
         })
     }
 
+    /// Records that the nodes which are down may have buffered for queues that this one inherits.
+    pub(crate) fn doubt_offline_nodes(&self, inherited: &[QueueId]) {
+        let (Some(absences), nodes) = (self.absences.get(), self.nodes()) else { return };
+        for (node, _) in nodes.others().filter(|(_, name)| !self.is_online(name)) {
+            let mut doubts = absences.doubts.lock();
+            if let Doubt::Queues(queues) = doubts.nodes.entry(*node).or_insert(Doubt::Queues(HashSet::new()))
+            {
+                queues.extend(inherited);
+            }
+        }
+    }
+
     /// Updates the doubts, and ends those about nodes that have sent everything.
     pub(super) fn check_buffers(&self, absences: &Absences, nodes: &Nodes, seen: &Reachability) {
         let online = nodes.others().map(|(node, name)| (*node, self.is_online(name))).collect();

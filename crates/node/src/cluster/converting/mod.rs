@@ -102,6 +102,16 @@ impl Broker {
         queues.iter().filter_map(|id| by_id.get(id)).any(|remainder| remainder.number >= replacements)
     }
 
+    /// Whether this node still has ready or delayed messages to move to a successor that `is_meant`.
+    pub(crate) fn has_remainder_for(&self, is_meant: impl Fn(QueueId) -> bool) -> bool {
+        let Some(remainders) = self.remainders.get() else { return false };
+        let all: Vec<_> = remainders.by_id.lock().values().cloned().collect();
+        all.iter().filter(|remainder| is_meant(remainder.successor.id)).any(|remainder| {
+            let state = remainder.former.queue.lock();
+            state.machine.ready() + state.machine.delayed() > 0
+        })
+    }
+
     /// Returns where this node's publishers put messages for a queue, and the id under which these keep their order.
     #[inline]
     pub(crate) fn entrance_of(&self, queue: Arc<QueueHandle>) -> (QueueId, Arc<QueueHandle>) {

@@ -37,14 +37,17 @@ impl Definitions {
     pub fn inherit_queues(&self, broker: &Broker, node: NodeNumber) -> Result<(), MetaError> {
         self.catch_up()?;
         broker.delete_transient_queues_of(node);
+        let mut inherited = Vec::new();
         let replace = |former: Stored| {
             let (id, definition, QueueSetup { arguments, paused, .. }) = &former;
             let setup = QueueSetup { paused: *paused, ..QueueSetup::declared(FieldTable::clone(arguments)) };
             let successor = (broker.store().next_queue_id(), definition.clone(), setup);
+            inherited.push(successor.0);
             Conversion::new(&former, &successor).after(broker.conversion_to(*id, definition)).put()
         };
-        let conversions = self.queues_of(broker, node).into_iter().filter(can_move).map(replace);
-        broker.store().persist(conversions.collect());
+        let conversions = self.queues_of(broker, node).into_iter().filter(can_move).map(replace).collect();
+        broker.doubt_offline_nodes(&inherited);
+        broker.store().persist(conversions);
         self.catch_up()?;
         broker.store().meta().flush()
     }

@@ -150,15 +150,18 @@ impl Command for HasBuffered {
 impl HasBuffered {
     pub(crate) fn run(self, broker: &Broker) -> bool {
         match self {
-            Self::ForQueue(id) => broker
-                .vhosts()
-                .queue_by_id(QueueId(id))
-                .is_some_and(|queue| queue.is_proxy && messages_in(&queue) > 0),
+            Self::ForQueue(id) => {
+                let queue = broker.vhosts().queue_by_id(QueueId(id));
+                queue.is_some_and(|queue| queue.is_proxy && messages_in(&queue) > 0)
+                    || broker.has_remainder_for(|successor| successor == QueueId(id))
+            }
             Self::ForNode(number) => {
                 let Some(shards) = broker.shards.get().filter(|_| broker.has_joined()) else { return true };
                 shards.node(NodeNumber(number)).is_none_or(|shard| {
                     let is_open = shard.lock().wants.is_open;
-                    !is_open || !shards.buffers_for(&shard, NodeNumber(number)).is_empty()
+                    !is_open
+                        || !shards.buffers_for(&shard, NodeNumber(number)).is_empty()
+                        || broker.has_remainder_for(|successor| NodeNumber::of(successor).0 == number)
                 })
             }
         }

@@ -25,9 +25,15 @@ fn consumers_of_other_nodes_get_the_answers_of_a_single_broker() {
 
     cluster.nodes[0].kill();
     let down = "NOT_FOUND - home node 'rabbit-1@test' of durable queue 'classic' in vhost '/' is down or inaccessible";
-    for method in [Consume::from("classic").method(), Method::BasicGet { queue: "classic", no_ack: true }] {
+    let exclusive = Consume { exclusive: true, ..Consume::from("classic") };
+    for method in [exclusive.method(), Method::BasicGet { queue: "classic", no_ack: true }] {
         cluster.nodes[1].peer().refused(1, &method, 404, down);
     }
+    let mut worker = cluster.nodes[1].peer();
+    worker.consume(1, &Consume::no_ack("classic"));
+    cluster.nodes[0].start_again();
+    cluster.nodes[2].peer().publish(1, "", "classic", "after the outage");
+    while worker.message(1).body != b"after the outage" {}
 }
 
 fn one_rival_wins(cluster: &Cluster, queue: &str) {

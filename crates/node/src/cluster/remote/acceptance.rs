@@ -33,8 +33,8 @@ pub(crate) struct Acceptance {
 }
 
 impl Acceptance {
-    /// Waits for the leader's answer. Without one, a consumer of a replicated queue goes on waiting in the background,
-    /// unless it `is_exclusive`, which only a leader can promise.
+    /// Waits for the leader's answer. Without one, a consumer of a durable queue goes on waiting in the background,
+    /// unless it `is_exclusive`, which only a leader can promise. Workers such as Celery's exit if they are refused.
     pub(crate) fn reply(
         self,
         broker: &Arc<Broker>,
@@ -52,7 +52,7 @@ impl Acceptance {
                     Err(_) => {}
                 }
             }
-            if queue.definition.group.is_some() && !is_exclusive {
+            if queue.definition.durable && !is_exclusive {
                 return Ok(());
             }
             let waker = shard.lock().wants.wakers.remove(&consumer);

@@ -154,7 +154,11 @@ fn queue_expires_neither_while_other_nodes_use_it_nor_while_they_cannot() {
     let left = listed(&cluster);
     assert!(used.iter().all(|name| left.contains(name)), "{left}");
     cluster.nodes[2].start_again();
-    used.iter().for_each(|name| cluster.none_prints(&[0, 2], &["list_queues", "name"], name));
+    used[..3].iter().for_each(|name| cluster.none_prints(&[0, 2], &["list_queues", "name"], name));
+    // Its consumer may only be cut off.
+    assert!(listed(&cluster).contains("consumed"));
+    cluster.nodes[1].start_again();
+    cluster.none_prints(&[0, 2], &["list_queues", "name"], "consumed");
 }
 
 #[test]

@@ -247,10 +247,15 @@ pub(super) fn failed_start(data_dir: &Path, options: &Options) -> String {
     process.stderr()
 }
 
+/// Finds the error among what a node has said. Its other threads may log until the process has ended.
+pub(super) fn error_in(said: &str) -> &str {
+    said.lines().rfind(|line| line.starts_with("posthouse: ")).unwrap_or_default()
+}
+
 /// Asserts that a removed node exits with a one-line error when it is started again.
 fn assert_refused(node: &Broker, options: &Options) {
     let said = failed_start(node.data_dir(), options);
-    let last = said.lines().last().unwrap_or_default();
+    let last = error_in(&said);
     assert!(
         last.starts_with("posthouse: this node was removed from the cluster: start it with an empty"),
         "{said}"

@@ -4,7 +4,7 @@ use posthouse_testkit::calls::persistent;
 use posthouse_testkit::{Broker, Options, Queue};
 
 use super::first_member::{await_line, declare_queues, expect, kill, spawn, store, store_in_all};
-use super::members::failed_start;
+use super::members::{error_in, failed_start};
 use super::placement::{QUEUES, await_members, await_three_replicas, three_replicas};
 use super::replicated::quorum;
 use super::{Cluster, copying};
@@ -53,7 +53,7 @@ fn survivor_has_all_that_was_confirmed_and_refuses_old_members() {
     let reason = "force_standalone_boot: start the node with an empty data directory";
     for _ in 0..2 {
         let said = failed_start(cluster.nodes[1].data_dir(), &cluster.options[1]);
-        assert!(said.lines().last().unwrap().contains(reason), "{said}");
+        assert!(error_in(&said).contains(reason), "{said}");
     }
     await_line(cluster.nodes[0].process(), reason);
     cluster.nodes[1].check();

@@ -6,8 +6,8 @@
 //! loses no message and leaves no value undecided.
 //!
 //! A message that would be confirmed and dropped as unroutable takes the same way if the node may lack definitions. It
-//! is routed again when the node has caught up, and refused if that is impossible. So does a session's first message for
-//! the successor of a queue: it waits for the earlier ones, which may still be on their way to the former home node.
+//! is routed again when the node has caught up, and refused if that is impossible. A session's first message for the
+//! successor of a queue is held too: it waits for the earlier ones, which may still be on their way to the former node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -24,7 +24,7 @@ impl Broker {
     /// Probes the only node of a queue, unless it is this one. Blocks. A replicated queue gets another leader instead.
     ///
     /// # Errors
-    /// The node is silent, or the queue [cannot get a leader](Self::check_majority).
+    /// The node is silent, or the queue is replicated and lacks its majority.
     #[inline]
     pub fn probe_home(&self, vhost: &VirtualHost, queue: &QueueHandle) -> Result<()> {
         self.check_majority(queue)?;

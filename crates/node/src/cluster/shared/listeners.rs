@@ -69,8 +69,8 @@ impl Broker {
         Ok(())
     }
 
-    /// Waits until this node's local queues have what the other nodes have forwarded so far. Returns false if that takes
-    /// too long.
+    /// Waits until this node's local queues have what the other nodes have forwarded so far. Returns false if that
+    /// takes too long.
     pub fn await_forwarded(&self, vhost: &VirtualHost) -> bool {
         vhost.find_queue(&self.listening_queue()).is_none_or(|queue| self.await_arrival(queue.id))
     }

@@ -74,10 +74,11 @@ fn publishers_are_throttled_by_bytes_per_second_of_a_user() {
     second.publish(1, "", &queue, "read, and charged to the same user");
     other.await_counts(1, &queue, (2, 0));
     await_state(&broker, &first, "throttled");
-    // Another node learns of the debt a moment later, and checks it at the next publish.
+    // Another node learns of the debt a moment later, and checks it at the next publish that enters a queue.
+    let sink = other.declare(1, &Queue::named("sink")).0;
     eventually(|| {
         if broker.is_balanced() {
-            second.publish(1, "", "nowhere", "");
+            second.publish(1, "", &sink, "");
         }
         (broker.ctl(&["list_connections", "-s", "state"]).matches("throttled").count() == 2).then_some(())
     });

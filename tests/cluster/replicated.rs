@@ -205,3 +205,25 @@ fn message_that_a_client_has_does_not_expire_when_another_node_leads() {
     client.ack(2, held.tag);
     cluster.all_print(&[(leader + 1) % 3], &["list_queues", "name", "messages"], "orders\t0");
 }
+
+#[test]
+fn commits_are_answered_while_other_clients_change_quorum_queues() {
+    let cluster = Cluster::start();
+    std::thread::scope(|scope| {
+        for (number, node) in cluster.nodes.iter().cycle().take(6).enumerate() {
+            scope.spawn(move || {
+                let (mut peer, name) = (node.peer(), &format!("work-{number}"));
+                peer.declare(1, &quorum(name));
+                peer.consume(1, &Consume::from(name));
+                peer.open_channel(2);
+                peer.call(2, &Method::TxSelect {});
+                for _ in 0..100 {
+                    peer.publish(1, "", name, "job");
+                    let tag = peer.message(1).tag;
+                    peer.ack(1, tag);
+                    assert_eq!(peer.call(2, &Method::TxCommit {}).get(), Method::TxCommitOk {});
+                }
+            });
+        }
+    });
+}

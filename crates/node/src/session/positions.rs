@@ -56,10 +56,12 @@ impl Awaited {
             // Responses from leaders wake the session anyway.
             return None;
         }
-        let one = if needs.proposed > passed.proposed {
-            // Applied changes are on disk, and most of the log before them.
-            Positions { proposed: needs.proposed, ..Positions::default() }
-        } else if needs.lsn > passed.lsn {
+        if needs.proposed > passed.proposed {
+            // Applied changes are on disk, and most of the log before them. An earlier request may be used up although
+            // its position is not passed: another session has proposed at that position since.
+            return Some(Positions { proposed: needs.proposed, ..Positions::default() });
+        }
+        let one = if needs.lsn > passed.lsn {
             Positions { lsn: needs.lsn, ..Positions::default() }
         } else if needs.written > passed.written {
             Positions { written: needs.written, ..Positions::default() }
@@ -100,10 +102,11 @@ mod tests {
     }
 
     #[test]
-    fn applied_proposals_are_requested_first() {
+    fn applied_proposals_are_requested_first_and_every_time() {
         let (mut awaited, needs) = (Awaited::default(), Positions { proposed: 8, ..at(10, 5) });
-        assert_eq!(awaited.next(needs, at(0, 0)), Some(Positions { proposed: 8, ..at(0, 0) }));
-        assert_eq!(awaited.next(needs, Positions { proposed: 7, ..at(10, 0) }), None, "asked for");
+        for passed in [at(0, 0), Positions { proposed: 7, ..at(10, 0) }] {
+            assert_eq!(awaited.next(needs, passed), Some(Positions { proposed: 8, ..at(0, 0) }));
+        }
         assert_eq!(awaited.next(needs, Positions { proposed: Lsn::MAX, ..at(10, 0) }), Some(one(0, 0, 5)));
         assert!(!needs.passed_by(at(10, 5)) && needs.passed_by(Positions { proposed: 8, ..at(10, 5) }));
     }

@@ -74,7 +74,8 @@ pub(super) struct Gates {
     /// How often this node has begun to lead a group.
     leaderships: u64,
     by_group: BTreeMap<u16, Gate>,
-    sessions: BTreeMap<Lsn, Vec<Arc<SessionWaker>>>,
+    /// By position and address, so that a repeated request takes no room.
+    sessions: BTreeMap<(Lsn, usize), Arc<SessionWaker>>,
 }
 
 /// Changes of one group that are not applied yet, the oldest first: proposed entries, closed ones, and the open one.
@@ -367,7 +368,8 @@ impl Groups {
             .store(oldest.map_or(Lsn::MAX, |oldest| oldest.saturating_sub(1)), Ordering::Release);
     }
 
-    /// The position up to which all proposals are applied; the maximum value while none is pending.
+    /// The position up to which all proposals are applied; the maximum value while none is pending. It can fall below a
+    /// position that was passed, because a proposal does not move the log.
     #[inline]
     pub(crate) fn applied_up_to(&self) -> Lsn {
         self.applied_up_to.load(Ordering::Acquire)
@@ -388,10 +390,10 @@ impl Groups {
 
     /// Takes the sessions whose positions are passed.
     fn take_passed(&self, gates: &mut Gates) -> Vec<Arc<SessionWaker>> {
-        let later = gates.sessions.split_off(&self.applied_up_to().saturating_add(1));
+        let later = gates.sessions.split_off(&(self.applied_up_to().saturating_add(1), 0));
         let passed = std::mem::replace(&mut gates.sessions, later);
         self.applied.notify_all();
-        passed.into_values().flatten().collect()
+        passed.into_values().collect()
     }
 
     /// Notifies a session, once, when everything is applied that was proposed up to `position`.
@@ -401,7 +403,7 @@ impl Groups {
             drop(gates);
             return session.position_passed();
         }
-        gates.sessions.entry(position).or_default().push(session.clone());
+        gates.sessions.entry((position, Arc::as_ptr(session).addr())).or_insert_with(|| session.clone());
     }
 
     /// Waits until everything is applied that was proposed up to `position`, or `gives_up` returns true.

@@ -353,7 +353,16 @@ class Clients:
                 missing, since = still, time.monotonic()
             if time.monotonic() - since > PATIENCE_SECONDS:
                 first = ", ".join(f"{message} in {queue}" for queue, message in sorted(missing)[:10])
-                raise Failed(f"{len(missing)} confirmed messages are lost or stuck: {first}")
+                state = self.state_of({queue for queue, _ in missing})
+                raise Failed(f"{len(missing)} confirmed messages are lost or stuck: {first}; {state}")
+
+    def state_of(self, queues: set[str]) -> str:
+        """Tells a queue that does not deliver from one that has no consumer."""
+        columns = ("name", "messages_ready", "messages_unacknowledged", "consumers")
+        with contextlib.suppress(Refused):
+            rows = self.cluster.members[0].table("list_queues", *columns)
+            return str([dict(zip(columns, row, strict=True)) for row in rows if row[0] in queues])
+        return "the queues cannot be listed"
 
     def missing(self) -> set[tuple[str, Message]]:
         return {each for ledger in self.ledgers().values() for each in ledger.missing() if not self.may_be_lost(*each)}

@@ -140,7 +140,7 @@ pub(super) fn read_slot(
     let unread = queue.lock().machine.queue().map(|machine| machine.extent(slot, from, bounds, bytes_of));
     let Some(unread) = unread else { return 0 };
     // Messages that arrive from here on trigger another read of the slot, so it must be examined after this.
-    let pass = schedule.agenda.lock().begin(slot, now_ms, unread);
+    let pass = schedule.agenda.lock().begin(slot, unread);
     let found =
         queue.lock().machine.queue().map(|machine| machine.peek_backlog(slot, from, STEP_BYTES, bytes_of));
     let Some((peeked, mut more)) = found else { return 0 };

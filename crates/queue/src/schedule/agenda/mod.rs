@@ -55,7 +55,6 @@ pub struct Pass {
     /// The number of the first message to look at.
     pub from: Seq,
     takes_apart: bool,
-    now_ms: u64,
 }
 
 /// The fate of a message that was read.
@@ -207,10 +206,10 @@ impl Agenda {
     }
 
     /// Begins to read a slot. `unread` is its unread part, which need not be counted beyond [`Self::bounds`].
-    pub fn begin(&mut self, slot: u8, now_ms: u64, unread: Extent) -> Pass {
+    pub fn begin(&mut self, slot: u8, unread: Extent) -> Pass {
         let start_ms = std::mem::replace(&mut self.starts[usize::from(slot)], NEVER_MS);
         let takes_apart = width_ms(slot) > 1 && !unread.is_within(self.bounds);
-        Pass { slot, start_ms, from: self.read_below(slot), takes_apart, now_ms }
+        Pass { slot, start_ms, from: self.read_below(slot), takes_apart }
     }
 
     /// Returns the number below which a slot's messages were read.
@@ -222,10 +221,10 @@ impl Agenda {
     pub fn read(&mut self, pass: &Pass, waiting: Waiting) -> Fate {
         debug_assert_eq!(pass.slot, backlog_of(waiting.seq));
         let due_ms = waiting.due_ms;
-        if due_ms >= pass.start_ms.saturating_add(width_ms(pass.slot)) {
-            // It belongs to a later revolution of the wheel: the clock was changed, or the broker was paused.
-            Fate::Moves(place(pass.now_ms, due_ms))
-        } else if pass.takes_apart && due_ms >= pass.start_ms {
+        // It belongs to a later revolution of the wheel if the clock was changed, or the broker was paused. Its place
+        // as seen from now could be this slot again, whose pass would then never end.
+        let is_later = due_ms >= pass.start_ms.saturating_add(width_ms(pass.slot));
+        if is_later || pass.takes_apart && due_ms >= pass.start_ms {
             Fate::Moves(place(pass.start_ms, due_ms))
         } else {
             self.noted.push(Reverse(waiting));

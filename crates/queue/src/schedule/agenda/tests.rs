@@ -45,7 +45,7 @@ impl Keeper {
                         out.push((waiting.due_ms, waiting.id));
                     }
                 }
-                Step::Read(slot) => self.read(agenda, slot, now_ms, part),
+                Step::Read(slot) => self.read(agenda, slot, part),
                 Step::GoOn(queue) => panic!("no message is stalled on {queue:?}"),
             }
             self.most_noted = self.most_noted.max(agenda.noted());
@@ -53,11 +53,11 @@ impl Keeper {
         panic!("the agenda does not become idle at {now_ms}");
     }
 
-    fn read(&mut self, agenda: &mut Agenda, slot: u8, now_ms: u64, part: usize) {
+    fn read(&mut self, agenda: &mut Agenda, slot: u8, part: usize) {
         let from = agenda.read_below(slot);
         let unread: Vec<Waiting> =
             self.slots.get(&slot).into_iter().flatten().copied().filter(|one| one.seq >= from).collect();
-        let pass = agenda.begin(slot, now_ms, Extent { messages: unread.len() as u64, bytes: 0 });
+        let pass = agenda.begin(slot, Extent { messages: unread.len() as u64, bytes: 0 });
         let mut next = pass.from;
         for &waiting in unread.iter().take(part) {
             next = waiting.seq + 1;
@@ -97,6 +97,19 @@ fn a_message_is_handed_over_when_it_is_due_and_not_before() {
         assert!(wakes <= 2, "after {after}: woken {wakes} times");
         assert_eq!(keeper.moves, 0);
     }
+}
+
+#[test]
+fn slot_with_messages_from_before_and_after_a_jump_of_the_clock_is_read_to_its_end() {
+    let (mut agenda, mut keeper, before) = (small(), Keeper::default(), 1_800_000_000_000 >> 20 << 20);
+    let (delay, after) = (100_000, before + (7 << 20));
+    keeper.publish(&mut agenda, before, before + delay);
+    for _ in 0..20 {
+        keeper.publish(&mut agenda, after, after + delay);
+    }
+    assert_eq!(keeper.slots.len(), 1);
+    assert_eq!(keeper.run(&mut agenda, after, 2).0, [(before + delay, 1)]);
+    assert_eq!(keeper.run(&mut agenda, after + delay, 2).0.len(), 20);
 }
 
 #[test]

@@ -124,6 +124,8 @@ impl ScramKey {
 pub struct Exchange {
     user: String,
     key: ScramKey,
+    /// What the client began with, and repeats in its second message.
+    header: String,
     nonce: String,
     /// The text that both sides sign.
     signed: String,
@@ -150,16 +152,25 @@ impl Exchange {
     }
 
     fn begin_with(message: &[u8], nonce: &str, find: impl FnOnce(&str) -> Option<ScramKey>) -> Option<Self> {
-        // A client that could bind to the channel begins with `y`; a name to act as is not allowed.
         let message = str::from_utf8(message).ok()?;
-        let first = message.strip_prefix(HEADER)?;
+        let (binding, rest) = message.split_once(',')?;
+        let (acts_as, first) = rest.split_once(',')?;
+        let header = message[..message.len() - first.len()].to_owned();
         let mut fields = first.split(',');
-        let user = fields.next()?.strip_prefix("n=")?.replace("=2C", ",").replace("=3D", "=");
+        let name = fields.next()?.strip_prefix("n=")?;
+        // A client that could bind to the channel begins with `y`. Nobody acts as another user.
+        if !matches!(binding, "n" | "y") || !acts_as.is_empty() && acts_as.strip_prefix("a=") != Some(name) {
+            return None;
+        }
+        if name.split('=').skip(1).any(|escaped| !escaped.starts_with("2C") && !escaped.starts_with("3D")) {
+            return None;
+        }
+        let user = name.replace("=2C", ",").replace("=3D", "=");
         let client_nonce = fields.next()?.strip_prefix("r=").filter(|nonce| !nonce.is_empty())?;
         let key = find(&user).unwrap_or_else(|| ScramKey::dummy_for(&user));
         let nonce = format!("{client_nonce}{nonce}");
         let challenge = format!("r={nonce},s={},i={}", STANDARD.encode(key.salt), key.rounds);
-        Some(Self { signed: format!("{first},{challenge}"), user, key, nonce, challenge })
+        Some(Self { signed: format!("{first},{challenge}"), user, key, header, nonce, challenge })
     }
 
     /// Returns the user whom the client has named.
@@ -183,7 +194,7 @@ impl Exchange {
         let signature = sign(&self.key.stored, &signed);
         client_key.iter_mut().zip(signature).for_each(|(byte, mask)| *byte ^= mask);
         let is_known: bool = Sha256::digest(client_key)[..].ct_eq(&self.key.stored[..]).into();
-        let is_right = is_known && bound == HEADER.as_bytes() && nonce == self.nonce;
+        let is_right = is_known && bound == self.header.as_bytes() && nonce == self.nonce;
         Some(Outcome {
             is_right,
             signature: format!("v={}", STANDARD.encode(sign(&self.key.server, &signed))),
@@ -319,6 +330,28 @@ mod tests {
                 }
                 let _ = ScramClient::with("u", "").answer(text.as_bytes(), b"p");
             }
+        }
+    }
+
+    #[test]
+    fn first_message_is_read_as_rfc_5802_says() {
+        let key = ScramKey::new(b"pw").unwrap();
+        let begin = |message: &str| Exchange::begin_with(message.as_bytes(), "s", |_| Some(key.clone()));
+        for header in ["n,,", "y,,", "n,a=a=2Cb,"] {
+            let exchange = begin(&format!("{header}n=a=2Cb,r=c")).unwrap();
+            assert_eq!(exchange.user(), "a,b");
+            for bound in [header, "x,,"] {
+                let last = format!("c={},r=cs", STANDARD.encode(bound));
+                let [client, _] = keys(b"pw", &key.salt, key.rounds);
+                let mut proof = sign(&key.stored, &format!("{},{last}", exchange.signed));
+                proof.iter_mut().zip(client).for_each(|(byte, key)| *byte ^= key);
+                let outcome =
+                    exchange.end(format!("{last},p={}", STANDARD.encode(proof)).as_bytes()).unwrap();
+                assert_eq!(outcome.is_right, bound == header);
+            }
+        }
+        for refused in ["p=tls-unique,,n=a,r=c", "n,a=root,n=a,r=c", "n,,m=x,n=a,r=c", "n,,n=a=41,r=c"] {
+            assert!(begin(refused).is_none(), "{refused}");
         }
     }
 }

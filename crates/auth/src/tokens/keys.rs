@@ -1,6 +1,9 @@
 //! Reads public signing keys from PEM and JWKS. Each key has exactly one algorithm.
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, DecodingKey};
+use posthouse_model::text::files;
 use serde_json::Value;
 use x509_parser::pem::Pem;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
@@ -23,6 +26,8 @@ pub(super) struct Key {
 
 /// Reads the signing keys of a file. Keys of other kinds are skipped: providers publish keys for encryption, too.
 pub(super) fn read(file: &[u8]) -> Vec<Key> {
+    let text = files::decode(file);
+    let file = text.as_deref().map_or(file, str::as_bytes);
     match serde_json::from_slice::<Value>(file) {
         Ok(json) => match json["keys"].as_array() {
             Some(keys) => keys.iter().filter_map(from_jwk).collect(),
@@ -39,14 +44,23 @@ pub(super) fn read(file: &[u8]) -> Vec<Key> {
 
 fn from_jwk(jwk: &Value) -> Option<Key> {
     let text = |name: &str| jwk[name].as_str();
-    if text("use").is_some_and(|purpose| purpose != "sig") {
+    let verifies = jwk["key_ops"].as_array().is_none_or(|uses| uses.iter().any(|it| it == "verify"));
+    if !verifies || text("use").is_some_and(|purpose| purpose != "sig") {
         return None;
     }
+    // Some libraries write a number with a leading zero, or with padding (RFC 7518, section 6.3.1.1).
+    let number = |name| {
+        let bytes = URL_SAFE_NO_PAD.decode(text(name)?.trim_end_matches('=')).ok()?;
+        Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>())
+    };
     let named: Option<Algorithm> = text("alg").map(str::parse).transpose().ok()?;
     let (algorithm, public) = match (text("kty")?, text("crv")) {
         ("RSA", _) => {
             let algorithm = named.filter(|named| signatures::rsa(*named).is_some());
-            (algorithm.unwrap_or(Algorithm::RS256), DecodingKey::from_rsa_components(text("n")?, text("e")?))
+            (
+                algorithm.unwrap_or(Algorithm::RS256),
+                Ok(DecodingKey::from_rsa_raw_components(&number("n")?, &number("e")?)),
+            )
         }
         ("EC", Some("P-256")) => (Algorithm::ES256, DecodingKey::from_ec_components(text("x")?, text("y")?)),
         ("EC", Some("P-384")) => (Algorithm::ES384, DecodingKey::from_ec_components(text("x")?, text("y")?)),
@@ -81,4 +95,28 @@ fn from_key_info(info: &SubjectPublicKeyInfo<'_>) -> Option<Key> {
         _ => return None,
     };
     Some(Key { id: None, algorithm, public })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn jwk_is_read_as_providers_write_it() {
+        let rsa =
+            |n: &str, uses: Value| json!({"kty": "RSA", "n": n, "e": "AQAB", "key_ops": uses}).to_string();
+        let plain = read(rsa("_w", Value::Null).as_bytes());
+        let loose = read(format!("\u{feff}{}", rsa("AP8=", json!(["verify"]))).as_bytes());
+        let numbers = |keys: &[Key]| match keys[0].public.kind() {
+            jsonwebtoken::DecodingKeyKind::RsaModulusExponent { n, e } => (n.clone(), e.clone()),
+            jsonwebtoken::DecodingKeyKind::SecretOrDer(_) => panic!("expected numbers"),
+        };
+        assert_eq!(
+            [numbers(&plain), numbers(&loose)],
+            [(vec![0xff], vec![1, 0, 1]), (vec![0xff], vec![1, 0, 1])]
+        );
+        assert!(read(rsa("_w", json!(["encrypt"])).as_bytes()).is_empty());
+    }
 }

@@ -63,14 +63,17 @@ fn invalid(what: &'static str) -> io::Error {
 /// Reads the line of version 1.
 fn text(line: &[u8]) -> io::Result<Option<Ends>> {
     const EXPECTED: &str = "expected two addresses and two ports in the PROXY header";
-    let line = str::from_utf8(line).map_err(|_| invalid(EXPECTED))?;
+    // Anything may follow UNKNOWN.
+    let line = String::from_utf8_lossy(line);
     let words: Vec<&str> = line.trim_end().split(' ').skip(1).collect();
     match words[..] {
         ["UNKNOWN", ..] => Ok(None),
         [family @ ("TCP4" | "TCP6"), client, server, client_port, server_port] => {
             let end = |address: &str, port: &str| {
-                let end = SocketAddr::new(address.parse().ok()?, port.parse().ok()?);
-                (end.is_ipv4() == (family == "TCP4")).then_some(end)
+                let (address, number): (IpAddr, u16) = (address.parse().ok()?, port.parse().ok()?);
+                // A port has no sign and no leading zeros.
+                let is_valid = address.is_ipv4() == (family == "TCP4") && number.to_string() == port;
+                is_valid.then(|| SocketAddr::new(address.to_canonical(), number))
             };
             let ends = end(client, client_port).zip(end(server, server_port));
             ends.map(Some).ok_or_else(|| invalid(EXPECTED))
@@ -91,10 +94,11 @@ fn binary(command: u8, family: u8, addresses: &[u8]) -> io::Result<Option<Ends>>
         }
         (0x21, 0x21) => {
             let ([client, server], ports) = split::<16>(addresses).ok_or_else(|| invalid(SHORT))?;
-            Ok(Some(ends([client, server].map(|ip| IpAddr::V6(Ipv6Addr::from(ip))), ports)))
+            Ok(Some(ends([client, server].map(|ip| Ipv6Addr::from(ip).to_canonical()), ports)))
         }
         // Unix sockets, and unspecified addresses.
-        (0x21, _) => Ok(None),
+        (0x21, _) if family >> 4 <= 3 && family & 0xf <= 2 => Ok(None),
+        (0x21, _) => Err(invalid("expected a known address family and protocol in the PROXY header")),
         _ => Err(invalid("expected version 2 of the PROXY protocol")),
     }
 }
@@ -179,5 +183,18 @@ mod tests {
             let _ = read(&line);
             let _ = read(&rest);
         }
+    }
+
+    #[test]
+    fn details_of_the_specification_hold() {
+        assert_eq!(text(b"PROXY UNKNOWN \xff\r\n").unwrap(), None);
+        for port in ["+80", "080"] {
+            assert!(
+                text(format!("PROXY TCP4 192.0.2.1 192.0.2.2 {port} 1\r\n").as_bytes()).is_err(),
+                "{port}"
+            );
+        }
+        assert!(binary(0x21, 0x41, &[]).is_err() && binary(0x21, 0x13, &[]).is_err());
+        assert_eq!(binary(0x20, 0x41, &[]).unwrap(), None);
     }
 }

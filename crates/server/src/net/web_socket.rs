@@ -18,11 +18,25 @@ const CONTROL_BYTES_MAX: u64 = 125;
 
 /// The status code of a close frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u16)]
-enum Status {
-    Normal = 1000,
-    ProtocolError = 1002,
-    NotBinary = 1003,
+struct Status(u16);
+
+impl Status {
+    const NORMAL: Self = Self(1000);
+    const PROTOCOL_ERROR: Self = Self(1002);
+    const NOT_BINARY: Self = Self(1003);
+    const NOT_UTF_8: Self = Self(1007);
+
+    /// The answer to a close frame: its own status if that is valid.
+    fn answering(payload: &[u8]) -> Self {
+        let Some((code, reason)) = payload.split_first_chunk() else {
+            return if payload.is_empty() { Self::NORMAL } else { Self::PROTOCOL_ERROR };
+        };
+        match u16::from_be_bytes(*code) {
+            _ if str::from_utf8(reason).is_err() => Self::NOT_UTF_8,
+            code @ (1000..=1003 | 1007..=1014 | 3000..=4999) => Self(code),
+            _ => Self::PROTOCOL_ERROR,
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -111,7 +125,7 @@ impl WebSocket {
             PONG => {}
             CLOSE => {
                 self.has_ended = true;
-                self.close(Status::Normal);
+                self.close(Status::answering(&control));
             }
             _ => self.in_message = !frame.is_last,
         }
@@ -119,7 +133,7 @@ impl WebSocket {
 
     /// Queues a normal close frame, once.
     pub(super) fn queue_close(&mut self) {
-        self.close(Status::Normal);
+        self.close(Status::NORMAL);
     }
 
     fn close(&mut self, status: Status) {
@@ -135,7 +149,11 @@ impl WebSocket {
         mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
     ) -> io::Result<usize> {
         if self.promised == 0 {
-            self.add_control_frames();
+            if self.is_closed && self.closing.is_none() {
+                // No message may follow the close frame.
+                return Err(ErrorKind::BrokenPipe.into());
+            }
+            self.add_pong();
             self.promised = parts.iter().map(|part| part.len()).sum();
             add_header(&mut self.head, BINARY, self.promised);
         }
@@ -182,13 +200,17 @@ impl WebSocket {
         self.promised == 0 && (self.ping.is_some() || self.closing.is_some() || !self.head.is_empty())
     }
 
-    fn add_control_frames(&mut self) {
+    fn add_pong(&mut self) {
         if let Some(payload) = self.ping.take() {
             add_header(&mut self.head, PONG, payload.len());
             self.head.extend(payload);
         }
+    }
+
+    fn add_control_frames(&mut self) {
+        self.add_pong();
         if let Some(status) = self.closing.take() {
-            let payload = (status as u16).to_be_bytes();
+            let payload = status.0.to_be_bytes();
             add_header(&mut self.head, CLOSE, payload.len());
             self.head.extend(payload);
         }
@@ -198,7 +220,7 @@ impl WebSocket {
 impl Frame {
     /// Reads a header of a client; none while it is not whole.
     fn parse(header: &[u8], in_message: bool) -> Result<Option<Self>, (Status, &'static str)> {
-        let wrong = |problem| Err((Status::ProtocolError, problem));
+        let wrong = |problem| Err((Status::PROTOCOL_ERROR, problem));
         let [first, second, rest @ ..] = header else { return Ok(None) };
         let (opcode, is_last) = (first & 0xf, first & HIGHEST_BIT != 0);
         if first & 0x70 != 0 {
@@ -207,7 +229,7 @@ impl Frame {
         match opcode {
             CONTINUATION if in_message => {}
             BINARY if !in_message => {}
-            TEXT => return Err((Status::NotBinary, "expected binary WebSocket messages, got text")),
+            TEXT => return Err((Status::NOT_BINARY, "expected binary WebSocket messages, got text")),
             CONTINUATION | BINARY => {
                 return wrong("expected the frames of a WebSocket message one after the other");
             }
@@ -229,6 +251,9 @@ impl Frame {
         let Some((length, mask)) = rest.split_at_checked(length_bytes) else { return Ok(None) };
         let Ok(mask) = mask.try_into() else { return Ok(None) };
         let long = length.iter().fold(0, |length, byte| length << 8 | u64::from(*byte));
+        if long >> 63 != 0 {
+            return wrong("expected a WebSocket frame whose length has 63 bits at most");
+        }
         let remaining = if length_bytes == 0 { short } else { long };
         Ok(Some(Self { opcode, is_last, remaining, mask }))
     }
@@ -378,21 +403,21 @@ mod tests {
         bytes.extend(frame(HIGHEST_BIT | CLOSE, &[3, 233], [9; 4]));
         bytes.extend(b"whatever follows");
         assert_eq!(decoded(&mut socket, &bytes, &[1000]).unwrap(), b"last");
-        assert!(socket.has_ended() && socket.closing == Some(Status::Normal));
+        assert!(socket.has_ended() && socket.closing == Some(Status(1001)));
     }
 
     #[test]
     fn wrong_frames_are_refused_with_the_status_for_it() {
         let unmasked = [HIGHEST_BIT | BINARY, 1, b'x'].to_vec();
         for (bytes, status) in [
-            (frame(HIGHEST_BIT | TEXT, b"{}", [0; 4]), Status::NotBinary),
-            (unmasked, Status::ProtocolError),
-            (frame(HIGHEST_BIT | CONTINUATION, b"x", [0; 4]), Status::ProtocolError),
-            (frame(HIGHEST_BIT | 0x40 | BINARY, b"x", [0; 4]), Status::ProtocolError),
-            (frame(HIGHEST_BIT | 3, b"x", [0; 4]), Status::ProtocolError),
-            (frame(PING, b"x", [0; 4]), Status::ProtocolError),
-            (frame(HIGHEST_BIT | PING, &[0; 126], [0; 4]), Status::ProtocolError),
-            ([frame(BINARY, b"x", [0; 4]), frame(BINARY, b"y", [0; 4])].concat(), Status::ProtocolError),
+            (frame(HIGHEST_BIT | TEXT, b"{}", [0; 4]), Status::NOT_BINARY),
+            (unmasked, Status::PROTOCOL_ERROR),
+            (frame(HIGHEST_BIT | CONTINUATION, b"x", [0; 4]), Status::PROTOCOL_ERROR),
+            (frame(HIGHEST_BIT | 0x40 | BINARY, b"x", [0; 4]), Status::PROTOCOL_ERROR),
+            (frame(HIGHEST_BIT | 3, b"x", [0; 4]), Status::PROTOCOL_ERROR),
+            (frame(PING, b"x", [0; 4]), Status::PROTOCOL_ERROR),
+            (frame(HIGHEST_BIT | PING, &[0; 126], [0; 4]), Status::PROTOCOL_ERROR),
+            ([frame(BINARY, b"x", [0; 4]), frame(BINARY, b"y", [0; 4])].concat(), Status::PROTOCOL_ERROR),
         ] {
             let mut socket = WebSocket::default();
             assert!(decoded(&mut socket, &bytes, &[1000]).is_err(), "{bytes:?}");

@@ -46,13 +46,18 @@ fn limit_files(cgroup: &str) -> Vec<PathBuf> {
         let (Some(_), Some(controllers), Some(path)) = (parts.next(), parts.next(), parts.next()) else {
             continue;
         };
-        let (base, file) = match controllers {
-            "" => ("sys/fs/cgroup", "memory.max"),
-            c if c.split(',').any(|c| c == "memory") => ("sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+        let (base, names): (_, &[_]) = match controllers {
+            // Above `memory.high` the kernel throttles the process.
+            "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
+            c if c.split(',').any(|c| c == "memory") => ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"]),
             _ => continue,
         };
         let group = Path::new(path.trim_start_matches('/'));
-        files.extend(group.ancestors().map(|part| Path::new(base).join(part).join(file)));
+        files.extend(
+            group
+                .ancestors()
+                .flat_map(|part| names.iter().map(move |name| Path::new(base).join(part).join(name))),
+        );
     }
     files
 }
@@ -86,6 +91,11 @@ mod tests {
     fn limits_of_both_versions_and_of_parent_groups() {
         let v2 = ("proc/self/cgroup", "0::/a/b\n");
         assert_eq!(machine(&[RAM, v2, ("sys/fs/cgroup/a/memory.max", "2147483648\n")]), 2 * GIB);
+        let (max, high) = (
+            ("sys/fs/cgroup/a/b/memory.max", "2147483648\n"),
+            ("sys/fs/cgroup/a/memory.high", "1073741824\n"),
+        );
+        assert_eq!(machine(&[RAM, v2, max, high]), GIB);
         let v1 = ("proc/self/cgroup", "5:cpu:/x\n4:memory:/docker/1\n0::/\n");
         assert_eq!(machine(&[RAM, v1, ("sys/fs/cgroup/memory/memory.limit_in_bytes", "1073741824")]), GIB);
         let unlimited = ("sys/fs/cgroup/memory/docker/1/memory.limit_in_bytes", "9223372036854771712");

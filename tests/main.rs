@@ -5,6 +5,7 @@
     reason = "a helper that panics is a test that fails, as in the tests themselves"
 )]
 
+mod access;
 mod behaviour;
 mod cluster;
 mod durability;

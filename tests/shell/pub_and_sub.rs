@@ -1,6 +1,6 @@
 //! `posthouse pub` and `posthouse sub`.
 
-use posthouse_testkit::{Broker, Options, Queue, program};
+use posthouse_testkit::{Broker, FieldValue, Options, Properties, Publish, Queue, program, table};
 use serde_json::Value;
 
 use crate::management::eventually;
@@ -151,4 +151,49 @@ fn password_is_proved_and_not_sent() {
     assert!(code == 1 && complaint.contains("Bad User Name or Password"), "{complaint}");
     let old = refused(&["pub", &with("guest"), "--scram", "--mqtt-version", "3.1.1", "-t", "t", "-m", "x"]);
     assert_eq!(old, (2, "posthouse: pub: expected --mqtt-version 5 with --scram".to_owned()));
+}
+
+#[test]
+fn all_json_that_commands_print_of_messages_can_be_imported() {
+    let broker = Broker::start(Options::memory().http());
+    let [amqp, mqtt, http] = addresses(&broker);
+    let (mut peer, file) = (broker.peer(), tempfile::NamedTempFile::new().unwrap());
+    peer.declare(1, &Queue::durable("work"));
+    peer.select_confirms(1);
+    let ctl = |words: &[&str]| {
+        printed(
+            &[&["ctl", "--data-dir", broker.data_dir().to_str().unwrap(), "--formatter", "json"], words]
+                .concat(),
+            "",
+        )
+    };
+    let sub =
+        |uri: &str, place: [&str; 2]| printed(&[&["sub", uri, "-c", "2", "--json"], &place[..]].concat(), "");
+    let import = |text: &str| {
+        std::fs::write(file.path(), text).unwrap();
+        broker.ctl(&["import_messages", "work", file.path().to_str().unwrap()]);
+    };
+    let properties = Properties { headers: Some(table([("n", FieldValue::U8(1))])), ..Properties::default() };
+    for body in [&b"one"[..], b"\xfftwo"] {
+        peer.publish_with(1, &Publish { body, properties: properties.clone(), ..Publish::to("", "work") });
+    }
+    peer.confirmed(1, 2);
+    import(&sub(&amqp, ["--queue", "work"]));
+    peer.await_counts(1, "work", (2, 0));
+    let first = peer.get(1, "work", false).unwrap();
+    assert_eq!(first.properties(), Properties { delivery_mode: Some(2), ..properties });
+    peer.close_channel(1);
+    peer.open_channel(1);
+    peer.await_counts(1, "work", (2, 0));
+    import(&sub(&http, ["--queue", "work"]));
+    import(&sub(&mqtt, ["-t", "$queue/work"]));
+    peer.await_counts(1, "work", (2, 0));
+    import(&ctl(&["browse_queue", "work"]));
+    import(&ctl(&["get", "work", "--count", "4", "--ack"]));
+    let bodies: Vec<_> = std::iter::from_fn(|| peer.get(1, "work", true)).map(|got| got.body).collect();
+    assert_eq!(bodies, [&b"one"[..], b"\xfftwo"].repeat(2));
+    std::fs::write(file.path(), r#"{"payload": "cu", "payload_bytes": 3, "truncated": true}"#).unwrap();
+    assert!(
+        broker.ctl_refused(&["import_messages", "work", file.path().to_str().unwrap()]).contains("truncated")
+    );
 }

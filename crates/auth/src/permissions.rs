@@ -4,10 +4,12 @@
 //! default exchange is matched as `amq.default`.
 
 use std::any::Any;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 
 use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
 use posthouse_model::name::Name;
+use posthouse_model::sync::Mutex;
 use posthouse_model::text::pattern;
 
 use crate::tokens::Grant;
@@ -43,7 +45,30 @@ pub struct Permissions {
 pub(crate) struct Pattern {
     text: String,
     /// `None` matches everything.
-    compiled: Option<pattern::Pattern>,
+    compiled: Option<Arc<pattern::Pattern>>,
+}
+
+/// The compiled patterns that are in use, by their texts: users tend to have the same ones, and each has three.
+static COMPILED: Mutex<Compiled> = Mutex::new(Compiled { by_text: BTreeMap::new(), swept_at: 0 });
+
+struct Compiled {
+    by_text: BTreeMap<Box<str>, Weak<pattern::Pattern>>,
+    /// How many were in use when the others were last removed.
+    swept_at: usize,
+}
+
+fn compile(text: &str) -> Result<Arc<pattern::Pattern>, String> {
+    if let Some(known) = COMPILED.lock().by_text.get(text).and_then(Weak::upgrade) {
+        return Ok(known);
+    }
+    let built = Arc::new(pattern::Pattern::new(text)?);
+    let mut all = COMPILED.lock();
+    if all.by_text.len() > 2 * all.swept_at {
+        all.by_text.retain(|_, known| known.strong_count() > 0);
+        all.swept_at = all.by_text.len();
+    }
+    all.by_text.insert(text.into(), Arc::downgrade(&built));
+    Ok(built)
 }
 
 impl Permissions {
@@ -91,7 +116,7 @@ impl Pattern {
         let compiled = match text {
             ".*" => None,
             _ => {
-                let built = pattern::Pattern::new(if text.is_empty() { "^$" } else { text });
+                let built = compile(if text.is_empty() { "^$" } else { text });
                 Some(built.map_err(|reason| InvalidPattern {
                     permission,
                     pattern: text.to_owned(),

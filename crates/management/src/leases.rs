@@ -18,6 +18,8 @@ use posthouse_node::session::survey::{LeaseHolder, Leased, Wanted};
 use posthouse_queue::removal::removed::Reason;
 use serde::{Deserialize, Serialize};
 
+use crate::http::login::Login;
+
 /// The random bits of a lease's number. Its node's number is above them.
 const RANDOM_BITS: u32 = 48;
 
@@ -77,6 +79,8 @@ pub(crate) struct Leases(Mutex<HashMap<u64, Held>>);
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) user: String,
+    /// The lease ends with the login of its call.
+    pub(crate) login: Option<Login>,
     /// `None` while a call is settling some of the messages.
     pub(crate) lease: Option<Lease>,
     pub(crate) until: Instant,
@@ -122,12 +126,14 @@ impl Leases {
         self.lock().values().map(|held| held.until).min()
     }
 
-    /// Requeues the messages of expired leases.
-    pub(crate) fn requeue_expired(&self) {
+    /// Requeues the messages of leases that have expired, or whose logins no longer hold.
+    pub(crate) fn requeue_expired(&self, broker: &Broker) {
         let now = Instant::now();
+        let is_void =
+            |held: &Held| held.login.as_ref().is_some_and(|login| login.check(broker.authorities()).is_err());
         let overdue: Vec<Held> = self
             .lock()
-            .extract_if(|_, held| held.until <= now && held.lease.is_some())
+            .extract_if(|_, held| (held.until <= now || is_void(held)) && held.lease.is_some())
             .map(|(_, held)| held)
             .collect();
         // Drop outside of the lock: requeueing may wait for a queue.

@@ -362,22 +362,70 @@ fn find<'a>(row: &'a Value, path: &str) -> Option<&'a Value> {
 fn only(row: &Value, columns: &[String]) -> Value {
     let mut shown = Map::new();
     for column in columns {
-        if let Some(value) = find(row, column) {
-            put(&mut shown, column, value);
-        }
+        put(&mut shown, row, column);
+    }
+    // RabbitMQ 4 has every queue's type among its arguments. Tools compare these with what they have declared, so here
+    // it is added only on request.
+    if columns.iter().any(|column| column == "arguments.x-queue-type")
+        && let (Some(kind), Some(_)) = (row.get("type"), row.get("exclusive"))
+        && let Some(Value::Object(arguments)) = shown.get_mut("arguments")
+    {
+        arguments.entry("x-queue-type").or_insert_with(|| kind.clone());
+    }
+    // RabbitMQ 4 has every queue's type among its arguments. Tools compare these with what they have declared, so here
+    // it is added only on request.
+    if columns.iter().any(|column| column == "arguments.x-queue-type")
+        && let (Some(kind), Some(_)) = (row.get("type"), row.get("exclusive"))
+        && let Some(Value::Object(arguments)) = shown.get_mut("arguments")
+    {
+        arguments.entry("x-queue-type").or_insert_with(|| kind.clone());
+    }
+    // RabbitMQ 4 has every queue's type among its arguments. Tools compare these with what they have declared, so here
+    // it is added only on request.
+    if columns.iter().any(|column| column == "arguments.x-queue-type")
+        && let (Some(kind), Some(_)) = (row.get("type"), row.get("exclusive"))
+        && let Some(Value::Object(arguments)) = shown.get_mut("arguments")
+    {
+        arguments.entry("x-queue-type").or_insert_with(|| kind.clone());
+    }
+    // RabbitMQ 4 has every queue's type among its arguments. Tools compare these with what they have declared, so here
+    // it is added only on request.
+    if columns.iter().any(|column| column == "arguments.x-queue-type")
+        && let (Some(kind), Some(_)) = (row.get("type"), row.get("exclusive"))
+        && let Some(Value::Object(arguments)) = shown.get_mut("arguments")
+    {
+        arguments.entry("x-queue-type").or_insert_with(|| kind.clone());
+    }
+    // RabbitMQ 4 has every queue's type among its arguments. Tools compare these with what they have declared, so here
+    // it is added only on request.
+    if columns.iter().any(|column| column == "arguments.x-queue-type")
+        && let (Some(kind), Some(_)) = (row.get("type"), row.get("exclusive"))
+        && let Some(Value::Object(arguments)) = shown.get_mut("arguments")
+    {
+        arguments.entry("x-queue-type").or_insert_with(|| kind.clone());
+    }
+    // RabbitMQ 4 has every queue's type among its arguments. Tools compare these with what they have declared, so here
+    // it is added only on request.
+    if columns.iter().any(|column| column == "arguments.x-queue-type")
+        && let (Some(kind), Some(_)) = (row.get("type"), row.get("exclusive"))
+        && let Some(Value::Object(arguments)) = shown.get_mut("arguments")
+    {
+        arguments.entry("x-queue-type").or_insert_with(|| kind.clone());
     }
     Value::Object(shown)
 }
 
-/// Puts a value at a path.
-fn put(object: &mut Map<String, Value>, path: &str, value: &Value) {
-    let Some((name, rest)) = path.split_once('.') else {
-        object.insert(path.to_owned(), value.clone());
-        return;
-    };
-    let inner = object.entry(name).or_insert_with(|| Value::Object(Map::new()));
-    if let Value::Object(inner) = inner {
-        put(inner, rest, value);
+/// Copies what a row has at a path. As in RabbitMQ, arguments are not taken apart.
+fn put(shown: &mut Map<String, Value>, row: &Value, path: &str) {
+    let (name, rest) = path.split_once('.').map_or((path, None), |(name, rest)| (name, Some(rest)));
+    let Some(value) = row.get(name) else { return };
+    match rest.filter(|_| value.is_object() && name != "arguments") {
+        None => drop(shown.insert(name.to_owned(), value.clone())),
+        Some(rest) => {
+            if let Value::Object(inner) = shown.entry(name).or_insert_with(|| Value::Object(Map::new())) {
+                put(inner, value, rest);
+            }
+        }
     }
 }
 

@@ -151,5 +151,11 @@ pub(crate) fn delay(stats: &QueueStats) -> Value {
         "empty_in_seconds": pace.empty_in_seconds(),
         "processing_seconds": pace.processing_seconds(),
         "is_growing": pace.is_growing(),
+        "removal_rate": {
+            "max_length": stats.messages().rate(RATE_MS, |counts| counts.removed.max_length),
+            "expired": stats.messages().rate(RATE_MS, |counts| counts.removed.expired),
+            "delivery_limit": stats.messages().rate(RATE_MS, |counts| counts.removed.delivery_limit),
+            "are_dead_lettered": stats.dead_letters,
+        },
     })
 }

@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 
 use crate::http::request::capacity::Capacity;
 use crate::http::sessions::Sessions;
+use crate::http::site::Site;
 use crate::http::slots::Slots;
 use crate::http::web_socket::WebSockets;
 use crate::leases::Leases;
@@ -46,6 +47,8 @@ pub struct Facts {
     pub tls: Option<Arc<Tls>>,
     /// The protocols available over WebSocket.
     pub web_sockets: WebSockets,
+    /// The path of the API, and the web pages that may call it.
+    pub site: Site,
 }
 
 /// Which connections begin with a header of the PROXY protocol.

@@ -1,16 +1,18 @@
 //! Sends spans of messages to an OpenTelemetry collector: OTLP by HTTP, in JSON.
 //!
-//! Spans are batched for a second. If the collector is unreachable or busy, the request is retried twice; then the
-//! spans are dropped, which is logged once.
+//! Spans are batched for a second, or until a request is full. If the collector is unreachable or busy, the request is
+//! retried twice, when the collector says; then the spans are dropped. Lost spans are logged once a minute.
 
 use std::error::Error;
 use std::fmt;
 use std::str::FromStr;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http_body_util::Full;
-use hyper::header::{CONTENT_TYPE, HOST};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use posthouse_node::broker::Broker;
@@ -19,8 +21,10 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
+
+use crate::http::request::call::decode;
 
 /// How long spans are batched.
 const GATHERING: Duration = Duration::from_secs(1);
@@ -31,8 +35,15 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// Pauses before retries.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
 
-/// Where a collector listens.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// Limit of a pause that the collector asks for.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Time between two log lines about lost spans.
+const LOG_EVERY: Duration = Duration::from_secs(60);
+/// Bytes of an answer that are read.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
+
+/// Where a collector listens, and the login that it may need. The login is never shown.
+#[derive(Clone, PartialEq, Eq)]
 pub struct Collector(Uri);
 
 impl FromStr for Collector {
@@ -45,10 +56,24 @@ impl FromStr for Collector {
     }
 }
 
+impl Collector {
+    /// Returns `USER:PASSWORD` if the URL has it, and `HOST:PORT`.
+    fn authority(&self) -> (Option<&str>, &str) {
+        let all = self.0.authority().map_or("", |authority| authority.as_str());
+        all.rsplit_once('@').map_or((None, all), |(login, host)| (Some(login), host))
+    }
+}
+
 impl fmt::Display for Collector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let path = self.0.path().trim_end_matches('/');
-        write!(f, "http://{}{path}", self.0.authority().map_or("", |authority| authority.as_str()))
+        let ((login, host), path) = (self.authority(), self.0.path().trim_end_matches('/'));
+        write!(f, "http://{}{host}{path}", login.map_or("", |_| "***@"))
+    }
+}
+
+impl fmt::Debug for Collector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 
@@ -93,61 +118,66 @@ struct Sending {
 }
 
 async fn send_all(mut sending: Sending, sink: SpanSink, mut spans: mpsc::Receiver<Span>) {
-    let mut stop = sending.stop.clone();
-    let mut stops = std::pin::pin!(async move { drop(stop.wait_for(|stop| *stop).await) });
+    let (mut lost, mut silent_until) = (0, Instant::now());
     loop {
-        let first = tokio::select! {
-            span = spans.recv() => span,
-            () = &mut stops => None,
-        };
-        let is_stopping = first.is_none() || timeout(GATHERING, &mut stops).await.is_ok();
-        let mut gathered: Vec<Span> = first.into_iter().collect();
-        // Take only the spans queued now: new ones may never stop arriving.
-        let waiting = spans.len();
-        spans.recv_many(&mut gathered, waiting).await;
-        let mut lost = sink.take_lost();
-        for spans in gathered.chunks(REQUEST_MAX) {
-            if !sending.send(spans).await {
-                lost += spans.len() as u64;
+        let mut gathered = Vec::new();
+        let fill = async {
+            while let missing @ 1.. = REQUEST_MAX - gathered.len() {
+                // The sink here keeps the channel open.
+                spans.recv_many(&mut gathered, missing).await;
             }
+        };
+        let mut stop = sending.stop.clone();
+        let is_last = tokio::select! {
+            biased;
+            filled = timeout(GATHERING, fill) => filled.is_err() && *sending.stop.borrow(),
+            _ = stop.wait_for(|stop| *stop) => true,
+        };
+        lost += sink.take_lost();
+        if !gathered.is_empty() {
+            lost += sending.send(&gathered).await;
         }
-        if lost > 0 {
-            tracing::debug!(lost, "spans dropped");
+        if lost > 0 && (is_last || Instant::now() >= silent_until) {
+            warn!(collector = %sending.collector, lost, "spans were lost");
+            (lost, silent_until) = (0, Instant::now() + LOG_EVERY);
         }
-        if is_stopping {
+        if is_last {
             return;
         }
     }
 }
 
 impl Sending {
-    /// Sends spans, retrying transient failures. Returns whether the collector accepted them.
-    async fn send(&mut self, spans: &[Span]) -> bool {
-        let Some(body) = document(&self.resource, spans) else { return false };
+    /// Sends spans, retrying transient failures. Returns how many the collector has not accepted.
+    async fn send(&mut self, spans: &[Span]) -> u64 {
+        let Some(body) = document(&self.resource, spans) else { return spans.len() as u64 };
         let mut pauses = PAUSES.into_iter();
         let problem = loop {
-            let problem: Box<dyn Error + Send + Sync> =
+            let (problem, asked): (Box<dyn Error + Send + Sync>, _) =
                 match timeout(PATIENCE, post(&self.collector, body.clone())).await {
-                    Ok(Ok(status)) if status.is_success() => {
+                    Ok(Ok(Answer { status, rejected, .. })) if status.is_success() => {
                         if std::mem::take(&mut self.has_failed) {
                             info!(collector = %self.collector, "span export resumed");
                         }
-                        return true;
+                        return rejected;
                     }
-                    Ok(Ok(status)) if !is_transient(status) => break format!("HTTP status {status}").into(),
-                    Ok(Ok(status)) => format!("HTTP status {status}").into(),
-                    Ok(Err(problem)) => problem,
-                    Err(late) => late.into(),
+                    Ok(Ok(Answer { status, .. })) if !is_transient(status) => {
+                        break format!("HTTP status {status}").into();
+                    }
+                    Ok(Ok(Answer { status, pause, .. })) => (format!("HTTP status {status}").into(), pause),
+                    Ok(Err(problem)) => (problem, None),
+                    Err(late) => (late.into(), None),
                 };
-            match pauses.next() {
-                Some(pause) if !*self.stop.borrow() => sleep(pause).await,
-                _ => break problem,
+            let Some(pause) = pauses.next() else { break problem };
+            tokio::select! {
+                () = sleep(asked.unwrap_or(pause).min(PAUSE_MAX)) => {}
+                _ = self.stop.wait_for(|stop| *stop) => break problem,
             }
         };
         if !std::mem::replace(&mut self.has_failed, true) {
             warn!(collector = %self.collector, %problem, "span export failed; spans are dropped");
         }
-        false
+        spans.len() as u64
     }
 }
 
@@ -156,18 +186,45 @@ fn is_transient(status: StatusCode) -> bool {
     matches!(status.as_u16(), 429 | 502 | 503 | 504)
 }
 
-async fn post(collector: &Collector, body: Bytes) -> Result<StatusCode, Box<dyn Error + Send + Sync>> {
-    let uri = &collector.0;
+/// A collector's answer.
+struct Answer {
+    status: StatusCode,
+    /// From `Retry-After`.
+    pause: Option<Duration>,
+    /// Spans of a partial success that it has not accepted.
+    rejected: u64,
+}
+
+async fn post(collector: &Collector, body: Bytes) -> Result<Answer, Box<dyn Error + Send + Sync>> {
+    let (uri, (login, authority)) = (&collector.0, collector.authority());
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     let socket = TcpStream::connect((host, uri.port_u16().unwrap_or(80))).await?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
     // The task ends when the sender is dropped.
     tokio::spawn(connection);
-    let request = Request::post(format!("{}/v1/traces", uri.path().trim_end_matches('/')))
-        .header(HOST, uri.authority().map_or("", |authority| authority.as_str()))
-        .header(CONTENT_TYPE, "application/json")
-        .body(Full::new(body))?;
-    Ok(sender.send_request(request).await?.status())
+    let base = uri.path().trim_end_matches('/').trim_end_matches("/v1/traces");
+    let mut request = Request::post(format!("{base}/v1/traces"))
+        .header(HOST, authority)
+        .header(USER_AGENT, concat!("posthouse/", env!("CARGO_PKG_VERSION")))
+        .header(CONTENT_TYPE, "application/json");
+    if let Some(login) = login {
+        request = request.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(decode(login))));
+    }
+    let (head, body) = sender.send_request(request.body(Full::new(body))?).await?.into_parts();
+    let pause =
+        head.headers.get(RETRY_AFTER).and_then(|given| retry_after(given.to_str().ok()?, SystemTime::now()));
+    let body =
+        Limited::new(body, ANSWER_BYTES_MAX).collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+    let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let rejected = &body["partialSuccess"]["rejectedSpans"];
+    let rejected = rejected.as_u64().or_else(|| rejected.as_str()?.parse().ok()).unwrap_or_default();
+    Ok(Answer { status: head.status, pause, rejected })
+}
+
+/// Reads seconds, or a date.
+fn retry_after(given: &str, now: SystemTime) -> Option<Duration> {
+    let until = || Some(httpdate::parse_http_date(given).ok()?.duration_since(now).unwrap_or_default());
+    given.parse().map(Duration::from_secs).ok().or_else(until)
 }
 
 /// Builds the request body; `None` if random span ids cannot be generated.

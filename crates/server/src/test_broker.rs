@@ -11,6 +11,7 @@ use posthouse_node::lifecycle::start::{StartOptions, StorageMode, start};
 pub(crate) fn broker() -> Arc<Broker> {
     let settings = Settings {
         max_message_bytes: 1 << 20,
+        max_header_bytes: 128 << 10,
         memory_budget_bytes: 1 << 30,
         memory_watermark_bytes: 1 << 30,
         disk_free_limit_bytes: 0,

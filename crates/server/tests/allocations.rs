@@ -137,6 +137,7 @@ fn measure(case: Case) -> u64 {
     let broker = start::start(StartOptions {
         settings: Settings {
             max_message_bytes: 16 << 20,
+            max_header_bytes: 128 << 10,
             memory_budget_bytes: 1 << 30,
             memory_watermark_bytes: 2 << 30,
             disk_free_limit_bytes: 0,

@@ -103,6 +103,7 @@ mod tests {
             cert_files: vec![directory.join("server_certificate.pem")],
             key_files: vec![directory.join("server_key.pem")],
             ca_file: Some(directory.join("ca_certificate.pem")),
+            crl_file: None,
             client_certificates: ClientCertificates::Required,
             speaks_tls12: true,
             login_from: LoginFrom::CommonName,

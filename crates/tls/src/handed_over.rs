@@ -19,6 +19,9 @@ pub struct HandedOver {
     pub peer: Source,
     /// The server's end, as the client sees it.
     pub local: String,
+    /// Whether its `Origin` was admitted only because it names the host that was asked for. Any web page can do that
+    /// by pointing its own name at the broker, so the client does not count as one of this machine.
+    pub is_unlisted_page: bool,
 }
 
 /// Takes connections over.

@@ -4,14 +4,18 @@
 //! The PROXY header that precedes TLS is read here, too.
 
 pub mod client;
+pub mod cures;
 mod expiry;
+mod files;
 pub mod generate;
 pub mod handed_over;
+pub mod hello;
 pub mod nodes;
 pub mod outgoing;
 pub mod peer;
 pub mod pieces;
 pub mod proxy;
+mod self_signed;
 pub mod server;
 mod subject;
 #[cfg(test)]
@@ -26,7 +30,6 @@ pub(crate) use rustls::crypto::aws_lc_rs as library;
 pub(crate) use rustls::crypto::ring as library;
 use rustls::crypto::{CryptoProvider, ring};
 pub use rustls::{ClientConfig, ClientConnection, Error as ProtocolError, ServerConnection};
-pub use tokio_rustls::TlsAcceptor;
 pub use tokio_rustls::server::TlsStream;
 
 /// Returns the crypto provider, which prefers AES-128 to AES-256: both are secure, and AES-128 takes a third less time.

@@ -83,6 +83,7 @@ mod tests {
             key_files: vec![dir.join("server_key.pem")],
             ca_file: Some(dir.join("ca_certificate.pem")),
             // This is for clients: nodes have a secret.
+            crl_file: None,
             client_certificates: ClientCertificates::Required,
             speaks_tls12: true,
             login_from: LoginFrom::CommonName,

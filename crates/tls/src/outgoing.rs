@@ -4,13 +4,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::client::WantsClientCert;
+use rustls::client::{WantsClientCert, WebPkiServerVerifier};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ConfigBuilder};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
-use crate::server::{TlsError, authorities, certificates, private_key};
+use crate::cures::with_cure;
+use crate::files::{authorities, certificates, private_key};
+use crate::self_signed::AlsoSelfSigned;
+use crate::server::TlsError;
 
 /// The usual paths of the system's CA bundle.
 const SYSTEM: [&str; 4] = [
@@ -37,9 +40,15 @@ impl OutgoingTls {
     pub fn load(&self) -> Result<Arc<ClientConfig>, TlsError> {
         let system = || SYSTEM.iter().map(Path::new).find(|path| path.exists());
         let ca_file = self.ca_file.as_deref().or_else(system).ok_or(TlsError::NoSystemAuthorities)?;
+        let usual =
+            WebPkiServerVerifier::builder_with_provider(authorities(ca_file)?.into(), crate::provider());
+        let usual =
+            usual.build().map_err(|problem| TlsError::Damaged(ca_file.to_owned(), problem.to_string()))?;
+        let configured = self.ca_file.as_deref().map(certificates).transpose()?.unwrap_or_default();
         let builder = ClientConfig::builder_with_provider(crate::provider())
             .with_safe_default_protocol_versions()?
-            .with_root_certificates(authorities(ca_file)?);
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(AlsoSelfSigned { usual, configured }));
         self.show_own(builder)
     }
 
@@ -68,5 +77,5 @@ pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     socket: S,
 ) -> io::Result<tokio_rustls::client::TlsStream<S>> {
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-    TlsConnector::from(config).connect(name, socket).await
+    TlsConnector::from(config).connect(name, socket).await.map_err(with_cure)
 }

@@ -4,18 +4,24 @@ use std::fs::Metadata;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::CertificateDer;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
-use rustls::{ProtocolVersion, RootCertStore, ServerConfig, ServerConnection};
+use rustls::{ProtocolVersion, ServerConfig, ServerConnection};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 
+use crate::cures::{REISSUE, with_cure};
 use crate::expiry;
+use crate::files::{authorities, certificates, complete_chain, private_key, revocations};
+use crate::hello::{HEADER_BYTES, Hello};
 use crate::peer::{LoginFrom, Names, PeerCertificate};
 
 /// Settings of all TLS listeners.
@@ -25,8 +31,10 @@ pub struct TlsSettings {
     pub cert_files: Vec<PathBuf>,
     /// The private key of each.
     pub key_files: Vec<PathBuf>,
-    /// Authorities that sign clients' certificates.
+    /// Authorities that sign clients' certificates, and intermediate ones of the server's.
     pub ca_file: Option<PathBuf>,
+    /// Lists of clients' certificates that their authorities have revoked.
+    pub crl_file: Option<PathBuf>,
     /// Treatment of clients' certificates.
     pub client_certificates: ClientCertificates,
     /// Whether TLS 1.2 is spoken besides 1.3.
@@ -122,8 +130,16 @@ impl Tls {
         if self.current.load().stamps == stamps(&self.settings) {
             return Ok(false);
         }
+        self.reload().map(|()| true)
+    }
+
+    /// Reloads the files.
+    ///
+    /// # Errors
+    /// As [`Self::reload_if_changed`].
+    pub fn reload(&self) -> Result<(), TlsError> {
         self.current.store(Arc::new(Current::load(&self.settings)?));
-        Ok(true)
+        Ok(())
     }
 
     /// When the first certificate of a chain or authority expires, in seconds since the Unix epoch.
@@ -141,21 +157,51 @@ impl Tls {
         self.current.load().expires_first.clone()
     }
 
-    /// Begins the server's side of a connection.
+    /// Begins the server's side of a connection, which has yet to be given `hello`.
     ///
     /// # Errors
     /// The library has no random numbers.
-    pub fn accept(&self) -> Result<ServerConnection, rustls::Error> {
-        ServerConnection::new(self.current.load().config.clone())
+    pub fn accept(&self, hello: &Hello) -> Result<ServerConnection, rustls::Error> {
+        ServerConnection::new(self.config_for(hello))
     }
 
-    /// Returns an acceptor for asynchronous streams.
-    pub fn acceptor(&self) -> tokio_rustls::TlsAcceptor {
-        self.current.load().config.clone().into()
+    /// Runs the handshake on an asynchronous stream.
+    ///
+    /// # Errors
+    /// The client is refused, or the connection was lost.
+    pub async fn accept_stream<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        mut socket: S,
+    ) -> io::Result<TlsStream<S>> {
+        let hello = Hello::read(&mut socket).await?;
+        let mut fed = Ok(());
+        let accepting = TlsAcceptor::from(self.config_for(&hello)).accept_with(socket, |connection| {
+            let mut rest = &hello.0[..];
+            while fed.is_ok() && !rest.is_empty() {
+                fed = connection.read_tls(&mut rest).and_then(|_| {
+                    let refused = |problem| io::Error::new(io::ErrorKind::InvalidData, problem);
+                    connection.process_new_packets().map(drop).map_err(refused)
+                });
+            }
+        });
+        if let Err(problem) = fed {
+            // One poll sends the alert. The client's answer is of no use.
+            let _ = tokio::time::timeout(Duration::ZERO, accepting).await;
+            return Err(problem);
+        }
+        accepting.await.map_err(with_cure)
+    }
+
+    fn config_for(&self, hello: &Hello) -> Arc<ServerConfig> {
+        let mut config = self.current.load().config.clone();
+        if let Some(most) = hello.content_bytes_max() {
+            Arc::make_mut(&mut config).max_fragment_size = Some(HEADER_BYTES + most);
+        }
+        config
     }
 
     /// Returns an acceptor for links from other nodes.
-    pub(crate) fn node_acceptor(&self) -> tokio_rustls::TlsAcceptor {
+    pub(crate) fn node_acceptor(&self) -> TlsAcceptor {
         self.current.load().for_nodes.clone().into()
     }
 
@@ -193,7 +239,7 @@ impl Facts {
 
 fn stamps(settings: &TlsSettings) -> Vec<Stamp> {
     let files = settings.cert_files.iter().chain(&settings.key_files).chain(&settings.ca_file);
-    files.map(|path| Stamp::of(path)).collect()
+    files.chain(&settings.crl_file).map(|path| Stamp::of(path)).collect()
 }
 
 impl Current {
@@ -205,24 +251,19 @@ impl Current {
         if certificates.len() != keys.len() || certificates.is_empty() {
             return Err(TlsError::Unpaired(certificates.len(), keys.len()));
         }
-        let by_name = certificates.iter().zip(keys).map(|(chain, key)| Shown::load(chain, key, &provider));
+        // The file must be readable only if clients are verified, which is checked there.
+        let issuers =
+            settings.ca_file.as_deref().and_then(|file| self::certificates(file).ok()).unwrap_or_default();
+        let by_name =
+            certificates.iter().zip(keys).map(|(chain, key)| Shown::load(chain, key, &issuers, &provider));
         let by_name = by_name.collect::<Result<Vec<_>, _>>()?;
-        let (expires_at_s, expires_first) = first_expiry(settings, &by_name);
+        let (expires_at_s, expires_first) = first_expiry(settings, &by_name, &issuers);
         let versions: &[_] = if settings.speaks_tls12 { &[&TLS13, &TLS12] } else { &[&TLS13] };
         let builder =
             ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(versions)?;
         let builder = match settings.client_certificates {
             ClientCertificates::Ignored => builder.with_no_client_auth(),
-            wanted => {
-                let authorities = authorities(settings.ca_file.as_deref().ok_or(TlsError::NoAuthorities)?)?;
-                let verifier = WebPkiClientVerifier::builder_with_provider(authorities.into(), provider);
-                let verifier = match wanted {
-                    ClientCertificates::Required => verifier,
-                    _ => verifier.allow_unauthenticated(),
-                };
-                let refused = |problem| rustls::Error::General(format!("clients' certificates: {problem}"));
-                builder.with_client_cert_verifier(verifier.build().map_err(refused)?)
-            }
+            _ => builder.with_client_cert_verifier(verifier(settings, provider)?),
         };
         let by_name = Arc::new(ByName(by_name));
         let for_nodes = ServerConfig::builder_with_provider(crate::provider())
@@ -243,53 +284,46 @@ impl Current {
     }
 }
 
+/// Builds the verifier of clients' certificates.
+fn verifier(
+    settings: &TlsSettings,
+    provider: Arc<CryptoProvider>,
+) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let authorities = authorities(settings.ca_file.as_deref().ok_or(TlsError::NoAuthorities)?)?;
+    let mut verifier = WebPkiClientVerifier::builder_with_provider(authorities.into(), provider);
+    if settings.client_certificates != ClientCertificates::Required {
+        verifier = verifier.allow_unauthenticated();
+    }
+    if let Some(file) = &settings.crl_file {
+        // An authority without a list has revoked nothing.
+        verifier = verifier.with_crls(revocations(file)?).allow_unknown_revocation_status();
+    }
+    verifier.build().map_err(|problem| match &settings.crl_file {
+        Some(file) => TlsError::Damaged(
+            file.clone(),
+            format!(
+                "{problem}; expected version 2, which \"openssl ca -gencrl\" makes if crlnumber is configured"
+            ),
+        ),
+        None => rustls::Error::General(format!("clients' certificates: {problem}")).into(),
+    })
+}
+
 /// Returns the earliest expiry among the served chains and the authorities, and the file that has it.
-fn first_expiry(settings: &TlsSettings, shown: &[Shown]) -> (i64, PathBuf) {
+fn first_expiry(settings: &TlsSettings, shown: &[Shown], issuers: &[CertificateDer<'_>]) -> (i64, PathBuf) {
     let (mut served, mut dates) = (Vec::new(), Vec::new());
     for (shown, file) in shown.iter().zip(&settings.cert_files) {
         let chain = expiry::read_links(&shown.key.cert);
-        dates.extend(chain.iter().map(|link| (link.expires_at_s, file)));
+        // The intermediate ones that complete it are from the file of authorities, and count there.
+        dates.extend(chain.iter().take(shown.in_own_file).map(|link| (link.expires_at_s, file)));
         served.extend(chain);
     }
     if let Some(file) = &settings.ca_file {
-        // The file must be readable only if clients are verified, which is checked there.
-        let authorities = expiry::read_links(&certificates(file).unwrap_or_default());
+        let authorities = expiry::read_links(issuers);
         dates.extend(expiry::first_of_authorities(&authorities, &served).map(|at_s| (at_s, file)));
     }
     let first = dates.into_iter().min_by_key(|(at_s, _)| *at_s);
     first.map_or((i64::MAX, PathBuf::new()), |(at_s, file)| (at_s, file.clone()))
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|problem| TlsError::File(path.to_owned(), problem))
-}
-
-pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
-    let certificates =
-        certificates.map_err(|problem| TlsError::Damaged(path.to_owned(), problem.to_string()))?;
-    match certificates.is_empty() {
-        true => Err(TlsError::Missing(path.to_owned(), "a certificate in PEM form")),
-        false => Ok(certificates),
-    }
-}
-
-pub(crate) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
-    let mut authorities = RootCertStore::empty();
-    for certificate in certificates(path)? {
-        let added = authorities.add(certificate);
-        added.map_err(|problem| TlsError::Damaged(path.to_owned(), problem.to_string()))?;
-    }
-    Ok(authorities)
-}
-
-pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_slice(&read(path)?).map_err(|problem| match problem {
-        pem::Error::NoItemsFound => {
-            TlsError::Missing(path.to_owned(), "a private key in PEM form, without a password")
-        }
-        other => TlsError::Damaged(path.to_owned(), other.to_string()),
-    })
 }
 
 /// A certificate that clients are shown.
@@ -297,11 +331,20 @@ pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsErro
 struct Shown {
     names: Names,
     key: Arc<CertifiedKey>,
+    /// How many certificates of the chain are from its own file.
+    in_own_file: usize,
 }
 
 impl Shown {
-    fn load(certificate: &Path, key: &Path, provider: &CryptoProvider) -> Result<Self, TlsError> {
-        let chain = certificates(certificate)?;
+    fn load(
+        certificate: &Path,
+        key: &Path,
+        issuers: &[CertificateDer<'static>],
+        provider: &CryptoProvider,
+    ) -> Result<Self, TlsError> {
+        let mut chain = certificates(certificate)?;
+        let in_own_file = chain.len();
+        complete_chain(&mut chain, issuers);
         let damaged = |problem: String| TlsError::Damaged(certificate.to_owned(), problem);
         let names = Names::read(&chain[0]).ok_or_else(|| damaged("the certificate is damaged".to_owned()))?;
         let private = private_key(key)?;
@@ -310,23 +353,33 @@ impl Shown {
             rustls::Error::InconsistentKeys(_) => {
                 damaged(format!("it does not belong to the key in {}", key.display()))
             }
-            rustls::Error::InvalidCertificate(problem) => damaged(format!(
-                "expected an X.509 version 3 certificate, such as one with a subjectAltName, got: {problem}"
-            )),
-            other => TlsError::Damaged(key.to_owned(), other.to_string()),
+            rustls::Error::InvalidCertificate(problem) => {
+                damaged(format!("expected an X.509 version 3 certificate, got: {problem}; {REISSUE}"))
+            }
+            other => TlsError::Damaged(
+                key.to_owned(),
+                format!(
+                    "{other}; expected RSA of 2048 bits or more, ECDSA on the named curve P-256 or P-384, or \
+                     Ed25519, as from: openssl genpkey -algorithm RSA"
+                ),
+            ),
         })?;
-        Ok(Self { names, key: Arc::new(paired) })
+        Ok(Self { names, key: Arc::new(paired), in_own_file })
     }
 }
 
-/// Chooses the certificate by the name that a client asks for.
+/// Chooses the certificate by the name that a client asks for, and by the signatures that it can verify.
 #[derive(Debug)]
 struct ByName(Vec<Shown>);
 
 impl ResolvesServerCert for ByName {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let named =
-            hello.server_name().and_then(|name| self.0.iter().find(|shown| shown.names.include(name)));
-        named.or(self.0.first()).map(|shown| shown.key.clone())
+        let is_named = |shown: &&Shown| hello.server_name().is_some_and(|name| shown.names.include(name));
+        let is_usable = |shown: &&Shown| shown.key.key.choose_scheme(hello.signature_schemes()).is_some();
+        let chosen = match self.0.iter().find(is_named) {
+            Some(named) => self.0.iter().filter(is_named).find(is_usable).or(Some(named)),
+            None => self.0.iter().find(is_usable).or(self.0.first()),
+        };
+        chosen.map(|shown| shown.key.clone())
     }
 }

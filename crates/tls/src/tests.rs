@@ -9,13 +9,18 @@ use rcgen::{
     SanType, date_time_ymd,
 };
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, ClientConnection, Connection, Error, ServerConnection, SupportedProtocolVersion};
+use rustls::{
+    ClientConfig, ClientConnection, Connection, Error, ServerConnection, SignatureScheme,
+    SupportedProtocolVersion,
+};
 use tempfile::TempDir;
 
 use crate::expiry::OWN_AUTHORITIES_MAX;
+use crate::files::{authorities, certificates, private_key};
+use crate::hello::Hello;
 use crate::outgoing::OutgoingTls;
 use crate::peer::{AlternativeName, LoginFrom, PeerNames};
-use crate::server::{ClientCertificates, Facts, Tls, TlsSettings, authorities};
+use crate::server::{ClientCertificates, Facts, Tls, TlsSettings};
 
 type Authority = CertifiedIssuer<'static, KeyPair>;
 
@@ -58,6 +63,7 @@ impl Site {
             cert_files: Vec::new(),
             key_files: Vec::new(),
             ca_file: None,
+            crl_file: None,
             client_certificates: ClientCertificates::Optional,
             speaks_tls12: true,
             login_from: LoginFrom::DistinguishedName,
@@ -108,7 +114,7 @@ impl Site {
         let own = own.map(|params| self.issue("client", params, &self.root));
         let config: Arc<_> = OutgoingTls { ca_file: None, own }.show_own(builder).unwrap();
         let mut client = Connection::from(ClientConnection::new(config, host.try_into().unwrap())?);
-        let mut server = Connection::from(self.tls().accept()?);
+        let mut server = Connection::from(self.tls().accept(&Hello(Vec::new()))?);
         while client.is_handshaking() || server.is_handshaking() {
             transfer(&mut client, &mut server)?;
             transfer(&mut server, &mut client)?;
@@ -255,4 +261,139 @@ fn unrelated_roots_of_a_public_bundle_do_not_count() {
     let expired = (0..OWN_AUTHORITIES_MAX).map(|number| authority(&format!("other {number}"), 2001, None));
     site.trust(&expired.collect::<Vec<_>>());
     site.assert_expires(2700, "ca.pem");
+}
+
+#[test]
+fn chain_is_completed_from_the_authorities() {
+    let mut site = Site::new(FAR_YEAR);
+    let upper = authority("upper", FAR_YEAR, Some(&site.root));
+    let lower = authority("lower", FAR_YEAR, Some(&upper));
+    site.issue("a.example", &host_params("a.example"), &lower);
+    let only_root = site.write("root.pem", &site.root.pem());
+    assert!(handshake(&site.tls(), &only_root, "a.example").is_err());
+    site.trust(&[upper, lower]);
+    assert_eq!(handshake(&site.tls(), &only_root, "a.example").unwrap(), 3);
+}
+
+/// Connects as a bridge does. Returns how many certificates the server has sent.
+fn handshake(tls: &Tls, ca_file: &std::path::Path, host: &str) -> std::io::Result<usize> {
+    let config = OutgoingTls { ca_file: Some(ca_file.to_owned()), own: None }.load().unwrap();
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let both = async { tokio::join!(crate::outgoing::connect(config, host, near), tls.accept_stream(far)).0 };
+    let client =
+        tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(both)?;
+    Ok(client.get_ref().1.peer_certificates().unwrap().len())
+}
+
+#[test]
+fn self_signed_certificate_is_trusted_only_if_it_is_configured_valid_and_for_the_host() {
+    let site = Site::new(FAR_YEAR);
+    let serve = |params: &CertificateParams| {
+        let (mut params, key) = (params.clone(), KeyPair::generate().unwrap());
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        site.write("a.example.key", &key.serialize_pem());
+        (site.write("a.example", &params.self_signed(&key).unwrap().pem()), site.tls())
+    };
+    let mut valid = host_params("a.example");
+    let (file, other) = serve(&valid);
+    let (_, tls) = serve(&valid);
+    assert!(handshake(&tls, &file, "a.example").is_ok());
+    assert!(handshake(&tls, &file, "c.example").is_err());
+    assert!(handshake(&other, &file, "a.example").is_err());
+    valid.not_after = date_time_ymd(2001, 1, 1);
+    assert!(handshake(&serve(&valid).1, &file, "a.example").is_err());
+    let refusal =
+        handshake(&serve(&params("a.example", FAR_YEAR)).1, &file, "a.example").unwrap_err().to_string();
+    assert!(
+        refusal.contains("a name in the CN does not count; issue it again with: openssl x509"),
+        "{refusal}"
+    );
+}
+
+#[test]
+fn certificate_is_chosen_by_the_signatures_that_a_client_knows() {
+    let site = Site::new(FAR_YEAR);
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+    site.write("b.example", &host_params("a.example").signed_by(&key, &site.root).unwrap().pem());
+    site.write("b.example.key", &key.serialize_pem());
+    let ca_file = site.settings.ca_file.as_ref().unwrap();
+    for scheme in [SignatureScheme::ECDSA_NISTP256_SHA256, SignatureScheme::ECDSA_NISTP384_SHA384] {
+        let mut provider = rustls::crypto::CryptoProvider::clone(&crate::provider());
+        let known =
+            provider.signature_verification_algorithms.mapping.iter().filter(|(known, _)| *known == scheme);
+        provider.signature_verification_algorithms.mapping = known.copied().collect::<Vec<_>>().leak();
+        let config = ClientConfig::builder_with_provider(provider.into())
+            .with_safe_default_protocol_versions()
+            .unwrap();
+        let config = config.with_root_certificates(authorities(ca_file).unwrap()).with_no_client_auth();
+        let mut client =
+            Connection::from(ClientConnection::new(config.into(), "a.example".try_into().unwrap()).unwrap());
+        let mut server = Connection::from(site.tls().accept(&Hello(Vec::new())).unwrap());
+        transfer(&mut client, &mut server).unwrap();
+        transfer(&mut server, &mut client).unwrap();
+        assert!(!client.is_handshaking(), "{scheme:?}");
+    }
+}
+
+#[test]
+fn records_are_as_small_as_the_client_asks() {
+    let site = Site::new(FAR_YEAR);
+    let hello = Hello([&[0; 43][..], &[0, 0, 0, 0, 0, 5, 0, 1, 0, 1, 1]].concat());
+    let config = OutgoingTls { ca_file: site.settings.ca_file.clone(), own: None }.load().unwrap();
+    let mut client =
+        Connection::from(ClientConnection::new(config, "a.example".try_into().unwrap()).unwrap());
+    let (mut server, mut sent) = (Connection::from(site.tls().accept(&hello).unwrap()), Vec::new());
+    transfer(&mut client, &mut server).unwrap();
+    while server.wants_write() {
+        server.write_tls(&mut sent).unwrap();
+    }
+    assert!(sent.len() > 600);
+    let mut rest = &sent[..];
+    while let [_, _, _, high, low, after @ ..] = rest {
+        let bytes = usize::from(u16::from_be_bytes([*high, *low]));
+        // Encryption adds a type and a tag.
+        assert!(bytes <= 512 + 17, "{bytes}");
+        rest = &after[bytes..];
+    }
+}
+
+#[test]
+fn files_are_read_as_people_save_them() {
+    let site = Site::new(FAR_YEAR);
+    let (certificate, key) = (&site.settings.cert_files[0], &site.settings.key_files[0]);
+    let der =
+        [certificates(certificate).unwrap()[0].to_vec(), private_key(key).unwrap().secret_der().to_vec()];
+    for (file, der) in [certificate, key].into_iter().zip(der) {
+        let text = std::fs::read_to_string(file).unwrap();
+        let utf_16 = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let indented = text.lines().flat_map(|line| ["    ", line, "\r\n"]).collect::<String>().into_bytes();
+        for saved in [
+            format!("\u{feff}{text}").into_bytes(),
+            utf_16,
+            indented,
+            [b"M\xfcller\n", text.as_bytes()].concat(),
+            der,
+        ] {
+            std::fs::write(file, saved).unwrap();
+            site.connect("a.example", &TLS13, None).unwrap();
+        }
+    }
+    let block = |label: &str, head: &str| {
+        format!("-----BEGIN {label}-----\n{head}AAAA\n-----END {label}-----\n").into_bytes()
+    };
+    for (saved, cure) in [
+        (block("ENCRYPTED PRIVATE KEY", ""), "openssl pkey -in"),
+        (
+            block("RSA PRIVATE KEY", "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n"),
+            "openssl pkey -in",
+        ),
+        (block("OPENSSH PRIVATE KEY", ""), "ssh-keygen"),
+        (block("PRIVATE KEY", ""), "openssl genpkey"),
+        (vec![0x30, 0x82, 0, 4, 2, 1, 3, 0], "openssl pkcs12 -in"),
+        (vec![0xfe, 0xed, 0xfe, 0xed], "keytool"),
+    ] {
+        std::fs::write(key, saved).unwrap();
+        let refusal = Tls::load(site.settings.clone()).unwrap_err().to_string();
+        assert!(refusal.contains(cure) && refusal.contains("a.example.key"), "{refusal}");
+    }
 }

@@ -8,3 +8,4 @@ mod moving_messages;
 mod policies;
 mod policy_matching;
 mod quotas;
+mod skipped_policies;

@@ -1,6 +1,7 @@
 //! Opening, using and losing connections.
 
 mod channels;
+mod closing;
 mod framing;
 mod handshake;
 mod heartbeats;

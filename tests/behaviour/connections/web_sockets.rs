@@ -102,3 +102,47 @@ fn browser_speaks_mqtt_by_web_socket() {
     assert_eq!(receive(&mut socket), (8, vec![3, 235]));
     assert_eq!(socket.read(&mut [0]).unwrap(), 0);
 }
+
+/// Sends a CONNECT of 3.1.1 with this user, whose password is the same. Returns the code of the CONNACK.
+fn log_in(socket: &mut TcpStream, user: &str) -> u8 {
+    let text = [&[0, user.len() as u8], user.as_bytes()].concat();
+    let body = [b"\0\x04MQTT\x04\xc2\0\0\0\0", &text[..], &text].concat();
+    send(socket, 2, &[&[0x10, body.len() as u8], &body[..]].concat());
+    receive(socket).1[3]
+}
+
+#[test]
+fn origin_of_the_broker_itself_is_admitted_but_not_as_local() {
+    let broker = Broker::start(Options::memory().http());
+    broker.ctl(&["add_user", "ann", "ann"]);
+    broker.ctl(&["set_permissions", "ann", ".*", ".*", ".*"]);
+    for (user, code) in [("ann", 0), ("guest", 4)] {
+        let (mut socket, head) = ask(&broker, "/mqtt", "Origin: https://X:443\r\n");
+        assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
+        assert_eq!(log_in(&mut socket, user), code, "{user}");
+    }
+}
+
+#[test]
+fn port_chooses_the_virtual_host_of_mqtt() {
+    let broker = Broker::start(Options::memory().http().standalone("the port is that of one node"));
+    broker.ctl(&["add_vhost", "factory"]);
+    broker.ctl(&["set_permissions", "-p", "factory", "guest", ".*", ".*", ".*"]);
+    let map = format!(r#"{{"{}": "factory"}}"#, broker.http_address().port());
+    broker.ctl(&["set_global_parameter", "mqtt_port_to_vhost_mapping", &map]);
+    let (mut socket, _) = ask(&broker, "/mqtt", "");
+    assert_eq!(log_in(&mut socket, "guest"), 0);
+    assert_eq!(broker.ctl(&["list_connections", "vhost"]), "factory\n");
+}
+
+#[test]
+fn close_is_answered_with_its_status_if_that_is_valid() {
+    let broker = Broker::start(Options::memory().http());
+    let closes: [(&[u8], u16); 5] =
+        [(b"", 1000), (b"\x03\xe9bye", 1001), (b"\x03", 1002), (b"\x03\xed", 1002), (b"\x03\xe8\xff", 1007)];
+    for (payload, status) in closes {
+        let (mut socket, _) = ask(&broker, "/mqtt", "");
+        send(&mut socket, 8, payload);
+        assert_eq!(receive(&mut socket), (8, status.to_be_bytes().to_vec()), "{payload:?}");
+    }
+}

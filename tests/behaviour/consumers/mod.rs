@@ -8,3 +8,4 @@ mod message_groups;
 mod prefetch;
 mod settling;
 mod single_active;
+mod turns;

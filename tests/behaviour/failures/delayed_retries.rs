@@ -70,7 +70,10 @@ fn delay_grows_with_each_failure() {
             let took = began.elapsed();
             assert!(took >= Duration::from_millis(delay_ms), "{kind} {failed}: {took:?}");
             let headers = again.properties().headers.unwrap();
-            assert_eq!(headers.get("x-delivery-count").and_then(FieldValue::as_int), Some(failed));
+            assert_eq!(headers.get("x-acquired-count").and_then(FieldValue::as_int), Some(failed));
+            // Towards the default limit of a quorum queue only the rejections count.
+            let counted = if kind == "quorum" { (failed + 1) / 2 } else { failed };
+            assert_eq!(headers.get("x-delivery-count").and_then(FieldValue::as_int), Some(counted));
             assert!(again.redelivered);
             tag = again.tag;
         }

@@ -6,6 +6,7 @@ use posthouse_testkit::{
 };
 
 use crate::behaviour::{broker, unique};
+use crate::management::eventually;
 
 fn limited(limit: i64) -> (Peer, String) {
     let mut peer = broker().peer();
@@ -197,8 +198,8 @@ fn quorum_queues_have_a_default_limit_of_20() {
     let deliveries = |peer: &mut Peer, queue: &str| {
         peer.publish(1, "", queue, "x");
         let attempts = (1..=30).map_while(|_| {
-            let message = peer.get(1, queue, false)?;
-            requeue(peer, 1, message.tag);
+            let delivery_tag = peer.get(1, queue, false)?.tag;
+            peer.send(1, &Method::BasicReject { delivery_tag, requeue: true });
             Some(())
         });
         let count = attempts.count();
@@ -249,4 +250,51 @@ fn limit_of_a_wrong_type_is_refused() {
          \"expected integer, got longstr\""
     );
     peer.refused(1, &Queue { arguments, ..Queue::exclusive(&queue) }.method(), 406, &refusal);
+}
+
+#[test]
+fn nack_counts_towards_the_default_limit_only_with_a_dead_letter_exchange() {
+    let mut peer = broker().peer();
+    let [plain, guarded, dead] = ["plain", "guarded", "dead"].map(unique);
+    peer.declare(1, &Queue::durable(&dead));
+    let mut arguments = table([("x-queue-type", text("quorum"))]);
+    peer.declare(1, &Queue { arguments: arguments.clone(), ..Queue::durable(&plain) });
+    arguments
+        .0
+        .extend(table([("x-dead-letter-exchange", text("")), ("x-dead-letter-routing-key", text(&dead))]).0);
+    peer.declare(1, &Queue { arguments, ..Queue::durable(&guarded) });
+    for (queue, nacks) in [(&guarded, 21), (&plain, 30)] {
+        peer.publish(1, "", queue, "m");
+        peer.consume(1, &Consume::from(queue));
+        for _ in 0..nacks {
+            let tag = peer.message(1).tag;
+            requeue(&mut peer, 1, tag);
+        }
+    }
+    assert_eq!(counts(&peer.message(1)), (None, Some(30)));
+    peer.await_counts(1, &dead, (1, 0));
+}
+
+#[test]
+fn messages_that_a_limit_drops_are_logged() {
+    let broker = Broker::start(Options::memory());
+    let mut peer = broker.peer();
+    let limit = |name| (name, FieldValue::I64(0));
+    let kept = table([limit("x-max-length"), ("x-dead-letter-exchange", text("amq.fanout"))]);
+    for (queue, arguments) in [
+        ("kept", kept),
+        ("short", table([limit("x-max-length")])),
+        ("strict", table([limit("x-delivery-limit")])),
+    ] {
+        peer.declare(1, &Queue { arguments, ..Queue::durable(queue) });
+        peer.publish(1, "", queue, "m");
+    }
+    let tag = peer.get(1, "strict", false).unwrap().tag;
+    requeue(&mut peer, 1, tag);
+    for line in ["queue=short max_length=1 delivery_limit=0", "queue=strict max_length=0 delivery_limit=1"] {
+        eventually(|| {
+            broker.log().contains(&format!("messages dropped by a limit vhost=/ {line}")).then_some(())
+        });
+    }
+    assert!(!broker.log().contains("by a limit vhost=/ queue=kept"));
 }

@@ -56,7 +56,7 @@ fn consumers_and_publishers_stay_and_messages_keep_their_places() {
     consumer.ack(1, high.tag);
     let again = consumer.message(1);
     assert_eq!((again.text(), again.redelivered), ("a".into(), true));
-    let count = again.properties().headers.and_then(|headers| headers.get("x-delivery-count").cloned());
+    let count = again.properties().headers.and_then(|headers| headers.get("x-acquired-count").cloned());
     assert_eq!(count.and_then(|count| count.as_int()), Some(1));
     consumer.ack(1, again.tag);
     consumer.ack(1, b.tag);
@@ -262,7 +262,7 @@ fn policies_and_defaults_of_the_new_type_apply() {
     for _ in 0..=20 {
         let message = peer.get(1, "q", false).expect("a message");
         assert_eq!(message.text(), "b");
-        nack(&mut peer, message.tag);
+        peer.send(1, &Method::BasicReject { delivery_tag: message.tag, requeue: true });
     }
     assert_eq!(peer.drain(1, "q"), ["c"]);
 }

@@ -1,5 +1,6 @@
 //! Profiles, identity and the command line.
 
+mod certificates;
 mod hardened;
 mod identity;
 mod refusals;

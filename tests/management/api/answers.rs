@@ -287,7 +287,7 @@ fn lists_come_in_pages() {
     };
     assert_eq!(names(&page["items"]), ["a1", "a2"]);
     assert_eq!(names(&http.get("queues?sort=name&sort_reverse=true&columns=name")), ["b1", "a3", "a2", "a1"]);
-    assert_eq!(http.get("queues?columns=name,node.x")[0], json!({"name": "a1"}));
+    assert_eq!(http.get("queues?columns=name,none.x")[0], json!({"name": "a1"}));
     let (status, answer) = http.ask("GET", "queues?page=9");
     assert_eq!((status, &answer["error"]), (400, &json!("page_out_of_range")));
 }

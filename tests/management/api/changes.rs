@@ -54,7 +54,9 @@ fn binding_is_found_by_the_location_of_its_answer() {
     let body = json!({"routing_key": "a b/#", "arguments": {"n": 1}}).to_string();
     let made = http.call("POST", "bindings/%2F/e/amq.topic/q/q", Some(("application/json", &body)));
     assert_eq!(made.status, 201);
-    let location = made.head.lines().find_map(|line| line.strip_prefix("location: /api/")).unwrap();
+    let location = made.head.lines().find_map(|line| line.strip_prefix("location: ")).unwrap();
+    // It is relative to the path of the request.
+    let location = &format!("bindings/%2F/e/amq.topic/q/{location}");
     let binding = http.get(location);
     assert_eq!((&binding["routing_key"], &binding["arguments"]), (&json!("a b/#"), &json!({"n": 1})));
     assert_eq!(http.ask("DELETE", location).0, 204);

@@ -5,3 +5,4 @@ mod changes;
 mod document;
 mod refusals;
 mod schemas;
+mod site;

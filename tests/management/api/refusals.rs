@@ -54,9 +54,9 @@ fn wrong_calls_are_told_what_is_wrong() {
 }
 
 #[test]
-fn body_must_say_that_it_is_json() {
+fn body_of_a_browser_must_say_that_it_is_json() {
     let broker = broker();
-    let http = broker.http();
+    let http = broker.http().with_header("Origin: http://x");
     let answer = http.call("PUT", "queues/%2F/q", Some(("application/x-www-form-urlencoded", "{}")));
     assert_eq!((answer.status, &answer.body["error"]), (415, &json!("unsupported_media_type")));
     let typed = Some(("application/json; charset=utf-8", "{}"));

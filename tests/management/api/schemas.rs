@@ -205,6 +205,7 @@ fn fill(http: &HttpClient) {
         ("exchanges/%2F/work", json!({"type": "fanout", "durable": true})),
         ("policies/%2F/one", policy(json!({"max-length": 99, "alternate-exchange": "amq.fanout"}))),
         ("policies/%2F/own", json!({"pattern": "none", "definition": {"durability": "sync"}})),
+        ("policies/%2F/skipping", json!({"pattern": "dying", "definition": {"delivery-limit": 1}})),
         ("operator-policies/%2F/one", policy(json!({"max-length": 98}))),
         ("global-parameters/one", json!({"value": 1})),
         ("vhost-limits/%2F/max-queues", json!({"value": 99})),

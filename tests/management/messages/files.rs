@@ -42,6 +42,8 @@ fn messages_are_the_same_after_export_and_import() {
     assert_eq!((imported.status, imported.body), (200, json!({"lines": 2, "published": 2})));
     let got = peer.get(1, "again", true).unwrap();
     assert_eq!((&*got.exchange, &*got.routing_key, &*got.body), ("amq.topic", "a.b", body));
+    // A message without a delivery mode is imported as persistent.
+    let properties = Properties { delivery_mode: Some(2), ..properties };
     assert_eq!(got.properties(), properties);
     assert_eq!(peer.get(1, "again", true).unwrap().text(), "plain\n");
     assert_eq!(peer.counts(1, "work"), (2, 0));

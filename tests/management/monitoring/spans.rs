@@ -94,3 +94,43 @@ fn a_traced_message_has_a_span_from_publish_to_acknowledgement() {
     broker.stop();
     assert!(spans.try_recv().is_err(), "only traced messages have spans");
 }
+
+#[test]
+fn burst_of_traced_messages_loses_no_span() {
+    let (address, spans) = collector();
+    let broker =
+        Broker::start(Options::memory().set("POSTHOUSE__TELEMETRY__COLLECTOR", format!("http://{address}")));
+    let mut peer = broker.peer();
+    let properties = Properties { headers: traced("01"), ..Properties::default() };
+    (0..10_000).for_each(|_| {
+        peer.publish_with(1, &Publish { properties: properties.clone(), ..Publish::to("", "q") })
+    });
+    (0..10_000).for_each(|_| drop(spans.recv_timeout(TIMEOUT).expect("a span")));
+}
+
+#[test]
+fn collector_gets_its_login_and_its_pause_and_losses_are_logged() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://ann:s3cr%40t@{}/v1/traces", listener.local_addr().unwrap());
+    let broker = Broker::start(Options::memory().set("POSTHOUSE__TELEMETRY__COLLECTOR", url));
+    let mut peer = broker.peer();
+    let properties = Properties { headers: traced("01"), ..Properties::default() };
+    peer.publish_with(1, &Publish { properties, ..Publish::to("", "q") });
+    let partly = r#"{"partialSuccess":{"rejectedSpans":"1"}}"#;
+    let times =
+        [("429 Too Many Requests\r\nretry-after: 2", ""), ("200 OK", partly)].map(|(status, body)| {
+            let (mut socket, _) = listener.accept().unwrap();
+            let (head, _) = request(&socket);
+            assert!(
+                head.starts_with("POST /v1/traces ")
+                    && head.contains("authorization: Basic YW5uOnMzY3JAdA=="),
+                "{head}"
+            );
+            let asked = std::time::Instant::now();
+            write!(socket, "HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+            asked
+        });
+    assert!(times[1] - times[0] >= std::time::Duration::from_secs(2));
+    crate::management::eventually(|| broker.log().contains("spans were lost").then_some(()));
+    assert!(broker.log().contains("lost=1") && !broker.log().contains("s3cr"), "{}", broker.log());
+}

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 
-use posthouse_mqtt::packet::{Qos, Version, write_connect};
+use posthouse_mqtt::packet::{Connect, Login, Qos, Version, write_connect};
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{Broker, MqttPeer, Options, TIMEOUT, free_address};
 
@@ -65,4 +65,32 @@ fn port_chooses_the_virtual_host() {
     });
     assert_eq!(broker.ctl(&["list_queues", "name"]), "mqtt-subscription-officeqos0\n");
     assert_eq!(broker.ctl(&["list_queues", "-p", "factory", "name"]), "mqtt-subscription-machineqos0\n");
+}
+
+#[test]
+fn port_of_a_proxy_chooses_the_virtual_host_before_the_listeners() {
+    let broker = Broker::start(Options::memory().set("POSTHOUSE__MQTT__PROXY_PROTOCOL", true));
+    broker.ctl(&["add_vhost", "factory"]);
+    broker.ctl(&["set_permissions", "-p", "factory", "guest", ".*", ".*", ".*"]);
+    broker.ctl(&["set_global_parameter", "mqtt_port_to_vhost_mapping", r#"{"1884": "factory"}"#]);
+    let mut socket = TcpStream::connect(broker.mqtt_address()).unwrap();
+    assert_eq!(log_in(&mut socket, "PROXY TCP6 ::ffff:127.0.0.9 ::ffff:192.0.2.1 40000 1884\r\n"), Some(0));
+    assert_eq!(
+        broker.ctl(&["list_connections", "name", "vhost"]),
+        "127.0.0.9:40000 -> 192.0.2.1:1884\tfactory\n"
+    );
+}
+
+#[test]
+fn user_name_may_be_empty_or_have_colons() {
+    let broker = Broker::start(Options::memory().set("POSTHOUSE__MQTT__IGNORE_COLONS_IN_USERNAME", true));
+    broker.ctl(&["add_user", "00:1b:44", "pw"]);
+    broker.ctl(&["set_permissions", "00:1b:44", ".*", ".*", ".*"]);
+    let _clients = [("00:1b:44", "pw"), ("", "")].map(|(user, password)| {
+        let login = Login { user: Some(user), password: Some(password.as_bytes()) };
+        MqttPeer::open(broker.mqtt_address(), &Connect { login, ..connect("", Version::V311, true) })
+    });
+    let mut users: Vec<_> = broker.ctl(&["list_connections", "user"]).lines().map(str::to_owned).collect();
+    users.sort();
+    assert_eq!(users, ["00:1b:44", "guest"]);
 }

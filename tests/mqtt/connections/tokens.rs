@@ -206,3 +206,17 @@ fn narrower_token_applies_to_known_topics_and_subscriptions() {
     subscriber.subscribe("doors/#", Qos::AtMostOnce);
     assert_eq!(renew(&mut subscriber, &narrow), REFUSED);
 }
+
+#[test]
+fn scopes_with_a_key_restrict_those_without() {
+    let (broker, key) = start();
+    let token = token(&key, "ann", &format!("{ALL} mq.write:*/amq.topic/ann.*"), HOUR_S);
+    for (topic, is_allowed) in [("ann/x", true), ("bob/x", false)] {
+        let mut peer = by_password(&broker, Version::V5, None, &token).unwrap();
+        peer.publish(topic, b"m", Qos::AtLeastOnce, 1);
+        assert_eq!(
+            peer.packet(|packet| matches!(packet, Packet::Ack(ack) if !ack.reason.is_error())),
+            is_allowed
+        );
+    }
+}

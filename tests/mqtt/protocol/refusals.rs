@@ -124,10 +124,10 @@ fn session_with_what_its_user_may_not_read_begins_anew() {
 
 #[test]
 fn messages_that_can_go_nowhere_are_answered() {
-    let (broker, long) = (broker(), "t".repeat(256));
+    let broker = broker();
     for (version, reason) in [(Version::V5, Reason::TOPIC_NAME_INVALID), (Version::V311, Reason::SUCCESS)] {
         let mut peer = client(&broker, version);
-        for topic in ["$queue/nosuch", "$delayed/soon/a", &long] {
+        for topic in ["$queue/nosuch", "$delayed/soon/a"] {
             peer.publish(topic, b"", Qos::AtLeastOnce, 1);
             assert_eq!(peer.acknowledged(Kind::PubAck, 1), reason, "{version:?} {topic}");
         }
@@ -155,7 +155,7 @@ fn client_that_may_not_publish_is_disconnected() {
 fn bad_filters_are_refused_alone() {
     let broker = broker();
     let mut peer = client(&broker, Version::V5);
-    let long = "a/".repeat(200);
+    let long = "a/".repeat(300);
     let options = SubscribeOptions::default();
     let filters = ["a/#/b", "good", "$share/g", &long];
     peer.send(|out| {
@@ -167,7 +167,8 @@ fn bad_filters_are_refused_alone() {
         Packet::SubAck(ack) => assert_eq!(ack.reasons, [invalid, Reason::SUCCESS, invalid, invalid]),
         other => panic!("{other:?}"),
     });
-    let head = PublishHead { topic: &long, qos: Qos::AtLeastOnce, id: 1, retain: false, dup: false };
+    let head =
+        PublishHead { topic: "$queue/nosuch", qos: Qos::AtLeastOnce, id: 1, retain: false, dup: false };
     peer.publish_with(head, b"", |_| {});
     assert_eq!(peer.acknowledged(Kind::PubAck, 1), Reason::TOPIC_NAME_INVALID);
 }

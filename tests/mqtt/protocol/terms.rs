@@ -73,14 +73,14 @@ fn topic_aliases_are_as_many_as_the_client_wants() {
 #[test]
 fn refusals_have_no_words_when_the_client_wants_none() {
     let broker = Broker::start(Options::memory());
-    let long = "long/".repeat(60);
+    let none = "$queue/nosuch";
     // v5:3.1.2-29
     open_with(&broker, "curt", "17 00")
-        .go(&format!("> 32['{long}' 0001 {{}} =x] < 40[0001 90] > 34['{long}' 0001 {{}} =x] < 50[0001 90]"));
+        .go(&format!("> 32['{none}' 0001 {{}} =x] < 40[0001 90] > 34['{none}' 0001 {{}} =x] < 50[0001 90]"));
     // The identifier is free after a refusal: v5:4.3.3-9
     let mut talk = open_with(&broker, "curt", "17 00");
     talk.go(&format!(
-        "> 82[0001 {{}} 'free' 00] < 90[0001 {{}} 00] > 34['{long}' 0001 {{}} =x] < 50[0001 90]"
+        "> 82[0001 {{}} 'free' 00] < 90[0001 {{}} 00] > 34['{none}' 0001 {{}} =x] < 50[0001 90]"
     ));
     talk.go("> 34['free' 0001 {} =x] < 50[0001] 30['free' {} =x]");
 }

@@ -5,4 +5,5 @@ mod messages;
 mod retained;
 mod retained_backlog;
 mod shared_subscriptions;
+mod sizes;
 mod subscriptions;

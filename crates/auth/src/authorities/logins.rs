@@ -102,7 +102,7 @@ impl Authorities {
     ///
     /// # Errors
     /// The mechanism is turned off, or the message is malformed.
-    pub fn begin_scram(&self, message: &[u8], name_of: fn(&str) -> &str) -> Result<Exchange, Refusal> {
+    pub fn begin_scram(&self, message: &[u8], name_of: impl Fn(&str) -> &str) -> Result<Exchange, Refusal> {
         if !self.settings.scram {
             return Err(Refusal::UnknownMechanism(SCRAM.to_owned()));
         }
@@ -172,7 +172,7 @@ impl Authorities {
     }
 
     /// Refuses a remote login of a user who may log in from this machine only.
-    pub(super) fn check_origin(&self, user: &str, peer_is_loopback: bool) -> Result<(), Refusal> {
+    pub fn check_origin(&self, user: &str, peer_is_loopback: bool) -> Result<(), Refusal> {
         if !peer_is_loopback && self.settings.loopback_users.iter().any(|known| known == user) {
             return Err(Refusal::OnlyLoopback(user.to_owned()));
         }

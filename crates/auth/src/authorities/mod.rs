@@ -9,6 +9,7 @@
 //! a time. A refusal costs the same whether the user exists, has a password or not.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -163,6 +164,11 @@ impl Entry {
         self.user.number = number;
         self.identity = Arc::new(identity_of(&self.user));
     }
+}
+
+fn one_or_all<'a>(users: &'a BTreeMap<Name, Entry>, user: Option<&str>) -> impl Iterator<Item = &'a Entry> {
+    let bound = user.map_or(Bound::Unbounded, Bound::Included);
+    users.range::<str, _>((bound, bound)).map(|(_, entry)| entry)
 }
 
 impl Authorities {
@@ -351,13 +357,18 @@ impl Authorities {
 
     /// Returns all permissions by user and virtual host.
     pub fn permissions(&self) -> Vec<PermissionRecord> {
+        self.permissions_of(None)
+    }
+
+    /// Returns the permissions of one user, or of all.
+    pub fn permissions_of(&self, user: Option<&str>) -> Vec<PermissionRecord> {
         let users = self.users.read();
         let of_one = |entry: &Entry| {
             let name = entry.user.name.clone();
             let records = entry.permissions.iter();
             records.map(|(vhost, patterns)| permission_record(&name, vhost, patterns)).collect::<Vec<_>>()
         };
-        users.values().flat_map(of_one).collect()
+        one_or_all(&users, user).flat_map(of_one).collect()
     }
 
     /// Returns the user as logged in; `None` when there is no such user (any more).

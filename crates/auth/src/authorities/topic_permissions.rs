@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use posthouse_model::name::Name;
 
-use super::{AuthError, Authorities, checked_name};
+use super::{AuthError, Authorities, checked_name, one_or_all};
 use crate::permissions::InvalidPattern;
 use crate::topics::{Names, TopicPatterns, Topics};
 use crate::users::{AuthChange, TopicPermissionRecord};
@@ -19,7 +19,9 @@ impl Authorities {
         write: &str,
         read: &str,
     ) -> Result<Vec<AuthChange>, AuthError> {
-        let (vhost, exchange) = (checked_name(vhost)?, checked_name(exchange)?);
+        // RabbitMQ's console offers the default exchange first, so many definitions have it.
+        let exchange = Name::new(exchange).map_err(|_| AuthError::InvalidName(exchange.len()))?;
+        let vhost = checked_name(vhost)?;
         let patterns =
             Arc::new(TopicPatterns::new(Names { user, vhost: &vhost, client_id: None }, write, read)?);
         let mut users = self.users.write();
@@ -55,8 +57,13 @@ impl Authorities {
 
     /// Returns all topic permissions by user, virtual host and exchange.
     pub fn topic_permissions(&self) -> Vec<TopicPermissionRecord> {
+        self.topic_permissions_of(None)
+    }
+
+    /// Returns the topic permissions of one user, or of all.
+    pub fn topic_permissions_of(&self, user: Option<&str>) -> Vec<TopicPermissionRecord> {
         let mut records = Vec::new();
-        for entry in self.users.read().values() {
+        for entry in one_or_all(&self.users.read(), user) {
             for (vhost, topics) in &entry.topics {
                 let of_one = topics.iter();
                 records.extend(

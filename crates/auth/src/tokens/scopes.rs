@@ -32,14 +32,17 @@ impl Scopes {
         self.0.iter().any(|scope| scope.vhost.matches(vhost))
     }
 
-    /// Returns whether one scope covers the queue or exchange, and the routing key if there is one.
+    /// Returns whether a scope covers the queue or exchange, and the routing key if there is one. As in RabbitMQ,
+    /// scopes with a key restrict those without one.
     pub(crate) fn allow(&self, permission: Permission, vhost: &str, name: &str, key: Option<&str>) -> bool {
-        self.0.iter().any(|scope| {
-            scope.permission == permission
-                && scope.vhost.matches(vhost)
-                && scope.name.matches(name)
-                && scope.key.as_ref().zip(key).is_none_or(|(pattern, key)| pattern.matches(key))
-        })
+        let mut covering = self.0.iter().filter(|scope| {
+            scope.permission == permission && scope.vhost.matches(vhost) && scope.name.matches(name)
+        });
+        let mut patterns = covering.clone().filter_map(|scope| scope.key.as_ref()).peekable();
+        match key.filter(|_| patterns.peek().is_some()) {
+            Some(key) => patterns.any(|pattern| pattern.matches(key)),
+            None => covering.next().is_some(),
+        }
     }
 }
 

@@ -230,6 +230,7 @@ fn tls(dir: &Path) -> NodeTls {
         cert_files: vec![dir.join("server_certificate.pem")],
         key_files: vec![dir.join("server_key.pem")],
         ca_file: None,
+        crl_file: None,
         client_certificates: ClientCertificates::Ignored,
         speaks_tls12: true,
         login_from: LoginFrom::CommonName,

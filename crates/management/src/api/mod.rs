@@ -70,7 +70,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
 
 /// Responds with an event stream.
 fn live(call: &Call<'_>, source: impl Source + 'static) -> Answer {
-    match Live::new(&call.shared.streams, Box::new(source)) {
+    match Live::new(&call.shared.streams, Box::new(source), call.login_check()) {
         Some(live) => Ok(Reply::Live(Box::new(live))),
         None => Err(Refusal::too_many("streams", STREAMS_MAX)),
     }

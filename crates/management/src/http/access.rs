@@ -71,10 +71,14 @@ pub(crate) async fn log_in(
         }
         let is_of_other_page = headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin");
         let user = shared.sessions.find(&shared.broker, headers).await.filter(|_| !is_of_other_page);
+        // The cookie may have been copied to another machine.
+        let is_loopback = address.is_loopback();
+        let user =
+            user.filter(|user| shared.broker.authorities().check_origin(&user.user, is_loopback).is_ok());
         return user.ok_or_else(Refusal::no_session);
     };
     let response = credentials(header.as_bytes()).ok_or_else(Refusal::wrong_login)?;
-    let peer = logins::Peer { protocol: "http", address };
+    let peer = logins::Peer { protocol: "http", address, is_unlisted_page: false };
     let broker = &shared.broker;
     let proof = Proof::Response("PLAIN".to_owned(), response);
     logins::verifying::log_in(broker, peer, proof).await.map_err(|refusal| {

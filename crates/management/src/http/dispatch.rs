@@ -11,6 +11,7 @@ use posthouse_node::admin::messages::import_lines::Imported;
 use crate::api;
 use crate::cluster;
 use crate::http::access::{self, Needs};
+use crate::http::login::Login;
 use crate::http::request::call::{Call, Request};
 use crate::http::response::reply::{Answer, Refusal};
 use crate::http::route::{Route, Verb};
@@ -86,6 +87,7 @@ pub(crate) async fn admit(
     match route {
         Some(route) => {
             request.route = Some(route);
+            request.login = caller.clone().map(|caller| Login::new(shared.broker.authorities(), caller));
             Ok(Admitted { request, route, caller })
         }
         None if routes.is_empty() => Err(Refusal::not_found()),
@@ -108,9 +110,28 @@ impl Admitted {
         self.caller.is_some()
     }
 
-    /// Returns whether the route uses the request body.
-    pub(crate) fn reads_body(&self) -> bool {
-        self.route.verb != Verb::Get
+    /// Returns the limit of the request body in bytes; none if the route does not use one.
+    pub(crate) fn body_bytes_max(&self) -> Option<usize> {
+        (self.route.verb != Verb::Get).then(|| self.route.body.bytes_max())
+    }
+
+    /// Refuses a call about a virtual host that the caller may not see, before its body is read.
+    pub(crate) fn check_vhost(&self, shared: &Arc<Shared>) -> Result<(), Refusal> {
+        let before = Imported::default();
+        let call = self.call(shared, &[], Instant::now(), &before);
+        let first = self.route.path.split('/').find(|part| part.starts_with(':'));
+        if first == Some(":vhost") && !call.sees(call.part(0)) { Err(Refusal::not_found()) } else { Ok(()) }
+    }
+
+    fn call<'a>(
+        &'a self,
+        shared: &'a Arc<Shared>,
+        payload: &'a [u8],
+        since: Instant,
+        before: &'a Imported,
+    ) -> Call<'a> {
+        let parts = self.route.values_in(&self.request.path);
+        Call { shared, request: &self.request, payload, before, since, caller: self.caller.as_ref(), parts }
     }
 
     /// Returns whether the body is an unbounded sequence of lines.
@@ -126,9 +147,9 @@ impl Admitted {
         since: Instant,
         before: &Imported,
     ) -> Answer {
-        let parts = self.route.values_in(&self.request.path);
-        let (request, caller) = (&self.request, self.caller.as_ref());
-        let call = Call { shared, request, payload, before, since, caller, parts };
+        let call = self.call(shared, payload, since, before);
+        // A call that waits, or gets its body piece by piece, comes here again and again.
+        call.login_check()().map_err(Refusal::not_allowed)?;
         let answer = match (self.route.reach, &self.caller) {
             (Some(reach), _) if shared.broker.is_in_cluster() && reach.applies_to(&call) => {
                 cluster::answer(&call, self.route, reach)

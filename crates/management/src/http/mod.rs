@@ -2,10 +2,13 @@
 
 pub(crate) mod access;
 pub(crate) mod dispatch;
+pub(crate) mod login;
+mod options;
 pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod route;
 pub mod server;
 pub(crate) mod sessions;
+pub mod site;
 pub(crate) mod slots;
 pub mod web_socket;

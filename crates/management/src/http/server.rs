@@ -8,7 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use hyper::StatusCode;
+use hyper::body::Body;
 use hyper::body::Incoming;
+use hyper::header::{LOCATION, ORIGIN};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request as HttpRequest, Response};
@@ -34,6 +37,7 @@ use crate::api;
 use crate::cluster::SILENT_NODES;
 use crate::console;
 use crate::http::dispatch::{self, Admitted, Service};
+use crate::http::options;
 use crate::http::request::call::Request;
 use crate::http::request::capacity::Capacity;
 use crate::http::request::lines;
@@ -173,7 +177,7 @@ async fn accept(
 async fn greet(
     mut socket: Stream,
     tls: Option<Arc<Tls>>,
-    (mut peer, local, service): (Source, Address, Service),
+    (mut peer, mut local, service): (Source, Address, Service),
     shared: Arc<Shared>,
     stop: watch::Receiver<bool>,
 ) {
@@ -187,7 +191,8 @@ async fn greet(
     if is_proxied {
         let header = timeout(PATIENCE, proxy::read_header(&mut socket)).await;
         match header.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-            Ok(told) => peer = told.map_or(peer, |(client, _)| Source::Tcp(client)),
+            Ok(Some((client, server))) => (peer, local) = (Source::Tcp(client), Address::Tcp(server)),
+            Ok(None) => {}
             Err(problem) => {
                 info!(%peer, %problem, "HTTP connection refused: proxy_protocol is on");
                 return;
@@ -207,7 +212,7 @@ async fn greet(
     };
     let client = Client { peer, local, service, pending: Mutex::new(pending) };
     let Some(tls) = tls else { return serve(socket, client, shared, stop).await };
-    match timeout(PATIENCE, tls.acceptor().accept(socket)).await {
+    match timeout(PATIENCE, tls.accept_stream(socket)).await {
         Ok(Ok(stream)) => serve(stream, client, shared, stop).await,
         Ok(Err(problem)) if problem.kind() == io::ErrorKind::InvalidData => {
             info!(%peer, %problem, "HTTPS connection refused");
@@ -220,7 +225,7 @@ async fn greet(
 /// The client of a connection.
 struct Client {
     peer: Source,
-    /// The listener's address.
+    /// The listener's address, or the proxy's.
     local: Address,
     /// The listener's service.
     service: Service,
@@ -264,6 +269,8 @@ async fn answer(
     client: &Client,
     shared: Arc<Shared>,
 ) -> Response<ResponseBody> {
+    let site = &shared.facts.site;
+    let is_inside = client.service != Service::Api || site.strip_prefix(request.uri_mut());
     if client.service != Service::Metrics
         && let Some(response) = shared.facts.web_sockets.answer(&mut request, (client.peer, &client.local))
     {
@@ -272,6 +279,28 @@ async fn answer(
     if client.service == Service::WebSocket {
         return reply::response(Err(Refusal::not_found()));
     }
+    if !is_inside {
+        let Some(console) = site.redirection(request.uri().path()) else {
+            return reply::response(Err(Refusal::not_found()));
+        };
+        let mut response = reply::response(Ok(Reply::Done));
+        *response.status_mut() = StatusCode::FOUND;
+        response.headers_mut().insert(LOCATION, console);
+        return response;
+    }
+    let origin = request.headers().get(ORIGIN).cloned();
+    let mut response = answer_call(request, client, &shared).await;
+    if client.service == Service::Api {
+        site.share(origin, response.headers_mut());
+    }
+    response
+}
+
+async fn answer_call(
+    request: HttpRequest<Incoming>,
+    client: &Client,
+    shared: &Arc<Shared>,
+) -> Response<ResponseBody> {
     let (head, body) = request.into_parts();
     if client.service == Service::Api
         && let Some(file) = console::response(&head.method, head.uri.path(), &head.headers)
@@ -279,25 +308,34 @@ async fn answer(
         return file;
     }
     let request = Request::new(head.method, &head.uri, head.headers);
+    if let Some(response) = options::answer(&request).filter(|_| client.service == Service::Api) {
+        return response;
+    }
     // Authorise first: an unauthenticated client could send a large body.
-    let admitted = match dispatch::admit(&shared, request, (client.peer.ip(), client.service)).await {
+    let admitted = match dispatch::admit(shared, request, (client.peer.ip(), client.service)).await {
         Ok(admitted) => admitted,
         Err(refusal) => return reply::response(Err(refusal)),
     };
     if admitted.has_login() {
         client.pending.lock().take();
     }
-    if admitted.takes_lines() {
-        return reply::response(lines::answer(body, Arc::new(admitted), &shared).await);
+    // Handlers give the exact reason, which is worth reading a small body for.
+    if body.size_hint().upper().is_none_or(|bytes| bytes > HEAD_BYTES_MAX as u64)
+        && let Err(refusal) = admitted.check_vhost(shared)
+    {
+        return reply::response(Err(refusal));
     }
-    let body = match admitted.reads_body() {
-        true => shared.bodies.read(body).await,
-        false => Ok((Bytes::new(), shared.bodies.share())),
+    if admitted.takes_lines() {
+        return reply::response(lines::answer(body, Arc::new(admitted), shared).await);
+    }
+    let body = match admitted.body_bytes_max() {
+        Some(most) => shared.bodies.read(body, most).await,
+        None => Ok((Bytes::new(), shared.bodies.share())),
     };
     let mut silent = Vec::new();
     let mut response = reply::response(match body {
         // The body's capacity stays reserved until the response is ready.
-        Ok((body, _share)) => handle(Arc::new(admitted), body, &shared, &mut silent).await,
+        Ok((body, _share)) => handle(Arc::new(admitted), body, shared, &mut silent).await,
         Err(refusal) => Err(refusal),
     });
     let names: Vec<&str> = silent.iter().map(|node| node.name.as_str()).collect();
@@ -346,7 +384,7 @@ async fn end_leases(shared: Arc<Shared>) {
         tokio::time::sleep(left.unwrap_or(PAUSES.1).clamp(PAUSES.0, PAUSES.1)).await;
         if left.is_some() {
             let shared = shared.clone();
-            blocking(move || shared.leases.requeue_expired()).await;
+            blocking(move || shared.leases.requeue_expired(&shared.broker)).await;
         }
     }
 }

@@ -8,11 +8,11 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{
-    CONNECTION, HeaderMap, HeaderName, HeaderValue, ORIGIN, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY,
+    CONNECTION, HOST, HeaderName, HeaderValue, ORIGIN, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY,
     SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE,
 };
 use hyper::upgrade::Upgraded;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use posthouse_sockets::{Address, Source, Stream};
 use posthouse_tls::TlsStream;
@@ -66,7 +66,7 @@ impl WebSockets {
         (peer, local): (Source, &Address),
     ) -> Option<Response<ResponseBody>> {
         let Subprotocol { entrance, names } = self.at(request.uri().path())?;
-        let accepted = match accept(request.method(), request.headers(), names, &self.origins) {
+        let (accepted, is_unlisted_page) = match accept(request, names, &self.origins) {
             Ok(accepted) => accepted,
             Err(refusal) => {
                 info!(%peer, ?refusal, "WebSocket refused");
@@ -80,7 +80,7 @@ impl WebSockets {
         };
         let (entrance, local, upgraded) = (entrance.clone(), local.to_string(), hyper::upgrade::on(request));
         tokio::spawn(async move {
-            match upgraded.await.map(|upgraded| hand_over(upgraded, peer, local)) {
+            match upgraded.await.map(|upgraded| hand_over(upgraded, peer, local, is_unlisted_page)) {
                 Ok(Some(connection)) => entrance.take_over(connection),
                 Ok(None) => debug!(%peer, "WebSocket upgrade failed: unknown connection type"),
                 Err(problem) => debug!(%peer, %problem, "WebSocket upgrade failed"),
@@ -97,13 +97,14 @@ fn upgrade() -> [(HeaderName, HeaderValue); 2] {
     [(CONNECTION, HeaderValue::from_static("upgrade")), (UPGRADE, HeaderValue::from_static("websocket"))]
 }
 
-/// Validates an upgrade request and returns the response headers that depend on it.
-fn accept(
-    method: &Method,
-    headers: &HeaderMap,
+/// Validates an upgrade request. Returns the response headers that depend on it, and
+/// [`HandedOver::is_unlisted_page`].
+fn accept<B>(
+    request: &Request<B>,
     names: &[&'static str],
     origins: &[String],
-) -> Result<Vec<(HeaderName, HeaderValue)>, Refusal> {
+) -> Result<(Vec<(HeaderName, HeaderValue)>, bool), Refusal> {
+    let (method, headers) = (request.method(), request.headers());
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let words = |name: HeaderName| {
         let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
@@ -113,6 +114,9 @@ fn accept(
     if method != Method::GET || !has(UPGRADE, "websocket") || !has(CONNECTION, "upgrade") {
         return Err(Refusal::upgrade_required("expected a WebSocket: this path serves no other requests"));
     }
+    if request.version() < Version::HTTP_11 {
+        return Err(Refusal::bad_request("expected HTTP/1.1 for a WebSocket"));
+    }
     if headers.get(SEC_WEBSOCKET_VERSION) != Some(&VERSION) {
         return Err(Refusal::upgrade_required("expected version 13 of WebSocket"));
     }
@@ -120,14 +124,15 @@ fn accept(
     if BASE64_STANDARD.decode(key).map_or(0, |key| key.len()) != 16 {
         return Err(Refusal::bad_request("expected the header sec-websocket-key with base64 of 16 bytes"));
     }
-    if let Some(origin) = headers.get(ORIGIN) {
-        let origin = origin.to_str().unwrap_or_default();
-        if !may_connect(origin, origins) {
-            let reason = format!(
-                "pages of {origin:?} may not connect: add that to http.allowed_origins in the broker's settings"
-            );
-            return Err(Refusal::forbidden(reason));
-        }
+    let origin = text(ORIGIN);
+    let is_unlisted_page = headers.contains_key(ORIGIN) && !may_connect(origin, origins);
+    // Client libraries such as Paho name the broker itself.
+    let is_own = |(_, authority)| host_of(authority).eq_ignore_ascii_case(host_of(text(HOST)));
+    if is_unlisted_page && !origin.split_once("://").is_some_and(is_own) {
+        let reason = format!(
+            "pages of {origin:?} may not connect: add that to http.allowed_origins in the broker's settings"
+        );
+        return Err(Refusal::forbidden(reason));
     }
     let proof = Sha1::new_with_prefix(key).chain_update(PROOF).finalize();
     let proof = HeaderValue::try_from(BASE64_STANDARD.encode(proof));
@@ -142,18 +147,20 @@ fn accept(
             return Err(Refusal::bad_request(reason));
         }
     }
-    Ok(accepted)
+    Ok((accepted, is_unlisted_page))
+}
+
+/// Returns the host of `HOST[:PORT]`, without brackets.
+fn host_of(authority: &str) -> &str {
+    let (host, end) = authority.strip_prefix('[').map_or((authority, ':'), |host| (host, ']'));
+    host.split(end).next().unwrap_or_default()
 }
 
 /// Returns whether a web page may connect. Without this check, any page could use the browser's local address, from
 /// which `guest` may log in.
 fn may_connect(origin: &str, allowed: &[String]) -> bool {
     let is_local = || {
-        let (_, host) = origin.split_once("://")?;
-        let host = match host.strip_prefix('[') {
-            Some(host) => host.split_once(']')?.0,
-            None => host.split(':').next()?,
-        };
+        let host = host_of(origin.split_once("://")?.1);
         let is_loopback = host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
         Some(is_loopback || host == "localhost" || host.ends_with(".localhost"))
     };
@@ -161,7 +168,7 @@ fn may_connect(origin: &str, allowed: &[String]) -> bool {
         || is_local() == Some(true)
 }
 
-fn hand_over(upgraded: Upgraded, peer: Source, local: String) -> Option<HandedOver> {
+fn hand_over(upgraded: Upgraded, peer: Source, local: String, is_unlisted_page: bool) -> Option<HandedOver> {
     let (socket, tls, mut early) = match upgraded.downcast::<TokioIo<Stream>>() {
         Ok(parts) => (parts.io.into_inner(), None, Vec::from(parts.read_buf)),
         Err(upgraded) => {
@@ -184,7 +191,7 @@ fn hand_over(upgraded: Upgraded, peer: Source, local: String) -> Option<HandedOv
     }
     // A broker client may read slowly; its queues handle that. Unix sockets have no such timeout.
     let _ = SockRef::from(&socket).set_tcp_user_timeout(None);
-    Some(HandedOver { socket, tls, early, peer, local })
+    Some(HandedOver { socket, tls, early, peer, local, is_unlisted_page })
 }
 
 #[cfg(test)]
@@ -193,24 +200,24 @@ mod tests {
 
     use super::*;
 
-    fn headers(more: &[(HeaderName, &'static str)]) -> HeaderMap {
+    fn request(more: &[(HeaderName, &'static str)]) -> Request<()> {
         let usual = [
             (CONNECTION, "keep-alive, Upgrade"),
             (UPGRADE, "WebSocket"),
             (SEC_WEBSOCKET_VERSION, "13"),
             (SEC_WEBSOCKET_KEY, "dGhlIHNhbXBsZSBub25jZQ=="),
         ];
-        let mut headers = HeaderMap::new();
+        let mut request = Request::new(());
         for (name, value) in usual.iter().chain(more) {
-            headers.insert(name, HeaderValue::from_static(value));
+            request.headers_mut().insert(name, HeaderValue::from_static(value));
         }
-        headers
+        request
     }
 
     #[test]
     fn upgrade_is_accepted_with_the_key_of_the_specification() {
         let accept = |more: &[(HeaderName, &'static str)]| {
-            accept(&Method::GET, &headers(more), &["mqtt", "mqttv3.1"], &[])
+            accept(&request(more), &["mqtt", "mqttv3.1"], &[]).map(|(headers, _)| headers)
         };
         let proof = (SEC_WEBSOCKET_ACCEPT, HeaderValue::from_static("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="));
         assert_eq!(accept(&[]).unwrap(), from_ref(&proof));

@@ -135,18 +135,26 @@ pub(super) fn write_exchanges(text: &mut Text, view: &View) {
     }
 }
 
-/// Writes the traffic and channels of each connection.
+/// Writes the traffic and channels of each connection. RabbitMQ calls the label of a connection `channel`.
 pub(super) fn write_connections(text: &mut Text, view: &View) {
     let connections = view.shared.broker.connections().list();
     for (name, help, read) in TRAFFIC {
         text.family(Family { name, kind: Kind::Counter, help });
         for info in &connections {
-            text.value(name, &[("connection", &info.name)], read(&info.traffic.counts()));
+            text.value(
+                name,
+                &[("channel", &info.name), ("connection", &info.name)],
+                read(&info.traffic.counts()),
+            );
         }
     }
     text.family(CHANNELS);
     for info in &connections {
-        text.value(CHANNELS.name, &[("connection", &info.name)], info.channels.load(Ordering::Relaxed));
+        text.value(
+            CHANNELS.name,
+            &[("channel", &info.name), ("connection", &info.name)],
+            info.channels.load(Ordering::Relaxed),
+        );
     }
 }
 

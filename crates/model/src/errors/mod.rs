@@ -12,6 +12,7 @@ pub use resource::{OwnedResource, Permission, Resource, ResourceKind};
 use std::fmt;
 
 use crate::queue_kind::QueueKind;
+use crate::text::long_keys::{WHOLE, WORDS_MAX};
 
 /// Why the broker refuses a request or ends a connection. `to_string` is the reason that clients, operators and logs
 /// are given.
@@ -55,6 +56,9 @@ pub enum BrokerError {
     /// Clients may not publish to an internal exchange.
     #[error("cannot publish to internal {0}")]
     InternalExchange(OwnedResource),
+    /// Only the broker puts messages into this queue.
+    #[error("cannot put messages into internal {0}")]
+    InternalQueue(OwnedResource),
 
     /// Another connection's exclusive queue, or a declaration whose exclusive flag differs.
     #[error(
@@ -90,6 +94,9 @@ pub enum BrokerError {
     /// The message's body is larger than the broker is configured for; sizes in bytes.
     #[error("message size {size} is larger than configured max size {max}")]
     MessageTooLarge { size: u64, max: u64 },
+    /// The message's properties and headers do not fit into a frame of AMQP; sizes in bytes.
+    #[error("properties and headers of {size} bytes are larger than the {max} that amqp.frame_max allows")]
+    HeadersTooLarge { size: usize, max: usize },
     /// The stream already stores the maximum number of named offsets.
     #[error("{stream} has offsets of {limit} consumer names, which is the most that are stored")]
     TooManyStoredOffsets { stream: OwnedResource, limit: usize },
@@ -178,6 +185,9 @@ pub enum BrokerError {
     /// A topic binding key with more `#` than are allowed: matching costs a power of their number.
     #[error("Topic binding key '{key}' uses {count} '#' wildcards, at most {limit} are allowed")]
     TooManyWildcards { key: String, count: usize, limit: usize },
+    /// The short form of a [long key](crate::text::long_keys) without that key, or with one of too many words.
+    #[error("expected the binding key '{0}' whole in the argument '{WHOLE}', with at most {WORDS_MAX} words")]
+    InvalidLongKey(String),
 
     /// The `expiration` property is no number of milliseconds; `reason` is an Erlang term such as `no_integer`.
     #[error("invalid expiration '{value}': {reason} (expected {expected})")]
@@ -329,6 +339,7 @@ impl BrokerError {
             | Self::ReservedPrefix(_)
             | Self::DefaultExchange
             | Self::SystemExchange(_)
+            | Self::InternalQueue(_)
             | Self::InternalExchange(_) => ErrorKind::Refused,
             Self::Locked(_)
             | Self::InExclusiveUse(_)
@@ -340,6 +351,7 @@ impl BrokerError {
             | Self::UserConnectionLimit { .. }
             | Self::QueueLimit { .. }
             | Self::MessageTooLarge { .. }
+            | Self::HeadersTooLarge { .. }
             | Self::TooManyStoredOffsets { .. } => ErrorKind::Limit,
             Self::VhostDeleted(_)
             | Self::UserDeleted(_)

@@ -26,8 +26,12 @@
 //! Version 2 of the record format. The version is carried by what holds records: the data directory. In version 1 the
 //! time had 64 bits, of which those of the user were 0.
 
+use std::borrow::Cow;
+
 use crate::field::long_tags;
 use crate::message::chunk::shares::UserNumber;
+use crate::message::props::HeaderView;
+use crate::text::long_keys;
 
 /// Bytes before the variable part.
 pub const FIXED_BYTES: usize = 24;
@@ -62,6 +66,9 @@ pub const FLAG_DELIVERY_TIME: u16 = 1 << 7;
 
 /// It was moved here from another queue. Its number of a publisher counts for the queue that it was published to.
 pub const FLAG_MOVED: u16 = 1 << 8;
+
+/// The broker itself has written it, as the value of one of its own topics. No client can set this.
+pub const FLAG_OF_BROKER: u16 = 1 << 9;
 
 /// A view of one record. Built only from bytes that [`Record::parse`] has checked.
 #[derive(Clone, Copy, Debug)]
@@ -196,6 +203,16 @@ impl<'a> Record<'a> {
     pub fn exchange_and_key(&self) -> (&'a [u8], &'a [u8]) {
         let (exchange, rest) = short_string(self.route());
         (exchange, short_string(rest).0)
+    }
+
+    /// Returns the routing key as text, also if it is a [long one](long_keys).
+    pub fn whole_key(&self) -> Cow<'a, str> {
+        match String::from_utf8_lossy(self.exchange_and_key().1) {
+            Cow::Borrowed(key) if long_keys::is_shortened(key.as_bytes()) => {
+                long_keys::of_message(key, HeaderView::parse(self.header()).ok()).into()
+            }
+            key => key,
+        }
     }
 }
 

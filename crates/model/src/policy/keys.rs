@@ -6,8 +6,9 @@
 
 use serde_json::Value;
 
-use super::{ApplyTo, Definition, ErlangTerm, InvalidPolicy, Object, PolicyKind};
+use super::{ApplyTo, Definition, ErlangTerm, InvalidPolicy, PolicyKind};
 use crate::name::Name;
+use crate::queue_kind::QueueKind;
 use crate::queue_settings::{Given, Key, SETTINGS, Setting};
 use crate::text::nearest::meant;
 
@@ -101,17 +102,12 @@ fn find(name: &str) -> Option<(&'static Setting, &'static Key)> {
     keys().find(|(_, key)| key.name == name)
 }
 
-/// Returns whether a policy with this definition can match that object. An exchange can have any policy, and uses the
-/// keys for exchanges. A queue is not matched by a policy with a key that RabbitMQ's queues of that type do not have,
-/// unless they have it here and the policy is for them alone.
-pub(super) fn can_match(definition: &Definition, apply_to: ApplyTo, object: Object) -> bool {
-    let Object::Queue(kind) = object else { return true };
-    let allows = |name: &String| {
-        find(name).is_none_or(|(row, key)| {
-            !key.skips.contains(&kind) || (row.queues.of(kind).is_some() && apply_to.is_only(kind))
-        })
-    };
-    definition.keys().all(allows)
+/// Returns whether a key keeps its policy from queues of that type, because RabbitMQ's lack it. The exception is a key
+/// that they have here, in a policy for them alone. An exchange can have any policy, and uses the keys for exchanges.
+pub(super) fn is_foreign(name: &str, apply_to: ApplyTo, kind: QueueKind) -> bool {
+    find(name).is_some_and(|(row, key)| {
+        key.skips.contains(&kind) && !(row.queues.of(kind).is_some() && apply_to.is_only(kind))
+    })
 }
 
 fn check_known(definition: &Definition, kind: PolicyKind) -> Result<(), InvalidPolicy> {

@@ -93,7 +93,7 @@ impl ApplyTo {
     }
 
     /// Returns whether it is queues of that type and nothing else.
-    fn is_only(self, kind: QueueKind) -> bool {
+    pub fn is_only(self, kind: QueueKind) -> bool {
         match self {
             Self::ClassicQueues => kind == QueueKind::Classic,
             Self::QuorumQueues => kind == QueueKind::Quorum,
@@ -206,7 +206,14 @@ impl Policy {
     /// Returns whether it can apply to that object, if its pattern matches: it is for such objects, and has no key that
     /// a queue of that type does not have. Otherwise the policy of the next lower priority may apply, as in RabbitMQ.
     pub fn can_match(&self, object: Object) -> bool {
-        self.apply_to.covers(object) && keys::can_match(&self.definition, self.apply_to, object)
+        self.apply_to.covers(object)
+            && !matches!(object, Object::Queue(kind) if self.foreign_keys(kind).next().is_some())
+    }
+
+    /// Returns the keys that keep it from queues of a type that it is for.
+    pub fn foreign_keys(&self, kind: QueueKind) -> impl Iterator<Item = &str> {
+        let keys = self.definition.keys().filter(move |_| self.apply_to.covers(Object::Queue(kind)));
+        keys.map(String::as_str).filter(move |key| keys::is_foreign(key, self.apply_to, kind))
     }
 
     /// Refuses a policy that an operator sets, with a key of a plugin that this broker does not have. Imported policies

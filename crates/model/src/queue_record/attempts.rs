@@ -26,13 +26,6 @@ pub enum Return {
     Released,
 }
 
-impl Return {
-    /// Returns whether it counts as a failed delivery.
-    pub fn counts(self) -> bool {
-        self != Self::Released
-    }
-}
-
 /// Consecutive messages with the same attempts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AttemptRange {

@@ -43,7 +43,7 @@ impl RetryType {
         match self {
             Self::Disabled => false,
             Self::All => true,
-            Self::Failed => why.counts(),
+            Self::Failed => why != Return::Released,
             Self::Returned => why != Return::Failed,
         }
     }

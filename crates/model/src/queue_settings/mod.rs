@@ -18,6 +18,7 @@ use crate::field::FieldTable;
 use crate::name::{Name, strip_cr_lf};
 use crate::policy::PolicySettings;
 use crate::queue_kind::QueueKind;
+use crate::queue_record::attempts::Return;
 use crate::queue_settings::delayed_retry::DelayedRetry;
 use crate::queue_settings::durability::Durability;
 use crate::queue_settings::former_priorities::FormerPriorities;
@@ -280,6 +281,20 @@ impl QueueSettings {
     pub fn delivery_limit(&self) -> Option<u64> {
         let limit = self.delivery_limit.or(self.default_delivery_limit);
         limit.or_else(|| self.delayed_retry.is_on().then_some(u64::MAX))
+    }
+
+    /// Returns whether a return counts as a failed delivery. Programs such as RabbitMQ's shovel use `basic.nack` to try
+    /// again later, so it does not count towards a default limit at which the message would be dropped.
+    pub fn counts_as_failure(&self, why: Return) -> bool {
+        match why {
+            Return::Failed => true,
+            Return::Released => false,
+            Return::Nacked => {
+                self.default_delivery_limit.is_none()
+                    || self.delivery_limit.is_some()
+                    || self.dead_letter_exchange.is_some()
+            }
+        }
     }
 
     /// Returns whether messages can be refused at the maximum length.

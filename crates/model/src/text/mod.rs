@@ -1,6 +1,8 @@
 //! Texts that operators and clients write: patterns, selectors, topics, text files, misspelt names.
 
 pub mod files;
+pub mod json;
+pub mod long_keys;
 pub mod nearest;
 pub mod pattern;
 pub mod selector;

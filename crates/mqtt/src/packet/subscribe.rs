@@ -6,8 +6,8 @@ use crate::property::{Properties, Property, PropertyWriter, put_properties};
 use crate::reason::Reason;
 use crate::wire::{Reader, put_binary};
 
-/// Most topic filters that a packet may have, as in RabbitMQ 4.4.1.
-pub const FILTERS_MAX: usize = 512;
+/// Most topic filters that a packet may have. A client that reconnects may renew all its subscriptions in one.
+pub const FILTERS_MAX: usize = 65_536;
 
 /// Which retained messages a subscription gets when it is made.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

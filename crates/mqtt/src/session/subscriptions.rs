@@ -11,6 +11,9 @@ use crate::topic;
 /// Maximum topics whose terms are cached.
 const REMEMBERED_MAX: usize = 4_096;
 
+/// Approximate maximum bytes of those topics.
+const REMEMBERED_BYTES_MAX: usize = 1 << 20;
+
 /// A subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Subscription {
@@ -47,12 +50,15 @@ pub struct Subscriptions {
     list: Vec<(Box<str>, Subscription)>,
     map: Option<Box<ByFilter>>,
     remembered: HashMap<Box<str>, OfTopic, RandomState>,
+    /// Bytes of all filters.
+    bytes: u32,
 }
 
 impl Subscriptions {
     /// Adds a subscription or replaces it. Returns the one that had the same filter.
     pub fn insert(&mut self, filter: &str, subscription: Subscription) -> Option<Subscription> {
         self.remembered.clear();
+        self.bytes += self.get(filter).map_or(filter.len() as u32, |_| 0);
         if let Some(map) = &mut self.map {
             return map.insert(filter.into(), subscription);
         }
@@ -70,6 +76,7 @@ impl Subscriptions {
     /// Removes a subscription.
     pub fn remove(&mut self, filter: &str) -> Option<Subscription> {
         self.remembered.clear();
+        self.bytes -= self.get(filter).map_or(0, |_| filter.len() as u32);
         match &mut self.map {
             Some(map) => map.remove(filter),
             None => {
@@ -99,6 +106,11 @@ impl Subscriptions {
         self.map.as_ref().map_or(self.list.len(), |map| map.len())
     }
 
+    /// Bytes of all filters.
+    pub fn bytes(&self) -> usize {
+        self.bytes as usize
+    }
+
     /// Returns the terms for a message, `is_own` if the client has published it; none when it is not to get it.
     #[inline]
     pub fn terms(&mut self, name: &str, is_own: bool) -> Option<&Terms> {
@@ -109,7 +121,9 @@ impl Subscriptions {
     }
 
     fn remember(&mut self, name: &str) {
-        if self.remembered.len() >= REMEMBERED_MAX {
+        if self.remembered.len() >= REMEMBERED_MAX
+            || self.remembered.len() * name.len() > REMEMBERED_BYTES_MAX
+        {
             self.remembered.clear();
         }
         let mut found = OfTopic::default();

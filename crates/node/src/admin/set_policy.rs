@@ -9,14 +9,16 @@ use crate::definitions::records;
 use crate::monitoring::events::Events;
 use crate::store::Store;
 use crate::vhost::VirtualHost;
-use crate::vhost::apply_policies;
+use crate::vhost::{apply_policies, skipped_policies};
 
 /// Adds a policy to a virtual host or replaces the one of that name, and applies it to existing objects.
 pub fn set_policy(broker: &Broker, vhost: &str, kind: PolicyKind, policy: Policy) -> Result<()> {
     let vhost = find_vhost(broker.vhosts(), vhost)?;
     policy.check_supported()?;
+    let name = policy.name.clone();
     put_policy(broker.store(), broker.events(), &vhost, kind, policy)?;
     apply_policies::apply(broker.services(), &vhost);
+    skipped_policies::log(&vhost, &vhost.skipped_by_policy(kind, &name));
     Ok(broker.store().meta().flush()?)
 }
 

@@ -62,6 +62,8 @@ mod watching;
 pub struct Settings {
     /// Largest message body in bytes.
     pub max_message_bytes: u64,
+    /// Largest content header in bytes, which is what a frame of AMQP holds.
+    pub max_header_bytes: usize,
     /// Memory of all messages above which queues are paged out almost entirely.
     pub memory_budget_bytes: usize,
     /// Memory of messages above which publishers are blocked.

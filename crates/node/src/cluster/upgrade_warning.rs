@@ -1,13 +1,11 @@
 //! Warns of stored settings that acted differently in clusters with version 8 of the links.
 
 use posthouse_model::limits::VhostLimits;
-use posthouse_storage::meta::{MetaError, MetaOp, MetaTable};
+use posthouse_storage::meta::MetaError;
 use serde_json::Value;
 
 use crate::broker::Broker;
-
-/// How many objects of each kind are named.
-const NAMED: usize = 5;
+use crate::lifecycle::warnings::{Change, warn_once};
 
 /// The key in this node's table `system` which says that it needs no warning. Earlier releases ignore it.
 const CHECKED: &[u8] = b"settings_checked";
@@ -17,17 +15,10 @@ const CHECKED: &[u8] = b"settings_checked";
 /// # Errors
 /// The metadata store cannot be read.
 pub fn warn_of_changed_settings(broker: &Broker, is_new: bool) -> Result<(), MetaError> {
-    let (meta, table) = (broker.store().meta(), MetaTable::System);
-    if meta.scan(table)?.iter().all(|(key, _)| key != CHECKED) {
-        if !is_new {
-            warn(broker);
-        }
-        meta.store(vec![MetaOp::Put { table, key: CHECKED.to_vec(), value: Vec::new() }]);
-    }
-    Ok(())
+    warn_once(broker, CHECKED, || if is_new { Vec::new() } else { changes(broker) })
 }
 
-fn warn(broker: &Broker) {
+fn changes(broker: &Broker) -> Vec<Change> {
     let users = broker.authorities().users();
     let users = users.iter().filter(|user| has_share(&user.limits.to_value()));
     let users = users.map(|user| format!("'{}'", user.name)).collect();
@@ -43,30 +34,14 @@ fn warn(broker: &Broker) {
             }
         }
     }
-    let changes = [
+    vec![
         ("the limits of users count for all nodes together", users),
         ("the limits of virtual hosts count for all nodes together", vhosts),
         ("consumer timeouts also apply to quorum queues and to consumers on other nodes", queues),
-    ];
-    let changes: Vec<_> = changes.into_iter().filter_map(|(change, names)| describe(change, names)).collect();
-    if !changes.is_empty() {
-        tracing::warn!(
-            "check these settings if they were made for an earlier release: {}",
-            changes.join("; ")
-        );
-    }
+    ]
 }
 
 /// Whether any of these limits allows an amount that the nodes must share. A negative one is off, and 0 allows nothing.
 fn has_share(limits: &Value) -> bool {
     limits.as_object().is_some_and(|limits| limits.values().any(|max| max.as_i64() > Some(0)))
-}
-
-fn describe(change: &str, mut names: Vec<String>) -> Option<String> {
-    names.sort();
-    match names.len() {
-        0 => None,
-        1..=NAMED => Some(format!("{change} ({})", names.join(", "))),
-        all => Some(format!("{change} ({} and {} more)", names[..NAMED].join(", "), all - NAMED)),
-    }
 }

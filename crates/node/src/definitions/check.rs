@@ -154,8 +154,8 @@ impl Check<'_> {
     fn topic_permission(&self, permission: &TopicPermissionDefinition) -> Checked {
         let TopicPermissionDefinition { user, vhost, exchange, patterns: [write, read] } = permission;
         let label = format!("topic permissions of user '{user}' on exchange '{exchange}' in vhost '{vhost}'");
-        if Name::new(exchange).map_or(true, |name| name.is_empty()) {
-            return Err(mistake(&label, "expected an exchange name of 1 to 255 bytes"));
+        if Name::new(exchange).is_err() {
+            return Err(mistake(&label, "expected an exchange name of at most 255 bytes"));
         }
         check_topic_patterns(user, vhost, write, read).map_err(|problem| mistake(&label, problem))?;
         self.user(user, &label)?;

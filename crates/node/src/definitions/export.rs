@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use posthouse_auth::authorities::Authorities;
+use posthouse_auth::users::User;
 use posthouse_model::args::QUEUE_TYPE;
+use posthouse_model::policy::Policy;
 use posthouse_model::policy::PolicyKind;
 use posthouse_queue::topology::DestinationName;
 use serde_json::{Map, Value, json};
@@ -32,8 +34,8 @@ pub fn export(broker: &Broker, rabbitmq_version: &str, version: &str) -> Value {
     let sections = [
         ("users", users),
         ("vhosts", vhosts.iter().map(|vhost| vhost_value(vhost)).collect()),
-        ("permissions", permissions(broker.authorities())),
-        ("topic_permissions", topic_permissions(broker.authorities())),
+        ("permissions", permissions(broker.authorities(), None)),
+        ("topic_permissions", topic_permissions(broker.authorities(), None)),
         ("global_parameters", global),
     ];
     document.extend(sections.map(|(section, objects)| (section.to_owned(), objects.into())));
@@ -117,19 +119,19 @@ pub fn users_without_portable_password(document: &Value) -> Vec<&str> {
 
 /// All users, with their passwords' hashes.
 pub fn users(authorities: &Authorities) -> Vec<Value> {
-    let users = authorities.users().into_iter();
-    users
-        .map(|user| {
-            let hash = user.password.as_ref();
-            json!({
-                "name": user.name.to_string(),
-                "password_hash": hash.map(|hash| hash.to_text()).unwrap_or_default(),
-                "hashing_algorithm": hash.map_or(SHA256, |hash| hash.exported_algorithm()),
-                "tags": user.tags,
-                "limits": user.limits.to_value(),
-            })
-        })
-        .collect()
+    authorities.users().iter().map(user).collect()
+}
+
+/// A user, with the hash of the password.
+pub fn user(user: &User) -> Value {
+    let hash = user.password.as_ref();
+    json!({
+        "name": user.name.to_string(),
+        "password_hash": hash.map(|hash| hash.to_text()).unwrap_or_default(),
+        "hashing_algorithm": hash.map_or(SHA256, |hash| hash.exported_algorithm()),
+        "tags": user.tags,
+        "limits": user.limits.to_value(),
+    })
 }
 
 fn vhost_value(vhost: &VirtualHost) -> Value {
@@ -140,9 +142,9 @@ fn vhost_value(vhost: &VirtualHost) -> Value {
     })
 }
 
-/// All permissions.
-pub fn permissions(authorities: &Authorities) -> Vec<Value> {
-    let records = authorities.permissions().into_iter();
+/// The permissions of one user, or of all.
+pub fn permissions(authorities: &Authorities, user: Option<&str>) -> Vec<Value> {
+    let records = authorities.permissions_of(user).into_iter();
     records
         .map(|record| {
             json!({
@@ -156,9 +158,9 @@ pub fn permissions(authorities: &Authorities) -> Vec<Value> {
         .collect()
 }
 
-/// All topic permissions.
-pub fn topic_permissions(authorities: &Authorities) -> Vec<Value> {
-    let records = authorities.topic_permissions().into_iter();
+/// The topic permissions of one user, or of all.
+pub fn topic_permissions(authorities: &Authorities, user: Option<&str>) -> Vec<Value> {
+    let records = authorities.topic_permissions_of(user).into_iter();
     records
         .map(|record| {
             json!({
@@ -194,20 +196,22 @@ pub fn parameters(vhost: &VirtualHost) -> Vec<Value> {
 
 /// The policies of a virtual host.
 pub fn policies(vhost: &VirtualHost, kind: PolicyKind) -> Vec<Value> {
-    vhost.look(|inner| {
-        let policies = inner.policies.list(kind);
-        policies
-            .map(|policy| {
-                json!({
-                    "vhost": vhost.name().to_string(),
-                    "name": policy.name.to_string(),
-                    "pattern": policy.pattern,
-                    "apply-to": policy.apply_to.name(),
-                    "definition": policy.definition,
-                    "priority": policy.priority,
-                })
-            })
-            .collect()
+    vhost.look(|inner| inner.policies.list(kind).map(|policy| policy_value(vhost, policy)).collect())
+}
+
+/// The policy of that name.
+pub fn policy(vhost: &VirtualHost, kind: PolicyKind, name: &str) -> Option<Value> {
+    vhost.look(|inner| inner.policies.get(kind, name).map(|policy| policy_value(vhost, policy)))
+}
+
+fn policy_value(vhost: &VirtualHost, policy: &Policy) -> Value {
+    json!({
+        "vhost": vhost.name().to_string(),
+        "name": policy.name.to_string(),
+        "pattern": policy.pattern,
+        "apply-to": policy.apply_to.name(),
+        "definition": policy.definition,
+        "priority": policy.priority,
     })
 }
 

@@ -1,32 +1,61 @@
 //! Parses the bytes of a file into the sections of a document. Tolerates the encodings that editors and shells produce,
-//! and reports invalid JSON in plain words.
+//! and reports invalid JSON in plain words. Entries stay text until they are read, which takes far less memory.
 
-use posthouse_model::text::files;
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use posthouse_model::text::{files, json};
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use serde_json::error::Category;
-use serde_json::{Map, Value};
+use serde_json::value::RawValue;
 
 use super::{DefinitionsError, MAX_BYTES, Notes};
 
+/// Limit of a section's entries: more than [`MAX_BYTES`] can have that are valid.
+const ENTRIES_MAX: usize = 5_000_000;
+
+/// The error of a document with too many sections or entries.
+const TOO_MANY: &str = "too many";
+
 /// The sections of a document by name.
 #[derive(Debug, Default)]
-pub(super) struct Sections {
-    pub(super) all: Map<String, Value>,
+pub(super) struct Sections<'a> {
+    pub(super) all: BTreeMap<String, Section<'a>>,
     /// Names that occur more than once.
     pub(super) twice: Vec<String>,
 }
 
-/// Parses a document. Lines above it, such as the banner that `rabbitmqctl` prints for an export, are noted and
-/// skipped.
-pub(super) fn parse(document: &[u8], left_out: &mut Notes) -> Result<Sections, DefinitionsError> {
+#[derive(Debug)]
+pub(super) enum Section<'a> {
+    List(Vec<&'a RawValue>),
+    Other(&'a RawValue),
+}
+
+impl<'a> Section<'a> {
+    /// The entries of a list; none of anything else.
+    pub(super) fn entries(&self) -> &[&'a RawValue] {
+        match self {
+            Self::List(entries) => entries,
+            Self::Other(_) => &[],
+        }
+    }
+}
+
+pub(super) fn decode(document: &[u8]) -> Result<Cow<'_, str>, DefinitionsError> {
     if document.len() > MAX_BYTES {
         return Err(DefinitionsError::TooLong(document.len()));
     }
-    let text = files::decode(document)?;
+    Ok(files::decode(document)?)
+}
+
+/// Parses a document. Lines above it, such as the banner that `rabbitmqctl` prints for an export, are noted and
+/// skipped.
+pub(super) fn parse<'a>(text: &'a str, left_out: &mut Notes) -> Result<Sections<'a>, DefinitionsError> {
     if text.trim().is_empty() {
         return Err(DefinitionsError::Empty);
     }
-    let start = start_of_object(&text);
+    let start = start_of_object(text);
     if start > 0 {
         left_out.note("the lines before the first '{'".to_owned());
     }
@@ -57,6 +86,9 @@ fn start_of_object(text: &str) -> usize {
 fn cause(error: &serde_json::Error) -> String {
     match error.classify() {
         Category::Eof => "the end of the file: it is cut off".to_owned(),
+        Category::Data if error.to_string().starts_with(TOO_MANY) => {
+            format!("more than {} sections, or more than {ENTRIES_MAX} entries in one", json::VALUES_MAX)
+        }
         Category::Data => "another value".to_owned(),
         Category::Io | Category::Syntax => {
             let said = error.to_string();
@@ -71,24 +103,30 @@ fn cause(error: &serde_json::Error) -> String {
     }
 }
 
-impl<'de> Deserialize<'de> for Sections {
+impl<'de> Deserialize<'de> for Sections<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Object;
 
         impl<'de> Visitor<'de> for Object {
-            type Value = Sections;
+            type Value = Sections<'de>;
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.write_str("an object")
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Sections, A::Error> {
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
                 let mut sections = Sections::default();
-                while let Some((name, value)) = map.next_entry::<String, Value>()? {
-                    if sections.all.contains_key(&name) {
-                        sections.twice.push(name);
-                    } else {
-                        sections.all.insert(name, value);
+                while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
+                    if sections.all.len() + sections.twice.len() >= json::VALUES_MAX
+                        || json::check_entries(value.get().as_bytes(), ENTRIES_MAX).is_err()
+                    {
+                        return Err(A::Error::custom(TOO_MANY));
+                    }
+                    let value =
+                        serde_json::from_str(value.get()).map_or(Section::Other(value), Section::List);
+                    match sections.all.entry(name) {
+                        Entry::Occupied(first) => sections.twice.push(first.key().clone()),
+                        Entry::Vacant(place) => drop(place.insert(value)),
                     }
                 }
                 Ok(sections)

@@ -1,6 +1,6 @@
 //! Parses a document into typed definitions. Does not consult the broker's state.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use posthouse_auth::password::PasswordHash;
 use posthouse_model::args::QUEUE_TYPE;
@@ -10,11 +10,13 @@ use posthouse_model::field::FieldValue;
 use posthouse_model::limits::{UserLimits, VhostLimits};
 use posthouse_model::name::Name;
 use posthouse_model::policy::{Policy, PolicyKind};
+use posthouse_model::text::json::{JsonError, parse};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, sorted_arguments};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::entry::{Entry, kind, object};
-use super::json::{self, Sections};
+use super::json::{self, Section, Sections};
 use super::{
     Definitions, DefinitionsError, Notes, OWN, ParameterDefinition, Password, PermissionDefinition,
     PolicyDefinition, Result, TopicPermissionDefinition, UserDefinition, VhostDefinition, arguments, former,
@@ -70,7 +72,8 @@ pub(super) fn read(
     into: Option<&Name>,
 ) -> std::result::Result<Definitions, DefinitionsError> {
     let mut left_out = Notes::default();
-    let Sections { all: root, twice } = json::parse(document, &mut left_out)?;
+    let text = json::decode(document)?;
+    let Sections { all: root, twice } = json::parse(&text, &mut left_out)?;
     let mut reader =
         Reader { root, into: into.cloned(), left_out, former: Notes::default(), mistakes: Notes::default() };
     for section in twice {
@@ -113,8 +116,8 @@ pub(super) fn read(
     Ok(all)
 }
 
-struct Reader {
-    root: Map<String, Value>,
+struct Reader<'a> {
+    root: BTreeMap<String, Section<'a>>,
     /// The virtual host to import everything into.
     into: Option<Name>,
     left_out: Notes,
@@ -123,21 +126,29 @@ struct Reader {
     mistakes: Notes,
 }
 
-impl Reader {
+/// Parses an entry, or a section that is no list.
+fn tree(text: &RawValue) -> std::result::Result<Value, JsonError> {
+    parse(text.get().as_bytes())
+}
+
+impl<'a> Reader<'a> {
     /// Reads every object of a section, which may be missing.
     fn section<T>(&mut self, key: &'static str, read: impl Fn(&mut Entry) -> Result<T>) -> Vec<T> {
         let entries = match self.root.remove(key) {
             None => return Vec::new(),
-            Some(Value::Array(entries)) => entries,
-            Some(other) => {
-                self.mistakes.note(format!("{key}: expected a list, got {}", kind(&other)));
+            Some(Section::List(entries)) => entries,
+            Some(Section::Other(other)) => {
+                let got = tree(other).map_or("an object", |other| kind(&other));
+                self.mistakes.note(format!("{key}: expected a list, got {got}"));
                 return Vec::new();
             }
         };
-        self.check_names(key, &entries);
-        let mut all = Vec::with_capacity(entries.len());
-        for (place, value) in entries.into_iter().enumerate() {
-            let read = Entry::new(key, place, value, self.into.clone()).and_then(|mut entry| {
+        let (mut all, mut known) = (Vec::new(), HashMap::new());
+        for (place, text) in entries.into_iter().enumerate() {
+            let value = tree(text).map_err(|problem| format!("{key}[{place}]: {problem}"));
+            let value = value.inspect(|value| self.check_name(key, (text, value), &mut known));
+            let entry = value.and_then(|value| Entry::new(key, place, value, self.into.clone()));
+            let read = entry.and_then(|mut entry| {
                 let one = read(&mut entry)?;
                 entry.finish(&mut self.left_out, &mut self.former);
                 Ok(one)
@@ -150,48 +161,58 @@ impl Reader {
         all
     }
 
-    /// Refuses two different objects of one name: it is not clear which of them is meant.
-    fn check_names(&mut self, section: &str, entries: &[Value]) {
+    /// Refuses an object that differs from a `known` one of the same name: it is not clear which of them is meant.
+    fn check_name(
+        &mut self,
+        section: &str,
+        (written, entry): (&'a RawValue, &Value),
+        known: &mut HashMap<Vec<String>, &'a RawValue>,
+    ) {
         let Some((_, fields)) = IDENTITIES.iter().find(|(known, _)| *known == section) else { return };
-        let mut known: HashMap<Vec<&str>, &Value> = HashMap::new();
-        for entry in entries {
-            // The file of one virtual host does not name it. Other mistakes are found when the object is read.
-            let text = |field: &&str| match entry.get(field) {
-                None if *field == "vhost" => Some(""),
-                value => value?.as_str(),
-            };
-            let Some(identity) = fields.iter().map(text).collect::<Option<Vec<_>>>() else { continue };
-            if known.get(&identity).is_some_and(|other| *other != entry) {
-                let named = fields.iter().zip(&identity).filter(|(_, text)| !text.is_empty());
-                let named: Vec<String> = named.map(|(field, text)| format!("{field} '{text}'")).collect();
-                let named = named.join(", ");
-                self.mistakes.note(format!("{section}: {named} has conflicting definitions"));
-            }
-            known.insert(identity, entry);
+        // The file of one virtual host does not name it. Other mistakes are found when the object is read.
+        let text = |field: &&str| match entry.get(field) {
+            None if *field == "vhost" => Some(String::new()),
+            value => value?.as_str().map(str::to_owned),
+        };
+        let Some(identity) = fields.iter().map(text).collect::<Option<Vec<_>>>() else { return };
+        if known.get(&identity).is_some_and(|other| tree(other).is_ok_and(|other| other != *entry)) {
+            let named = fields.iter().zip(&identity).filter(|(_, text)| !text.is_empty());
+            let named: Vec<String> = named.map(|(field, text)| format!("{field} '{text}'")).collect();
+            let named = named.join(", ");
+            self.mistakes.note(format!("{section}: {named} has conflicting definitions"));
         }
+        known.insert(identity, written);
     }
 
     /// Merges in the objects that this broker exports in a separate section, because RabbitMQ would refuse them.
     fn add_own_sections(&mut self) {
-        let Some(Value::Object(own)) = self.root.remove(OWN) else { return };
-        for (section, objects) in own {
+        let Some(Section::Other(own)) = self.root.remove(OWN) else { return };
+        let own: Sections<'a> = serde_json::from_str(own.get()).unwrap_or_default();
+        for (section, objects) in own.all {
             match (self.root.get_mut(&section), objects) {
-                (Some(Value::Array(all)), Value::Array(objects)) => all.extend(objects),
+                (Some(Section::List(all)), Section::List(objects)) => all.extend(objects),
                 (Some(_), _) => {}
                 (None, objects) => drop(self.root.insert(section, objects)),
             }
         }
     }
 
+    /// The entries of a section that can be parsed.
+    fn entries(&self, section: &str) -> impl Iterator<Item = Value> {
+        self.root.get(section).into_iter().flat_map(Section::entries).filter_map(|text| tree(text).ok())
+    }
+
     /// Checks that it is clear which virtual hosts the objects are for.
     fn check_vhosts(&mut self) -> std::result::Result<(), DefinitionsError> {
-        let sections = IN_VHOSTS.iter().filter_map(|section| self.root.get(*section)?.as_array());
-        let mut vhosts: Vec<Option<&Value>> = sections
-            .flatten()
-            .filter(|object| object.is_object())
-            .map(|object| object.get("vhost"))
-            .collect();
-        vhosts.dedup();
+        // A few different ones are enough to tell.
+        let mut vhosts: Vec<Option<Value>> = Vec::new();
+        for mut object in IN_VHOSTS.iter().flat_map(|section| self.entries(section)).filter(Value::is_object)
+        {
+            let vhost = object.get_mut("vhost").map(Value::take);
+            if vhosts.len() < 3 && !vhosts.contains(&vhost) {
+                vhosts.push(vhost);
+            }
+        }
         let is_of_one = !vhosts.is_empty() && vhosts.iter().all(Option::is_none);
         let Some(into) = &self.into else {
             return if is_of_one { Err(DefinitionsError::OfOneVhost) } else { Ok(()) };
@@ -200,10 +221,11 @@ impl Reader {
         if vhosts.iter().flatten().any(|vhost| Some(vhost) != first) {
             return Err(DefinitionsError::OfSeveralVhosts(into.clone()));
         }
-        let is_empty = |value: &Value| match value {
-            Value::Array(all) => all.is_empty(),
-            Value::Object(all) => all.is_empty(),
-            other => other == "",
+        let is_empty = |section: &Section<'_>| match section {
+            Section::List(all) => all.is_empty(),
+            Section::Other(other) => {
+                tree(other).is_ok_and(|other| other == Value::Object(Map::new()) || other == "")
+            }
         };
         let outside = OUTSIDE_VHOSTS.into_iter().chain(OF_THE_VHOST);
         let outside: Vec<&str> =
@@ -217,14 +239,14 @@ impl Reader {
 
     /// The names in a section, also of objects with mistakes: other objects may refer to them.
     fn names(&self, section: &str) -> Vec<Name> {
-        let objects = self.root.get(section).and_then(Value::as_array).into_iter().flatten();
-        objects.filter_map(|object| Name::new(object.get("name")?.as_str()?).ok()).collect()
+        self.entries(section).filter_map(|object| Name::new(object.get("name")?.as_str()?).ok()).collect()
     }
 
     /// Whether the document is of a RabbitMQ that did not name the algorithm of its password hashes.
     fn is_before_3_6(&self) -> bool {
         let version = self.root.get("rabbitmq_version").or_else(|| self.root.get("rabbit_version"));
-        let Some(version) = version.and_then(Value::as_str) else { return false };
+        let Some(Section::Other(version)) = version else { return false };
+        let Ok(Value::String(version)) = tree(version) else { return false };
         let mut numbers = version.split('.').map(|number| number.parse::<u32>().unwrap_or(u32::MAX));
         let (major, minor) = (numbers.next().unwrap_or(u32::MAX), numbers.next().unwrap_or(u32::MAX));
         (major, minor) < (3, 6)

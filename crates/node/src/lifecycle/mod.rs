@@ -5,3 +5,4 @@ pub(crate) mod due_queues;
 mod paging_threads;
 pub mod start;
 mod transfer_threads;
+pub mod warnings;

@@ -23,7 +23,7 @@ const STATE_HEADER: &[u8] = b"tracestate";
 /// Longer states are left out, as the standard allows.
 const STATE_BYTES_MAX: usize = 512;
 /// Limit of spans pending export; more are dropped.
-const WAITING_MAX: usize = 8192;
+const WAITING_MAX: usize = 65_536;
 /// Spans of outstanding deliveries that a session remembers; more deliveries have none.
 const OPEN_MAX: usize = 10_000;
 
@@ -79,7 +79,7 @@ impl SpanSink {
         (Self { sender, lost: Arc::default() }, receiver)
     }
 
-    /// How many spans were lost since the last call, because they were not exported in time.
+    /// How many spans were lost since the last call, because too many were open or waited for export.
     pub fn take_lost(&self) -> u64 {
         self.lost.swap(0, Ordering::Relaxed)
     }
@@ -181,6 +181,8 @@ impl OpenSpans {
             let open = self.0.get_or_insert_with(first);
             if open.by_message.len() < OPEN_MAX {
                 open.by_message.insert((queue.id, seq), span);
+            } else {
+                sink.lost.fetch_add(1, Ordering::Relaxed);
             }
         }
     }

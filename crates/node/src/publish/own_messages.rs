@@ -5,7 +5,7 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::headers::delivery_time;
 use posthouse_model::message::props::HeaderView;
-use posthouse_model::message::record::{FLAG_DELIVERY_TIME, FLAG_PERSISTENT};
+use posthouse_model::message::record::{FLAG_DELIVERY_TIME, FLAG_OF_BROKER, FLAG_PERSISTENT};
 use posthouse_queue::topology::DestinationName;
 
 use crate::publish::publishing::{Destination, Message, Publishing};
@@ -63,6 +63,20 @@ impl Publishing {
         message: Message<'_>,
     ) -> Result<(), BrokerError> {
         self.publish_into_all(client, &[queue.id], named, message)
+    }
+
+    /// Like [`Self::publish_into`], for the value of one of the broker's own topics.
+    ///
+    /// # Errors
+    /// As [`Self::publish_into`].
+    pub fn announce_into(
+        &mut self,
+        client: &Client,
+        queue: &QueueHandle,
+        named: Destination<'_>,
+        message: Message<'_>,
+    ) -> Result<(), BrokerError> {
+        self.publish_numbered_into(client, queue, named, message, NO_ORIGIN.1, FLAG_OF_BROKER)
     }
 
     /// Like [`Self::publish_into`], for a publisher that must know which messages were refused: their origin has this

@@ -17,10 +17,12 @@
 
 use std::sync::Arc;
 
+use posthouse_model::errors::ResourceKind;
 use posthouse_model::errors::{BrokerError, Permission};
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::strip_cr_lf;
+use posthouse_model::text::long_keys;
 use smallvec::SmallVec;
 
 use crate::broker::condition::Minority;
@@ -231,9 +233,15 @@ impl Publishing {
         // Line ends are ignored in the names of exchanges and queues, as in declarations.
         let exchange = strip_cr_lf(to.exchange);
         let key = if exchange.is_empty() { strip_cr_lf(to.routing_key) } else { to.routing_key.into() };
-        client.check_route(Permission::Write, &exchange, &key)?;
+        client.check_access(Permission::Write, ResourceKind::Exchange, &exchange)?;
+        // Of a short form the whole key comes with each message, and is checked then.
+        if !long_keys::is_shortened(key.as_bytes()) {
+            client.check_key(Permission::Write, &exchange, &key)?;
+        }
         // Random routing is repeated for every message; this lookup only shows whether the route needs that.
-        let found = client.vhost.route(&exchange, &key)?;
+        let mut found = client.vhost.route(&exchange, &key)?;
+        let key = long_keys::shorten(&key);
+        found.is_per_message |= long_keys::is_shortened(key.as_bytes());
         if self.routes.is_full() {
             self.routes.forget();
         }
@@ -372,8 +380,8 @@ impl Publishing {
         header: HeaderView<'_>,
         reply_queue: Option<&str>,
     ) -> Result<(), BrokerError> {
-        if self.headers.is_special(header) {
-            let route = self.routes.get(route);
+        let route = self.routes.get(route);
+        if self.headers.is_special(header) || long_keys::is_shortened(route.key().as_bytes()) {
             let special = self.read_special(client, route, header, reply_queue)?;
             let is_fixed = !route.is_per_message && special.extra_keys.is_empty();
             if !is_fixed || route.slot.is_some_and(|slot| self.publisher.has_numbered(slot)) {

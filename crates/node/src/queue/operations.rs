@@ -12,6 +12,7 @@ use posthouse_queue::removal::removed::Reason;
 
 use crate::clock::now_ms;
 use crate::queue::handle::{QueueHandle, QueueState};
+use crate::queue::mqtt_names;
 use crate::queue::services::Services;
 use crate::queue::update::{update, update_current};
 use crate::queue::{expiry, paging};
@@ -95,6 +96,14 @@ pub fn get(
         let mut runs = Vec::new();
         state.renew_lease();
         if state.setup.paused {
+            return Some((TakeEnd::Parked, None, 0));
+        }
+        // RabbitMQ hands a message to an idle consumer as it arrives. An MQTT session gets beside its own consumer.
+        if state.machine.ready() > 0
+            && state.machine.consumers().await_all(state.machine.ready())
+            && !mqtt_names::needs_no_consumer(&queue.definition.name)
+        {
+            state.counters.got_nothing += 1;
             return Some((TakeEnd::Parked, None, 0));
         }
         let machine = state.machine.queue()?;

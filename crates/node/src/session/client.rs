@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_auth::permissions::Access;
-use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
+use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
@@ -50,6 +50,19 @@ pub(super) fn operator() -> Identity {
     }
 }
 
+/// Applies a user's topic permissions to a key, if its exchange routes by topics.
+pub(crate) fn check_key(
+    access: &Access,
+    vhost: &VirtualHost,
+    permission: Permission,
+    (exchange, key): (&str, &str),
+) -> Result<(), BrokerError> {
+    match vhost.with_topology(|topology| topology.routes_as(exchange)) {
+        Some(ExchangeKind::Topic | ExchangeKind::MqttTopic) => access.check_topic(permission, exchange, key),
+        _ => Ok(()),
+    }
+}
+
 impl Client {
     /// Creates a client that has logged in and been admitted to the virtual host.
     pub fn new(
@@ -82,17 +95,23 @@ impl Client {
         kind: ResourceKind,
         name: &str,
     ) -> Result<(), BrokerError> {
-        let Some(access) = &mut self.access else { return Ok(()) };
-        if kind == ResourceKind::Queue && mqtt_names::is_common(name) {
-            let resource = Resource::queue(self.vhost.name(), name).into();
-            return Err(BrokerError::AccessRefused { permission, resource, user: self.info.user.clone() });
+        if let Some(access) = &mut self.access {
+            self.broker.authorities().refresh(access);
         }
-        self.broker.authorities().refresh(access);
+        if kind == ResourceKind::Queue {
+            self.check_role_of_queue(permission, name)?;
+        }
+        let Some(access) = &mut self.access else { return Ok(()) };
         access.check(permission, kind, name).or_else(|refusal| {
             // Patterns that were written for a session's usual name also hold in a cluster.
             let usual = mqtt_names::without_cluster(name).filter(|_| kind == ResourceKind::Queue);
             usual.and_then(|usual| access.check(permission, kind, usual).ok()).ok_or(refusal)
         })
+    }
+
+    /// Whether it is an operator, whom no permissions restrict.
+    pub fn is_operator(&self) -> bool {
+        self.access.is_none()
     }
 
     /// Refuses to publish to an exchange with this key (write), or to bind to it (read), where the user may not.
@@ -113,12 +132,12 @@ impl Client {
         exchange: &str,
         key: &str,
     ) -> Result<(), BrokerError> {
-        let Some(access) = self.access.as_ref().filter(|access| access.has_topics()) else { return Ok(()) };
-        let kind = self.vhost.with_topology(|topology| topology.routes_as(exchange));
-        if kind != Some(ExchangeKind::Topic) {
-            return Ok(());
+        // The default exchange reaches a queue without a binding. It passes over internal ones by itself.
+        if exchange.is_empty() && permission == Permission::Write && !mqtt_names::is_internal(key) {
+            return self.check_role_of_queue(permission, key);
         }
-        access.check_topic(permission, exchange, key)
+        let Some(access) = self.access.as_ref().filter(|access| access.has_topics()) else { return Ok(()) };
+        check_key(access, &self.vhost, permission, (exchange, key))
     }
 
     /// Refuses a message whose body exceeds the size limit.
@@ -126,6 +145,13 @@ impl Client {
     pub fn check_message_size(&self, size: u64) -> Result<(), BrokerError> {
         let max = self.broker.settings().max_message_bytes;
         if size <= max { Ok(()) } else { Err(BrokerError::MessageTooLarge { size, max }) }
+    }
+
+    /// Refuses a content header that no consumer could be sent. Publishers of AMQP cannot send such a one.
+    #[inline]
+    pub fn check_header_size(&self, size: usize) -> Result<(), BrokerError> {
+        let max = self.broker.settings().max_header_bytes;
+        if size <= max { Ok(()) } else { Err(BrokerError::HeadersTooLarge { size, max }) }
     }
 
     /// Looks up the user's permissions anew.

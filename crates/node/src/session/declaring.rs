@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
-use posthouse_model::field::FieldValue;
+use posthouse_model::exchange::ExchangeKind;
+use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::strip_cr_lf;
+use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
 use tokio::sync::oneshot;
 
 use crate::admin::AdminError;
 use crate::admin::queues::on_leader::Removed;
-use crate::broker::declare::{Declared, DeleteIf, QueueDeclaration, name_prefix, unique_name};
+use crate::broker::declare::{Declared, DeleteIf, QueueDeclaration, generate_name};
 use crate::cluster::shared::claims::Claim;
 use crate::monitoring::events;
 use crate::monitoring::events::declarations::{PURGED, purge_fields};
@@ -77,33 +79,34 @@ impl Client {
         &mut self,
         declaration: &QueueDeclaration,
     ) -> Result<(), BrokerError> {
-        let name = &declaration.name;
-        if !name.is_empty() {
-            self.check_access(Permission::Configure, ResourceKind::Queue, name)?;
-        } else if let Some(prefix) = name_prefix(&self.vhost, &declaration.arguments)? {
-            // Checked with a sample name: the real one is generated when the queue is created.
-            let like = unique_name(&format!("{prefix}-"));
-            self.check_access(Permission::Configure, ResourceKind::Queue, &like)?;
-        }
-        self.check_dead_letters(declaration)
+        let QueueDeclaration { name, arguments, .. } = declaration;
+        // A generated name is checked by a sample: the real one is made when the queue is created.
+        let sample = name.is_empty().then(|| generate_name(&self.vhost, arguments)).transpose()?;
+        let name = sample.as_ref().unwrap_or(name);
+        self.check_access(Permission::Configure, ResourceKind::Queue, name)?;
+        self.check_dead_letters(name, arguments)
     }
 
     /// Refuses (403) a new queue with a dead-letter exchange unless the user may read the queue and write to that
     /// exchange.
-    fn check_dead_letters(&mut self, declaration: &QueueDeclaration) -> Result<(), BrokerError> {
-        let QueueDeclaration { name, arguments, .. } = declaration;
+    fn check_dead_letters(&mut self, name: &str, arguments: &FieldTable) -> Result<(), BrokerError> {
         let Some(FieldValue::LongStr(exchange)) = arguments.get("x-dead-letter-exchange") else {
             return Ok(());
         };
         if self.vhost.find_queue(name).is_some() {
             return Ok(());
         }
-        // A generated name is not known yet, and unique.
-        if !name.is_empty() {
-            self.check_access(Permission::Read, ResourceKind::Queue, name)?;
-        }
+        self.check_access(Permission::Read, ResourceKind::Queue, name)?;
         let exchange = String::from_utf8_lossy(exchange);
-        self.check_access(Permission::Write, ResourceKind::Exchange, &strip_cr_lf(&exchange))
+        let exchange = strip_cr_lf(&exchange);
+        self.check_access(Permission::Write, ResourceKind::Exchange, &exchange)?;
+        // Otherwise the queue would publish to topics that the user may not.
+        match arguments.get("x-dead-letter-routing-key") {
+            Some(FieldValue::LongStr(key)) => {
+                self.check_key(Permission::Write, &exchange, &String::from_utf8_lossy(key))
+            }
+            _ => self.check_forwarding(&exchange),
+        }
     }
 
     /// Returns an existing queue and its counts, which counts as a declaration.
@@ -169,7 +172,11 @@ impl Client {
         if let Some(FieldValue::LongStr(alternate)) = exchange.arguments.get("alternate-exchange") {
             self.check_access(Permission::Read, ResourceKind::Exchange, name)?;
             let alternate = String::from_utf8_lossy(alternate);
-            self.check_access(Permission::Write, ResourceKind::Exchange, &strip_cr_lf(&alternate))?;
+            let alternate = strip_cr_lf(&alternate);
+            self.check_access(Permission::Write, ResourceKind::Exchange, &alternate)?;
+            if self.vhost.with_topology(|topology| topology.exchange(name).is_none()) {
+                self.check_forwarding(&alternate)?;
+            }
         }
         Ok(())
     }
@@ -205,15 +212,21 @@ impl Client {
         Ok(())
     }
 
-    /// Removes a binding; a missing one is no error.
+    /// Removes a binding; a missing one is no error, even if its queue is another connection's.
     pub fn unbind(&mut self, binding: BindingRecord) -> Result<(), BrokerError> {
         self.check_binding(&binding)?;
+        if let DestinationName::Queue(name) = &binding.destination
+            && self.vhost.with_topology(|topology| topology.has_binding(&binding))
+            && let Some(queue) = self.vhost.find_queue(name)
+        {
+            self.vhost.check_owner(&queue, self.info.id)?;
+        }
         self.vhost.unbind(self.broker.store(), binding)
     }
 
     /// Refuses a binding that the user may neither make nor remove.
     pub(super) fn check_binding(&mut self, binding: &BindingRecord) -> Result<(), BrokerError> {
-        let BindingRecord { source, destination, routing_key, .. } = binding;
+        let BindingRecord { source, destination, routing_key, arguments } = binding;
         refuse_default_exchange(source)?;
         let kind = match destination {
             DestinationName::Queue(_) => ResourceKind::Queue,
@@ -223,7 +236,18 @@ impl Client {
             }
         };
         self.check_access(Permission::Write, kind, destination.name())?;
-        self.check_route(Permission::Read, source, routing_key)
+        if kind == ResourceKind::Exchange
+            && !self.vhost.with_topology(|topology| topology.has_binding(binding))
+        {
+            self.check_forwarding(destination.name())?;
+        }
+        match self.vhost.with_topology(|topology| topology.routes_as(source)) {
+            // Patterns are on routing keys, and this one is bound by topic filters.
+            Some(ExchangeKind::MqttTopic) => {
+                self.check_route(Permission::Read, source, &topic_keys::translate(routing_key))
+            }
+            _ => self.check_route(Permission::Read, source, long_keys::of_binding(routing_key, arguments)),
+        }
     }
 
     /// Refuses to reveal an object for which the user has no permission at all.

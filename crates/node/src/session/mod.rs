@@ -13,6 +13,7 @@ mod in_flight_batches;
 pub mod logins;
 pub mod positions;
 pub mod protocol;
+mod queue_access;
 pub mod reply;
 pub mod survey;
 pub mod waker;

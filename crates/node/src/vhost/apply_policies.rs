@@ -15,7 +15,7 @@ use crate::transfer::schedule;
 use crate::vhost::policies::{AppliedPolicy, effective_settings};
 use crate::vhost::{Inner, REPLY_QUEUE_PREFIX, VirtualHost};
 
-/// Matches every queue and exchange with changed policies, and applies the results.
+/// Applies the policies anew to the queues and exchanges that a changed one matches, or has matched.
 pub(crate) fn apply(services: &Services, vhost: &VirtualHost) {
     let changed = vhost.change(Inner::apply_policies);
     // Not under the virtual host's lock: messages that this removes are logged.
@@ -54,13 +54,15 @@ pub(crate) fn apply_settings(services: &Services, queue: &Arc<QueueHandle>) {
 impl Inner {
     /// Applies policies to exchanges, and records those that apply to queues. Returns the queues whose settings change.
     fn apply_policies(&mut self) -> Vec<Arc<QueueHandle>> {
-        self.apply_exchange_policies();
+        let changes = self.policies.take_changes();
+        self.apply_to_exchanges(|name| changes.concern(name));
         // Policies of a queue on another node are applied there. Any node may come to lead the queues of replication
         // groups.
         let is_here = |queue: &&Arc<QueueHandle>| {
             queue.definition.group.is_some() || !self.elsewhere.contains_key(&queue.id)
         };
-        let queues: Vec<_> = self.queues.values().filter(is_here).cloned().collect();
+        let queues = self.queues.values().filter(|queue| changes.concern(&queue.definition.name));
+        let queues: Vec<_> = queues.filter(is_here).cloned().collect();
         queues.into_iter().filter(|queue| self.match_policies(queue)).collect()
     }
 
@@ -75,22 +77,20 @@ impl Inner {
 
     /// Applies policies to every exchange.
     pub(crate) fn apply_exchange_policies(&mut self) {
+        self.apply_to_exchanges(|_| true);
+    }
+
+    fn apply_to_exchanges(&mut self, is_meant: impl Fn(&str) -> bool) {
         let exchanges: Vec<_> =
-            self.topology.exchanges().into_iter().map(|exchange| exchange.name.clone()).collect();
+            self.topology.exchange_names().filter(|name| is_meant(name)).cloned().collect();
         for exchange in &exchanges {
             self.apply_exchange_policy(exchange);
         }
     }
 
-    /// The policies that apply to a queue; none for those behind `amq.rabbitmq.reply-to`, those of schedules, and
-    /// internal MQTT queues whose messages must not be lost, such as retained messages.
+    /// The policies that apply to a queue.
     pub(crate) fn queue_policy(&mut self, kind: QueueKind, name: &str) -> Option<Arc<AppliedPolicy>> {
-        let is_of_broker =
-            [schedule::QUEUE_NAME, SHARED_SCHEDULE].contains(&name) || mqtt_names::is_internal(name);
-        if is_of_broker || name.starts_with(REPLY_QUEUE_PREFIX) {
-            return None;
-        }
-        self.policies.applied(Object::Queue(kind), name)
+        takes_policies(name).then(|| self.policies.applied(Object::Queue(kind), name)).flatten()
     }
 
     /// Applies policies to an exchange.
@@ -103,4 +103,12 @@ impl Inner {
     pub(crate) fn exchange_policy(&self, name: &str) -> Option<AppliedPolicy> {
         if name.is_empty() { None } else { self.policies.applied_now(Object::Exchange, name) }
     }
+}
+
+/// Whether policies apply to a queue: not to those behind `amq.rabbitmq.reply-to`, those of schedules, and internal
+/// MQTT queues whose messages must not be lost, such as retained messages.
+pub(super) fn takes_policies(name: &str) -> bool {
+    let is_of_broker =
+        [schedule::QUEUE_NAME, SHARED_SCHEDULE].contains(&name) || mqtt_names::is_internal(name);
+    !is_of_broker && !name.starts_with(REPLY_QUEUE_PREFIX)
 }

@@ -9,8 +9,10 @@ pub mod deduplication;
 mod exchanges;
 pub mod metadata;
 pub mod policies;
+mod policy_list;
 pub mod recent_history;
 pub mod routing;
+pub mod skipped_policies;
 mod tails;
 pub(crate) mod unknown_arguments;
 
@@ -32,7 +34,7 @@ use crate::monitoring::events::{self, Events};
 use crate::monitoring::statistics::totals::Unsampled;
 use crate::publish::quotas::account::Account;
 use crate::queue::handle::{QueueHandle, SHARED_SCHEDULE};
-use crate::queue::mqtt_names::LISTENING_PREFIX;
+use crate::queue::mqtt_names::{self, LISTENING_PREFIX};
 use crate::session::waker::SessionWaker;
 use crate::transfer::schedule::Schedule;
 use crate::vhost::activity::Activity;
@@ -143,7 +145,7 @@ impl VirtualHost {
     /// Creates a virtual host with the predeclared exchanges only.
     pub(crate) fn new(name: Name, events: Arc<Events>) -> Self {
         let inner = Inner {
-            topology: Topology::new(name.clone()),
+            topology: Topology::new(name.clone()).with_closed_queues(mqtt_names::is_internal),
             queues: HashMap::default(),
             policies: Policies::default(),
             metadata: VhostMetadata::default(),

@@ -1,6 +1,6 @@
 //! The policies of one virtual host, and which of them apply to a queue or an exchange.
 //!
-//! Patterns are matched when an object is declared and, against every object, when a policy changes; never per
+//! Patterns are matched when an object is declared and when a policy that matches it changes; never per
 //! message. They mean what they mean to RabbitMQ ([`Pattern`]); a match that takes too many steps counts as none.
 
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use posthouse_model::text::pattern::Pattern;
 use posthouse_model::queue_settings::QueueSettings;
 
 use crate::queue::setup::QueueSetup;
+use crate::vhost::policy_list::{Compiled, PolicyList};
 
 /// The policies that apply to an object. Shared by all objects to which the same policies apply.
 #[derive(Debug)]
@@ -30,19 +31,31 @@ pub struct AppliedPolicy {
 /// The policies of one virtual host.
 #[derive(Debug, Default)]
 pub struct Policies {
-    user: Vec<Compiled>,
-    operator: Vec<Compiled>,
-    /// Merged definitions of pairs of policies.
-    merged: HashMap<Places, Arc<AppliedPolicy>, foldhash::fast::RandomState>,
+    user: PolicyList,
+    operator: PolicyList,
+    /// Merged definitions, by the names of the two policies.
+    merged: HashMap<[Option<Name>; 2], Arc<AppliedPolicy>, foldhash::fast::RandomState>,
+    changes: Changes,
 }
 
-/// The indices in the two lists of the policies that apply to an object.
-type Places = (Option<usize>, Option<usize>);
+/// The policies that were set, replaced or cleared since they were last applied.
+#[derive(Debug, Default)]
+pub(crate) struct Changes(Vec<Arc<Compiled>>);
 
-#[derive(Debug)]
-struct Compiled {
-    policy: Policy,
-    pattern: Pattern,
+/// After more changes than this, all objects are matched anew.
+const CHANGES_MAX: usize = 8;
+
+impl Changes {
+    /// Whether other policies may apply to an object of this name now. Without changes, another thread is applying them
+    /// and may not be done.
+    pub(crate) fn concern(&self, name: &str) -> bool {
+        !(1..=CHANGES_MAX).contains(&self.0.len()) || self.0.iter().any(|policy| policy.matches_name(name))
+    }
+
+    fn add(&mut self, policies: impl IntoIterator<Item = Arc<Compiled>>) {
+        self.0.extend(policies);
+        self.0.truncate(CHANGES_MAX + 1);
+    }
 }
 
 impl Policies {
@@ -51,35 +64,34 @@ impl Policies {
     /// # Errors
     /// When its pattern is not a valid regular expression.
     pub fn set(&mut self, kind: PolicyKind, policy: Policy) -> Result<(), InvalidPolicy> {
-        let pattern = compile(&policy.pattern)?;
-        let list = self.list_mut(kind);
-        list.retain(|known| known.policy.name != policy.name);
-        list.push(Compiled { policy, pattern });
-        // The first that matches applies. Among equals it is the one whose name comes first.
-        list.sort_by(|a, b| {
-            b.policy.priority.cmp(&a.policy.priority).then_with(|| a.policy.name.cmp(&b.policy.name))
-        });
-        self.merged.clear();
+        let policy = Arc::new(Compiled::new(compile(&policy.pattern)?, policy));
+        self.clear(kind, &policy.policy.name);
+        self.list_mut(kind).insert(policy.clone());
+        self.changes.add([policy]);
         Ok(())
     }
 
     /// Removes a policy; false when there is none of that name.
     pub fn clear(&mut self, kind: PolicyKind, name: &str) -> bool {
-        let list = self.list_mut(kind);
-        let before = list.len();
-        list.retain(|known| &*known.policy.name != name);
-        let cleared = list.len() < before;
-        self.merged.clear();
-        cleared
+        let Some(former) = self.list_mut(kind).remove(name) else { return false };
+        self.changes.add([former]);
+        self.merged.retain(|names, _| names.iter().flatten().all(|known| **known != *name));
+        true
+    }
+
+    /// Takes the changes since the last call.
+    pub(crate) fn take_changes(&mut self) -> Changes {
+        std::mem::take(&mut self.changes)
     }
 
     /// All policies of a kind, in the order in which they are tried.
     pub fn list(&self, kind: PolicyKind) -> impl Iterator<Item = &Policy> {
-        let list = match kind {
-            PolicyKind::User => &self.user,
-            PolicyKind::Operator => &self.operator,
-        };
-        list.iter().map(|known| &known.policy)
+        self.of(kind).iter().map(|known| &known.policy)
+    }
+
+    /// The policy of that name.
+    pub fn get(&self, kind: PolicyKind, name: &str) -> Option<&Policy> {
+        self.of(kind).get(name).map(|known| &known.policy)
     }
 
     /// Whether there are none.
@@ -90,42 +102,40 @@ impl Policies {
     /// Returns the policies that apply to an object; none if no pattern matches its name. Cached for the next such
     /// object.
     pub fn applied(&mut self, object: Object, name: &str) -> Option<Arc<AppliedPolicy>> {
-        let places = self.places(object, name)?;
-        if let Some(known) = self.merged.get(&places) {
-            return Some(known.clone());
-        }
-        let applied = Arc::new(self.merge(places));
-        self.merged.insert(places, applied.clone());
-        Some(applied)
+        let both = [&self.user, &self.operator].map(|list| list.first_for(object, name));
+        let names = both.map(|policy| policy.map(|policy| policy.name.clone()));
+        let merged = || Arc::new(merge(both));
+        (names != [None, None]).then(|| self.merged.entry(names).or_insert_with(merged).clone())
     }
 
     /// Like [`Self::applied`], without the cache.
     pub fn applied_now(&self, object: Object, name: &str) -> Option<AppliedPolicy> {
-        self.places(object, name).map(|places| self.merge(places))
+        let both = [&self.user, &self.operator].map(|list| list.first_for(object, name));
+        both.iter().any(Option::is_some).then(|| merge(both))
     }
 
-    fn places(&self, object: Object, name: &str) -> Option<Places> {
-        let first = |list: &[Compiled]| list.iter().position(|known| known.matches(object, name));
-        Some((first(&self.user), first(&self.operator))).filter(|places| *places != (None, None))
-    }
-
-    fn merge(&self, (user, operator): Places) -> AppliedPolicy {
-        let user = user.map(|place| &self.user[place].policy);
-        let operator = operator.map(|place| &self.operator[place].policy);
-        let definition = policy::merged(user.map(|p| &p.definition), operator.map(|p| &p.definition));
-        AppliedPolicy {
-            policy: user.map(|policy| policy.name.clone()),
-            operator_policy: operator.map(|policy| policy.name.clone()),
-            settings: PolicySettings::of_merged(&definition),
-            definition,
+    pub(super) fn of(&self, kind: PolicyKind) -> &PolicyList {
+        match kind {
+            PolicyKind::User => &self.user,
+            PolicyKind::Operator => &self.operator,
         }
     }
 
-    fn list_mut(&mut self, kind: PolicyKind) -> &mut Vec<Compiled> {
+    fn list_mut(&mut self, kind: PolicyKind) -> &mut PolicyList {
         match kind {
             PolicyKind::User => &mut self.user,
             PolicyKind::Operator => &mut self.operator,
         }
+    }
+}
+
+fn merge([user, operator]: [Option<&Policy>; 2]) -> AppliedPolicy {
+    let definition = policy::merged(user.map(|p| &p.definition), operator.map(|p| &p.definition));
+    AppliedPolicy {
+        policy: user.map(|policy| policy.name.clone()),
+        operator_policy: operator.map(|policy| policy.name.clone()),
+        settings: PolicySettings::of_merged(&definition),
+        definition,
     }
 }
 
@@ -135,22 +145,6 @@ pub(crate) fn effective_settings(setup: &QueueSetup, applied: Option<&AppliedPol
     match applied {
         Some(applied) => setup.settings_under(&applied.settings),
         None => setup.settings(),
-    }
-}
-
-impl Compiled {
-    fn matches(&self, object: Object, name: &str) -> bool {
-        if !self.policy.can_match(object) {
-            return false;
-        }
-        self.pattern.matches(name).unwrap_or_else(|problem| {
-            let (policy, pattern) = (&*self.policy.name, &*self.policy.pattern);
-            tracing::warn!(
-                policy, pattern, name, %problem,
-                "policy not applied: cannot match its pattern with this name"
-            );
-            false
-        })
     }
 }
 

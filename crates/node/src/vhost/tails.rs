@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use posthouse_model::name::Name;
+use posthouse_model::text::long_keys;
 use posthouse_queue::topology::trie::{MatchScratch, Trie};
 use posthouse_queue::topology::{RouteResult, Routed, Topology};
 
@@ -38,7 +39,8 @@ impl ExchangeTails {
         let mut passed = Tails::default();
         for ExchangeTail { exchange, keys, tail } in &self.0 {
             let (mut is_meant, mut scratch) = (false, MatchScratch::default());
-            for key in std::iter::once(routed.key).chain(routed.extra_keys.iter().copied()) {
+            let whole = long_keys::of_message(routed.key, routed.header);
+            for key in std::iter::once(whole).chain(routed.extra_keys.iter().copied()) {
                 keys.matches(key, &mut scratch, |found| is_meant |= !found.is_empty());
             }
             if is_meant && topology.has_passed(exchange, result) {

@@ -224,6 +224,12 @@ pub(super) const FIELDS: &[Field] = &[
         |v| v.to_string()
     ),
     field!(
+        mqtt.ignore_colons_in_username,
+        "a user name with a colon is not read as VHOST:USER",
+        |g| word(g, FLAG),
+        |v| v.to_string()
+    ),
+    field!(
         mqtt.disconnect_on_unauthorized,
         "disconnect clients that publish or subscribe without permission",
         |g| word(g, FLAG),
@@ -275,6 +281,15 @@ pub(super) const FIELDS: &[Field] = &[
         |g| origins(g),
         |v| list(v.iter().cloned())
     ),
+    field!(http.cors_allow_origins, "web pages that may call the API, \"*\" for all", |g| origins(g), |v| {
+        list(v.iter().cloned())
+    }),
+    field!(
+        http.path_prefix,
+        "what the paths of the API and the console begin with",
+        |g| path_prefix(g),
+        |v| quoted(v)
+    ),
     field!(
         metrics.listeners,
         "addresses for metrics without a login, \"off\" for none",
@@ -305,6 +320,12 @@ pub(super) const FIELDS: &[Field] = &[
     field!(
         tls.cacertfile,
         "authorities that sign clients' certificates, \"none\" for none",
+        |g| filled(g, "a path or \"none\"").map(|path| (path != "none").then(|| path.into())),
+        |v| quoted(&v.as_deref().map_or("none".into(), |path| path.to_string_lossy()))
+    ),
+    field!(
+        tls.crlfile,
+        "their lists of revoked certificates, \"none\" for none",
         |g| filled(g, "a path or \"none\"").map(|path| (path != "none").then(|| path.into())),
         |v| quoted(&v.as_deref().map_or("none".into(), |path| path.to_string_lossy()))
     ),
@@ -471,6 +492,17 @@ fn collector(given: &Given) -> Result<Option<Collector>, String> {
         "off" => Ok(None),
         address => address.parse().map(Some),
     }
+}
+
+/// Parses a prefix of paths into the form `/a/b`, or an empty text.
+fn path_prefix(given: &Given) -> Result<String, String> {
+    const EXPECTED: &str = "a path like \"/broker\", of letters, digits and -._~";
+    let parts = given.text(EXPECTED)?.split('/').filter(|part| !part.is_empty());
+    let is_plain = |part: &str| {
+        !matches!(part, "." | "..")
+            && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))
+    };
+    parts.map(|part| is_plain(part).then(|| format!("/{part}")).ok_or_else(|| EXPECTED.to_owned())).collect()
 }
 
 /// Parses web origins, in the form that browsers send.

@@ -205,7 +205,9 @@ fn scalar(value: &Spanned<DeValue<'_>>, text: &str) -> Option<Given> {
         DeValue::Float(_) | DeValue::Datetime(_) => return Some(Given::Unquoted(written.to_owned())),
         DeValue::Array(_) | DeValue::Table(_) => return None,
     };
-    Some(if read == written { Given::One(read) } else { Given::Unquoted(read) })
+    // TOML ends the value there, but in a password the sign is meant as a part of it.
+    let is_cut = text.get(value.span().end..).is_some_and(|after| after.starts_with('#'));
+    Some(if read == written && !is_cut { Given::One(read) } else { Given::Unquoted(read) })
 }
 
 /// Returns whether the line at this place gives a setting a value without quotes, such as `0123`, which is invalid

@@ -157,6 +157,8 @@ pub(crate) struct Mqtt {
     pub(crate) session_overflow: &'static str,
     /// Whether clients may connect without a user name or a certificate.
     pub(crate) allow_anonymous: bool,
+    /// Whether a colon is part of a user name.
+    pub(crate) ignore_colons_in_username: bool,
     /// Whether to disconnect a client that publishes or subscribes without permission.
     pub(crate) disconnect_on_unauthorized: bool,
     /// Deliveries that a client has not acknowledged.
@@ -190,6 +192,10 @@ pub(crate) struct Http {
     pub(crate) proxy_protocol: bool,
     /// Web pages that may connect by WebSocket.
     pub(crate) allowed_origins: Vec<String>,
+    /// Web pages that may call the API.
+    pub(crate) cors_allow_origins: Vec<String>,
+    /// What the paths of the API and the console begin with.
+    pub(crate) path_prefix: String,
 }
 
 /// `[metrics]`
@@ -212,6 +218,8 @@ pub(crate) struct Tls {
     pub(crate) keyfile: Vec<PathBuf>,
     /// Authorities of clients' certificates.
     pub(crate) cacertfile: Option<PathBuf>,
+    /// Their lists of revoked certificates.
+    pub(crate) crlfile: Option<PathBuf>,
     /// Whether clients are asked for certificates.
     pub(crate) verify: Verify,
     /// Whether clients without a certificate are refused.
@@ -364,6 +372,8 @@ impl Settings {
                 max_connections: 2_000,
                 proxy_protocol: false,
                 allowed_origins: Vec::new(),
+                cors_allow_origins: Vec::new(),
+                path_prefix: String::new(),
             },
             metrics: Metrics {
                 listeners: vec![loopback(15_692)],
@@ -408,6 +418,7 @@ impl Default for Mqtt {
             max_session_bytes: 100 << 20,
             session_overflow: "drop-head",
             allow_anonymous: true,
+            ignore_colons_in_username: false,
             disconnect_on_unauthorized: true,
             prefetch: 100,
             receive_maximum: 10_000,
@@ -427,6 +438,7 @@ impl Default for Tls {
             certfile: Vec::new(),
             keyfile: Vec::new(),
             cacertfile: None,
+            crlfile: None,
             verify: Verify::None,
             fail_if_no_peer_cert: false,
             versions: vec![TlsVersion::V12, TlsVersion::V13],

@@ -249,9 +249,9 @@ fn passwords_are_used_exactly_as_written_or_refused() {
         load_all(file, env, Vec::new()).map(|loaded| loaded.settings.auth.default_pass)
     };
     let file = |value: &str| password(Some(&format!("[auth]\ndefault_pass = {value}")), &[]);
-    assert_eq!(file("1234").unwrap(), "1234");
+    assert_eq!(file("1234 # a comment").unwrap(), "1234");
     assert_eq!(file("\"0123\"").unwrap(), "0123");
-    for number in ["1_234", "0x7b", "+5", "1.50", "1e5", "2026-12-20", "07:32:00"] {
+    for number in ["1_234", "1234#678", "0x7b", "+5", "1.50", "1e5", "2026-12-20", "07:32:00"] {
         let refused = file(number).unwrap_err().to_string();
         assert!(refused.ends_with("expected a password (put it in quotes), got something else"), "{refused}");
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub(super) enum Given {
     /// A single value.
     One(String),
-    /// A TOML number or date without quotes that may have been meant as another text: `0x7b`, `1_000`, `1.5`.
+    /// A TOML number or date without quotes that may have been meant as another text: `0x7b`, `1.5`, `12#3`.
     Unquoted(String),
     /// A TOML array, or a flag that was repeated.
     Many(Vec<String>),
@@ -19,7 +19,12 @@ pub(super) enum Given {
 impl fmt::Display for Given {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::One(text) | Self::Unquoted(text) => write!(f, "{text:?}"),
+            Self::One(text) | Self::Unquoted(text) => match text.split_once("://").zip(text.rsplit_once('@'))
+            {
+                // A URL may have a password.
+                Some(((scheme, _), (_, host))) => write!(f, "{:?}", format!("{scheme}://***@{host}")),
+                None => write!(f, "{text:?}"),
+            },
             Self::Many(texts) => write!(f, "{texts:?}"),
         }
     }

@@ -71,9 +71,12 @@ impl PlaceArgs {
         if protocol == Protocol::Mqtt {
             return self.topics().map(drop);
         }
-        match self.routes().is_empty() {
-            true => Err("expected --topic, --queue or --exchange".to_owned()),
-            false => Ok(()),
+        match self.routes().iter().map(|route| route.key.len().max(route.exchange.len())).max() {
+            None => Err("expected --topic, --queue or --exchange".to_owned()),
+            Some(0..=255) => Ok(()),
+            Some(bytes) => Err(format!(
+                "expected a name or topic of at most 255 bytes, got {bytes}: only MQTT has longer topics"
+            )),
         }
     }
 }
@@ -110,5 +113,13 @@ mod tests {
     fn topics_of_messages_are_those_that_were_published_to() {
         assert_eq!(topic_of("amq.topic", "a.b"), "a/b");
         assert_eq!(topic_of("", "a.b"), "a.b");
+    }
+
+    #[test]
+    fn only_mqtt_takes_a_long_topic() {
+        let place = |bytes| PlaceArgs { topic: vec!["t".repeat(bytes)], ..PlaceArgs::default() };
+        assert_eq!(place(255).check(Protocol::Amqp), Ok(()));
+        assert!(place(256).check(Protocol::Amqp).unwrap_err().contains("at most 255 bytes, got 256"));
+        assert_eq!(place(256).check(Protocol::Mqtt), Ok(()));
     }
 }

@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use posthouse_node::admin::messages::lines;
 use posthouse_node::clock::now_ms;
 use serde_json::{Map, Value, json};
 
@@ -24,6 +25,8 @@ pub(super) struct Arrived<'a> {
     pub(super) route: Option<(String, String)>,
     /// Its properties by their names in AMQP.
     pub(super) properties: Map<String, Value>,
+    /// Its content header, by AMQP.
+    pub(super) header: Option<&'a [u8]>,
     /// Its payload.
     pub(super) payload: &'a [u8],
 }
@@ -207,6 +210,10 @@ impl Arrived<'_> {
             "payload": payload,
             "payload_encoding": payload_encoding,
         });
+        let inexact = |header| lines::inexact_header(&fields["properties"], header, self.payload.len());
+        if let Some(whole) = self.header.and_then(inexact) {
+            fields["properties_base64"] = whole.into();
+        }
         if let Some((exchange, key)) = &self.route {
             fields["exchange"] = exchange.as_str().into();
             fields["routing_key"] = key.as_str().into();
@@ -232,6 +239,7 @@ mod tests {
             topic: "a/b".to_owned(),
             qos: Some(1),
             retain: true,
+            header: None,
             redelivered: false,
             route: Some(("amq.topic".to_owned(), "a.b".to_owned())),
             properties: properties.as_object().cloned().unwrap(),

@@ -176,6 +176,7 @@ impl Delivery {
             redelivered: self.redelivered,
             route: Some((self.exchange.clone(), self.key.clone())),
             properties: properties(&self.header).as_object().cloned().unwrap_or_default(),
+            header: Some(&self.header),
             payload: &self.body,
         }
     }

@@ -166,6 +166,7 @@ fn print(message: &Value, printer: &mut Printer) -> Result<()> {
         redelivered: message["redelivered"].as_bool().unwrap_or_default(),
         route: Some((exchange, key)),
         properties: message["properties"].as_object().cloned().unwrap_or_default(),
+        header: None,
         payload: &payload,
     })
 }

@@ -213,6 +213,7 @@ fn arrived<'a>(publish: &Publish<'a>) -> Arrived<'a> {
         redelivered: publish.head.dup,
         route: None,
         properties,
+        header: None,
         payload: publish.payload,
     }
 }

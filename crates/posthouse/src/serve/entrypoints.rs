@@ -22,7 +22,7 @@ use crate::output::logging;
 use crate::process::files::Places;
 use crate::serve::http::Taken;
 use crate::serve::optional::cannot_listen;
-use crate::serve::{http, mqtt, tls};
+use crate::serve::{http, mqtt};
 
 /// How long connections may take to close when the broker stops.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
@@ -111,10 +111,6 @@ pub(super) fn start_servers(
     let settings = &loaded.settings;
     let amqp = &settings.amqp;
     let listeners = listen_for_amqp(amqp, (sockets.amqp, sockets.amqps), tls.as_ref())?;
-    if let Some(tls) = &tls {
-        // The task ends with the runtime.
-        drop(tls::follow(tls.clone()));
-    }
     let http_listeners = http::listen(loaded, sockets.http)?;
     let mqtt_listeners = mqtt::listen(loaded, sockets.mqtt, tls.as_ref())?;
     let named = |amqp: [&'static str; 2], mqtt: [&'static str; 2]| {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_management::http::server::{HttpServer, Listeners};
+use posthouse_management::http::site::Site;
 use posthouse_management::http::web_socket::WebSockets;
 use posthouse_management::shared::{Facts, ListenerFacts, Proxies};
 use posthouse_node::broker::Broker;
@@ -141,6 +142,10 @@ pub(crate) fn serve(
         },
         tls,
         web_sockets,
+        site: Site {
+            path_prefix: loaded.settings.http.path_prefix.clone(),
+            cors_origins: loaded.settings.http.cors_allow_origins.clone(),
+        },
     };
     let listeners = Listeners { api, secure, metrics, secure_metrics, web_sockets: web_mqtt };
     let started = HttpServer::start(broker.clone(), facts, listeners);

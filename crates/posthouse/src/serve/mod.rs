@@ -12,8 +12,10 @@ use std::process::ExitCode;
 use posthouse_management::shared::SCRAPES_MAX;
 use posthouse_node::broker::Broker;
 use posthouse_node::lifecycle::start::{self, StorageMode};
+use posthouse_node::lifecycle::warnings::warn_of_stored_settings;
 use posthouse_storage::engine::StorageOptions;
 use tokio::runtime::{Builder, Runtime};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli;
 use crate::cluster;
@@ -65,11 +67,14 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
             std::process::exit(0);
         }
     });
+    let hangup = runtime.block_on(async { signal(SignalKind::hangup()) });
+    let hangup = hangup.map_err(|e| format!("cannot watch for signals: {e}"))?;
     let settings = &loaded.settings;
     let mut options = start_options(settings)?;
     let places = places(loaded, &options.storage_mode, files);
     // Before any file is written, because a port in use is the most frequent reason why a broker cannot start.
     let tls = tls::load(settings)?;
+    runtime.spawn(tls::follow(tls.clone(), hangup));
     let mut cluster = cluster::prepare(settings)?;
     let sockets = Sockets::take(loaded)?;
     let control = cluster.as_ref().and_then(|cluster| cluster.answer_operators(runtime, settings));
@@ -84,6 +89,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     let control = control.or_else(|| cluster.as_ref()?.answer_operators(runtime, settings));
     let node = cluster.map(|cluster| cluster.join(&broker, &options, tls.clone()));
     let node = node.transpose().inspect_err(|_| start::abandon(&broker))?;
+    warn_of_stored_settings(&broker).map_err(|e| e.to_string()).inspect_err(|_| start::abandon(&broker))?;
     runtime.block_on(async {
         let stop = StopSignals::new().map_err(|e| format!("cannot watch for signals: {e}"));
         starting.abort();

@@ -75,6 +75,7 @@ pub(crate) fn open(broker: &Arc<Broker>, settings: &Settings) -> Arc<Mqtt> {
         certified_client_id: mqtt.ssl_cert_client_id_from.is_some(),
         max_session_expiry_s: u32::try_from(mqtt.max_session_expiry.as_secs()).unwrap_or(u32::MAX),
         allow_anonymous: mqtt.allow_anonymous,
+        ignore_colons_in_username: mqtt.ignore_colons_in_username,
         disconnect_on_unauthorized: mqtt.disconnect_on_unauthorized,
         prefetch: mqtt.prefetch,
         receive_maximum: mqtt.receive_maximum,

@@ -71,6 +71,7 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
     Ok(StartOptions {
         settings: broker::Settings {
             max_message_bytes: settings.amqp.max_message_size,
+            max_header_bytes: posthouse_amqp::messages::content::max_payload(settings.amqp.frame_max),
             memory_budget_bytes: settings.memory.budget_bytes() as usize,
             memory_watermark_bytes: settings.memory.watermark_bytes() as usize,
             disk_free_limit_bytes: settings.disk.free_limit,

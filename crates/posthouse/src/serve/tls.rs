@@ -1,11 +1,11 @@
-//! The certificates of the listeners with TLS: read at the start, and again when their files change.
+//! The certificates of the listeners with TLS: read at the start, and again when their files change or at SIGHUP.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use posthouse_tls::peer::LoginFrom;
 use posthouse_tls::server::{ClientCertificates, Tls, TlsSettings};
-use tokio::task::JoinHandle;
+use tokio::signal::unix::Signal;
 
 use crate::config::{LoginName, Settings, TlsVersion, Verify};
 
@@ -46,6 +46,7 @@ pub(crate) fn load(settings: &Settings) -> Result<Option<Arc<Tls>>, String> {
         cert_files: tls.certfile.clone(),
         key_files: tls.keyfile.clone(),
         ca_file: tls.cacertfile.clone(),
+        crl_file: tls.crlfile.clone(),
         client_certificates: match (tls.verify, tls.fail_if_no_peer_cert) {
             (Verify::None, _) => ClientCertificates::Ignored,
             (Verify::Peer, false) => ClientCertificates::Optional,
@@ -55,10 +56,12 @@ pub(crate) fn load(settings: &Settings) -> Result<Option<Arc<Tls>>, String> {
         login_from: from(tls.cert_login_from),
         client_id_from: mqtt.ssl_cert_client_id_from.map(from),
     };
-    if tls.verify == Verify::None && (tls.fail_if_no_peer_cert || mqtt.ssl_cert_client_id_from.is_some()) {
+    let expects_certificates =
+        tls.fail_if_no_peer_cert || tls.crlfile.is_some() || mqtt.ssl_cert_client_id_from.is_some();
+    if tls.verify == Verify::None && expects_certificates {
         tracing::warn!(
-            "clients need no certificate: tls.fail_if_no_peer_cert and mqtt.ssl_cert_client_id_from have an effect \
-             only with tls.verify = \"verify_peer\""
+            "clients need no certificate: tls.fail_if_no_peer_cert, tls.crlfile and mqtt.ssl_cert_client_id_from \
+             have an effect only with tls.verify = \"verify_peer\""
         );
     }
     let loaded = Tls::load(settings).map_err(|problem| format!("tls: {problem}"))?;
@@ -82,38 +85,46 @@ fn is_warning_due(expires_in_s: i64, logged: SystemTime, now: SystemTime) -> boo
     expires_in_s < SOON_S && now.duration_since(logged).is_ok_and(|since| since >= REPEAT)
 }
 
-/// Reloads the certificates when their files change, and warns of their expiry, until the task is aborted.
-pub(crate) fn follow(tls: Arc<Tls>) -> JoinHandle<()> {
-    tokio::spawn(async move {
-        let (mut last_problem, mut logged) = (String::new(), SystemTime::now());
-        loop {
-            tokio::time::sleep(LOOK).await;
-            if is_warning_due(tls.expires_in_s(), logged, SystemTime::now()) {
+/// Reloads the certificates when their files change or `hangup` arrives, and warns of their expiry.
+pub(crate) async fn follow(tls: Option<Arc<Tls>>, mut hangup: Signal) {
+    let Some(tls) = tls else {
+        while hangup.recv().await.is_some() {
+            tracing::info!("SIGHUP: there are no certificates to reload; other settings need a restart");
+        }
+        return;
+    };
+    let (mut last_problem, mut logged) = (String::new(), SystemTime::now());
+    loop {
+        let is_asked = matches!(tokio::time::timeout(LOOK, hangup.recv()).await, Ok(Some(())));
+        if is_asked {
+            tracing::info!("SIGHUP: reloading certificates; other settings need a restart");
+            last_problem.clear();
+        }
+        if is_warning_due(tls.expires_in_s(), logged, SystemTime::now()) {
+            tell_expiry(&tls);
+            logged = SystemTime::now();
+        }
+        let read = tls.clone();
+        let reload = move || if is_asked { read.reload().map(|()| true) } else { read.reload_if_changed() };
+        match tokio::task::spawn_blocking(reload).await {
+            Ok(Ok(false)) => {}
+            Ok(Ok(true)) => {
+                last_problem.clear();
+                tracing::info!("read changed certificates");
                 tell_expiry(&tls);
                 logged = SystemTime::now();
             }
-            let read = tls.clone();
-            let read = tokio::task::spawn_blocking(move || read.reload_if_changed()).await;
-            match read {
-                Ok(Ok(false)) => {}
-                Ok(Ok(true)) => {
-                    last_problem.clear();
-                    tracing::info!("read changed certificates");
-                    tell_expiry(&tls);
-                    logged = SystemTime::now();
+            Ok(Err(problem)) => {
+                let problem = problem.to_string();
+                if problem != last_problem {
+                    tracing::error!(%problem, "cannot read changed certificates; the former ones stay in use");
+                    last_problem = problem;
                 }
-                Ok(Err(problem)) => {
-                    let problem = problem.to_string();
-                    if problem != last_problem {
-                        tracing::error!(%problem, "cannot read changed certificates; the former ones stay in use");
-                        last_problem = problem;
-                    }
-                }
-                // The process is ending.
-                Err(_) => return,
             }
+            // The process is ending.
+            Err(_) => return,
         }
-    })
+    }
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ impl Socket {
                     let text = format!("the broker has not answered in TLS for {} s", PATIENCE.as_secs());
                     io::Error::new(ErrorKind::TimedOut, text)
                 }
-                _ => error,
+                _ => posthouse_tls::cures::with_cure(error),
             })?;
         }
         let encrypted = vec![0; READ_BYTES].into();

@@ -35,6 +35,8 @@ pub struct Consumer<W> {
     /// Whether it asked for exclusive use of the queue.
     pub exclusive: bool,
     standing: Standing,
+    /// The credit with which it found the queue empty, until it takes again.
+    idle_credit: u32,
 }
 
 /// The consumers of one priority.
@@ -91,7 +93,8 @@ impl<W: Clone> Consumers<W> {
 
     /// Adds a consumer as blocked; its first [`Self::set`] gives it a standing.
     pub fn add(&mut self, id: ConsumerId, waker: W, priority: i64, exclusive: bool) {
-        self.consumers.insert(id, Consumer { waker, priority, exclusive, standing: Standing::Blocked });
+        self.consumers
+            .insert(id, Consumer { waker, priority, exclusive, standing: Standing::Blocked, idle_credit: 0 });
         match self.levels.binary_search_by(|level| priority.cmp(&level.priority)) {
             Ok(at) => self.levels[at].members += 1,
             Err(at) => {
@@ -119,7 +122,24 @@ impl<W: Clone> Consumers<W> {
 
     /// Changes a consumer's standing. Parking puts it last in line.
     pub fn set(&mut self, id: ConsumerId, standing: Standing) {
+        self.set_with_credit(id, standing, 0);
+    }
+
+    /// Returns whether idle consumers, which may not have had their turn yet, have credit for so many messages.
+    pub fn await_all(&self, messages: u64) -> bool {
+        let idle =
+            self.consumers.iter().filter(|(id, consumer)| consumer.idle_credit > 0 && self.may_take(**id));
+        let mut sums = idle.scan(0, |sum, (_, consumer)| {
+            *sum += u64::from(consumer.idle_credit);
+            Some(*sum)
+        });
+        self.any_active() && sums.any(|sum| sum >= messages)
+    }
+
+    /// As [`Self::set`], for a consumer that has credit left when the queue is empty.
+    pub(crate) fn set_with_credit(&mut self, id: ConsumerId, standing: Standing, idle_credit: u32) {
         let Some(consumer) = self.consumers.get_mut(&id) else { return };
+        consumer.idle_credit = idle_credit;
         let before = std::mem::replace(&mut consumer.standing, standing);
         let priority = consumer.priority;
         if before != standing && self.may_take(id) {

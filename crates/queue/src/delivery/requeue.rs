@@ -7,7 +7,7 @@
 //! a message that has reached the limit of one queue would be lost by the first failure in the next.
 
 use posthouse_model::ids::{Seq, backlog_of};
-use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
+use posthouse_model::queue_record::attempts::{AttemptRange, Attempts, Return};
 use posthouse_model::queue_record::delays::DelayRange;
 
 use crate::backlog::Backlog;
@@ -118,15 +118,20 @@ impl<L: Copy> Backlog<L> {
         spent: &mut Vec<(Seq, Seq)>,
         common: &mut Common<L>,
     ) {
-        let failed = requeue.why.counts();
+        let failed = common.settings.counts_as_failure(requeue.why);
         self.attempts.add(first, last, failed);
         let mut next = first;
         while next <= last {
             let (attempts, end) = self.attempts.run_at(next, last);
+            // The delay grows with each `basic.nack`, also where that is no failure.
+            let has_uncounted =
+                requeue.why != Return::Released && !common.settings.counts_as_failure(Return::Nacked);
+            let tries = if has_uncounted { attempts.acquired } else { 0 };
+            let for_delay = Attempts { failed: attempts.failed.max(tries), ..attempts };
             // The lower one is how often it failed in this queue: see `AttemptMap::add`.
             if failed && u64::from(attempts.failed.min(attempts.acquired)) > limit {
                 spent.push((next, end));
-            } else if let Some(delay_ms) = common.settings.delayed_retry.delay_ms(requeue.why, attempts) {
+            } else if let Some(delay_ms) = common.settings.delayed_retry.delay_ms(requeue.why, for_delay) {
                 let due_ms = due_ms(requeue.now_ms, delay_ms);
                 self.delay(DelayRange { first: next, last: end, due_ms }, common);
             } else {

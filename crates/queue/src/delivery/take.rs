@@ -46,7 +46,11 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         let sharers = self.consumers.sharers(consumer);
         let ready = self.ready();
         if sharers == 0 || ready == 0 {
-            self.consumers.set(consumer, Standing::Parked);
+            self.consumers.set_with_credit(
+                consumer,
+                Standing::Parked,
+                if ready == 0 { limits.messages } else { 0 },
+            );
             return (TakeEnd::Parked, Settled::default());
         }
         self.consumers.set(consumer, Standing::Running);
@@ -64,7 +68,9 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             self.consumers.wake(self.ready(), wakes);
         }
         if turn_is_over || end != TakeEnd::Limit {
-            self.consumers.set(consumer, Standing::Parked);
+            let taken = || runs[from..].iter().map(|run| run.count).sum::<u32>();
+            let credit = if self.ready() == 0 { limits.messages - taken() } else { 0 };
+            self.consumers.set_with_credit(consumer, Standing::Parked, credit);
         }
         (if turn_is_over { TakeEnd::Parked } else { end }, settled)
     }

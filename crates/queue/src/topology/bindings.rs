@@ -5,7 +5,7 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
-use posthouse_model::text::topic_keys;
+use posthouse_model::text::{long_keys, topic_keys};
 
 use super::arguments::{EncodedArguments, sorted_arguments};
 use super::change::{BindingRecord, DestinationName, TopologyChange};
@@ -322,7 +322,13 @@ fn validate(
         },
         ExchangeKind::Topic | ExchangeKind::MqttTopic => {
             let translated = (kind == ExchangeKind::MqttTopic).then(|| topic_keys::translate(key));
-            let pattern = translated.as_deref().unwrap_or(key);
+            let whole = long_keys::of_binding(key, arguments);
+            // Bindings with one key share their place in the trie, so all of them must mean the same by it.
+            let is_incomplete = long_keys::is_shortened(whole.as_bytes());
+            if is_incomplete || Wildcards::AMQP.words(whole).count() > long_keys::WORDS_MAX {
+                return Err(BrokerError::InvalidLongKey(key.to_string()));
+            }
+            let pattern = translated.as_deref().unwrap_or(whole);
             let count = Wildcards::AMQP.words(pattern).filter(|word| *word == Wildcards::AMQP.many).count();
             if count > MAX_MANY_WILDCARDS {
                 let (key, limit) = (key.to_string(), MAX_MANY_WILDCARDS);

@@ -24,7 +24,7 @@ pub mod trie;
 mod watched;
 
 use foldhash::{fast, quality};
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::exchange::arguments::{ExchangeArguments, WindowLimits};
@@ -104,6 +104,10 @@ pub struct Topology {
     watched: Option<Vec<Watched>>,
     /// Exchanges that are not durable are stored, too.
     stores_all: bool,
+    /// Says by its name whether a new queue is one of `closed`.
+    is_closed: fn(&str) -> bool,
+    /// Queues that no message is routed to, whatever its keys and their bindings.
+    closed: HashSet<QueueId, fast::RandomState>,
 }
 
 impl Topology {
@@ -120,6 +124,8 @@ impl Topology {
             incoming: HashMap::default(),
             watched: None,
             stores_all: false,
+            is_closed: |_| false,
+            closed: HashSet::default(),
         };
         for (name, kind, internal) in PREDECLARED {
             topology.insert_exchange(
@@ -135,6 +141,11 @@ impl Topology {
             );
         }
         topology
+    }
+
+    /// Routes nothing to the queues with these names that are added from now on.
+    pub fn with_closed_queues(self, is_closed: fn(&str) -> bool) -> Self {
+        Self { is_closed, ..self }
     }
 
     /// Stores exchanges that are not durable from now on: other nodes must know them.
@@ -256,6 +267,9 @@ impl Topology {
             self.remove_queue(known);
         }
         self.epoch += 1;
+        if (self.is_closed)(&name) {
+            self.closed.insert(id);
+        }
         self.queue_names.insert(name.clone(), id);
         self.queues.insert(id, BoundQueue { name, is_stored });
         self.note(|| Watched::QueueAdded(id));
@@ -286,6 +300,7 @@ impl Topology {
         self.delete_unused(sources, &mut changes);
         if let Some(queue) = self.queues.remove(&id) {
             self.queue_names.remove(&queue.name);
+            self.closed.remove(&id);
             self.note(|| Watched::QueueRemoved(queue.name));
         }
         changes
@@ -305,6 +320,11 @@ impl Topology {
     pub fn window_limits(&self, name: &str) -> Option<WindowLimits> {
         let arguments = &self.at(self.exchange_id(name)?)?.arguments;
         (arguments.routes_as == ExchangeKind::Deduplication).then_some(arguments.window_limits)
+    }
+
+    /// Returns the names of all exchanges, in no particular order.
+    pub fn exchange_names(&self) -> impl Iterator<Item = &Name> {
+        self.exchange_names.keys()
     }
 
     /// Returns all exchanges by name.

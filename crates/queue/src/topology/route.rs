@@ -5,6 +5,7 @@ use hashbrown::HashSet;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
+use posthouse_model::text::long_keys;
 use posthouse_model::text::selector::Steps;
 
 use super::routed::Routed;
@@ -236,6 +237,9 @@ impl Topology {
                 }
             }
         }
+        if !self.closed.is_empty() {
+            result.targets.queues.retain(|queue| !self.closed.contains(queue));
+        }
         if result.targets.queues.len() > 1 {
             result.targets.queues.sort_unstable();
             result.targets.queues.dedup();
@@ -269,6 +273,11 @@ impl Topology {
 
     fn look_up(&self, exchange: &Exchange, message: Routed<'_>, result: &mut RouteResult) {
         let keys = std::iter::once(message.key).chain(message.extra_keys.iter().copied());
+        let whole_keys = |result: &mut RouteResult| {
+            result.is_per_message |= long_keys::is_shortened(message.key.as_bytes());
+            let whole = long_keys::of_message(message.key, message.header);
+            std::iter::once(whole).chain(message.extra_keys.iter().copied())
+        };
         match &exchange.router {
             Router::ByQueueName => {
                 for key in keys {
@@ -284,9 +293,12 @@ impl Topology {
             Router::Fanout(everything) | Router::Deduplication(everything, _) => {
                 result.targets.extend(everything.as_slice())
             }
-            Router::Topic(trie) => result.extend_matching(trie, keys, message.extra_keys.is_empty()),
+            Router::Topic(trie) => {
+                let keys = whole_keys(result);
+                result.extend_matching(trie, keys, message.extra_keys.is_empty());
+            }
             Router::MqttTopic(filters) => {
-                let is_one = message.extra_keys.is_empty();
+                let (keys, is_one) = (whole_keys(result), message.extra_keys.is_empty());
                 result.extend_matching(&filters.others, keys.clone(), is_one);
                 result.extend_matching(&filters.open, keys.filter(|key| !key.starts_with('$')), is_one);
             }

@@ -68,7 +68,9 @@ fn reason_of(error: &BrokerError) -> Reason {
         (BrokerError::Shutdown, _) => Reason::SERVER_SHUTTING_DOWN,
         (BrokerError::Drained, _) => Reason::USE_ANOTHER_SERVER,
         (BrokerError::TokenExpired, _) => Reason::MAXIMUM_CONNECT_TIME,
-        (BrokerError::MessageTooLarge { .. }, _) => Reason::PACKET_TOO_LARGE,
+        (BrokerError::MessageTooLarge { .. } | BrokerError::HeadersTooLarge { .. }, _) => {
+            Reason::PACKET_TOO_LARGE
+        }
         // Do not reveal which virtual hosts exist.
         (BrokerError::VhostNotFound(_), _) | (_, ErrorKind::Refused) => Reason::NOT_AUTHORIZED,
         (_, ErrorKind::Limit) => Reason::QUOTA_EXCEEDED,

@@ -33,6 +33,8 @@ pub struct MqttSettings {
     pub max_session_expiry_s: u32,
     /// Whether clients may connect without a user name or a certificate.
     pub allow_anonymous: bool,
+    /// Whether a colon is part of a user name, instead of ending the name of a virtual host.
+    pub ignore_colons_in_username: bool,
     /// Whether the client identifier must match the client's certificate.
     pub certified_client_id: bool,
     /// Whether an unauthorized publish or subscribe disconnects the client.
@@ -114,6 +116,12 @@ pub struct Mqtt {
 }
 
 impl Mqtt {
+    /// Returns the Maximum Packet Size to announce. Clients such as Paho refuse one above the largest length of MQTT.
+    pub(super) fn packet_bytes_max(&self) -> u32 {
+        const LENGTH_MAX: u64 = (1 << 28) - 1;
+        self.broker.settings().max_message_bytes.min(LENGTH_MAX) as u32
+    }
+
     /// Loads the retained messages, and the wills left by a crash. Takes time in proportion to their size. Must be
     /// called within a runtime.
     pub fn new(broker: Arc<Broker>, settings: MqttSettings) -> Arc<Self> {

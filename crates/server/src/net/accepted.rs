@@ -1,6 +1,7 @@
 //! A connection before login: TLS, and the protocol's handshake.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use posthouse_node::session::connections::TlsTerms;
@@ -24,6 +25,8 @@ pub(super) struct Accepted<O> {
     pub(super) settings: Arc<ListenerSettings>,
     /// Both ends.
     pub(super) ends: Ends,
+    /// See [`posthouse_tls::handed_over::HandedOver::is_unlisted_page`].
+    pub(super) is_unlisted_page: bool,
     /// The opening of its protocol.
     pub(super) opening: O,
 }
@@ -42,9 +45,12 @@ pub(super) async fn open<O: Opening>(
     _pending: PendingLogin,
     shared: &Shared,
 ) -> Option<Box<Open<O::Session>>> {
-    let Accepted { mut io, settings, ends: (peer, local), opening } = *accepted;
+    let Accepted { mut io, settings, ends: (peer, local), is_unlisted_page, mut opening } = *accepted;
+    if let Ok(local) = local.parse::<SocketAddr>() {
+        opening.called(local.port());
+    }
     let name = format!("{peer} -> {local}");
-    let opened = run_handshakes(&mut io, &name, peer, (opening, &settings), shared);
+    let opened = run_handshakes(&mut io, &name, (peer, is_unlisted_page), (opening, &settings), shared);
     let opened = tokio::select! {
         opened = timeout(settings.handshake_timeout, opened) => opened,
         () = shared.stop_began() => {
@@ -68,7 +74,7 @@ pub(super) async fn open<O: Opening>(
 async fn run_handshakes<O: Opening>(
     io: &mut Io,
     name: &str,
-    peer: Source,
+    (peer, is_unlisted_page): (Source, bool),
     (mut opening, settings): (O, &ListenerSettings),
     shared: &Shared,
 ) -> io::Result<Option<OpenedWith<O::Session>>> {
@@ -88,7 +94,8 @@ async fn run_handshakes<O: Opening>(
         io.consume(bytes);
         if let Step::Login(proof) = step {
             let mechanism = proof.mechanism().to_owned();
-            let from = logins::Peer { protocol: O::Session::METRICS_NAME, address: peer.ip() };
+            let from =
+                logins::Peer { protocol: O::Session::METRICS_NAME, address: peer.ip(), is_unlisted_page };
             let broker = &shared.broker;
             let proof = proof.or_token(broker.authorities());
             let outcome = logins::verifying::log_in(broker, from, proof).await;

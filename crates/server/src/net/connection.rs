@@ -118,7 +118,11 @@ async fn finish<S: Session>(
     match outcome {
         Ok(()) => {
             // Best effort: write the remaining output, which ends with the reply to the peer's close.
-            let _ = timeout(CLOSE_WAIT, io.write_all()).await;
+            if matches!(timeout(CLOSE_WAIT, io.write_all()).await, Ok(Ok(()))) {
+                // A client may have sent its close ahead of other frames. Unread input would reset the connection.
+                io.transport.end_writing();
+                wait_for_answer(&mut io, Box::new(|input: &[u8]| (input.len(), false))).await;
+            }
         }
         Err(End::Failed(error)) => {
             warn!(name = %info.name, client_id = info.client_id(), %error, "connection closed");
@@ -132,7 +136,7 @@ async fn finish<S: Session>(
         if matches!(timeout(CLOSE_WAIT, io.write_all()).await, Ok(Ok(()))) {
             if is_last {
                 // Keep reading: closing a socket with unread input makes the peer lose our last output.
-                let _ = io.socket().end_writing();
+                io.transport.end_writing();
             }
             wait_for_answer(&mut io, find_answer).await;
         }

@@ -159,12 +159,13 @@ impl Server {
             let Some(count) = OpenCount::begin(&shared, connection.peer) else { return };
             let settings = if connection.tls.is_some() { &secure } else { &plain }.clone();
             let ends = (connection.peer, connection.local.clone());
+            let is_unlisted_page = connection.is_unlisted_page;
             let io = match Io::upgraded(connection) {
                 Ok(io) => Box::new(io),
                 Err(problem) => return debug!(peer = %ends.0, %problem, "connection refused"),
             };
             let opening = begin(shared.broker.clone());
-            tokio::spawn(serve(Box::new(Accepted { io, settings, ends, opening }), count));
+            tokio::spawn(serve(Box::new(Accepted { io, settings, ends, is_unlisted_page, opening }), count));
         })
     }
 
@@ -219,7 +220,10 @@ impl Inside {
             handshake_timeout: HANDSHAKE_INSIDE,
         });
         let io = Box::new(Io::new(Transport::plain(Stream::Unix(theirs))));
-        tokio::spawn(serve(Box::new(Accepted { io, settings, ends: (peer, name), opening }), count));
+        tokio::spawn(serve(
+            Box::new(Accepted { io, settings, ends: (peer, name), is_unlisted_page: false, opening }),
+            count,
+        ));
         Ok(ours)
     }
 }
@@ -285,7 +289,13 @@ fn start<O: Opening + 'static>(
     let Some(count) = OpenCount::begin(shared, peer) else { return };
     let ends = (peer, listener.address().to_string());
     let (io, settings) = (Box::new(Io::new(Transport::plain(socket))), listener.settings.clone());
-    let accepted = Box::new(Accepted { io, settings, ends, opening: begin(shared.broker.clone()) });
+    let accepted = Box::new(Accepted {
+        io,
+        settings,
+        ends,
+        is_unlisted_page: false,
+        opening: begin(shared.broker.clone()),
+    });
     if accepted.settings.proxy_protocol {
         tokio::spawn(async move {
             if let Some(accepted) = Box::pin(read_proxy_addresses(accepted, &count.0)).await {

@@ -22,6 +22,9 @@ pub(crate) trait Opening: Send {
     /// The session that it becomes.
     type Session: Session;
 
+    /// Called first, with the port that the client has connected to. Behind a proxy it is the proxy's.
+    fn called(&mut self, _port: u16) {}
+
     /// Called after the TLS handshake with the names in the client's certificate: [`Proof::Certificate`] logs in as the
     /// user.
     fn certified(&mut self, names: PeerNames);

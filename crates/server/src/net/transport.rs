@@ -9,6 +9,8 @@ use std::task::{Context, Poll, Waker};
 use posthouse_node::session::connections::TlsTerms;
 use posthouse_sockets::Stream;
 use posthouse_tls::ServerConnection;
+use posthouse_tls::cures::with_cure;
+use posthouse_tls::hello::Hello;
 use posthouse_tls::peer::{PeerCertificate, PeerNames};
 use posthouse_tls::pieces;
 use posthouse_tls::server::{Facts, Tls};
@@ -79,7 +81,15 @@ impl Transport {
     ) -> io::Result<(TlsTerms, Option<PeerNames>)> {
         let secured = match &mut self.secured {
             Some(secured) => secured,
-            none => none.insert(Box::new(Secured::new(tls.accept().map_err(io::Error::other)?))),
+            none => {
+                let hello = Hello::read(&mut self.socket).await?;
+                let connection = tls.accept(&hello).map_err(io::Error::other)?;
+                let secured =
+                    none.insert(Box::new(Secured { received: hello.0, ..Secured::new(connection) }));
+                secured.decrypt(input).inspect_err(|_| drop(secured.flush(&self.socket)))?;
+                secured.received.clear();
+                secured
+            }
         };
         loop {
             while !secured.flush(&self.socket)? {
@@ -169,6 +179,27 @@ impl Transport {
         secured.reads != 0
     }
 
+    /// Tells the client that nothing more comes. Its input can still be read.
+    pub(super) fn end_writing(&mut self) {
+        self.send_closings();
+        if !self.has_pending() {
+            let _ = self.socket.end_writing();
+        }
+    }
+
+    /// Closes WebSocket and TLS, once and without waiting.
+    fn send_closings(&mut self) {
+        if let Some(web_socket) = &mut self.web_socket {
+            web_socket.queue_close();
+            let _ = self.flush();
+        }
+        // Without it the client cannot tell the end from a connection that was cut.
+        if let Some(secured) = &mut self.secured {
+            secured.connection.send_close_notify();
+            let _ = secured.flush(&self.socket);
+        }
+    }
+
     /// Shrinks the buffers after a burst.
     pub(super) fn shrink(&mut self) {
         if let Some(secured) = &mut self.secured {
@@ -188,15 +219,7 @@ fn write(socket: &Stream, secured: &mut Option<Box<Secured>>, parts: &[IoSlice<'
 
 impl Drop for Transport {
     fn drop(&mut self) {
-        if let Some(web_socket) = &mut self.web_socket {
-            web_socket.queue_close();
-            let _ = self.flush();
-        }
-        // Without it the client cannot tell the end from a connection that was cut.
-        if let Some(secured) = &mut self.secured {
-            secured.connection.send_close_notify();
-            let _ = secured.flush(&self.socket);
-        }
+        self.send_closings();
     }
 }
 
@@ -272,7 +295,8 @@ impl Secured {
         while !encrypted.is_empty() {
             self.connection.read_tls(&mut encrypted)?;
             let state = self.connection.process_new_packets();
-            let state = state.map_err(|problem| io::Error::new(ErrorKind::InvalidData, problem))?;
+            let state =
+                state.map_err(|problem| with_cure(io::Error::new(ErrorKind::InvalidData, problem)))?;
             let end = input.len() + state.plaintext_bytes_to_read();
             let mut reader = self.connection.reader();
             while input.len() < end {
@@ -331,6 +355,7 @@ mod tests {
             cert_files: vec![directory.path().join("server_certificate.pem")],
             key_files: vec![directory.path().join("server_key.pem")],
             ca_file: None,
+            crl_file: None,
             client_certificates: ClientCertificates::Ignored,
             speaks_tls12: false,
             login_from: LoginFrom::default(),

@@ -85,7 +85,7 @@ pub(crate) const ROUTES: &[Route] = &[
 const EVERYTHING: &str = "\".*\"";
 
 /// Permissions of one kind, with their virtual hosts and users.
-type Rows = fn(&Authorities) -> Vec<Value>;
+type Rows = fn(&Authorities, Option<&str>) -> Vec<Value>;
 
 const PERMISSIONS: Rows = export::permissions;
 const TOPICS: Rows = export::topic_permissions;
@@ -107,23 +107,23 @@ fn with(rows: Vec<Value>, wanted: &[(&str, &str)]) -> Vec<Value> {
 }
 
 fn list(call: &Call<'_>, rows: Rows) -> Answer {
-    listed(call.request, rows(call.broker().authorities()))
+    listed(call.request, rows(call.broker().authorities(), None))
 }
 
 fn list_of_vhost(call: &Call<'_>, rows: Rows) -> Answer {
     call.vhost()?;
-    listed(call.request, with(rows(call.broker().authorities()), &[("vhost", call.part(0))]))
+    listed(call.request, with(rows(call.broker().authorities(), None), &[("vhost", call.part(0))]))
 }
 
 fn list_of_user(call: &Call<'_>, rows: Rows) -> Answer {
     check_user(call, call.part(0))?;
-    listed(call.request, with(rows(call.broker().authorities()), &[("user", call.part(0))]))
+    listed(call.request, rows(call.broker().authorities(), Some(call.part(0))))
 }
 
 /// Returns a user's permissions in a virtual host.
 fn find(call: &Call<'_>) -> Result<Value, Refusal> {
-    let wanted = [("vhost", call.part(0)), ("user", call.part(1))];
-    with(export::permissions(call.broker().authorities()), &wanted).pop().ok_or_else(Refusal::not_found)
+    let of_user = export::permissions(call.broker().authorities(), Some(call.part(1)));
+    with(of_user, &[("vhost", call.part(0))]).pop().ok_or_else(Refusal::not_found)
 }
 
 fn show(call: &Call<'_>) -> Answer {
@@ -175,8 +175,8 @@ fn clear(call: &Call<'_>) -> Answer {
 
 /// Returns a user's topic permissions in a virtual host.
 fn topics(call: &Call<'_>) -> Result<Vec<Value>, Refusal> {
-    let wanted = [("vhost", call.part(0)), ("user", call.part(1))];
-    let found = with(export::topic_permissions(call.broker().authorities()), &wanted);
+    let of_user = export::topic_permissions(call.broker().authorities(), Some(call.part(1)));
+    let found = with(of_user, &[("vhost", call.part(0))]);
     if found.is_empty() { Err(Refusal::not_found()) } else { Ok(found) }
 }
 

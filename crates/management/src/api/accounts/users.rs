@@ -37,8 +37,10 @@ pub(crate) const ROUTES: &[Route] = &[
             .example("[\"management\"]"),
     ]),
     Route::new(Delete, "users/:user", Administrator, delete).about("Deletes a user"),
-    Route::new(Get, "user-limits", Administrator, list_limits).about("Lists the limits of users").gives(List),
-    Route::new(Get, "user-limits/:user", Administrator, list_limits)
+    Route::new(Get, "user-limits", Management, list_limits)
+        .about("Lists the limits of the user, or to an administrator those of all")
+        .gives(List),
+    Route::new(Get, "user-limits/:user", Management, list_limits)
         .about("Lists the limits of a user")
         .gives(List),
     Route::new(Put, "user-limits/:user/:name", Administrator, put_limit)
@@ -62,16 +64,15 @@ fn list(call: &Call<'_>) -> Answer {
 }
 
 fn list_without_permissions(call: &Call<'_>) -> Answer {
-    let permissions = call.broker().authorities().permissions();
-    let mut users = export::users(call.broker().authorities());
-    users.retain(|user| permissions.iter().all(|permission| user["name"] != *permission.user));
-    listed(call.request, users)
+    let authorities = call.broker().authorities();
+    let mut users = authorities.users();
+    users.retain(|user| authorities.permissions_of(Some(&user.name)).is_empty());
+    listed(call.request, users.iter().map(export::user).collect())
 }
 
 fn show(call: &Call<'_>) -> Answer {
-    let user =
-        export::users(call.broker().authorities()).into_iter().find(|user| user["name"] == call.part(0));
-    shown(call.request, user.ok_or_else(Refusal::not_found)?)
+    let user = call.broker().authorities().user(call.part(0)).ok_or_else(Refusal::not_found)?;
+    shown(call.request, export::user(&user))
 }
 
 fn put(call: &Call<'_>) -> Answer {
@@ -138,11 +139,15 @@ fn delete_many(call: &Call<'_>) -> Answer {
 }
 
 fn list_limits(call: &Call<'_>) -> Answer {
-    let mut users = call.broker().authorities().users();
-    if !call.parts.is_empty() {
-        users.retain(|user| *user.name == *call.part(0));
-        users.first().ok_or_else(Refusal::not_found)?;
-    }
+    let authorities = call.broker().authorities();
+    let users = match call.parts.first() {
+        None if call.is_administrator() => authorities.users(),
+        named => {
+            let name = named.copied().unwrap_or(call.user());
+            call.check_self_or(Administrator, name)?;
+            vec![authorities.user(name).ok_or_else(Refusal::not_found)?]
+        }
+    };
     let limited = users.iter().filter(|user| user.limits != UserLimits::default());
     let rows = limited.map(|user| json!({"user": user.name.as_str(), "value": user.limits.to_value()}));
     listed(call.request, rows.collect())

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use posthouse_node::admin::listings::{self, ChannelRow, ConsumerRow};
 use posthouse_node::monitoring::statistics::history::History;
 use posthouse_node::queue::handle::QueueHandle;
+use posthouse_node::queue::mqtt_names;
 use posthouse_node::session::channel_counts::ChannelCounts;
 use posthouse_node::session::connections::{ConnectionInfo, addresses};
 use serde_json::{Map, Value, json};
@@ -132,10 +133,17 @@ fn show(call: &Call<'_>) -> Answer {
 
 /// Returns the consumers of the given queues.
 pub(crate) fn consumers(call: &Call<'_>, queues: &[Arc<QueueHandle>]) -> Result<Vec<Value>, Refusal> {
-    Ok(listings::consumers_of(call.broker(), queues)?.into_iter().map(consumer_value).collect())
+    Ok(listings::consumers_of(call.broker(), queues)?
+        .into_iter()
+        .map(|row| consumer_value(call, row))
+        .collect())
 }
 
-fn consumer_value(row: ConsumerRow) -> Value {
+fn consumer_value(call: &Call<'_>, mut row: ConsumerRow) -> Value {
+    if mqtt_names::is_of_mqtt(&row.queue_name) && !call.sees_user(&row.user) {
+        // Its queue has a client identifier in its name, so this would say whose and where each device is.
+        (row.user, row.connection) = Default::default();
+    }
     let [(peer_host, peer_port), _] = addresses(&row.connection);
     let mut consumer = json!({
         "ack_required": row.ack_required,
@@ -177,5 +185,5 @@ fn list_consumers(call: &Call<'_>) -> Answer {
     let vhosts = vhosts.iter().map(|vhost| vhost.name().to_string()).collect();
     rows.extend(listings::consumers_of_unshared(call.broker(), vhosts));
     rows.sort_by(|a, b| (&a.vhost, &a.queue_name).cmp(&(&b.vhost, &b.queue_name)));
-    listed(call.request, rows.into_iter().map(consumer_value).collect())
+    listed(call.request, rows.into_iter().map(|row| consumer_value(call, row)).collect())
 }

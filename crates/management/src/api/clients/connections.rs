@@ -15,7 +15,7 @@ use posthouse_node::session::connections::ConnectionInfo;
 use serde_json::{Value, json};
 
 use crate::cluster::{REASON, Reach};
-use crate::http::access::Needs::{Administrator, Management};
+use crate::http::access::Needs::{Administrator, Management, Monitoring};
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::{List, Object};
@@ -47,11 +47,11 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Delete, "connections/:connection", Management, close)
         .reach(Reach::Owner)
         .about("Closes a connection; the header x-reason tells its client why"),
-    Route::new(Get, "connections/username/:user", Administrator, list_of_user)
+    Route::new(Get, "connections/username/:user", Management, list_of_user)
         .reach(Reach::Rows)
         .about("Lists the connections of a user")
         .gives(List),
-    Route::new(Delete, "connections/username/:user", Administrator, close_of_user)
+    Route::new(Delete, "connections/username/:user", Management, close_of_user)
         .about("Closes all connections of a user"),
     Route::new(Get, "vhosts/:vhost/connections", Management, list_of_vhost)
         .reach(Reach::Rows)
@@ -134,7 +134,7 @@ fn value(
 
 /// Returns whether the caller may see a connection: users always see their own.
 pub(crate) fn sees(call: &Call<'_>, info: &ConnectionInfo) -> bool {
-    call.sees_all() || info.user == call.user()
+    call.sees_user(&info.user)
 }
 
 /// Returns the statistics of a connection, which may have been opened after the sample was taken.
@@ -178,6 +178,7 @@ fn list(call: &Call<'_>) -> Answer {
 }
 
 fn list_of_user(call: &Call<'_>) -> Answer {
+    call.check_self_or(Monitoring, call.part(0))?;
     list_if(call, |info| info.user == call.part(0))
 }
 
@@ -222,6 +223,7 @@ fn close(call: &Call<'_>) -> Answer {
 }
 
 fn close_of_user(call: &Call<'_>) -> Answer {
+    call.check_self_or(Administrator, call.part(0))?;
     admin::close_connections(call.broker(), ConnectionFilter::OfUser(call.part(0).to_owned()), reason(call))?;
     Ok(Reply::Done)
 }

@@ -131,7 +131,9 @@ fn connections(call: &Call<'_>) -> Answer {
 
 fn list(call: &Call<'_>) -> Answer {
     let vhost = call.vhost()?;
-    listed(call.request, sessions::find(call.broker(), vhost.name(), &which(call.request)?)?)
+    let mut sessions = sessions::find(call.broker(), vhost.name(), &which(call.request)?)?;
+    sessions.iter_mut().for_each(|session| session.conceal(|user| call.sees_user(user)));
+    listed(call.request, sessions)
 }
 
 fn delete_chosen(call: &Call<'_>) -> Answer {
@@ -140,10 +142,10 @@ fn delete_chosen(call: &Call<'_>) -> Answer {
         let expected = "expected client, absent_for, min_messages or min_bytes, got none of them";
         return Err(Refusal::bad_request(expected));
     }
-    let mut access = call.access(&vhost)?;
+    let mut client = call.client(&vhost)?;
     for session in sessions::find(call.broker(), vhost.name(), &which)? {
         let queue = mqtt_names::queue_name(session.client_id(), 1);
-        access.check(Permission::Configure, ResourceKind::Queue, &queue)?;
+        client.check_access(Permission::Configure, ResourceKind::Queue, &queue)?;
     }
     Ok(Reply::Json(json!({"sessions": sessions::delete(call.broker(), vhost.name(), &which)?})))
 }
@@ -170,14 +172,15 @@ fn merge_subscriptions(call: &Call<'_>, own: Value, others: Vec<Value>) -> Answe
 fn show(call: &Call<'_>) -> Answer {
     let vhost = call.vhost()?;
     let session = sessions::show(call.broker(), vhost.name(), call.part(1))?;
-    let session = session.ok_or_else(Refusal::not_found)?;
+    let mut session = session.ok_or_else(Refusal::not_found)?;
+    session.conceal(|user| call.sees_user(user));
     shown(call.request, json!(session))
 }
 
 fn delete(call: &Call<'_>) -> Answer {
     let vhost = call.vhost()?;
     let queue = mqtt_names::queue_name(call.part(1), 1);
-    call.access(&vhost)?.check(Permission::Configure, ResourceKind::Queue, &queue)?;
+    call.client(&vhost)?.check_access(Permission::Configure, ResourceKind::Queue, &queue)?;
     match sessions::delete_one(call.broker(), vhost.name(), call.part(1))? {
         true => Ok(Reply::Done),
         false => Err(Refusal::not_found()),

@@ -63,7 +63,12 @@ fn path(prefix: &str, route: &Route, variable: impl Fn(&str) -> String) -> Strin
 }
 
 fn show(call: &Call<'_>) -> Answer {
-    Ok(Reply::Json(openapi::document(call.shared.facts.version)))
+    let (mut document, prefix) =
+        (openapi::document(call.shared.facts.version), &call.shared.facts.site.path_prefix);
+    if !prefix.is_empty() {
+        document["servers"] = serde_json::json!([{"url": prefix}]);
+    }
+    Ok(Reply::Json(document))
 }
 
 /// Serves the reference page, which loads no resources, runs no scripts and uses only its own style.
@@ -73,7 +78,7 @@ fn show_page(call: &Call<'_>) -> Answer {
         "default-src 'none'; style-src 'sha256-{style}'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     );
     let policy = HeaderValue::try_from(policy).unwrap_or(HeaderValue::from_static("default-src 'none'"));
-    Ok(Reply::Page { html: reference::html(&address(call)), policy })
+    Ok(Reply::Page { html: reference::html(&address(call), &call.shared.facts.site.path_prefix), policy })
 }
 
 /// Returns the base URL at which the caller reaches the API.

@@ -13,14 +13,15 @@ use crate::http::route::{Content, Route, Verb};
 /// The page's only style.
 pub(super) const STYLE: &str = include_str!("page.css");
 
-/// Builds the page for a reader who reaches the API at `address`.
-pub(super) fn html(address: &str) -> String {
+/// Builds the page for a reader who reaches the API at `address`, below the path `prefix`.
+pub(super) fn html(address: &str, prefix: &str) -> String {
+    let address = &format!("{address}{prefix}");
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width\">\n<title>Posthouse HTTP API</title>\n\
          <style>{STYLE}</style>\n</head>\n<body>\n<h1>HTTP API</h1>\n\
-         <p>For programs the same is in <a href=\"/api/openapi.json\">openapi.json</a>. A click on a command selects \
-         all of it.</p>\n<nav>"
+         <p>For programs the same is in <a href=\"{prefix}/api/openapi.json\">openapi.json</a>. A click on a \
+         command selects all of it.</p>\n<nav>"
     );
     for (place, ((subject, _), _)) in subjects().enumerate() {
         add(&mut page, format_args!("<a href=\"#{place}\">{}</a> ", escaped(subject)));
@@ -145,7 +146,7 @@ mod tests {
     #[test]
     fn text_is_escaped_for_html() {
         assert_eq!(escaped("<a b=\"c\">&'"), "&lt;a b=&quot;c&quot;&gt;&amp;&#39;");
-        let page = html("http://<script>");
+        let page = html("http://<script>", "");
         assert!(!page.contains("<script") && page.contains("http://&lt;script&gt;/api/overview"));
     }
 

@@ -17,6 +17,7 @@ use serde_json::{Map, Value, json};
 use crate::api::{flag, text};
 use crate::cluster::{Reach, sums};
 use crate::http::access::Needs::{Administrator, Management};
+use crate::http::login::LoginCheck;
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::{Document, List};
@@ -121,7 +122,7 @@ pub(crate) fn filters<'a>(given: impl Iterator<Item = &'a str>) -> Result<Vec<Me
 /// Refuses a queue that does not exist, or that the caller may not read.
 pub(crate) fn check_readable(call: &Call<'_>, vhost: &Arc<VirtualHost>, queue: &str) -> Result<(), Refusal> {
     vhost.find_queue(queue).ok_or_else(Refusal::not_found)?;
-    Ok(call.client(vhost)?.check_access(Permission::Read, ResourceKind::Queue, queue)?)
+    Ok(call.client(vhost)?.check_inspection(queue)?)
 }
 
 /// Builds the browse request from the query.
@@ -200,7 +201,9 @@ fn step(call: &Call<'_>, verb: Verb) -> Answer {
     let writable = (verb == Verb::Redrive).then(|| Arc::new(writable_queues(&mut client)));
     let (vhost, queue) = (vhost.name().to_string(), queue.to_owned());
     let request = Request { vhost, queue, action, filters, count: 0, progress, dry_run };
-    Relocation { client, request, writable, left, rate, began: Instant::now(), done: None }.advance()
+    let check_login = call.login_check();
+    Relocation { client, check_login, request, writable, left, rate, began: Instant::now(), done: None }
+        .advance()
 }
 
 /// Lists the queues that a user may write to.
@@ -212,6 +215,7 @@ fn writable_queues(client: &mut Client) -> BTreeSet<String> {
 /// A move, copy, redrive or purge in progress.
 struct Relocation {
     client: Client,
+    check_login: LoginCheck,
     /// The next step.
     request: Request,
     /// The queues that dead letters may return to.
@@ -228,6 +232,7 @@ struct Relocation {
 impl Relocation {
     /// Carries out one step. The handler's slot is free between steps, so long calls do not block other calls.
     fn advance(mut self) -> Answer {
+        (self.check_login)().map_err(Refusal::not_allowed)?;
         // Batches of a tenth of a second keep the rate even.
         self.request.count = self.rate.map_or(self.left, |rate| (rate / 10).max(1).min(self.left));
         let step = relocate::step_as(&self.client.broker, &self.request, self.writable.clone());
@@ -298,13 +303,11 @@ fn list_dead_letters(call: &Call<'_>) -> Answer {
     // The sample has the queues sorted already.
     let sample = call.broker().statistics().with_all_queues(call.broker());
     for vhost in call.vhosts()? {
-        let mut access = call.access(&vhost);
+        let mut client = call.client(&vhost);
         let queues = sample.vhost(vhost.name()).into_iter().flat_map(|stats| stats.queues.iter());
         for queue in queues.map(|stats| &stats.queue) {
             let (name, ready) = (&queue.definition.name, queue.lock().machine.ready());
-            let mut may_read = || {
-                access.as_mut().is_ok_and(|a| a.check(Permission::Read, ResourceKind::Queue, name).is_ok())
-            };
+            let mut may_read = || client.as_mut().is_ok_and(|client| client.check_inspection(name).is_ok());
             if ready == 0 || queue.has_stream_here || !may_read() {
                 continue;
             }
@@ -372,6 +375,7 @@ fn which(call: &Call<'_>, id: Option<&str>) -> Result<scheduled::Which, Refusal>
         due_ms: due_ms.map_err(|_| Refusal::bad_request("expected due_at to be a number"))?,
         filters: filters(call.request.queries("filter"))?,
         queue: queue.map(|queue| queue.id.0),
+        reader: None,
     })
 }
 
@@ -382,8 +386,9 @@ fn list_scheduled(call: &Call<'_>) -> Answer {
     if !call.sees_all() {
         return Err(Refusal::not_allowed("Not monitor user"));
     }
-    let broker = call.broker();
-    let rows = scheduled::list(broker, vhost.name(), &which(call, None)?, count)?;
+    call.access(&vhost)?;
+    let which = scheduled::Which { reader: Some(call.user().to_owned()), ..which(call, None)? };
+    let rows = scheduled::list(call.broker(), vhost.name(), &which, count)?;
     Ok(Reply::Json(serde_json::to_value(rows).unwrap_or_default()))
 }
 

@@ -29,7 +29,12 @@ fn export(call: &Call<'_>) -> Answer {
     check_readable(call, &vhost, queue)?;
     let (filters, count) = (filters(call.request.queries("filter"))?, number(call, "count", u64::MAX)?);
     let mut export = Export::new(call.broker(), (vhost.name(), queue), filters, count, None)?;
-    let work = move || export.next_part().map(|(lines, _)| lines).map_err(io::Error::other);
+    let (check_login, mut client, queue) = (call.login_check(), call.client(&vhost)?, queue.to_owned());
+    let work = move || {
+        check_login().map_err(io::Error::other)?;
+        client.check_inspection(&queue).map_err(io::Error::other)?;
+        export.next_part().map(|(lines, _)| lines).map_err(io::Error::other)
+    };
     let steps = Steps::new(&call.shared.streams, Box::new(work));
     steps.map(|steps| Reply::Lines(Box::new(steps))).ok_or_else(|| Refusal::too_many("streams", STREAMS_MAX))
 }

@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::CONTENT_TYPE;
 use posthouse_model::message::props::Properties;
+use posthouse_model::text::json;
 use posthouse_node::admin::messages::browse::COUNT_MAX;
 use posthouse_node::admin::messages::properties::check_short;
 use posthouse_node::admin::messages::send::{self, Outgoing};
@@ -36,6 +37,7 @@ pub(crate) const ROUTES: &[Route] = &[
             "Each with payload (text or any JSON), routing_key, properties and payload_encoding",
         )
         .example("[{\"routing_key\": \"QUEUE\", \"payload\": {\"order\": 1}}]")])
+        .large()
         .own(),
     Route::new(Use, "queues/:vhost/:queue/leases", Management, lease)
         .about("Takes messages for a time, in which they are to be acknowledged")
@@ -73,8 +75,15 @@ const WAIT_S_MAX: u64 = 60;
 
 struct Message {
     routing_key: String,
-    properties: Properties,
+    /// Encoded, because a batch of parsed ones would take many times its text.
+    header: Vec<u8>,
     body: Vec<u8>,
+}
+
+impl Message {
+    fn new(routing_key: &str, properties: &Properties, body: Vec<u8>) -> Self {
+        Self { routing_key: routing_key.to_owned(), header: send::header(properties, body.len()), body }
+    }
 }
 
 /// Publishes the messages of a JSON body, or any other body as one message.
@@ -95,12 +104,12 @@ fn publish(call: &Call<'_>) -> Answer {
             check_short("content type", given).map_err(Refusal::bad_request)?;
             let content_type = Some(given).filter(|given| !given.is_empty()).map(str::to_owned);
             let properties = Properties { content_type, delivery_mode: Some(2), ..Properties::default() };
-            vec![Message { routing_key: routing_key.to_owned(), properties, body: call.payload.to_vec() }]
+            vec![Message::new(routing_key, &properties, call.payload.to_vec())]
         }
     };
-    let outgoing = messages.iter().map(|Message { routing_key, properties, body }| Outgoing {
+    let outgoing = messages.iter().map(|Message { routing_key, header, body }| Outgoing {
         routing_key,
-        properties,
+        header: header.into(),
         body,
     });
     let published = send::publish(call.client(&vhost)?, exchange, outgoing)?;
@@ -115,14 +124,17 @@ type RawObject<'a> = BTreeMap<String, &'a RawValue>;
 
 /// Returns the `messages` of a JSON body; `None` for an object without that field.
 fn batch<'a>(call: &Call<'a>) -> Result<Option<Vec<&'a RawValue>>, Refusal> {
+    json::check_entries(call.payload, json::VALUES_MAX)?;
     let Ok(mut body) = serde_json::from_slice::<RawObject<'_>>(call.payload) else {
         // Only an empty body passes.
         return call.body().map(|_| None);
     };
     let Some(list) = body.remove("messages") else { return Ok(None) };
-    refuse_unknown(&parsed(body)?, &["messages"])?;
-    match serde_json::from_str::<Vec<&RawValue>>(list.get()) {
-        Ok(list) if list.len() <= PUBLISHED_MAX => Ok(Some(list)),
+    refuse_unknown(&body.into_keys().map(|name| (name, Value::Null)).collect(), &["messages"])?;
+    let list =
+        json::check_entries(list.get().as_bytes(), PUBLISHED_MAX).map(|()| serde_json::from_str(list.get()));
+    match list {
+        Ok(Ok(list)) => Ok(Some(list)),
         _ => Err(Refusal::bad_request(format!(
             "expected messages to be a list of at most {PUBLISHED_MAX} messages"
         ))),
@@ -130,7 +142,7 @@ fn batch<'a>(call: &Call<'a>) -> Result<Option<Vec<&'a RawValue>>, Refusal> {
 }
 
 fn parsed(object: RawObject<'_>) -> Result<Map<String, Value>, Refusal> {
-    let parse = |(name, value): (String, &RawValue)| match serde_json::from_str(value.get()) {
+    let parse = |(name, value): (String, &RawValue)| match json::parse(value.get().as_bytes()) {
         Ok(value) => Ok((name, value)),
         Err(problem) => Err(Refusal::bad_request(format!("{name}: {problem}"))),
     };
@@ -139,11 +151,13 @@ fn parsed(object: RawObject<'_>) -> Result<Map<String, Value>, Refusal> {
 
 /// Parses one message of a batch. The payload is a string or any other JSON, which becomes the body unchanged.
 fn message(given: &RawValue, default_key: &str) -> Result<Message, Refusal> {
+    json::check_entries(given.get().as_bytes(), json::VALUES_MAX)?;
     let mut given: RawObject<'_> = serde_json::from_str(given.get())
         .map_err(|_| Refusal::bad_request(format!("expected a message to be an object, got {given}")))?;
     let payload = given.remove("payload");
+    let names = given.keys().map(|name| (name.clone(), Value::Null)).collect();
+    refuse_unknown(&names, &["payload", "payload_encoding", "properties", "routing_key"])?;
     let mut given = parsed(given)?;
-    refuse_unknown(&given, &["payload", "payload_encoding", "properties", "routing_key"])?;
     let payload =
         payload.ok_or_else(|| Refusal::bad_request("expected a payload in each message, got none"))?;
     let mut properties = single::properties(&mut given)?;
@@ -169,7 +183,7 @@ fn message(given: &RawValue, default_key: &str) -> Result<Message, Refusal> {
         None | Some(Value::Null) => default_key,
         Some(_) => text(&given, "routing_key")?,
     };
-    Ok(Message { routing_key: routing_key.to_owned(), properties, body })
+    Ok(Message::new(routing_key, &properties, body))
 }
 
 fn seconds(body: &Map<String, Value>, name: &str, default: u64, most: u64) -> Result<Duration, Refusal> {
@@ -193,6 +207,9 @@ fn lease(call: &Call<'_>) -> Answer {
     })?;
     let visibility = seconds(&body, "visibility", VISIBILITY_S, VISIBILITY_S_MAX)?;
     let wait = seconds(&body, "wait", 0, WAIT_S_MAX)?;
+    let mut client = call.client(&vhost)?;
+    // Otherwise the time of the refusal would show whether the queue is empty.
+    client.queue_to_consume(queue)?;
     let is_waiting = call.since.elapsed() < wait;
     // The length of a queue on another node is unknown here.
     if is_waiting && vhost.home_elsewhere(found.id).is_none() && found.lock().machine.ready() == 0 {
@@ -205,7 +222,7 @@ fn lease(call: &Call<'_>) -> Answer {
     }
     let id = leases::new_id(call.broker())
         .map_err(|problem| Refusal::fault(format!("cannot generate a lease number: {problem}")))?;
-    let mut lease = Lease::new(call.client(&vhost)?);
+    let mut lease = Lease::new(client);
     let rows = lease.take(queue, count)?;
     if rows.is_empty() {
         return Ok(if is_waiting {
@@ -221,7 +238,12 @@ fn lease(call: &Call<'_>) -> Answer {
     });
     let messages: Vec<Value> = messages.collect();
     let user = call.user().to_owned();
-    let held = Held { user, lease: Some(lease), until: Instant::now() + visibility };
+    let held = Held {
+        user,
+        login: call.request.login.clone(),
+        lease: Some(lease),
+        until: Instant::now() + visibility,
+    };
     call.shared.leases.lock().insert(id, held);
     Ok(Reply::Json(json!({"lease": id.to_string(), "messages": messages})))
 }

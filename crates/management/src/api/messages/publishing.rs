@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_model::message::props::Properties;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_node::admin::messages::browse::COUNT_MAX;
@@ -31,7 +30,8 @@ pub(crate) const ROUTES: &[Route] = &[
             Field::object("properties", "Its properties").required().example("{\"delivery_mode\": 2}"),
             Field::text("payload", "Its body").required().example("\"hello\""),
             Field::one_of("payload_encoding", &["string", "base64"], "How the payload is written").required(),
-        ]),
+        ])
+        .large(),
     Route::new(Use, "queues/:vhost/:queue/get", Management, get).about("Gets messages").body(&[
         Field::one_of("ackmode", ACK_MODES, "Whether messages are looked at, removed, returned or rejected")
             .required(),
@@ -54,7 +54,7 @@ fn publish(call: &Call<'_>) -> Answer {
     let mut body = call.body()?;
     let (properties, payload) = (properties(&mut body)?, payload(&body)?);
     let routing_key = text(&body, "routing_key")?;
-    let message = Outgoing { routing_key, properties: &properties, body: &payload };
+    let message = Outgoing::new(routing_key, &properties, &payload);
     let published = send::publish(call.client(&vhost)?, exchange, std::iter::once(message))?;
     match published.refused {
         None => Ok(Reply::Json(json!({"routed": true}))),
@@ -91,7 +91,7 @@ fn payload(body: &Map<String, Value>) -> Result<Vec<u8>, Refusal> {
 fn get(call: &Call<'_>) -> Answer {
     let (vhost, queue) = (call.vhost()?, call.part(1));
     vhost.find_queue(queue).ok_or_else(|| Refusal::missing("queue_not_found"))?;
-    call.client(&vhost)?.check_access(Permission::Read, ResourceKind::Queue, queue)?;
+    call.client(&vhost)?.queue_to_consume(queue)?;
     let body = call.body()?;
     let count = number(&body, "count")?.unwrap_or_default().min(COUNT_MAX);
     let verdict = match text(&body, "ackmode")? {

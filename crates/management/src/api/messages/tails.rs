@@ -1,6 +1,6 @@
 //! Live tails of exchanges and queues.
 
-use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
+use posthouse_model::errors::{BrokerError, Permission};
 use posthouse_node::admin::messages::tailing::{
     BODY_BYTES, BODY_BYTES_MAX, RATE, RATE_MAX, Request, Tailing,
 };
@@ -105,7 +105,7 @@ fn tail_queue(call: &Call<'_>) -> Answer {
         return Err(Refusal::not_found());
     }
     let mut client = call.client(&vhost)?;
-    let mut check = move || client.check_access(Permission::Read, ResourceKind::Queue, &name);
+    let mut check = move || client.check_inspection(&name);
     check()?;
     let tailing = match queue {
         Some(queue) => Tailing::of_queue(call.broker(), &queue, request(call)?)?,

@@ -212,14 +212,13 @@ fn show_to_exchange(call: &Call<'_>) -> Answer {
     shown(call.request, value(&*call.vhost()?, &binding))
 }
 
-fn bind(call: &Call<'_>, destination: DestinationName, kind: &str) -> Answer {
+fn bind(call: &Call<'_>, destination: DestinationName) -> Answer {
     let (vhost, body) = (call.vhost()?, call.body()?);
     let (source, routing_key) = (name(call.exchange(1))?, name(text(&body, "routing_key")?)?);
     let arguments = sorted_arguments(table(&body)?);
     let binding = BindingRecord { source, destination, routing_key, arguments };
     let properties = properties_key(&binding.routing_key, &binding.arguments);
-    let [vhost_name, source, destination, properties] =
-        [&**vhost.name(), &*binding.source, &**binding.destination.name(), &*properties].map(quoted);
+    let [destination, properties] = [&**binding.destination.name(), &*properties].map(quoted);
     let mut client = call.client(&vhost)?;
     loop {
         let claim = client.claim_history(&binding).wait();
@@ -230,16 +229,16 @@ fn bind(call: &Call<'_>, destination: DestinationName, kind: &str) -> Answer {
             break;
         }
     }
-    let path = format!("/api/bindings/{vhost_name}/e/{source}/{kind}/{destination}/{properties}");
-    Ok(Reply::Created(Some(path)))
+    // Relative to the request's path, as RabbitMQ's.
+    Ok(Reply::Created(Some(format!("{destination}/{properties}"))))
 }
 
 fn bind_queue(call: &Call<'_>) -> Answer {
-    bind(call, to_queue(call)?, "q")
+    bind(call, to_queue(call)?)
 }
 
 fn bind_exchange(call: &Call<'_>) -> Answer {
-    bind(call, to_exchange(call)?, "e")
+    bind(call, to_exchange(call)?)
 }
 
 fn unbind(call: &Call<'_>, destination: &DestinationName) -> Answer {

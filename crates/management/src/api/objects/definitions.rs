@@ -18,19 +18,22 @@ pub(crate) const ROUTES: &[Route] = &[
         .gives(Object),
     Route::new(Post, "definitions", Administrator, import)
         .about("Imports definitions, as JSON or as the field file of a form; nothing is deleted")
-        .free_body(DOCUMENT),
+        .free_body(DOCUMENT)
+        .large(),
     Route::new(Get, "all-configuration", Administrator, export)
         .about("The same as GET definitions")
         .gives(Object),
     Route::new(Post, "all-configuration", Administrator, import)
         .about("The same as POST definitions")
-        .free_body(DOCUMENT),
+        .free_body(DOCUMENT)
+        .large(),
     Route::new(Get, "definitions/:vhost", Administrator, export_vhost)
         .about("Exports the definitions of a virtual host")
         .gives(Object),
     Route::new(Post, "definitions/:vhost", Administrator, import)
         .about("Imports definitions into a virtual host")
-        .free_body(DOCUMENT),
+        .free_body(DOCUMENT)
+        .large(),
 ];
 
 /// Fields of a document, each a list.
@@ -76,6 +79,7 @@ fn document<'a>(call: &Call<'a>) -> Result<&'a [u8], Refusal> {
         call.expect_json()?;
         return Ok(call.payload);
     };
+    call.refuse_other_site()?;
     let boundary = form.split(';').find_map(|part| part.trim().strip_prefix("boundary="));
     let file = boundary.and_then(|boundary| form_file(call.payload, boundary.trim_matches('"')));
     file.ok_or_else(|| Refusal::bad_request("expected a form with the field 'file'"))

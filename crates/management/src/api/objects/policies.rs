@@ -67,7 +67,7 @@ fn list(call: &Call<'_>, kind: PolicyKind) -> Answer {
 }
 
 fn find(call: &Call<'_>, vhost: &VirtualHost, kind: PolicyKind) -> Option<Value> {
-    export::policies(vhost, kind).into_iter().find(|policy| policy["name"] == call.part(1))
+    export::policy(vhost, kind, call.part(1))
 }
 
 fn show(call: &Call<'_>, kind: PolicyKind) -> Answer {

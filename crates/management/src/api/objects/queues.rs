@@ -3,7 +3,7 @@
 use std::iter::once;
 use std::sync::Arc;
 
-use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_model::errors::Permission;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::admin::AdminError;
@@ -263,7 +263,9 @@ fn value(
         put(&mut fields, once(&messages), LENGTHS, series.lengths);
         let mut events = Map::new();
         put(&mut events, once(&messages), EVENTS, series.messages);
-        let owner = none_if_empty(&row.owner_connection).map(|connection| json!({"name": connection}));
+        // The address of a device is not for all who see its session.
+        let owner = none_if_empty(&row.owner_connection).filter(|_| !mqtt_names::is_of_mqtt(&row.name));
+        let owner = owner.map(|connection| json!({"name": connection}));
         let more = [
             ("consumers", row.consumers.into()),
             // RabbitMQ's current name, and the former one, which programs still read.
@@ -384,6 +386,11 @@ fn show(call: &Call<'_>) -> Answer {
     };
     let series = Wanted::of(call.request)?;
     let mut value = value(call.broker(), &stats, &connections, Detail::Full, series);
+    if let Some(owner) = connections.iter().find(|info| Some(info.id) == queue.definition.owner)
+        && call.sees_user(&owner.user)
+    {
+        value["owner_pid_details"] = json!({"name": owner.name});
+    }
     value["settings"] = serde_json::to_value(effective::settings(&vhost, &queue)).unwrap_or_default();
     // Consumers that may be on several nodes are added to the merged answer.
     if !call.broker().is_in_cluster() || mqtt_names::is_own(call.part(1)) {
@@ -453,7 +460,7 @@ fn purge(call: &Call<'_>) -> Answer {
 fn set_paused(call: &Call<'_>, paused: bool) -> Answer {
     let (vhost, queue) = (call.vhost()?, call.part(1));
     vhost.find_queue(queue).ok_or_else(Refusal::not_found)?;
-    call.access(&vhost)?.check(Permission::Configure, ResourceKind::Queue, queue)?;
+    call.client(&vhost)?.check_operation(Permission::Configure, queue)?;
     call.body()?;
     pause::set_paused(call.broker(), vhost.name(), queue, paused)?;
     Ok(Reply::Done)

@@ -13,7 +13,7 @@ use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};
 
 /// The problems that nodes report, in the order of importance.
-const ORDER: [&str; 9] = [
+const ORDER: [&str; 10] = [
     "alarm",
     "blocked",
     "throttled",
@@ -21,6 +21,7 @@ const ORDER: [&str; 9] = [
     "growing",
     "no_consumer",
     "dead_letters",
+    "skipped_policy",
     "unroutable",
     "certificate",
 ];

@@ -12,6 +12,7 @@ use posthouse_node::monitoring::statistics::counts::Counts;
 use posthouse_node::monitoring::statistics::{QueueStats, Sample, VhostStats};
 use posthouse_node::session::connections::ConnectionState;
 use posthouse_node::vhost::activity::Counted;
+use posthouse_node::vhost::skipped_policies::Skipped;
 use serde_json::{Value, json};
 
 use super::cluster_problems;
@@ -47,6 +48,7 @@ fn list(call: &Call<'_>) -> Answer {
     problems.extend(publishers(call));
     problems.extend(bridges(call));
     problems.extend(queues(call, &sample));
+    problems.extend(skipped_policies(call, &sample));
     let seen = sample.vhosts.iter().filter(|stats| call.sees(stats.vhost.name()));
     // An exchange may be among the first only in the sum of all nodes.
     let named = if call.request.form == Form::Whole { usize::MAX } else { NAMED };
@@ -148,6 +150,23 @@ fn queues(call: &Call<'_>, sample: &Arc<Sample>) -> Vec<Value> {
         named("dead_letters", dead.into_iter().map(|(_, stats)| stats).collect()),
     ];
     all.into_iter().flatten().collect()
+}
+
+/// Reports queues that lack all keys of a policy, because their type lacks one of them.
+fn skipped_policies(call: &Call<'_>, sample: &Sample) -> Option<Value> {
+    let (mut count, mut rows) = (0, Vec::new());
+    for stats in sample.vhosts.iter().filter(|stats| call.sees(stats.vhost.name())) {
+        let led_here = stats.queues.iter().filter(|queue| queue.is_led_here);
+        let skipped = stats.vhost.first_skipping(led_here.map(|stats| &*stats.queue));
+        count += skipped.len();
+        let named =
+            skipped.into_iter().take(NAMED - rows.len()).map(|Skipped { policy, keys, queue, .. }| {
+                let vhost = stats.vhost.name().as_str();
+                json!({"vhost": vhost, "name": queue.as_str(), "policy": policy.as_str(), "keys": keys})
+            });
+        rows.extend(named);
+    }
+    (count > 0).then(|| json!({"problem": "skipped_policy", "count": count, "queues": rows}))
 }
 
 /// Returns a queue's growth in messages per second; `None` if it does not grow or its delay is negligible.

@@ -7,6 +7,7 @@ use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, ORIGIN};
 use hyper::{Method, Uri};
 use posthouse_auth::authorities::Identity;
 use posthouse_auth::permissions::Access;
+use posthouse_model::text::json::{self, JsonError};
 use posthouse_model::text::nearest;
 use posthouse_node::admin::messages::import_lines::Imported;
 use posthouse_node::broker::Broker;
@@ -17,9 +18,12 @@ use posthouse_node::vhost::VirtualHost;
 use serde_json::{Map, Value};
 
 use crate::cluster::reach::Form;
+use crate::http::access::Needs;
+use crate::http::login::{Login, LoginCheck};
 use crate::http::response::reply::Refusal;
 use crate::http::route::Route;
 use crate::http::route::field::Field;
+use crate::http::sessions::CONSOLE;
 use crate::shared::Shared;
 
 /// The name that stands for the default exchange in paths.
@@ -41,6 +45,8 @@ pub(crate) struct Request {
     pub(crate) form: Form,
     /// Whether another node of the cluster has the client.
     pub(crate) is_from_peer: bool,
+    /// None on routes that need none, and if another node has the client.
+    pub(crate) login: Option<Login>,
 }
 
 impl Request {
@@ -66,6 +72,7 @@ impl Request {
             uri: uri.clone(),
             form: Form::Final,
             is_from_peer: false,
+            login: None,
         }
     }
 
@@ -191,6 +198,23 @@ impl<'a> Call<'a> {
         self.is_administrator() || self.caller.is_some_and(|caller| caller.has_tag("monitoring"))
     }
 
+    /// Returns whether the user may see the connections of this user.
+    pub(crate) fn sees_user(&self, user: &str) -> bool {
+        self.sees_all() || user == self.user()
+    }
+
+    /// Refuses a call about another user, unless the caller has one of these tags.
+    pub(crate) fn check_self_or(&self, needs: Needs, user: &str) -> Result<(), Refusal> {
+        let caller = self.caller.ok_or_else(Refusal::no_login)?;
+        if *caller.user == *user { Ok(()) } else { needs.check(caller) }
+    }
+
+    /// Returns a check that the login of the call still holds, for what outlasts its handler.
+    pub(crate) fn login_check(&self) -> LoginCheck {
+        let (broker, login) = (self.broker().clone(), self.request.login.clone());
+        Box::new(move || login.as_ref().map_or(Ok(()), |login| login.check(broker.authorities())))
+    }
+
     /// Returns whether the user may see the objects of a virtual host.
     pub(crate) fn sees(&self, vhost: &str) -> bool {
         self.sees_all() || self.broker().authorities().access(self.user(), vhost).is_ok()
@@ -240,38 +264,48 @@ impl<'a> Call<'a> {
             return Ok(Map::new());
         }
         self.expect_json()?;
-        let got = match serde_json::from_slice(self.payload) {
+        let got = match json::parse(self.payload) {
             Ok(Value::Object(body)) => return Ok(body),
+            Err(limit @ JsonError::TooMany { .. }) => return Err(limit.into()),
             _ if !explains => return Err(Refusal::bad_request("not_json")),
             Ok(Value::Array(_)) => "a list".to_owned(),
             Ok(_) => "a single value".to_owned(),
-            Err(problem) => format!("invalid JSON: {problem}"),
+            Err(problem) => problem.to_string(),
         };
         Err(Refusal::bad_request(format!("expected the body to be a JSON object, got {got}")))
     }
 
-    /// Refuses a cross-site browser request.
+    /// Refuses a browser's request from a page of another site, unless that is named in `http.cors_allow_origins`.
     pub(crate) fn refuse_other_site(&self) -> Result<(), Refusal> {
-        let header = |name| self.request.headers.get(name).and_then(|value| value.to_str().ok());
-        let origin = header(ORIGIN).and_then(|origin| origin.split_once("://"));
-        match origin.is_none_or(|(_, host)| Some(host) == header(HOST)) {
+        let headers = &self.request.headers;
+        let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
+        let host = origin.to_str().ok().and_then(|origin| origin.split_once("://")).map(|(_, host)| host);
+        // A proxy may have changed `Host`. Only a page that passes the browser's own check can add a header.
+        let is_own = headers.contains_key(CONSOLE)
+            || headers.get("sec-fetch-site").is_some_and(|site| site == "same-origin")
+            || headers.get(HOST).zip(host).is_some_and(|(asked, host)| asked == host);
+        match is_own || self.shared.facts.site.names(origin) {
             true => Ok(()),
             false => Err(Refusal::not_allowed("expected a request of the same site")),
         }
     }
 
-    /// Refuses a body that is not JSON, which a cross-site page could make a browser send. Some programs send no
-    /// content type; a browser that sends none still reports the request's origin.
+    /// Refuses a browser's body that is not JSON, which a cross-site page could make it send. Programs may name any
+    /// content type, as with RabbitMQ; a browser is known by its report of the request's origin.
     pub(crate) fn expect_json(&self) -> Result<(), Refusal> {
         let given = self.request.headers.get(CONTENT_TYPE).and_then(|given| given.to_str().ok());
-        let given = given.unwrap_or_default();
+        let given = given.unwrap_or("none");
         let essence = given.split(';').next().unwrap_or_default().trim();
-        match essence.eq_ignore_ascii_case("application/json") {
+        match essence.eq_ignore_ascii_case("application/json") || !self.request.headers.contains_key(ORIGIN) {
             true => Ok(()),
-            false if given.is_empty() && !self.request.headers.contains_key(ORIGIN) => Ok(()),
-            false if given.is_empty() => Err(Refusal::wrong_type("none")),
             false => Err(Refusal::wrong_type(given)),
         }
+    }
+}
+
+impl From<JsonError> for Refusal {
+    fn from(problem: JsonError) -> Self {
+        Self::bad_request(problem.to_string())
     }
 }
 

@@ -30,17 +30,17 @@ impl Default for Capacity {
 }
 
 impl Capacity {
-    /// Reads a body, and returns it with its share of the capacity.
-    pub(crate) async fn read(&self, mut body: Incoming) -> Result<(Bytes, Share<'_>), Refusal> {
-        if body.size_hint().lower() > MAX_BYTES as u64 {
-            return Err(Refusal::too_large(MAX_BYTES));
+    /// Reads a body of at most `most` bytes, and returns it with its share of the capacity.
+    pub(crate) async fn read(&self, mut body: Incoming, most: usize) -> Result<(Bytes, Share<'_>), Refusal> {
+        if body.size_hint().lower() > most as u64 {
+            return Err(Refusal::too_large(most));
         }
         let (mut bytes, mut share, deadline) = (Vec::new(), self.share(), Instant::now() + PATIENCE);
         while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(|_| Refusal::too_slow())? {
             let frame = frame.map_err(|problem| Refusal::bad_request(problem.to_string()))?;
             let data = frame.into_data().unwrap_or_default();
-            if bytes.len() + data.len() > MAX_BYTES {
-                return Err(Refusal::too_large(MAX_BYTES));
+            if bytes.len() + data.len() > most {
+                return Err(Refusal::too_large(most));
             }
             share.grow_to(bytes.len() + data.len(), deadline).await?;
             bytes.extend_from_slice(&data);

@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
+use crate::http::login::LoginCheck;
+
 /// Maximum number of concurrent streams.
 pub(crate) const STREAMS_MAX: usize = 32;
 
@@ -60,6 +62,7 @@ impl Events {
 
 pub(crate) struct Live {
     source: Box<dyn Source>,
+    check_login: LoginCheck,
     looks: Interval,
     looked: u32,
     quiet: u32,
@@ -71,12 +74,16 @@ pub(crate) struct Live {
 
 impl Live {
     /// Starts a stream; `None` when the limit of streams is reached.
-    pub(crate) fn new(places: &Arc<Semaphore>, source: Box<dyn Source>) -> Option<Self> {
+    pub(crate) fn new(
+        places: &Arc<Semaphore>,
+        source: Box<dyn Source>,
+        check_login: LoginCheck,
+    ) -> Option<Self> {
         let place = places.clone().try_acquire_owned().ok()?;
         let mut looks = interval(LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let places = places.clone();
-        Some(Self { source, looks, looked: 0, quiet: 0, is_over: false, places, _place: place })
+        Some(Self { source, check_login, looks, looked: 0, quiet: 0, is_over: false, places, _place: place })
     }
 
     /// Polls for the next part; empty at the end.
@@ -93,7 +100,10 @@ impl Live {
 
     fn look(&mut self) -> String {
         let mut events = Events::default();
-        self.source.write(&mut events);
+        let login = (self.check_login)();
+        if login.is_ok() {
+            self.source.write(&mut events);
+        }
         self.quiet = if events.0.is_empty() { self.quiet + 1 } else { 0 };
         if self.looked == 0 || self.quiet == QUIET_LOOKS {
             // Also the first output: a client that has read it misses no later event.
@@ -102,6 +112,7 @@ impl Live {
         }
         let reason = match self.places.is_closed() {
             true => Some("the broker is stopping".to_owned()),
+            false if login.is_err() => login.err().map(str::to_owned),
             false if self.looked.is_multiple_of(CHECK_LOOKS) => self.source.end(),
             false => None,
         };
@@ -136,8 +147,8 @@ mod tests {
     #[tokio::test]
     async fn stream_says_what_happens_and_why_it_ends() {
         let places = Arc::new(Semaphore::new(1));
-        let mut live = Live::new(&places, Box::new(Numbers(0))).unwrap();
-        assert!(Live::new(&places, Box::new(Numbers(0))).is_none());
+        let mut live = Live::new(&places, Box::new(Numbers(0)), Box::new(|| Ok(()))).unwrap();
+        assert!(Live::new(&places, Box::new(Numbers(0)), Box::new(|| Ok(()))).is_none());
         let first = std::future::poll_fn(|context| live.poll_part(context)).await;
         assert_eq!(first, "id: 0\ndata: 0\n\n: still here\n\n");
         let parts: Vec<String> = std::iter::repeat_with(|| live.look()).take(CHECK_LOOKS as usize).collect();
@@ -151,7 +162,7 @@ mod tests {
     #[tokio::test]
     async fn stream_ends_when_the_server_stops() {
         let places = Arc::new(Semaphore::new(1));
-        let mut live = Live::new(&places, Box::new(Numbers(0))).unwrap();
+        let mut live = Live::new(&places, Box::new(Numbers(0)), Box::new(|| Ok(()))).unwrap();
         places.close();
         assert!(live.look().ends_with("{\"reason\":\"the broker is stopping\"}\n\n"));
         assert!(live.is_over);

@@ -257,6 +257,8 @@ pub(crate) fn response(answer: Answer) -> Response<ResponseBody> {
         }
         Ok(Reply::Live(live)) => {
             kind = "text/event-stream";
+            // Otherwise nginx holds events back until its buffer is full.
+            set(hyper::header::HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no"));
             (StatusCode::OK, Some(ResponseBody::Live(live)))
         }
         // The server handles `RetryLater` and `Continue`, and never sends them.

@@ -1,6 +1,7 @@
 //! Routes: a method, a path, their handler, and their documentation.
 
 use hyper::Method;
+use posthouse_node::definitions;
 
 use crate::cluster::reach::Reach;
 use crate::http::access::Needs;
@@ -58,7 +59,19 @@ pub(crate) struct Body {
     pub(crate) is_free: bool,
     /// Whether RabbitMQ lacks the route, so that no program expects RabbitMQ's terse reasons.
     pub(crate) is_own: bool,
+    /// Whether it may be as large as definitions.
+    is_large: bool,
 }
+
+impl Body {
+    /// Returns its limit in bytes.
+    pub(crate) fn bytes_max(self) -> usize {
+        if self.is_large { definitions::MAX_BYTES } else { USUAL_BYTES_MAX }
+    }
+}
+
+/// Limit of a body that has no messages or definitions, in bytes.
+const USUAL_BYTES_MAX: usize = 10 << 20;
 
 /// The content of a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -111,7 +124,7 @@ impl Route {
             Verb::Get | Verb::Use | Verb::Import => Content::Document,
             Verb::Put | Verb::Post | Verb::Delete => Content::Nothing,
         };
-        let body = Body { fields: &[], is_exact: false, is_free: false, is_own: false };
+        let body = Body { fields: &[], is_exact: false, is_free: false, is_own: false, is_large: false };
         Self { verb, path, needs, answer, about: "", query: &[], has_series: false, body, gives, reach: None }
     }
 
@@ -164,6 +177,12 @@ impl Route {
     pub(crate) const fn free_body(mut self, fields: &'static [Field]) -> Self {
         self.body.is_free = true;
         self.body(fields)
+    }
+
+    /// Takes a body with messages or definitions, which may be larger than others.
+    pub(crate) const fn large(mut self) -> Self {
+        self.body.is_large = true;
+        self
     }
 
     /// Overrides the verb's default response content.

@@ -258,6 +258,11 @@ impl<'a> HeaderView<'a> {
         }
     }
 
+    /// Returns a copy that has the delivery mode 2 if this one has none.
+    pub fn persistent_by_default(&self) -> Vec<u8> {
+        self.splice(Property::DeliveryMode, Some(&[self.delivery_mode().unwrap_or(2)]))
+    }
+
     /// Returns a copy of the header with another `reply-to`, or none. All else is unchanged.
     pub fn with_reply_to(&self, value: Option<&[u8]>) -> Vec<u8> {
         self.with_short(Property::ReplyTo, value)

@@ -53,9 +53,9 @@ pub fn import(
         let refused = match text {
             [] => continue,
             _ if is_utf_16(text) => Err("expected UTF-8, got UTF-16: save the file as UTF-8".to_owned()),
-            _ => lines::read(text).and_then(|message| {
+            _ => lines::split(text).try_for_each(|text| {
                 gathered += text.len();
-                sender.put(&found, &message)
+                sender.put(&found, &lines::read(text)?)
             }),
         };
         if let Err(problem) = refused {
@@ -85,6 +85,10 @@ impl Sender {
             publishing.begin_batch(client, now_ms());
         }
         client.check_message_size(body.len() as u64).map_err(|refusal| refusal.to_string())?;
+        // A file is often the only copy.
+        let header =
+            &HeaderView::parse(header).map_err(|problem| problem.to_string())?.persistent_by_default();
+        client.check_header_size(header.len()).map_err(|refusal| refusal.to_string())?;
         let header = HeaderView::parse(header).map_err(|problem| problem.to_string())?;
         let routing_key = routing_key.as_deref().unwrap_or(&queue.definition.name);
         let named = Destination { exchange, routing_key, mandatory: false };
@@ -151,7 +155,7 @@ mod tests {
             let payload = "x".repeat(number as usize % 1_000);
             format!(
                 "{{\"exchange\":\"logs\",\"payload\":\"{payload}\",\"payload_encoding\":\"string\",\
-                 \"properties\":{{\"message_id\":\"{number}\"}},\"routing_key\":\"a.{number}\"}}\n"
+                 \"properties\":{{\"delivery_mode\":2,\"message_id\":\"{number}\"}},\"routing_key\":\"a.{number}\"}}\n"
             )
         };
         let lines: String = (0..5_000).map(line).collect();

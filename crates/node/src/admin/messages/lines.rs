@@ -6,20 +6,34 @@
 //!
 //! JSON has fewer types than headers have. Where a message's properties would not be the same after they were read, its
 //! content header follows in base64 as `properties_base64`, which is then read instead.
+//!
+//! What `sub --json` prints and the lists of messages that `get` and `browse_queue` give are read too.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use posthouse_model::message::props::{CLASS_BASIC, HeaderView, Properties};
 use posthouse_model::message::record::Record;
-use posthouse_model::text::nearest;
+use posthouse_model::text::json::{self, JsonError};
+use posthouse_model::text::{long_keys, nearest, topic_keys};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use crate::admin::messages::browse;
 use crate::admin::messages::properties::read_properties;
+use crate::admin::messages::send;
 
 /// The fields of a line.
 const FIELDS: [&str; 6] =
     ["exchange", "routing_key", "properties", "properties_base64", "payload", "payload_encoding"];
+
+/// Further fields of `sub --json`.
+const OF_SUBSCRIBERS: [&str; 4] = ["topic", "redelivered", "qos", "retain"];
+
+/// The size of the whole body, in listings.
+const SIZE: &str = "payload_bytes";
+
+/// Fields by which a row of a listing is known. Its other fields describe the message's place in its queue.
+const OF_LISTINGS: [&str; 3] = [SIZE, "message_count", "position"];
 
 /// Limit of an exchange's name and of a routing key in bytes.
 const SHORT_MAX: usize = 255;
@@ -42,7 +56,7 @@ pub(crate) fn write(record: &Record<'_>, lines: &mut Vec<u8>) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let ((exchange, key), body) = (record.exchange_and_key(), record.body());
     let properties = browse::properties(record.header());
-    let is_exact = header_of(&properties, body.len()).is_some_and(|header| header == record.header());
+    let whole = inexact_header(&properties, record.header(), body.len());
     let (payload, encoding) = match str::from_utf8(body) {
         Ok(body) => (body.to_owned(), "string"),
         Err(_) => (STANDARD.encode(body), "base64"),
@@ -54,46 +68,91 @@ pub(crate) fn write(record: &Record<'_>, lines: &mut Vec<u8>) {
         "payload": payload,
         "payload_encoding": encoding,
     });
-    if !is_exact {
-        line["properties_base64"] = STANDARD.encode(record.header()).into();
+    if let Some(whole) = whole {
+        line["properties_base64"] = whole.into();
     }
     lines.extend_from_slice(line.to_string().as_bytes());
     lines.push(b'\n');
 }
 
-/// The content header that these properties become when they are read.
-fn header_of(properties: &Value, body_bytes: usize) -> Option<Vec<u8>> {
-    let read = read_properties(properties.as_object()?.clone()).ok()?;
-    Some(encode(&read, body_bytes))
+/// Returns `properties_base64`, unless the header is what `properties` become when they are read.
+pub fn inexact_header(properties: &Value, header: &[u8], body_bytes: usize) -> Option<String> {
+    let read = properties.as_object().and_then(|properties| read_properties(properties.clone()).ok());
+    read.is_none_or(|read| send::header(&read, body_bytes) != header).then(|| STANDARD.encode(header))
 }
 
-fn encode(properties: &Properties, body_bytes: usize) -> Vec<u8> {
-    let mut header = Vec::new();
-    properties.encode(body_bytes as u64, &mut header);
-    header
+/// Returns the messages of a line. It may have a JSON list of them, or a part of one that ends between two messages.
+pub(crate) fn split(line: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = line;
+    std::iter::from_fn(move || {
+        rest = &rest[rest.iter().position(|byte| !b"[], \t\r".contains(byte))?..];
+        let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<&RawValue>();
+        // What is no JSON is left for `read` to explain.
+        let end = if let Some(Ok(_)) = values.next() { values.byte_offset() } else { rest.len() };
+        rest.split_off(..end)
+    })
 }
 
-/// Reads a line.
-///
-/// # Errors
-/// The error states what was expected and what was found.
-pub fn read(line: &[u8]) -> Result<Message, String> {
-    let line = str::from_utf8(line).map_err(|problem| {
+/// Parses a message, and checks the names of its fields.
+fn fields(line: &[u8]) -> Result<Map<String, Value>, String> {
+    str::from_utf8(line).map_err(|problem| {
         format!("expected UTF-8, got something else after {} bytes", problem.valid_up_to())
     })?;
-    let mut fields: Map<String, Value> = serde_json::from_str(line).map_err(|problem| {
-        format!(
-            "expected a message as a JSON object on one line, got an error at column {}",
-            problem.column()
-        )
-    })?;
-    if let Some(unknown) = fields.keys().find(|field| !FIELDS.contains(&field.as_str())) {
+    let other = |got| format!("expected a message as a JSON object on one line, got {got}");
+    let fields = match json::parse(line) {
+        Ok(Value::Object(fields)) => fields,
+        Ok(_) => return Err(other("another value".to_owned())),
+        Err(JsonError::Invalid(problem)) => {
+            return Err(other(format!("an error at column {}", problem.column())));
+        }
+        Err(limit) => return Err(limit.to_string()),
+    };
+    let is_row = OF_LISTINGS.iter().any(|field| fields.contains_key(*field));
+    let is_known = |field: &str| FIELDS.contains(&field) || OF_SUBSCRIBERS.contains(&field);
+    if let Some(unknown) = fields.keys().find(|field| !is_known(field)).filter(|_| !is_row) {
         let known = nearest::meant(unknown, FIELDS.iter()).map_or_else(
             || format!("there are {}", FIELDS.join(", ")),
             |meant| format!("the nearest is {meant:?}"),
         );
         return Err(format!("there is no field {unknown:?}; {known}"));
     }
+    Ok(fields)
+}
+
+/// Gives a message that was received by MQTT a routing key, and turns overlong properties into headers.
+fn adapt_mqtt(fields: &mut Map<String, Value>) {
+    if fields.contains_key("routing_key") {
+        return;
+    }
+    let Some(topic) = fields.get("topic").and_then(Value::as_str) else { return };
+    let key = topic_keys::translate(topic);
+    fields.insert("routing_key".to_owned(), long_keys::shorten(&key).into());
+    let Value::Object(properties) = fields.entry("properties").or_insert_with(|| json!({})) else { return };
+    properties.insert(long_keys::WHOLE.to_owned(), key.into());
+    let is_long = |value: &Value| value.as_str().is_some_and(|text| text.len() > SHORT_MAX);
+    let (long, short): (Map<_, _>, _) =
+        std::mem::take(properties).into_iter().partition(|(_, value)| is_long(value));
+    *properties = short;
+    properties.remove(long_keys::WHOLE);
+    if (!long.is_empty() || properties.contains_key("headers"))
+        && let Value::Object(headers) = properties.entry("headers").or_insert_with(|| json!({}))
+    {
+        let all = std::mem::take(headers).into_iter().chain(long);
+        *headers = all.map(|(name, value)| (long_keys::shorten(&name).into_owned(), value)).collect();
+    }
+}
+
+/// Reads a message.
+///
+/// # Errors
+/// The error states what was expected and what was found.
+pub fn read(line: &[u8]) -> Result<Message, String> {
+    let mut fields = fields(line)?;
+    adapt_mqtt(&mut fields);
+    if fields.get("truncated") == Some(&Value::Bool(true)) {
+        return Err("expected a whole payload, got a truncated one".to_owned());
+    }
+    let size = fields.get(SIZE).and_then(Value::as_u64).unwrap_or_default();
     let mut text = |name: &str| match fields.remove(name) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text)),
@@ -115,11 +174,17 @@ pub fn read(line: &[u8]) -> Result<Message, String> {
         Some("base64") => base64("payload", payload)?,
         Some(got) => return Err(format!("expected payload_encoding to be string or base64, got {got:?}")),
     };
+    if (body.len() as u64) < size {
+        return Err(format!(
+            "expected a payload of {size} bytes as {SIZE} says, got {}: it is truncated",
+            body.len()
+        ));
+    }
     let whole = text("properties_base64")?;
     let header = match (whole, fields.remove("properties")) {
         (Some(whole), _) => whole_header(base64("properties_base64", whole)?, body.len())?,
-        (None, None | Some(Value::Null)) => encode(&Properties::default(), body.len()),
-        (None, Some(Value::Object(properties))) => encode(&read_properties(properties)?, body.len()),
+        (None, None | Some(Value::Null)) => send::header(&Properties::default(), body.len()),
+        (None, Some(Value::Object(properties))) => send::header(&read_properties(properties)?, body.len()),
         (None, Some(got)) => return Err(format!("expected properties to be an object, got {got}")),
     };
     Ok(Message { exchange, routing_key, header, body })
@@ -141,6 +206,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::admin::messages::send::header as encode;
 
     /// Writes a message and reads it again, which must not change it.
     fn check(header: &[u8], body: &[u8]) -> String {
@@ -193,7 +259,7 @@ mod tests {
     #[test]
     fn mistakes_are_named() {
         for (line, expected) in [
-            ("[]", "expected a message as a JSON object on one line, got an error at column 0"),
+            ("[]", "expected a message as a JSON object on one line, got another value"),
             ("{}", "expected a payload, got none"),
             (r#"{"payload":1}"#, "expected payload to be a text, got 1"),
             (
@@ -239,5 +305,16 @@ mod tests {
                 prop_assert!(HeaderView::parse(&message.header).is_ok());
             }
         }
+    }
+
+    #[test]
+    fn message_of_mqtt_keeps_what_is_too_long_for_amqp() {
+        let long = "x".repeat(300);
+        let line =
+            json!({"topic": format!("a/{long}"), "qos": 1, "payload": "", "properties": {"reply_to": long}});
+        let message = read(line.to_string().as_bytes()).unwrap();
+        assert_eq!(message.routing_key.unwrap(), long_keys::shorten(&format!("a.{long}")));
+        let headers = json!({"x-long-key": format!("a.{long}"), "reply_to": long});
+        assert_eq!(browse::properties(&message.header), json!({"headers": headers}));
     }
 }

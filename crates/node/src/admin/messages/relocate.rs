@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::num::ParseIntError;
 use std::sync::Arc;
 
-use posthouse_model::errors::BrokerError;
+use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::{self, Seq, backlog_of};
 use posthouse_model::message::headers::deaths;
 use posthouse_model::message::props::HeaderView;
@@ -27,8 +27,8 @@ use crate::admin::{AdminError, find_vhost};
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::queue::handle::QueueHandle;
-use crate::queue::operations;
 use crate::queue::services::Services;
+use crate::queue::{mqtt_names, operations};
 use crate::transfer::{self, Mode, Moving, Target, Targets, Transfer};
 use crate::vhost::VirtualHost;
 
@@ -163,6 +163,11 @@ pub fn step_as(
         && Arc::ptr_eq(&find(&vhost, name)?, &source)
     {
         return Err(AdminError::SameQueue(name.clone()));
+    }
+    if let Action::Move(name) | Action::Copy(name) = &request.action
+        && mqtt_names::is_internal(name)
+    {
+        return Err(BrokerError::InternalQueue(Resource::queue(vhost.name(), name).into()).into());
     }
     if source.is_stream && !matches!(request.action, Action::Copy(_)) {
         return Err(AdminError::LeavesStream(request.queue.clone()));

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use posthouse_auth::permissions::Access;
+use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::headers::delay;
 use posthouse_model::message::props::HeaderView;
@@ -22,9 +24,10 @@ use crate::admin::messages::filter::MessageFilter;
 use crate::admin::relay::{Command, QueueCommand, out_of_reach};
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
-use crate::queue::handle::{QueueHandle, SHARED_SCHEDULE};
-use crate::queue::operations;
+use crate::queue::handle::{QueueDefinition, QueueHandle, SHARED_SCHEDULE};
 use crate::queue::services::Services;
+use crate::queue::{mqtt_names, operations};
+use crate::session::client::check_key;
 use crate::transfer::extra_keys;
 use crate::transfer::schedule::Schedule;
 use crate::transfer::schedule::walk::walk;
@@ -44,6 +47,9 @@ pub struct Which {
     pub filters: Vec<MessageFilter>,
     /// The id of a queue that they would enter if they were due now.
     pub queue: Option<u64>,
+    /// A user who may read them. None for an operator.
+    #[serde(default)]
+    pub reader: Option<String>,
 }
 
 impl Which {
@@ -131,8 +137,8 @@ impl Command for ListUnreplicated {
 impl ListUnreplicated {
     pub(in crate::admin) fn run(&self, broker: &Broker) -> Result<Vec<ScheduledRow>, AdminError> {
         let vhost = admin::find_vhost(broker.vhosts(), &self.vhost)?;
-        let list = |schedule: Arc<_>| list_in(broker.services(), &vhost, &schedule, &self.which, self.count);
-        Ok(vhost.schedule().map(list).unwrap_or_default())
+        let list = |schedule: Arc<_>| list_in(broker, &vhost, &schedule, &self.which, self.count);
+        vhost.schedule().map_or(Ok(Vec::new()), list)
     }
 }
 
@@ -157,24 +163,26 @@ impl QueueCommand for ListScheduled {
         vhost: &VirtualHost,
         _: &Arc<QueueHandle>,
     ) -> Result<Self::Output, AdminError> {
-        let list = |schedule: Arc<_>| list_in(broker.services(), vhost, &schedule, &self.which, self.count);
-        Ok(vhost.shared_schedule().map(list).unwrap_or_default())
+        let list = |schedule: Arc<_>| list_in(broker, vhost, &schedule, &self.which, self.count);
+        vhost.shared_schedule().map_or(Ok(Vec::new()), list)
     }
 }
 
 fn list_in(
-    services: &Services,
+    broker: &Broker,
     vhost: &VirtualHost,
     schedule: &Schedule,
     which: &Which,
     count: usize,
-) -> Vec<ScheduledRow> {
+) -> Result<Vec<ScheduledRow>, AdminError> {
+    let access = which.reader.as_ref().map(|user| broker.authorities().access(user, vhost.name()));
+    let mut access = access.transpose()?;
     let mut first = BTreeMap::new();
     let is_of_interest = |first: &BTreeMap<Waiting, ScheduledRow>, due_ms: u64| {
         first.len() < count || first.last_key_value().is_some_and(|(last, _)| due_ms < last.due_ms)
     };
     let mut seen = BTreeMap::new();
-    walk(services, schedule, |chunk_view, records| {
+    walk(broker.services(), schedule, |chunk_view, records| {
         let Some(records) = records else {
             return ControlFlow::Continue(
                 which.may_be_in(chunk_view) && is_of_interest(&first, chunk_view.received.first_ms),
@@ -182,6 +190,9 @@ fn list_in(
         };
         for (waiting, record) in records {
             if !is_of_interest(&first, waiting.due_ms) || !which.matches(vhost, waiting, record) {
+                continue;
+            }
+            if access.as_mut().is_some_and(|access| !may_read(access, vhost, record)) {
                 continue;
             }
             // A message that was moved meanwhile is visited again.
@@ -197,7 +208,27 @@ fn list_in(
         }
         ControlFlow::Continue(true)
     });
-    first.into_values().collect()
+    Ok(first.into_values().collect())
+}
+
+/// Whether a user could get a scheduled message: by a binding, or from one of the queues that it would enter.
+fn may_read(access: &mut Access, vhost: &VirtualHost, record: &Record<'_>) -> bool {
+    let (exchange, key) = (String::from_utf8_lossy(record.exchange_and_key().0), record.whole_key());
+    if exchange.is_empty() && vhost.find_queue(&key).is_none() {
+        return access.check(Permission::Read, ResourceKind::Queue, &key).is_ok();
+    }
+    if !exchange.is_empty()
+        && access.check(Permission::Read, ResourceKind::Exchange, &exchange).is_ok()
+        && check_key(access, vhost, Permission::Read, (&exchange, &key)).is_ok()
+    {
+        return true;
+    }
+    queues_of(vhost, record).into_iter().filter_map(|id| vhost.queue_by_id(id)).any(|queue| {
+        let QueueDefinition { name, owner, .. } = &queue.definition;
+        owner.is_none()
+            && !mqtt_names::is_of_mqtt(name)
+            && access.check(Permission::Read, ResourceKind::Queue, name).is_ok()
+    })
 }
 
 /// Cancels scheduled messages of a virtual host. Returns their number.

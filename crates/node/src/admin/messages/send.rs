@@ -1,5 +1,6 @@
 //! Publishes messages without a protocol, for operators and single requests, by the same calls as clients.
 
+use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
 use posthouse_model::errors::BrokerError;
@@ -48,14 +49,28 @@ pub enum Refused {
 }
 
 /// A message to be published.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Outgoing<'a> {
     /// Its routing key.
     pub routing_key: &'a str,
-    /// Its properties.
-    pub properties: &'a Properties,
+    /// Its properties, from [`header`].
+    pub header: Cow<'a, [u8]>,
     /// Its body.
     pub body: &'a [u8],
+}
+
+impl<'a> Outgoing<'a> {
+    /// A message with these properties.
+    pub fn new(routing_key: &'a str, properties: &Properties, body: &'a [u8]) -> Self {
+        Self { routing_key, header: header(properties, body.len()).into(), body }
+    }
+}
+
+/// Encodes the content header of a message.
+pub fn header(properties: &Properties, body_bytes: usize) -> Vec<u8> {
+    let mut header = Vec::new();
+    properties.encode(body_bytes as u64, &mut header);
+    header
 }
 
 /// Publishes messages to an exchange, and returns when all are confirmed, or one is refused.
@@ -70,12 +85,12 @@ pub fn publish<'a>(
     check_short("exchange", exchange).map_err(AdminError::Invalid)?;
     let mut sender = Sender::new(client);
     let (outgoing, mut messages, mut gathered, mut refused) = (messages, 0, 0, None);
-    for Outgoing { routing_key, properties, body } in outgoing {
+    for Outgoing { routing_key, header, body } in outgoing {
         let to = Destination { exchange, routing_key, mandatory: true };
         if gathered == 0 {
             sender.publishing.begin_batch(&sender.client, now_ms());
         }
-        refused = match sender.send(to, properties, body) {
+        refused = match sender.send(to, &header, body) {
             // The preceding messages are still published and counted.
             Err(problem) if messages + sender.sent > 0 => Some(Refused::Unacceptable(problem.to_string())),
             sent => sent?,
@@ -124,7 +139,7 @@ impl Sender {
     fn send(
         &mut self,
         to: Destination<'_>,
-        properties: &Properties,
+        header: &[u8],
         body: &[u8],
     ) -> Result<Option<Refused>, AdminError> {
         check_short("routing key", to.routing_key).map_err(AdminError::Invalid)?;
@@ -143,9 +158,8 @@ impl Sender {
         if let Some(minority) = publishing.minority_of(client, route) {
             return Ok(Some(Refused::TakesNoMore(minority.reason().to_owned())));
         }
-        let mut header = Vec::new();
-        properties.encode(bytes, &mut header);
-        let header = HeaderView::parse(&header).map_err(|error| AdminError::Invalid(error.to_string()))?;
+        client.check_header_size(header.len())?;
+        let header = HeaderView::parse(header).map_err(|error| AdminError::Invalid(error.to_string()))?;
         let source = Source { origin: (0, *sent), is_answered: true, reply_queue: None };
         let outcome = publishing.publish(client, route, Message { header, body }, source);
         match outcome? {
@@ -250,7 +264,7 @@ pub(crate) mod tests {
         bodies: &[&[u8]],
     ) -> Result<Published, AdminError> {
         let properties = &Properties::default();
-        let messages = bodies.iter().map(|body| Outgoing { routing_key, properties, body });
+        let messages = bodies.iter().map(|body| Outgoing::new(routing_key, properties, body));
         publish(operator(broker, "/").unwrap(), exchange, messages)
     }
 

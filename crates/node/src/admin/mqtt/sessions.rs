@@ -36,6 +36,9 @@ pub struct SessionRow {
     pub connected: bool,
     /// The name of its connection, or empty.
     pub connection: String,
+    /// The user of that connection, or empty.
+    #[serde(default)]
+    pub user: String,
     /// Whether the session outlives its connection.
     pub durable: bool,
     /// Subscriptions.
@@ -53,6 +56,14 @@ pub struct SessionRow {
     pub absent_seconds: Option<u64>,
     /// Seconds until the session expires unless the client reconnects.
     pub expires_in_seconds: Option<u64>,
+}
+
+impl SessionRow {
+    fn conceal(&mut self, is_shown: impl Fn(&str) -> bool) {
+        if !is_shown(&self.user) {
+            (self.user, self.connection) = Default::default();
+        }
+    }
 }
 
 /// Selects sessions. An absent or empty field matches all.
@@ -93,6 +104,14 @@ pub struct SessionDetails {
     pub limits: Vec<SettingRow>,
     /// The end of the client's last connection, if that was within an hour.
     pub last_disconnect: Option<LastDisconnect>,
+}
+
+impl SessionDetails {
+    /// As [`Session::conceal`], also for the last connection.
+    pub fn conceal(&mut self, is_shown: impl Fn(&str) -> bool) {
+        self.row.conceal(&is_shown);
+        self.last_disconnect.take_if(|last| !is_shown(&last.user));
+    }
 }
 
 /// Maximum number of queues per session.
@@ -217,11 +236,21 @@ impl Session {
             vhost: self.vhost.name().to_string(),
             connected: self.connection.is_some(),
             connection: self.connection.as_ref().map(|info| info.name.clone()).unwrap_or_default(),
+            user: self.connection.as_ref().map(|info| info.user.clone()).unwrap_or_default(),
             ..SessionRow::default()
         };
         self.queues().for_each(|queue| add_queue(&mut row, queue));
         self.reports.iter().for_each(|report| add_report(&mut row, report));
         row
+    }
+
+    /// Leaves out the user and the address of the connection, unless `is_shown` says yes to the user.
+    pub fn conceal(&mut self, is_shown: impl Fn(&str) -> bool) {
+        if let Some(info) = self.connection.take_if(|info| !is_shown(&info.user)) {
+            let (client_id, vhost) = (info.client_id().unwrap_or_default().to_owned(), info.vhost.clone());
+            self.reports.push(SessionRow { client_id, vhost, connected: true, ..SessionRow::default() });
+        }
+        self.reports.iter_mut().for_each(|report| report.conceal(&is_shown));
     }
 
     fn is_replicated(&self) -> bool {
@@ -524,6 +553,7 @@ fn add_report(row: &mut SessionRow, report: &SessionRow) {
     if report.connected && !row.connected {
         row.connected = true;
         row.connection.clone_from(&report.connection);
+        row.user.clone_from(&report.user);
     }
     row.messages_unacknowledged = row.messages_unacknowledged.max(report.messages_unacknowledged);
     // Replicas differ in the room that they take for the same messages.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use posthouse_model::field::FieldValue;
-use posthouse_model::text::topic_keys;
+use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_queue::topology::trie::{MatchScratch, Trie};
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 use serde::Serialize;
@@ -68,7 +68,7 @@ pub fn of_queue(vhost: &VirtualHost, queue: &QueueHandle) -> impl Iterator<Item 
         vhost.with_topology(|topology| topology.bindings_to(&DestinationName::Queue(name.clone())));
     bindings.into_iter().map(move |binding| SubscriptionRow {
         client_id: client_id_in(&name).unwrap_or_default().to_owned(),
-        filter: topic_keys::translate(&binding.routing_key),
+        filter: topic_keys::translate(long_keys::of_binding(&binding.routing_key, &binding.arguments)),
         qos: qos(&binding),
         queue: name.to_string(),
     })

@@ -34,7 +34,7 @@ pub fn settings(vhost: &VirtualHost, queue: &QueueHandle) -> Vec<SettingRow> {
     };
     let definition_of = |kind, name: Option<&str>| -> Option<Definition> {
         let found = |inner: &crate::vhost::Inner| {
-            let policy = inner.policies.list(kind).find(|policy| Some(&*policy.name) == name);
+            let policy = inner.policies.get(kind, name?);
             policy.map(|policy| policy.definition.clone())
         };
         name.and_then(|_| vhost.look(found))

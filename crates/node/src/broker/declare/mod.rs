@@ -99,7 +99,7 @@ const NAME_PREFIX_BYTES_MAX: usize = 64;
 ///
 /// # Errors
 /// For a value that is not a string or too long, and for the beginning of a reserved name.
-pub fn name_prefix(vhost: &VirtualHost, arguments: &FieldTable) -> Result<Option<String>, BrokerError> {
+fn name_prefix(vhost: &VirtualHost, arguments: &FieldTable) -> Result<Option<String>, BrokerError> {
     let Some(value) = arguments.get(NAME_PREFIX) else { return Ok(None) };
     let queue = Resource::queue(vhost.name(), "");
     let invalid = |reason: String| BrokerError::invalid_argument(NAME_PREFIX, queue, format!("\"{reason}\""));
@@ -115,6 +115,12 @@ pub fn name_prefix(vhost: &VirtualHost, arguments: &FieldTable) -> Result<Option
         return Err(BrokerError::ReservedPrefix(Resource::queue(vhost.name(), prefix).into()));
     }
     Ok(Some(strip_cr_lf(prefix).into_owned()))
+}
+
+/// Generates the name of a queue with these arguments.
+pub(crate) fn generate_name(vhost: &VirtualHost, arguments: &FieldTable) -> Result<String, BrokerError> {
+    let prefix = name_prefix(vhost, arguments)?;
+    Ok(unique_name(&format!("{}-", prefix.as_deref().unwrap_or(GENERATED_PREFIX))))
 }
 
 /// Generates a unique name: `prefix` and 22 characters of base64url.
@@ -140,10 +146,7 @@ impl Broker {
     ) -> Result<Declared, BrokerError> {
         let generated = declaration.name.is_empty();
         let name = match generated {
-            true => {
-                let prefix = name_prefix(vhost, &declaration.arguments)?;
-                unique_name(&format!("{}-", prefix.as_deref().unwrap_or(GENERATED_PREFIX)))
-            }
+            true => generate_name(vhost, &declaration.arguments)?,
             false => declaration.name.clone(),
         };
         declaration.arguments.0.retain(|(name, _)| name != NAME_PREFIX);

@@ -22,6 +22,7 @@ pub(crate) fn broker(storage_mode: StorageMode, memory_budget_bytes: usize) -> A
 pub(crate) fn options(storage_mode: StorageMode, memory_budget_bytes: usize) -> StartOptions {
     let settings = Settings {
         max_message_bytes: 1 << 20,
+        max_header_bytes: 128 << 10,
         memory_budget_bytes,
         memory_watermark_bytes: 2 * memory_budget_bytes,
         disk_free_limit_bytes: 0,

@@ -22,6 +22,7 @@ use crate::vhost::activity::ActivityCounts;
 
 pub mod counts;
 pub mod delay;
+mod drops;
 pub mod history;
 pub mod process;
 mod queue_lists;
@@ -162,11 +163,11 @@ impl Statistics {
 pub(crate) fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
     let sampled = Arc::downgrade(broker);
     broker.workers().spawn("statistics", move |stopping| {
-        let mut pause = PERIOD;
+        let (mut pause, mut drops) = (PERIOD, drops::Drops::default());
         while stopping.pause(pause) {
             let Some(broker) = sampled.upgrade() else { return };
             let began = clock::thread_time();
-            broker.statistics().sample(&broker);
+            drops.log(&broker.statistics().sample(&broker), clock::uptime_ms());
             broker.statistics().forget_channels();
             pause = (clock::thread_time().saturating_sub(began) * PAUSE_FACTOR).max(PERIOD);
         }

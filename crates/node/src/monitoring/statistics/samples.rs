@@ -97,7 +97,7 @@ pub struct QueueStats {
     /// How long its messages wait.
     pub(super) delay: Delay,
     /// Whether it has a dead-letter exchange.
-    dead_letters: bool,
+    pub dead_letters: bool,
 }
 
 impl VhostStats {

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use posthouse_model::errors::{BrokerError, Permission};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::stamp;
+use posthouse_model::text::long_keys;
 use posthouse_queue::topology::Routed;
 
 use crate::monitoring::spans::{Span, SpanSink};
@@ -254,7 +255,9 @@ impl Publishing {
     ) -> Result<Special, BrokerError> {
         let received_ms = self.publisher.received_ms;
         let special = Special::read(header, &client.identity, reply_queue, received_ms)?;
-        let mut keys = special.extra_keys.iter();
+        let is_long = long_keys::is_shortened(route.key().as_bytes());
+        let long = is_long.then(|| long_keys::of_message(route.key(), Some(header)));
+        let mut keys = special.extra_keys.iter().map(String::as_str).chain(long);
         keys.try_for_each(|key| client.check_key(Permission::Write, route.exchange(), key))?;
         Ok(special)
     }

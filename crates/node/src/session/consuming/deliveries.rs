@@ -23,6 +23,8 @@ pub struct Deliveries {
     pub prefetch: u16,
     /// The slots of its consumers in the session, by tag.
     pub(super) consumers: DenseMap<Arc<str>, u32>,
+    /// The slot of the consumer that has had the latest delivery.
+    served_last: u32,
     /// Counted since it was opened.
     pub counts: DeliveryCounts,
 }
@@ -47,6 +49,14 @@ impl Deliveries {
     pub(super) fn slots(&self) -> SmallVec<[u32; 4]> {
         let mut slots: SmallVec<[u32; 4]> = self.consumers.values().copied().collect();
         slots.sort_unstable();
+        slots
+    }
+
+    /// The same in the order of their turns, so that they share the channel's credit.
+    pub(super) fn slots_in_turn(&self) -> SmallVec<[u32; 4]> {
+        let mut slots = self.slots();
+        let served = slots.partition_point(|slot| *slot <= self.served_last);
+        slots.rotate_left(served);
         slots
     }
 
@@ -75,7 +85,8 @@ impl Deliveries {
 
     /// Records the latest deliveries.
     pub(super) fn push(&mut self, run: Outstanding) {
-        if run.consumer.is_some() {
+        if let Some(slot) = run.consumer {
+            self.served_last = slot;
             self.of_consumers += run.count;
         }
         self.unacked.push(run);

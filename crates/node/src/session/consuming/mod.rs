@@ -299,9 +299,6 @@ impl<W> Consuming<W> {
         if verdict == Verdict::Acknowledge {
             deliveries.counts.ack += u64::from(run.count);
         }
-        if deliveries.prefetch != 0 {
-            self.schedule_all_consumers(deliveries);
-        }
         self.spans.end(run.queue.id, run.first_seq, run.last_seq(), verdict.outcome());
         let named = run.consumer.and_then(|slot| self.consumers.get_mut(slot)).filter(|c| c.is_named);
         let (first, last) = (run.first_seq, run.last_seq());
@@ -332,7 +329,7 @@ impl<W> Consuming<W> {
 
     /// Schedules all consumers of a channel to be served.
     pub fn schedule_all_consumers(&mut self, deliveries: &Deliveries) {
-        for slot in deliveries.slots() {
+        for slot in deliveries.slots_in_turn() {
             self.consumers.schedule_consumer(slot);
         }
     }
@@ -393,7 +390,10 @@ impl<W> Consuming<W> {
         deliveries.give_credit(run.count);
         let Some(consumer) = self.consumers.get_mut(slot) else { return };
         consumer.unacked = consumer.unacked.saturating_sub(run.count);
-        if consumer.blocked {
+        if deliveries.prefetch != 0 {
+            // It waits for its turn among all consumers of the channel.
+            self.schedule_all_consumers(deliveries);
+        } else if consumer.blocked {
             self.consumers.schedule_consumer(slot);
         }
     }

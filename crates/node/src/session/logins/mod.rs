@@ -43,6 +43,8 @@ pub struct Peer {
     pub protocol: &'static str,
     /// The client's address.
     pub address: IpAddr,
+    /// Whether it may be any web page in a browser, which must not pass as a client of this machine.
+    pub is_unlisted_page: bool,
 }
 
 /// Numbers of logins.
@@ -84,7 +86,7 @@ struct Origin {
 }
 
 impl Origin {
-    fn new(Peer { protocol, address }: Peer, user: &str) -> Self {
+    fn new(Peer { protocol, address, .. }: Peer, user: &str) -> Self {
         // Unauthenticated clients may send any user name.
         Self { protocol: protocol.into(), address, user: Name::truncated(user).to_string() }
     }
@@ -248,7 +250,7 @@ mod tests {
     const SECOND_US: u64 = 1_000_000;
 
     fn peer(last: u8) -> Peer {
-        Peer { protocol: "amqp091", address: Ipv4Addr::new(10, 0, 0, last).into() }
+        Peer { protocol: "amqp091", address: Ipv4Addr::new(10, 0, 0, last).into(), is_unlisted_page: false }
     }
 
     #[test]

@@ -18,7 +18,8 @@ static VERIFYING: Semaphore = Semaphore::const_new(8);
 /// # Errors
 /// The mechanism is unknown, the response malformed, or the user or password wrong.
 pub async fn log_in(broker: &Broker, peer: Peer, proof: Proof) -> Result<Arc<Identity>, Refusal> {
-    let (authorities, is_loopback) = (broker.authorities(), peer.address.is_loopback());
+    let (authorities, is_loopback) =
+        (broker.authorities(), peer.address.is_loopback() && !peer.is_unlisted_page);
     let login = match proof {
         Proof::Response(mechanism, response) => {
             authenticate(authorities.clone(), is_loopback, mechanism, response).await

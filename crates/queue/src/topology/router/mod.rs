@@ -12,7 +12,7 @@ use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::exchange::arguments::{ExchangeArguments, WindowLimits};
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
-use posthouse_model::text::topic_keys;
+use posthouse_model::text::{long_keys, topic_keys};
 
 use super::Destination;
 use crate::topology::destinations::DenseSet;
@@ -121,7 +121,7 @@ impl Router {
     }
 
     /// Adds a binding to the destination of that name; `first` when no other has this destination and key. Only
-    /// headers and selectors are in arguments.
+    /// headers, selectors and long keys are in arguments.
     pub(super) fn insert(
         &mut self,
         to: Destination,
@@ -145,7 +145,7 @@ impl Router {
                 everything.insert(to);
             }
             Self::Topic(trie) => {
-                trie.insert(key, to);
+                trie.insert(long_keys::of_binding(key, arguments), to);
             }
             Self::MqttTopic(filters) => {
                 let pattern = topic_keys::translate(key);
@@ -178,7 +178,7 @@ impl Router {
                 everything.remove(to);
             }
             Self::Topic(trie) => {
-                trie.remove(key, to);
+                trie.remove(long_keys::of_binding(key, arguments), to);
             }
             Self::MqttTopic(filters) => {
                 let pattern = topic_keys::translate(key);

@@ -182,7 +182,7 @@ fn publish(broker: &Arc<Broker>, publish: Publish, payload: &[u8]) -> Result<Val
     // Accept Windows line endings.
     let lines = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));
     let bodies = whole.into_iter().chain(lines).flat_map(|body| std::iter::repeat_n(body, count));
-    let outgoing = bodies.map(|body| Outgoing { routing_key: &routing_key, properties: &properties, body });
+    let outgoing = bodies.map(|body| Outgoing::new(&routing_key, &properties, body));
     Ok(rows(send::publish(admin::operator(broker, &vhost)?, &exchange, outgoing)?))
 }
 

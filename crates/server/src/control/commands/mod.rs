@@ -129,7 +129,7 @@ pub(crate) enum Outcome {
     Done(Value),
     /// Another node has run the command, and answered with this line.
     Relayed(String),
-    /// The same without some nodes of the cluster, which the warnings name.
+    /// The same without some nodes of the cluster or some queues, which the warnings name.
     Partial { value: Value, warnings: Vec<String> },
     /// The broker is to stop.
     Stop,
@@ -252,9 +252,12 @@ fn dispatch(shared: &Shared, command: Command, payload: &[u8], held: &Held) -> R
         }
         changing => {
             let operator = Name::truncated(events::OPERATOR);
-            let changed =
-                admin::change(&shared.broker, &operator, || change(&shared.broker, changing, payload));
-            Ok(Outcome::Done(changed?))
+            let policy = if let Subject::Policies(command) = &changing { command.sets() } else { None };
+            let value =
+                admin::change(&shared.broker, &operator, || change(&shared.broker, changing, payload))?;
+            let warnings =
+                policy.map(|policy| policies::warnings(&shared.broker, policy)).unwrap_or_default();
+            Ok(if warnings.is_empty() { Outcome::Done(value) } else { Outcome::Partial { value, warnings } })
         }
     }
 }

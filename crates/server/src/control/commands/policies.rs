@@ -3,6 +3,7 @@
 use posthouse_model::policy::{ApplyTo, Policy, PolicyKind};
 use posthouse_node::admin::{self, AdminError};
 use posthouse_node::broker::Broker;
+use posthouse_node::vhost::skipped_policies;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -40,6 +41,24 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
         }
     }
     Ok(Value::Null)
+}
+
+impl Command {
+    /// The virtual host, kind and name of the policy that it sets.
+    pub(super) fn sets(&self) -> Option<(String, PolicyKind, String)> {
+        let (kind, args) = match self {
+            Self::SetPolicy(args) => (PolicyKind::User, args),
+            Self::SetOperatorPolicy(args) => (PolicyKind::Operator, args),
+            Self::ClearPolicy { .. } | Self::ClearOperatorPolicy { .. } => return None,
+        };
+        Some((args.vhost.clone(), kind, args.name.clone()))
+    }
+}
+
+/// Names the queues that a policy skips.
+pub(super) fn warnings(broker: &Broker, (vhost, kind, name): (String, PolicyKind, String)) -> Vec<String> {
+    let skipped = broker.vhost(&vhost).map(|vhost| vhost.skipped_by_policy(kind, &name)).unwrap_or_default();
+    skipped_policies::warnings(&skipped).map(|warning| warning.to_string()).collect()
 }
 
 /// A policy to be set.

@@ -225,7 +225,7 @@ pub(super) fn which(
 ) -> Result<scheduled::Which, Failure> {
     let id = id.map(scheduled::parse_id).transpose().map_err(Failure::usage)?;
     let filter = filter.map(MessageFilter::parse).transpose().map_err(Failure::usage)?;
-    Ok(scheduled::Which { id, due_ms, filters: filter.into_iter().collect(), queue: None })
+    Ok(scheduled::Which { id, due_ms, filters: filter.into_iter().collect(), queue: None, reader: None })
 }
 
 /// Refuses to show no messages, or more than one answer can have.

@@ -132,7 +132,7 @@ impl Bridge {
         let mut writer = PropertyWriter::new(&mut written);
         writer.number(Property::SessionExpiry, u32::MAX);
         writer.number(Property::ReceiveMaximum, settings.window.into());
-        writer.number(Property::MaximumPacketSize, self.packet_bytes_max());
+        writer.number(Property::MaximumPacketSize, self.mqtt.packet_bytes_max());
         writer.user(BROKER_ID, "");
         let properties = match settings.version {
             Version::V5 => {
@@ -160,11 +160,6 @@ impl Bridge {
         let mut out = Vec::new();
         write_connect(&mut out, &connect);
         Ok(out)
-    }
-
-    /// Returns the largest packet size that this broker always accepts.
-    fn packet_bytes_max(&self) -> u32 {
-        u32::try_from(self.mqtt.broker.settings().max_message_bytes).unwrap_or(u32::MAX)
     }
 
     fn subscribe(&self, out: &mut Vec<u8>) {

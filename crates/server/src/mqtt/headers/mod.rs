@@ -5,6 +5,7 @@
 //! | QoS 0, 1, 2 | `delivery_mode` 1, 2, 2; header `x-mqtt-publish-qos` |
 //! | retain | header `x-mqtt-retain`, of a message that is to be retained; `x-mqtt-retained`, of one that was |
 //! | the publisher's client identifier | header `x-mqtt-client-id` |
+//! | a topic above 255 bytes | header `x-long-key`, as a routing key |
 //! | Content Type | `content_type` |
 //! | Correlation Data | `correlation_id`, or header `x-correlation-id` where that cannot have it |
 //! | Response Topic | header `x-reply-to-topic`, as a routing key; `$queue/NAME` for a message with `reply_to` |
@@ -24,7 +25,8 @@ use std::sync::Arc;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::headers::delivery_time;
 use posthouse_model::message::props::Properties;
-use posthouse_model::text::topic_keys;
+use posthouse_model::name::Name;
+use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_mqtt::bridge::path::{PATH_BYTES_MAX, RECEIVED_FROM};
 use posthouse_mqtt::packet::Qos;
 use posthouse_mqtt::property::{self, Property, Value};
@@ -98,10 +100,14 @@ impl Headers {
     #[inline]
     pub(in crate::mqtt) fn encode(
         &mut self,
+        topic: &str,
         about: About,
         properties: property::Properties<'_>,
         payload_bytes: usize,
     ) -> &[u8] {
+        if topic.len() > Name::MAX_BYTES {
+            return self.encode_long(topic, about, properties, payload_bytes);
+        }
         let says_nothing = || properties.iter().all(|(property, _)| property == Property::TopicAlias);
         let is_usual = about.packet_id.is_none() && about.delay_ms.is_none();
         let is_plain = is_usual && about.retain != Retain::Retained && says_nothing();
@@ -114,6 +120,22 @@ impl Headers {
         }
         plain[BODY_SIZE].copy_from_slice(&(payload_bytes as u64).to_be_bytes());
         plain
+    }
+
+    #[cold]
+    fn encode_long(
+        &mut self,
+        topic: &str,
+        about: About,
+        properties: property::Properties<'_>,
+        payload_bytes: usize,
+    ) -> &[u8] {
+        let (mut described, _) = describe(about, properties, &self.client_id);
+        described.headers.get_or_insert_default().0.extend(long_keys::entry(&topic_keys::translate(topic)));
+        self.last = None;
+        self.other.clear();
+        described.encode(payload_bytes as u64, &mut self.other);
+        &self.other
     }
 
     fn encode_other(

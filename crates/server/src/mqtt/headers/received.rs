@@ -188,7 +188,7 @@ mod tests {
         let (frame, _) = next_frame(&packet, 1 << 20).unwrap().unwrap();
         let Ok(Packet::Publish(publish)) = frame.read(Version::V5) else { panic!() };
         let mut headers = Headers::new("me".into());
-        let header = headers.encode(about, publish.properties, 5).to_vec();
+        let header = headers.encode("t", about, publish.properties, 5).to_vec();
         assert_eq!(HeaderView::parse(&header).unwrap().body_size(), 5);
         let described = Reader::default().read(&header, "me").clone();
         packet.clear();
@@ -239,8 +239,8 @@ mod tests {
         let mut headers = Headers::new("me".into());
         let about = About { qos: Qos::AtLeastOnce, ..About::default() };
         let none = property::Properties::default();
-        let first = headers.encode(about, none, 1).to_vec();
-        let second = headers.encode(about, none, 300).to_vec();
+        let first = headers.encode("t", about, none, 1).to_vec();
+        let second = headers.encode("t", about, none, 300).to_vec();
         let (first, second) = (HeaderView::parse(&first).unwrap(), HeaderView::parse(&second).unwrap());
         assert_eq!(first.property_bytes(), second.property_bytes());
         assert_eq!((first.body_size(), second.body_size()), (1, 300));

@@ -4,8 +4,8 @@ use posthouse_mqtt::packet::{Connect, Packet, Version, next_frame};
 
 use crate::mqtt::failure::Failure;
 
-/// Maximum size of CONNECT, which arrives before authentication.
-pub(in crate::mqtt) const CONNECT_BYTES_MAX: usize = 64 << 10;
+/// Maximum size of CONNECT, which arrives before authentication. It has room for the largest will and password.
+pub(in crate::mqtt) const CONNECT_BYTES_MAX: usize = 256 << 10;
 
 /// A CONNECT packet that was read once, so that it can be read again.
 #[derive(Debug)]

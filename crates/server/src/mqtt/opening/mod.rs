@@ -63,7 +63,7 @@ pub(crate) struct Login {
 impl Login {
     /// Begins with a client that has connected to this port.
     pub(in crate::mqtt) fn new(mqtt: Arc<Mqtt>, port: Option<u16>) -> Self {
-        let origin = Origin { certified: None, port };
+        let origin = Origin { certified: None, ports: [None, port] };
         let (vhost, mechanism, connect, scram, signature, identity) = Default::default();
         let rules = mqtt.rules.clone();
         Self {
@@ -102,15 +102,17 @@ impl Login {
             return Ok((bytes, self.open(admitted, ConnectBytes(input[..bytes].into()))?));
         }
         if let Some(token) = self.token(&connect) {
-            self.vhost = self.vhost_of(connect.login.user.and_then(|name| virtual_host::split(name).0));
+            self.vhost = self.vhost_of(
+                connect.login.user.and_then(|name| virtual_host::split(&self.mqtt.settings, name).0),
+            );
             self.mechanism = TOKEN_METHOD.to_owned();
             self.connect = Some(ConnectBytes(input[..bytes].into()));
             return Ok((bytes, Step::Login(Proof::Token(token.to_vec()))));
         }
         if let Some(method) = connect.properties.text(Property::AuthMethod) {
             let message = connect.properties.binary(Property::AuthData).unwrap_or_default();
-            let exchange = scram::begin(&self.mqtt.broker, method, message)?;
-            self.vhost = self.vhost_of(virtual_host::split(exchange.user()).0);
+            let exchange = scram::begin(&self.mqtt, method, message)?;
+            self.vhost = self.vhost_of(virtual_host::split(&self.mqtt.settings, exchange.user()).0);
             write_auth(out, Reason::CONTINUE_AUTHENTICATION, SCRAM, exchange.challenge().as_bytes());
             self.scram = Some(exchange);
             self.connect = Some(ConnectBytes(input[..bytes].into()));
@@ -135,7 +137,9 @@ impl Login {
 
     /// Extracts the client's credentials.
     fn proof(&mut self, connect: &Connect<'_>) -> Result<Proof, Failure> {
-        let named = connect.login.user.map(virtual_host::split);
+        // Libraries send an empty name where their user has configured none.
+        let name = connect.login.user.filter(|name| !name.is_empty());
+        let named = name.map(|name| virtual_host::split(&self.mqtt.settings, name));
         self.vhost = self.vhost_of(named.and_then(|(vhost, _)| vhost));
         let password = connect.login.password.unwrap_or_default();
         match (named, &self.origin.certified) {
@@ -174,7 +178,7 @@ impl Login {
         let outcome = scram::end(exchange, &auth)?;
         self.signature = Some(outcome.signature);
         self.mechanism = SCRAM.to_owned();
-        let (_, user) = virtual_host::split(exchange.user());
+        let (_, user) = virtual_host::split(&self.mqtt.settings, exchange.user());
         Ok((bytes, Step::Login(Proof::Scram(user.to_owned(), outcome.is_right))))
     }
 
@@ -226,6 +230,10 @@ impl Login {
 
 impl Opening for Login {
     type Session = Session;
+
+    fn called(&mut self, port: u16) {
+        self.origin.ports[0] = Some(port);
+    }
 
     fn certified(&mut self, names: PeerNames) {
         self.origin.certified = names.user;

@@ -26,8 +26,9 @@ impl Session {
             LoggedIn::ByScram if auth.reason == Reason::RE_AUTHENTICATE => {
                 let method = auth.properties.text(Property::AuthMethod).unwrap_or_default();
                 let message = auth.properties.binary(Property::AuthData).unwrap_or_default();
-                let exchange = scram::begin(&self.client.broker, method, message)?;
-                if virtual_host::split(exchange.user()).1 != &*self.client.identity.user {
+                let exchange = scram::begin(&self.mqtt, method, message)?;
+                if virtual_host::split(&self.mqtt.settings, exchange.user()).1 != &*self.client.identity.user
+                {
                     return Err(Failure::new(Reason::NOT_AUTHORIZED, "expected the user of the connection"));
                 }
                 self.send_auth(Reason::CONTINUE_AUTHENTICATION, SCRAM, exchange.challenge());

@@ -5,10 +5,10 @@ use posthouse_auth::scram::{Exchange, Outcome, SCRAM};
 use posthouse_mqtt::packet::Disconnect;
 use posthouse_mqtt::property::Property;
 use posthouse_mqtt::reason::Reason;
-use posthouse_node::broker::Broker;
 
 use crate::mqtt::failure::Failure;
 use crate::mqtt::opening::virtual_host;
+use crate::mqtt::shared::Mqtt;
 
 /// How a client has logged in.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(in crate::mqtt) enum LoggedIn {
 }
 
 /// Reads the first step of a client.
-pub(in crate::mqtt) fn begin(broker: &Broker, method: &str, message: &[u8]) -> Result<Exchange, Failure> {
+pub(in crate::mqtt) fn begin(mqtt: &Mqtt, method: &str, message: &[u8]) -> Result<Exchange, Failure> {
     let refused = |refusal: Refusal| {
         let reason = match refusal {
             Refusal::UnknownMechanism(_) => Reason::BAD_AUTHENTICATION_METHOD,
@@ -35,7 +35,10 @@ pub(in crate::mqtt) fn begin(broker: &Broker, method: &str, message: &[u8]) -> R
     if method != SCRAM {
         return Err(refused(Refusal::UnknownMechanism(method.to_owned())));
     }
-    broker.authorities().begin_scram(message, |name| virtual_host::split(name).1).map_err(refused)
+    mqtt.broker
+        .authorities()
+        .begin_scram(message, |name| virtual_host::split(&mqtt.settings, name).1)
+        .map_err(refused)
 }
 
 /// Reads the second step.

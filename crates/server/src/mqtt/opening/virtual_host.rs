@@ -1,12 +1,14 @@
 //! Which virtual host a client gets. As in RabbitMQ, the first of these that names one decides:
 //!
-//! 1. the user name, `VHOST:USER`
+//! 1. the user name, `VHOST:USER`, unless `mqtt.ignore_colons_in_username` is set
 //! 2. the global parameter `mqtt_default_vhosts`, an object of virtual hosts by the user in the client's certificate
 //! 3. the global parameter `mqtt_port_to_vhost_mapping`, an object of virtual hosts by the port that the client has
 //!    connected to
 //! 4. the setting `mqtt.vhost`
 
 use posthouse_node::broker::Broker;
+
+use crate::mqtt::shared::MqttSettings;
 
 const BY_CERTIFICATE: &str = "mqtt_default_vhosts";
 const BY_PORT: &str = "mqtt_port_to_vhost_mapping";
@@ -16,13 +18,13 @@ const BY_PORT: &str = "mqtt_port_to_vhost_mapping";
 pub(in crate::mqtt) struct Origin {
     /// The user whom the client's certificate names.
     pub(in crate::mqtt) certified: Option<String>,
-    /// The port that it has connected to; none with a Unix socket.
-    pub(in crate::mqtt) port: Option<u16>,
+    /// The port that it has connected to, and the listener's, which is another one behind a proxy.
+    pub(in crate::mqtt) ports: [Option<u16>; 2],
 }
 
 /// Splits a user name into a virtual host, if it names one, and the user.
-pub(in crate::mqtt) fn split(name: &str) -> (Option<&str>, &str) {
-    match name.rsplit_once(':') {
+pub(in crate::mqtt) fn split<'a>(settings: &MqttSettings, name: &'a str) -> (Option<&'a str>, &'a str) {
+    match name.rsplit_once(':').filter(|_| !settings.ignore_colons_in_username) {
         Some((vhost, user)) => (Some(vhost), user),
         None => (None, name),
     }
@@ -35,7 +37,7 @@ pub(in crate::mqtt) fn of(broker: &Broker, origin: &Origin, default: &str) -> St
         found.flatten()
     };
     let by_certificate = origin.certified.as_deref().and_then(|user| find(BY_CERTIFICATE, user));
-    let by_port = || origin.port.and_then(|port| find(BY_PORT, &port.to_string()));
+    let by_port = || origin.ports.iter().flatten().find_map(|port| find(BY_PORT, &port.to_string()));
     by_certificate.or_else(by_port).unwrap_or_else(|| default.to_owned())
 }
 
@@ -48,21 +50,14 @@ mod tests {
     use crate::test_broker::broker;
 
     #[test]
-    fn user_names_may_begin_with_a_virtual_host() {
-        assert_eq!(split("ann"), (None, "ann"));
-        assert_eq!(split("factory:ann"), (Some("factory"), "ann"));
-        assert_eq!(split("a:b:ann"), (Some("a:b"), "ann"));
-    }
-
-    #[test]
     fn certificates_come_before_ports_and_ports_before_the_default() {
         let broker = broker();
-        let known = Origin { certified: Some("CN=ann".to_owned()), port: Some(1883) };
+        let known = Origin { certified: Some("CN=ann".to_owned()), ports: [Some(8883), Some(1883)] };
         assert_eq!(of(&broker, &known, "/"), "/");
         set_global_parameter(&broker, BY_PORT, json!({"1883": "by-port"})).unwrap();
         assert_eq!(of(&broker, &known, "/"), "by-port");
         set_global_parameter(&broker, BY_CERTIFICATE, json!({"CN=ann": "by-certificate"})).unwrap();
         assert_eq!(of(&broker, &known, "/"), "by-certificate");
-        assert_eq!(of(&broker, &Origin { port: Some(1884), ..Origin::default() }, "/"), "/");
+        assert_eq!(of(&broker, &Origin { ports: [Some(1884), None], ..Origin::default() }, "/"), "/");
     }
 }

@@ -4,6 +4,7 @@
 //! so that they start over after a restart. A replicated one adds the position when its connection ends, because the
 //! client may resume on another node.
 
+use std::borrow::Cow;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::Seq;
 use posthouse_model::sync::{Mutex, MutexGuard};
+use posthouse_model::text::long_keys;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::mqtt_names::{RETAINED, of_cluster};
 use posthouse_node::session::client::Client;
@@ -24,7 +26,8 @@ use crate::mqtt::own_queue;
 use crate::mqtt::retained::portion::Wanted;
 use crate::mqtt::retained::{Retained, Topics};
 
-/// The queue argument with the unfinished filters: a table of [`Wanted::until`] by filter.
+/// The queue argument with the unfinished filters: a table of [`Wanted::until`] by filter. A filter that
+/// is too long for a name is in an array before its value.
 const PENDING: &str = "x-mqtt-retained-pending";
 
 /// The queue argument with [`Wanted::after`] of the first of those filters.
@@ -51,8 +54,8 @@ pub(in crate::mqtt) struct RetainedBacklog {
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) wanted: VecDeque<Wanted>,
-    /// The filters of `wanted`.
-    filters: HashSet<Arc<str>>,
+    /// The filters of `wanted`, each with its [`Wanted::order`].
+    filters: HashMap<Arc<str>, u64>,
     /// In a cluster: the positions that the client's publishes before its last subscription have to pass.
     pub(super) earlier_publishes: Positions,
     /// In a cluster: the topics that the client has retained, each with the [`Wanted::order`] of its last subscription
@@ -75,8 +78,11 @@ impl State {
             Some(last) => wanted.order = last.order + 1,
             None => self.later_topics.clear(),
         }
-        if !self.filters.insert(wanted.filter.clone()) {
-            self.wanted.retain(|earlier| earlier.filter != wanted.filter);
+        if let Some(order) = self.filters.insert(wanted.filter.clone(), wanted.order)
+            && let Ok(at) = self.wanted.binary_search_by_key(&order, |earlier| earlier.order)
+            && self.wanted[at].filter == wanted.filter
+        {
+            self.wanted.remove(at);
         }
         self.wanted.push_back(wanted);
     }
@@ -108,7 +114,7 @@ impl State {
 impl RetainedBacklog {
     /// Creates the state for a connection.
     pub(super) fn new(waker: Arc<SessionWaker>, stored_in: Option<Arc<QueueHandle>>) -> Self {
-        let (wanted, filters, waker) = (VecDeque::new(), HashSet::new(), Some(waker));
+        let (wanted, filters, waker) = (VecDeque::new(), HashMap::new(), Some(waker));
         let state = State {
             wanted,
             filters,
@@ -156,8 +162,13 @@ impl RetainedBacklog {
         let last =
             source.and_then(|source| own_queue::last_number(&source)).filter(|_| state.waker.is_none());
         let end = last.map_or(Seq::MAX, |last| last + 1);
-        let entry =
-            |wanted: &&Wanted| (wanted.filter.to_string(), FieldValue::I64(wanted.until.min(end) as i64));
+        let entry = |wanted: &&Wanted| {
+            let (filter, until) = (&*wanted.filter, FieldValue::I64(wanted.until.min(end) as i64));
+            match long_keys::shorten(filter) {
+                Cow::Borrowed(_) => (filter.to_owned(), until),
+                Cow::Owned(short) => (short, FieldValue::Array(vec![FieldValue::string(filter), until])),
+            }
+        };
         let mut arguments = Vec::new();
         if let Some(first) = pending.first() {
             arguments.push((
@@ -180,11 +191,14 @@ impl RetainedBacklog {
             Some(FieldValue::LongStr(topic)) => str::from_utf8(topic).ok().map(Box::from),
             _ => None,
         };
-        filters
-            .0
-            .iter()
-            .filter_map(|(filter, until)| Some((filter.clone(), until.as_int()? as Seq, after.take())))
-            .collect()
+        let entries = filters.0.iter().filter_map(|(name, value)| match value {
+            FieldValue::Array(long) => match &long[..] {
+                [FieldValue::LongStr(filter), until] => Some((str::from_utf8(filter).ok()?, until.as_int()?)),
+                _ => None,
+            },
+            until => Some((name.as_str(), until.as_int()?)),
+        });
+        entries.map(|(filter, until)| (filter.to_owned(), until as Seq, after.take())).collect()
     }
 
     /// Copies one batch and wakes the session. For an offline client, copies all that fits. Reads from disk.

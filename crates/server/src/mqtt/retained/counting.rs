@@ -9,7 +9,7 @@ use posthouse_node::session::reply::Reply;
 use posthouse_queue::admission::limits::Capacity;
 
 use crate::mqtt::own_queue;
-use crate::mqtt::retained::{Limits, READING, Retained, Topics};
+use crate::mqtt::retained::{Limits, READING, Retained, Topics, size};
 
 /// A node uses one part in so many of the free capacity on its own. The other nodes may be doing the same.
 const SHARES: u64 = 16;
@@ -22,9 +22,9 @@ impl Topics {
         payload_bytes: usize,
         limits: Limits,
     ) -> bool {
-        let former = self.kept.get(name).map(|kept| u64::from(kept.payload_bytes));
-        let growth = (payload_bytes as u64).saturating_sub(former.unwrap_or(0));
-        if growth == 0 {
+        let former = self.kept.get(name).map(|kept| size(name, kept.payload_bytes as usize));
+        let growth = size(name, payload_bytes).saturating_sub(former.unwrap_or(0));
+        if growth == 0 || payload_bytes == 0 {
             return true;
         }
         let messages = self.unchecked.messages + u64::from(former.is_none());

@@ -7,11 +7,12 @@
 mod backlog;
 mod counting;
 mod feeding;
+mod index;
 mod portion;
 mod replicated;
 mod tree;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use posthouse_model::errors::BrokerError;
@@ -32,6 +33,7 @@ use tracing::warn;
 use crate::mqtt::failure::Failure;
 use crate::mqtt::own_queue;
 pub(in crate::mqtt) use backlog::RetainedBacklog;
+use index::Index;
 
 /// One topic in so many may have lost its message before all are checked, which bounds the cost for each that expires.
 const STALE_SHARE: usize = 64;
@@ -61,8 +63,8 @@ pub(in crate::mqtt) struct Limits {
 #[derive(Debug, Default)]
 pub(in crate::mqtt) struct Topics {
     pub(in crate::mqtt) queue: Option<Arc<QueueHandle>>,
-    pub(in crate::mqtt) kept: BTreeMap<Box<str>, Kept>,
-    /// Bytes of all payloads.
+    pub(in crate::mqtt) kept: Index,
+    /// The [`size`] of all messages.
     bytes: u64,
     /// The next message to index from the replicated queue; none before the first.
     pub(in crate::mqtt) next: Option<Seq>,
@@ -79,6 +81,11 @@ pub(in crate::mqtt) struct Topics {
 pub(in crate::mqtt) struct Kept {
     pub(in crate::mqtt) number: Seq,
     pub(in crate::mqtt) payload_bytes: u32,
+}
+
+/// The bytes of a message that count towards [`Limits::bytes`]. The limit of topics alone does not bound long ones.
+fn size(topic: &str, payload_bytes: usize) -> u64 {
+    (payload_bytes + topic.len().saturating_sub(Name::MAX_BYTES)) as u64
 }
 
 impl Retained {
@@ -126,25 +133,24 @@ impl Topics {
         }
         let removed = self.kept.len().saturating_sub(state.machine.ready() as usize);
         let Some(messages) = state.machine.queue().filter(|_| removed > tolerated) else { return };
-        self.kept.retain(|_, kept| messages.locate(kept.number).is_some());
-        self.bytes = self.kept.values().map(|kept| u64::from(kept.payload_bytes)).sum();
+        self.kept.retain(|kept| messages.locate(kept.number).is_some());
+        self.bytes = self.kept.iter().map(|(name, kept)| size(name, kept.payload_bytes as usize)).sum();
     }
 
     pub(in crate::mqtt) fn load(broker: &Broker, queue: Arc<QueueHandle>) -> Self {
-        let (mut kept, mut replaced) = (BTreeMap::new(), Vec::new());
+        let (mut kept, mut replaced) = (Index::default(), Vec::new());
         let read = own_queue::read_all(broker, &queue, &mut |number, record| {
-            let (_, key) = record.exchange_and_key();
-            let name = topic_keys::translate(&String::from_utf8_lossy(key));
+            let name = topic_keys::translate(&record.whole_key());
             // A crash came between a message and the removal of its predecessor.
             let message = Kept { number, payload_bytes: record.body().len() as u32 };
-            let former = kept.insert(name.into(), message).filter(|former| former.number != number);
+            let former = kept.insert(&name, message).filter(|former| former.number != number);
             replaced.extend(former.map(|former| (former.number, former.number)));
         });
         if let Err(problem) = read {
             warn!(vhost = %queue.definition.vhost, %problem, "cannot read some retained messages");
         }
         operations::remove(broker.services(), &queue, &replaced);
-        let bytes = kept.values().map(|kept| u64::from(kept.payload_bytes)).sum();
+        let bytes = kept.iter().map(|(name, kept)| size(name, kept.payload_bytes as usize)).sum();
         Self { queue: Some(queue), kept, bytes, ..Self::default() }
     }
 
@@ -156,7 +162,7 @@ impl Topics {
             return Ok(queue.clone());
         }
         (self.bytes, self.next) = (0, None);
-        self.kept.clear();
+        self.kept = Index::default();
         Ok(self.queue.insert(own_queue::open(client, QUEUE)?).clone())
     }
 
@@ -187,8 +193,8 @@ impl Topics {
         let text = if self.kept.len() >= limits.topics && former.is_none() {
             format!("expected at most {} topics with a retained message", limits.topics)
         } else {
-            let others = self.bytes - former.map_or(0, |former| former.payload_bytes.into());
-            if others + payload_bytes as u64 <= limits.bytes {
+            let others = self.bytes - former.map_or(0, |former| size(name, former.payload_bytes as usize));
+            if others + size(name, payload_bytes) <= limits.bytes {
                 return Ok(());
             }
             format!("expected at most {} bytes of retained messages", limits.bytes)
@@ -213,16 +219,16 @@ impl Topics {
 
     /// Records the message of a topic. Returns the number of the message that it replaces.
     pub(in crate::mqtt) fn note(&mut self, name: &str, message: Kept) -> Option<Seq> {
-        self.bytes += u64::from(message.payload_bytes);
-        let former = self.kept.insert(name.into(), message)?;
-        self.bytes -= u64::from(former.payload_bytes);
+        self.bytes += size(name, message.payload_bytes as usize);
+        let former = self.kept.insert(name, message)?;
+        self.bytes -= size(name, former.payload_bytes as usize);
         Some(former.number).filter(|number| *number != message.number)
     }
 
     /// Forgets the message of a topic. Returns its number.
     pub(in crate::mqtt) fn forget(&mut self, name: &str) -> Option<Seq> {
         let Kept { number, payload_bytes } = self.kept.remove(name)?;
-        self.bytes -= u64::from(payload_bytes);
+        self.bytes -= size(name, payload_bytes as usize);
         Some(number)
     }
 

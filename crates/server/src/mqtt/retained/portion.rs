@@ -1,7 +1,6 @@
 //! One batch of retained messages for a new subscription: how large it may be, which messages it has, and their copy.
 
 use std::collections::HashSet;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use posthouse_model::ids::Seq;
@@ -79,15 +78,9 @@ impl Wanted {
         capacity.has_place_for(self.next_bytes).then_some(capacity)
     }
 
-    /// Returns the remaining topics that begin as the filter does, in order.
+    /// Returns the remaining topics that may match, in order.
     pub(super) fn candidates<'t>(&self, topics: &'t Topics) -> impl Iterator<Item = (&'t str, &'t Kept)> {
-        let literal = self.filter.split(['+', '#']).next().unwrap_or_default();
-        let is_exact = literal.len() == self.filter.len();
-        // `a/#` matches `a`, too.
-        let begin = literal.strip_suffix('/').filter(|_| !is_exact).unwrap_or(literal);
-        let from = self.after.as_deref().map_or(Bound::Included(begin), Bound::Excluded);
-        let later = topics.kept.range::<str, _>((from, Bound::Unbounded)).map(|(name, kept)| (&**name, kept));
-        later.take_while(move |(name, _)| if is_exact { *name == begin } else { name.starts_with(begin) })
+        topics.kept.candidates(&self.filter, self.after.as_deref())
     }
 
     /// Advances by one batch, and returns its sorted message numbers.
@@ -149,7 +142,7 @@ impl Wanted {
             for record in chunk.iter().flat_map(|chunk| chunk.records()) {
                 let (exchange, key) = record.exchange_and_key();
                 let [exchange, key] = [exchange, key].map(|name| str::from_utf8(name).unwrap_or_default());
-                let kept = topics.kept.get(&*topic_keys::translate(key));
+                let kept = topics.kept.get(&*topic_keys::translate(&record.whole_key()));
                 let is_current = kept.is_some_and(|kept| numbers.binary_search(&kept.number).is_ok());
                 if let Ok(header) = HeaderView::parse(record.header())
                     && is_current

@@ -4,10 +4,11 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use posthouse_model::field::FieldTable;
 use posthouse_model::ids::Seq;
 use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::sync::Mutex;
-use posthouse_model::text::topic_keys;
+use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::DeleteIf;
 use posthouse_node::clock::now_ms;
@@ -40,8 +41,7 @@ impl Retained {
         };
         let mut found = Vec::new();
         let read = own_queue::read_from(broker, &queue, next, &mut |number, record| {
-            let (_, key) = record.exchange_and_key();
-            let name = topic_keys::translate(&String::from_utf8_lossy(key));
+            let name = topic_keys::translate(&record.whole_key());
             found.push((name, Kept { number, payload_bytes: record.body().len() as u32 }));
         });
         if let Err(problem) = read {
@@ -89,8 +89,10 @@ impl Topics {
     pub(in crate::mqtt) fn clear(&mut self, client: &Client, exchange: &str, name: &str) -> Positions {
         let Ok(queue) = self.queue(client) else { return Positions::default() };
         let (mut header, mut publishing) = (Vec::new(), Publishing::new(client));
-        Properties { delivery_mode: Some(2), ..Properties::default() }.encode(0, &mut header);
-        let routing_key = topic_keys::translate(name);
+        let key = topic_keys::translate(name);
+        let headers = long_keys::entry(&key).map(|whole| FieldTable(vec![whole]));
+        Properties { delivery_mode: Some(2), headers, ..Properties::default() }.encode(0, &mut header);
+        let routing_key = long_keys::shorten(&key);
         let named = Destination { exchange, routing_key: &routing_key, mandatory: false };
         publishing.begin_batch(client, now_ms());
         if let Ok(header) = HeaderView::parse(&header) {
@@ -128,7 +130,7 @@ impl Mqtt {
             let (exchange, key) = record.exchange_and_key();
             let [exchange, routing_key] =
                 [exchange, key].map(|name| str::from_utf8(name).unwrap_or_default());
-            let name = topic_keys::translate(routing_key);
+            let name = topic_keys::translate(&record.whole_key());
             let is_latest = latest.get(&*name).is_some_and(|kept| kept.number == number);
             if is_latest
                 && !Retained::lock(&topics).kept.contains_key(&*name)

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use posthouse_model::field::FieldValue;
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Chunk;
-use posthouse_model::message::record::Record;
+use posthouse_model::message::record::{FLAG_OF_BROKER, Record};
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_model::text::topic_keys;
+use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_mqtt::packet::{PublishHead, Qos, Version, write_publish};
 use posthouse_mqtt::property::{Property, PropertyWriter};
 use posthouse_mqtt::reason::Reason;
@@ -223,7 +223,7 @@ impl Delivering {
             writing.topic.clear();
             writing.topic.push_str(&delivered.topic);
         } else if writing.key.as_deref() != Some(key) {
-            writing.translate(key);
+            writing.translate(record);
         }
         writing.properties.clear();
         let Some((qos, retain)) = self.agree(writing, source, record, is_repeated) else { return false };
@@ -282,6 +282,9 @@ impl Delivering {
         let described = headers.read(record.header(), self.info.client_id().unwrap_or_default());
         // An AMQP client may have used a wildcard in a routing key: no MQTT client could read the topic.
         topic::check_name(topic).ok()?;
+        if topic.starts_with('$') && !matches!(source, Source::Named(_)) && is_forged(topic, record) {
+            return None;
+        }
         let terms = match source {
             Source::Shared(member) if member.begins_with_wildcard && topic.starts_with('$') => return None,
             Source::Shared(member) => Some(&member.terms),
@@ -332,11 +335,25 @@ impl Delivering {
 }
 
 impl Writing {
-    fn translate(&mut self, key: &[u8]) {
-        let known = self.key.get_or_insert_default();
-        known.clear();
-        known.extend_from_slice(key);
+    fn translate(&mut self, record: &Record<'_>) {
+        let (key, whole) = (record.exchange_and_key().1, record.whole_key());
         self.topic.clear();
-        topic_keys::translate_into(&String::from_utf8_lossy(key), &mut self.topic);
+        topic_keys::translate_into(&whole, &mut self.topic);
+        // The next message with a short form may lack the whole key.
+        if long_keys::is_shortened(key) {
+            self.key = None;
+        } else {
+            key.clone_into(self.key.get_or_insert_default());
+        }
+    }
+}
+
+/// Whether a message has one of the broker's own topics without being the broker's. Other protocols can give a message
+/// any routing key.
+fn is_forged(topic: &str, record: &Record<'_>) -> bool {
+    match topic.split('/').next() {
+        Some("$SYS") => record.flags() & FLAG_OF_BROKER == 0,
+        Some("$queue" | "$stream" | "$share") => topic.contains('/'),
+        _ => false,
     }
 }

@@ -328,7 +328,10 @@ impl protocol::Session for Session {
 
     fn input(&mut self, input: &[u8], now_ms: u64) -> Result<usize, Failure> {
         self.publishing.begin_batch(&self.client, now_ms);
-        let max = self.client.broker.settings().max_message_bytes as usize + HEAD_BYTES_MAX;
+        // 5.0 was told the limit as one of whole packets. Bridges pass on what a remote 3.x may have sent.
+        let was_told = self.version == Version::V5 && !self.client.is_operator();
+        let max = self.client.broker.settings().max_message_bytes as usize
+            + if was_told { 0 } else { HEAD_BYTES_MAX };
         let mut at = 0;
         while self.stage == Stage::Open && self.sub_ack.is_none() {
             let Some((frame, bytes)) = next_frame(&input[at..], max)? else { break };

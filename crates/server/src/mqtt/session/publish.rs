@@ -1,11 +1,12 @@
 //! PUBLISH: a client's message becomes one of the broker's.
 
+use std::borrow::Cow;
+
 use posthouse_model::errors::Permission;
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::headers::delivery_time;
 use posthouse_model::message::props::HeaderView;
-use posthouse_model::name::Name;
-use posthouse_model::text::topic_keys;
+use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_mqtt::errors::PacketError;
 use posthouse_mqtt::packet::{Kind, Publish, PublishHead, Qos, Version};
 use posthouse_mqtt::property::{Property, Value};
@@ -255,8 +256,8 @@ impl Publisher<'_> {
             return Ok(published);
         }
         let about = About { qos: publish.head.qos, retain: Retain::Retained, ..About::default() };
-        let header = self.headers.encode(about, publish.properties, publish.payload.len());
-        let routing_key = topic_keys::translate(name);
+        let header = self.headers.encode(name, about, publish.properties, publish.payload.len());
+        let routing_key = stored_key(name);
         let exchange = &self.mqtt.settings.exchange;
         let named = Destination { exchange, routing_key: &routing_key, mandatory: false };
         let message = Message { header: checked(header)?, body: publish.payload };
@@ -288,7 +289,8 @@ impl Publisher<'_> {
         if is_checked && self.publishing.refuses_now(route, payload.len()) {
             return Ok(Published::Refused);
         }
-        let header = checked(self.headers.encode(about, *properties, payload.len()))?;
+        let header = checked(self.headers.encode(name, about, *properties, payload.len()))?;
+        self.client.check_header_size(header.payload().len())?;
         let source = Source {
             origin: (0, head.id.into()),
             is_answered: head.qos != Qos::AtMostOnce,
@@ -307,11 +309,13 @@ impl Publisher<'_> {
     /// Finds the route of a topic, with the additional queue `also`.
     pub(super) fn route(&mut self, name: &str, also: Option<QueueId>) -> Result<RouteId, Failure> {
         let marked;
-        let sent = match also {
-            None => name.as_bytes(),
-            // No topic contains this byte, so the route is cached apart from the one without the additional queue.
-            Some(_) => {
-                marked = [name.as_bytes(), b"\xff"].concat();
+        let sent = match (also, long_keys::shorten(name)) {
+            (None, Cow::Borrowed(name)) => name.as_bytes(),
+            // No topic contains these bytes, so the route is cached apart from the one without the additional queue,
+            // and from that of a topic which looks like a short form.
+            (also, short) => {
+                let marks = [u8::from(also.is_some()), u8::from(short.len() < name.len()), 0xff];
+                marked = [short.as_bytes(), &marks].concat();
                 &marked
             }
         };
@@ -323,7 +327,7 @@ impl Publisher<'_> {
             Some(queue) if !self.has_queue(queue) => {
                 return Err(Failure::new(
                     Reason::TOPIC_NAME_INVALID,
-                    format!("no queue '{queue}' for messages"),
+                    format!("no queue '{}' for messages", long_keys::shorten(queue)),
                 ));
             }
             Some(queue) => ("", queue),
@@ -374,17 +378,17 @@ fn checked(header: &[u8]) -> Result<HeaderView<'_>, Failure> {
         .map_err(|error| Failure::new(Reason::IMPLEMENTATION_SPECIFIC_ERROR, error.to_string()))
 }
 
-/// The routing key of a topic, or the binding key of a filter.
-pub(in crate::mqtt) fn routing_key(name: &str) -> Result<String, Failure> {
+/// The routing key of a topic, as it is stored.
+fn routing_key(name: &str) -> Result<String, Failure> {
     if RESERVED.iter().any(|reserved| name.starts_with(reserved)) {
         return Err(Failure::new(Reason::NOT_AUTHORIZED, "expected a topic that is not the broker's own"));
     }
-    let key = topic_keys::translate(name);
-    if key.len() > Name::MAX_BYTES {
-        let text = format!("expected a topic of at most {} bytes, got {}", Name::MAX_BYTES, key.len());
-        return Err(Failure::new(PacketError::BadTopicName.reason(), text));
-    }
-    Ok(key)
+    Ok(topic_keys::translate(name))
+}
+
+/// The routing key of a topic, or the binding key of a filter, as it is stored.
+pub(in crate::mqtt) fn stored_key(name: &str) -> String {
+    long_keys::shorten(&topic_keys::translate(name)).into_owned()
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::Return;
+use posthouse_model::text::long_keys;
 use posthouse_mqtt::bridge::path::{BROKER_ID, BrokerId};
 use posthouse_mqtt::packet::{Connect, Version, write_conn_ack};
 use posthouse_mqtt::property::Property;
@@ -25,7 +26,8 @@ use crate::mqtt::failure::Failure;
 use crate::mqtt::opening::scram::LoggedIn;
 use crate::mqtt::session::consumers::{MARKS, Source, consume};
 use crate::mqtt::session::deliver::Delivering;
-use crate::mqtt::session::{Session, Stage, groups};
+use crate::mqtt::session::subscribe::topic_part;
+use crate::mqtt::session::{Session, Stage};
 use crate::mqtt::shared::SessionLimits;
 use crate::mqtt::trace::{self, ShownConnect};
 use crate::mqtt::wills::stored::StoredWill;
@@ -195,8 +197,8 @@ impl Session {
         let bindings = self.client.vhost.with_topology(|topology| topology.bindings_to(&destination));
         let exchange = &*self.mqtt.settings.exchange;
         bindings.iter().filter(|binding| *binding.source == *exchange).all(|binding| {
-            let key = groups::inner_key(&binding.routing_key).unwrap_or(&binding.routing_key);
-            self.client.check_route(Permission::Read, &binding.source, key).is_ok()
+            let topic = topic_part(long_keys::of_binding(&binding.routing_key, &binding.arguments));
+            topic.is_none_or(|key| self.client.check_route(Permission::Read, &binding.source, key).is_ok())
         })
     }
 
@@ -241,8 +243,7 @@ impl Session {
                 properties.bytes(Property::AssignedClientId, self.key.1.as_bytes());
             }
             properties.number(Property::TopicAliasMaximum, self.mqtt.settings.topic_alias_maximum.into());
-            let max = self.client.broker.settings().max_message_bytes;
-            properties.number(Property::MaximumPacketSize, u32::try_from(max).unwrap_or(u32::MAX));
+            properties.number(Property::MaximumPacketSize, self.mqtt.packet_bytes_max());
             properties.number(Property::ReceiveMaximum, self.mqtt.settings.receive_maximum.into());
             if connect.properties.user(BROKER_ID).is_some() {
                 let broker = &self.client.broker;

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
-use posthouse_model::text::topic_keys;
-use posthouse_mqtt::errors::PacketError;
+use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_mqtt::packet::{
     Kind, Qos, RetainHandling, Subscribe, SubscribeOptions, Unsubscribe, Version, write_unsub_ack,
 };
@@ -34,6 +33,9 @@ const IDENTIFIER: &str = "x-mqtt-subscription-id";
 
 /// Maximum subscriptions per client.
 const SUBSCRIPTIONS_MAX: usize = 65_536;
+
+/// Maximum bytes of their filters.
+const FILTER_BYTES_MAX: usize = 16 << 20;
 
 impl Session {
     /// SUBSCRIBE: each filter is granted or refused by itself, unless one refusal is to end the connection.
@@ -114,9 +116,20 @@ impl Session {
             let text = format!("expected at most {SUBSCRIPTIONS_MAX} subscriptions");
             return Err(Failure::new(Reason::QUOTA_EXCEEDED, text));
         }
+        if !is_known && self.delivering.subscriptions.bytes() + filter.len() > FILTER_BYTES_MAX {
+            let text = format!("expected at most {FILTER_BYTES_MAX} bytes of topic filters");
+            return Err(Failure::new(Reason::QUOTA_EXCEEDED, text));
+        }
+        if filter.split('/').count() > long_keys::WORDS_MAX {
+            let text = format!("expected a topic filter of at most {} levels", long_keys::WORDS_MAX);
+            return Err(Failure::new(Reason::TOPIC_FILTER_INVALID, text));
+        }
         if shared.is_some() {
-            if QUEUE_PREFIX.len() + filter.len() > Name::MAX_BYTES {
-                return Err(PacketError::BadTopicFilter.into());
+            // It is part of the name of the group's queue.
+            let longest = Name::MAX_BYTES - QUEUE_PREFIX.len();
+            if filter.len() > longest {
+                let text = format!("expected a shared subscription of at most {longest} bytes");
+                return Err(Failure::new(Reason::TOPIC_FILTER_INVALID, text));
             }
             if wanted.options.no_local {
                 // MQTT-3.8.3-4
@@ -131,7 +144,7 @@ impl Session {
             subscription.options.qos = wanted.options.qos.min(Qos::AtLeastOnce);
         }
         let qos = subscription.options.qos;
-        let binding_key = binding_key(filter)?;
+        let binding_key = topic_keys::translate(filter);
         let before = self.delivering.subscriptions.get(filter);
         let queue = self.queue_of(qos)?;
         self.listen()?;
@@ -170,7 +183,7 @@ impl Session {
         if self.delivering.subscriptions.get(filter).is_none() {
             return Ok(false);
         }
-        self.unbind(&binding_key(filter)?, None)?;
+        self.unbind(&topic_keys::translate(filter), None)?;
         self.delivering.subscriptions.remove(filter);
         self.unsubscribe_from_sys(filter);
         // Only subscriptions to other queues have a consumer of their own.
@@ -201,23 +214,28 @@ impl Session {
     fn bind(&mut self, queue: &QueueHandle, key: &str, subscription: Subscription) -> Result<(), Failure> {
         let mut arguments = vec![(OPTIONS.to_owned(), FieldValue::I32(subscription.options.byte().into()))];
         arguments.extend(subscription.id.map(|id| (IDENTIFIER.to_owned(), FieldValue::I32(id as i32))));
+        arguments.extend(long_keys::entry(key));
         let binding = BindingRecord {
             source: Name::truncated(&self.mqtt.settings.exchange),
             destination: DestinationName::Queue(queue.definition.name.clone()),
-            routing_key: Name::truncated(key),
+            routing_key: Name::truncated(&long_keys::shorten(key)),
             arguments: FieldTable(arguments),
         };
-        let Some(inner) = groups::inner_key(key) else {
+        let topic = topic_part(key);
+        if topic == Some(key) {
             return Ok(self.client.bind(&mut self.publishing, binding)?);
-        };
+        }
         self.client.check_access(Permission::Write, ResourceKind::Queue, &queue.definition.name)?;
-        self.client.check_route(Permission::Read, &binding.source, inner)?;
+        if let Some(topic) = topic {
+            self.client.check_route(Permission::Read, &binding.source, topic)?;
+        }
         Ok(self.client.vhost.bind(self.client.broker.store(), binding).map(drop)?)
     }
 
     /// Removes the bindings with this key, except the one that was just made.
     fn unbind(&mut self, key: &str, new: Option<(&QueueHandle, Subscription)>) -> Result<(), Failure> {
-        let (exchange, key) = (&*self.mqtt.settings.exchange, &Name::truncated(key));
+        let is_topic = topic_part(key) == Some(key);
+        let (exchange, key) = (&*self.mqtt.settings.exchange, &Name::truncated(&long_keys::shorten(key)));
         for queue in self.queues.iter().flatten() {
             let destination = DestinationName::Queue(queue.definition.name.clone());
             let bindings = self
@@ -230,10 +248,9 @@ impl Session {
                 })
             };
             for binding in bindings.into_iter().filter(|binding| !is_new(binding)) {
-                match groups::inner_key(key) {
-                    // Topic permissions do not apply to this key.
-                    Some(_) => self.client.vhost.unbind(self.client.broker.store(), binding)?,
-                    None => self.client.unbind(binding)?,
+                match is_topic {
+                    true => self.client.unbind(binding)?,
+                    false => self.client.vhost.unbind(self.client.broker.store(), binding)?,
                 }
             }
         }
@@ -246,7 +263,8 @@ impl Session {
             let destination = DestinationName::Queue(queue.definition.name.clone());
             let bindings = self.client.vhost.with_topology(|topology| topology.bindings_to(&destination));
             for binding in bindings.iter().filter(|binding| *binding.source == *self.mqtt.settings.exchange) {
-                let filter = topic_keys::translate(&binding.routing_key);
+                let filter =
+                    topic_keys::translate(long_keys::of_binding(&binding.routing_key, &binding.arguments));
                 self.delivering.subscriptions.insert(&filter, read(&binding.arguments, queue));
             }
         }
@@ -293,12 +311,9 @@ fn read(arguments: &FieldTable, queue: &QueueHandle) -> Subscription {
     Subscription { options: options.unwrap_or(default), id }
 }
 
-/// Returns the binding key of a filter. A shared subscription's key matches no topic and only records the subscription.
-fn binding_key(filter: &str) -> Result<String, Failure> {
-    let key = topic_keys::translate(filter);
-    if key.len() > Name::MAX_BYTES {
-        let text = format!("expected a topic filter of at most {} bytes, got {}", Name::MAX_BYTES, key.len());
-        return Err(Failure::new(Reason::TOPIC_FILTER_INVALID, text));
-    }
-    Ok(key)
+/// Returns the part of a subscription's key to which topic permissions apply. None for that of a named queue, which
+/// needs permission for the queue instead: like a shared subscription's, its binding only records the subscription.
+pub(super) fn topic_part(key: &str) -> Option<&str> {
+    let is_named = ["$queue.", "$stream."].iter().any(|prefix| key.starts_with(prefix));
+    (!is_named).then(|| groups::inner_key(key).unwrap_or(key))
 }

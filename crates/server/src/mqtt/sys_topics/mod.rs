@@ -193,13 +193,13 @@ impl Mqtt {
             if !topic::matches(filter, &name) {
                 continue;
             }
-            let header = headers.encode(about, Properties::default(), value.len());
+            let header = headers.encode(&name, about, Properties::default(), value.len());
             let Ok(header) = HeaderView::parse(header) else { continue };
             let routing_key = topic_keys::translate(&name);
             let exchange = &self.settings.exchange;
             let named = Destination { exchange, routing_key: &routing_key, mandatory: false };
             // Refused only when the queue is deleted.
-            let _ = publishing.publish_into(
+            let _ = publishing.announce_into(
                 &client,
                 &to.queue,
                 named,

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::admin::AdminError;
 use crate::admin::messages::browse::{self, ContentRow};
 use crate::admin::messages::filter::MessageFilter;
+use crate::admin::messages::properties::check_short;
 use crate::broker::Broker;
 use crate::cluster::of_cluster::OfCluster;
 use crate::monitoring::tail::Tail;
@@ -75,13 +76,14 @@ impl Tailing {
     /// for any number of words.
     ///
     /// # Errors
-    /// There is no such exchange.
+    /// There is no such exchange, or the pattern is longer than a binding key.
     pub fn of_exchange(
         vhost: &Arc<VirtualHost>,
         exchange: &str,
         pattern: &str,
         request: Request,
     ) -> Result<Self, AdminError> {
+        check_short("routing key", pattern).map_err(AdminError::Invalid)?;
         let of = Of::Exchange(vhost.clone(), exchange.to_owned());
         let tailing = Self::new(of, request);
         let added: Result<(), BrokerError> = vhost.change(|inner| {

@@ -47,6 +47,7 @@ fn options() -> StartOptions {
     StartOptions {
         settings: Settings {
             max_message_bytes: 1 << 20,
+            max_header_bytes: 128 << 10,
             memory_budget_bytes: 1 << 20,
             memory_watermark_bytes: 1 << 30,
             disk_free_limit_bytes: 0,

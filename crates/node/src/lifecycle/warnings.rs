@@ -1,0 +1,92 @@
+//! Warns at the start of stored settings that acted differently in an earlier release.
+
+use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_model::exchange::ExchangeKind;
+use posthouse_storage::meta::{MetaError, MetaOp, MetaTable};
+
+use crate::broker::Broker;
+use crate::broker::declare::unique_name;
+use crate::vhost::skipped_policies;
+
+/// How many objects of each kind are named.
+const NAMED: usize = 5;
+
+/// A change, and the objects that it concerns.
+pub(crate) type Change = (&'static str, Vec<String>);
+
+/// Names the queues that policies skip, and at the first start of this release the permissions that restrict more.
+///
+/// # Errors
+/// The metadata store cannot be read.
+pub fn warn_of_stored_settings(broker: &Broker) -> Result<(), MetaError> {
+    for vhost in broker.vhosts().list() {
+        skipped_policies::log(&vhost, &vhost.skipped_by_policies());
+    }
+    warn_once(broker, b"permissions_checked", || stricter_permissions(broker))
+}
+
+/// Logs one warning of those changes that concern any object, unless this node's table `system` has the key `checked`.
+/// Earlier releases ignore such keys.
+pub(crate) fn warn_once(
+    broker: &Broker,
+    checked: &[u8],
+    changes: impl FnOnce() -> Vec<Change>,
+) -> Result<(), MetaError> {
+    let (meta, table) = (broker.store().meta(), MetaTable::System);
+    if meta.scan(table)?.iter().any(|(key, _)| key == checked) {
+        return Ok(());
+    }
+    let changes: Vec<_> = changes().into_iter().filter_map(describe).collect();
+    if !changes.is_empty() {
+        tracing::warn!(
+            "check these settings if they were made for an earlier release: {}",
+            changes.join("; ")
+        );
+    }
+    meta.store(vec![MetaOp::Put { table, key: checked.to_vec(), value: Vec::new() }]);
+    Ok(())
+}
+
+fn stricter_permissions(broker: &Broker) -> Vec<Change> {
+    let (authorities, generated) = (broker.authorities(), unique_name("amq.gen-"));
+    let named = |user: &str, vhost: &str| format!("'{user}' in '{vhost}'");
+    let mut permissions = authorities.permissions();
+    permissions.retain(|record| {
+        let mut access = authorities.access(&record.user, &record.vhost);
+        access
+            .as_mut()
+            .is_ok_and(|access| access.check(Permission::Configure, ResourceKind::Queue, &generated).is_err())
+    });
+    let mut topics = authorities.topic_permissions();
+    let mut limited: Vec<_> = topics.iter().map(|record| named(&record.user, &record.vhost)).collect();
+    limited.dedup();
+    topics.retain(|record| {
+        let kind = broker
+            .vhost(&record.vhost)
+            .map(|vhost| vhost.with_topology(|all| all.routes_as(&record.exchange)));
+        kind == Ok(Some(ExchangeKind::MqttTopic))
+    });
+    vec![
+        (
+            "a queue with a generated name needs permission to configure amq.gen-*",
+            permissions.iter().map(|record| named(&record.user, &record.vhost)).collect(),
+        ),
+        (
+            "topic permissions also apply to new dead-letter exchanges, alternate exchanges and exchange bindings",
+            limited,
+        ),
+        (
+            "topic permissions also apply to exchanges of the type x-mqtt-topic",
+            topics.iter().map(|record| named(&record.user, &record.vhost)).collect(),
+        ),
+    ]
+}
+
+fn describe((change, mut names): Change) -> Option<String> {
+    names.sort();
+    match names.len() {
+        0 => None,
+        1..=NAMED => Some(format!("{change} ({})", names.join(", "))),
+        all => Some(format!("{change} ({} and {} more)", names[..NAMED].join(", "), all - NAMED)),
+    }
+}

@@ -1,0 +1,79 @@
+//! Rules of access that follow from what a queue is, beside the user's patterns. They hold for every protocol.
+
+use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
+
+use crate::queue::mqtt_names::{self, LISTENING_PREFIX};
+use crate::session::client::Client;
+
+/// The exchange of MQTT's topics while MQTT is off: its stored sessions are still there.
+const USUAL_MQTT_EXCHANGE: &str = "amq.topic";
+
+impl Client {
+    /// Refuses to show the messages of a queue without taking them.
+    pub fn check_inspection(&mut self, name: &str) -> Result<(), BrokerError> {
+        self.check_operation(Permission::Read, name)
+    }
+
+    /// Refuses an operation on a queue that only operators' tools have. Another connection's exclusive queue is open to
+    /// administrators only. So is a queue that this node does not know, because its owner is unknown too.
+    pub fn check_operation(&mut self, permission: Permission, name: &str) -> Result<(), BrokerError> {
+        self.check_access(permission, ResourceKind::Queue, name)?;
+        if self.is_operator() || self.identity.has_tag("administrator") {
+            return Ok(());
+        }
+        match self.vhost.find_queue(name) {
+            Some(queue) => self.vhost.check_owner(&queue, self.info.id),
+            None => Err(BrokerError::Locked(Resource::queue(self.vhost.name(), name).into())),
+        }
+    }
+
+    /// Refuses what no pattern grants.
+    pub(super) fn check_role_of_queue(&self, permission: Permission, name: &str) -> Result<(), BrokerError> {
+        if !name.starts_with("mqtt") {
+            return Ok(());
+        }
+        let queue = || Resource::queue(self.vhost.name(), name).into();
+        let is_of_broker = mqtt_names::is_common(name) || self.is_listening_queue(name);
+        let is_of_marks = mqtt_names::is_of_marks(name);
+        let is_mqtt = self.info.protocol.is_mqtt();
+        match permission {
+            Permission::Write if self.is_operator() && (is_of_broker || is_of_marks) => {
+                Err(BrokerError::InternalQueue(queue()))
+            }
+            _ if self.is_operator() => Ok(()),
+            _ if is_of_broker || is_of_marks && !is_mqtt && permission != Permission::Configure => {
+                Err(BrokerError::AccessRefused {
+                    permission,
+                    resource: queue(),
+                    user: self.info.user.clone(),
+                })
+            }
+            // Every MQTT user has permissions on such names, and a session can come to have any topic.
+            _ if !is_mqtt && mqtt_names::is_of_mqtt(name) => match permission {
+                Permission::Write => self.check_all_topics(Permission::Write),
+                Permission::Read | Permission::Configure => self.check_all_topics(Permission::Read),
+            },
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses to let messages with any key pass on to an exchange, unless the user may publish all keys there.
+    pub(super) fn check_forwarding(&self, exchange: &str) -> Result<(), BrokerError> {
+        match exchange {
+            // A key may name the queue of an MQTT session.
+            "" => self.check_all_topics(Permission::Write),
+            _ => self.check_key(Permission::Write, exchange, "#"),
+        }
+    }
+
+    fn check_all_topics(&self, permission: Permission) -> Result<(), BrokerError> {
+        let mqtt = self.broker.retained();
+        self.check_key(permission, mqtt.as_ref().map_or(USUAL_MQTT_EXCHANGE, |mqtt| mqtt.exchange()), "#")
+    }
+
+    fn is_listening_queue(&self, name: &str) -> bool {
+        let is_node =
+            |node: &str| self.broker.nodes().names.iter().map(|(_, name)| name).any(|known| **known == *node);
+        name.strip_prefix(LISTENING_PREFIX).is_some_and(is_node)
+    }
+}

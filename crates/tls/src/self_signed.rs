@@ -1,0 +1,65 @@
+//! Trust in a server that shows a certificate from the file of authorities itself.
+//!
+//! `openssl req -x509` marks a self-signed certificate as an authority, which the library refuses for a server. All
+//! checks stay the library's: only that refusal is waived, for a certificate that is in the file byte for byte.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{DigitallySignedStruct, Error, SignatureScheme};
+
+use crate::cures::cause;
+
+#[derive(Debug)]
+pub(crate) struct AlsoSelfSigned {
+    pub(crate) usual: Arc<WebPkiServerVerifier>,
+    pub(crate) configured: Vec<CertificateDer<'static>>,
+}
+
+impl ServerCertVerifier for AlsoSelfSigned {
+    fn verify_server_cert(
+        &self,
+        shown: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        match self.usual.verify_server_cert(shown, intermediates, name, ocsp, now) {
+            // The library has checked the dates before it gets to this refusal.
+            Err(error)
+                if cause(&error) == Some(&webpki::Error::CaUsedAsEndEntity)
+                    && self.configured.contains(shown) =>
+            {
+                verify_server_name(&ParsedCertificate::try_from(shown)?, name)?;
+                Ok(ServerCertVerified::assertion())
+            }
+            verdict => verdict,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.usual.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.usual.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.usual.supported_verify_schemes()
+    }
+}

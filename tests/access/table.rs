@@ -1,0 +1,261 @@
+//! Every way to read, write or declare, for every kind of user. A new protocol adds its rows.
+
+use posthouse_mqtt::packet::{Kind, PublishHead, Qos};
+use posthouse_testkit::{
+    Broker, Consume, Exchange, FieldTable, FieldValue, Method, Options, Properties, Publish, Queue, table,
+    text,
+};
+use serde_json::{Value, json};
+
+use crate::access::User;
+use crate::behaviour::unique;
+
+/// What is tried, who may, and the attempt. The marks are for:
+///
+/// 1. a user whose patterns match nothing,
+/// 2. such a user with the tag `monitoring`,
+/// 3. a user who may do everything, but only with topics that begin with `ann.`,
+/// 4. a user who may do everything,
+/// 5. an administrator who may do everything.
+type Way = (&'static str, &'static str, fn(User<'_>) -> bool);
+
+const NONE: &Value = &Value::Null;
+
+/// The queue of the session of the fourth user.
+const SESSION: &str = "mqtt-subscription-bobqos0";
+
+fn bind<'a>(queue: &'a str, exchange: &'a str, routing_key: &'a str) -> Method<'a> {
+    Method::QueueBind { queue, exchange, routing_key, nowait: false, arguments: FieldTable::default() }
+}
+
+fn unbind<'a>(queue: &'a str, routing_key: &'a str) -> Method<'a> {
+    Method::QueueUnbind { queue, exchange: "amq.direct", routing_key, arguments: FieldTable::default() }
+}
+
+fn dead_lettering(exchange: &str, key: &str) -> FieldTable {
+    table([("x-dead-letter-exchange", text(exchange)), ("x-dead-letter-routing-key", text(key))])
+}
+
+fn with_copy(user: User<'_>, exchange: &str, header: &str, key: &str) -> bool {
+    let headers = Some(table([(header, FieldValue::Array(vec![text(key)]))]));
+    let properties = Properties { headers, ..Properties::default() };
+    user.amqp_with(|peer| peer.publish_with(1, &Publish { properties, ..Publish::to(exchange, "ann.x") }))
+}
+
+const BY_AMQP: &[Way] = &[
+    ("declare", "--+++", |user| user.amqp(&Queue::durable(&unique("q")).method())),
+    ("declare without a name", "--+++", |user| user.amqp(&Queue::durable("").method())),
+    ("declare an exclusive queue without a name", "--+++", |user| user.amqp(&Queue::exclusive("").method())),
+    ("dead-letter without a name", "--+++", |user| {
+        user.amqp(&Queue { arguments: dead_lettering("", "work"), ..Queue::durable("") }.method())
+    }),
+    ("dead-letter to another's topic", "---++", |user| {
+        user.amqp(
+            &Queue { arguments: dead_lettering("amq.topic", "bob.x"), ..Queue::durable(&unique("q")) }
+                .method(),
+        )
+    }),
+    ("dead-letter to any topic", "---++", |user| {
+        let arguments = table([("x-dead-letter-exchange", text("amq.topic"))]);
+        user.amqp(&Queue { arguments, ..Queue::durable(&unique("q")) }.method())
+    }),
+    ("pass unroutable messages on to any topic", "---++", |user| {
+        let arguments = table([("alternate-exchange", text("amq.topic"))]);
+        user.amqp(&Exchange { arguments, ..Exchange::named(&unique("x"), "direct") }.method())
+    }),
+    ("bind any topic to an exchange", "---++", |user| {
+        let (routing_key, arguments) = (&unique("k"), FieldTable::default());
+        let (destination, source) = ("amq.topic", "amq.direct");
+        user.amqp(&Method::ExchangeBind { destination, source, routing_key, nowait: false, arguments })
+    }),
+    ("publish to a session", "---++", |user| user.amqp_with(|peer| peer.publish(1, "", SESSION, "m"))),
+    ("delete a session", "---++", |user| {
+        let queue = "mqtt-subscription-goneqos1";
+        user.amqp(&Method::QueueDelete { queue, if_unused: false, if_empty: false, nowait: false })
+    }),
+    ("CC to a session", "---++", |user| with_copy(user, "", "CC", SESSION)),
+    ("declare an exchange", "--+++", |user| user.amqp(&Exchange::named(&unique("x"), "direct").method())),
+    ("publish", "--+++", |user| user.amqp_with(|peer| peer.publish(1, "", "work", "m"))),
+    ("publish to an own topic", "--+++", |user| {
+        user.amqp_with(|peer| peer.publish(1, "amq.topic", "ann.x", "m"))
+    }),
+    ("publish to another's topic", "---++", |user| {
+        user.amqp_with(|peer| peer.publish(1, "amq.topic", "bob.x", "m"))
+    }),
+    ("publish to x-mqtt-topic", "---++", |user| {
+        user.amqp_with(|peer| peer.publish(1, "devices", "bob.x", "m"))
+    }),
+    ("CC to another's topic", "---++", |user| with_copy(user, "amq.topic", "CC", "bob.x")),
+    ("BCC to another's topic", "---++", |user| with_copy(user, "amq.topic", "BCC", "bob.x")),
+    ("bind an own topic", "--+++", |user| user.amqp(&bind("work", "amq.topic", "ann.y"))),
+    ("bind another's topic", "---++", |user| user.amqp(&bind("work", "amq.topic", "bob.y"))),
+    ("bind at x-mqtt-topic", "---++", |user| user.amqp(&bind("work", "devices", "bob.y"))),
+    ("get", "--+++", |user| user.amqp(&Method::BasicGet { queue: "work", no_ack: false })),
+    ("consume", "--+++", |user| user.amqp(&Consume::from("work").method())),
+    ("purge", "--+++", |user| user.amqp(&Method::QueuePurge { queue: "work", nowait: false })),
+    ("get from an exclusive queue", "-----", |user| {
+        user.amqp(&Method::BasicGet { queue: "private", no_ack: false })
+    }),
+    ("bind an exclusive queue", "-----", |user| user.amqp(&bind("private", "amq.direct", "new"))),
+    ("unbind an exclusive queue", "-----", |user| user.amqp(&unbind("private", "bound"))),
+    ("unbind what an exclusive queue lacks", "--+++", |user| user.amqp(&unbind("private", "unbound"))),
+    ("get from a session", "---++", |user| {
+        user.amqp(&Method::BasicGet { queue: "mqtt-subscription-awayqos1", no_ack: false })
+    }),
+    ("bind retained messages", "-----", |user| user.amqp(&bind("mqtt-retained", "amq.direct", "k"))),
+    ("get retained messages", "-----", |user| {
+        user.amqp(&Method::BasicGet { queue: "mqtt-retained", no_ack: false })
+    }),
+    ("purge retained messages", "-----", |user| {
+        user.amqp(&Method::QueuePurge { queue: "mqtt-retained", nowait: false })
+    }),
+];
+
+const BY_MQTT: &[Way] = &[
+    ("publish to an own topic", "--+++", |user| user.publishes("ann/x")),
+    ("publish to another's topic", "---++", |user| user.publishes("bob/x")),
+    ("publish later to another's topic", "---++", |user| user.publishes("$delayed/100/bob/x")),
+    ("publish to a queue", "--+++", |user| user.publishes("$queue/work")),
+    ("publish to a session", "-----", |user| user.publishes(&format!("$queue/{SESSION}"))),
+    ("publish to retained messages", "-----", |user| user.publishes("$queue/mqtt-retained")),
+    ("subscribe to an own topic", "--+++", |user| user.subscribes("ann/#")),
+    ("subscribe to another's topic", "---++", |user| user.subscribes("bob/#")),
+    ("share another's topic", "---++", |user| user.subscribes("$share/g/bob/#")),
+    ("subscribe to a queue", "--+++", |user| user.subscribes("$queue/empty")),
+    ("subscribe to an exclusive queue", "-----", |user| user.subscribes("$queue/private")),
+    ("subscribe to a session", "-----", |user| user.subscribes(&format!("$queue/{SESSION}"))),
+    ("subscribe to retained messages", "-----", |user| user.subscribes("$queue/mqtt-retained")),
+];
+
+fn get(user: User<'_>, queue: &str) -> bool {
+    let body = json!({"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"});
+    user.http("POST", &format!("queues/%2F/{queue}/get"), &body)
+}
+
+fn publish(user: User<'_>, key: &str) -> bool {
+    let body = json!({"routing_key": key, "payload": "m", "payload_encoding": "string", "properties": {}});
+    user.http("POST", "exchanges/%2F/amq.topic/publish", &body)
+}
+
+fn transfer(user: User<'_>, verb: &str, from: &str, to: &str) -> bool {
+    user.http("POST", &format!("queues/%2F/{from}/messages/{verb}"), &json!({"to": to}))
+}
+
+/// Whether the user's answer to a call has this text.
+fn sees(user: User<'_>, path: &str, text: &str) -> bool {
+    let (status, answer) = user.client().ask("GET", path);
+    status == 200 && answer.to_string().contains(text)
+}
+
+const BY_HTTP: &[Way] = &[
+    ("declare", "--+++", |user| user.http("PUT", &format!("queues/%2F/{}", unique("q")), &json!({}))),
+    ("publish to an own topic", "--+++", |user| publish(user, "ann.x")),
+    ("publish to another's topic", "---++", |user| publish(user, "bob.x")),
+    ("get", "--+++", |user| get(user, "work")),
+    ("lease", "--+++", |user| user.http("POST", "queues/%2F/empty/leases", &json!({}))),
+    ("browse", "--+++", |user| user.http("GET", "queues/%2F/work/messages", NONE)),
+    ("tail", "--+++", |user| user.http("HEAD", "queues/%2F/work/tail", NONE)),
+    ("export", "--+++", |user| user.http("HEAD", "queues/%2F/work/messages/export", NONE)),
+    ("import", "--+++", |user| {
+        user.http("POST", "queues/%2F/work/messages/import", &json!({"payload": "m"}))
+    }),
+    ("copy", "--+++", |user| transfer(user, "copy", "empty", "work")),
+    ("get from an exclusive queue", "-----", |user| get(user, "private")),
+    ("lease from an exclusive queue", "-----", |user| {
+        user.http("POST", "queues/%2F/private/leases", &json!({}))
+    }),
+    ("browse an exclusive queue", "----+", |user| user.http("GET", "queues/%2F/private/messages", NONE)),
+    ("tail an exclusive queue", "----+", |user| user.http("HEAD", "queues/%2F/private/tail", NONE)),
+    ("export an exclusive queue", "----+", |user| {
+        user.http("HEAD", "queues/%2F/private/messages/export", NONE)
+    }),
+    ("see what its owner holds", "----+", |user| user.http("GET", "queues/%2F/private/unacknowledged", NONE)),
+    ("resume an exclusive queue", "----+", |user| user.http("POST", "queues/%2F/private/resume", &json!({}))),
+    ("unbind an exclusive queue", "-----", |user| {
+        user.http("DELETE", "bindings/%2F/e/amq.direct/q/private/bound", NONE)
+    }),
+    ("get from a session", "---++", |user| get(user, "mqtt-subscription-awayqos1")),
+    ("browse a session", "---++", |user| {
+        user.http("GET", "queues/%2F/mqtt-subscription-awayqos1/messages", NONE)
+    }),
+    ("tail a session", "---++", |user| user.http("HEAD", "queues/%2F/mqtt-subscription-awayqos1/tail", NONE)),
+    ("resume a session", "---++", |user| {
+        user.http("POST", "queues/%2F/mqtt-subscription-awayqos1/resume", &json!({}))
+    }),
+    ("copy from a session", "---++", |user| transfer(user, "copy", "mqtt-subscription-awayqos1", "work")),
+    ("see the address of a session", "-+-++", |user| sees(user, "mqtt/sessions/%2F/bob", "127.0.0.1")),
+    ("see the address of its consumer", "-+-++", |user| {
+        sees(user, &format!("queues/%2F/{SESSION}"), "127.0.0.1")
+    }),
+    ("browse retained messages", "-----", |user| user.http("GET", "queues/%2F/mqtt-retained/messages", NONE)),
+    ("move to retained messages", "-----", |user| transfer(user, "move", "empty", "mqtt-retained")),
+    ("import to retained messages", "-----", |user| {
+        user.http("POST", "queues/%2F/mqtt-retained/messages/import", &json!({"payload": "m"}))
+    }),
+    ("read scheduled messages", "----+", |user| sees(user, "scheduled/%2F", "bob.later")),
+    ("search scheduled messages", "----+", |user| {
+        sees(user, "scheduled/%2F?filter=routing_key=bob.later", "bob.later")
+    }),
+    ("see own connections", "+++++", |user| {
+        user.http("GET", &format!("connections/username/{}", user.name), NONE)
+    }),
+    ("see own limits", "+++++", |user| user.http("GET", &format!("user-limits/{}", user.name), NONE)),
+    ("see another's connections", "-+--+", |user| user.http("GET", "connections/username/guest", NONE)),
+    ("see another's limits", "----+", |user| user.http("GET", "user-limits/guest", NONE)),
+];
+
+#[track_caller]
+fn check(ways: &[Way]) {
+    let broker = Broker::start(Options::log().http());
+    let mut owner = broker.peer();
+    owner.declare_exchange(1, &Exchange::named("devices", "x-mqtt-topic"));
+    let users = [
+        User::add(&broker, "nobody", "management", "^$"),
+        User::add(&broker, "watcher", "monitoring", "^$"),
+        User::add(&broker, "ann", "management", ".*")
+            .limit_topics("amq.topic", r"^ann\.")
+            .limit_topics("devices", r"^ann\."),
+        User::add(&broker, "bob", "management", ".*"),
+        User::add(&broker, "root", "administrator", ".*"),
+    ];
+    for queue in ["work", "empty", "mqtt-subscription-awayqos1"] {
+        owner.declare(1, &Queue::durable(queue));
+    }
+    owner.declare_here(1, &Queue::exclusive("private"));
+    owner.bind(1, "private", "amq.direct", "bound");
+    let properties = Properties {
+        headers: Some(table([("x-delay", FieldValue::I32(3_600_000))])),
+        ..Properties::default()
+    };
+    owner.select_confirms(1);
+    owner.publish_with(1, &Publish { properties, body: b"secret", ..Publish::to("amq.topic", "bob.later") });
+    owner.confirmed(1, 1);
+    let mut bob = users[3].mqtt("bob");
+    bob.publish_with(
+        PublishHead { topic: "door", qos: Qos::AtLeastOnce, id: 1, retain: true, dup: false },
+        b"shut",
+        |_| {},
+    );
+    bob.acknowledged(Kind::PubAck, 1);
+    bob.subscribe("bob/#", Qos::AtMostOnce);
+    let wrong = ways.iter().filter_map(|(way, expected, attempt)| {
+        let got: String = users.iter().map(|user| if attempt(*user) { '+' } else { '-' }).collect();
+        (got != *expected).then(|| format!("{way}: expected {expected}, got {got}"))
+    });
+    assert_eq!(wrong.collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+fn by_amqp() {
+    check(BY_AMQP);
+}
+
+#[test]
+fn by_mqtt() {
+    check(BY_MQTT);
+}
+
+#[test]
+fn by_http() {
+    check(BY_HTTP);
+}

@@ -213,6 +213,53 @@ const scenarios = {
     await page.getByText('No consumers: 3 messages are waiting.').waitFor();
   },
 
+  async 'dead letters are sent back from where they are browsed'({ page, broker }) {
+    await broker.call('POST', 'queues/%2F/orders/get', { count: 1, ackmode: 'reject_requeue_false', encoding: 'auto' });
+    while (!(await broker.call('GET', 'queues/%2F/orders.dead/messages')).length) await setTimeout(50);
+    await page.goto(`${broker.url}#/queues/%2F/orders.dead/messages`);
+    await page.getByRole('button', { name: 'Send back' }).click();
+    await page.getByRole('button', { name: 'Send 1 message back' }).click();
+    await page.getByText('There is no message here.').waitFor();
+  },
+
+  async 'a queue says what removes its messages, and who holds them'({ page, complaints, broker: { binary } }) {
+    const [broker, own] = [await Broker.start(binary), await newBrowser(page)];
+    const ownComplaints = watch(own);
+    const publish = (name) => broker.call('POST', 'exchanges/%2F/amq.default/messages', { messages: Array(5).fill({ routing_key: name, payload: '' }) });
+    try {
+      await own.goto(broker.url);
+      await logIn(own, 'guest', 'guest');
+      await own.getByRole('heading', { name: 'Overview' }).waitFor();
+      for (const [name, cause] of [['x-max-length', 'It is at its length limit'], ['x-message-ttl', 'Messages expire in it']]) {
+        await broker.call('PUT', `queues/%2F/${name}`, { durable: true, arguments: { [name]: 1 } });
+        await own.goto(`${broker.url}#/queues/%2F/${name}`);
+        const said = own.getByText(new RegExp(`${cause}.* They are dropped. It has no consumer.`));
+        for (const end = Date.now() + 60_000; !(await said.count()); await setTimeout(200)) {
+          assert.ok(Date.now() < end, cause);
+          await publish(name);
+        }
+      }
+      await broker.call('PUT', 'queues/%2F/held', { durable: true });
+      await publish('held');
+      await broker.call('POST', 'queues/%2F/held/leases', { count: 5, visibility: 600 });
+      // Ten minutes pass.
+      await own.route(/unacknowledged\?/, async (route) => {
+        const rows = await (await route.fetch()).json();
+        await route.fulfill({ json: rows.map((row) => ({ ...row, seconds_ago: row.seconds_ago + 600 })) });
+      });
+      await own.goto(`${broker.url}#/queues/%2F/held`);
+      await own.getByText(/has held a message for 10 ?m.* 5 messages are not acknowledged/).waitFor();
+      await broker.call('PUT', 'policies/%2F/retries', { pattern: 'held', definition: { 'delivery-limit': 7 } });
+      await own.goto(`${broker.url}#/`);
+      await own.getByText('No key of the policy retries applies to held, because its type lacks delivery-limit.').waitFor();
+      complaints.push(...ownComplaints);
+    } finally {
+      await own.unrouteAll({ behavior: 'ignoreErrors' });
+      await own.close();
+      await broker.remove();
+    }
+  },
+
   async 'the open message is removed, and no other'({ page, broker }) {
     await broker.call('PUT', 'queues/%2F/three', {});
     const messages = ['a', 'b', 'c'].map((payload) => ({ routing_key: 'three', payload }));

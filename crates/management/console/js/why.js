@@ -19,7 +19,8 @@ import { bufferedText } from './ui/outages.js';
  * @property {number} delayed
  * @property {number} unacknowledged
  * @property {number} arriving Messages per second.
- * @property {number} leaving
+ * @property {any} longest Its first unacknowledged message, if the user may see it.
+ * @property {number} leaving Without those that a limit or their time to live removes.
  * @property {number} returned Messages per second that are delivered again.
  * @property {boolean} isGrowing
  * @property {any[]} consumers
@@ -27,6 +28,9 @@ import { bufferedText } from './ui/outages.js';
 
 /** Programs that are named at most. */
 const NAMED_MAX = 3;
+
+/** Seconds from which an unacknowledged message is mentioned. */
+const HELD_S = 60;
 
 /** @param {Facts} facts */
 const held = ({ queue }) => ({ to: link(['queues', queue.vhost, queue.name, 'unacknowledged']), action: t('See who has them') });
@@ -141,6 +145,31 @@ function busy(facts) {
 }
 
 /** @param {Facts} facts @returns {Why | null} */
+function holding(facts) {
+  const { longest, unacknowledged: n } = facts;
+  if (!n || !longest || longest.seconds_ago < HELD_S) return null;
+  const reason = t('{name} has held a message for {time}.', { name: longest.client || longest.user, time: duration(longest.seconds_ago) });
+  return { tone: 'warn', text: html`<strong>${reason}</strong> ${t('{n} message is not acknowledged.|{n} messages are not acknowledged.', { n })}`, ...held(facts) };
+}
+
+/** A queue that removes messages itself: that keeps it short, whatever its consumers do. @param {Facts} facts @returns {Why | null} */
+function removing(facts) {
+  const { queue, arriving, leaving } = facts;
+  const { max_length: full, expired, delivery_limit: failed, are_dead_lettered: areKept } = queue.delay?.removal_rate ?? {};
+  const causes = [
+    full > 0 && t('It is at its length limit, which removes {rate}.', { rate: rate(full) }),
+    expired > 0 && t('Messages expire in it: {rate}.', { rate: rate(expired) }),
+    failed > 0 && t('Messages reach its delivery limit: {rate}.', { rate: rate(failed) }),
+  ].filter(Boolean);
+  if (!causes.length) return null;
+  const other = ofMqtt(facts) ?? failing(facts) ?? (leaving ? null : busy(facts)) ?? holding(facts);
+  const slow = queue.consumers && leaving && arriving > leaving ? `${t('Consumers are too slow: {arriving} arrive and {leaving} are done.', rates(facts))} ${advice(facts)}` : '';
+  const rest = other?.text ?? (queue.consumers ? slow : t('It has no consumer.'));
+  return { ...other, tone: areKept && other?.tone !== 'bad' ? 'warn' : 'bad',
+    text: html`<strong>${causes.join(' ')}</strong> ${areKept ? t('They are dead-lettered.') : t('They are dropped.')} ${rest}` };
+}
+
+/** @param {Facts} facts @returns {Why | null} */
 function growing(facts) {
   const { ready, leaving, isGrowing } = facts;
   if (!ready) return null;
@@ -163,19 +192,24 @@ function shrinking(facts) {
 /**
  * @param {any} queue As the API shows one.
  * @param {any} oldest Its first message, if that is known.
+ * @param {any} [longest] Its first unacknowledged message, if that is known.
  * @returns {Why}
  */
-export function why(queue, oldest) {
+export function why(queue, oldest, longest) {
   const { delay, message_stats: events, messages_delayed: delayed = 0 } = queue;
+  const { max_length: full = 0, expired = 0, delivery_limit: failed = 0 } = delay?.removal_rate ?? {};
+  const finished = (delay?.departure_rate['5s'] ?? 0) - full - expired - failed;
   const facts = {
-    queue, oldest, delayed,
+    queue, oldest, longest, delayed,
     ready: queue.messages_ready - delayed,
     unacknowledged: queue.messages_unacknowledged,
     arriving: delay?.arrival_rate['5s'] ?? 0,
-    leaving: delay?.departure_rate['5s'] ?? 0,
+    // Rates are rounded, so their difference may not be 0 where it should be.
+    leaving: finished > 0.001 ? finished : 0,
     returned: events?.redeliver_details?.rate ?? 0,
     isGrowing: delay?.is_growing ?? false,
     consumers: queue.consumer_details ?? [],
   };
-  return down(facts) ?? special(facts) ?? empty(facts) ?? ofMqtt(facts) ?? unconsumed(facts) ?? failing(facts) ?? busy(facts) ?? growing(facts) ?? shrinking(facts);
+  return down(facts) ?? special(facts) ?? removing(facts) ?? empty(facts) ?? ofMqtt(facts) ?? unconsumed(facts) ?? failing(facts)
+    ?? busy(facts) ?? (facts.isGrowing && facts.leaving ? growing(facts) : null) ?? holding(facts) ?? growing(facts) ?? shrinking(facts);
 }

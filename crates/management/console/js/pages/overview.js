@@ -17,7 +17,7 @@ import { DAY, Range, secondsOf } from '../ui/charts/range.js';
 import { samplesOf, series } from '../ui/charts/series.js';
 
 /** @typedef {import('../html.js').Children} Children */
-/** @typedef {{vhost: string, name: string, messages: number, growth: number | null, delay_seconds: number | null, state: string}} ProblemQueue */
+/** @typedef {{vhost: string, name: string, messages: number, growth: number | null, delay_seconds: number | null, state: string, policy?: string, keys?: string[]}} ProblemQueue */
 /** @typedef {{tone: 'bad' | 'warn', text: Children, to: string, action: string}} Line */
 
 /** @param {ProblemQueue} queue */
@@ -43,6 +43,9 @@ const QUEUE_TEXTS = {
     queue: html`<strong><${QueueLink} ...${queue} /></strong>`,
     messages: t('{n} dead letter|{n} dead letters', { n: queue.messages }),
   }),
+  skipped_policy: (queue) => rich('No key of the policy {policy} applies to {queue}, because its type lacks {keys}.', {
+    queue: html`<strong><${QueueLink} ...${queue} /></strong>`, policy: queue.policy, keys: queue.keys?.join(', '),
+  }),
 };
 
 /** @typedef {{tone: (queue?: ProblemQueue) => 'bad' | 'warn', action: () => string, to: (queue: ProblemQueue) => string}} QueueAction */
@@ -52,6 +55,7 @@ const QUEUE_ACTIONS = {
   growing: { tone: () => 'bad', action: () => t('See why'), to: ({ vhost, name }) => link(['queues', vhost, name]) },
   no_consumer: { tone: (queue) => (queue?.growth ? 'bad' : 'warn'), action: () => t('See the queue'), to: ({ vhost, name }) => link(['queues', vhost, name]) },
   dead_letters: { tone: () => 'warn', action: () => t('Send them back'), to: ({ vhost, name }) => link(['dead-letters'], { vhost, queue: name }) },
+  skipped_policy: { tone: () => 'warn', action: () => t('See the queue'), to: ({ vhost, name }) => link(['queues', vhost, name]) },
 };
 
 /**
@@ -68,7 +72,7 @@ function queueLines({ problem, queues, count: all }) {
   return [...named, {
     tone: tone(),
     text: t('{n} more queue like this|{n} more queues like this', { n: more }),
-    to: problem === 'dead_letters' ? link(['dead-letters']) : link(['queues'], { only: problem }),
+    to: problem === 'dead_letters' ? link(['dead-letters']) : link(['queues'], problem === 'skipped_policy' ? {} : { only: problem }),
     action: t('See all'),
   }];
 }

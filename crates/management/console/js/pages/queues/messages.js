@@ -12,6 +12,7 @@ import { Act, Dialog } from '../../ui/widgets/dialog.js';
 import { download } from '../../ui/widgets/download.js';
 import { ClientLink } from '../../ui/widgets/links.js';
 import { Message, excerpt } from '../../ui/messages/message.js';
+import { Redrive } from '../../ui/messages/redrive.js';
 import { Empty, Pending, Tag } from '../../ui/widgets/parts.js';
 import { Table, columns } from '../../ui/widgets/table.js';
 import { FilterHint, Transfer, asFilter } from '../../ui/messages/transfer.js';
@@ -43,11 +44,13 @@ function Import({ queue: { vhost, name }, onClose }) {
     <//>`;
 }
 
-/** @param {{queue: any, query: Record<string, string>, isHeld: boolean}} props */
-function Tools({ queue, query, isHeld }) {
+/** @param {{queue: any, query: Record<string, string>, isHeld: boolean, rows: any[]}} props */
+function Tools({ queue, query, isHeld, rows }) {
   const { vhost, name, type } = queue;
   const [filter, setFilter] = useState(query.filter ?? '');
   const [verb, setVerb] = useState('');
+  const origins = rows.map((row) => row.properties?.headers?.['x-last-death-queue']).filter((origin) => origin && origin !== name);
+  const done = () => { setVerb(''); refreshNow(); };
   useEffect(() => setFilter(query.filter ?? ''), [query.filter]);
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
@@ -73,6 +76,7 @@ function Tools({ queue, query, isHeld }) {
             <option key=${value} value=${value} selected=${value === (query.only ?? '')}>${text}</option>`)}
         </select>`}
       ${!isHeld && html`
+        ${origins.length > 0 && type !== 'stream' && html`<${Act} onClick=${() => setVerb('redrive')}>${t('Send back …')}<//>`}
         <button type="button" onClick=${save}>${t('Export')}</button>
         <${Act} onClick=${() => setVerb('import')}>${t('Import')}<//>
         ${type !== 'stream' && html`<${Act} onClick=${() => setVerb('move')}>${t('Move')}<//>`}
@@ -81,7 +85,8 @@ function Tools({ queue, query, isHeld }) {
     </form>
     <p class="soft small hint">${FilterHint()}</p>
     ${verb === 'import' && html`<${Import} queue=${queue} onClose=${() => setVerb('')} />`}
-    ${verb && verb !== 'import' && html`<${Transfer} vhost=${vhost} queue=${name} verb=${verb} filter=${query.filter ?? ''} onClose=${() => { setVerb(''); refreshNow(); }} />`}`;
+    ${verb === 'redrive' && html`<${Redrive} vhost=${vhost} queue=${name} origins=${origins} filter=${query.filter ?? ''} onClose=${done} />`}
+    ${['move', 'copy', 'purge'].includes(verb) && html`<${Transfer} vhost=${vhost} queue=${name} verb=${verb} filter=${query.filter ?? ''} onClose=${done} />`}`;
 }
 
 /**
@@ -198,7 +203,7 @@ export function Messages({ queue, list, query }) {
   const reader = useReader(Boolean(query.at));
   useKeys({ k: () => open(near.before), j: () => open(near.after ?? (at < 0 ? rows[0] : null)) });
   return html`
-    <${Tools} queue=${queue} query=${query} isHeld=${isHeld} />
+    <${Tools} queue=${queue} query=${query} isHeld=${isHeld} rows=${rows} />
     ${!live.data ? html`<${Pending} of=${live} />` : html`
       <div ref=${reader} class=${query.at ? 'reader' : ''}>
         <div class="stack">

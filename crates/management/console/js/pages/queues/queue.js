@@ -24,10 +24,10 @@ import { Messages } from './messages.js';
 import { ScheduledMessages } from './scheduled.js';
 import { Readers } from './streams.js';
 
-/** @param {{queue: any, oldest: any, node: any, reload: () => void}} props */
-function Why({ queue, oldest, node, reload }) {
+/** @param {{queue: any, oldest: any, longest: any, node: any, reload: () => void}} props */
+function Why({ queue, oldest, longest, node, reload }) {
   const [isRedriving, setRedriving] = useState(false);
-  const { tone, text, to, action, isDead } = why(queue, oldest);
+  const { tone, text, to, action, isDead } = why(queue, oldest, longest);
   const alarm = alarmOf(node);
   return html`
     <div class="state ${tone}">
@@ -178,18 +178,20 @@ function Actions({ queue, reload }) {
 function Overview({ queue, seconds, wanted, reload }) {
   const { message_stats: events, vhost, name } = queue;
   const at = path('queues', vhost, name);
+  const isHolding = queue.messages_unacknowledged > 0 && queue.type !== 'stream';
   const details = useLive(async () => {
-    const [bindings, messages, node] = await Promise.all([
+    const [bindings, messages, held, node] = await Promise.all([
       get(`${at}/bindings`),
       getIfAllowed(`${at}/messages`, { count: 1, body_bytes: 0 }),
+      isHolding ? getIfAllowed(`${at}/unacknowledged`, { count: 1, body_bytes: 0 }) : null,
       has('monitoring') ? get(path('nodes', queue.node), { columns: 'mem_alarm,disk_free_alarm' }) : null,
     ]);
-    return { bindings, oldest: messages?.[0], node };
-  }, [at]);
+    return { bindings, oldest: messages?.[0], longest: held?.[0], node };
+  }, [at, isHolding], { keeps: true });
   if (!details.data) return html`<${Pending} of=${details} />`;
-  const { bindings, oldest, node } = details.data;
+  const { bindings, oldest, longest, node } = details.data;
   return html`
-    <${Why} queue=${queue} oldest=${oldest} node=${node} reload=${reload} />
+    <${Why} queue=${queue} oldest=${oldest} longest=${longest} node=${node} reload=${reload} />
     <${Figures} of=${[
       [t('Ready'), html`<a href=${queueAddress(vhost, name, 'messages')}>${count(queue.messages_ready - queue.messages_delayed)}</a>`],
       [t('Unacknowledged'), html`<a href=${queueAddress(vhost, name, 'unacknowledged')}>${count(queue.messages_unacknowledged)}</a>`],

@@ -29,11 +29,12 @@ function Targets({ vhost, origins }) {
  * @param {string} props.queue
  * @param {string[]} props.origins Queues in which some of them died.
  * @param {number} [props.again] How many were sent back before, and have died again.
+ * @param {string} [props.filter] Only those that match it.
  * @param {() => void} props.onClose
  */
-export function Redrive({ vhost, queue, origins, again = 0, onClose }) {
+export function Redrive({ vhost, queue, origins, again = 0, filter = '', onClose }) {
   return html`
-    <${Transfer} vhost=${vhost} queue=${queue} verb="redrive" onClose=${onClose}>
+    <${Transfer} vhost=${vhost} queue=${queue} verb="redrive" filter=${filter} onClose=${onClose}>
       <${Targets} vhost=${vhost} origins=${[...new Set(origins)]} />
       ${again > 0 && html`
         <p class="state warn">${t('{n} of them has died there before, and will again unless its consumer was mended.|{n} of them have died there before, and will again unless their consumer was mended.', { n: again })}</p>`}

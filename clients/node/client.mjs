@@ -244,7 +244,18 @@ async function errors() {
   await assert.rejects(amqp.connect(URI.replace(/:[^:@/]*@/, ":wrong@")), /ACCESS_REFUSED/, "a wrong password is refused");
 }
 
+async function closeOvertakesMessages() {
+  const connection = await amqp.connect(URI);
+  const errors = [];
+  connection.on("error", (error) => errors.push(error));
+  const channel = await connection.createChannel();
+  for (let number = 0; number < 2048; number += 1) channel.sendToQueue(name("none"), Buffer.alloc(1024));
+  await connection.close();
+  assert.deepEqual(errors, []);
+}
+
 const scenarios = [
   declaresAndRoutes, confirmsAndReturns, prefetchAndAcks, requeueAndReject, propertiesOfEveryType, largeBodies, lifeCycles, errors,
+  closeOvertakesMessages,
 ];
 await run(scenarios);

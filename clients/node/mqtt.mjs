@@ -70,9 +70,19 @@ async function propertiesAndAliases() {
   await client.endAsync();
 }
 
+async function manySubscriptionsAreRenewedInOnePacket() {
+  const client = await connect(URLS[0], { protocolVersion: 4, reconnectPeriod: 10 });
+  const topics = Array.from({ length: 1200 }, (_, number) => `many/${number}`);
+  for (let at = 0; at < topics.length; at += 100) await client.subscribeAsync(topics.slice(at, at + 100));
+  const renewed = new Promise((resolve) => client.on("packetreceive", ({ cmd, granted }) => cmd === "suback" && resolve(granted.length)));
+  client.stream.destroy();
+  assert.equal(await renewed, topics.length);
+  await client.endAsync();
+}
+
 async function refusals() {
   await assert.rejects(connect(URLS[0], { protocolVersion: 5, password: "wrong" }), /Bad User Name or Password/i);
   await assert.rejects(connect(URLS[1], { protocolVersion: 4, password: "wrong" }), /Bad username or password/i);
 }
 
-await run([everyQosInEveryVersion, sessionsGoOn, propertiesAndAliases, refusals]);
+await run([everyQosInEveryVersion, sessionsGoOn, propertiesAndAliases, manySubscriptionsAreRenewedInOnePacket, refusals]);

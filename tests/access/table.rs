@@ -1,9 +1,10 @@
 //! Every way to read, write or declare, for every kind of user. A new protocol adds its rows.
 
-use posthouse_mqtt::packet::{Kind, PublishHead, Qos};
+use posthouse_mqtt::packet::{Kind, PublishHead, Qos, Version};
+use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{
-    Broker, Consume, Exchange, FieldTable, FieldValue, Method, Options, Properties, Publish, Queue, table,
-    text,
+    Broker, Consume, Exchange, FieldTable, FieldValue, Method, MqttPeer, Options, Properties, Publish, Queue,
+    table, text,
 };
 use serde_json::{Value, json};
 
@@ -23,6 +24,19 @@ const NONE: &Value = &Value::Null;
 
 /// The queue of the session of the fourth user.
 const SESSION: &str = "mqtt-subscription-bobqos0";
+
+/// The queue of a persistent session whose device is away.
+fn away(user: User<'_>) -> &'static str {
+    if user.broker.is_balanced() {
+        "mqtt-subscription-awayqos1.cluster"
+    } else {
+        "mqtt-subscription-awayqos1"
+    }
+}
+
+fn retained(user: User<'_>) -> &'static str {
+    if user.broker.is_balanced() { "mqtt-retained.cluster" } else { "mqtt-retained" }
+}
 
 fn bind<'a>(queue: &'a str, exchange: &'a str, routing_key: &'a str) -> Method<'a> {
     Method::QueueBind { queue, exchange, routing_key, nowait: false, arguments: FieldTable::default() }
@@ -99,15 +113,13 @@ const BY_AMQP: &[Way] = &[
     ("bind an exclusive queue", "-----", |user| user.amqp(&bind("private", "amq.direct", "new"))),
     ("unbind an exclusive queue", "-----", |user| user.amqp(&unbind("private", "bound"))),
     ("unbind what an exclusive queue lacks", "--+++", |user| user.amqp(&unbind("private", "unbound"))),
-    ("get from a session", "---++", |user| {
-        user.amqp(&Method::BasicGet { queue: "mqtt-subscription-awayqos1", no_ack: false })
-    }),
-    ("bind retained messages", "-----", |user| user.amqp(&bind("mqtt-retained", "amq.direct", "k"))),
+    ("get from a session", "---++", |user| user.amqp(&Method::BasicGet { queue: away(user), no_ack: false })),
+    ("bind retained messages", "-----", |user| user.amqp(&bind(retained(user), "amq.direct", "k"))),
     ("get retained messages", "-----", |user| {
-        user.amqp(&Method::BasicGet { queue: "mqtt-retained", no_ack: false })
+        user.amqp(&Method::BasicGet { queue: retained(user), no_ack: false })
     }),
     ("purge retained messages", "-----", |user| {
-        user.amqp(&Method::QueuePurge { queue: "mqtt-retained", nowait: false })
+        user.amqp(&Method::QueuePurge { queue: retained(user), nowait: false })
     }),
 ];
 
@@ -117,14 +129,16 @@ const BY_MQTT: &[Way] = &[
     ("publish later to another's topic", "---++", |user| user.publishes("$delayed/100/bob/x")),
     ("publish to a queue", "--+++", |user| user.publishes("$queue/work")),
     ("publish to a session", "-----", |user| user.publishes(&format!("$queue/{SESSION}"))),
-    ("publish to retained messages", "-----", |user| user.publishes("$queue/mqtt-retained")),
+    ("publish to retained messages", "-----", |user| user.publishes(&format!("$queue/{}", retained(user)))),
     ("subscribe to an own topic", "--+++", |user| user.subscribes("ann/#")),
     ("subscribe to another's topic", "---++", |user| user.subscribes("bob/#")),
     ("share another's topic", "---++", |user| user.subscribes("$share/g/bob/#")),
     ("subscribe to a queue", "--+++", |user| user.subscribes("$queue/empty")),
     ("subscribe to an exclusive queue", "-----", |user| user.subscribes("$queue/private")),
     ("subscribe to a session", "-----", |user| user.subscribes(&format!("$queue/{SESSION}"))),
-    ("subscribe to retained messages", "-----", |user| user.subscribes("$queue/mqtt-retained")),
+    ("subscribe to retained messages", "-----", |user| {
+        user.subscribes(&format!("$queue/{}", retained(user)))
+    }),
 ];
 
 fn get(user: User<'_>, queue: &str) -> bool {
@@ -174,23 +188,25 @@ const BY_HTTP: &[Way] = &[
     ("unbind an exclusive queue", "-----", |user| {
         user.http("DELETE", "bindings/%2F/e/amq.direct/q/private/bound", NONE)
     }),
-    ("get from a session", "---++", |user| get(user, "mqtt-subscription-awayqos1")),
+    ("get from a session", "---++", |user| get(user, away(user))),
     ("browse a session", "---++", |user| {
-        user.http("GET", "queues/%2F/mqtt-subscription-awayqos1/messages", NONE)
+        user.http("GET", &format!("queues/%2F/{}/messages", away(user)), NONE)
     }),
-    ("tail a session", "---++", |user| user.http("HEAD", "queues/%2F/mqtt-subscription-awayqos1/tail", NONE)),
+    ("tail a session", "---++", |user| user.http("HEAD", &format!("queues/%2F/{}/tail", away(user)), NONE)),
     ("resume a session", "---++", |user| {
-        user.http("POST", "queues/%2F/mqtt-subscription-awayqos1/resume", &json!({}))
+        user.http("POST", &format!("queues/%2F/{}/resume", away(user)), &json!({}))
     }),
-    ("copy from a session", "---++", |user| transfer(user, "copy", "mqtt-subscription-awayqos1", "work")),
+    ("copy from a session", "---++", |user| transfer(user, "copy", away(user), "work")),
     ("see the address of a session", "-+-++", |user| sees(user, "mqtt/sessions/%2F/bob", "127.0.0.1")),
     ("see the address of its consumer", "-+-++", |user| {
         sees(user, &format!("queues/%2F/{SESSION}"), "127.0.0.1")
     }),
-    ("browse retained messages", "-----", |user| user.http("GET", "queues/%2F/mqtt-retained/messages", NONE)),
-    ("move to retained messages", "-----", |user| transfer(user, "move", "empty", "mqtt-retained")),
+    ("browse retained messages", "-----", |user| {
+        user.http("GET", &format!("queues/%2F/{}/messages", retained(user)), NONE)
+    }),
+    ("move to retained messages", "-----", |user| transfer(user, "move", "empty", retained(user))),
     ("import to retained messages", "-----", |user| {
-        user.http("POST", "queues/%2F/mqtt-retained/messages/import", &json!({"payload": "m"}))
+        user.http("POST", &format!("queues/%2F/{}/messages/import", retained(user)), &json!({"payload": "m"}))
     }),
     ("read scheduled messages", "----+", |user| sees(user, "scheduled/%2F", "bob.later")),
     ("search scheduled messages", "----+", |user| {
@@ -218,9 +234,12 @@ fn check(ways: &[Way]) {
         User::add(&broker, "bob", "management", ".*"),
         User::add(&broker, "root", "administrator", ".*"),
     ];
-    for queue in ["work", "empty", "mqtt-subscription-awayqos1"] {
+    for queue in ["work", "empty"] {
         owner.declare(1, &Queue::durable(queue));
     }
+    let mut device = MqttPeer::open(broker.mqtt_address(), &connect("away", Version::V311, false)).0;
+    device.subscribe("away", Qos::AtLeastOnce);
+    device.disconnect();
     owner.declare_here(1, &Queue::exclusive("private"));
     owner.bind(1, "private", "amq.direct", "bound");
     let properties = Properties {

@@ -372,46 +372,6 @@ fn only(row: &Value, columns: &[String]) -> Value {
     {
         arguments.entry("x-queue-type").or_insert_with(|| kind.clone());
     }
-    // RabbitMQ 4 has every queue's type among its arguments. Tools compare these with what they have declared, so here
-    // it is added only on request.
-    if columns.iter().any(|column| column == "arguments.x-queue-type")
-        && let (Some(kind), Some(_)) = (row.get("type"), row.get("exclusive"))
-        && let Some(Value::Object(arguments)) = shown.get_mut("arguments")
-    {
-        arguments.entry("x-queue-type").or_insert_with(|| kind.clone());
-    }
-    // RabbitMQ 4 has every queue's type among its arguments. Tools compare these with what they have declared, so here
-    // it is added only on request.
-    if columns.iter().any(|column| column == "arguments.x-queue-type")
-        && let (Some(kind), Some(_)) = (row.get("type"), row.get("exclusive"))
-        && let Some(Value::Object(arguments)) = shown.get_mut("arguments")
-    {
-        arguments.entry("x-queue-type").or_insert_with(|| kind.clone());
-    }
-    // RabbitMQ 4 has every queue's type among its arguments. Tools compare these with what they have declared, so here
-    // it is added only on request.
-    if columns.iter().any(|column| column == "arguments.x-queue-type")
-        && let (Some(kind), Some(_)) = (row.get("type"), row.get("exclusive"))
-        && let Some(Value::Object(arguments)) = shown.get_mut("arguments")
-    {
-        arguments.entry("x-queue-type").or_insert_with(|| kind.clone());
-    }
-    // RabbitMQ 4 has every queue's type among its arguments. Tools compare these with what they have declared, so here
-    // it is added only on request.
-    if columns.iter().any(|column| column == "arguments.x-queue-type")
-        && let (Some(kind), Some(_)) = (row.get("type"), row.get("exclusive"))
-        && let Some(Value::Object(arguments)) = shown.get_mut("arguments")
-    {
-        arguments.entry("x-queue-type").or_insert_with(|| kind.clone());
-    }
-    // RabbitMQ 4 has every queue's type among its arguments. Tools compare these with what they have declared, so here
-    // it is added only on request.
-    if columns.iter().any(|column| column == "arguments.x-queue-type")
-        && let (Some(kind), Some(_)) = (row.get("type"), row.get("exclusive"))
-        && let Some(Value::Object(arguments)) = shown.get_mut("arguments")
-    {
-        arguments.entry("x-queue-type").or_insert_with(|| kind.clone());
-    }
     Value::Object(shown)
 }
 

@@ -50,6 +50,7 @@ QUICK: list[Fault] = [
     network.loses_packets,
     network.slow_link,
     network.connections_reset,
+    network.connections_reset_one_way,
     disks.disk_full,
     disks.loses_its_data,
     disks.killed_while_copying,

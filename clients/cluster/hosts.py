@@ -118,9 +118,9 @@ class Host:
         finally:
             self.run("tc", "qdisc", "delete", "dev", "eth0", "root")
 
-    def reset_connections(self, other):
-        """Breaks what connects the host with another one at this moment."""
-        command = self.inside("ss", "--kill", "--tcp", "dst", other.address)
+    def reset_connections(self, other, port="*"):
+        """Breaks what connects the host with another one, or with one port of it, at this moment."""
+        command = self.inside("ss", "--kill", "--tcp", "dst", f"{other.address}:{port}")
         subprocess.run(command, check=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
 
     @contextlib.contextmanager

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from checks import equal
 from kinds.members import five_nodes
-from nodes import PATIENCE_SECONDS, Node
+from nodes import LINKS, PATIENCE_SECONDS, Node
 from scene import LONG_PAUSE_SECONDS, PAUSE_SECONDS, Scene, publish, take_all
 from work import QUORUM
 
@@ -176,6 +176,14 @@ def slow_link(scene: Scene) -> None:
 def connections_reset(scene: Scene) -> None:
     for _ in range(10):
         scene.node.host.reset_connections(scene.other().host)
+        scene.wait(0.3)
+
+
+def connections_reset_one_way(scene: Scene) -> None:
+    """What the node sends has gaps, and the others notice nothing: their connections to it stay."""
+    for _ in range(10):
+        for other in scene.others:
+            scene.node.host.reset_connections(other.host, LINKS)
         scene.wait(0.3)
 
 

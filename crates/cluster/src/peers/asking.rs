@@ -45,13 +45,51 @@ pub enum AskError {
 }
 
 type Answered = oneshot::Sender<Result<Bytes, AskError>>;
+type Queued = Result<oneshot::Receiver<Result<Bytes, AskError>>, AskError>;
 
 /// The handle for queueing requests on a connection.
 pub(super) struct Line {
     pub(super) peer: Peer,
     pub(super) address: SocketAddr,
+    pub(super) inlet: Inlet,
+}
+
+/// The sending end of a connection's queue. It fails once that connection is lost.
+#[derive(Clone)]
+pub(super) struct Inlet {
     questions: UnboundedSender<(Frame, Answered)>,
     queued: Arc<AtomicUsize>,
+}
+
+/// Requests that arrive without a gap. They all take the connection of the first, and after one has failed so do the
+/// later ones, although the node may be connected again before their sender has learned of the failure.
+#[derive(Default)]
+pub struct Series(Mutex<Stage>);
+
+#[derive(Default)]
+enum Stage {
+    #[default]
+    Unsent,
+    Going(Inlet),
+    Broken,
+}
+
+impl Series {
+    /// Ends the series. The next request is the first of a new one.
+    pub fn restart(&self) {
+        *self.0.lock() = Stage::Unsent;
+    }
+
+    /// Queues the next request. The first one goes to the connection that `find` returns.
+    pub(super) fn ask(&self, find: impl FnOnce() -> Option<Inlet>, question: Frame) -> Queued {
+        let mut stage = self.0.lock();
+        let inlet = match mem::replace(&mut *stage, Stage::Broken) {
+            Stage::Unsent => find().ok_or(AskError::NotConnected)?,
+            Stage::Going(inlet) => inlet,
+            Stage::Broken => return Err(AskError::Lost),
+        };
+        inlet.ask(question).inspect(|_| *stage = Stage::Going(inlet))
+    }
 }
 
 /// The receiving end of the queue, drained by [`RequestQueue::send`].
@@ -64,14 +102,14 @@ impl Line {
     pub(super) fn new(peer: Peer, address: SocketAddr) -> (Self, RequestQueue) {
         let (questions, receiver) = unbounded_channel();
         let queued = Arc::<AtomicUsize>::default();
-        (Self { peer, address, questions, queued: queued.clone() }, RequestQueue { receiver, queued })
+        let inlet = Inlet { questions, queued: queued.clone() };
+        (Self { peer, address, inlet }, RequestQueue { receiver, queued })
     }
+}
 
+impl Inlet {
     /// Queues a request.
-    pub(super) fn ask(
-        &self,
-        question: Frame,
-    ) -> Result<oneshot::Receiver<Result<Bytes, AskError>>, AskError> {
+    fn ask(&self, question: Frame) -> Queued {
         let bytes = size(&question);
         let before = self.queued.fetch_add(bytes, Ordering::Relaxed);
         if before > 0 && before + bytes > QUEUED_BYTES_MAX {

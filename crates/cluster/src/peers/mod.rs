@@ -34,8 +34,8 @@ use crate::link::{End, Frame, Host, Identity, Peer, Protocols, Purpose, Refusal,
 use crate::membership::node_file::ClusterId;
 pub use addresses::is_address;
 use addresses::{AddressBook, Addresses};
-pub use asking::AskError;
 use asking::Line;
+pub use asking::{AskError, Series};
 pub(crate) use dialing::RECONNECT_TIME;
 
 /// The supported inter-node protocol versions.
@@ -187,23 +187,26 @@ impl Peers {
         purpose: Purpose,
         question: Frame,
     ) -> impl Future<Output = Result<Bytes, AskError>> + Send + use<> {
-        self.ask_start(node, None, purpose, question)
+        self.ask_in(&Series::default(), node, None, purpose, question)
     }
 
-    /// Like [`ask`](Self::ask), but fails if the node has restarted since the given boot.
-    pub fn ask_start(
+    /// Like [`ask`](Self::ask), as the next request of a series. If it is the first, it fails when the node has
+    /// restarted since the given boot.
+    pub fn ask_in(
         &self,
+        series: &Series,
         node: u64,
         boot: Option<u32>,
         purpose: Purpose,
         question: Frame,
     ) -> impl Future<Output = Result<Bytes, AskError>> + Send + use<> {
-        let lines = self.0.lines.lock();
-        let line = lines.get(&(node, purpose));
-        let line = line.filter(|line| boot.is_none_or(|boot| boot == line.peer.identity.boot));
-        let answer = line.map(|line| line.ask(question));
-        drop(lines);
-        async move { answer.ok_or(AskError::NotConnected)??.await.map_err(|_| AskError::Lost)? }
+        let find = || {
+            let lines = self.0.lines.lock();
+            let line = lines.get(&(node, purpose))?;
+            boot.is_none_or(|boot| boot == line.peer.identity.boot).then(|| line.inlet.clone())
+        };
+        let answer = series.ask(find, question);
+        async move { answer?.await.map_err(|_| AskError::Lost)? }
     }
 
     /// Returns the connected nodes.

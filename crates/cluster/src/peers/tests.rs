@@ -131,9 +131,17 @@ fn nodes_find_each_other_and_a_lost_one_again() {
     assert_eq!(answers.1.unwrap(), "1: b\"soon\"");
     assert_eq!(answers.2.unwrap_err(), AskError::Unanswered);
 
+    let peers = nodes[0].peers.clone();
+    let ask_in = |series: &Series, boot| {
+        let question = Frame { kind: ECHO, body: Bytes::from_static(b"soon"), ..Frame::default() };
+        peers.ask_in(series, 2, boot, Purpose::Control, question)
+    };
+    let (interrupted, refused) = (Series::default(), Series::default());
+    nodes[0].runtime.block_on(ask_in(&interrupted, None)).unwrap();
+
     nodes.remove(1).runtime.shutdown_background();
     nodes[0].wait_for(&[3]);
-    let error = nodes[0].runtime.block_on(nodes[0].ask(2, "soon")).unwrap_err();
+    let error = nodes[0].runtime.block_on(ask_in(&refused, None)).unwrap_err();
     assert_eq!(error, AskError::NotConnected);
     let since = Instant::now();
     let listener = loop {
@@ -147,13 +155,16 @@ fn nodes_find_each_other_and_a_lost_one_again() {
     let again = start(Identity { boot: 2, ..identity(2) }, "secret", (listener, &addresses), None);
     nodes[0].wait_for(&[2, 3]);
     again.wait_for(&[1, 3]);
+    let ask = |series: &Series, boot| nodes[0].runtime.block_on(ask_in(series, boot));
     // A request for the previous process does not reach the new one.
-    let ask_start = |boot| {
-        let question = Frame { kind: ECHO, body: Bytes::from_static(b"soon"), ..Frame::default() };
-        nodes[0].runtime.block_on(nodes[0].peers.ask_start(2, Some(boot), Purpose::Control, question))
-    };
-    assert_eq!(ask_start(1).unwrap_err(), AskError::NotConnected);
-    assert_eq!(ask_start(2).unwrap(), "1: b\"soon\"");
+    assert_eq!(ask(&Series::default(), Some(1)).unwrap_err(), AskError::NotConnected);
+    assert_eq!(ask(&Series::default(), Some(2)).unwrap(), "1: b\"soon\"");
+    // Nor does one that would follow a gap.
+    for series in [interrupted, refused] {
+        assert_eq!(ask(&series, None).unwrap_err(), AskError::Lost);
+        series.restart();
+        assert_eq!(ask(&series, None).unwrap(), "1: b\"soon\"");
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use posthouse_cluster::link::kind;
 use posthouse_cluster::link::{Frame, Purpose};
 use posthouse_cluster::membership::directory::Directory;
-use posthouse_cluster::peers::{Answer, Peers, Service};
+use posthouse_cluster::peers::{Answer, Peers, Series, Service};
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::nodes::NodeNumber;
@@ -46,8 +46,9 @@ struct Links {
 }
 
 impl Wire for Links {
-    fn send(&self, node: &Name, boot: Option<u32>, frame: Frame, ended: Responded) {
-        let asked = self.nodes.id_of(node).map(|id| self.peers.ask_start(id, boot, Purpose::Data, frame));
+    fn send(&self, node: &Name, boot: Option<u32>, series: &Series, frame: Frame, ended: Responded) {
+        let asked =
+            self.nodes.id_of(node).map(|id| self.peers.ask_in(series, id, boot, Purpose::Data, frame));
         self.handle.spawn(async move {
             let response = match asked {
                 Some(asked) => asked.await.ok(),

@@ -37,7 +37,7 @@ use posthouse_cluster::consuming::ConsumingFrame;
 use posthouse_cluster::lanes::{LaneFrame, Receiver};
 use posthouse_cluster::link::Frame;
 use posthouse_cluster::link::kind;
-use posthouse_cluster::peers::ONE_PATH;
+use posthouse_cluster::peers::{ONE_PATH, Series};
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, MutexGuard, RwLock};
@@ -80,8 +80,8 @@ pub type Responded = Box<dyn FnOnce(Option<Bytes>) + Send>;
 
 /// The transport to other nodes.
 pub trait Wire: Send + Sync + 'static {
-    /// Sends a frame to a node, in order; with `boot`, only to that boot of the node.
-    fn send(&self, node: &Name, boot: Option<u32>, frame: Frame, ended: Responded);
+    /// Sends a frame to a node, in order and as the next of a series; with `boot`, only to that boot of the node.
+    fn send(&self, node: &Name, boot: Option<u32>, series: &Series, frame: Frame, ended: Responded);
 
     /// The nodes with which this one is connected.
     fn connected(&self) -> Vec<String>;
@@ -138,6 +138,17 @@ struct Neighbour {
     name: Name,
     /// Bytes that were sent to it and not answered.
     sent: AtomicUsize,
+    /// The frames to it since it has welcomed this node, and those since this node has welcomed it. After a lost frame
+    /// only a welcome lets both agree again: a stream's reader would skip messages, and a consumer get them reordered.
+    as_leader: Series,
+    as_client: Series,
+}
+
+impl Neighbour {
+    fn new(name: Name) -> Arc<Self> {
+        let (sent, as_leader, as_client) = Default::default();
+        Arc::new(Self { name, sent, as_leader, as_client })
+    }
 }
 
 #[derive(Default)]
@@ -387,6 +398,7 @@ impl Shard {
             match state.wants.welcome(welcome) {
                 Ok(true) => {
                     state.leader = Some(from);
+                    self.neighbour(from).inspect(|leader| leader.as_leader.restart());
                     state.wants.consumers.set_recalls(!self.speaks_protocol_8(from));
                     answer(std::mem::replace(&mut state.welcome, done));
                 }
@@ -439,7 +451,7 @@ impl Shard {
     /// Handles a lost connection: frames sent to the node may not have arrived.
     fn lost(&self, node: NodeNumber) {
         self.change(|state| {
-            state.lost_at = Some(Instant::now());
+            state.lost_at.get_or_insert_with(Instant::now);
             state.must_greet.insert(node.0);
             if state.leader == Some(node) {
                 state.wants.disconnect();
@@ -473,17 +485,27 @@ impl Shard {
         // A node that has left the cluster is given up like one that does not answer.
         let Some(neighbour) = self.neighbour(node) else { return self.lost(node) };
         let frame = said.encode(self.group);
-        let (shard, bytes, name) = (self.clone(), frame.body_bytes(), neighbour.name.clone());
+        let (shard, bytes, alone) = (self.clone(), frame.body_bytes(), Series::default());
+        let series = match said {
+            PeerMessage::Lane(LaneFrame::Call { .. }) => &alone,
+            PeerMessage::Lane(LaneFrame::Welcome(_)) => {
+                neighbour.as_client.restart();
+                &neighbour.as_client
+            }
+            _ if said.is_for_leader() => &neighbour.as_leader,
+            _ => &neighbour.as_client,
+        };
         neighbour.sent.fetch_add(bytes, Ordering::Relaxed);
+        let recipient = neighbour.clone();
         let ended = move |response: Option<Bytes>| {
-            let before = neighbour.sent.fetch_sub(bytes, Ordering::Relaxed);
+            let before = recipient.sent.fetch_sub(bytes, Ordering::Relaxed);
             if response.is_none() {
                 shard.lost(node);
             } else if before >= CONGESTED_BYTES && before - bytes < CONGESTED_BYTES {
                 shard.waker.resume();
             }
         };
-        self.wire.send(&name, boot, frame, Box::new(ended));
+        self.wire.send(&neighbour.name, boot, series, frame, Box::new(ended));
     }
 
     /// Whether a node does not take messages as fast as they are sent.

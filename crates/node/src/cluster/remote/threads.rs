@@ -1,7 +1,6 @@
 //! The thread for each shard, and how the broker starts them.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -164,8 +163,7 @@ impl Shard {
         let mut nodes = self.nodes.write();
         nodes.retain(|node, _| names.iter().any(|(number, _)| number.0 == *node));
         for (node, name) in names {
-            let new = || Arc::new(Neighbour { name: name.clone(), sent: AtomicUsize::new(0) });
-            nodes.entry(node.0).or_insert_with(new);
+            nodes.entry(node.0).or_insert_with(|| Neighbour::new(name.clone()));
         }
     }
 
@@ -293,6 +291,7 @@ mod tests {
     use std::sync::mpsc::{SyncSender, sync_channel};
 
     use posthouse_cluster::link::Frame;
+    use posthouse_cluster::peers::Series;
     use posthouse_model::name::Name;
 
     use super::*;
@@ -306,7 +305,14 @@ mod tests {
     struct Watched(SyncSender<Name>);
 
     impl Wire for Watched {
-        fn send(&self, node: &Name, _: Option<u32>, _: Frame, ended: crate::cluster::remote::Responded) {
+        fn send(
+            &self,
+            node: &Name,
+            _: Option<u32>,
+            _: &Series,
+            _: Frame,
+            ended: crate::cluster::remote::Responded,
+        ) {
             ended(self.0.send(node.clone()).ok().map(|()| bytes::Bytes::new()));
         }
 
@@ -374,7 +380,7 @@ mod tests {
     /// Lets another node welcome this one, as the leader in `term`.
     fn welcome(shard: &Arc<Shard>, node: u16, term: u32) {
         let (name, mut receiver) = (Name::truncated(&node.to_string()), Receiver::default());
-        shard.nodes.write().insert(node, Arc::new(Neighbour { name, sent: AtomicUsize::new(0) }));
+        shard.nodes.write().insert(node, Neighbour::new(name));
         receiver.lead(term);
         let welcome = receiver.welcome(shard.own.0.into(), 1).unwrap();
         shard.handle_message(NodeNumber(node), PeerMessage::Lane(LaneFrame::Welcome(welcome)), None);

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_cluster::lanes::{BATCH_BYTES, Messages, Refused};
 use posthouse_cluster::peers::ONE_PATH;
+use posthouse_cluster::peers::Series;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, with_flags};
 use tracing::{info, warn};
@@ -240,7 +241,8 @@ impl Buffering {
     fn drain(&mut self, broker: &Broker, shards: &Shards, shard: &Arc<Shard>, reach: Reach) {
         let has_changed = self.generation != Some(shards.buffers.generation());
         self.find_buffers(shards, shard);
-        let send = |frame, ended| shard.wire.send(&shard.name(self.home), None, frame, ended);
+        let send =
+            |frame, ended| shard.wire.send(&shard.name(self.home), None, &Series::default(), frame, ended);
         let is_forwarding = self.forwarder.is_busy(broker.services(), reach == Reach::Lane);
         match reach {
             Reach::Lane if self.in_lane.is_empty() && !is_forwarding => {

@@ -80,6 +80,7 @@ def dead_letter_nacked_together(c):
     for _ in range(3):
         letter(channel, queue, no_ack=False)
     channel.send("basic.nack", delivery_tag=3, multiple=True, requeue=False)
+    channel.ready(dead, 3)
     for _ in range(3):
         letter(channel, dead)
 
@@ -102,6 +103,7 @@ def dead_letter_too_many(c):
     channel.call("confirm.select")
     publish(channel, queue, b"0", b"1", b"2")
     confirmed(channel, 3)
+    channel.ready(dead, 2)
     letter(channel, dead)
     letter(channel, dead)
     letter(channel, queue)
@@ -114,6 +116,7 @@ def dead_letter_refused(c):
     channel.call("confirm.select")
     publish(channel, queue, b"0", b"1", b"2")
     confirmed(channel, 3)
+    channel.ready(dead, 2)
     letter(channel, dead)
     letter(channel, dead)
     letter(channel, queue)

@@ -1,4 +1,4 @@
-"""From the records of single runs to the Markdown of docs/benchmarks.md.
+"""From the records of single runs to the Markdown of docs/reference/benchmarks.md.
 
 A record is a dictionary, one JSON line in the raw file:
 

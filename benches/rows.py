@@ -1,4 +1,4 @@
-"""The rows of docs/benchmarks.md, each with its command, its figures and its goals.
+"""The rows of docs/reference/benchmarks.md, each with its command, its figures and its goals.
 
 Independent of how rows are run and shown.
 """

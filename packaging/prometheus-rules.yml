@@ -1,4 +1,4 @@
-# Alerts for Prometheus: name this file in its setting rule_files. docs/monitoring.md says how metrics get there.
+# Alerts for Prometheus: name this file in its setting rule_files. docs/guides/monitoring.md says how metrics get there.
 groups:
   - name: posthouse
     rules:

@@ -178,7 +178,7 @@ def posthouse_ctl(data, *words):
 
 
 def shovel(old, new):
-    """Moves the messages of a queue as docs/coming-from-rabbitmq.md says."""
+    """Moves the messages of a queue as docs/guides/coming-from-rabbitmq.md says."""
     bodies = [f"order {number}".encode() for number in range(500)]
     with pika.BlockingConnection(pika.URLParameters(old)) as source:
         channel = source.channel()

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 /// The project's documents.
 fn documents(root: &Path) -> Vec<PathBuf> {
-    let folders = ["", "docs", "docs/design"].into_iter().map(|folder| root.join(folder));
+    let folders = ["", "docs", "docs/guides", "docs/reference", "docs/design"];
+    let folders = folders.into_iter().map(|folder| root.join(folder));
     let files =
         folders.flat_map(|folder| std::fs::read_dir(folder).unwrap()).map(|file| file.unwrap().path());
     files.filter(|file| file.extension().is_some_and(|extension| extension == "md")).collect()

@@ -1,9 +1,9 @@
-//! Compares the tables in `docs/queue-settings.md` with the table of settings.
+//! Compares the tables in `docs/reference/queue-settings.md` with the table of settings.
 
 use super::table::{Key, Precedence, SETTINGS, Setting};
 use crate::queue_kind::QueueKind;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/queue-settings.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/queue-settings.md");
 
 const ARGUMENTS: &str = "| argument | queues | value | meaning |\n|---|---|---|---|\n";
 const KEYS: &str =
@@ -78,7 +78,10 @@ fn reference_lists_every_setting_as_it_is() {
     if std::env::var_os("POSTHOUSE_WRITE_DOCS").is_some() {
         return std::fs::write(PAGE, &expected).unwrap();
     }
-    assert!(page == expected, "docs/queue-settings.md differs from the table of settings:\n{expected}");
+    assert!(
+        page == expected,
+        "docs/reference/queue-settings.md differs from the table of settings:\n{expected}"
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The table of queue settings. Arguments, policies, definitions and the reference in `docs/queue-settings.md` are read
+//! The table of queue settings. Arguments, policies, definitions and `docs/reference/queue-settings.md` are read
 //! from it: a new setting is one row, a field of [`QueueSettings`], and its behaviour.
 
 use super::types::{Given, Numbers, Type};
@@ -31,7 +31,7 @@ pub(crate) struct Setting {
     /// Sets the value.
     pub(crate) set: fn(&mut QueueSettings, Given),
     /// The description in the reference.
-    #[cfg_attr(not(test), expect(dead_code, reason = "docs/queue-settings.md is written from it"))]
+    #[cfg_attr(not(test), expect(dead_code, reason = "docs/reference/queue-settings.md is written from it"))]
     pub(crate) about: &'static str,
 }
 

@@ -9,6 +9,7 @@ A record is a dictionary, one JSON line in the raw file:
 Independent of how records are made. Failures are shown, never left out.
 """
 
+import itertools
 import statistics
 
 from rows import ROWS, shown
@@ -16,6 +17,11 @@ from rows import ROWS, shown
 HEAD = """\
 | row | peer | Posthouse | ratio | us per message | peak RSS, MB | goal | met |
 |---|---|---|---|---|---|---|---|"""
+PAGE_HEAD = """\
+| row | workload | figure | peer | Posthouse | ratio | CPU per message, us | peak RSS, MB |
+|---|---|---|---|---|---|---|---|"""
+# Figures that the page has in its last two columns.
+COSTS = ("broker CPU per message", "peak RSS")
 ERROR_CHARACTERS = 400
 BUILDS_HEAD = """\
 | row | earlier build | this build | ratio, pair by pair |
@@ -78,13 +84,18 @@ class Report:
         """Returns the setting, the table and the errors as Markdown."""
         return self.page(HEAD, self.lines)
 
+    def for_manual(self, page):
+        """The same without goals, followed by the lines of this page that other programs have measured."""
+        return self.page(PAGE_HEAD, self.manual_lines, other_lines(page))
+
     def builds(self):
         """The same for two builds of Posthouse, with the ratio of each figure."""
         return self.page(BUILDS_HEAD, self.pairs)
 
-    def page(self, head, lines_of):
+    def page(self, head, lines_of, more=()):
         lines = [*self.described(), "", head]
         lines += [line for row in self.rows for line in lines_of(row)]
+        lines += more
         errors = [
             f"* ERROR: {row.title}, {broker}, {moment(count)}: {shortened(text)}"
             for row in self.rows
@@ -122,14 +133,24 @@ class Report:
         peer, ours = self.of(row, PEER), self.of(row, OURS)
         for index, figure in enumerate(row.figures):
             theirs, mine = peer.median(figure.pick), ours.median(figure.pick)
-            ratio = f"{number(mine / theirs)}x" if mine is not None and theirs and theirs > 0 else "-"
-            costs = self.costs(row) if index == 0 and row.kind == "amqp" else ("", "")
             goal, met = self.verdict(row, figure, mine, theirs)
-            theirs_shown = peer.cell(figure.pick, "-" if row.huge or row.peer_rounds == 0 else "not measured")
-            yield (
-                f"| {row.title}: {figure.name}, {figure.unit} | {theirs_shown} |"
-                f" {ours.cell(figure.pick)} | {ratio} | {costs[0]} | {costs[1]} | {goal} | {met} |"
-            )
+            cells = self.cells(row, figure, index == 0)
+            yield f"| {row.title}: {figure.name}, {figure.unit} | {cells} | {goal} | {met} |"
+
+    def manual_lines(self, row):
+        """The same for the manual, where only the first line of a row names it."""
+        for index, figure in enumerate(figure for figure in row.figures if not figure.name.startswith(COSTS)):
+            names = f"`{row.key}` | {row.title}" if index == 0 else " | "
+            yield f"| {names} | {figure.name}, {figure.unit} | {self.cells(row, figure, index == 0)} |"
+
+    def cells(self, row, figure, is_first):
+        """The peer's figure, ours, their ratio, and the costs."""
+        peer, ours = self.of(row, PEER), self.of(row, OURS)
+        theirs, mine = peer.median(figure.pick), ours.median(figure.pick)
+        ratio = f"{number(mine / theirs)}x" if mine is not None and theirs and theirs > 0 else "-"
+        costs = self.costs(row) if is_first and row.kind == "amqp" else ("", "")
+        theirs_shown = peer.cell(figure.pick, "-" if row.huge or row.peer_rounds == 0 else "not measured")
+        return " | ".join((theirs_shown, ours.cell(figure.pick), ratio, *costs))
 
     def costs(self, row):
         """CPU microseconds per message and peak memory, of the peer and of ours."""
@@ -166,12 +187,19 @@ class Report:
 
 
 def rows_table():
-    """The rows and their commands, for the method section."""
+    """The rows and their commands, for `--list`."""
     lines = ["| row | | command |", "|---|---|---|"]
     for row in ROWS:
         peer = f"; the peer {shown(row.peer_arguments)}" if row.peer_arguments else ""
         lines.append(f"| `{row.key}` | {row.title} | {row.command()}{peer} |")
     return "\n".join(lines) + "\n"
+
+
+def other_lines(page):
+    """The end of the page's table, from the first row on that is not one of ours."""
+    lines = page.partition(f"{PAGE_HEAD}\n")[2].partition("\n\n")[0].splitlines()
+    ours = {"", *(f"`{row.key}`" for row in ROWS)}
+    return list(itertools.dropwhile(lambda line: line.split("|")[1].strip() in ours, lines))
 
 
 def replace_block(text, name, block):

@@ -1,6 +1,6 @@
-"""An alarm for queues that fall behind: not how long a queue is counts, but how long a message has to wait.
+"""An alert for queues that fall behind. It looks at how long a message has to wait, not at the length of the queue.
 
-Run `alarms` once a minute and send what it returns to somebody who can act.
+Run `alarms` once a minute, and send its result to an operator.
 
     reports: 3 messages wait, and nobody takes them
 """

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Logs collected: programs on any machine send their lines with curl, and who wants some says which.
+# Collecting logs: programs on any machine publish their lines with curl, and each reader selects lines by routing key.
 #
 #     all lines:
 #     shop started

@@ -1,6 +1,6 @@
-"""A peak flattened: orders come faster than they can be handled, and wait for their turn.
+"""A queue with a length limit: orders arrive faster than they are handled, and wait in the queue.
 
-The queue takes a hundred. Whoever comes then is told at once, instead of waiting for an answer that never comes.
+The queue holds a hundred orders. Further ones are refused at once, so that their senders do not wait in vain.
 
     120 orders in a rush: 100 taken, 20 asked to come back later
     100 wait

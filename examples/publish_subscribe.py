@@ -1,6 +1,6 @@
-"""Events to many: a shop says what happened, and everybody who wants to know gets it.
+"""Publish and subscribe: a shop publishes events, and every interested service gets them.
 
-The shop knows none of them. Who comes later gets what happens from then on.
+The shop knows none of these services. A service that subscribes later gets the events from then on.
 
     stock heard: lamp sold
     stock heard: table sold

@@ -1,4 +1,4 @@
-"""A stream read again: reading takes nothing away, so that a new program can begin with the past.
+"""Replaying a stream: reading removes nothing, so a new program can start with past messages.
 
     the account has 70
     reading again from 1: +50 -80

@@ -1,6 +1,6 @@
-"""Results returned: a program asks another one through a queue, and gets the answer.
+"""Request and reply: a program sends a request through a queue, and gets the answer.
 
-It need not know where the other one runs, nor how many there are.
+It need not know where the servers run, nor how many there are.
 
     6 * 7 = 42
     60 * 70 = 4200

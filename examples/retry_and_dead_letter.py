@@ -1,6 +1,6 @@
-"""Services that fail apart: the shop goes on while billing is down, and nothing is forgotten.
+"""Retries and dead letters: the shop keeps taking orders while billing is down, and none is lost.
 
-An order that can never be billed does not stop those behind it: after three attempts it is put aside.
+An order that can never be billed does not block the others: after three attempts it is dead-lettered.
 
     the shop took 4 orders, billing is down
     billing starts, and dies while it works on order 1

@@ -1,7 +1,7 @@
-"""Two stores kept in step: what changes in the shop's database is changed in the search index, once and in order.
+"""A transactional outbox: each change in the shop's database reaches the search index once and in order.
 
-The change and its message are written in one transaction. When it is not known whether a message arrived, because the
-program died, it is sent again under its number, and the queue drops what it has seen.
+The change and its message are written in one transaction. After a crash, unconfirmed messages are sent again with
+the same numbers, and the queue drops the duplicates.
 
     3 changes sent
     3 changes sent again after a crash

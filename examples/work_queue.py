@@ -1,4 +1,4 @@
-"""Tasks done later: a shop answers at once, and the mails go out when the worker comes to it.
+"""A work queue: a shop answers at once, and a worker sends the mails later.
 
     order 1: thank you
     order 2: thank you

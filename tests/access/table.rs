@@ -69,6 +69,24 @@ const BY_AMQP: &[Way] = &[
                 .method(),
         )
     }),
+    ("dead-letter to a session behind a line end", "---++", |user| {
+        let arguments = dead_lettering("", &format!("\n{SESSION}"));
+        user.amqp(&Queue { arguments, ..Queue::durable(&unique("q")) }.method())
+    }),
+    ("dead-letter to another's topic of a future exchange", "---++", |user| {
+        user.amqp(
+            &Queue { arguments: dead_lettering("future", "bob.x"), ..Queue::durable(&unique("q")) }.method(),
+        )
+    }),
+    ("dead-letter to any topic although some are excluded", "---++", |user| {
+        let arguments = table([("x-dead-letter-exchange", text("open"))]);
+        user.amqp(&Queue { arguments, ..Queue::durable(&unique("q")) }.method())
+    }),
+    ("remove a missing binding of an exchange", "--+++", |user| {
+        let (routing_key, arguments) = ("missing", FieldTable::default());
+        let (destination, source) = ("amq.topic", "amq.direct");
+        user.amqp(&Method::ExchangeUnbind { destination, source, routing_key, nowait: false, arguments })
+    }),
     ("dead-letter to any topic", "---++", |user| {
         let arguments = table([("x-dead-letter-exchange", text("amq.topic"))]);
         user.amqp(&Queue { arguments, ..Queue::durable(&unique("q")) }.method())
@@ -225,12 +243,15 @@ fn check(ways: &[Way]) {
     let broker = Broker::start(Options::log().http());
     let mut owner = broker.peer();
     owner.declare_exchange(1, &Exchange::named("devices", "x-mqtt-topic"));
+    owner.declare_exchange(1, &Exchange::named("open", "topic"));
     let users = [
         User::add(&broker, "nobody", "management", "^$"),
         User::add(&broker, "watcher", "monitoring", "^$"),
         User::add(&broker, "ann", "management", ".*")
             .limit_topics("amq.topic", r"^ann\.")
-            .limit_topics("devices", r"^ann\."),
+            .limit_topics("devices", r"^ann\.")
+            .limit_topics("future", r"^ann\.")
+            .limit_topics("open", r"^(?!bob\.)"),
         User::add(&broker, "bob", "management", ".*"),
         User::add(&broker, "root", "administrator", ".*"),
     ];

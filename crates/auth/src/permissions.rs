@@ -258,18 +258,31 @@ impl Access {
         if let Some(token) = &self.token
             && !token.grant.scopes.allow(permission, &self.vhost, exchange, Some(key))
         {
-            return Err(BrokerError::TopicAccessRefused {
-                permission,
-                key: key.to_owned(),
-                exchange: Resource::exchange(&self.vhost, exchange).into(),
-                user: self.user.to_string(),
-            });
+            return Err(self.refuse_topic(permission, exchange, key));
         }
         match self.topics.as_ref().and_then(|topics| topics.get(exchange)) {
             Some(patterns) => {
                 patterns.check(permission, key, Resource::exchange(&self.vhost, exchange), &self.user)
             }
             None => Ok(()),
+        }
+    }
+
+    /// Refuses a user who may use only some of the keys of an exchange.
+    pub fn check_all_topics(&self, permission: Permission, exchange: &str) -> Result<(), BrokerError> {
+        let scopes = self.token.as_ref().map(|token| &token.grant.scopes);
+        let patterns = self.topics.as_ref().and_then(|topics| topics.get(exchange));
+        let is_limited = scopes.is_some_and(|scopes| scopes.limit_keys(permission, &self.vhost, exchange))
+            || patterns.is_some_and(|patterns| patterns.limit_keys(permission));
+        if is_limited { Err(self.refuse_topic(permission, exchange, "#")) } else { Ok(()) }
+    }
+
+    fn refuse_topic(&self, permission: Permission, exchange: &str, key: &str) -> BrokerError {
+        BrokerError::TopicAccessRefused {
+            permission,
+            key: key.to_owned(),
+            exchange: Resource::exchange(&self.vhost, exchange).into(),
+            user: self.user.to_string(),
         }
     }
 

@@ -72,6 +72,13 @@ impl TopicPatterns {
         filled.or_else(|_| Self::new(names, "", "")).ok()
     }
 
+    /// Returns whether some keys may be refused. That a pattern matches `#` says nothing of other keys.
+    pub(crate) fn limit_keys(&self, permission: Permission) -> bool {
+        let pattern = if permission == Permission::Write { &self.write } else { &self.read };
+        let body = pattern.text.trim_start_matches('^').trim_end_matches('$');
+        !matches!(body, ".*" | ".+" | "(.*)" | "(.+)")
+    }
+
     /// Refuses a key that the user may not publish or bind.
     pub(crate) fn check(
         &self,

@@ -34,6 +34,20 @@ fn will_is_published_when_its_client_vanishes_and_not_when_it_disconnects() {
 }
 
 #[test]
+fn will_that_could_not_be_published_is_refused_with_its_connection() {
+    let (broker, mut large) = (broker(), Vec::new());
+    let text = "x".repeat(50_000);
+    let mut writer = PropertyWriter::new(&mut large);
+    ["a", "b", "c"].into_iter().for_each(|name| writer.user(name, &text));
+    let properties = Properties::parse(&large, Kind::Will).unwrap();
+    let will = will("gone").map(|will| Will { properties, ..will });
+    let id = unique("mortal");
+    let mortal = Connect { will, ..connect(&id, Version::V5, true) };
+    let answer = MqttPeer::new(broker.mqtt_address(), &mortal).rest();
+    assert_eq!((answer[0], answer.contains(&0x95)), (0x20, true), "a CONNACK with Packet too large");
+}
+
+#[test]
 fn client_that_returns_takes_its_delayed_will_back() {
     let (broker, topic, id) = (broker(), unique("delayed"), unique("commuter"));
     let mut watcher = client(&broker, Version::V5);

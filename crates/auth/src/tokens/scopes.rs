@@ -35,14 +35,29 @@ impl Scopes {
     /// Returns whether a scope covers the queue or exchange, and the routing key if there is one. As in RabbitMQ,
     /// scopes with a key restrict those without one.
     pub(crate) fn allow(&self, permission: Permission, vhost: &str, name: &str, key: Option<&str>) -> bool {
-        let mut covering = self.0.iter().filter(|scope| {
-            scope.permission == permission && scope.vhost.matches(vhost) && scope.name.matches(name)
-        });
+        let mut covering = self.covering(permission, vhost, name);
         let mut patterns = covering.clone().filter_map(|scope| scope.key.as_ref()).peekable();
         match key.filter(|_| patterns.peek().is_some()) {
             Some(key) => patterns.any(|pattern| pattern.matches(key)),
             None => covering.next().is_some(),
         }
+    }
+
+    /// Returns whether the scopes of an exchange let only some routing keys through.
+    pub(crate) fn limit_keys(&self, permission: Permission, vhost: &str, exchange: &str) -> bool {
+        let mut patterns = self.covering(permission, vhost, exchange).filter_map(|scope| scope.key.as_ref());
+        patterns.clone().next().is_some() && !patterns.any(|pattern| pattern.0 == ["", ""])
+    }
+
+    fn covering(
+        &self,
+        permission: Permission,
+        vhost: &str,
+        name: &str,
+    ) -> impl Iterator<Item = &Scope> + Clone {
+        self.0.iter().filter(move |scope| {
+            scope.permission == permission && scope.vhost.matches(vhost) && scope.name.matches(name)
+        })
     }
 }
 

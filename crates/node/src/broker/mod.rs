@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use posthouse_auth::authorities::Authorities;
+use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::Lsn;
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
@@ -76,6 +77,22 @@ pub struct Settings {
     pub max_connections: u32,
     /// This node's name in RabbitMQ's formats, such as `rabbit@host`.
     pub node_name: String,
+}
+
+impl Settings {
+    /// Refuses a body above [`Self::max_message_bytes`].
+    #[inline]
+    pub fn check_message_size(&self, size: u64) -> Result<(), BrokerError> {
+        let max = self.max_message_bytes;
+        if size <= max { Ok(()) } else { Err(BrokerError::MessageTooLarge { size, max }) }
+    }
+
+    /// Refuses a content header above [`Self::max_header_bytes`].
+    #[inline]
+    pub fn check_header_size(&self, size: usize) -> Result<(), BrokerError> {
+        let max = self.max_header_bytes;
+        if size <= max { Ok(()) } else { Err(BrokerError::HeadersTooLarge { size, max }) }
+    }
 }
 
 /// One running broker.

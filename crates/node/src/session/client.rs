@@ -143,15 +143,13 @@ impl Client {
     /// Refuses a message whose body exceeds the size limit.
     #[inline]
     pub fn check_message_size(&self, size: u64) -> Result<(), BrokerError> {
-        let max = self.broker.settings().max_message_bytes;
-        if size <= max { Ok(()) } else { Err(BrokerError::MessageTooLarge { size, max }) }
+        self.broker.settings().check_message_size(size)
     }
 
     /// Refuses a content header that no consumer could be sent. Publishers of AMQP cannot send such a one.
     #[inline]
     pub fn check_header_size(&self, size: usize) -> Result<(), BrokerError> {
-        let max = self.broker.settings().max_header_bytes;
-        if size <= max { Ok(()) } else { Err(BrokerError::HeadersTooLarge { size, max }) }
+        self.broker.settings().check_header_size(size)
     }
 
     /// Looks up the user's permissions anew.

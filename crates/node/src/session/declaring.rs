@@ -103,9 +103,9 @@ impl Client {
         // Otherwise the queue would publish to topics that the user may not.
         match arguments.get("x-dead-letter-routing-key") {
             Some(FieldValue::LongStr(key)) => {
-                self.check_key(Permission::Write, &exchange, &String::from_utf8_lossy(key))
+                self.check_forwarding(&exchange, Some(&String::from_utf8_lossy(key)))
             }
-            _ => self.check_forwarding(&exchange),
+            _ => self.check_forwarding(&exchange, None),
         }
     }
 
@@ -175,7 +175,7 @@ impl Client {
             let alternate = strip_cr_lf(&alternate);
             self.check_access(Permission::Write, ResourceKind::Exchange, &alternate)?;
             if self.vhost.with_topology(|topology| topology.exchange(name).is_none()) {
-                self.check_forwarding(&alternate)?;
+                self.check_forwarding(&alternate, None)?;
             }
         }
         Ok(())
@@ -200,7 +200,7 @@ impl Client {
         publishing: &mut LazyPublishing,
         binding: BindingRecord,
     ) -> Result<(), BrokerError> {
-        self.check_binding(&binding)?;
+        self.check_binding_to_be_made(&binding)?;
         if let DestinationName::Queue(name) = &binding.destination {
             self.vhost.queue_anywhere(name, self.info.id)?;
         }
@@ -224,8 +224,21 @@ impl Client {
         self.vhost.unbind(self.broker.store(), binding)
     }
 
+    /// Refuses a binding that the user may not make.
+    pub(super) fn check_binding_to_be_made(&mut self, binding: &BindingRecord) -> Result<(), BrokerError> {
+        self.check_binding(binding)?;
+        match &binding.destination {
+            DestinationName::Exchange(name)
+                if !self.vhost.with_topology(|topology| topology.has_binding(binding)) =>
+            {
+                self.check_forwarding(name, None)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Refuses a binding that the user may neither make nor remove.
-    pub(super) fn check_binding(&mut self, binding: &BindingRecord) -> Result<(), BrokerError> {
+    fn check_binding(&mut self, binding: &BindingRecord) -> Result<(), BrokerError> {
         let BindingRecord { source, destination, routing_key, arguments } = binding;
         refuse_default_exchange(source)?;
         let kind = match destination {
@@ -236,11 +249,6 @@ impl Client {
             }
         };
         self.check_access(Permission::Write, kind, destination.name())?;
-        if kind == ResourceKind::Exchange
-            && !self.vhost.with_topology(|topology| topology.has_binding(binding))
-        {
-            self.check_forwarding(destination.name())?;
-        }
         match self.vhost.with_topology(|topology| topology.routes_as(source)) {
             // Patterns are on routing keys, and this one is bound by topic filters.
             Some(ExchangeKind::MqttTopic) => {

@@ -27,7 +27,7 @@ impl Client {
         let is_replayed = self.vhost.with_topology(|topology| {
             topology.history_length(&binding.source).is_some() && !topology.has_binding(binding)
         });
-        let is_needed = is_replayed && self.check_binding(binding).is_ok();
+        let is_needed = is_replayed && self.check_binding_to_be_made(binding).is_ok();
         let Some(claims) = self.broker.exchange_claims.get().filter(|_| is_needed) else {
             return Reply::ready(HistoryClaim(None));
         };

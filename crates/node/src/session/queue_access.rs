@@ -1,6 +1,8 @@
 //! Rules of access that follow from what a queue is, beside the user's patterns. They hold for every protocol.
 
 use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
+use posthouse_model::exchange::ExchangeKind;
+use posthouse_model::name::strip_cr_lf;
 
 use crate::queue::mqtt_names::{self, LISTENING_PREFIX};
 use crate::session::client::Client;
@@ -57,18 +59,26 @@ impl Client {
         }
     }
 
-    /// Refuses to let messages with any key pass on to an exchange, unless the user may publish all keys there.
-    pub(super) fn check_forwarding(&self, exchange: &str) -> Result<(), BrokerError> {
-        match exchange {
+    /// Refuses to let messages pass on to an exchange, with this key or any, unless the user may publish them there.
+    pub(super) fn check_forwarding(&self, exchange: &str, key: Option<&str>) -> Result<(), BrokerError> {
+        let Some(access) = &self.access else { return Ok(()) };
+        // An exchange that does not exist yet may become one for topics.
+        let kind = self.vhost.with_topology(|topology| topology.routes_as(exchange));
+        let has_topics = matches!(kind, None | Some(ExchangeKind::Topic | ExchangeKind::MqttTopic));
+        match (exchange, key) {
             // A key may name the queue of an MQTT session.
-            "" => self.check_all_topics(Permission::Write),
-            _ => self.check_key(Permission::Write, exchange, "#"),
+            ("", None) => self.check_all_topics(Permission::Write),
+            ("", Some(queue)) => self.check_key(Permission::Write, "", &strip_cr_lf(queue)),
+            _ if !has_topics => Ok(()),
+            (_, None) => access.check_all_topics(Permission::Write, exchange),
+            (_, Some(key)) => access.check_topic(Permission::Write, exchange, key),
         }
     }
 
     fn check_all_topics(&self, permission: Permission) -> Result<(), BrokerError> {
         let mqtt = self.broker.retained();
-        self.check_key(permission, mqtt.as_ref().map_or(USUAL_MQTT_EXCHANGE, |mqtt| mqtt.exchange()), "#")
+        let exchange = mqtt.as_ref().map_or(USUAL_MQTT_EXCHANGE, |mqtt| mqtt.exchange());
+        self.access.as_ref().map_or(Ok(()), |access| access.check_all_topics(permission, exchange))
     }
 
     fn is_listening_queue(&self, name: &str) -> bool {

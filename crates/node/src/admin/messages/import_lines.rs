@@ -53,9 +53,13 @@ pub fn import(
         let refused = match text {
             [] => continue,
             _ if is_utf_16(text) => Err("expected UTF-8, got UTF-16: save the file as UTF-8".to_owned()),
-            _ => lines::split(text).try_for_each(|text| {
+            _ => lines::split(text).enumerate().try_for_each(|(before, text)| {
                 gathered += text.len();
-                sender.put(&found, &lines::read(text)?)
+                let put = lines::read(text).and_then(|message| sender.put(&found, &message));
+                put.map_err(|problem| match before {
+                    0 => problem,
+                    _ => format!("its message {}: {problem}", before + 1),
+                })
             }),
         };
         if let Err(problem) = refused {

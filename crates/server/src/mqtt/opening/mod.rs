@@ -32,6 +32,7 @@ use crate::mqtt::opening::scram::LoggedIn;
 use crate::mqtt::opening::virtual_host::Origin;
 use crate::mqtt::session::{Agreed, Session};
 use crate::mqtt::shared::{Mqtt, Rules};
+use crate::mqtt::wills;
 use crate::net::protocol::{self, Opened, Opening};
 
 /// The mechanism of clients without a user name.
@@ -186,7 +187,9 @@ impl Login {
     fn open(&mut self, mut admitted: Admitted, connect: ConnectBytes) -> Result<Step, Failure> {
         let (client_id, keep_alive_s) = {
             let connect = connect.read()?;
-            (client_id(&connect, self.certified_id.as_deref())?, connect.keep_alive_s)
+            let client_id = client_id(&connect, self.certified_id.as_deref())?;
+            connect.will.iter().try_for_each(|will| wills::check_size(&self.mqtt, &client_id, will))?;
+            (client_id, connect.keep_alive_s)
         };
         if !self.is_trusted && sessions::is_of_bridge(&self.mqtt.broker, &self.vhost, &client_id) {
             let text = "expected a client identifier that no bridge has";

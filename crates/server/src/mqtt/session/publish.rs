@@ -378,7 +378,7 @@ fn checked(header: &[u8]) -> Result<HeaderView<'_>, Failure> {
         .map_err(|error| Failure::new(Reason::IMPLEMENTATION_SPECIFIC_ERROR, error.to_string()))
 }
 
-/// The routing key of a topic, as it is stored.
+/// The whole routing key of a topic.
 fn routing_key(name: &str) -> Result<String, Failure> {
     if RESERVED.iter().any(|reserved| name.starts_with(reserved)) {
         return Err(Failure::new(Reason::NOT_AUTHORIZED, "expected a topic that is not the broker's own"));

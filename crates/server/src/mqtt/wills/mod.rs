@@ -28,7 +28,7 @@ use tracing::warn;
 
 use crate::mqtt::clients::ClientKey;
 use crate::mqtt::failure::Failure;
-use crate::mqtt::headers::Headers;
+use crate::mqtt::headers::{About, Headers, Retain};
 use crate::mqtt::session::Session;
 use crate::mqtt::session::publish::{Publisher, read_delay};
 use crate::mqtt::shared::Mqtt;
@@ -198,4 +198,15 @@ fn publish(will: &Will<'_>, mut publisher: Publisher<'_>) -> Result<(), Failure>
     let &Will { topic: name, payload, qos, retain, properties } = will;
     let head = PublishHead { topic: name, qos, id: 0, retain, dup: false };
     publisher.publish(read_delay(name)?, &Publish { head, properties, payload }, None).map(drop)
+}
+
+/// Refuses a will that is too large to be published, while its client can still be told.
+pub(in crate::mqtt) fn check_size(mqtt: &Mqtt, client_id: &Arc<str>, will: &Will<'_>) -> Result<(), Failure> {
+    let retain = if will.retain { Retain::Wanted } else { Retain::No };
+    let (about, mut headers) =
+        (About { qos: will.qos, retain, ..About::default() }, Headers::new(client_id.clone()));
+    let settings = mqtt.broker.settings();
+    settings.check_message_size(will.payload.len() as u64)?;
+    Ok(settings
+        .check_header_size(headers.encode(will.topic, about, will.properties, will.payload.len()).len())?)
 }

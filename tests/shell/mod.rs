@@ -1,7 +1,10 @@
 //! Commands that speak to a broker as its clients do.
 
 mod measuring;
+mod mosquitto;
 mod pub_and_sub;
+mod rabbitmq_names;
+mod scripts;
 
 use std::io::Write;
 use std::process::{Output, Stdio};

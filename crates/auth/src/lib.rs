@@ -6,6 +6,7 @@
 
 pub mod authorities;
 pub mod mechanism;
+mod mosquitto;
 pub mod password;
 pub mod permissions;
 pub mod scram;

@@ -8,6 +8,7 @@
 //! argon2id               $argon2id$v=19$m=<KiB>,t=<passes>,p=<lanes>$<base64 salt>$<base64 hash>   (unpadded)
 //! pbkdf2-sha256          base64(salt of 16 bytes, PBKDF2-HMAC-SHA256(password, salt), 600,000 rounds)  (padded)
 //! sha256, sha512, md5    base64(salt of 4 bytes, H(salt, password))                                (padded)
+//! mosquitto              a hash of Mosquitto's password files: `mosquitto.rs`
 //! ```
 //!
 //! In version 2 the [key](crate::scram) for SCRAM-SHA-256 may follow Argon2id's, after a space.
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256, Sha512};
 use subtle::ConstantTimeEq;
 
+use crate::mosquitto::MosquittoHash;
 use crate::scram::ScramKey;
 
 /// Salt of a new Argon2id hash.
@@ -68,6 +70,7 @@ enum Hash {
     Sha256 { salted: Vec<u8> },
     Sha512 { salted: Vec<u8> },
     Md5 { salted: Vec<u8> },
+    Mosquitto(MosquittoHash),
 }
 
 /// How a hash is stored and exported: RabbitMQ's two fields.
@@ -163,6 +166,7 @@ impl PasswordHash {
             "md5" | "rabbit_password_hashing_md5" => {
                 salted(text, "md5", 16).map(|salted| Self(Hash::Md5 { salted }))
             }
+            "mosquitto" => MosquittoHash::parse(text).map(|hash| Self(Hash::Mosquitto(hash))),
             other => Err(PasswordError::UnknownAlgorithm(other.to_owned())),
         }
     }
@@ -175,6 +179,7 @@ impl PasswordHash {
             Hash::Sha256 { .. } => "sha256",
             Hash::Sha512 { .. } => "sha512",
             Hash::Md5 { .. } => "md5",
+            Hash::Mosquitto(_) => "mosquitto",
         }
     }
 
@@ -186,6 +191,7 @@ impl PasswordHash {
             Hash::Sha256 { .. } => "rabbit_password_hashing_sha256",
             Hash::Sha512 { .. } => "rabbit_password_hashing_sha512",
             Hash::Md5 { .. } => "rabbit_password_hashing_md5",
+            Hash::Mosquitto(_) => "mosquitto",
         }
     }
 
@@ -202,6 +208,7 @@ impl PasswordHash {
             | Hash::Sha256 { salted }
             | Hash::Sha512 { salted }
             | Hash::Md5 { salted } => STANDARD.encode(salted),
+            Hash::Mosquitto(hash) => hash.to_text(),
         }
     }
 
@@ -222,12 +229,13 @@ impl PasswordHash {
             Hash::Sha256 { salted } => verify_salted::<Sha256>(salted, password),
             Hash::Sha512 { salted } => verify_salted::<Sha512>(salted, password),
             Hash::Md5 { salted } => verify_salted::<Md5>(salted, password),
+            Hash::Mosquitto(hash) => hash.verify(password),
         }
     }
 
     /// Returns whether verifying takes microseconds.
     pub(crate) fn is_fast(&self) -> bool {
-        !matches!(self.0, Hash::Argon2id { .. } | Hash::Pbkdf2Sha256 { .. })
+        !matches!(self.0, Hash::Argon2id { .. } | Hash::Pbkdf2Sha256 { .. } | Hash::Mosquitto(_))
     }
 }
 

@@ -48,14 +48,24 @@ enum Command {
     /// Measure a broker
     #[cfg(feature = "bench")]
     Bench(bench::BenchArgs),
+    /// Print the completions for a shell
+    #[cfg(feature = "completions")]
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Write the manual pages into a directory
+    #[cfg(feature = "completions")]
+    #[command(name = "man_pages", hide = true)]
+    ManPages { directory: PathBuf },
 }
 
 /// The settings that have a flag. Everything else is set in the file or the environment.
 #[derive(Args, Debug, Default)]
-struct ServeArgs {
-    /// TOML configuration file
+pub(crate) struct ServeArgs {
+    /// Configuration file: TOML, or rabbitmq.conf
     #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
+    pub(crate) config: Option<PathBuf>,
     /// "edge" uses little memory and disk; "hardened" has no guest user and requires TLS for remote clients
     #[arg(long, value_name = "NAME")]
     profile: Option<String>,
@@ -116,7 +126,8 @@ struct ServeArgs {
 }
 
 impl ServeArgs {
-    fn load(self) -> Result<Loaded, config::ConfigError> {
+    /// Reads the settings. `presets` are variables that the real environment overrides.
+    pub(crate) fn load(self, presets: &[(&str, &str)]) -> Result<Loaded, config::ConfigError> {
         let mut flags = Vec::new();
         let mut one = |flag, section, key, value: Option<String>| {
             flags.extend(value.map(|v| Flag { flag, section, key, values: vec![v] }));
@@ -146,7 +157,8 @@ impl ServeArgs {
                 flags.push(Flag { flag, section, key, values });
             }
         }
-        config::load(self.config.as_deref(), std::env::vars_os(), flags, config::Machine::detect())
+        let env = presets.iter().map(|(name, value)| (name.into(), value.into())).chain(std::env::vars_os());
+        config::load(self.config.as_deref(), env, flags, config::Machine::detect())
     }
 }
 
@@ -165,18 +177,26 @@ pub(crate) fn run() -> ExitCode {
         Command::Serve(args) => with_settings(args, |loaded| serve::serve(&loaded)),
         Command::Config(args) => with_settings(args, |loaded| print(&loaded.to_toml())),
         Command::Check(args) => check::run(&args),
-        Command::Ctl(args) => ctl::run(args),
+        Command::Ctl(args) => ctl::run(args.words, ctl::Manner::Own),
         #[cfg(feature = "cluster")]
         Command::TryCluster(args) => try_cluster::run(&args),
         Command::Pub(args) => pubsub::publish(&args),
         Command::Sub(args) => pubsub::subscribe(&args),
         #[cfg(feature = "bench")]
         Command::Bench(args) => bench::run(args),
+        #[cfg(feature = "completions")]
+        Command::Completions { shell } => {
+            crate::completions::print(<Cli as clap::CommandFactory>::command(), shell)
+        }
+        #[cfg(feature = "completions")]
+        Command::ManPages { directory } => {
+            crate::completions::write_pages(<Cli as clap::CommandFactory>::command(), &directory)
+        }
     }
 }
 
 fn with_settings(args: ServeArgs, then: impl FnOnce(Loaded) -> ExitCode) -> ExitCode {
-    match args.load() {
+    match args.load(&[]) {
         Ok(loaded) => then(loaded),
         Err(error) => fail(USAGE, format_args!("{error}")),
     }

@@ -1,5 +1,6 @@
 //! The `posthouse` binary: the broker, its administration and its load generator in one file.
 
+mod aliases;
 #[cfg(feature = "bench")]
 mod bench;
 mod check;
@@ -9,6 +10,8 @@ mod cluster;
 #[cfg(not(feature = "cluster"))]
 #[path = "no_cluster.rs"]
 mod cluster;
+#[cfg(feature = "completions")]
+mod completions;
 mod config;
 mod ctl;
 mod output;
@@ -25,5 +28,5 @@ mod wire;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    cli::run()
+    aliases::run().unwrap_or_else(cli::run)
 }

@@ -9,7 +9,13 @@ struct Part {
     section: Option<&'static str>,
 }
 
-const PARTS: [Part; 3] = [
+const PARTS: [Part; 4] = [
+    Part {
+        is_there: cfg!(feature = "completions"),
+        name: "completions",
+        command: Some("completions"),
+        section: None,
+    },
     Part { is_there: cfg!(feature = "bench"), name: "load generator", command: Some("bench"), section: None },
     Part {
         is_there: cfg!(feature = "cluster"),

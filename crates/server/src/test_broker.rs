@@ -18,6 +18,7 @@ pub(crate) fn broker() -> Arc<Broker> {
         max_consumers_per_channel: 100,
         max_connections: 100,
         node_name: "rabbit@test".into(),
+        defaults: Default::default(),
     };
     let hash_cost = HashCost { memory_kib: 8, passes: 1 };
     start(StartOptions {

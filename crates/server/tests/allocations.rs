@@ -144,6 +144,7 @@ fn measure(case: Case) -> u64 {
             max_consumers_per_channel: 100,
             max_connections: 100,
             node_name: "rabbit@test".into(),
+            defaults: Default::default(),
         },
         auth: AuthSettings::default(),
         default_user: ("guest".into(), "guest".into()),

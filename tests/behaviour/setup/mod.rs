@@ -1,6 +1,7 @@
 //! Profiles, identity and the command line.
 
 mod certificates;
+mod defaults;
 mod hardened;
 mod identity;
 mod refusals;

@@ -150,7 +150,7 @@ impl Authorities {
         }
     }
 
-    fn login<'a>(&self, mechanism: &str, response: &'a [u8]) -> Result<Login<'a>, Refusal> {
+    fn login<'a>(&'a self, mechanism: &str, response: &'a [u8]) -> Result<Login<'a>, Refusal> {
         let unknown = || Refusal::UnknownMechanism(mechanism.to_owned());
         match Mechanism::parse(mechanism).ok_or_else(unknown)? {
             Mechanism::Plain => {
@@ -159,7 +159,13 @@ impl Authorities {
             Mechanism::AmqPlain => Credentials::from_amqplain(response)
                 .map(Login::With)
                 .ok_or(Refusal::MalformedResponse("AMQPLAIN")),
-            Mechanism::Anonymous => self.settings.anonymous_user.clone().map(Login::As).ok_or_else(unknown),
+            Mechanism::Anonymous => {
+                let user = self.settings.anonymous_user.as_deref().ok_or_else(unknown)?;
+                Ok(match &self.settings.anonymous_password {
+                    Some(password) => Login::With(Credentials { user, password: password.as_bytes() }),
+                    None => Login::As(user.to_owned()),
+                })
+            }
             Mechanism::External => Err(unknown()),
         }
     }

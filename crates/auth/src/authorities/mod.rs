@@ -46,6 +46,8 @@ pub struct AuthSettings {
     pub loopback_users: Vec<String>,
     /// The user that ANONYMOUS logs in as; `None` refuses it.
     pub anonymous_user: Option<String>,
+    /// If given, ANONYMOUS succeeds only while this is that user's password.
+    pub anonymous_password: Option<String>,
     /// The cost of hashing a new password.
     pub hash_cost: HashCost,
     /// Whether users may log in by SCRAM-SHA-256, and new passwords get a key for that.
@@ -72,6 +74,7 @@ impl Default for AuthSettings {
         Self {
             loopback_users: vec![DEFAULT_USER.to_owned()],
             anonymous_user: Some(DEFAULT_USER.to_owned()),
+            anonymous_password: None,
             hash_cost: HashCost::default(),
             scram: false,
             tokens: None,

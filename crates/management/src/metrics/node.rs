@@ -133,15 +133,14 @@ fn write_use(text: &mut Text, view: &View) {
 fn write_limits(text: &mut Text, view: &View) {
     let mut put = |name, help, value: u64| text.single(Family { name, kind: Kind::Gauge, help }, &[], value);
     let broker = &view.shared.broker;
-    let settings = broker.settings();
     let files = process::files_max();
     put("process_max_fds", "Limit of open file descriptors", files);
     // RabbitMQ's alert rules divide open files by it, too: with the limit of connections they would fire early.
     put("process_max_tcp_sockets", "Limit of open sockets, which are file descriptors", files);
-    let memory = settings.memory_watermark_bytes as u64;
+    let memory = broker.thresholds().watermark_bytes() as u64;
     put("resident_memory_limit_bytes", "Bytes of messages in memory that block publishers", memory);
     // Without a data directory there is no disk that could fill up.
-    let disk = view.shared.facts.data_dir.as_ref().map_or(0, |_| settings.disk_free_limit_bytes);
+    let disk = view.shared.facts.data_dir.as_ref().map_or(0, |_| broker.thresholds().disk_free_bytes());
     put("disk_space_available_limit_bytes", "Free disk space that blocks publishers", disk);
     put("erlang_processes_limit", "Limit of threads", process::threads_max());
     put("erlang_uptime_seconds", "Uptime of the broker", view.shared.started.elapsed().as_secs());
@@ -165,7 +164,7 @@ fn write_limits(text: &mut Text, view: &View) {
         put(name, help, is_on.into());
     }
     let nodes = broker.nodes();
-    let others = nodes.names.iter().filter(|(_, name)| **name != *settings.node_name);
+    let others = nodes.names.iter().filter(|(_, name)| **name != *broker.settings().node_name);
     let out_of_reach = others.filter(|(_, name)| !broker.is_online(name)).count();
     put("unreachable_cluster_peers_count", "Nodes of the cluster out of reach", out_of_reach as u64);
 }

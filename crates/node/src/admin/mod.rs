@@ -409,6 +409,7 @@ fn persist_auth(store: &Store, changes: &[AuthChange]) -> Result<()> {
 pub mod all_nodes;
 pub mod cluster;
 pub mod descriptions;
+pub mod health;
 pub mod listings;
 pub mod messages;
 pub mod mqtt;
@@ -421,6 +422,7 @@ mod relayed;
 mod set_policy;
 #[cfg(test)]
 mod tests;
+pub mod topology;
 mod vhosts;
 
 pub use all_nodes::actions::{ConnectionFilter, close_connections, set_tracing, trace_mqtt_client};

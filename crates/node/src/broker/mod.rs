@@ -16,8 +16,10 @@ use posthouse_storage::wal::Wal;
 
 use crate::broker::accounts::Accounts;
 use crate::broker::alarms::Alarms;
+use crate::broker::defaults::Defaults;
 use crate::broker::global_parameters::GlobalParameters;
 use crate::broker::retained_topics::RetainedTopics;
+use crate::broker::thresholds::Thresholds;
 use crate::cluster::absence::Absences;
 use crate::cluster::converting::Remainders;
 use crate::cluster::nodes::{Membership, Nodes};
@@ -52,9 +54,11 @@ pub mod alarms;
 mod cluster_nodes;
 pub mod condition;
 pub mod declare;
+pub mod defaults;
 pub mod global_parameters;
 pub mod retained_topics;
 mod schedules;
+pub mod thresholds;
 mod virtual_hosts;
 mod watching;
 
@@ -67,9 +71,9 @@ pub struct Settings {
     pub max_header_bytes: usize,
     /// Memory of all messages above which queues are paged out almost entirely.
     pub memory_budget_bytes: usize,
-    /// Memory of messages above which publishers are blocked.
+    /// Memory of messages above which publishers are blocked, until [`Thresholds`] are changed.
     pub memory_watermark_bytes: usize,
-    /// Free disk space below which publishers are blocked.
+    /// Free disk space below which publishers are blocked, likewise.
     pub disk_free_limit_bytes: u64,
     /// Consumers per channel.
     pub max_consumers_per_channel: u32,
@@ -77,6 +81,8 @@ pub struct Settings {
     pub max_connections: u32,
     /// This node's name in RabbitMQ's formats, such as `rabbit@host`.
     pub node_name: String,
+    /// What applies where nothing else is said.
+    pub defaults: Defaults,
 }
 
 impl Settings {
@@ -108,6 +114,7 @@ pub struct Broker {
     logins: Logins,
     statistics: Statistics,
     alarms: Alarms,
+    thresholds: Thresholds,
     condition: condition::Condition,
     deadlines: Deadlines,
     consumer_ids: AtomicU64,
@@ -173,6 +180,7 @@ impl Broker {
         let budget_bytes = settings.memory_budget_bytes;
         let messages = store.storage().map(|storage| &storage.messages);
         Self {
+            thresholds: Thresholds::new(settings.memory_watermark_bytes, settings.disk_free_limit_bytes),
             services: Services::new(messages, groups, pager, dead_letters, budget_bytes),
             settings,
             store,

@@ -1,18 +1,42 @@
 //! Blocks publishers: alarms by memory and disk, and data that cannot be written as fast as it arrives.
 
+use std::sync::atomic::Ordering;
+
 use posthouse_storage::wal::Shortage;
 
 use super::Broker;
+use super::thresholds::Thresholds;
 use crate::cluster::replicated::groups::Groups;
 use crate::monitoring::statistics::process;
 
 impl Broker {
+    /// The limits at which publishers are blocked.
+    #[inline]
+    pub fn thresholds(&self) -> &Thresholds {
+        &self.thresholds
+    }
+
+    /// Changes the watermark. The budget stays below it, so that messages are paged out before publishers are blocked.
+    pub fn set_watermark(&self, bytes: usize) {
+        self.thresholds.watermark_bytes.store(bytes, Ordering::Relaxed);
+        self.services().set_memory_budget(self.settings.memory_budget_bytes.min(bytes / 3 * 2));
+        tracing::info!(bytes, "memory watermark changed");
+        self.watch(self.store().free_space());
+    }
+
+    /// Changes the free disk space below which publishers are blocked.
+    pub fn set_disk_free_limit(&self, bytes: u64) {
+        self.thresholds.disk_free_bytes.store(bytes, Ordering::Relaxed);
+        tracing::info!(bytes, "limit of free disk space changed");
+        self.watch(self.store().free_space());
+    }
+
     /// Sets the alarms by memory use and the state of the disk, and notifies every session when they change.
     pub fn watch(&self, disk_free_bytes: Option<u64>) {
         let memory = self.is_over_watermark();
         let shortage = self.wal().and_then(|wal| wal.shortage());
         let full = shortage == Some(Shortage::Disk) || self.store.meta().is_disk_full();
-        let disk = full || disk_free_bytes.is_some_and(|free| free < self.settings.disk_free_limit_bytes);
+        let disk = full || disk_free_bytes.is_some_and(|free| free < self.thresholds.disk_free_bytes());
         let before = self.alarms.reason();
         if self.alarms.set(memory, disk, shortage == Some(Shortage::Files)) {
             self.notify_alarms(before, disk_free_bytes);
@@ -28,7 +52,7 @@ impl Broker {
     /// [`Self::watch`], which is what clears the alarm.
     #[inline]
     pub(crate) fn watch_memory(&self) {
-        if self.alarms.may_exceed_memory(self.memory().bytes(), self.settings.memory_watermark_bytes)
+        if self.alarms.may_exceed_memory(self.memory().bytes(), self.thresholds.watermark_bytes())
             && !self.alarms.memory()
             && self.is_over_watermark()
             && self.alarms.raise_memory()
@@ -38,8 +62,9 @@ impl Broker {
     }
 
     fn is_over_watermark(&self) -> bool {
-        let watermark_bytes = self.settings.memory_watermark_bytes;
-        self.alarms.measure_memory(self.memory().bytes(), watermark_bytes, process::held_memory_bytes)
+        let watermark_bytes = self.thresholds.watermark_bytes();
+        watermark_bytes == 0
+            || self.alarms.measure_memory(self.memory().bytes(), watermark_bytes, process::held_memory_bytes)
     }
 
     fn notify_alarms(&self, before: Option<&'static str>, disk_free_bytes: Option<u64>) {
@@ -47,9 +72,9 @@ impl Broker {
         match self.alarms.reason() {
             Some(reason) => tracing::warn!(
                 memory_bytes,
-                memory.watermark = self.settings.memory_watermark_bytes,
+                memory.watermark = self.thresholds.watermark_bytes(),
                 ?disk_free_bytes,
-                disk.free_limit = self.settings.disk_free_limit_bytes,
+                disk.free_limit = self.thresholds.disk_free_bytes(),
                 "publishers blocked: {reason}"
             ),
             None => tracing::warn!(memory_bytes, ?disk_free_bytes, ?before, "publishers resumed"),

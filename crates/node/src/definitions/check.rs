@@ -18,6 +18,7 @@ use super::read::binding_label;
 use super::{
     Definitions, DefinitionsError, Notes, PermissionDefinition, RESERVED_PREFIX, TopicPermissionDefinition,
 };
+use crate::broker::Broker;
 use crate::broker::declare::{self, QueueDeclaration};
 use crate::definitions::records::VHOST_LIMITS;
 use crate::vhost::VirtualHost;
@@ -29,14 +30,14 @@ use crate::vhost::all::VirtualHosts;
 /// # Errors
 /// Names every mistake, those of reading it included.
 pub(super) fn check(
-    vhosts: &VirtualHosts,
-    authorities: &Authorities,
+    broker: &Broker,
     mut all: Definitions,
     leaves_out_conflicts: bool,
 ) -> Result<Definitions, DefinitionsError> {
     let mut check = Check {
-        authorities,
-        vhosts: Vhosts::new(vhosts, &all),
+        authorities: broker.authorities(),
+        default_queue_type: broker.settings().defaults.queue_type,
+        vhosts: Vhosts::new(broker.vhosts(), &all),
         users: all.user_names.iter().cloned().collect(),
         leaves_out_conflicts,
         left_out: std::mem::take(&mut all.left_out),
@@ -108,6 +109,7 @@ impl Vhosts {
 
 struct Check<'a> {
     authorities: &'a Authorities,
+    default_queue_type: Option<QueueKind>,
     vhosts: Vhosts,
     /// The users in the document.
     users: HashSet<Name>,
@@ -197,7 +199,8 @@ impl Check<'_> {
                 continue;
             }
             let of_existing = || existing.and_then(|vhost| vhost.metadata().default_queue_type);
-            let default = defaults.get(vhost_name).copied().unwrap_or_else(of_existing);
+            let default =
+                defaults.get(vhost_name).copied().unwrap_or_else(of_existing).or(self.default_queue_type);
             *queue = declare::with_default_type(default, std::mem::take(queue));
         }
     }

@@ -29,7 +29,7 @@ pub fn export(broker: &Broker, rabbitmq_version: &str, version: &str) -> Value {
     let global = broker.parameters().all().into_iter();
     let global: Vec<Value> = global.map(|(name, value)| json!({"name": name, "value": value})).collect();
     let mut document = origin("cluster", rabbitmq_version, version);
-    document.extend(objects(&vhosts));
+    document.extend(objects(broker, &vhosts));
     let users: Vec<Value> = users(broker.authorities()).into_iter().map(portable::user).collect();
     let sections = [
         ("users", users),
@@ -43,9 +43,14 @@ pub fn export(broker: &Broker, rabbitmq_version: &str, version: &str) -> Value {
 }
 
 /// The definitions of one virtual host, as a document that can be imported into any virtual host.
-pub fn export_vhost(vhost: &Arc<VirtualHost>, rabbitmq_version: &str, version: &str) -> Value {
+pub fn export_vhost(
+    broker: &Broker,
+    vhost: &Arc<VirtualHost>,
+    rabbitmq_version: &str,
+    version: &str,
+) -> Value {
     let mut document = origin("single_virtual_host", rabbitmq_version, version);
-    let mut objects = Value::Object(objects(std::slice::from_ref(vhost)));
+    let mut objects = Value::Object(objects(broker, std::slice::from_ref(vhost)));
     forget_vhosts(&mut objects);
     if let Value::Object(objects) = objects {
         document.extend(objects);
@@ -73,7 +78,7 @@ fn origin(format: &str, rabbitmq_version: &str, version: &str) -> Map<String, Va
 }
 
 /// The sections of objects that are in virtual hosts.
-fn objects(vhosts: &[Arc<VirtualHost>]) -> Map<String, Value> {
+fn objects(broker: &Broker, vhosts: &[Arc<VirtualHost>]) -> Map<String, Value> {
     let of_each = |of_one: fn(&VirtualHost) -> Vec<Value>| -> Vec<Value> {
         vhosts.iter().flat_map(|vhost| of_one(vhost)).collect()
     };
@@ -83,7 +88,7 @@ fn objects(vhosts: &[Arc<VirtualHost>]) -> Map<String, Value> {
         ("parameters", parameters),
         ("policies", policies),
         ("exchanges", of_each(exchanges)),
-        ("queues", of_each(queues)),
+        ("queues", vhosts.iter().flat_map(|vhost| queues(broker, vhost)).collect()),
         ("bindings", of_each(bindings)),
     ];
     let mut document: Map<_, _> =
@@ -240,8 +245,8 @@ fn is_exported(queue: &QueueDefinition) -> bool {
     queue.owner.is_none() && (queue.durable || !queue.name.starts_with(LISTENING_PREFIX))
 }
 
-fn queues(vhost: &VirtualHost) -> Vec<Value> {
-    let default = vhost.metadata().default_queue_type;
+fn queues(broker: &Broker, vhost: &VirtualHost) -> Vec<Value> {
+    let default = vhost.metadata().default_queue_type.or(broker.settings().defaults.queue_type);
     let queues = vhost.queues().into_iter().filter(|queue| is_exported(&queue.definition));
     queues
         .map(|queue| {

@@ -239,8 +239,7 @@ pub fn import(
     let into = options.vhost.map(|vhost| admin::find_vhost(broker.vhosts(), vhost)).transpose()?;
     let definitions = read::read(document, into.as_ref().map(|vhost| vhost.name()))?;
     let counts = definitions.counts();
-    let (vhosts, authorities) = (broker.vhosts(), broker.authorities());
-    let checked = check::check(vhosts, authorities, definitions, options.leaves_out_conflicts)?;
+    let checked = check::check(broker, definitions, options.leaves_out_conflicts)?;
     let contested = broker.shares_definitions().then(|| checked.topology());
     let imported = import::apply(broker, checked);
     let settled = broker.until_settled();
@@ -251,7 +250,7 @@ pub fn import(
     if let Some(contested) = contested {
         // Other nodes may have declared some of the names first.
         settled.wait();
-        left_out = check::check(vhosts, authorities, Definitions { left_out, ..contested }, true)?.left_out;
+        left_out = check::check(broker, Definitions { left_out, ..contested }, true)?.left_out;
     }
     Ok(Imported { counts, left_out: left_out.into_lines() })
 }

@@ -264,8 +264,11 @@ fn user(entry: &mut Entry, hashed_with_md5: bool) -> Result<UserDefinition> {
         (Some(_), Some(_)) => return Err(entry.bad("expected password_hash or password, got both")),
         (Some(hash), None) => {
             // The hash itself names its algorithm.
-            let is_own = hash.starts_with("$argon2id$");
-            let algorithm = if is_own { "argon2id" } else { algorithm.as_deref().unwrap_or(default) };
+            let algorithm = match hash.strip_prefix('$').and_then(|rest| rest.split('$').next()) {
+                Some("argon2id") => "argon2id",
+                Some("6" | "7") => "mosquitto",
+                _ => algorithm.as_deref().unwrap_or(default),
+            };
             let hash = PasswordHash::from_text(algorithm, &hash);
             Password::Hash(hash.map_err(|problem| entry.bad(problem))?)
         }

@@ -2,6 +2,7 @@
 //! messages and move dead letters.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use posthouse_model::ids::Lsn;
 use posthouse_storage::StorageError;
@@ -26,7 +27,7 @@ pub struct Services {
     dead_letters: DeadLetterRequests,
     timers: Timers,
     memory: Arc<MemoryUse>,
-    memory_budget_bytes: usize,
+    memory_budget_bytes: AtomicUsize,
 }
 
 impl std::fmt::Debug for Services {
@@ -52,7 +53,7 @@ impl Services {
             dead_letters,
             timers: Timers::default(),
             memory: Arc::default(),
-            memory_budget_bytes,
+            memory_budget_bytes: memory_budget_bytes.into(),
         }
     }
 
@@ -124,10 +125,14 @@ impl Services {
 
     /// Memory of all messages above which queues are paged out almost entirely.
     pub(crate) fn memory_budget_bytes(&self) -> usize {
-        self.memory_budget_bytes
+        self.memory_budget_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_memory_budget(&self, bytes: usize) {
+        self.memory_budget_bytes.store(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn is_over_budget(&self) -> bool {
-        self.memory.bytes() > self.memory_budget_bytes
+        self.memory.bytes() > self.memory_budget_bytes()
     }
 }

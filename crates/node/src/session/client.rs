@@ -36,7 +36,7 @@ pub struct Client {
     /// The connection as others see it.
     pub info: Arc<ConnectionInfo>,
     /// None for an operator, who may do everything.
-    access: Option<Access>,
+    pub(super) access: Option<Access>,
     awaited: Awaited,
 }
 

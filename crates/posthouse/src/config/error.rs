@@ -42,6 +42,9 @@ pub(crate) enum ConfigError {
     /// A setting of a feature that this build lacks.
     #[error("{origin}: {setting}: {why}")]
     Absent { origin: Origin, setting: String, why: String },
+    /// A key of RabbitMQ without which the broker would be less safe, or lose messages.
+    #[error("{origin}: {key} cannot be honoured: {why}")]
+    Unsafe { origin: Origin, key: String, why: String },
     /// An invalid value of a known setting.
     #[error("{origin}: {setting}: expected {expected}, got {got}")]
     Value { origin: Origin, setting: String, expected: String, got: String },

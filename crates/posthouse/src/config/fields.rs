@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use posthouse_management::spans::Collector;
+use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::lifecycle::start::UndefinedQueues;
 use posthouse_sockets::Address;
@@ -112,6 +113,25 @@ pub(super) const FIELDS: &[Field] = &[
         |g| filled(g, "a path or \"none\"").map(|path| (path != "none").then(|| path.into())),
         |v| quoted(&v.as_deref().map_or("none".into(), |path| path.to_string_lossy()))
     ),
+    field!(server.default_vhost, "the virtual host of a new broker", |g| vhost(g), |v| quoted(v)),
+    field!(
+        server.default_queue_type,
+        "\"classic\", \"quorum\" or \"stream\", where neither a client nor its virtual host names a type",
+        |g| word(g, ALL_QUEUE_TYPES),
+        |v| quoted(v.name())
+    ),
+    field!(
+        server.listen_everywhere,
+        "AMQP, MQTT, HTTP and metrics listen on all IPv4 addresses unless their listeners are set",
+        |g| word(g, FLAG),
+        |v| v.to_string()
+    ),
+    field!(
+        server.rabbitmq_variables,
+        "RABBITMQ_DEFAULT_USER and its like are settings too",
+        |g| word(g, FLAG),
+        |v| v.to_string()
+    ),
     field!(
         cluster.listen,
         "address for other nodes of the cluster, \"off\" for a standalone broker",
@@ -169,6 +189,12 @@ pub(super) const FIELDS: &[Field] = &[
         "from accept to an open connection",
         |g| g.duration(Duration::from_millis(100)..=Duration::from_secs(600)),
         |v| duration(*v)
+    ),
+    field!(
+        amqp.consumer_timeout,
+        "time to acknowledge a delivery unless its queue or consumer has its own, \"none\" for no limit",
+        |g| consumer_timeout(g),
+        |v| v.map_or_else(|| quoted("none"), duration)
     ),
     field!(amqp.max_message_size, "largest message body", |g| g.size(1..=512 << 20), |v| size(*v)),
     field!(amqp.max_connections, "on all listeners together", |g| small(g, 1, 10_000_000), |v| v.to_string()),
@@ -371,6 +397,14 @@ pub(super) const FIELDS: &[Field] = &[
         |g| filled(g, "a user name or \"none\"").map(|name| Some(name).filter(|name| name != "none")),
         |v| quoted(v.as_deref().unwrap_or("none"))
     ),
+    field!(
+        auth.anonymous_pass,
+        "the password that this user must have for that, \"any\" for no check",
+        true,
+        |g| filled(g, "a password or \"any\"")
+            .map(|password| Some(password).filter(|password| password != "any")),
+        |v| quoted(v.as_deref().unwrap_or("any"))
+    ),
     field!(auth.default_user, "created in an empty user database", |g| filled(g, "a user name"), |v| quoted(
         v
     )),
@@ -457,6 +491,8 @@ const LOG_FORMATS: Words<LogFormat> = &[("text", LogFormat::Text), ("json", LogF
 const FLAG: Words<bool> = &[("true", true), ("false", false)];
 pub(super) const OVERFLOW: Words<&str> = &[("drop-head", "drop-head"), ("reject-publish", "reject-publish")];
 const QUEUE_TYPES: Words<QueueKind> = &[("classic", QueueKind::Classic), ("quorum", QueueKind::Quorum)];
+const ALL_QUEUE_TYPES: Words<QueueKind> =
+    &[("classic", QueueKind::Classic), ("quorum", QueueKind::Quorum), ("stream", QueueKind::Stream)];
 const VERIFY: Words<Verify> = &[("verify_none", Verify::None), ("verify_peer", Verify::Peer)];
 const VERSIONS: Words<TlsVersion> = &[("tlsv1.2", TlsVersion::V12), ("tlsv1.3", TlsVersion::V13)];
 const LOGIN_NAMES: Words<LoginName> = &[
@@ -577,8 +613,28 @@ fn listeners_or_off(listeners: &[Address]) -> String {
 
 /// Parses at least one address; `None` if the value is not a list of addresses.
 fn addresses(given: &Given) -> Result<Option<Vec<Address>>, String> {
-    let parsed: Option<Vec<_>> = given.list()?.into_iter().map(Address::parse).collect();
+    let parsed: Option<Vec<_>> = given.list()?.into_iter().map(address).collect();
     Ok(parsed.filter(|listeners| !listeners.is_empty()))
+}
+
+fn address(text: &str) -> Option<Address> {
+    match text.strip_prefix("localhost:") {
+        Some(port) => Address::parse(&format!("127.0.0.1:{port}")),
+        None => Address::parse(text),
+    }
+}
+
+fn vhost(given: &Given) -> Result<Name, String> {
+    const EXPECTED: &str = "a name of 1 to 255 bytes";
+    Name::new(&filled(given, EXPECTED)?).map_err(|_| EXPECTED.to_owned())
+}
+
+fn consumer_timeout(given: &Given) -> Result<Option<Duration>, String> {
+    if given.text("a duration or \"none\"")? == "none" {
+        return Ok(None);
+    }
+    let range = Duration::from_millis(100)..=Duration::from_secs(u32::MAX.into());
+    given.duration(range).map(Some).map_err(|expected| format!("\"none\" or {expected}"))
 }
 
 fn mode(given: &Given) -> Result<u32, String> {
@@ -607,7 +663,12 @@ fn heartbeat(given: &Given) -> Result<Duration, String> {
 }
 
 fn whole_seconds(given: &Given, range: RangeInclusive<Duration>) -> Result<Duration, String> {
-    let duration = given.duration(range)?;
+    let duration = match given {
+        Given::One(seconds) if seconds.parse::<u64>().is_ok() => {
+            Given::One(format!("{seconds}s")).duration(range)?
+        }
+        _ => given.duration(range)?,
+    };
     if duration.subsec_millis() == 0 { Ok(duration) } else { Err("whole seconds, like \"60s\"".to_owned()) }
 }
 

@@ -7,7 +7,6 @@ use std::path::Path;
 
 use posthouse_model::text::files;
 use posthouse_model::text::nearest::nearest;
-use posthouse_server::mqtt::BridgeSettings;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -45,8 +44,8 @@ pub(super) struct One {
     pub(super) origin: Origin,
 }
 
-/// Reads the configuration file: settings, and bridges, which only a file has.
-pub(super) fn from_file(path: &Path) -> Result<(Vec<One>, Vec<BridgeSettings>), ConfigError> {
+/// Reads a configuration file as text.
+pub(crate) fn read_text(path: &Path) -> Result<String, ConfigError> {
     let unreadable = |why: String| ConfigError::Unreadable { path: path.to_owned(), why };
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path).map_err(|error| unreadable(error.to_string()))?;
@@ -54,8 +53,7 @@ pub(super) fn from_file(path: &Path) -> Result<(Vec<One>, Vec<BridgeSettings>), 
     if bytes.len() as u64 > MAX_FILE {
         return Err(unreadable("expected at most 1MiB of TOML, got more".to_owned()));
     }
-    let text = files::decode(&bytes).map_err(|error| unreadable(error.to_string()))?;
-    Ok((from_text(path, &text)?, bridges::from_text(path, &text)?))
+    files::decode(&bytes).map(Into::into).map_err(|error| unreadable(error.to_string()))
 }
 
 /// Reads the text of a configuration file, without its bridges.
@@ -164,7 +162,7 @@ pub(super) fn from_flags(flags: Vec<Flag>) -> Result<Vec<One>, ConfigError> {
     flags.into_iter().map(one).collect()
 }
 
-fn find(section: &str, key: &str) -> Option<usize> {
+pub(super) fn find(section: &str, key: &str) -> Option<usize> {
     FIELDS.iter().position(|field| field.section == section && field.key == key)
 }
 
@@ -227,7 +225,7 @@ fn dotted(section: &str, key: &str) -> String {
     format!("{section}.{key}")
 }
 
-fn variable(section: &str, key: &str) -> String {
+pub(super) fn variable(section: &str, key: &str) -> String {
     let gap = if key.is_empty() { "" } else { "__" };
     format!("{ENV_PREFIX}{section}{gap}{key}").to_ascii_uppercase()
 }

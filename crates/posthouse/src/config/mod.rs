@@ -3,7 +3,8 @@
 //! ```text
 //! default  <  --config FILE  <  POSTHOUSE__SECTION__KEY  <  --flag
 //! ```
-//! All layers use one table of fields ([`fields`]), so every setting exists in the file and in the environment.
+//! The file may be RabbitMQ's ([`rabbitmq`]). All layers use one table of fields ([`fields`]), so every setting exists
+//! in the file and in the environment.
 
 mod bridges;
 mod cluster;
@@ -12,6 +13,7 @@ mod fields;
 mod layers;
 mod oauth2;
 mod profile;
+pub(crate) mod rabbitmq;
 mod settings;
 mod system;
 #[cfg(test)]
@@ -24,13 +26,15 @@ use std::path::Path;
 #[cfg(feature = "cluster")]
 pub(crate) use cluster::Cluster;
 pub(crate) use error::ConfigError;
-pub(crate) use layers::Flag;
+pub(crate) use layers::{Flag, read_text};
 pub(crate) use settings::{Amqp, LogFormat, LoginName, Profile, Settings, Storage, TlsVersion, Verify};
 pub(crate) use system::Machine;
+pub(crate) use units::parse_size;
 
 use crate::parts;
 use error::Origin;
 use fields::FIELDS;
+use layers::One;
 
 /// Settings and where each came from.
 #[derive(Debug)]
@@ -55,23 +59,34 @@ pub(crate) fn load(
         warnings: layers::near_misses(env.iter().filter_map(|(name, _)| name.to_str())),
         origins: vec![Origin::Default; FIELDS.len()],
     };
-    let (mut given, bridges) = file.map(layers::from_file).transpose()?.unwrap_or_default();
-    loaded.settings.bridges = bridges;
+    let variables = rabbitmq::Variables::new(&env);
+    let mut given =
+        file.map(|path| from_file(path, &variables, &mut loaded)).transpose()?.unwrap_or_default();
     given.extend(layers::from_env(env.into_iter())?);
     given.extend(layers::from_flags(flags)?);
-    for one in given {
-        let field = &FIELDS[one.field];
-        (field.set)(&mut loaded.settings, &one.value).map_err(|expected| ConfigError::Value {
-            origin: one.origin.clone(),
-            setting: field.name(),
-            expected,
-            got: if field.secret { "something else".into() } else { one.value.to_string() },
-        })?;
-        loaded.origins[one.field] = one.origin;
-    }
+    given.into_iter().try_for_each(|one| loaded.set(one))?;
     refuse_absent(&loaded, &Settings::new(machine))?;
+    variables.apply_to_user(&mut loaded)?;
     profile::apply(&mut loaded)?;
+    variables.apply_to_port(&mut loaded)?;
     Ok(loaded)
+}
+
+/// Returns the settings of a file. Its bridges and warnings go to `loaded`.
+fn from_file(
+    path: &Path,
+    variables: &rabbitmq::Variables,
+    loaded: &mut Loaded,
+) -> Result<Vec<One>, ConfigError> {
+    let text = if path.is_dir() { None } else { Some(layers::read_text(path)?) };
+    match text.filter(|text| !rabbitmq::is_its_file(path, text)) {
+        Some(text) => {
+            let given = layers::from_text(path, &text)?;
+            loaded.settings.bridges = bridges::from_text(path, &text)?;
+            Ok(given)
+        }
+        None => rabbitmq::read(path, variables, loaded.settings.memory.total, &mut loaded.warnings),
+    }
 }
 
 /// Refuses settings of features that this build lacks, unless they have their default values.
@@ -87,6 +102,18 @@ fn refuse_absent(loaded: &Loaded, defaults: &Settings) -> Result<(), ConfigError
 }
 
 impl Loaded {
+    fn set(&mut self, One { field: index, value, origin }: One) -> Result<(), ConfigError> {
+        let field = &FIELDS[index];
+        (field.set)(&mut self.settings, &value).map_err(|expected| ConfigError::Value {
+            origin: origin.clone(),
+            setting: field.name(),
+            expected,
+            got: if field.secret { "something else".into() } else { value.to_string() },
+        })?;
+        self.origins[index] = origin;
+        Ok(())
+    }
+
     /// Returns whether a layer above the defaults sets this setting.
     pub(crate) fn is_set(&self, section: &str, key: &str) -> bool {
         *self.origin(section, key) != Origin::Default
@@ -110,7 +137,11 @@ impl Loaded {
                 section = field.section;
             }
             let key = field.key;
-            let line = if field.secret && *origin != Origin::Default {
+            // RabbitMQ's default is no secret, and a file that lacks it may admit more clients.
+            let line = if field.secret
+                && *origin != Origin::Default
+                && (field.show)(&self.settings) != "\"guest\""
+            {
                 format!("# {key} is set and not shown")
             } else {
                 format!("{key} = {}", (field.show)(&self.settings))

@@ -1,14 +1,19 @@
 //! `server.profile`: alternative defaults. "edge" is for small devices; "hardened" also refuses unencrypted listeners
 //! that other machines can reach.
 
+use std::net::Ipv4Addr;
+
 use posthouse_sockets::Address;
 
-use super::settings::{Profile, Verify};
+use super::settings::{Profile, Settings, Verify};
 use super::units::Share;
 use super::{ConfigError, Loaded};
 
 /// Applies the profile's defaults to unset settings, and refuses values that the profile forbids.
 pub(super) fn apply(loaded: &mut Loaded) -> Result<(), ConfigError> {
+    if loaded.settings.server.listen_everywhere {
+        listen_everywhere(loaded);
+    }
     match loaded.settings.server.profile {
         Profile::Default => Ok(()),
         Profile::Edge => {
@@ -16,6 +21,17 @@ pub(super) fn apply(loaded: &mut Loaded) -> Result<(), ConfigError> {
             Ok(())
         }
         Profile::Hardened => harden(loaded),
+    }
+}
+
+fn listen_everywhere(loaded: &mut Loaded) {
+    let are_set = ["amqp", "mqtt", "http", "metrics"].map(|section| loaded.is_set(section, "listeners"));
+    let Settings { amqp, mqtt, http, metrics, .. } = &mut loaded.settings;
+    let all = [&mut amqp.listeners, &mut mqtt.listeners, &mut http.listeners, &mut metrics.listeners];
+    for address in
+        all.into_iter().zip(are_set).filter(|(_, is_set)| !is_set).flat_map(|(listeners, _)| listeners)
+    {
+        *address = Address::Tcp((Ipv4Addr::UNSPECIFIED, address.port()).into());
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use posthouse_management::spans::Collector;
+use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::lifecycle::start::UndefinedQueues;
 use posthouse_server::mqtt::BridgeSettings;
@@ -81,6 +82,14 @@ pub(crate) struct Server {
     pub(crate) event_exchange: Option<String>,
     /// Mode of the files of listeners' Unix sockets.
     pub(crate) socket_mode: u32,
+    /// The virtual host of a new broker.
+    pub(crate) default_vhost: Name,
+    /// The type of queues for which neither the client nor the virtual host names one.
+    pub(crate) default_queue_type: QueueKind,
+    /// Whether listeners that are not set take all addresses.
+    pub(crate) listen_everywhere: bool,
+    /// Whether RabbitMQ's environment variables are honoured.
+    pub(crate) rabbitmq_variables: bool,
 }
 
 impl Server {
@@ -120,6 +129,8 @@ pub(crate) struct Amqp {
     pub(crate) heartbeat: Duration,
     /// From accept to `connection.open-ok`.
     pub(crate) handshake_timeout: Duration,
+    /// The time to acknowledge a delivery, where neither its queue nor its consumer has one.
+    pub(crate) consumer_timeout: Option<Duration>,
     /// Largest message body, bytes.
     pub(crate) max_message_size: u64,
     /// All listeners together.
@@ -302,6 +313,8 @@ pub(crate) struct Auth {
     pub(crate) loopback_users: Vec<String>,
     /// The user that mechanism ANONYMOUS logs in as; `None` turns it off.
     pub(crate) anonymous_user: Option<String>,
+    /// The password that this user must have for that; `None` for any.
+    pub(crate) anonymous_pass: Option<String>,
     /// Created when the user database is empty.
     pub(crate) default_user: String,
     /// Password of that user; one is generated if this is empty.
@@ -351,20 +364,12 @@ impl Settings {
                 load_definitions: None,
                 event_exchange: None,
                 socket_mode: 0o660,
+                default_vhost: Name::truncated("/"),
+                default_queue_type: QueueKind::Classic,
+                listen_everywhere: false,
+                rabbitmq_variables: false,
             },
-            amqp: Amqp {
-                listeners: vec![loopback(5672)],
-                tls_listeners: Vec::new(),
-                frame_max: 131_072,
-                channel_max: 2_047,
-                heartbeat: Duration::from_secs(60),
-                handshake_timeout: Duration::from_secs(10),
-                max_message_size: 16 << 20,
-                max_connections: 65_536,
-                max_consumers_per_channel: 65_536,
-                product: "Posthouse".into(),
-                proxy_protocol: false,
-            },
+            amqp: Amqp::default(),
             mqtt: Mqtt::default(),
             http: Http {
                 listeners: vec![loopback(15_672)],
@@ -391,6 +396,7 @@ impl Settings {
             auth: Auth {
                 loopback_users: vec!["guest".into()],
                 anonymous_user: Some("guest".into()),
+                anonymous_pass: None,
                 default_user: "guest".into(),
                 default_pass: "guest".into(),
                 scram: false,
@@ -400,6 +406,25 @@ impl Settings {
             telemetry: Telemetry { collector: None },
             cluster: Cluster::default(),
             bridges: Vec::new(),
+        }
+    }
+}
+
+impl Default for Amqp {
+    fn default() -> Self {
+        Self {
+            listeners: vec![loopback(5672)],
+            tls_listeners: Vec::new(),
+            frame_max: 131_072,
+            channel_max: 2_047,
+            heartbeat: Duration::from_secs(60),
+            handshake_timeout: Duration::from_secs(10),
+            consumer_timeout: None,
+            max_message_size: 16 << 20,
+            max_connections: 65_536,
+            max_consumers_per_channel: 65_536,
+            product: "Posthouse".into(),
+            proxy_protocol: false,
         }
     }
 }

@@ -65,8 +65,8 @@ fn errors_in_files_name_file_line_setting_and_expected_value() {
             "p.toml:2: amqp.frame_max: expected a whole number from 4096 to 16777216, got [\"1\"]",
         ),
         (
-            "[amqp]\nheartbeat = 60",
-            "p.toml:2: amqp.heartbeat: expected a duration from 0s to 65535s, like \"10s\" or \"500ms\", got \"60\"",
+            "[amqp]\nheartbeat = -6",
+            "p.toml:2: amqp.heartbeat: expected a duration from 0s to 65535s, like \"10s\" or \"500ms\", got \"-6\"",
         ),
         (
             "[amqp]\nheartbeat = \"1500ms\"",

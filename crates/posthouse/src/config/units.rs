@@ -126,16 +126,36 @@ const SIZES: [(&str, u64); 9] = [
     ("B", 1),
 ];
 
-const DURATIONS: [(&str, u64); 4] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
+const DURATIONS: [(&str, u64); 5] =
+    [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 
+/// Further units, which RabbitMQ and Kubernetes have. They are read, and never printed.
+const OTHER_SIZES: [(&str, u64); 9] = [
+    ("kiB", 1 << 10),
+    ("KB", 1_000),
+    ("Ki", 1 << 10),
+    ("Mi", 1 << 20),
+    ("Gi", 1 << 30),
+    ("Ti", 1 << 40),
+    ("k", 1 << 10),
+    ("M", 1 << 20),
+    ("G", 1 << 30),
+];
+
+/// Reads a number, which may have a fraction, and its unit. The result is rounded down.
 fn with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     let (number, factor) =
-        units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)))?;
-    number.trim_end().parse::<u64>().ok()?.checked_mul(factor)
+        units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?.trim_end(), *factor)))?;
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+    let scale = 10_u64.checked_pow(fraction.len().try_into().ok()?)?;
+    let fraction: u64 = fraction.parse().ok().filter(|_| !fraction.starts_with('+'))?;
+    let part = u128::from(fraction) * u128::from(factor) / u128::from(scale);
+    whole.parse::<u64>().ok()?.checked_mul(factor)?.checked_add(part.try_into().ok()?)
 }
 
-fn parse_size(text: &str) -> Option<u64> {
-    text.parse().ok().or_else(|| with_unit(text, &SIZES))
+/// Reads a number of bytes, with or without a unit.
+pub(crate) fn parse_size(text: &str) -> Option<u64> {
+    text.parse().ok().or_else(|| with_unit(text, &SIZES)).or_else(|| with_unit(text, &OTHER_SIZES))
 }
 
 fn parse_duration(text: &str) -> Option<Duration> {
@@ -172,12 +192,15 @@ mod tests {
             ("50MB", 50_000_000),
             ("1 GiB", 1 << 30),
             ("7B", 7),
+            ("1.5GB", 1_500_000_000),
+            ("0.5Gi", 512 << 20),
+            ("512M", 512 << 20),
             ("0", 0),
         ] {
             assert_eq!(parse_size(text), Some(bytes), "{text}");
             assert_eq!(parse_size(&show_size(bytes)), Some(bytes), "{text}");
         }
-        for bad in ["", "MiB", "-1", "1.5MiB", "1mib", "99999999999TiB", "0x10"] {
+        for bad in ["", "MiB", "-1", "1.MiB", "1.+5MiB", "1mib", "99999999999TiB", "0x10"] {
             assert_eq!(parse_size(bad), None, "{bad}");
         }
         assert_eq!(show_size(64 << 20), "64MiB");
@@ -186,12 +209,18 @@ mod tests {
 
     #[test]
     fn durations_both_ways() {
-        for (text, millis) in [("10s", 10_000), ("500ms", 500), ("2m", 120_000), ("0", 0), ("1h", 3_600_000)]
-        {
+        for (text, millis) in [
+            ("10s", 10_000),
+            ("500ms", 500),
+            ("2m", 120_000),
+            ("0", 0),
+            ("1.5h", 5_400_000),
+            ("7d", 604_800_000),
+        ] {
             assert_eq!(parse_duration(text), Some(Duration::from_millis(millis)), "{text}");
             assert_eq!(parse_duration(&show_duration(Duration::from_millis(millis))), parse_duration(text));
         }
-        for bad in ["", "10", "s", "1.5s", "10 seconds", "-1s"] {
+        for bad in ["", "10", "s", "1,5s", "10 seconds", "-1s"] {
             assert_eq!(parse_duration(bad), None, "{bad}");
         }
     }

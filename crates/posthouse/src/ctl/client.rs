@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_server::control::MAX_REQUEST_BYTES;
 use posthouse_server::control::addressee::Addressee;
-use posthouse_server::control::commands::VERSION;
+use posthouse_server::control::commands::{Cause, VERSION};
 use serde_json::{Value, json};
 
 use super::command_line::is_local;
@@ -25,6 +25,8 @@ pub(crate) enum CtlError {
     Usage(String),
     /// The broker does not run, or its state forbids it.
     State(String),
+    /// The same, for a cause that scripts tell apart.
+    Known(Cause, String),
     /// The broker has stopped waiting for something that may still happen.
     Pending(String),
     /// The definitions have several errors.
@@ -62,6 +64,11 @@ pub(crate) fn ask(broker: &Target, command: &str, args: Value, payload: &[u8]) -
 
 /// Waits until the broker has started, or the timeout expires.
 pub(crate) fn wait_for_broker(broker: &Target) {
+    wait_for_broker_while(broker, &|| true);
+}
+
+/// The same, as long as it `may_start`.
+pub(crate) fn wait_for_broker_while(broker: &Target, may_start: &dyn Fn() -> bool) {
     let until = Instant::now() + broker.timeout.unwrap_or(PATIENCE);
     let has_started = || {
         let answer = Connection::to(broker).and_then(|mut connection| connection.ask("ping", json!({})));
@@ -69,7 +76,7 @@ pub(crate) fn wait_for_broker(broker: &Target) {
         matches!(answer, Err(CtlError::Usage(_)))
             || answer.is_ok_and(|answer| answer.get("waiting_for").is_none())
     };
-    while !has_started() && Instant::now() < until {
+    while !has_started() && may_start() && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -229,6 +236,9 @@ fn read_answer(line: &[u8]) -> Result<Value, CtlError> {
         if let Some(mistakes) = answer["mistakes"].as_array() {
             let lines = mistakes.iter().filter_map(Value::as_str).map(str::to_owned);
             return Err(CtlError::Mistakes(lines.collect()));
+        }
+        if let Ok(cause) = serde_json::from_value(answer["cause"].take()) {
+            return Err(CtlError::Known(cause, error));
         }
         return Err(match answer["kind"].as_str() {
             Some("usage") => CtlError::Usage(error),

@@ -8,7 +8,7 @@ use posthouse_server::control::addressee::Addressee;
 use serde_json::{Map, Value};
 
 use super::commands::{self, Answer, Command, CtlOption, OptionKind, Rest};
-use super::help;
+use super::{Manner, help};
 
 /// The argument that holds the words after `publish` until they are interpreted.
 pub(crate) const WORDS: &str = "words";
@@ -33,6 +33,10 @@ pub(crate) struct Request {
     pub(crate) columns: Vec<String>,
     /// How the answer is shown.
     pub(crate) formatter: Formatter,
+    /// Whether a table has commas and quotes instead of tabs.
+    pub(crate) is_csv: bool,
+    /// Whose output and exit codes it has.
+    pub(crate) manner: Manner,
     /// Whether informational messages are suppressed.
     pub(crate) quiet: bool,
     /// Tables start with the names of the columns.
@@ -101,14 +105,19 @@ pub(crate) fn parse(words: Vec<String>) -> Result<Asked, String> {
     let formatter = match words.formatter.as_deref() {
         None | Some("table" | "pretty_table") => Formatter::Table,
         Some("json") => Formatter::Json,
-        Some(other) => return Err(format!("--formatter: expected table or json, got {other:?}")),
+        Some("csv") if !columns.is_empty() => Formatter::Table,
+        Some("csv") => return Err(format!("--formatter: {} has no table to write as csv", command.name)),
+        Some(other) => return Err(format!("--formatter: expected table, json or csv, got {other:?}")),
     };
+    let is_csv = words.formatter.as_deref() == Some("csv");
     Ok(Asked::Request(Box::new(Request {
         command,
         args,
         columns,
         formatter,
-        quiet: words.quiet || words.silent,
+        is_csv,
+        manner: Manner::Own,
+        quiet: words.quiet || words.silent || is_csv,
         headers: !words.silent,
         data_dir: words.data_dir,
         config: words.config,

@@ -6,6 +6,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 
 use posthouse_node::definitions::{MAX_BYTES, users_without_portable_password};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::cli;
@@ -68,6 +69,7 @@ pub(super) fn import(request: &Request, broker: &Target) -> Result<String, CtlEr
     };
     let args = json!({"bytes": document.len(), "vhost": request.args.get("vhost")});
     let answer = client::ask(broker, request.command.name, args, &document)?;
+    warn_of_guest(&document, broker);
     if request.formatter == Formatter::Json {
         return Ok(format!("{answer}\n"));
     }
@@ -82,6 +84,29 @@ pub(super) fn import(request: &Request, broker: &Target) -> Result<String, CtlEr
         lines.push(format!("Imported {}.", counts(&answer["imported"])));
     }
     Ok(lines.into_iter().map(|line| line + "\n").collect())
+}
+
+/// Warns if a broker has its first user, although the broker that has exported these definitions had deleted it.
+fn warn_of_guest(document: &[u8], broker: &Target) {
+    #[derive(Deserialize)]
+    struct User {
+        name: String,
+    }
+    #[derive(Deserialize)]
+    struct Export {
+        #[serde(rename = "rabbit_version")]
+        _version: String,
+        users: Vec<User>,
+    }
+    let export = serde_json::from_slice::<Export>(document);
+    let has_guest = |users: Value| users.as_array().into_iter().flatten().any(|row| row["user"] == "guest");
+    if export.is_ok_and(|export| export.users.iter().all(|user| user.name != "guest"))
+        && client::ask(broker, "list_users", json!({}), &[]).is_ok_and(has_guest)
+    {
+        cli::warn(format_args!(
+            "ctl: warning: the definitions have no user guest, and this broker has; delete_user guest"
+        ));
+    }
 }
 
 /// Reads to the end, but at most one byte more than can be sent.

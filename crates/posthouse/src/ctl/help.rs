@@ -9,11 +9,9 @@ use posthouse_model::text::nearest::nearest;
 const NOT_YET: &[&str] = &[
     "activate_free_disk_space_monitoring",
     "autocomplete",
-    "await_startup",
     "cancel_sync_queue",
     "change_cluster_node_type",
     "check_if_any_deprecated_features_are_used",
-    "close_all_user_connections",
     "deactivate_free_disk_space_monitoring",
     "decode",
     "decrypt_conf_value",
@@ -28,7 +26,6 @@ const NOT_YET: &[&str] = &[
     "force_gc",
     "force_reset",
     "has_reached_target_cluster_size",
-    "hash_password",
     "hipe_compile",
     "list_channel_interceptors",
     "list_ciphers",
@@ -37,56 +34,52 @@ const NOT_YET: &[&str] = &[
     "list_hashes",
     "list_node_auth_attempt_stats",
     "list_unresponsive_queues",
-    "node_health_check",
     "reconcile_vhosts",
     "remove_classic_queue_mirroring_from_policies",
     "rename_cluster_node",
-    "report",
     "reset_stats_db",
     "restart_vhost",
     "resume_listeners",
     "rotate_logs",
     "schema_info",
     "set_channel_interceptor_priorities",
-    "set_disk_free_limit",
-    "set_permissions_globally",
-    "set_vm_memory_high_watermark",
-    "shutdown",
     "start_app",
     "stop_app",
     "suspend_listeners",
     "sync_queue",
     "update_cluster_nodes",
-    "version",
-    "wait",
 ];
 
-const OPTIONS: &str = "\
-Options, before or after the command:
-  --data-dir DIR          data directory of the broker (default: as for serve)
-  --config FILE           configuration file of the broker, which says where both are
-  --control-socket PATH   control socket of the broker, when it is elsewhere
-  --columns A,B,..        columns of a table, instead of naming them as arguments
-  --formatter NAME        table or json
-  -q, --quiet             no sentences, tables and errors only
-  -s, --silent            as --quiet, and no column names
-  -t, --timeout SECONDS   how long the broker may take
-  -n, --node NODE         the node of the cluster that runs the command
-";
+/// The options of all commands: their names, their value, and what they are for.
+pub(super) const OPTIONS: [(&str, &str, &str); 9] = [
+    ("--data-dir", "DIR", "data directory of the broker (default: as for serve)"),
+    ("--config", "FILE", "configuration file of the broker, which says where both are"),
+    ("--control-socket", "PATH", "control socket of the broker, when it is elsewhere"),
+    ("--columns", "A,B,..", "columns of a table, instead of naming them as arguments"),
+    ("--formatter", "NAME", "table, json or csv"),
+    ("-q, --quiet", "", "no sentences, tables and errors only"),
+    ("-s, --silent", "", "as --quiet, and no column names"),
+    ("-t, --timeout", "SECONDS", "how long the broker may take"),
+    ("-n, --node", "NODE", "the node of the cluster that runs the command"),
+];
+
+/// The width of the names of commands in the overview. The few longer ones push their texts aside.
+const NAME_WIDTH: usize = 33;
 
 /// Lists all commands, one line each, and the common options.
 pub(super) fn overview() -> String {
-    let width = commands::all().map(|command| command.name.len()).max().unwrap_or_default();
     let mut text =
         String::from("posthouse ctl [OPTIONS] COMMAND [ARGUMENTS]\nposthouse ctl help COMMAND\n\n");
     for (title, commands) in SUBJECTS {
         text += &format!("{title}:\n");
         for Command { name, about, .. } in *commands {
-            text += &format!("  {name:width$}  {about}\n");
+            text += &format!("  {name:NAME_WIDTH$}  {about}\n");
         }
         text.push('\n');
     }
-    text + OPTIONS
+    text += "Options, before or after the command:\n";
+    text.extend(OPTIONS.map(|(names, value, about)| format!("  {:24}{about}\n", format!("{names} {value}"))));
+    text
 }
 
 /// Returns the help page of one command.

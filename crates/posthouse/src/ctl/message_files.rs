@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use super::client::{self, CtlError, Target};
 use super::command_line::{Formatter, Request};
 use super::definition_files::private_file;
-use super::{publish, steps};
+use super::{progress, publish, steps};
 
 /// Stands for standard input or output.
 const STANDARD: &str = "-";
@@ -30,25 +30,25 @@ fn arguments(request: &Request) -> Map<String, Value> {
 
 /// Writes messages to a file; returns the text to print.
 pub(super) fn export(request: &Request, broker: &Target) -> Result<String, CtlError> {
-    let (file, mut left) = (file(request), steps::number(request, "count")?.unwrap_or(u64::MAX));
+    let (file, count) = (file(request), steps::number(request, "count")?.unwrap_or(u64::MAX));
     let failed = |error| CtlError::State(format!("cannot write {file}: {error}"));
-    let mut saved = None;
-    let (mut args, mut done) = (arguments(request), 0);
+    let (mut args, mut saved) = (arguments(request), None);
     loop {
-        args.insert("count".into(), json!(left));
-        let answer = client::ask(broker, request.command.name, Value::Object(args.clone()), &[]);
-        let mut answer = answer.map_err(|error| steps::interrupted(error, done))?;
-        if file != STANDARD && saved.is_none() {
-            // Open the file only now, so that an invalid request does not overwrite an earlier export.
-            saved = Some(private_file(file).map_err(failed)?);
-        }
-        let lines = answer["lines"].as_str().unwrap_or_default().as_bytes();
-        match &mut saved {
-            Some(saved) => saved.write_all(lines).map_err(failed)?,
-            None => std::io::stdout().write_all(lines).map_err(failed)?,
-        }
-        let messages = answer["messages"].as_u64().unwrap_or(0);
-        (done, left) = (done + messages, left - messages.min(left));
+        args.insert("count".into(), json!(count.saturating_sub(progress::messages())));
+        let mut answer = progress::step(|all| {
+            let answer = client::ask(broker, request.command.name, Value::Object(args.clone()), &[])?;
+            if file != STANDARD && saved.is_none() {
+                // Open the file only now, so that an invalid request does not overwrite an earlier export.
+                saved = Some(private_file(file).map_err(failed)?);
+            }
+            let lines = answer["lines"].as_str().unwrap_or_default().as_bytes();
+            match &mut saved {
+                Some(saved) => saved.write_all(lines).map_err(failed)?,
+                None => std::io::stdout().write_all(lines).map_err(failed)?,
+            }
+            *all += answer["messages"].as_u64().unwrap_or(0);
+            Ok(answer)
+        })?;
         if answer["progress"].is_null() {
             break;
         }
@@ -56,7 +56,7 @@ pub(super) fn export(request: &Request, broker: &Target) -> Result<String, CtlEr
     }
     let Some(saved) = saved else { return Ok(String::new()) };
     saved.sync_all().map_err(failed)?;
-    Ok(said(request, "Exported", done))
+    Ok(said(request, "Exported"))
 }
 
 /// Publishes the messages of a file; returns the text to print.
@@ -74,19 +74,17 @@ pub(super) fn import(request: &Request, broker: &Target) -> Result<String, CtlEr
     publish::read_lines(&mut input, &mut |lines| {
         args.insert("bytes".into(), json!(lines.len()));
         args.insert("before".into(), done.take());
-        let before = args["before"]["messages"].as_u64().unwrap_or(0);
-        let answer = client::ask(broker, request.command.name, Value::Object(args.clone()), lines);
-        done = answer.map_err(|error| steps::interrupted(error, before))?;
-        let messages = done["messages"].as_u64().unwrap_or(0);
-        match done["refused"].as_str() {
-            Some(refused) => Err(steps::interrupted(CtlError::State(refused.to_owned()), messages)),
-            None => Ok(()),
-        }
+        progress::step(|all| {
+            done = client::ask(broker, request.command.name, Value::Object(args.clone()), lines)?;
+            *all = done["messages"].as_u64().unwrap_or(0);
+            done["refused"].as_str().map_or(Ok(()), |refused| Err(CtlError::State(refused.to_owned())))
+        })
     })?;
-    Ok(said(request, "Imported", done["messages"].as_u64().unwrap_or(0)))
+    Ok(said(request, "Imported"))
 }
 
-fn said(request: &Request, verb: &str, messages: u64) -> String {
+fn said(request: &Request, verb: &str) -> String {
+    let messages = progress::messages();
     match request.formatter {
         Formatter::Json => format!("{}\n", json!({"messages": messages})),
         Formatter::Table if request.quiet => String::new(),

@@ -8,11 +8,17 @@ mod client;
 mod command_line;
 mod commands;
 mod definition_files;
+#[cfg(feature = "completions")]
+pub(crate) mod description;
 mod get;
 mod help;
 mod message_files;
+mod mosquitto;
 mod password;
+mod procedures;
+mod progress;
 mod publish;
+pub(crate) mod rabbitmq;
 mod steps;
 #[cfg(feature = "cluster")]
 mod stopped;
@@ -21,7 +27,7 @@ mod table;
 mod tests;
 
 use std::io::IsTerminal;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -43,19 +49,32 @@ pub(crate) struct CtlArgs {
     pub(crate) words: Vec<String>,
 }
 
+/// The data directory of the packaged service.
+pub(crate) const SERVICE_DATA_DIR: &str = "/var/lib/posthouse";
+
+/// Whose output and exit codes a command has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Manner {
+    /// Those of `posthouse ctl`.
+    Own,
+    /// Those of RabbitMQ's tools, under whose name the program was called.
+    RabbitMq,
+}
+
 /// Sends one command to the broker and prints its answer.
-pub(crate) fn run(args: CtlArgs) -> ExitCode {
-    let request = match command_line::parse(args.words) {
-        Ok(Asked::Request(request)) => request,
+pub(crate) fn run(words: Vec<String>, manner: Manner) -> ExitCode {
+    let (command, done) = match command_line::parse(words) {
+        Ok(Asked::Request(request)) => (request.command.name, carry_out(Request { manner, ..*request })),
         Ok(Asked::Help(None)) => return cli::print(&help::overview()),
         Ok(Asked::Help(Some(command))) => return cli::print(&help::of(command)),
-        Err(problem) => return cli::fail(cli::USAGE, format_args!("ctl: {problem}")),
+        Err(problem) => ("", Err(CtlError::Usage(problem))),
     };
-    let done = carry_out(*request);
+    progress::clear();
     match done {
         Ok(text) => cli::print(&text),
+        Err(error) if manner == Manner::RabbitMq => rabbitmq::report_error(command, error),
         Err(CtlError::Usage(problem)) => cli::fail(cli::USAGE, format_args!("ctl: {problem}")),
-        Err(CtlError::State(problem) | CtlError::Pending(problem)) => {
+        Err(CtlError::State(problem) | CtlError::Known(_, problem) | CtlError::Pending(problem)) => {
             cli::fail(cli::STATE, format_args!("ctl: {problem}"))
         }
         Err(CtlError::Mistakes(mistakes)) => {
@@ -80,6 +99,12 @@ fn carry_out(mut request: Request) -> Result<String, CtlError> {
     }
     let broker =
         Target { socket: socket_path(&request)?, node: request.node.clone(), timeout: request.timeout };
+    if let Some(text) = rabbitmq::run(&request, &broker) {
+        return text;
+    }
+    if let Some(procedure) = request.command.by_ctl {
+        return Ok(show(&request, &procedure(&request, &broker)?));
+    }
     match request.command.answer {
         Answer::Document => definition_files::export(&request, &broker),
         Answer::Imported => definition_files::import(&request, &broker),
@@ -142,10 +167,15 @@ fn socket_path(request: &Request) -> Result<PathBuf, CtlError> {
     });
     let explicit = data_dir.is_some();
     let flags = data_dir.into_iter().collect();
-    let file = request.config.as_deref().map(std::path::Path::new);
+    let file = request.config.as_deref().map(Path::new);
     let loaded = config::load(file, std::env::vars_os(), flags, config::Machine::detect())
         .map_err(|error| CtlError::Usage(error.to_string()))?;
-    let server = loaded.settings.server;
+    let has_default_dir = !loaded.is_set("server", "data_dir");
+    let mut server = loaded.settings.server;
+    let is_of_service = || !server.data_dir.exists() && Path::new(SERVICE_DATA_DIR).exists();
+    if has_default_dir && (request.manner == Manner::RabbitMq || is_of_service()) {
+        server.data_dir = SERVICE_DATA_DIR.into();
+    }
     let in_data_dir = || server.data_dir.join(posthouse_server::control::FILE_NAME);
     Ok(if explicit { in_data_dir() } else { server.control_path().unwrap_or_else(in_data_dir) })
 }
@@ -164,7 +194,13 @@ fn show(request: &Request, answer: &Value) -> String {
             if !request.quiet {
                 text = format!("{}\n", title.replace("{vhost}", request.vhost()));
             }
-            text + &table::table(columns, answer, request.headers, aligned)
+            match request.is_csv {
+                true => table::csv(columns, answer, request.headers),
+                false => text + &table::table(columns, answer, request.headers, aligned),
+            }
+        }
+        (Formatter::Table, Answer::Text) => {
+            answer.as_str().map(|text| format!("{text}\n")).unwrap_or_default()
         }
         (Formatter::Table, Answer::Status) => table::facts(commands::STATUS, answer),
         (Formatter::Table, Answer::Done(said)) if !request.quiet => fill_sentence(said, request, answer),

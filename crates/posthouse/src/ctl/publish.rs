@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::client::{self, CtlError, Target};
 use super::command_line::{Formatter, Request, WORDS};
-use super::steps;
+use super::{progress, steps};
 
 /// Bytes of bodies in one request, unless one message has more.
 const REQUEST_BYTES: usize = 1 << 20;
@@ -23,8 +23,6 @@ struct Publishing<'a> {
     broker: &'a Target,
     /// The arguments that all requests share.
     args: Map<String, Value>,
-    /// Messages that are confirmed.
-    done: u64,
 }
 
 /// Publishes the requested messages; returns the text to print.
@@ -42,13 +40,13 @@ pub(super) fn run(request: &Request, broker: &Target) -> Result<String, CtlError
         (Some(body), None) => Box::new(std::io::Cursor::new(body)),
         (None, _) => Box::new(BufReader::with_capacity(REQUEST_BYTES, std::io::stdin())),
     };
-    let mut publishing = Publishing { broker, args, done: 0 };
+    let mut publishing = Publishing { broker, args };
     if lines {
         read_lines(&mut input, &mut |lines| publishing.send_lines(lines, count))?
     } else {
         publishing.whole(&mut input, count)?
     }
-    Ok(match (request.formatter, publishing.done) {
+    Ok(match (request.formatter, progress::messages()) {
         (Formatter::Json, done) => format!("{}\n", json!({"messages": done})),
         (Formatter::Table, _) if request.quiet => String::new(),
         (Formatter::Table, 1) => "Published 1 message\n".to_owned(),
@@ -161,13 +159,11 @@ impl Publishing<'_> {
         }
         self.args.insert("count".into(), json!(count));
         self.args.insert("bytes".into(), json!(bodies.len()));
-        let answer = client::ask(self.broker, "publish", Value::Object(self.args.clone()), bodies);
-        let answer = answer.map_err(|error| steps::interrupted(error, self.done))?;
-        self.done += answer["messages"].as_u64().unwrap_or(0);
-        match answer["refused"].as_str() {
-            Some(reason) => Err(steps::interrupted(CtlError::State(reason.to_owned()), self.done)),
-            None => Ok(()),
-        }
+        progress::step(|all| {
+            let answer = client::ask(self.broker, "publish", Value::Object(self.args.clone()), bodies)?;
+            *all += answer["messages"].as_u64().unwrap_or(0);
+            answer["refused"].as_str().map_or(Ok(()), |reason| Err(CtlError::State(reason.to_owned())))
+        })
     }
 }
 

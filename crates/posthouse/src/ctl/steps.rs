@@ -23,9 +23,12 @@ pub(super) fn run(request: &Request, broker: &Target, said: &str) -> Result<Stri
         args.remove("rate");
         args.insert("count".into(), json!(step.min(count - done)));
         args.insert("progress".into(), progress);
-        let answer = client::ask(broker, request.command.name, Value::Object(args), &[]);
-        let mut answer = answer.map_err(|error| interrupted(error, done))?;
-        done += answer["messages"].as_u64().unwrap_or(0);
+        let mut answer = super::progress::step(|all| {
+            let answer = client::ask(broker, request.command.name, Value::Object(args), &[])?;
+            *all += answer["messages"].as_u64().unwrap_or(0);
+            Ok(answer)
+        })?;
+        done = super::progress::messages();
         stayed += answer["stayed"].as_u64().unwrap_or(0);
         progress = answer["progress"].take();
         if progress.is_null() || done >= count {
@@ -50,34 +53,10 @@ pub(super) fn run(request: &Request, broker: &Target, said: &str) -> Result<Stri
     })
 }
 
-/// Adds the number of messages processed before the error.
-pub(super) fn interrupted(error: CtlError, done: u64) -> CtlError {
-    match error {
-        CtlError::State(text) if done > 0 => {
-            CtlError::State(format!("{text}; {done} messages were processed before that"))
-        }
-        error => error,
-    }
-}
-
 /// Parses an option that is a number of at least 1.
 pub(super) fn number(request: &Request, name: &str) -> Result<Option<u64>, CtlError> {
     let Some(value) = request.args.get(name) else { return Ok(None) };
     let positive = value.as_u64().filter(|&number| number > 0);
     let bad = || CtlError::Usage(format!("--{name}: expected a number of at least 1, got {value}"));
     positive.map(Some).ok_or_else(bad)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn interrupted_steps_report_the_messages_processed() {
-        let said = |done| match interrupted(CtlError::State("gone".into()), done) {
-            CtlError::State(text) => text,
-            other => panic!("{other:?}"),
-        };
-        assert_eq!((said(0), said(7)), ("gone".into(), "gone; 7 messages were processed before that".into()));
-    }
 }

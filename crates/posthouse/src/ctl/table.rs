@@ -69,3 +69,17 @@ pub(crate) fn cell(value: &Value) -> String {
         other => other.to_string(),
     }
 }
+
+/// Formats a table as CSV (RFC 4180), with every cell in quotes.
+pub(crate) fn csv(columns: &[String], rows: &Value, headers: bool) -> String {
+    let quote = |value: &Value| {
+        let text = cell(value);
+        // A spreadsheet would run a name such as `=1+1` as a formula. The apostrophe is its mark for text.
+        let is_formula = !value.is_number() && text.trim_start().starts_with(['=', '+', '-', '@']);
+        format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\""))
+    };
+    let head = headers.then(|| columns.iter().map(|column| format!("\"{column}\"")).collect::<Vec<_>>());
+    let cells = |row| columns.iter().map(|column| quote(in_column(row, column))).collect();
+    let lines = head.into_iter().chain(rows.as_array().into_iter().flatten().map(cells));
+    lines.map(|cells| cells.join(",") + "\r\n").collect()
+}

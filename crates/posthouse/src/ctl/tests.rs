@@ -136,7 +136,8 @@ fn wrong_arguments_are_refused_in_one_line() {
         ),
         ("list_users x", "list_users: no column \"x\", expected some of user, tags"),
         ("status --columns x", "status has no columns"),
-        ("status --formatter csv", "--formatter: expected table or json, got \"csv\""),
+        ("status --formatter csv", "--formatter: status has no table to write as csv"),
+        ("status --formatter xml", "--formatter: expected table, json or csv, got \"xml\""),
         ("list_queues -p", "expected a value after -p, got nothing"),
         ("ping -q=1", "expected -q without a value"),
     ] {
@@ -149,6 +150,7 @@ fn every_command_is_accepted_by_the_control_socket() {
     // `publish` does not send its options as they are: `tests/ctl/messages.rs` runs it.
     let is_sent = |command: &&commands::Command| {
         !matches!(command.answer, Answer::Published | Answer::Certificates)
+            && command.by_ctl.is_none()
             && !["reset", "force_standalone_boot"].contains(&command.name)
     };
     for command in commands::all().filter(is_sent) {
@@ -212,6 +214,13 @@ fn tables_have_tabs_and_names_cannot_forge_rows() {
     assert_eq!(table::table(&columns[1..2], &rows, false, false), "1\n23\n");
     assert_eq!(table::table(&columns, &json!([]), true, true), "");
     assert_eq!(table::selected(&columns[1..2], &rows), json!([{"n": 1}, {"n": 23}]));
+}
+
+#[test]
+fn csv_keeps_names_as_text() {
+    let rows = json!([{"name": "=1+1", "n": -1}, {"name": "a,\"b\"\n", "n": 2}, {"name": " @x", "n": null}]);
+    let expected = "\"name\",\"n\"\r\n\"'=1+1\",\"-1\"\r\n\"a,\"\"b\"\"\\n\",\"2\"\r\n\"' @x\",\"\"\r\n";
+    assert_eq!(table::csv(&["name", "n"].map(str::to_owned), &rows, true), expected);
 }
 
 #[test]

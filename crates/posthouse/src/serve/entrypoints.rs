@@ -122,9 +122,11 @@ pub(super) fn start_servers(
         all.map(name).collect::<Vec<_>>()
     };
     let spoken = named(["AMQP 0-9-1", "AMQP 0-9-1 with TLS"], ["MQTT", "MQTT with TLS"]);
-    let addresses = named(["amqp", "amqp/ssl"], ["mqtt", "mqtt/ssl"]);
+    let mut endpoints = named(["amqp", "amqp/ssl"], ["mqtt", "mqtt/ssl"]);
+    endpoints.extend(http_listeners.endpoints());
     let http_addresses = http_listeners.addresses();
-    let control = start_control(broker, settings, &[&spoken[..], &http_addresses].concat())?;
+    let control =
+        start_control(broker, settings, &[&spoken[..], &http_addresses].concat(), &endpoints, tls.clone())?;
     let amqp_settings = AmqpSettings {
         tune: Tune {
             channel_max: amqp.channel_max,
@@ -146,7 +148,7 @@ pub(super) fn start_servers(
         mqtt: mqtt.as_ref().filter(|_| speaks_mqtt).map(|mqtt| server.mqtt_entrance(browsers, mqtt)),
         origins: settings.http.allowed_origins.clone(),
     };
-    let http = http::serve(broker, loaded, (http_listeners, tls), (&addresses, web_sockets), places)?;
+    let http = http::serve(broker, loaded, (http_listeners, tls), (&endpoints, web_sockets), places)?;
     let collector = settings.telemetry.collector.clone();
     let spans = collector.map(|collector| Exporter::start(broker, collector, env!("CARGO_PKG_VERSION")));
     let mut greeting = String::new();
@@ -194,12 +196,17 @@ fn start_control(
     broker: &Arc<Broker>,
     settings: &Settings,
     listeners: &[(&str, Address)],
+    endpoints: &[(&'static str, Address)],
+    tls: Option<Arc<Tls>>,
 ) -> Result<Option<Control>, String> {
     let Some(path) = settings.server.control_path() else { return Ok(None) };
     let listeners = listeners.iter().map(|(name, address)| format!("{name} on {address}"));
     let facts = Facts {
         version: env!("CARGO_PKG_VERSION"),
         listeners: listeners.collect(),
+        endpoints: endpoints.to_vec(),
+        tls,
+        memory_bytes: settings.memory.total,
         data_dir: (settings.server.storage == Storage::Log).then(|| absolute(&settings.server.data_dir)),
         set_log_filter: logging::set_filter,
     };

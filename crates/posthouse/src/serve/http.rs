@@ -62,6 +62,19 @@ impl Taken<Listener> {
         let all = api.chain(self.web_mqtt.iter().map(|listener| ("MQTT by WebSocket", listener)));
         all.map(|(name, listener)| (name, listener.address().clone())).collect()
     }
+
+    /// Returns the same with RabbitMQ's names of the protocols.
+    pub(crate) fn endpoints(&self) -> impl Iterator<Item = (&'static str, Address)> {
+        let all = [
+            ("http", &self.api),
+            ("https", &self.secure),
+            ("http/prometheus", &self.metrics),
+            ("https/prometheus", &self.secure_metrics),
+            ("http/web-mqtt", &self.web_mqtt),
+        ];
+        all.into_iter()
+            .flat_map(|(name, listeners)| listeners.iter().map(move |one| (name, one.address().clone())))
+    }
 }
 
 /// Binds the addresses.
@@ -109,7 +122,7 @@ pub(crate) fn serve(
     broker: &Arc<Broker>,
     loaded: &Loaded,
     (taken, tls): (Taken<Listener>, Option<Arc<Tls>>),
-    (others, web_sockets): (&[(&'static str, Address)], WebSockets),
+    (endpoints, web_sockets): (&[(&'static str, Address)], WebSockets),
     places: Places,
 ) -> Result<Option<HttpServer>, String> {
     let Taken { api, secure, metrics, secure_metrics, web_mqtt } = taken;
@@ -119,18 +132,15 @@ pub(crate) fn serve(
     {
         return Ok(None);
     }
-    let named = |protocol: &'static str, listeners: &[Listener]| {
-        listeners.iter().map(|listener| (protocol, listener.address().clone())).collect::<Vec<_>>()
-    };
-    let known = others.iter().cloned().chain(named("http", &api)).chain(named("https", &secure));
-    let known = known.chain(named("http/prometheus", &metrics));
-    let known = known.chain(named("https/prometheus", &secure_metrics));
-    let known = known.chain(named("http/web-mqtt", &web_mqtt));
     let server = &loaded.settings.server;
     let facts = Facts {
         version: env!("CARGO_PKG_VERSION"),
         rabbitmq_version: COMPATIBLE_VERSION,
-        listeners: known.map(|(protocol, address)| ListenerFacts { protocol, address }).collect(),
+        listeners: endpoints
+            .iter()
+            .cloned()
+            .map(|(protocol, address)| ListenerFacts { protocol, address })
+            .collect(),
         log: logging::recent(),
         data_dir: (server.storage == Storage::Log).then(|| absolute(&server.data_dir)),
         max_sockets: places.sockets,

@@ -14,6 +14,7 @@ use posthouse_node::broker::Broker;
 use posthouse_node::lifecycle::start::{self, StorageMode};
 use posthouse_node::lifecycle::warnings::warn_of_stored_settings;
 use posthouse_storage::engine::StorageOptions;
+use sd_notify::NotifyState;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -35,6 +36,7 @@ pub(crate) fn serve(loaded: &Loaded) -> ExitCode {
         crate::process::memory::disable_free_cache();
     }
     logging::start(&settings.logging.filter, settings.logging.format);
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), node = settings.node_name(), "Posthouse is starting");
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
@@ -97,10 +99,12 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
         let ready = stop.and_then(|stop| Ok((stop, start_servers(&broker, loaded, (sockets, tls), places)?)));
         let (mut stop, doors) = ready.inspect_err(|_| start::abandon(&broker))?;
         report_users(&broker, settings, &first_user);
+        tell_systemd(NotifyState::Ready);
         tokio::select! {
             () = stop.wait() => {}
             () = doors.stop_requested() => {}
         }
+        tell_systemd(NotifyState::Stopping);
         tracing::info!("stopping; a second signal ends the process at once");
         tokio::select! {
             () = doors.close() => {}
@@ -111,6 +115,13 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     // The node's links are needed until the broker has stopped.
     node.as_ref().inspect(|node| node.stop(&broker));
     start::stop(&broker).map_err(|e| format!("the last checkpoint was not written: {e}"))
+}
+
+/// Reports to the service manager, if one has started the broker and waits for that.
+fn tell_systemd(state: NotifyState<'_>) {
+    if let Err(problem) = sd_notify::notify(&[state]) {
+        tracing::warn!(%problem, "cannot report to systemd");
+    }
 }
 
 /// Computes the connection limits.

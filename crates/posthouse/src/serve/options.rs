@@ -6,7 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use posthouse_auth::authorities::AuthSettings;
+use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::broker;
+use posthouse_node::broker::defaults::Defaults;
 use posthouse_node::cluster::replicated::GroupId;
 use posthouse_node::definitions::MAX_BYTES;
 use posthouse_node::lifecycle::start::{StartOptions, StorageMode};
@@ -78,10 +80,17 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
             max_consumers_per_channel: settings.amqp.max_consumers_per_channel,
             max_connections: settings.amqp.max_connections,
             node_name: settings.node_name(),
+            defaults: Defaults {
+                vhost: settings.server.default_vhost.clone(),
+                queue_type: Some(settings.server.default_queue_type)
+                    .filter(|kind| *kind != QueueKind::Classic),
+                consumer_timeout_ms: settings.amqp.consumer_timeout.map(|timeout| timeout.as_millis() as u64),
+            },
         },
         auth: AuthSettings {
             loopback_users: settings.auth.loopback_users.clone(),
             anonymous_user: settings.auth.anonymous_user.clone(),
+            anonymous_password: settings.auth.anonymous_pass.clone(),
             scram: settings.auth.scram,
             tokens: settings.auth_oauth2.verifier()?.map(Arc::new),
             ..AuthSettings::default()

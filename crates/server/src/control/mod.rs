@@ -8,6 +8,7 @@
 //! answer    {"v":1,"ok":[{"name":"orders","messages":3,..},..]}            "warnings":[..] when nodes did not answer
 //!           {"v":1,"error":"user 'x' does not exist","kind":"state"}     kind: "state" or "usage"
 //!                                                                       "mistakes":[..] when there are several
+//!                                                                       "cause":".." for some: [`commands::Cause`]
 //!                                                                       "pending":true when a wait may be repeated
 //! ```
 //!
@@ -35,7 +36,8 @@ use std::time::{Duration, Instant};
 
 use posthouse_node::broker::Broker;
 use posthouse_node::definitions::MAX_BYTES;
-use posthouse_sockets::unix;
+use posthouse_sockets::{Address, unix};
+use posthouse_tls::server::Tls;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Notify, Semaphore};
@@ -60,6 +62,12 @@ pub struct Facts {
     pub version: &'static str,
     /// The listeners, such as `AMQP 0-9-1 on 127.0.0.1:5672`.
     pub listeners: Vec<String>,
+    /// The same, with RabbitMQ's names of their protocols.
+    pub endpoints: Vec<(&'static str, Address)>,
+    /// Their certificates.
+    pub tls: Option<Arc<Tls>>,
+    /// Bytes of memory that the broker may use.
+    pub memory_bytes: u64,
     /// The data directory; none if nothing is persisted.
     pub data_dir: Option<PathBuf>,
     /// Changes the log filter, or returns an error text.

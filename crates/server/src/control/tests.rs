@@ -11,6 +11,9 @@ fn listen(path: &Path) -> io::Result<Control> {
     let facts = Facts {
         version: "1.2.3",
         listeners: vec!["here".into()],
+        endpoints: Vec::new(),
+        tls: None,
+        memory_bytes: 1 << 30,
         data_dir: None,
         set_log_filter: |_| Ok(()),
     };

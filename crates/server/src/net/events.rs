@@ -1,8 +1,12 @@
 //! Events of connections.
 
+use std::sync::LazyLock;
+
 use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_node::broker::Broker;
+use posthouse_node::clock::now_ms;
 use posthouse_node::monitoring::events::Fields;
+use posthouse_node::monitoring::tally::LogRateLimiter;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::{self, ConnectionInfo};
 
@@ -36,9 +40,19 @@ pub(super) fn login(
     });
 }
 
+/// Logs at most one connection a second, with the number of those that were left out before it.
+fn log(limiter: &LogRateLimiter, info: &ConnectionInfo, what: &str) {
+    if let Some(count) = limiter.count(now_ms()) {
+        let (client_id, unlogged) = (info.client_id(), Some(count - 1).filter(|count| *count > 0));
+        tracing::info!(name = %info.name, user = %info.user, vhost = %info.vhost, client_id, unlogged, "{what}");
+    }
+}
+
 /// Emits `connection.created`.
 pub(super) fn connection_created(client: &Client) {
+    static OPENED: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
     let (info, terms) = (&client.info, &client.info.terms);
+    log(&OPENED, info, "connection opened");
     client.emit("connection.created", |fields| {
         let fields = fields
             .text("name", &info.name)
@@ -60,6 +74,8 @@ pub(super) fn connection_created(client: &Client) {
 
 /// Emits `connection.closed`.
 pub(super) fn connection_closed(broker: &Broker, info: &ConnectionInfo) {
+    static ENDED: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
+    log(&ENDED, info, "connection ended");
     broker.events().emit("connection.closed", |fields| {
         fields
             .text("name", &info.name)

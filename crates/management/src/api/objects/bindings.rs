@@ -8,13 +8,13 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use posthouse_model::field::FieldTable;
 use posthouse_node::admin::all_nodes::bindings::BindingFilter;
 use posthouse_node::admin::listings::table_value;
-use posthouse_node::publish::lazy::LazyPublishing;
+use posthouse_node::admin::topology;
 use posthouse_node::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
 use posthouse_queue::topology::{BindingRecord, DestinationName, sorted_arguments};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::api::{name, table, text, wait_until_persisted};
+use crate::api::{name, table, text};
 use crate::cluster::Reach;
 use crate::http::access::Needs::Management;
 use crate::http::request::call::{Call, decode};
@@ -219,16 +219,7 @@ fn bind(call: &Call<'_>, destination: DestinationName) -> Answer {
     let binding = BindingRecord { source, destination, routing_key, arguments };
     let properties = properties_key(&binding.routing_key, &binding.arguments);
     let [destination, properties] = [&**binding.destination.name(), &*properties].map(quoted);
-    let mut client = call.client(&vhost)?;
-    loop {
-        let claim = client.claim_history(&binding).wait();
-        client.bind_claimed(&mut LazyPublishing::default(), binding.clone(), claim)?;
-        let stands = client.verify_binding(&binding, false);
-        wait_until_persisted(call)?;
-        if stands.wait() {
-            break;
-        }
-    }
+    topology::bind(&mut call.client(&vhost)?, &binding)?;
     // Relative to the request's path, as RabbitMQ's.
     Ok(Reply::Created(Some(format!("{destination}/{properties}"))))
 }
@@ -243,8 +234,7 @@ fn bind_exchange(call: &Call<'_>) -> Answer {
 
 fn unbind(call: &Call<'_>, destination: &DestinationName) -> Answer {
     let (vhost, binding) = (call.vhost()?, find(call, destination)?);
-    call.client(&vhost)?.unbind(binding)?;
-    wait_until_persisted(call)?;
+    topology::unbind(&mut call.client(&vhost)?, binding)?;
     Ok(Reply::Done)
 }
 

@@ -57,7 +57,10 @@ fn export(call: &Call<'_>) -> Answer {
 
 fn export_vhost(call: &Call<'_>) -> Answer {
     let facts = &call.shared.facts;
-    shown(call.request, definitions::export_vhost(&call.vhost()?, facts.rabbitmq_version, facts.version))
+    shown(
+        call.request,
+        definitions::export_vhost(call.broker(), &call.vhost()?, facts.rabbitmq_version, facts.version),
+    )
 }
 
 fn import(call: &Call<'_>) -> Answer {

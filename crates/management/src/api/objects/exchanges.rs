@@ -5,15 +5,15 @@ use std::iter::once;
 use posthouse_model::errors::Resource;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_node::admin::listings::{self, ExchangeRow};
+use posthouse_node::admin::topology;
 use posthouse_node::clock;
-use posthouse_node::cluster::shared::claims::Claim;
 use posthouse_node::monitoring::statistics::VhostStats;
 use posthouse_node::monitoring::statistics::history::History;
 use posthouse_node::vhost::activity::ExchangeCounts;
 use posthouse_queue::topology::ExchangeRecord;
 use serde_json::{Map, Value, json};
 
-use crate::api::{flag, name, table, text, wait_until_persisted};
+use crate::api::{flag, name, table, text};
 use crate::cluster::{Reach, sums};
 use crate::http::access::Needs::Management;
 use crate::http::request::call::Call;
@@ -126,10 +126,8 @@ fn declare(call: &Call<'_>) -> Answer {
         internal: flag(&body, "internal")?,
         arguments: table(&body)?,
     };
-    let mut client = call.client(&vhost)?;
-    let (claim, ()) = Claim::wait(&mut client, |client, claim| client.claim_exchange(claim, &exchange))?;
-    wait_until_persisted(call)?;
-    Ok(if claim.existed { Reply::Done } else { Reply::Created(None) })
+    let existed = topology::declare_exchange(&mut call.client(&vhost)?, &exchange)?;
+    Ok(if existed { Reply::Done } else { Reply::Created(None) })
 }
 
 fn delete(call: &Call<'_>) -> Answer {
@@ -138,9 +136,6 @@ fn delete(call: &Call<'_>) -> Answer {
         return Err(Refusal::not_found());
     }
     let (mut client, if_unused) = (call.client(&vhost)?, call.request.guard("if-unused")?);
-    client.delete_exchange(exchange, if_unused)?;
-    let verified = client.verify_exchange_deletion(exchange, if_unused);
-    wait_until_persisted(call)?;
-    verified.wait()?;
+    topology::delete_exchange(&mut client, exchange, if_unused)?;
     Ok(Reply::Done)
 }

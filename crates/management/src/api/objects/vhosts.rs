@@ -69,11 +69,12 @@ const METADATA: [&str; 4] = ["description", "tags", "default_queue_type", "prote
 fn value(call: &Call<'_>, sample: &Sample, name: &str, series: Wanted) -> Result<Value, Refusal> {
     let vhost = call.visible_vhost(name)?;
     let metadata = vhost.metadata();
+    let default_type = metadata.default_queue_type.or(call.broker().settings().defaults.queue_type);
     let mut value = json!({
         "name": name,
         "description": metadata.description,
         "tags": metadata.tags,
-        "default_queue_type": metadata.default_queue_type.map_or("classic", QueueKind::name),
+        "default_queue_type": default_type.map_or("classic", QueueKind::name),
         "metadata": metadata.to_value(),
         "tracing": vhost.is_traced(),
         "protected_from_deletion": metadata.protected_from_deletion,

@@ -199,11 +199,11 @@ fn node(shared: &Shared, sample: &Sample, series: Option<Series>) -> Value {
         "rates_mode": "basic",
         "partitions": [],
         "cluster_links": [],
-        "mem_limit": settings.memory_watermark_bytes,
+        "mem_limit": broker.thresholds().watermark_bytes(),
         "mem_alarm": broker.alarms().memory(),
         "mem_calculation_strategy": "rss",
         // Without a data directory there is no disk that could fill up.
-        "disk_free_limit": facts.data_dir.as_ref().map_or(0, |_| settings.disk_free_limit_bytes),
+        "disk_free_limit": facts.data_dir.as_ref().map_or(0, |_| broker.thresholds().disk_free_bytes()),
         "disk_free_alarm": broker.alarms().disk(),
         "fd_alarm": broker.alarms().files(),
         "sockets_used": sockets,

@@ -80,7 +80,7 @@ fn overview(call: &Call<'_>) -> Answer {
         "crypto_lib_version": "",
         "disable_stats": false,
         "enable_queue_totals": false,
-        "default_queue_type": "classic",
+        "default_queue_type": call.broker().settings().defaults.queue_type.map_or("classic", |kind| kind.name()),
         "is_op_policy_updating_enabled": true,
         "require_definition_json_extension": false,
         "statistics_db_event_queue": 0,

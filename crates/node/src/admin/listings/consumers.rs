@@ -202,7 +202,10 @@ fn own_seats(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Vec<Seat> {
                 activity: activity.name().to_owned(),
                 exclusive: consumer.exclusive,
                 priority: consumer.priority,
-                timeout_ms: state.machine.consumer_timeout_ms(),
+                timeout_ms: state
+                    .machine
+                    .consumer_timeout_ms()
+                    .or(broker.settings().defaults.consumer_timeout_of(queue)),
                 next_offset: state.machine.reads_from(id),
             });
         }

@@ -168,7 +168,8 @@ impl Broker {
                 &name,
                 1 + self.shared_definitions().map_or(0, claimed),
             )?;
-            let declaration = with_default_type(inner.metadata.default_queue_type, declaration);
+            let default = inner.metadata.default_queue_type.or(self.settings.defaults.queue_type);
+            let declaration = with_default_type(default, declaration);
             let machine = new_machine(&declaration, resource)?;
             let arguments = &declaration.arguments;
             let has_effect = |name: &str| is_understood(name, arguments);

@@ -4,7 +4,6 @@ use std::thread::JoinHandle;
 
 use posthouse_auth::authorities::{AuthError, AuthSettings};
 use posthouse_auth::password::{PasswordError, PasswordHash};
-use posthouse_model::name::Name;
 use tracing::{error, info};
 
 use crate::admin::AdminError;
@@ -12,9 +11,6 @@ use crate::broker::Broker;
 use crate::definitions::{self, ImportOptions};
 use crate::lifecycle::start::{StartError, StartOptions, StorageMode};
 use crate::vhost::metadata::VhostMetadata;
-
-/// The virtual host of a new broker.
-const DEFAULT_VHOST: &str = "/";
 
 /// Creates the first definitions of a cluster: the virtual host and the user of a new broker, or those that are to be
 /// imported.
@@ -87,21 +83,22 @@ fn first_start(
     default_user: &(String, String),
     hashing: Option<Hashing>,
 ) -> Result<(), StartError> {
-    let (authorities, mut user) = (broker.authorities(), Vec::new());
+    let (authorities, vhost, mut user) =
+        (broker.authorities(), &broker.settings().defaults.vhost, Vec::new());
     if authorities.users().is_empty() {
         let (name, password) = default_user;
         let hashed = hashing.and_then(|hashing| hashing.join().ok());
         let hashed = hashed.unwrap_or_else(|| hash_first(password, authorities.settings()));
         user = authorities.add_user_with(name, hashed.map_err(AuthError::from)?)?;
         user.extend(authorities.set_user_tags(name, vec!["administrator".to_owned()])?);
-        user.extend(authorities.set_permissions(name, DEFAULT_VHOST, ".*", ".*", ".*")?);
+        user.extend(authorities.set_permissions(name, vhost, ".*", ".*", ".*")?);
         broker.note_new_user();
     }
     if broker.vhosts().list().is_empty() {
         let description = "Default virtual host".to_owned();
         let metadata = VhostMetadata { description, ..VhostMetadata::default() };
         // In one step: other nodes of a new cluster serve clients as soon as they have any definition.
-        broker.add_vhost_with(&Name::truncated(DEFAULT_VHOST), metadata, &user);
+        broker.add_vhost_with(vhost, metadata, &user);
     } else {
         broker.store().persist_auth(&user);
     }

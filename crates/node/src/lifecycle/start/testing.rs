@@ -29,6 +29,7 @@ pub(crate) fn options(storage_mode: StorageMode, memory_budget_bytes: usize) -> 
         max_consumers_per_channel: 10,
         max_connections: 10,
         node_name: "rabbit@test".into(),
+        defaults: Default::default(),
     };
     let hash_cost = HashCost { memory_kib: 8, passes: 1 };
     let auth = AuthSettings { hash_cost, ..AuthSettings::default() };

@@ -18,6 +18,7 @@ use serde_json::Value;
 use crate::clock::now_ms;
 use crate::monitoring::events::latest::{Headers, LatestEvents, Stored};
 
+mod changes;
 pub(crate) mod declarations;
 pub mod latest;
 pub(crate) mod publisher;
@@ -189,12 +190,22 @@ impl Events {
     /// Emits an event. Never waits.
     pub fn emit(&self, key: &'static str, fields: impl FnOnce(Fields) -> Fields) {
         let at_ms = now_ms();
-        if !self.are_open() || !self.is_wanted(key, at_ms) {
+        if !self.are_open() {
+            return;
+        }
+        let (is_wanted, is_logged) = (self.is_wanted(key, at_ms), changes::is_logged(key) && !REPEATS.get());
+        if !is_wanted && !is_logged {
             return;
         }
         let fields = fields(Fields::default());
-        let fields = ACTOR.with_borrow(|actor| fields.end(actor.as_deref(), at_ms));
-        self.add(key, at_ms, fields.0.into());
+        ACTOR.with_borrow(|actor| {
+            if is_logged {
+                changes::log(key, &fields, actor.as_deref().unwrap_or(INTERNAL));
+            }
+            if is_wanted {
+                self.add(key, at_ms, fields.end(actor.as_deref(), at_ms).0.into());
+            }
+        });
     }
 
     /// Emits an event whose headers are encoded only when it is read, for events that occur by the thousand. `capture`

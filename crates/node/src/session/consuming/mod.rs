@@ -200,7 +200,9 @@ impl<W> Consuming<W> {
         let Taken { end, timeout_ms } =
             deliver::take(&client.broker, &consumer.queue, consumer.id, limits, no_ack, &mut runs);
         let now_ms = if no_ack || runs.is_empty() { 0 } else { uptime_ms() };
-        let timeout_ms = consumer.timeout_ms.or(timeout_ms).filter(|_| !no_ack && !runs.is_empty());
+        let default = || client.broker.settings().defaults.consumer_timeout_of(&consumer.queue);
+        let timeout_ms =
+            consumer.timeout_ms.or(timeout_ms).or_else(default).filter(|_| !no_ack && !runs.is_empty());
         consumer.last_timeout_ms = timeout_ms.unwrap_or(consumer.last_timeout_ms);
         let due_ms = timeout_ms.map_or(NEVER_MS, |timeout_ms| due_ms(now_ms, timeout_ms));
         for run in &runs {
@@ -271,6 +273,8 @@ impl<W> Consuming<W> {
         let tag = deliveries.unacked.next_tags(1);
         if !no_ack {
             let now_ms = uptime_ms();
+            let timeout_ms =
+                timeout_ms.or_else(|| client.broker.settings().defaults.consumer_timeout_of(queue));
             let due_ms = timeout_ms.map_or(NEVER_MS, |timeout_ms| due_ms(now_ms, timeout_ms));
             deliveries.push(Outstanding {
                 first_tag: tag,

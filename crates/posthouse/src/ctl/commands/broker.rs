@@ -1,6 +1,7 @@
 //! The broker as a whole.
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind};
+use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
+use crate::ctl::procedures;
 
 const CERTIFICATE_OPTIONS: &[CtlOption] = &[
     CtlOption { name: "hosts", kind: OptionKind::Text, default: None },
@@ -24,6 +25,64 @@ pub(super) const COMMANDS: &[Command] = &[
         ..DONE
     },
     Command {
+        name: "version",
+        answer: Answer::Text,
+        by_ctl: Some(procedures::version),
+        about: "the version of this program; needs no broker",
+        ..DONE
+    },
+    Command {
+        name: "server_version",
+        answer: Answer::Text,
+        by_ctl: Some(procedures::server_version),
+        about: "the version of the running broker",
+        ..DONE
+    },
+    Command {
+        name: "await_startup",
+        answer: Answer::Text,
+        by_ctl: Some(procedures::await_startup),
+        about: "wait until the broker serves clients",
+        details: "It waits for two minutes, or --timeout.",
+        ..DONE
+    },
+    Command {
+        name: "wait",
+        positional: &["pidfile"],
+        rest: Rest::File,
+        options: &[CtlOption { name: "pid", kind: OptionKind::Number, default: None }],
+        answer: Answer::Done("Node {node} is running"),
+        by_ctl: Some(procedures::wait),
+        about: "the same, and fail as soon as the process of a file or of --pid has ended",
+        ..DONE
+    },
+    Command {
+        name: "report",
+        answer: Answer::Text,
+        by_ctl: Some(procedures::report),
+        about: "the status and all listings, for a report of a problem",
+        details: "It has names of users, queues and clients, and no passwords or messages.",
+        ..DONE
+    },
+    Command {
+        name: "set_vm_memory_high_watermark",
+        rest: Rest::List("value"),
+        answer: Answer::Done("Setting memory threshold on {node} to {bytes} bytes ..."),
+        by_ctl: Some(procedures::set_watermark),
+        about: "change memory.watermark of this node until it stops",
+        details: "VALUE is a fraction of the memory, such as 0.6, or absolute and a size. 0 blocks all publishers.",
+        ..DONE
+    },
+    Command {
+        name: "set_disk_free_limit",
+        rest: Rest::List("value"),
+        answer: Answer::Done("Setting disk free limit on {node} to {bytes} bytes ..."),
+        by_ctl: Some(procedures::set_disk_limit),
+        about: "change disk.free_limit of this node until it stops",
+        details: "VALUE is a size, such as 2GB, or mem_relative and a multiple of the memory.",
+        ..DONE
+    },
+    Command {
         name: "set_log_level",
         positional: &["level"],
         answer: Answer::Done("Log level is '{level}' until the broker stops"),
@@ -36,6 +95,13 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "stop",
         answer: Answer::Done("The broker stopped"),
         about: "stop the broker cleanly and wait until it has stopped",
+        ..DONE
+    },
+    Command {
+        name: "shutdown",
+        answer: Answer::Done("The broker stopped"),
+        by_ctl: Some(procedures::shutdown),
+        about: "the same as stop",
         ..DONE
     },
     Command {

@@ -41,6 +41,13 @@ pub(super) const COMMANDS: &[Command] = &[
         about: "close the connections of all nodes, or with -p those of a virtual host",
         ..DONE
     },
+    Command {
+        name: "close_all_user_connections",
+        positional: &["user", "reason"],
+        answer: Answer::Done("Closed {connections} connections of user {user}, reason: {reason}"),
+        about: "close a user's connections on all nodes",
+        ..DONE
+    },
 ];
 
 const CONNECTION_COLUMNS: &[&str] = &[

@@ -2,6 +2,7 @@
 //! below.
 
 mod broker;
+mod checks;
 mod cluster;
 mod connections;
 mod definitions;
@@ -19,6 +20,10 @@ mod vhosts;
 
 use std::fmt::Write;
 
+use serde_json::Value;
+
+use super::client::{CtlError, Target};
+use super::command_line::Request;
 pub(crate) use broker::STATUS;
 
 /// The tables of commands with their titles, in the order of `help`.
@@ -38,6 +43,7 @@ pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
     #[cfg(feature = "cluster")]
     ("Stopped nodes", stopped::COMMANDS),
     ("The broker", broker::COMMANDS),
+    ("Health checks", checks::COMMANDS),
 ];
 
 /// One command.
@@ -63,7 +69,12 @@ pub(crate) struct Command {
     pub(crate) about: &'static str,
     /// Further explanation for its help page.
     pub(crate) details: &'static str,
+    /// Carries it out, unless it is one request of its name with its arguments.
+    pub(crate) by_ctl: Option<Procedure>,
 }
+
+/// Carries out a command, and returns its answer.
+type Procedure = fn(&Request, &Target) -> Result<Value, CtlError>;
 
 /// An option with a value.
 #[derive(Debug)]
@@ -118,6 +129,8 @@ pub(crate) enum Rest {
 pub(crate) enum Answer {
     /// A sentence.
     Done(&'static str),
+    /// A text, which `--quiet` does not suppress.
+    Text,
     /// A table.
     Rows {
         /// The line above the table.
@@ -219,4 +232,5 @@ const DONE: Command = Command {
     answer: Answer::Done(""),
     about: "",
     details: "",
+    by_ctl: None,
 };

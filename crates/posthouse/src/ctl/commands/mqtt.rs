@@ -130,6 +130,16 @@ pub(super) const COMMANDS: &[Command] = &[
         details: "The client need not be connected yet. Payloads and passwords are left out.",
         ..DONE
     },
+    Command {
+        name: "import_mosquitto",
+        positional: &["file"],
+        flags: &["dry_run"],
+        answer: Answer::Text,
+        by_ctl: Some(crate::ctl::mosquitto::import),
+        about: "import Mosquitto's users and ACL, and print its settings as TOML",
+        details: "FILE is mosquitto.conf. With --dry-run nothing is imported, and no broker is needed.",
+        ..DONE
+    },
 ];
 
 const ABOUT_CHOSEN: &str = "--client selects those with this text in their identifier, --absent-for those whose client \

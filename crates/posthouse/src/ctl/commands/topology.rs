@@ -1,6 +1,6 @@
 //! Exchanges, bindings and consumers.
 
-use super::{Answer, Command, DONE, Rest};
+use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
 
 /// In the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[
@@ -25,6 +25,47 @@ pub(super) const COMMANDS: &[Command] = &[
             ],
         },
         about: "exchanges",
+        ..DONE
+    },
+    Command {
+        name: "declare_exchange",
+        positional: &["name"],
+        vhost: true,
+        options: &[CtlOption { name: "type", kind: OptionKind::Text, default: Some("direct") }, ARGUMENTS],
+        flags: &["transient", "auto_delete", "internal"],
+        answer: Answer::Done("Declared exchange '{name}' in vhost '{vhost}'"),
+        about: "declare an exchange, durable unless --transient",
+        details: "ARGUMENTS are a JSON object.",
+        ..DONE
+    },
+    Command {
+        name: "delete_exchange",
+        positional: &["name"],
+        vhost: true,
+        flags: &["if_unused"],
+        answer: Answer::Done("Deleted exchange '{name}' in vhost '{vhost}'"),
+        about: "delete an exchange and its bindings",
+        ..DONE
+    },
+    Command {
+        name: "declare_binding",
+        positional: &["source", "destination"],
+        vhost: true,
+        options: BINDING_OPTIONS,
+        flags: &["to_exchange"],
+        answer: Answer::Done("Bound '{destination}' to exchange '{source}' in vhost '{vhost}'"),
+        about: "bind a queue, or with --to-exchange an exchange, to the exchange SOURCE",
+        details: "ARGUMENTS are a JSON object.",
+        ..DONE
+    },
+    Command {
+        name: "delete_binding",
+        positional: &["source", "destination"],
+        vhost: true,
+        options: BINDING_OPTIONS,
+        flags: &["to_exchange"],
+        answer: Answer::Done("Unbound '{destination}' from exchange '{source}' in vhost '{vhost}'"),
+        about: "remove the binding with this key and these arguments, if it exists",
         ..DONE
     },
     Command {
@@ -68,6 +109,11 @@ pub(super) const COMMANDS: &[Command] = &[
         ..DONE
     },
 ];
+
+const ARGUMENTS: CtlOption = CtlOption { name: "arguments", kind: OptionKind::Text, default: None };
+
+const BINDING_OPTIONS: &[CtlOption] =
+    &[CtlOption { name: "routing_key", kind: OptionKind::Text, default: None }, ARGUMENTS];
 
 const BINDING_COLUMNS: &[&str] =
     &["source_name", "source_kind", "destination_name", "destination_kind", "routing_key", "arguments"];

@@ -1,6 +1,7 @@
 //! Users, permissions and limits.
 
 use super::{Answer, Command, DONE, Rest};
+use crate::ctl::procedures;
 
 /// In the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[
@@ -45,6 +46,15 @@ pub(super) const COMMANDS: &[Command] = &[
         ..DONE
     },
     Command {
+        name: "hash_password",
+        positional: &["password"],
+        rest: Rest::NewPassword,
+        answer: Answer::Text,
+        by_ctl: Some(procedures::hash_password),
+        about: "hash a password as RabbitMQ does, for a file of definitions; needs no broker",
+        ..DONE
+    },
+    Command {
         name: "set_user_tags",
         positional: &["name"],
         rest: Rest::List("tags"),
@@ -69,6 +79,13 @@ pub(super) const COMMANDS: &[Command] = &[
         vhost: true,
         answer: Answer::Done("Setting permissions for user \"{user}\" in vhost \"{vhost}\" ..."),
         about: "set a user's configure, write and read patterns",
+        ..DONE
+    },
+    Command {
+        name: "set_permissions_globally",
+        positional: &["user", "configure", "write", "read"],
+        answer: Answer::Done("Setting permissions for user \"{user}\" in all virtual hosts ..."),
+        about: "the same in all virtual hosts that exist now",
         ..DONE
     },
     Command {

@@ -12,7 +12,27 @@ pub(super) enum Command {
     Status {},
     Ping {},
     SetLogLevel { level: String },
+    SetVmMemoryHighWatermark { amount: Amount },
+    SetDiskFreeLimit { amount: Amount },
     Stop {},
+}
+
+/// A number of bytes.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Amount {
+    Bytes(u64),
+    /// A multiple of the node's memory.
+    OfMemory(f64),
+}
+
+impl Amount {
+    fn bytes(self, shared: &Shared) -> u64 {
+        match self {
+            Self::Bytes(bytes) => bytes,
+            Self::OfMemory(factor) => (shared.facts.memory_bytes as f64 * factor) as u64,
+        }
+    }
 }
 
 /// Runs the command.
@@ -23,6 +43,14 @@ pub(super) fn run(shared: &Shared, command: &Command) -> Result<Outcome, Failure
         Command::SetLogLevel { level } => {
             (shared.facts.set_log_filter)(level).map_err(Failure::usage)?;
             Outcome::Done(json!({"level": level}))
+        }
+        Command::SetVmMemoryHighWatermark { amount } => {
+            shared.broker.set_watermark(usize::try_from(amount.bytes(shared)).unwrap_or(usize::MAX));
+            Outcome::Done(json!({"node": shared.broker.settings().node_name, "bytes": amount.bytes(shared)}))
+        }
+        Command::SetDiskFreeLimit { amount } => {
+            shared.broker.set_disk_free_limit(amount.bytes(shared));
+            Outcome::Done(json!({"node": shared.broker.settings().node_name, "bytes": amount.bytes(shared)}))
         }
         Command::Stop {} => Outcome::Stop,
     })

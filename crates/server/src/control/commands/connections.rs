@@ -21,6 +21,10 @@ pub(super) enum Command {
         vhost: Option<String>,
         reason: String,
     },
+    CloseAllUserConnections {
+        user: String,
+        reason: String,
+    },
     DeleteMqttSessions(ChosenSessions),
     TraceMqttClient {
         client_id: String,
@@ -37,6 +41,10 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
         Command::CloseAllConnections { vhost, reason } => {
             let which = vhost.map_or(ConnectionFilter::All, ConnectionFilter::InVhost);
             let closed = admin::close_connections(broker, which, &reason)?;
+            return Ok(json!({"connections": closed}));
+        }
+        Command::CloseAllUserConnections { user, reason } => {
+            let closed = admin::close_connections(broker, ConnectionFilter::OfUser(user), &reason)?;
             return Ok(json!({"connections": closed}));
         }
         Command::TraceMqttClient { client_id, seconds } => {

@@ -2,6 +2,7 @@
 //! are in submodules, by subject.
 
 mod broker;
+mod checks;
 mod cluster;
 mod connections;
 mod definitions;
@@ -13,12 +14,15 @@ mod reading;
 mod replicas;
 mod streams;
 mod super_stream_options;
+mod topology;
 mod users;
 mod vhosts;
 mod warnings;
 
 use std::sync::Arc;
 
+use posthouse_auth::authorities::AuthError;
+use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_node::admin::{self, AdminError};
 use posthouse_node::broker::Broker;
@@ -39,6 +43,8 @@ pub struct Command(Subject);
 /// The commands of each subject.
 enum Subject {
     Broker(broker::Command),
+    Checks(checks::Command),
+    Topology(topology::Command),
     Cluster(cluster::Command),
     Replicas(replicas::Command),
     Reading(reading::Command),
@@ -58,6 +64,8 @@ type Reader = fn(&Value) -> serde_json::Result<Subject>;
 /// How each subject reads its commands.
 const READERS: &[Reader] = &[
     |request| broker::Command::deserialize(request).map(Subject::Broker),
+    |request| checks::Command::deserialize(request).map(Subject::Checks),
+    |request| topology::Command::deserialize(request).map(Subject::Topology),
     |request| cluster::Command::deserialize(request).map(Subject::Cluster),
     |request| reading::Command::deserialize(request).map(Subject::Reading),
     |request| users::Command::deserialize(request).map(Subject::Users),
@@ -146,17 +154,34 @@ pub struct Failure {
     mistakes: Vec<String>,
     /// The command has waited in vain, and can be repeated to wait longer.
     is_pending: bool,
+    cause: Option<Cause>,
+}
+
+/// The failures that scripts tell apart.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// The user does not exist.
+    NoSuchUser,
+    /// The user exists already.
+    UserExists,
+    /// The password is not the user's.
+    WrongPassword,
+    /// The virtual host does not exist.
+    NoSuchVhost,
+    /// The queue or exchange does not exist.
+    NotFound,
 }
 
 impl Failure {
     /// The request is wrong.
     pub(crate) fn usage(text: impl Into<String>) -> Self {
-        Self { kind: "usage", text: text.into(), mistakes: Vec::new(), is_pending: false }
+        Self { kind: "usage", text: text.into(), mistakes: Vec::new(), is_pending: false, cause: None }
     }
 
     /// The broker's state forbids it.
     pub(crate) fn state(text: impl Into<String>) -> Self {
-        Self { kind: "state", text: text.into(), mistakes: Vec::new(), is_pending: false }
+        Self { kind: "state", text: text.into(), mistakes: Vec::new(), is_pending: false, cause: None }
     }
 
     /// What the command waits for has not happened yet.
@@ -171,7 +196,15 @@ impl From<AdminError> for Failure {
             AdminError::Definitions(error) => error.mistakes().to_vec(),
             _ => Vec::new(),
         };
-        Self { mistakes, ..Self::state(error.to_string()) }
+        let cause = match &error {
+            AdminError::Auth(AuthError::NoSuchUser(_)) => Some(Cause::NoSuchUser),
+            AdminError::Auth(AuthError::UserExists(_)) => Some(Cause::UserExists),
+            AdminError::Refused(_) => Some(Cause::WrongPassword),
+            AdminError::NoSuchVhost(_) => Some(Cause::NoSuchVhost),
+            AdminError::Broker(BrokerError::NotFound(_)) => Some(Cause::NotFound),
+            _ => None,
+        };
+        Self { mistakes, cause, ..Self::state(error.to_string()) }
     }
 }
 
@@ -184,6 +217,9 @@ pub(crate) fn encode(outcome: &Result<Outcome, Failure>) -> String {
         Ok(Outcome::Stop) => json!({"v": VERSION, "ok": {"pid": std::process::id()}}),
         Err(Failure { kind, text, is_pending: true, .. }) => {
             json!({"v": VERSION, "error": text, "kind": kind, "pending": true})
+        }
+        Err(Failure { kind, text, cause: Some(cause), .. }) => {
+            json!({"v": VERSION, "error": text, "kind": kind, "cause": cause})
         }
         Err(Failure { kind, text, mistakes, .. }) if mistakes.len() < 2 => {
             json!({"v": VERSION, "error": text, "kind": kind})
@@ -224,6 +260,7 @@ pub(crate) fn run(
         Subject::Reading(_)
             | Subject::Connections(_)
             | Subject::Broker(broker::Command::Status {})
+            | Subject::Checks(checks::Command::Alarms {} | checks::Command::CheckAlarms {})
             | Subject::Vhosts(_)
             | Subject::Messages(_)
             | Subject::Cluster(
@@ -241,6 +278,7 @@ pub(crate) fn run(
 fn dispatch(shared: &Shared, command: Command, payload: &[u8], held: &Held) -> Result<Outcome, Failure> {
     match command.0 {
         Subject::Broker(command) => broker::run(shared, &command),
+        Subject::Checks(command) => checks::run(shared, command).map(Outcome::Done),
         Subject::Cluster(command) => cluster::run(shared, &command).map(Outcome::Done),
         Subject::Replicas(command) => replicas::run(shared, &command).map(Outcome::Done),
         Subject::Definitions(definitions::Command::ExportDefinitions {}) => {
@@ -267,6 +305,7 @@ fn change(broker: &Arc<Broker>, subject: Subject, payload: &[u8]) -> Result<Valu
         Subject::Users(command) => users::run(broker, command),
         Subject::Vhosts(command) => vhosts::run(broker, command),
         Subject::Queues(command) => queues::run(broker, command),
+        Subject::Topology(command) => topology::run(broker, command),
         Subject::Streams(command) => streams::run(broker, command),
         Subject::Connections(command) => connections::run(broker, command),
         Subject::Policies(command) => policies::run(broker, command),
@@ -274,6 +313,7 @@ fn change(broker: &Arc<Broker>, subject: Subject, payload: &[u8]) -> Result<Valu
         Subject::Definitions(command) => definitions::import(broker, &command, payload),
         // These commands change no definitions and were handled above.
         Subject::Broker(_)
+        | Subject::Checks(_)
         | Subject::Cluster(_)
         | Subject::Replicas(_)
         | Subject::Reading(_)
@@ -289,6 +329,15 @@ fn root() -> String {
 fn json_text(argument: &str, text: &str) -> Result<Value, AdminError> {
     let bad = |error| AdminError::Invalid(format!("expected {argument} to be JSON, got {text:?}: {error}"));
     serde_json::from_str(text).map_err(bad)
+}
+
+/// Reads `--arguments`, a JSON object.
+fn json_arguments(text: Option<&str>) -> Result<Map<String, Value>, AdminError> {
+    match text.map(|text| json_text("--arguments", text)).transpose()? {
+        None => Ok(Map::new()),
+        Some(Value::Object(fields)) => Ok(fields),
+        Some(other) => Err(AdminError::Invalid(format!("expected --arguments to be an object, got {other}"))),
+    }
 }
 
 /// Rows have texts for keys and numbers, texts and lists for values, which always have a JSON form.

@@ -10,9 +10,9 @@ use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::definitions::arguments;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use super::{json_text, root};
+use super::{json_arguments, root};
 
 /// `vhost` is `/` when left out.
 #[derive(Deserialize)]
@@ -68,16 +68,7 @@ pub(super) enum Command {
 pub(super) fn run(broker: &Arc<Broker>, command: Command) -> Result<Value, AdminError> {
     match command {
         Command::DeclareQueue { vhost, name, kind, arguments, transient, auto_delete } => {
-            let mut fields =
-                match arguments.as_deref().map(|text| json_text("--arguments", text)).transpose()? {
-                    None => Map::new(),
-                    Some(Value::Object(fields)) => fields,
-                    Some(other) => {
-                        return Err(AdminError::Invalid(format!(
-                            "expected --arguments to be an object, got {other}"
-                        )));
-                    }
-                };
+            let mut fields = json_arguments(arguments.as_deref())?;
             fields.extend(kind.map(|kind| (QUEUE_TYPE.to_owned(), kind.into())));
             let arguments = arguments::to_table(fields).map_err(AdminError::Invalid)?;
             let durable = !transient;

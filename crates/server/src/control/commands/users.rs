@@ -38,6 +38,12 @@ pub(super) enum Command {
         write: String,
         read: String,
     },
+    SetPermissionsGlobally {
+        user: String,
+        configure: String,
+        write: String,
+        read: String,
+    },
     ClearPermissions {
         #[serde(default = "root")]
         vhost: String,
@@ -80,6 +86,11 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
         Command::SetUserTags { name, tags } => admin::set_user_tags(broker, &name, tags)?,
         Command::SetPermissions { vhost, user, configure, write, read } => {
             admin::set_permissions(broker, &user, &vhost, [&configure, &write, &read])?;
+        }
+        Command::SetPermissionsGlobally { user, configure, write, read } => {
+            for vhost in broker.vhosts().list() {
+                admin::set_permissions(broker, &user, vhost.name(), [&configure, &write, &read])?;
+            }
         }
         Command::ClearPermissions { vhost, user } => admin::clear_permissions(broker, &user, &vhost)?,
         Command::SetTopicPermissions { vhost, user, exchange, write, read } => {

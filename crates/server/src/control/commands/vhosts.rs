@@ -68,7 +68,18 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
             let metadata = json!({"protected_from_deletion": false});
             admin::update_vhost_metadata(broker.vhosts(), broker.store(), &name, &metadata)?;
         }
-        Command::AddVhost(notes) => admin::add_vhost(broker, &notes.name, &notes.metadata())?,
+        Command::AddVhost(notes) => match admin::add_vhost(broker, &notes.name, &notes.metadata()) {
+            // Scripts repeat the command at each start. As in RabbitMQ, the metadata that it gives applies.
+            Err(AdminError::VhostExists(_)) => {
+                admin::update_vhost_metadata(
+                    broker.vhosts(),
+                    broker.store(),
+                    &notes.name,
+                    &notes.metadata(),
+                )?;
+            }
+            added => added?,
+        },
         Command::DeleteVhost { name } => admin::delete_vhost(broker, &name)?,
         Command::TraceOn { vhost } => admin::set_tracing(broker, &vhost, true)?,
         Command::TraceOff { vhost } => admin::set_tracing(broker, &vhost, false)?,

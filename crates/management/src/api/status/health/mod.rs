@@ -3,6 +3,7 @@
 mod quorum;
 
 use posthouse_node::admin::cluster::failed_groups;
+use posthouse_node::admin::health::{self, Alarm};
 use posthouse_node::broker::condition::Minority;
 use serde_json::{Value, json};
 
@@ -110,40 +111,14 @@ fn ready(call: &Call<'_>) -> Answer {
 }
 
 fn local_alarms(call: &Call<'_>) -> Answer {
-    let found = own_alarms(call);
-    alarms_of(call, found)
+    alarms_of(call, &health::own_alarms(call.broker()))
 }
 
 fn alarms(call: &Call<'_>) -> Answer {
-    let mut found = own_alarms(call);
-    for (name, said) in call.broker().other_nodes() {
-        let is_on = |field: &str| said.as_ref().is_some_and(|said| said[field] == true);
-        let known =
-            [("memory", is_on("mem_alarm")), ("disk", is_on("disk_free_alarm")), (FILES, is_on("fd_alarm"))];
-        found.extend(alarms_on(&name, known));
-    }
-    alarms_of(call, found)
+    alarms_of(call, &health::alarms(call.broker()))
 }
 
-/// RabbitMQ's name for the limit of open files.
-const FILES: &str = "file_descriptor_limit";
-
-fn own_alarms(call: &Call<'_>) -> Vec<Value> {
-    let broker = call.broker();
-    let known = [
-        ("memory", broker.alarms().memory()),
-        ("disk", broker.alarms().disk()),
-        (FILES, broker.alarms().files()),
-    ];
-    alarms_on(&broker.settings().node_name, known)
-}
-
-fn alarms_on(node: &str, known: [(&str, bool); 3]) -> Vec<Value> {
-    let on = known.into_iter().filter(|(_, is_on)| *is_on);
-    on.map(|(resource, _)| json!({"node": node, "resource": resource})).collect()
-}
-
-fn alarms_of(call: &Call<'_>, alarms: Vec<Value>) -> Answer {
+fn alarms_of(call: &Call<'_>, alarms: &[Alarm]) -> Answer {
     match alarms.is_empty() {
         true => healthy(call),
         false => failed("There are alarms in effect in the cluster", json!({"alarms": alarms})),
@@ -167,18 +142,13 @@ fn node_alarms(call: &Call<'_>) -> Answer {
 
 /// Checks that the certificates stay valid for the given number of days, weeks, months or years.
 fn certificates(call: &Call<'_>) -> Answer {
-    let days = match call.part(1) {
-        "day" | "days" => 1,
-        "week" | "weeks" => 7,
-        "month" | "months" => 30,
-        "year" | "years" => 365,
-        _ => return Err(Refusal::bad_request("Time unit not recognised. Use days, weeks, months, years.")),
-    };
+    let unit_s = health::seconds_of(call.part(1))
+        .ok_or_else(|| Refusal::bad_request("Time unit not recognised. Use days, weeks, months, years."))?;
     let within = call.part(0).parse::<u32>().ok().filter(|within| *within > 0);
     let within =
         within.ok_or_else(|| Refusal::bad_request("Invalid expiration period: expected a number"))?;
     let Some(tls) = &call.shared.facts.tls else { return healthy(call) };
-    match tls.expires_in_s() > i64::from(within) * days * 86_400 {
+    match tls.expires_in_s() > i64::from(within) * unit_s {
         true => healthy(call),
         false => {
             let expired = json!([{
@@ -192,9 +162,8 @@ fn certificates(call: &Call<'_>) -> Answer {
 
 /// Returns the listeners that accept clients: on a drained node, those for HTTP.
 fn active_listeners<'a>(call: &Call<'a>) -> impl Iterator<Item = &'a ListenerFacts> + use<'a> {
-    let is_drained = call.broker().connections().is_drained();
-    let listeners = call.shared.facts.listeners.iter();
-    listeners.filter(move |listener| !is_drained || listener.protocol.starts_with("http"))
+    let shared = call.shared;
+    shared.facts.listeners.iter().filter(|listener| health::accepts(&shared.broker, listener.protocol))
 }
 
 fn port_listener(call: &Call<'_>) -> Answer {
@@ -210,21 +179,11 @@ fn port_listener(call: &Call<'_>) -> Answer {
 fn protocol_listener(call: &Call<'_>) -> Answer {
     let active: Vec<&str> = active_listeners(call).map(|listener| listener.protocol).collect();
     let wanted = call.part(0).split(',').map(str::trim).filter(|protocol| !protocol.is_empty());
-    let missing: Vec<&str> = wanted.filter(|protocol| !active.contains(&known_as(protocol))).collect();
+    let missing: Vec<&str> =
+        wanted.filter(|protocol| !active.contains(&health::protocol_name(protocol))).collect();
     match missing.is_empty() {
         true => Ok(Reply::Json(json!({"status": "ok", "protocols": active}))),
         false => failed("No active listener", json!({"missing": missing, "protocols": active})),
-    }
-}
-
-/// Returns the protocol's name in listeners.
-fn known_as(protocol: &str) -> &str {
-    match protocol {
-        "amqp091" | "amqp0.9.1" | "amqp0-9-1" | "amqp" => "amqp",
-        "amqps" | "amqp/ssl" => "amqp/ssl",
-        "management" | "http" => "http",
-        "prometheus" => "http/prometheus",
-        other => other,
     }
 }
 

@@ -54,6 +54,7 @@ fn options() -> StartOptions {
             max_consumers_per_channel: 10,
             max_connections: 10,
             node_name: "rabbit@test".into(),
+            defaults: Default::default(),
         },
         auth: AuthSettings::default(),
         default_user: ("guest".into(), "guest".into()),

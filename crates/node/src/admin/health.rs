@@ -1,0 +1,67 @@
+//! What the health checks of the HTTP API and of `ctl` have in common.
+
+use serde::Serialize;
+
+use crate::broker::Broker;
+
+/// RabbitMQ's name for the limit of open files.
+const FILES: &str = "file_descriptor_limit";
+
+/// A resource whose shortage blocks the publishers of a node.
+#[derive(Serialize, Debug)]
+pub struct Alarm {
+    /// The node.
+    pub node: String,
+    /// `memory`, `disk` or `file_descriptor_limit`.
+    pub resource: &'static str,
+}
+
+/// The alarms of this node.
+pub fn own_alarms(broker: &Broker) -> Vec<Alarm> {
+    let alarms = broker.alarms();
+    alarms_on(&broker.settings().node_name, [alarms.memory(), alarms.disk(), alarms.files()])
+}
+
+/// The alarms of all nodes that answer.
+pub fn alarms(broker: &Broker) -> Vec<Alarm> {
+    let mut found = own_alarms(broker);
+    for (name, said) in broker.other_nodes() {
+        let is_on = |field: &str| said.as_ref().is_some_and(|said| said[field] == true);
+        found.extend(alarms_on(&name, ["mem_alarm", "disk_free_alarm", "fd_alarm"].map(is_on)));
+    }
+    found
+}
+
+fn alarms_on(node: &str, are_on: [bool; 3]) -> Vec<Alarm> {
+    let on = ["memory", "disk", FILES].into_iter().zip(are_on).filter(|(_, is_on)| *is_on);
+    on.map(|(resource, _)| Alarm { node: node.to_owned(), resource }).collect()
+}
+
+/// Whether a listener for this protocol accepts clients: on a drained node, only those for HTTP do.
+pub fn accepts(broker: &Broker, protocol: &str) -> bool {
+    !broker.connections().is_drained() || protocol.starts_with("http")
+}
+
+/// Returns a protocol's name in listeners.
+pub fn protocol_name(protocol: &str) -> &str {
+    match protocol {
+        "amqp091" | "amqp0.9.1" | "amqp0-9-1" | "amqp" => "amqp",
+        "amqps" | "amqp/ssl" => "amqp/ssl",
+        "mqtts" => "mqtt/ssl",
+        "management" | "http" => "http",
+        "prometheus" => "http/prometheus",
+        other => other,
+    }
+}
+
+/// Returns the seconds of a unit in which the validity of certificates is checked.
+pub fn seconds_of(unit: &str) -> Option<i64> {
+    let days = match unit {
+        "day" | "days" => 1,
+        "week" | "weeks" => 7,
+        "month" | "months" => 30,
+        "year" | "years" => 365,
+        _ => return None,
+    };
+    Some(days * 86_400)
+}

@@ -1,0 +1,34 @@
+//! What applies to the whole broker where a client, a queue or a virtual host says nothing.
+
+use posthouse_model::name::Name;
+use posthouse_model::queue_kind::QueueKind;
+
+use crate::queue::handle::QueueHandle;
+use crate::queue::mqtt_names;
+
+/// The broker's defaults.
+#[derive(Clone, Debug)]
+pub struct Defaults {
+    /// The virtual host of a new broker.
+    pub vhost: Name,
+    /// The type of queues in virtual hosts without a default of their own; none for classic.
+    pub queue_type: Option<QueueKind>,
+    /// The time for acknowledging a delivery, in milliseconds.
+    pub consumer_timeout_ms: Option<u64>,
+}
+
+impl Default for Defaults {
+    fn default() -> Self {
+        Self { vhost: Name::truncated("/"), queue_type: None, consumer_timeout_ms: None }
+    }
+}
+
+impl Defaults {
+    /// The consumer timeout of a queue that has none itself. MQTT has no way to cancel a consumer, and a stream's
+    /// reader keeps nothing from others.
+    #[inline]
+    pub(crate) fn consumer_timeout_of(&self, queue: &QueueHandle) -> Option<u64> {
+        self.consumer_timeout_ms
+            .filter(|_| !queue.is_stream && !mqtt_names::is_of_mqtt(&queue.definition.name))
+    }
+}

@@ -1,0 +1,64 @@
+//! `rabbitmq-server`: the broker, with RabbitMQ's files and variables.
+
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+
+use clap::Parser;
+
+use super::CONFIG_DIRECTORY;
+use crate::cli::{self, ServeArgs};
+use crate::ctl::SERVICE_DATA_DIR;
+use crate::serve;
+
+/// The Posthouse message broker, with RabbitMQ's configuration. -detached runs it in the background.
+#[derive(Parser)]
+#[command(name = "rabbitmq-server")]
+struct Arguments {
+    #[command(flatten)]
+    serve: ServeArgs,
+}
+
+pub(super) fn run(mut words: Vec<String>) -> ExitCode {
+    let is_detached = words.extract_if(.., |word| word == "-detached").count() > 0;
+    let Arguments { serve: mut args } = Arguments::parse_from([String::new()].iter().chain(&words));
+    args.config = args.config.or_else(config_file);
+    let mut presets = vec![
+        ("POSTHOUSE__SERVER__RABBITMQ_VARIABLES", "true"),
+        ("POSTHOUSE__SERVER__DATA_DIR", SERVICE_DATA_DIR),
+    ];
+    presets.extend(args.config.is_none().then_some(("POSTHOUSE__AMQP__LISTENERS", "0.0.0.0:5672")));
+    let loaded = match args.load(&presets) {
+        Ok(loaded) => loaded,
+        Err(error) => return cli::fail(cli::STATE, format_args!("{error}")),
+    };
+    if is_detached {
+        return match detach(&words) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => cli::fail(cli::STATE, format_args!("cannot start in the background: {error}")),
+        };
+    }
+    if let Some(path) = std::env::var_os("RABBITMQ_PID_FILE")
+        && let Err(error) = std::fs::write(&path, std::process::id().to_string())
+    {
+        return cli::fail(cli::STATE, format_args!("RABBITMQ_PID_FILE: {}: {error}", path.display()));
+    }
+    serve::serve(&loaded)
+}
+
+/// The file that RabbitMQ would read, or its directory. The variable may lack the file's ending.
+fn config_file() -> Option<PathBuf> {
+    let Some(mut named) = std::env::var_os("RABBITMQ_CONFIG_FILE") else {
+        return Some(CONFIG_DIRECTORY.into()).filter(|directory: &PathBuf| directory.exists());
+    };
+    if !Path::new(&named).is_file() && Path::new(&named).extension().is_none_or(|ending| ending != "conf") {
+        named.push(".conf");
+    }
+    Some(named.into())
+}
+
+fn detach(words: &[String]) -> std::io::Result<()> {
+    let mut broker = Command::new(std::env::current_exe()?);
+    broker.arg0("rabbitmq-server").args(words).process_group(0);
+    broker.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(drop)
+}

@@ -1,0 +1,235 @@
+//! The table of RabbitMQ's keys, and what each means here.
+
+use Meaning::{Joins, Nothing, Only, Refused, Sets};
+
+/// Converts a value; none leaves the setting as it is.
+type Convert = fn(&str) -> Option<String>;
+
+/// What a key means here.
+#[derive(Clone, Copy)]
+pub(super) enum Meaning {
+    /// It is this setting.
+    Sets(&'static str, Convert),
+    /// It goes into this setting together with other keys, in one of the modules beside this one.
+    Joins(
+        #[cfg_attr(not(test), expect(dead_code, reason = "the manual's page is written from it"))]
+        &'static str,
+    ),
+    /// These values say what Posthouse does anyway. Others refuse the start, for this reason.
+    Only(&'static [&'static str], &'static str),
+    /// It refuses the start, for this reason.
+    Refused(&'static str),
+    /// It has no effect, for this reason.
+    Nothing(&'static str),
+}
+
+/// Patterns of keys, with spaces between them, and their meaning. `*` stands for any text, and `TLS` for each of
+/// [`SETS`](super::tls::SETS). The first row that matches decides.
+pub(super) const KEYS: &[(&str, Meaning)] = &[
+    ("listeners.tcp listeners.tcp.*", Joins("amqp.listeners")),
+    ("listeners.ssl listeners.ssl.*", Joins("amqp.tls_listeners")),
+    ("heartbeat", Sets("amqp.heartbeat", same)),
+    ("frame_max", Sets("amqp.frame_max", same)),
+    ("channel_max max_channels_per_connection", Sets("amqp.channel_max", channels)),
+    ("handshake_timeout", Sets("amqp.handshake_timeout", milliseconds)),
+    ("consumer_timeout", Sets("amqp.consumer_timeout", milliseconds)),
+    ("max_message_size", Sets("amqp.max_message_size", same)),
+    ("max_connections connection_max", Sets("amqp.max_connections", finite)),
+    ("consumer_max_per_channel", Sets("amqp.max_consumers_per_channel", finite)),
+    ("proxy_protocol", Sets("amqp.proxy_protocol", same)),
+    ("product.name", Sets("amqp.product", same)),
+    ("default_user", Sets("auth.default_user", same)),
+    ("default_pass", Sets("auth.default_pass", same)),
+    ("default_vhost", Sets("server.default_vhost", same)),
+    ("default_queue_type", Sets("server.default_queue_type", same)),
+    ("anonymous_login_user", Sets("auth.anonymous_user", same)),
+    ("anonymous_login_pass", Sets("auth.anonymous_pass", same)),
+    ("loopback_users loopback_users.*", Joins("auth.loopback_users")),
+    ("auth_mechanisms.* mqtt.default_user mqtt.ssl_cert_login", Joins("auth.anonymous_user")),
+    ("auth_backends.* auth_oauth2.signing_keys.*", Joins("auth_oauth2.signing_keys")),
+    ("auth_oauth2.resource_server_id", Joins("auth_oauth2.resource_server_id")),
+    ("auth_oauth2.issuer", Joins("auth_oauth2.issuer")),
+    ("auth_oauth2.scope_prefix", Joins("auth_oauth2.scope_prefix")),
+    ("auth_oauth2.additional_scopes_key", Joins("auth_oauth2.additional_scopes_key")),
+    ("auth_oauth2.preferred_username_claims.*", Joins("auth_oauth2.preferred_username_claims")),
+    (
+        "load_definitions management.load_definitions definitions.local.path",
+        Sets("server.load_definitions", same),
+    ),
+    ("vm_memory_high_watermark.relative vm_memory_high_watermark.absolute", Joins("memory.watermark")),
+    ("disk_free_limit.relative disk_free_limit.absolute", Joins("disk.free_limit")),
+    ("log.console.level log.file.level log.default.level", Joins("logging.filter")),
+    ("log.console.formatter", Sets("logging.format", format)),
+    (
+        "cluster_formation.peer_discovery_backend cluster_formation.classic_config.nodes.* \
+         cluster_formation.dns.hostname",
+        Joins("cluster.peers"),
+    ),
+    ("cluster_formation.target_cluster_size_hint", Joins("cluster.expect")),
+    ("distribution.listener.interface", Joins("cluster.listen")),
+    ("web_mqtt.ssl.*", Nothing("WebSocket with TLS is served by the HTTPS listener, at /mqtt")),
+    (
+        "amqp_client.* amqp10_client.* federation.* shovel.* stomp.* web_stomp.* stream.* tracing.* aws.*",
+        Nothing("Posthouse lacks this plugin"),
+    ),
+    ("auth_ldap.* auth_http.* auth_cache.*", Nothing("Posthouse lacks this backend")),
+    (
+        "definitions.tls.* definitions.https.* definitions.skip_if_unchanged definitions.hashing.*",
+        Nothing("definitions are read from a file at every start"),
+    ),
+    ("ssl_options.verify", Sets("tls.verify", same)),
+    ("ssl_options.fail_if_no_peer_cert", Sets("tls.fail_if_no_peer_cert", same)),
+    ("TLS.certfile", Joins("tls.certfile")),
+    ("TLS.keyfile", Joins("tls.keyfile")),
+    ("TLS.cacertfile", Joins("tls.cacertfile")),
+    ("TLS.verify TLS.fail_if_no_peer_cert", Joins("tls.verify")),
+    ("TLS.versions.* TLS.ciphers.*", Joins("tls.versions")),
+    ("ssl_cert_login_from", Sets("tls.cert_login_from", same)),
+    ("ssl_cert_login_san_type", Sets("tls.cert_login_san_type", same)),
+    ("ssl_cert_login_san_index", Sets("tls.cert_login_san_index", same)),
+    (
+        "management.tcp.ip management.tcp.port management.listener.ip management.listener.port \
+         management.listener.ssl",
+        Joins("http.listeners"),
+    ),
+    ("management.ssl.ip management.ssl.port", Joins("http.tls_listeners")),
+    ("management.path_prefix", Sets("http.path_prefix", same)),
+    ("management.cors.allow_origins.*", Joins("http.cors_allow_origins")),
+    ("prometheus.tcp.ip prometheus.tcp.port prometheus.tcp.listener", Joins("metrics.listeners")),
+    ("prometheus.ssl.ip prometheus.ssl.port", Joins("metrics.tls_listeners")),
+    ("event_exchange.vhost", Joins("server.event_exchange")),
+    ("mqtt.listeners.tcp mqtt.listeners.tcp.*", Joins("mqtt.listeners")),
+    ("mqtt.listeners.ssl mqtt.listeners.ssl.*", Joins("mqtt.tls_listeners")),
+    ("web_mqtt.tcp.ip web_mqtt.tcp.port web_mqtt.tcp.listener", Joins("mqtt.web_listeners")),
+    ("web_mqtt.allow_origins.*", Joins("http.allowed_origins")),
+    ("web_mqtt.proxy_protocol", Sets("mqtt.web_proxy_protocol", same)),
+    ("mqtt.allow_anonymous", Sets("mqtt.allow_anonymous", same)),
+    ("mqtt.disconnect_on_unauthorized", Sets("mqtt.disconnect_on_unauthorized", same)),
+    ("mqtt.durable_queue_type", Sets("mqtt.durable_queue_type", same)),
+    ("mqtt.exchange", Sets("mqtt.exchange", same)),
+    ("mqtt.ignore_colons_in_username", Sets("mqtt.ignore_colons_in_username", same)),
+    ("mqtt.prefetch", Sets("mqtt.prefetch", same)),
+    ("mqtt.proxy_protocol", Sets("mqtt.proxy_protocol", same)),
+    ("mqtt.ssl_cert_client_id_from", Sets("mqtt.ssl_cert_client_id_from", same)),
+    ("mqtt.topic_alias_maximum", Sets("mqtt.topic_alias_maximum", same)),
+    ("mqtt.vhost", Sets("mqtt.vhost", same)),
+    ("mqtt.max_session_expiry_interval_seconds", Sets("mqtt.max_session_expiry", session_seconds)),
+    ("mqtt.subscription_ttl", Sets("mqtt.max_session_expiry", session_milliseconds)),
+    ("mqtt.retained_message_store.max_messages", Sets("mqtt.max_retained_messages", finite)),
+    ("mqtt.retained_message_store.max_size_bytes", Sets("mqtt.max_retained_bytes", finite)),
+    ("default_permissions.*", Only(&[".*"], "the first user may do everything; import definitions instead")),
+    (
+        "default_user_tags.administrator",
+        Only(&["true"], "the first user is an administrator; import definitions instead"),
+    ),
+    ("definitions.import_backend", Only(&["local_filesystem", "local"], "definitions are read from a file")),
+    (
+        "management.disable_basic_auth management.restrictions.*",
+        Only(&["false"], "the HTTP API cannot be restricted so"),
+    ),
+    (
+        "prometheus.authentication.enabled",
+        Only(&["false"], "switch this listener off, and scrape /metrics of the HTTP API"),
+    ),
+    ("TLS.crl_check", Only(&["false"], "set tls.crlfile instead")),
+    (
+        "auth_oauth2.verify_aud auth_oauth2.require_exp",
+        Only(&["true"], "audience and expiry of tokens are always checked"),
+    ),
+    ("TLS.password", Refused("the private key must not be encrypted; openssl pkey decrypts it")),
+    ("default_users.*", Refused("import users as definitions instead")),
+    ("credential_validator.*", Refused("passwords are not checked against rules")),
+    ("trust_store.*", Refused("certificates are checked against authorities only")),
+    ("*.hsts.policy", Refused("let a proxy add this header")),
+    ("management.login_session_timeout", Refused("sessions of the console have a fixed length")),
+    ("auth_oauth2.*", Refused("tokens are checked with the files of auth_oauth2.signing_keys only")),
+    ("default_user_tags.*", Nothing("the first user is an administrator")),
+    ("mqtt.default_pass", Nothing("it is anonymous_login_pass in RabbitMQ 4")),
+    ("password_hashing_module", Nothing("new passwords are hashed with Argon2id")),
+    (
+        "TLS.depth TLS.honor_* TLS.secure_renegotiate TLS.client_renegotiation TLS.reuse_sessions TLS.log_* \
+         TLS.dh TLS.dhfile TLS.bypass_pem_cache",
+        Nothing("the TLS library decides"),
+    ),
+    ("ssl_handshake_timeout mqtt.login_timeout", Nothing("amqp.handshake_timeout applies")),
+    ("management.oauth_*", Nothing("the console has no single sign-on")),
+    ("management.csp.* management.headers.*", Nothing("the console sets its own headers")),
+    ("cluster_name", Nothing("use posthouse ctl set_cluster_name")),
+    (
+        "default_limits.* default_policies.*",
+        Nothing("set limits and policies, or import them as definitions"),
+    ),
+    (
+        "cluster_partition_handling cluster_partition_handling.*",
+        Nothing("the majority of the nodes always goes on"),
+    ),
+    (
+        "cluster_formation.* distribution.* net_ticktime cluster_keepalive_interval queue_master_locator \
+         queue_leader_locator",
+        Nothing("clusters work in another way"),
+    ),
+    ("log.*", Nothing("the log goes to standard error")),
+    ("prometheus.return_per_object_metrics", Nothing("scrape /metrics/per-object")),
+    ("deprecated_features.*", Nothing("no feature is deprecated")),
+    (
+        "tcp_listen_options.* *.tcp_listen_options.* num_acceptors.* *.num_acceptors.* *.backlog *.idle_timeout \
+         *.inactivity_timeout *.request_timeout *.shutdown_timeout *.compress",
+        Nothing("sockets need no tuning"),
+    ),
+    (
+        "collect_statistics collect_statistics_interval management.rates_mode \
+         management.sample_retention_policies.* management.disable_stats management_agent.*",
+        Nothing("statistics are always collected"),
+    ),
+    (
+        "vm_memory_* total_memory_* background_gc_* hipe_compile raft.* quorum_queue.* classic_queue.* \
+         queue_index_* msg_store_* mnesia_*",
+        Nothing("it tunes RabbitMQ's runtime or storage"),
+    ),
+];
+
+pub(super) fn meaning_of(key: &str) -> Option<Meaning> {
+    let option = super::tls::SETS.iter().find_map(|set| key.strip_prefix(set)?.strip_prefix('.'));
+    let is_it = |pattern: &str| match pattern.strip_prefix("TLS.") {
+        Some(pattern) => option.is_some_and(|option| matches(pattern, option)),
+        _ => matches(pattern, key),
+    };
+    KEYS.iter().find(|(patterns, _)| patterns.split(' ').any(is_it)).map(|(_, meaning)| *meaning)
+}
+
+fn matches(pattern: &str, key: &str) -> bool {
+    match (pattern.strip_prefix('*'), pattern.strip_suffix('*')) {
+        (Some(_), Some(_)) => key.contains(pattern.trim_matches('*')),
+        (Some(end), _) => key.ends_with(end),
+        (_, Some(start)) => key.starts_with(start),
+        _ => key == pattern,
+    }
+}
+
+fn same(value: &str) -> Option<String> {
+    Some(value.to_owned())
+}
+
+fn finite(value: &str) -> Option<String> {
+    (!matches!(value, "infinity" | "undefined")).then(|| value.to_owned())
+}
+
+fn milliseconds(value: &str) -> Option<String> {
+    finite(value).filter(|value| value != "false").map(|value| value + "ms")
+}
+
+fn channels(value: &str) -> Option<String> {
+    same(if value == "0" { "65535" } else { value })
+}
+
+fn format(value: &str) -> Option<String> {
+    same(if value == "plaintext" { "text" } else { value })
+}
+
+fn session_seconds(value: &str) -> Option<String> {
+    Some(finite(value).unwrap_or_else(|| u32::MAX.to_string()))
+}
+
+fn session_milliseconds(value: &str) -> Option<String> {
+    value.parse::<u64>().map_or_else(|_| session_seconds(value), |ms| Some(ms.div_ceil(1_000).to_string()))
+}

@@ -1,0 +1,112 @@
+//! Listeners. RabbitMQ listens on all addresses, for AMQP always and for the rest where a plugin is enabled. Without
+//! that plugin a protocol keeps its default here, which only this machine can reach.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
+use super::lines::Entry;
+use super::{Translation, Variables, plugins, variables};
+
+/// `enabled` are the plugins of `enabled_plugins`, and `of_file` the variables of `rabbitmq-env.conf`.
+pub(super) fn translate(to: &mut Translation<'_>, enabled: Option<&[String]>, of_file: &Variables) {
+    let entries = to.entries;
+    let is_on = |plugin: &str, prefix: &str| match enabled {
+        Some(enabled) => enabled.iter().any(|name| name == plugin),
+        None => !entries.below(prefix).is_empty(),
+    };
+    match (of_file.get(variables::IP), of_file.get(variables::PORT)) {
+        (None, None) => named(to, "listeners.tcp", "amqp.listeners", Some("5672")),
+        (ip, port) => to.set("amqp.listeners", address(ip, port.unwrap_or("5672")), None),
+    }
+    named(to, "listeners.ssl", "amqp.tls_listeners", None);
+    if is_on("rabbitmq_mqtt", "mqtt") || is_on("rabbitmq_web_mqtt", "web_mqtt") {
+        named(to, "mqtt.listeners.tcp", "mqtt.listeners", Some("1883"));
+        named(to, "mqtt.listeners.ssl", "mqtt.tls_listeners", None);
+    }
+    if is_on("rabbitmq_web_mqtt", "web_mqtt") {
+        one(to, "web_mqtt.tcp", "mqtt.web_listeners", "15675");
+    }
+    if is_on("rabbitmq_management", "management") {
+        let (mut plain, mut secure) = ("management.tcp", "management.ssl");
+        if entries.get("management.listener.port").is_some()
+            || entries.get("management.listener.ip").is_some()
+        {
+            *(if entries.is("management.listener.ssl", "true") { &mut secure } else { &mut plain }) =
+                "management.listener";
+        }
+        plain_and_secure(to, "http", (plain, "15672"), (secure, "15671"));
+    }
+    if is_on("rabbitmq_prometheus", "prometheus") {
+        plain_and_secure(to, "metrics", ("prometheus.tcp", "15692"), ("prometheus.ssl", "15691"));
+    }
+    if is_on("rabbitmq_event_exchange", "event_exchange") {
+        let vhost = entries.get("event_exchange.vhost").or(entries.get("default_vhost"));
+        to.set("server.event_exchange", vhost.map_or("/", |entry| &entry.value), vhost);
+    }
+    for name in
+        enabled.into_iter().flatten().filter(|name| plugins::BUILT_IN.iter().all(|(known, _)| known != name))
+    {
+        to.warnings.push(format!("the plugin {name} is enabled, and Posthouse has nothing like it"));
+    }
+    to.set_all("http.cors_allow_origins", "management.cors.allow_origins");
+    to.set_all("http.allowed_origins", "web_mqtt.allow_origins");
+}
+
+/// Translates `KEY = none` and `KEY.NAME = [IP:]PORT`.
+fn named(to: &mut Translation<'_>, key: &str, setting: &str, default_port: Option<&str>) {
+    let all = to.entries.below(key);
+    let read = |entry: &&Entry| match entry.value.rsplit_once(':') {
+        Some((ip, port)) => address(Some(ip), port),
+        None => address(None, &entry.value),
+    };
+    match (to.entries.get(key), all.first(), default_port) {
+        (Some(whole), ..) if whole.value == "none" => to.set(setting, "off", Some(whole)),
+        (Some(whole), ..) => to.set(setting, read(&whole), Some(whole)),
+        (None, Some(first), _) => to.set_list(setting, all.iter().map(read).collect(), Some(first)),
+        (None, None, Some(port)) => to.set(setting, address(None, port), None),
+        (None, None, None) => {}
+    }
+}
+
+/// Translates `PREFIX.ip` and `PREFIX.port`.
+fn one(to: &mut Translation<'_>, prefix: &str, setting: &str, default_port: &str) {
+    let [ip, port, listener] =
+        ["ip", "port", "listener"].map(|key| to.entries.get(&format!("{prefix}.{key}")));
+    match listener {
+        Some(listener) => named(to, &listener.key, setting, None),
+        None => {
+            let address = address(ip.map(|ip| &*ip.value), port.map_or(default_port, |port| &port.value));
+            to.set(setting, address, port.or(ip));
+        }
+    }
+}
+
+/// A listener with TLS replaces the plain one, unless that is configured too. Each has a prefix and a default port.
+fn plain_and_secure(to: &mut Translation<'_>, section: &str, plain: (&str, &str), secure: (&str, &str)) {
+    let is_configured = |prefix| !to.entries.below(prefix).is_empty();
+    let (has_plain, has_secure) = (is_configured(plain.0), is_configured(secure.0));
+    if has_secure {
+        one(to, secure.0, &format!("{section}.tls_listeners"), secure.1);
+    }
+    match has_plain || !has_secure {
+        true => one(to, plain.0, &format!("{section}.listeners"), plain.1),
+        false => to.set(&format!("{section}.listeners"), "off", None),
+    }
+}
+
+/// Joins an address, by default that for all, and a port. What is invalid is left for the setting to refuse.
+fn address(host: Option<&str>, port: &str) -> String {
+    let ip = host.map_or_else(|| Some(everywhere()), |host| host.trim_matches(['[', ']']).parse().ok());
+    match ip.zip(port.parse().ok()) {
+        Some((ip, port)) => SocketAddr::new(ip, port).to_string(),
+        None => host.map_or_else(|| port.to_owned(), |host| format!("{host}:{port}")),
+    }
+}
+
+/// The address that stands for all: IPv6's if the machine has that and lets it take IPv4 too.
+pub(super) fn everywhere() -> IpAddr {
+    let probe = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
+    // Connecting such a socket sends nothing.
+    let takes_both =
+        probe.is_ok_and(|probe| probe.connect((Ipv4Addr::LOCALHOST.to_ipv6_mapped(), 9)).is_ok());
+    if takes_both { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
+}

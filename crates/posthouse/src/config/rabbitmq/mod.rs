@@ -1,0 +1,172 @@
+//! RabbitMQ's configuration as settings: `rabbitmq.conf` with the files beside it, and its environment variables.
+//!
+//! One table (`keys.rs`) says what each key means here, and is also the page of the manual. A key that means nothing is
+//! named in a warning. One without which the broker would be less safe than its operator wanted refuses the start.
+
+mod keys;
+mod lines;
+mod listeners;
+mod logins;
+#[cfg(test)]
+mod page;
+pub(crate) mod plugins;
+mod resources;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod variables;
+
+use std::path::{Path, PathBuf};
+
+use super::error::{ConfigError, Origin};
+use super::layers::{self, One};
+use super::units::Given;
+use crate::output::one_line::escaped;
+use keys::Meaning;
+use lines::{Entries, Entry};
+pub(super) use variables::Variables;
+
+/// The name of the main file.
+const FILE_NAME: &str = "rabbitmq.conf";
+
+/// Parts of keys that are about security. An unknown key with one of them may be a misspelt restriction.
+const SENSITIVE: [&str; 9] =
+    ["auth", "cert", "credential", "login", "loopback", "pass", "permission", "ssl", "tls"];
+
+/// Whether a file is in RabbitMQ's format. A file of another name that is valid TOML remains that.
+pub(super) fn is_its_file(path: &Path, text: &str) -> bool {
+    let has_sections = text.lines().any(|line| line.trim_start().starts_with('['));
+    let is_conf = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("conf"));
+    let is_named = path.file_name().is_some_and(|name| name.eq_ignore_ascii_case(FILE_NAME));
+    is_conf && !has_sections && (is_named || layers::from_text(path, text).is_err())
+}
+
+/// Reads a file, or that of a directory, with the files beside it. `memory_bytes` is the memory of the machine.
+pub(super) fn read(
+    path: &Path,
+    variables: &Variables,
+    memory_bytes: u64,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<One>, ConfigError> {
+    let (directory, main) = match path.is_dir() {
+        true => (path, Some(path.join(FILE_NAME)).filter(|main| main.exists())),
+        false => (path.parent().unwrap_or(Path::new("")), Some(path.to_owned())),
+    };
+    let mut entries = Entries::default();
+    for file in main.into_iter().chain(further_files(directory, variables)?) {
+        entries.read(&file, &layers::read_text(&file)?, variables)?;
+    }
+    let whole = Origin::File { path: path.to_owned(), line: 1 };
+    let mut to = Translation { entries: &entries, whole, given: Vec::new(), warnings };
+    entries.all().try_for_each(|entry| to.translate(entry))?;
+    let plugins = plugins::read(&plugins::path(directory, variables.get(plugins::VARIABLE)))?;
+    listeners::translate(
+        &mut to,
+        plugins.as_deref(),
+        &Variables::of_file(&directory.join("rabbitmq-env.conf"))?,
+    );
+    tls::translate(&mut to)?;
+    logins::translate(&mut to)?;
+    resources::translate(&mut to, memory_bytes)?;
+    for name in ["advanced.config", "rabbitmq.config"] {
+        to.check_erlang_terms(&directory.join(name))?;
+    }
+    Ok(to.given)
+}
+
+/// The files of `conf.d`, in the order in which they override each other.
+fn further_files(directory: &Path, variables: &Variables) -> Result<Vec<PathBuf>, ConfigError> {
+    let named = variables.get("RABBITMQ_CONFIG_FILES").map(PathBuf::from);
+    let Some(path) = named.or_else(|| Some(directory.join("conf.d")).filter(|path| path.exists())) else {
+        return Ok(Vec::new());
+    };
+    let listed = std::fs::read_dir(&path).and_then(|files| files.map(|file| Ok(file?.path())).collect());
+    let mut files: Vec<PathBuf> =
+        listed.map_err(|error| ConfigError::Unreadable { path, why: error.to_string() })?;
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "conf"));
+    files.sort();
+    Ok(files)
+}
+
+/// The settings that RabbitMQ's keys have given so far.
+struct Translation<'a> {
+    entries: &'a Entries,
+    /// The origin of settings that follow from RabbitMQ's defaults.
+    whole: Origin,
+    given: Vec<One>,
+    warnings: &'a mut Vec<String>,
+}
+
+impl Translation<'_> {
+    fn translate(&mut self, entry: &Entry) -> Result<(), ConfigError> {
+        if entry.value.starts_with("encrypted:") {
+            return Err(entry.refusal("encrypted values cannot be read; write $(VARIABLE) instead"));
+        }
+        match keys::meaning_of(&entry.key) {
+            Some(Meaning::Sets(setting, convert)) => {
+                let text = if entry.is_cut { Given::Unquoted } else { Given::One };
+                convert(&entry.value)
+                    .into_iter()
+                    .for_each(|value| self.set_given(setting, text(value), Some(entry)));
+            }
+            Some(Meaning::Joins(_)) => {}
+            Some(Meaning::Only(values, _)) if values.contains(&&*entry.value) => {}
+            Some(Meaning::Only(_, why) | Meaning::Refused(why)) => return Err(entry.refusal(why)),
+            Some(Meaning::Nothing(why)) => self.warn(entry, why),
+            None if SENSITIVE.iter().any(|part| entry.key.to_ascii_lowercase().contains(part)) => {
+                return Err(entry.refusal("it is unknown, and seems to be about security"));
+            }
+            None => self.warn(entry, "it is unknown"),
+        }
+        Ok(())
+    }
+
+    /// Gives a value to the setting `SECTION.KEY`.
+    fn set(&mut self, setting: &str, value: impl ToString, from: Option<&Entry>) {
+        self.set_given(setting, Given::One(value.to_string()), from);
+    }
+
+    fn set_list(&mut self, setting: &str, values: Vec<String>, from: Option<&Entry>) {
+        self.set_given(setting, Given::Many(values), from);
+    }
+
+    fn set_given(&mut self, setting: &str, value: Given, from: Option<&Entry>) {
+        let field = setting.split_once('.').and_then(|(section, key)| layers::find(section, key));
+        debug_assert!(field.is_some(), "{setting} is no setting");
+        let origin = from.map_or(&self.whole, |entry| &entry.origin);
+        self.given.extend(field.map(|field| One { field, value, origin: origin.clone() }));
+    }
+
+    /// Gives a list the values of all keys below a prefix, if there are any.
+    fn set_all(&mut self, setting: &str, prefix: &str) {
+        let entries = self.entries.below(prefix);
+        if let Some(first) = entries.first() {
+            self.set_list(setting, entries.iter().map(|entry| entry.value.clone()).collect(), Some(first));
+        }
+    }
+
+    fn warn(&mut self, Entry { origin, key, .. }: &Entry, why: &str) {
+        self.warnings.push(escaped(&format!("{origin}: {key} has no effect: {why}")));
+    }
+
+    /// Names a file of Erlang terms, which is not read. Refuses one that seems to be about security.
+    fn check_erlang_terms(&mut self, path: &Path) -> Result<(), ConfigError> {
+        const WHY: &str = "files of Erlang terms are not read; move its settings to rabbitmq.conf";
+        let text = if path.exists() { layers::read_text(path)? } else { String::new() };
+        let code = || (1..).zip(text.lines().map(|line| line.split('%').next().unwrap_or_default()));
+        for (line, code) in code() {
+            if let Some(part) = SENSITIVE.iter().find(|part| code.contains(**part)) {
+                let origin = Origin::File { path: path.to_owned(), line };
+                return Err(ConfigError::Unsafe {
+                    origin,
+                    key: format!("a term with {part:?}"),
+                    why: WHY.to_owned(),
+                });
+            }
+        }
+        if code().any(|(_, code)| code.contains('{')) {
+            self.warnings.push(escaped(&format!("{} has no effect: {WHY}", path.display())));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,49 @@
+//! RabbitMQ's plugins: those that are built in, and the file `enabled_plugins`, which says for whom they listen.
+
+use std::path::{Path, PathBuf};
+
+use crate::config::error::ConfigError;
+use crate::config::layers;
+
+/// The variable that names the file.
+pub(crate) const VARIABLE: &str = "RABBITMQ_ENABLED_PLUGINS_FILE";
+
+/// The plugins whose work is built in, each with the setting that enabling it changes, if any.
+pub(crate) const BUILT_IN: &[(&str, Option<&str>)] = &[
+    ("rabbitmq_auth_backend_oauth2", None),
+    ("rabbitmq_auth_mechanism_ssl", None),
+    ("rabbitmq_consistent_hash_exchange", None),
+    ("rabbitmq_delayed_message_exchange", None),
+    ("rabbitmq_event_exchange", Some("server.event_exchange")),
+    ("rabbitmq_jms_topic_exchange", None),
+    ("rabbitmq_management", Some("http.listeners")),
+    ("rabbitmq_management_agent", None),
+    ("rabbitmq_message_deduplication", None),
+    ("rabbitmq_mqtt", Some("mqtt.listeners")),
+    ("rabbitmq_prometheus", Some("metrics.listeners")),
+    ("rabbitmq_random_exchange", None),
+    ("rabbitmq_recent_history_exchange", None),
+    ("rabbitmq_web_dispatch", None),
+    ("rabbitmq_web_mqtt", Some("mqtt.web_listeners")),
+];
+
+/// The path of the file, given the directory of the configuration and the value of [`VARIABLE`].
+pub(crate) fn path(directory: &Path, named: Option<&str>) -> PathBuf {
+    named.map_or_else(|| directory.join("enabled_plugins"), PathBuf::from)
+}
+
+/// Reads the file, `[NAME,NAME].`; none if it does not exist.
+pub(crate) fn read(path: &Path) -> Result<Option<Vec<String>>, ConfigError> {
+    if !path.exists() {
+        return Ok(None);
+    }
+    let text = layers::read_text(path)?;
+    let code = text.lines().filter_map(|line| line.split('%').next());
+    let words = code.flat_map(|line| line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
+    Ok(Some(words.filter(|word| !word.is_empty()).map(str::to_owned).collect()))
+}
+
+/// The text of a file with these plugins.
+pub(crate) fn text_of(names: &[String]) -> String {
+    format!("[{}].\n", names.join(","))
+}

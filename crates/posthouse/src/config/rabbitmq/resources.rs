@@ -1,0 +1,72 @@
+//! Memory, disk, the log's level and the cluster's nodes.
+
+use super::lines::Entry;
+use super::{Translation, listeners};
+use crate::config::error::ConfigError;
+use crate::config::units::{parse_size, show_size};
+
+/// The least that the settings of memory accept.
+const MEMORY_BYTES_MIN: u64 = 16 << 20;
+
+pub(super) fn translate(to: &mut Translation<'_>, memory_bytes: u64) -> Result<(), ConfigError> {
+    let entries = to.entries;
+    if let Some((entry, bytes)) = amount(to, "vm_memory_high_watermark", memory_bytes)? {
+        // Messages are paged out before publishers are blocked, in the proportion of the defaults.
+        let shares = [("memory.watermark", bytes), ("memory.budget", bytes / 3 * 2)];
+        for (setting, bytes) in shares {
+            let value = match entry.key.ends_with(".relative") {
+                true => format!("{}%", (bytes as f64 * 100.0 / memory_bytes as f64).round().max(1.0)),
+                false => show_size(bytes.max(MEMORY_BYTES_MIN)),
+            };
+            to.set(setting, value, Some(entry));
+        }
+    }
+    if let Some((entry, bytes)) = amount(to, "disk_free_limit", memory_bytes)? {
+        to.set("disk.free_limit", bytes, Some(entry));
+    }
+    let level = ["log.console.level", "log.file.level", "log.default.level"]
+        .into_iter()
+        .find_map(|key| entries.get(key));
+    level.inspect(|entry| to.set("logging.filter", &entry.value, Some(entry)));
+    cluster(to)
+}
+
+/// Reads `PREFIX.absolute`, or else `PREFIX.relative`, in bytes.
+fn amount<'a>(
+    to: &Translation<'a>,
+    prefix: &str,
+    memory_bytes: u64,
+) -> Result<Option<(&'a Entry, u64)>, ConfigError> {
+    if let Some(entry) = to.entries.get(&format!("{prefix}.absolute")) {
+        return Ok(Some((entry, parse_size(&entry.value).ok_or_else(|| entry.invalid("a size like 2GB"))?)));
+    }
+    let Some(entry) = to.entries.get(&format!("{prefix}.relative")) else { return Ok(None) };
+    let factor = entry.value.parse::<f64>().ok().filter(|factor| *factor > 0.0 && factor.is_finite());
+    let factor = factor.ok_or_else(|| entry.invalid("a multiple of the memory above 0, like 0.6"))?;
+    Ok(Some((entry, (memory_bytes as f64 * factor) as u64)))
+}
+
+fn cluster(to: &mut Translation<'_>) -> Result<(), ConfigError> {
+    let entries = to.entries;
+    let backend = entries.get("cluster_formation.peer_discovery_backend");
+    let peers = match backend.map(|entry| (entry, entry.value.trim_start_matches("rabbit_peer_discovery_"))) {
+        None | Some((_, "classic" | "classic_config" | "config")) => {
+            entries.below("cluster_formation.classic_config.nodes")
+        }
+        Some((_, "dns")) => Vec::from_iter(entries.get("cluster_formation.dns.hostname")),
+        // Each node would otherwise be a broker of its own, with a part of the messages.
+        Some((entry, _)) => {
+            return Err(entry.refusal("nodes are found by a list or by DNS; set cluster.peers instead"));
+        }
+    };
+    let Some(first) = peers.first() else { return Ok(()) };
+    let hosts = peers.iter().map(|entry| entry.value.rsplit('@').next().unwrap_or_default().to_owned());
+    to.set_list("cluster.peers", hosts.collect(), Some(first));
+    match entries.get("distribution.listener.interface") {
+        Some(entry) => to.set("cluster.listen", &entry.value, Some(entry)),
+        None => to.set("cluster.listen", listeners::everywhere(), Some(first)),
+    }
+    let size = entries.get("cluster_formation.target_cluster_size_hint");
+    size.inspect(|entry| to.set("cluster.expect", &entry.value, Some(entry)));
+    Ok(())
+}

@@ -1,6 +1,16 @@
 # A cluster of three nodes, with the image of packaging/Dockerfile:
 #   kubectl create secret generic posthouse --from-literal=cluster="$(openssl rand -hex 16)" --from-literal=password=...
 #   kubectl apply -f packaging/kubernetes.yml
+# Generated from the Helm chart by packaging/helm/render.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: posthouse
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: posthouse}
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -24,15 +34,6 @@ spec:
   ports:
     - {name: cluster, port: 25672}
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: posthouse
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app: posthouse}
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -53,6 +54,14 @@ spec:
       # Its variables look like settings.
       enableServiceLinks: false
       securityContext: {runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app: posthouse}
       containers:
         - name: posthouse
           image: posthouse
@@ -62,7 +71,7 @@ spec:
             - {name: POSTHOUSE__CLUSTER__PEERS, value: posthouse-nodes}
             - {name: POSTHOUSE__CLUSTER__EXPECT, value: "3"}
             - {name: POSTHOUSE__CLUSTER__SECRET_FILE, value: /run/secrets/posthouse/cluster}
-            - {name: POSTHOUSE__AUTH__DEFAULT_USER, value: admin}
+            - {name: POSTHOUSE__AUTH__DEFAULT_USER, value: "admin"}
             - name: POSTHOUSE__AUTH__DEFAULT_PASS
               valueFrom:
                 secretKeyRef: {name: posthouse, key: password}

@@ -1,0 +1,5 @@
+apiVersion: v2
+name: posthouse
+description: A cluster of the Posthouse message broker
+type: application
+version: 0.1.0

@@ -114,6 +114,11 @@ impl Listener {
                 let (socket, client): (_, SocketAddr) = listener.accept().await?;
                 // Without it small messages wait for acknowledgements; the connection works all the same.
                 let _ = socket.set_nodelay(true);
+                // A listener on `[::]` sees clients of IPv4 as `::ffff:a.b.c.d`, which is no loopback address.
+                let client = match client.ip().to_canonical() {
+                    ip if ip.is_ipv4() => SocketAddr::new(ip, client.port()),
+                    _ => client,
+                };
                 Ok((Stream::Tcp(socket), Source::Tcp(client)))
             }
             Accepting::Unix(listener, next) => {

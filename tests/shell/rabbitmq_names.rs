@@ -71,6 +71,7 @@ fn status_has_the_lines_and_fields_that_scripts_look_for() {
     let cluster: Value =
         serde_json::from_str(&printed("rabbitmqctl cluster_status --formatter json")).unwrap();
     assert_eq!(cluster["running_nodes"][0], "rabbit@here");
+    assert_eq!(printed("rabbitmq-diagnostics -q ping"), "Ping succeeded\n");
     printed("rabbitmqctl set_vm_memory_high_watermark 0");
     assert_eq!(printed("rabbitmq-diagnostics alarms"), "Memory alarm on node rabbit@here\n");
 }
@@ -121,4 +122,23 @@ fn server_reads_the_files_and_variables_of_rabbitmq_and_reports_to_systemd() {
     assert!(results.iter().all(|(code, _)| *code == 0) && results[4].1 == "ann\n", "{results:?}");
     assert_eq!(log.iter().filter(|line| line.contains("log.dir has no effect")).count(), 1, "{log:#?}");
     assert_eq!(outcome(&mut called(&format!("rabbitmqctl wait {}", dir.path().join("pid").display()))).0, 69);
+}
+
+/// A file without listeners has the broker listen on all addresses, with IPv6 where the machine has it.
+#[test]
+fn guest_logs_in_from_this_machine_on_the_listener_for_all_addresses() {
+    let dir = tempfile::tempdir().unwrap();
+    let address: std::net::SocketAddr = free_address().parse().unwrap();
+    std::fs::write(dir.path().join("rabbitmq.conf"), format!("listeners.tcp.default = {}", address.port()))
+        .unwrap();
+    let mut server = called("rabbitmq-server --mqtt off --web-mqtt off --http off --metrics off", dir.path());
+    server.env("POSTHOUSE__SERVER__DATA_DIR", dir.path().join("data")).arg("--config").arg(dir.path());
+    let mut server = server.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let ctl = |line| outcome(&mut called(line, &dir.path().join("data"))).0;
+    let started = ctl("rabbitmqctl await_startup");
+    let uri = format!("amqp://guest:guest@127.0.0.1:{}/", address.port());
+    let declared = ctl("rabbitmqctl declare_queue q");
+    let published = super::run(&["pub", &uri, "--queue", "q", "--message", "m"], "");
+    assert_eq!([started, declared, ctl("rabbitmqctl stop")], [0; 3]);
+    assert!(server.wait().unwrap().success() && published.status.success(), "{published:?}");
 }

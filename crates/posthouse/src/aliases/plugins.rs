@@ -115,7 +115,9 @@ fn change(path: &Path, mut enabled: Vec<String>, names: &[String], enables: bool
             text += &format!("{name} changes {setting} when the broker next starts with rabbitmq.conf.\n");
         }
     }
-    if enabled == before {
+    if !path.exists() {
+        text += "Plugins that are not in this new file no longer listen for other machines, whatever keys they have.\n";
+    } else if enabled == before {
         return Ok("Plugin configuration unchanged.\n".to_owned());
     }
     let made = path.parent().map_or(Ok(()), std::fs::create_dir_all);

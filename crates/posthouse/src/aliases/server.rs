@@ -1,5 +1,6 @@
 //! `rabbitmq-server`: the broker, with RabbitMQ's files and variables.
 
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
@@ -32,6 +33,12 @@ pub(super) fn run(mut words: Vec<String>) -> ExitCode {
         Ok(loaded) => loaded,
         Err(error) => return cli::fail(cli::STATE, format_args!("{error}")),
     };
+    // Before the other broker's pid file is overwritten, and while the operator can see it.
+    if let Some(socket) =
+        loaded.settings.server.control_path().filter(|path| UnixStream::connect(path).is_ok())
+    {
+        return cli::fail(cli::STATE, format_args!("a broker is running already, on {}", socket.display()));
+    }
     if is_detached {
         return match detach(&words) {
             Ok(()) => ExitCode::SUCCESS,

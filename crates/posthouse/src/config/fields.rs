@@ -403,7 +403,11 @@ pub(super) const FIELDS: &[Field] = &[
         true,
         |g| filled(g, "a password or \"any\"")
             .map(|password| Some(password).filter(|password| password != "any")),
-        |v| quoted(v.as_deref().unwrap_or("any"))
+        |v| quoted(v.as_deref().map_or("any", |password| if password == "guest" {
+            password
+        } else {
+            "not shown"
+        }))
     ),
     field!(auth.default_user, "created in an empty user database", |g| filled(g, "a user name"), |v| quoted(
         v

@@ -89,6 +89,13 @@ fn from_file(
     }
 }
 
+/// Checks a text of settings that is to become a file of this name.
+pub(crate) fn check_toml(name: &str, text: &str) -> Result<(), ConfigError> {
+    let mut loaded = load(None, std::iter::empty(), Vec::new(), Machine::detect())?;
+    layers::from_text(Path::new(name), text)?.into_iter().try_for_each(|one| loaded.set(one))?;
+    bridges::from_text(Path::new(name), text).map(drop)
+}
+
 /// Refuses settings of features that this build lacks, unless they have their default values.
 fn refuse_absent(loaded: &Loaded, defaults: &Settings) -> Result<(), ConfigError> {
     for (field, origin) in FIELDS.iter().zip(&loaded.origins) {
@@ -137,11 +144,8 @@ impl Loaded {
                 section = field.section;
             }
             let key = field.key;
-            // RabbitMQ's default is no secret, and a file that lacks it may admit more clients.
-            let line = if field.secret
-                && *origin != Origin::Default
-                && (field.show)(&self.settings) != "\"guest\""
-            {
+            // Left out, the anonymous user's password would not be checked. So it hides itself behind a wrong one.
+            let line = if field.secret && *origin != Origin::Default && key != "anonymous_pass" {
                 format!("# {key} is set and not shown")
             } else {
                 format!("{key} = {}", (field.show)(&self.settings))

@@ -203,7 +203,9 @@ fn show(request: &Request, answer: &Value) -> String {
             answer.as_str().map(|text| format!("{text}\n")).unwrap_or_default()
         }
         (Formatter::Table, Answer::Status) => table::facts(commands::STATUS, answer),
-        (Formatter::Table, Answer::Done(said)) if !request.quiet => fill_sentence(said, request, answer),
+        (Formatter::Table, Answer::Done(said)) if !request.quiet || rabbitmq::is_result(request) => {
+            fill_sentence(said, request, answer)
+        }
         // All other results are printed by the code that runs their commands.
         (Formatter::Table, _) => String::new(),
     }

@@ -28,10 +28,15 @@ struct Progress {
     is_on_screen: bool,
 }
 
-/// Runs a step, which adds the messages that it has processed to the count of all steps. An error names that count.
-pub(super) fn step<T>(work: impl FnOnce(&mut u64) -> Result<T, CtlError>) -> Result<T, CtlError> {
+/// Has Ctrl-C say what was done from now on, also before the first step.
+pub(super) fn begin() {
     static WATCH: Once = Once::new();
     WATCH.call_once(watch_for_interrupt);
+}
+
+/// Runs a step, which adds the messages that it has processed to the count of all steps. An error names that count.
+pub(super) fn step<T>(work: impl FnOnce(&mut u64) -> Result<T, CtlError>) -> Result<T, CtlError> {
+    begin();
     let mut progress = PROGRESS.lock();
     let due = *progress.shown_at.get_or_insert_with(Instant::now) + PAUSE;
     let done = work(&mut progress.messages).map_err(|error| with_count(error, progress.messages));

@@ -173,6 +173,7 @@ pub(super) fn read_lines(
     send: &mut dyn FnMut(&[u8]) -> Result<(), CtlError>,
 ) -> Result<(), CtlError> {
     let mut pending = Vec::new();
+    progress::begin();
     if input.fill_buf().map_err(unreadable)?.starts_with(UTF_8_MARK) {
         input.consume(UTF_8_MARK.len());
     }

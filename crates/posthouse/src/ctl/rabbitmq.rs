@@ -47,6 +47,12 @@ pub(super) fn report_error(command: &str, error: CtlError) -> ExitCode {
     }
 }
 
+/// Whether a command's sentence is its result, which RabbitMQ prints with `--quiet` too, though not with `--silent`.
+pub(super) fn is_result(request: &Request) -> bool {
+    let name = request.command.name;
+    request.manner == Manner::RabbitMq && request.headers && (name == "ping" || name.starts_with("check_"))
+}
+
 /// An answer as text and as JSON.
 type Forms = (String, Value);
 

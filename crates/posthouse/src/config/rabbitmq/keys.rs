@@ -11,10 +11,7 @@ pub(super) enum Meaning {
     /// It is this setting.
     Sets(&'static str, Convert),
     /// It goes into this setting together with other keys, in one of the modules beside this one.
-    Joins(
-        #[cfg_attr(not(test), expect(dead_code, reason = "the manual's page is written from it"))]
-        &'static str,
-    ),
+    Joins(&'static str),
     /// These values say what Posthouse does anyway. Others refuse the start, for this reason.
     Only(&'static [&'static str], &'static str),
     /// It refuses the start, for this reason.
@@ -172,7 +169,8 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
     ("prometheus.return_per_object_metrics", Nothing("scrape /metrics/per-object")),
     ("deprecated_features.*", Nothing("no feature is deprecated")),
     (
-        "tcp_listen_options.* *.tcp_listen_options.* num_acceptors.* *.num_acceptors.* *.backlog *.idle_timeout \
+        "tcp_listen_options.* *.tcp_listen_options.* num_acceptors.* *.num_acceptors.* listeners.startup_delay management.listener.server.* \
+         *.backlog *.idle_timeout \
          *.inactivity_timeout *.request_timeout *.shutdown_timeout *.compress",
         Nothing("sockets need no tuning"),
     ),

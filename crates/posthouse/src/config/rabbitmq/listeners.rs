@@ -3,42 +3,42 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
+use super::keys::{self, Meaning};
 use super::lines::Entry;
 use super::{Translation, Variables, plugins, variables};
+use crate::config::error::ConfigError;
 
 /// `enabled` are the plugins of `enabled_plugins`, and `of_file` the variables of `rabbitmq-env.conf`.
-pub(super) fn translate(to: &mut Translation<'_>, enabled: Option<&[String]>, of_file: &Variables) {
+pub(super) fn translate(
+    to: &mut Translation<'_>,
+    enabled: Option<&[String]>,
+    of_file: &Variables,
+) -> Result<(), ConfigError> {
     let entries = to.entries;
-    let is_on = |plugin: &str, prefix: &str| match enabled {
-        Some(enabled) => enabled.iter().any(|name| name == plugin),
-        None => !entries.below(prefix).is_empty(),
-    };
     match (of_file.get(variables::IP), of_file.get(variables::PORT)) {
         (None, None) => named(to, "listeners.tcp", "amqp.listeners", Some("5672")),
-        (ip, port) => to.set("amqp.listeners", address(ip, port.unwrap_or("5672")), None),
+        (ip, port) => {
+            to.set("amqp.listeners", address(ip, port.unwrap_or("5672")), None);
+            let overridden = entries.get("listeners.tcp").into_iter().chain(entries.below("listeners.tcp"));
+            overridden.for_each(|entry| to.warn(entry, "rabbitmq-env.conf overrides it"));
+        }
     }
     named(to, "listeners.ssl", "amqp.tls_listeners", None);
-    if is_on("rabbitmq_mqtt", "mqtt") || is_on("rabbitmq_web_mqtt", "web_mqtt") {
+    let has_web_mqtt = is_on(to, enabled, "web_mqtt");
+    if has_web_mqtt {
+        one(to, "web_mqtt.tcp", "mqtt.web_listeners", "15675");
+    }
+    if has_web_mqtt || is_on(to, enabled, "mqtt") {
         named(to, "mqtt.listeners.tcp", "mqtt.listeners", Some("1883"));
         named(to, "mqtt.listeners.ssl", "mqtt.tls_listeners", None);
     }
-    if is_on("rabbitmq_web_mqtt", "web_mqtt") {
-        one(to, "web_mqtt.tcp", "mqtt.web_listeners", "15675");
+    if is_on(to, enabled, "management") {
+        management(to)?;
     }
-    if is_on("rabbitmq_management", "management") {
-        let (mut plain, mut secure) = ("management.tcp", "management.ssl");
-        if entries.get("management.listener.port").is_some()
-            || entries.get("management.listener.ip").is_some()
-        {
-            *(if entries.is("management.listener.ssl", "true") { &mut secure } else { &mut plain }) =
-                "management.listener";
-        }
-        plain_and_secure(to, "http", (plain, "15672"), (secure, "15671"));
-    }
-    if is_on("rabbitmq_prometheus", "prometheus") {
+    if is_on(to, enabled, "prometheus") {
         plain_and_secure(to, "metrics", ("prometheus.tcp", "15692"), ("prometheus.ssl", "15691"));
     }
-    if is_on("rabbitmq_event_exchange", "event_exchange") {
+    if is_on(to, enabled, "event_exchange") {
         let vhost = entries.get("event_exchange.vhost").or(entries.get("default_vhost"));
         to.set("server.event_exchange", vhost.map_or("/", |entry| &entry.value), vhost);
     }
@@ -49,6 +49,38 @@ pub(super) fn translate(to: &mut Translation<'_>, enabled: Option<&[String]>, of
     }
     to.set_all("http.cors_allow_origins", "management.cors.allow_origins");
     to.set_all("http.allowed_origins", "web_mqtt.allow_origins");
+    Ok(())
+}
+
+/// Whether the plugin whose keys have this prefix is enabled. If not, names its keys that would change a listener.
+fn is_on(to: &mut Translation<'_>, enabled: Option<&[String]>, prefix: &str) -> bool {
+    let (plugin, keys) = (format!("rabbitmq_{prefix}"), to.entries.below(prefix));
+    let is_on = enabled.map_or(!keys.is_empty(), |enabled| enabled.contains(&plugin));
+    let is_of_listener = |entry: &&Entry| match keys::meaning_of(&entry.key) {
+        Some(Meaning::Joins(setting)) => {
+            setting.ends_with("listeners") || setting.ends_with("event_exchange")
+        }
+        _ => false,
+    };
+    for entry in keys.into_iter().filter(is_of_listener).filter(|_| !is_on) {
+        to.warn(entry, &format!("enabled_plugins lacks {plugin}"));
+    }
+    is_on
+}
+
+fn management(to: &mut Translation<'_>) -> Result<(), ConfigError> {
+    const OLDER: &str = "management.listener";
+    let (entries, mut plain, mut secure) = (to.entries, "management.tcp", "management.ssl");
+    if let Some(older) =
+        ["port", "ip", "ssl"].into_iter().find_map(|key| entries.get(&format!("{OLDER}.{key}")))
+    {
+        if [plain, secure].into_iter().any(|prefix| !entries.below(prefix).is_empty()) {
+            return Err(older.refusal("it contradicts management.tcp and management.ssl; keep only those"));
+        }
+        *(if entries.is("management.listener.ssl", "true") { &mut secure } else { &mut plain }) = OLDER;
+    }
+    plain_and_secure(to, "http", (plain, "15672"), (secure, "15671"));
+    Ok(())
 }
 
 /// Translates `KEY = none` and `KEY.NAME = [IP:]PORT`.

@@ -24,11 +24,18 @@ pub(super) fn translate(to: &mut Translation<'_>) -> Result<(), ConfigError> {
             user.refusal("the anonymous user is one for all protocols; write anonymous_login_user instead")
         );
     }
-    if !offers("ANONYMOUS")
-        && !entries.is("mqtt.allow_anonymous", "true")
-        && entries.get("anonymous_login_user").is_none()
-    {
-        to.set("auth.anonymous_user", "none", mechanisms.first().copied());
+    if !offers("ANONYMOUS") {
+        // A guest with the password of every manual could log in by PLAIN as well.
+        let mut own =
+            ["anonymous_login_user", "anonymous_login_pass"].into_iter().filter_map(|key| entries.get(key));
+        match own.find(|entry| ![GUEST, "none"].contains(&&*entry.value)) {
+            Some(own) if has_anonymous_devices => {
+                return Err(own
+                    .refusal("anonymous logins are for all protocols or none; add the mechanism ANONYMOUS"));
+            }
+            None if entries.is("mqtt.allow_anonymous", "true") => {}
+            _ => to.set("auth.anonymous_user", "none", mechanisms.first().copied()),
+        }
     }
     // Otherwise anybody could be a guest whose password was changed, and who may connect from afar.
     if entries.get("anonymous_login_pass").is_none() {

@@ -30,8 +30,8 @@ pub(super) use variables::Variables;
 const FILE_NAME: &str = "rabbitmq.conf";
 
 /// Parts of keys that are about security. An unknown key with one of them may be a misspelt restriction.
-const SENSITIVE: [&str; 9] =
-    ["auth", "cert", "credential", "login", "loopback", "pass", "permission", "ssl", "tls"];
+const SENSITIVE: [&str; 10] =
+    ["auth", "cert", "credential", "listen", "login", "loopback", "pass", "permission", "ssl", "tls"];
 
 /// Whether a file is in RabbitMQ's format. A file of another name that is valid TOML remains that.
 pub(super) fn is_its_file(path: &Path, text: &str) -> bool {
@@ -64,13 +64,13 @@ pub(super) fn read(
         &mut to,
         plugins.as_deref(),
         &Variables::of_file(&directory.join("rabbitmq-env.conf"))?,
-    );
+    )?;
     tls::translate(&mut to)?;
     logins::translate(&mut to)?;
     resources::translate(&mut to, memory_bytes)?;
-    for name in ["advanced.config", "rabbitmq.config"] {
-        to.check_erlang_terms(&directory.join(name))?;
-    }
+    let advanced = variables.get("RABBITMQ_ADVANCED_CONFIG_FILE").map(PathBuf::from);
+    to.check_erlang_terms(&advanced.unwrap_or_else(|| directory.join("advanced.config")))?;
+    to.check_erlang_terms(&directory.join("rabbitmq.config"))?;
     Ok(to.given)
 }
 

@@ -59,7 +59,13 @@ fn cluster(to: &mut Translation<'_>) -> Result<(), ConfigError> {
             return Err(entry.refusal("nodes are found by a list or by DNS; set cluster.peers instead"));
         }
     };
-    let Some(first) = peers.first() else { return Ok(()) };
+    let Some(first) = peers.first() else {
+        let keys = ["distribution.listener.interface", "cluster_formation.target_cluster_size_hint"];
+        keys.into_iter()
+            .filter_map(|key| entries.get(key))
+            .for_each(|entry| to.warn(entry, "no nodes are listed"));
+        return Ok(());
+    };
     let hosts = peers.iter().map(|entry| entry.value.rsplit('@').next().unwrap_or_default().to_owned());
     to.set_list("cluster.peers", hosts.collect(), Some(first));
     match entries.get("distribution.listener.interface") {

@@ -59,6 +59,8 @@ fn keys_become_settings() {
         ("management.tcp.port = 8080", "http.listeners", "[ALL:8080]"),
         ("management.ssl.port = 443", "http.listeners", "off"),
         ("management.listener.port = 443\nmanagement.listener.ssl = true", "http.tls_listeners", "[ALL:443]"),
+        ("management.listener.ssl = true", "http.listeners", "off"),
+        ("anonymous_login_pass = secret", "auth.anonymous_pass", "not shown"),
         ("mqtt.vhost = v", "mqtt.listeners", "[ALL:1883]"),
         ("heartbeat = 30 # seconds", "amqp.heartbeat", "30s"),
         ("heartbeat = 30\nheartbeat = 10", "amqp.heartbeat", "10s"),
@@ -93,7 +95,10 @@ fn key_that_would_leave_the_broker_less_safe_refuses_the_start() {
         "auth_backends.1 = ldap",
         "auth_backends.1.authn = internal",
         "auth_backends.1 = oauth2",
+        "anonymous_login_user = ann\nauth_mechanisms.1 = PLAIN",
         "auth_mechanisms.1 = EXTERNAL",
+        "listener.tcp.default = 127.0.0.1:5672",
+        "management.listener.port = 1\nmanagement.tcp.ip = 127.0.0.1",
         "cluster_formation.peer_discovery_backend = k8s",
         "default_pass = encrypted:abc",
         "default_permissions.write = ^$",
@@ -149,7 +154,10 @@ fn key_without_a_meaning_is_named_once() {
 #[test]
 fn files_beside_it_count() {
     let files: [(&str, &[u8]); 4] = [
-        ("rabbitmq.conf", b"\xef\xbb\xbfheartbeat = 1\r\n\r\ndefault_user = $(WHO)-1\r\nmqtt.vhost = v\r\n"),
+        (
+            "rabbitmq.conf",
+            b"\xef\xbb\xbfheartbeat = 1\r\n\r\ndefault_user = $(WHO)-1\r\nmqtt.listeners.tcp.1 = 1\r\n",
+        ),
         ("conf.d/10-later.conf", b"heartbeat = 2"),
         ("enabled_plugins", b"[rabbitmq_management,\n rabbitmq_stomp]."),
         ("rabbitmq-env.conf", b"#NODE_PORT=1\nNODE_IP_ADDRESS=127.0.0.1\n"),
@@ -159,7 +167,11 @@ fn files_beside_it_count() {
         ["amqp.heartbeat", "auth.default_user", "http.listeners", "mqtt.listeners", "amqp.listeners"];
     let expected = ["2s", "ann-1", "[ALL:15672]", "[127.0.0.1:1883]", "[127.0.0.1:5672]"];
     assert_eq!(settings.map(|setting| shown(&loaded, setting)), expected);
-    assert_eq!(loaded.warnings, ["the plugin rabbitmq_stomp is enabled, and Posthouse has nothing like it"]);
+    let expected = [
+        "rabbitmq.conf:4: mqtt.listeners.tcp.1 has no effect: enabled_plugins lacks rabbitmq_mqtt",
+        "the plugin rabbitmq_stomp is enabled, and Posthouse has nothing like it",
+    ];
+    assert_eq!(loaded.warnings, expected);
 }
 
 #[test]

@@ -60,7 +60,8 @@ impl Acl {
     /// The patterns for writing and for reading of a user, or of clients without a name.
     pub(super) fn patterns(&self, user: Option<&str>) -> [String; 2] {
         let own = self.of_users.get(&user.map(str::to_owned)).into_iter().flatten();
-        let applies = |rule: &&Rule| user.is_some() || rule.levels.iter().all(|level| level != "{username}");
+        let applies =
+            |rule: &&Rule| user.is_some() || rule.levels.iter().all(|level| !level.contains("{username}"));
         let rules: Vec<&Rule> = own.chain(self.of_all.iter().filter(applies)).collect();
         let join = |of: &[Access], pattern: fn(&[String]) -> String| {
             let chosen = rules.iter().filter(|rule| of.contains(&rule.access));

@@ -30,7 +30,7 @@ pub(super) fn import(request: &Request, broker: &Target) -> Result<Value, CtlErr
         client::ask(broker, "import_definitions", json!({"bytes": document.len()}), document.as_bytes())?;
         if !request.quiet {
             cli::warn(format_args!(
-                "ctl: imported {users} users; start the broker with the settings that are printed"
+                "ctl: imported {users} users; the ACL does not bind other users, such as guest"
             ));
         }
     }

@@ -5,6 +5,7 @@ use toml::{Table, Value};
 
 use super::conf::{Conf, value};
 use super::{ANONYMOUS, Line, split_word};
+use crate::config;
 use crate::output::one_line::escaped;
 
 /// Options that are translated, here or into definitions.
@@ -15,8 +16,8 @@ const TRANSLATED: &str = "acl_file address addresses allow_anonymous bind_addres
     use_identity_as_username use_subject_as_username";
 
 /// Options that restrict clients in a way that Posthouse lacks, unless they are false.
-const RESTRICTING: &str = "auth_plugin clientid_prefixes global_plugin mount_point per_listener_settings plugin \
-    plugin_load psk_file use_username_as_clientid";
+const RESTRICTING: &str = "auth_plugin bind_interface ciphers ciphers_tls1.3 clientid_prefixes global_plugin \
+    mount_point per_listener_settings plugin plugin_load psk_file use_username_as_clientid";
 
 /// The options of a listener with TLS, which must be the same for all of them.
 const OF_CLIENTS: [&str; 5] =
@@ -57,7 +58,8 @@ pub(super) fn translate(conf: &Conf) -> Result<String, String> {
         .filter(|lines| lines[0].parts().0 == "connection")
         .for_each(|lines| to.bridge(lines));
     let notes: String = to.notes.iter().map(|note| format!("# {}\n", escaped(note))).collect();
-    Ok(format!("{notes}\n{}", to.tables).trim_start().to_owned())
+    let text = format!("{notes}\n{}", to.tables).trim_start().to_owned();
+    config::check_toml("the translation", &text).map(|()| text).map_err(|problem| problem.to_string())
 }
 
 impl Settings {
@@ -167,6 +169,9 @@ impl Settings {
             value(first, option).inspect(|path| self.set(setting, *path));
         }
         if value(first, "require_certificate") == Some("true") {
+            let no_file =
+                || format!("{}: require_certificate needs the authorities in one cafile", first[0].place);
+            value(first, "cafile").ok_or_else(no_file)?;
             self.set("tls.verify", "verify_peer");
             self.set("tls.fail_if_no_peer_cert", true);
         }

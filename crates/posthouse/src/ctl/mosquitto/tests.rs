@@ -72,13 +72,16 @@ fn wildcards_do_not_reach_the_topics_of_the_broker() {
             && !may_read("topic #", "$SYS/#")
             && may_read("topic read $SYS/#", "$SYS/a/+")
     );
-    assert!(!may_read("pattern %u/#", "anonymous/a") && !may_read("user ann\ntopic #", "a"));
+    let (definitions, _) =
+        translate_files(&[("m.conf", "acl_file DIR/acl"), ("acl", "pattern x-%u/#")]).unwrap();
+    assert_eq!(definitions["topic_permissions"][0]["write"], "^$", "a client without a name has no %u");
+    assert!(!may_read("user ann\ntopic #", "a"));
 }
 
 #[test]
 fn options_become_settings_or_comments() {
     let conf = "\u{feff}persistence true\r\npassword_file DIR/passwords\r\nmax_queued_messages 0\r\n\
-                listener 1884 127.0.0.1\r\nlistener 8883\r\ncertfile c.pem\r\nkeyfile k.pem\r\n\
+                listener 1884 127.0.0.1\r\nlistener 8883\r\ncertfile c.pem\r\nkeyfile k.pem\r\ncafile a.pem\r\n\
                 require_certificate true\r\nlistener 9001\r\nprotocol websockets\r\n\
                 persistent_client_expiration 2w\r\n\
                 connection plant\r\naddress far:1883\r\ntopic a/# out 1\r\n\
@@ -106,6 +109,8 @@ fn options_become_settings_or_comments() {
 #[test]
 fn what_would_be_less_safe_is_refused() {
     for (conf, other, expected) in [
+        ("listener 1883\nbind_interface lo", "", "DIR/m.conf:2: bind_interface cannot be honoured"),
+        ("listener 1883 myhost", "", "the translation:"),
         ("plugin x.so", "", "DIR/m.conf:1: plugin cannot be honoured"),
         ("password_file DIR/other", "# users\nann:plain", "DIR/other:2: expected USER:HASH"),
         ("acl_file DIR/other", "topic raed a", "DIR/other:1: expected read, write, readwrite or deny"),

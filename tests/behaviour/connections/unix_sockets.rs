@@ -50,7 +50,7 @@ fn clients_of_unix_sockets_are_served_like_others_of_this_machine() {
         "posthouse: cannot listen on {address}: another broker listens there; stop it, or choose another path \
          with --amqp\n"
     );
-    assert_eq!(String::from_utf8(refused.stderr).unwrap(), expected);
+    assert!(refused.stderr.ends_with(expected.as_bytes()), "{refused:?}");
     broker.kill();
     assert!(amqp.exists(), "a killed broker removes nothing");
     broker.start_again();

@@ -123,7 +123,10 @@ async fn bad_lines_get_an_error_and_keep_the_connection_open() {
         assert_eq!((&answer["error"], &answer["kind"]), (&json!(expected), &json!("usage")), "{line}");
     }
     let missing = peer.ask(r#"{"v":1,"command":"delete_user","args":{"name":"x"}}"#).await;
-    assert_eq!(missing, json!({"v": 1, "error": "user 'x' does not exist", "kind": "state"}));
+    assert_eq!(
+        missing,
+        json!({"v": 1, "error": "user 'x' does not exist", "kind": "state", "cause": "no_such_user"})
+    );
 }
 
 #[tokio::test]

@@ -169,8 +169,8 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
     ("prometheus.return_per_object_metrics", Nothing("scrape /metrics/per-object")),
     ("deprecated_features.*", Nothing("no feature is deprecated")),
     (
-        "tcp_listen_options.* *.tcp_listen_options.* num_acceptors.* *.num_acceptors.* listeners.startup_delay management.listener.server.* \
-         *.backlog *.idle_timeout \
+        "tcp_listen_options.* *.tcp_listen_options.* num_acceptors.* *.num_acceptors.* listeners.startup_delay \
+         management.listener.server.* *.backlog *.idle_timeout \
          *.inactivity_timeout *.request_timeout *.shutdown_timeout *.compress",
         Nothing("sockets need no tuning"),
     ),

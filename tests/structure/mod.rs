@@ -1,5 +1,6 @@
 //! Dependencies between each crate's modules: cycles must stay small, so that modules can be read on their own.
 
+mod binaries;
 mod documents;
 mod lines;
 

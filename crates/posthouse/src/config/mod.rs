@@ -8,6 +8,7 @@
 
 mod bridges;
 mod cluster;
+pub(crate) mod conf_files;
 mod error;
 mod fields;
 mod layers;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::Variables;
+use crate::config::conf_files;
 use crate::config::error::{ConfigError, Origin};
 
 /// A key with its value.
@@ -34,11 +35,7 @@ pub(super) struct Entries(BTreeMap<String, Entry>);
 impl Entries {
     /// Adds the entries of a file.
     pub(super) fn read(&mut self, path: &Path, text: &str, variables: &Variables) -> Result<(), ConfigError> {
-        // A carriage return alone ends a line too.
-        for (number, line) in (1..).zip(text.lines().flat_map(|line| line.split('\r')).map(str::trim)) {
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
+        for (number, line) in conf_files::filled_lines(text) {
             let origin = Origin::File { path: path.to_owned(), line: number };
             let invalid = |setting: &str, expected: &str, got: String| ConfigError::Value {
                 origin: origin.clone(),

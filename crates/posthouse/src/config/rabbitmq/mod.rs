@@ -18,6 +18,7 @@ mod variables;
 
 use std::path::{Path, PathBuf};
 
+use super::conf_files;
 use super::error::{ConfigError, Origin};
 use super::layers::{self, One};
 use super::units::Given;
@@ -80,10 +81,8 @@ fn further_files(directory: &Path, variables: &Variables) -> Result<Vec<PathBuf>
     let Some(path) = named.or_else(|| Some(directory.join("conf.d")).filter(|path| path.exists())) else {
         return Ok(Vec::new());
     };
-    let listed = std::fs::read_dir(&path).and_then(|files| files.map(|file| Ok(file?.path())).collect());
-    let mut files: Vec<PathBuf> =
-        listed.map_err(|error| ConfigError::Unreadable { path, why: error.to_string() })?;
-    files.retain(|file| file.extension().is_some_and(|extension| extension == "conf"));
+    let mut files =
+        conf_files::list(&path).map_err(|error| ConfigError::Unreadable { path, why: error.to_string() })?;
     files.sort();
     Ok(files)
 }

@@ -1,8 +1,9 @@
 //! Reads `mosquitto.conf`. An option belongs to the listener or the bridge before it, or to the whole broker.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::{Line, lines};
+use crate::config::conf_files;
 
 /// The lines of the file and of those that it includes, in order.
 pub(super) struct Conf(pub(super) Vec<Line>);
@@ -16,11 +17,8 @@ impl Conf {
                 all.push(line);
                 continue;
             };
-            let listed =
-                std::fs::read_dir(directory).and_then(|files| files.map(|file| Ok(file?.path())).collect());
-            let mut files: Vec<PathBuf> =
-                listed.map_err(|error| format!("{}: {directory}: {error}", line.place))?;
-            files.retain(|file| file.extension().is_some_and(|extension| extension == "conf"));
+            let mut files = conf_files::list(Path::new(directory))
+                .map_err(|error| format!("{}: {directory}: {error}", line.place))?;
             files.sort_by_key(|file| file.as_os_str().to_ascii_lowercase());
             for file in files {
                 all.extend(lines(&file)?);

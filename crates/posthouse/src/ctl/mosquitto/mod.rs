@@ -96,9 +96,7 @@ fn split_word(text: &str) -> (&str, &str) {
 
 fn lines(path: &Path) -> Result<Vec<Line>, String> {
     let text = config::read_text(path).map_err(|error| error.to_string())?;
-    let all = (1..).zip(text.lines().flat_map(|line| line.split('\r')).map(str::trim));
-    let filled = all.filter(|(_, text)| !text.is_empty() && !text.starts_with('#'));
-    Ok(filled
+    Ok(config::conf_files::filled_lines(&text)
         .map(|(number, text)| Line { place: format!("{}:{number}", path.display()), text: text.to_owned() })
         .collect())
 }

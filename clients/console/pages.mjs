@@ -92,6 +92,8 @@ function watch(page) {
 
 /** What axe finds on a page, by all its rules or some. */
 async function barriers(page, where, rules) {
+  // A page has no heading while its module is being fetched.
+  await page.locator('h1').first().waitFor();
   // Another page of the console is the same document.
   if (!(await page.evaluate('"axe" in window'))) await page.evaluate(AXE);
   const options = { resultTypes: ['violations'], ...(rules && { runOnly: rules }) };
@@ -402,6 +404,7 @@ const scenarios = {
     await page.getByRole('combobox', { name: /^Colour / }).selectOption({ index: 1 });
     await page.getByRole('button', { name: 'Save' }).click();
     await page.goto(`${broker.url}#/queues`);
+    await page.getByRole('heading', { name: 'Queues', level: 1 }).waitFor();
     await page.locator('header[data-colour]').getByText('production').waitFor();
     assert.deepEqual(await barriers(page, 'with a colour'), []);
   },

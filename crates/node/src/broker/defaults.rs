@@ -24,6 +24,11 @@ impl Default for Defaults {
 }
 
 impl Defaults {
+    /// The type of a queue that names none, given the default of its virtual host; none for classic.
+    pub fn queue_type_in(&self, of_vhost: Option<QueueKind>) -> Option<QueueKind> {
+        of_vhost.or(self.queue_type)
+    }
+
     /// The consumer timeout of a queue that has none itself. MQTT has no way to cancel a consumer, and a stream's
     /// reader keeps nothing from others.
     #[inline]

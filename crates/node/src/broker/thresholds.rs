@@ -25,3 +25,9 @@ impl Thresholds {
         self.disk_free_bytes.load(Ordering::Relaxed)
     }
 }
+
+/// The memory budget that goes with a watermark, in the proportion of the defaults. Messages are then paged out before
+/// publishers are blocked.
+pub fn budget_below(watermark_bytes: u64) -> u64 {
+    watermark_bytes / 3 * 2
+}

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use posthouse_storage::wal::Shortage;
 
 use super::Broker;
-use super::thresholds::Thresholds;
+use super::thresholds::{Thresholds, budget_below};
 use crate::cluster::replicated::groups::Groups;
 use crate::monitoring::statistics::process;
 
@@ -19,7 +19,8 @@ impl Broker {
     /// Changes the watermark. The budget stays below it, so that messages are paged out before publishers are blocked.
     pub fn set_watermark(&self, bytes: usize) {
         self.thresholds.watermark_bytes.store(bytes, Ordering::Relaxed);
-        self.services().set_memory_budget(self.settings.memory_budget_bytes.min(bytes / 3 * 2));
+        self.services()
+            .set_memory_budget(self.settings.memory_budget_bytes.min(budget_below(bytes as u64) as usize));
         tracing::info!(bytes, "memory watermark changed");
         self.watch(self.store().free_space());
     }

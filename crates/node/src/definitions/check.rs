@@ -20,6 +20,7 @@ use super::{
 };
 use crate::broker::Broker;
 use crate::broker::declare::{self, QueueDeclaration};
+use crate::broker::defaults::Defaults;
 use crate::definitions::records::VHOST_LIMITS;
 use crate::vhost::VirtualHost;
 use crate::vhost::all::VirtualHosts;
@@ -36,7 +37,7 @@ pub(super) fn check(
 ) -> Result<Definitions, DefinitionsError> {
     let mut check = Check {
         authorities: broker.authorities(),
-        default_queue_type: broker.settings().defaults.queue_type,
+        defaults: &broker.settings().defaults,
         vhosts: Vhosts::new(broker.vhosts(), &all),
         users: all.user_names.iter().cloned().collect(),
         leaves_out_conflicts,
@@ -109,7 +110,7 @@ impl Vhosts {
 
 struct Check<'a> {
     authorities: &'a Authorities,
-    default_queue_type: Option<QueueKind>,
+    defaults: &'a Defaults,
     vhosts: Vhosts,
     /// The users in the document.
     users: HashSet<Name>,
@@ -200,7 +201,7 @@ impl Check<'_> {
             }
             let of_existing = || existing.and_then(|vhost| vhost.metadata().default_queue_type);
             let default =
-                defaults.get(vhost_name).copied().unwrap_or_else(of_existing).or(self.default_queue_type);
+                self.defaults.queue_type_in(defaults.get(vhost_name).copied().unwrap_or_else(of_existing));
             *queue = declare::with_default_type(default, std::mem::take(queue));
         }
     }

@@ -246,7 +246,7 @@ fn is_exported(queue: &QueueDefinition) -> bool {
 }
 
 fn queues(broker: &Broker, vhost: &VirtualHost) -> Vec<Value> {
-    let default = vhost.metadata().default_queue_type.or(broker.settings().defaults.queue_type);
+    let default = broker.settings().defaults.queue_type_in(vhost.metadata().default_queue_type);
     let queues = vhost.queues().into_iter().filter(|queue| is_exported(&queue.definition));
     queues
         .map(|queue| {

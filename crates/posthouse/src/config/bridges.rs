@@ -12,9 +12,9 @@ use toml::Spanned;
 use toml::de::DeValue;
 
 use super::error::{ConfigError, Origin};
-use super::fields::{duration, filled, list, quoted, size, small, word};
 use super::layers::{self, line_of};
 use super::units::Given;
+use super::values::{duration, filled, list, quoted, size, small, word};
 
 /// The TOML table with one subtable per bridge.
 pub(super) const SECTION: &str = "bridge";
@@ -86,7 +86,7 @@ const KEYS: &[Key] = &[
     }),
     key!(
         "overflow",
-        |bridge, given| bridge.limits.overflow = word(given, super::fields::OVERFLOW)?,
+        |bridge, given| bridge.limits.overflow = word(given, super::values::OVERFLOW)?,
         |bridge| Some(quoted(bridge.limits.overflow))
     ),
     key!("window", |bridge, given| bridge.window = small(given, 1, 10_000)?, |bridge| {

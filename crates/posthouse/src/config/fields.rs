@@ -1,20 +1,19 @@
 //! The table of settings: name, description, reader and printer of each.
 
-use std::ops::RangeInclusive;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use posthouse_management::spans::Collector;
-use posthouse_model::name::Name;
-use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::lifecycle::start::UndefinedQueues;
 use posthouse_sockets::Address;
-use posthouse_tls::peer::AlternativeName;
 
-use super::settings::{LogFormat, LoginName, Profile, Settings, Storage, TlsVersion, Verify};
-use super::units::{Given, Share, show_duration, show_size};
+use super::settings::Settings;
+use super::units::{Given, Share};
+use super::values::{
+    ALL_QUEUE_TYPES, ALTERNATIVE_NAMES, CLIENT_ID_NAMES, FLAG, LOG_FILES_MAX, LOG_FORMATS, LOGIN_NAMES,
+    OVERFLOW, PROFILES, QUEUE_TYPES, VERIFY, VERSIONS, collector, consumer_timeout, duration, filled, filter,
+    heartbeat, list, listeners_or_off, log_file_size, mode, name_of, node_name, optional_listeners, origins,
+    path_prefix, paths, quoted, size, small, storage, storage_name, undefined_queues, undefined_queues_name,
+    versions, vhost, whole_seconds, word,
+};
 use super::{cluster, oauth2};
-use crate::output::logging;
 
 /// One setting.
 pub(super) struct Field {
@@ -24,12 +23,23 @@ pub(super) struct Field {
     pub(super) key: &'static str,
     /// One sentence for `posthouse config`.
     pub(super) doc: &'static str,
-    /// Whether its value must not be printed.
-    pub(super) secret: bool,
+    /// Whether its value must not be printed, and what is printed instead.
+    pub(super) secrecy: Secrecy,
     /// Sets the value, or returns what was expected.
     pub(super) set: fn(&mut Settings, &Given) -> Result<(), String>,
     /// The value as TOML.
     pub(super) show: fn(&Settings) -> String,
+}
+
+/// How a setting's value is kept from the output.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Secrecy {
+    /// It is printed.
+    Public,
+    /// Its line is left out.
+    LeftOut,
+    /// A wrong value is printed, because the default would admit more.
+    Replaced,
 }
 
 impl Field {
@@ -42,17 +52,17 @@ impl Field {
 /// Makes a [`Field`] that sets and prints the same setting.
 macro_rules! field {
     ($section:ident . $key:ident, $doc:literal, |$given:ident| $parse:expr, |$value:ident| $show:expr) => {
-        field!($section.$key, $doc, false, |$given| $parse, |$value| $show)
+        field!($section.$key, $doc, Secrecy::Public, |$given| $parse, |$value| $show)
     };
     (
-        $section:ident . $key:ident, $doc:literal, $secret:literal,
+        $section:ident . $key:ident, $doc:literal, $secrecy:expr,
         |$given:ident| $parse:expr, |$value:ident| $show:expr
     ) => {
         Field {
             section: stringify!($section),
             key: stringify!($key),
             doc: $doc,
-            secret: $secret,
+            secrecy: $secrecy,
             set: |settings, $given| {
                 settings.$section.$key = $parse?;
                 Ok(())
@@ -400,7 +410,7 @@ pub(super) const FIELDS: &[Field] = &[
     field!(
         auth.anonymous_pass,
         "the password that this user must have for that, \"any\" for no check",
-        true,
+        Secrecy::Replaced,
         |g| filled(g, "a password or \"any\"")
             .map(|password| Some(password).filter(|password| password != "any")),
         |v| quoted(v.as_deref().map_or("any", |password| if password == "guest" {
@@ -415,7 +425,7 @@ pub(super) const FIELDS: &[Field] = &[
     field!(
         auth.default_pass,
         "its password, generated at the first start if it is empty",
-        true,
+        Secrecy::LeftOut,
         |g| match g.text("a password") {
             Ok("") => Ok(String::new()),
             _ => filled(g, "a password"),
@@ -473,243 +483,3 @@ pub(super) const FIELDS: &[Field] = &[
         |v| quoted(&v.as_ref().map_or("off".to_owned(), ToString::to_string))
     ),
 ];
-
-/// Reads a non-empty string. Strips a trailing line break, because environment variables are often filled from secret
-/// files that end in one.
-pub(super) fn filled(given: &Given, expected: &str) -> Result<String, String> {
-    if matches!(given, Given::Unquoted(_)) {
-        return Err(format!("{expected} (put it in quotes)"));
-    }
-    match given.text(expected)?.trim_end_matches(['\r', '\n']) {
-        "" => Err(expected.to_owned()),
-        text => Ok(text.to_owned()),
-    }
-}
-
-/// Keywords and their values.
-type Words<T> = &'static [(&'static str, T)];
-
-const PROFILES: Words<Profile> =
-    &[("default", Profile::Default), ("edge", Profile::Edge), ("hardened", Profile::Hardened)];
-const LOG_FORMATS: Words<LogFormat> = &[("text", LogFormat::Text), ("json", LogFormat::Json)];
-const FLAG: Words<bool> = &[("true", true), ("false", false)];
-pub(super) const OVERFLOW: Words<&str> = &[("drop-head", "drop-head"), ("reject-publish", "reject-publish")];
-const QUEUE_TYPES: Words<QueueKind> = &[("classic", QueueKind::Classic), ("quorum", QueueKind::Quorum)];
-const ALL_QUEUE_TYPES: Words<QueueKind> =
-    &[("classic", QueueKind::Classic), ("quorum", QueueKind::Quorum), ("stream", QueueKind::Stream)];
-const VERIFY: Words<Verify> = &[("verify_none", Verify::None), ("verify_peer", Verify::Peer)];
-const VERSIONS: Words<TlsVersion> = &[("tlsv1.2", TlsVersion::V12), ("tlsv1.3", TlsVersion::V13)];
-const LOGIN_NAMES: Words<LoginName> = &[
-    ("distinguished_name", LoginName::Distinguished),
-    ("common_name", LoginName::Common),
-    ("subject_alternative_name", LoginName::Alternative),
-];
-const CLIENT_ID_NAMES: Words<Option<LoginName>> = &[
-    ("none", None),
-    ("distinguished_name", Some(LoginName::Distinguished)),
-    ("common_name", Some(LoginName::Common)),
-    ("subject_alternative_name", Some(LoginName::Alternative)),
-];
-const ALTERNATIVE_NAMES: Words<AlternativeName> = &[
-    ("dns", AlternativeName::Dns),
-    ("ip", AlternativeName::Ip),
-    ("email", AlternativeName::Email),
-    ("uri", AlternativeName::Uri),
-];
-
-pub(super) fn word<T: Copy>(given: &Given, words: Words<T>) -> Result<T, String> {
-    let expected = || words.iter().map(|(word, _)| quoted(word)).collect::<Vec<_>>().join(" or ");
-    let text = given.text(&expected())?;
-    words.iter().find(|(word, _)| *word == text).map(|(_, value)| *value).ok_or_else(expected)
-}
-
-fn name_of<T: PartialEq>(value: T, words: Words<T>) -> &'static str {
-    words.iter().find(|(_, known)| *known == value).map(|(word, _)| *word).unwrap_or_default()
-}
-
-fn collector(given: &Given) -> Result<Option<Collector>, String> {
-    match given.text("http://HOST:PORT or \"off\"")? {
-        "off" => Ok(None),
-        address => address.parse().map(Some),
-    }
-}
-
-/// Parses a prefix of paths into the form `/a/b`, or an empty text.
-fn path_prefix(given: &Given) -> Result<String, String> {
-    const EXPECTED: &str = "a path like \"/broker\", of letters, digits and -._~";
-    let parts = given.text(EXPECTED)?.split('/').filter(|part| !part.is_empty());
-    let is_plain = |part: &str| {
-        !matches!(part, "." | "..")
-            && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))
-    };
-    parts.map(|part| is_plain(part).then(|| format!("/{part}")).ok_or_else(|| EXPECTED.to_owned())).collect()
-}
-
-/// Parses web origins, in the form that browsers send.
-fn origins(given: &Given) -> Result<Vec<String>, String> {
-    let is_origin = |text: &str| match text.split_once("://") {
-        Some((_, host)) => !host.is_empty() && !host.contains('/'),
-        None => matches!(text, "*" | "null"),
-    };
-    let origins: Vec<_> = given.list()?.into_iter().map(str::to_owned).collect();
-    match origins.iter().all(|origin| is_origin(origin)) {
-        true => Ok(origins),
-        false => Err("origins like \"https://app.example\", or \"*\"".to_owned()),
-    }
-}
-
-fn versions(given: &Given) -> Result<Vec<TlsVersion>, String> {
-    let expected = || "\"tlsv1.3\", alone or with \"tlsv1.2\"".to_owned();
-    let parse = |text: &str| VERSIONS.iter().find(|(word, _)| *word == text).map(|(_, version)| *version);
-    let versions: Option<Vec<_>> = given.list()?.into_iter().map(parse).collect();
-    versions.filter(|versions| versions.contains(&TlsVersion::V13)).ok_or_else(expected)
-}
-
-fn paths(given: &Given) -> Result<Vec<PathBuf>, String> {
-    Ok(given.list()?.into_iter().map(PathBuf::from).collect())
-}
-
-fn storage(given: &Given) -> Result<Storage, String> {
-    const EXPECTED: &str = "\"log\" or \"memory\"";
-    match given.text(EXPECTED)? {
-        "log" => Ok(Storage::Log),
-        "memory" => Ok(Storage::Memory),
-        _ => Err(EXPECTED.to_owned()),
-    }
-}
-
-fn undefined_queues(given: &Given) -> Result<UndefinedQueues, String> {
-    const EXPECTED: &str = "\"refuse\" or \"discard\"";
-    match given.text(EXPECTED)? {
-        "refuse" => Ok(UndefinedQueues::Refuse),
-        "discard" => Ok(UndefinedQueues::Discard),
-        _ => Err(EXPECTED.to_owned()),
-    }
-}
-
-fn undefined_queues_name(policy: UndefinedQueues) -> &'static str {
-    match policy {
-        UndefinedQueues::Refuse => "refuse",
-        UndefinedQueues::Discard => "discard",
-    }
-}
-
-fn storage_name(storage: Storage) -> &'static str {
-    match storage {
-        Storage::Log => "log",
-        Storage::Memory => "memory",
-    }
-}
-
-fn optional_listeners(given: &Given, port: u16) -> Result<Vec<Address>, String> {
-    if given.list()? == ["off"] {
-        return Ok(Vec::new());
-    }
-    addresses(given)?.ok_or_else(|| format!("\"off\", IP:PORT like \"127.0.0.1:{port}\", or unix:/PATH"))
-}
-
-fn listeners_or_off(listeners: &[Address]) -> String {
-    match listeners {
-        [] => quoted("off"),
-        some => list(some.iter().map(Address::to_string)),
-    }
-}
-
-/// Parses at least one address; `None` if the value is not a list of addresses.
-fn addresses(given: &Given) -> Result<Option<Vec<Address>>, String> {
-    let parsed: Option<Vec<_>> = given.list()?.into_iter().map(address).collect();
-    Ok(parsed.filter(|listeners| !listeners.is_empty()))
-}
-
-fn address(text: &str) -> Option<Address> {
-    match text.strip_prefix("localhost:") {
-        Some(port) => Address::parse(&format!("127.0.0.1:{port}")),
-        None => Address::parse(text),
-    }
-}
-
-fn vhost(given: &Given) -> Result<Name, String> {
-    const EXPECTED: &str = "a name of 1 to 255 bytes";
-    Name::new(&filled(given, EXPECTED)?).map_err(|_| EXPECTED.to_owned())
-}
-
-fn consumer_timeout(given: &Given) -> Result<Option<Duration>, String> {
-    if given.text("a duration or \"none\"")? == "none" {
-        return Ok(None);
-    }
-    let range = Duration::from_millis(100)..=Duration::from_secs(u32::MAX.into());
-    given.duration(range).map(Some).map_err(|expected| format!("\"none\" or {expected}"))
-}
-
-fn mode(given: &Given) -> Result<u32, String> {
-    const EXPECTED: &str = "permissions in octal like \"660\"";
-    let mode = u32::from_str_radix(&filled(given, EXPECTED)?, 8).ok();
-    mode.filter(|mode| *mode <= 0o777).ok_or_else(|| EXPECTED.to_owned())
-}
-
-fn node_name(given: &Given) -> Result<Option<String>, String> {
-    const EXPECTED: &str = "a name like \"rabbit@host\" or \"default\"";
-    let name = filled(given, EXPECTED)?;
-    let is_node = name.split_once('@').is_some_and(|(node, host)| !node.is_empty() && !host.is_empty());
-    match name.as_str() {
-        "default" => Ok(None),
-        _ if is_node && !name.contains(['/', ' ']) && name.len() <= 255 => Ok(Some(name)),
-        _ => Err(EXPECTED.to_owned()),
-    }
-}
-
-pub(super) fn small<T: TryFrom<u64>>(given: &Given, low: u64, high: u64) -> Result<T, String> {
-    T::try_from(given.integer(low..=high)?).map_err(|_| format!("a whole number from {low} to {high}"))
-}
-
-fn heartbeat(given: &Given) -> Result<Duration, String> {
-    whole_seconds(given, Duration::ZERO..=Duration::from_secs(65_535))
-}
-
-fn whole_seconds(given: &Given, range: RangeInclusive<Duration>) -> Result<Duration, String> {
-    let duration = match given {
-        Given::One(seconds) if seconds.parse::<u64>().is_ok() => {
-            Given::One(format!("{seconds}s")).duration(range)?
-        }
-        _ => given.duration(range)?,
-    };
-    if duration.subsec_millis() == 0 { Ok(duration) } else { Err("whole seconds, like \"60s\"".to_owned()) }
-}
-
-/// Writes to the log are aligned to this, so the size of its files must be too.
-const LOG_ALIGN: u64 = 4_096;
-
-/// With one file more, the log would throttle publishers.
-const LOG_FILES_MAX: u64 = 63;
-
-fn log_file_size(given: &Given) -> Result<u64, String> {
-    let bytes = given.size(1 << 20..=2 << 30)?;
-    if bytes.is_multiple_of(LOG_ALIGN) {
-        Ok(bytes)
-    } else {
-        Err(format!("a multiple of {}, like \"64MiB\"", show_size(LOG_ALIGN)))
-    }
-}
-
-fn filter(given: &Given) -> Result<String, String> {
-    const EXPECTED: &str = "log directives like \"info\" or \"warn,posthouse_node=debug\"";
-    let text = filled(given, EXPECTED)?;
-    if logging::parse(&text).is_some() { Ok(text) } else { Err(EXPECTED.to_owned()) }
-}
-
-pub(super) fn quoted(text: &str) -> String {
-    toml::Value::from(text).to_string()
-}
-
-pub(super) fn size(bytes: u64) -> String {
-    quoted(&show_size(bytes))
-}
-
-pub(super) fn duration(duration: Duration) -> String {
-    quoted(&show_duration(duration))
-}
-
-pub(super) fn list(items: impl Iterator<Item = impl AsRef<str>>) -> String {
-    let items: Vec<String> = items.map(|item| quoted(item.as_ref())).collect();
-    format!("[{}]", items.join(", "))
-}

@@ -20,6 +20,7 @@ mod system;
 #[cfg(test)]
 mod tests;
 mod units;
+mod values;
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -34,7 +35,7 @@ pub(crate) use units::parse_size;
 
 use crate::parts;
 use error::Origin;
-use fields::FIELDS;
+use fields::{FIELDS, Secrecy};
 use layers::One;
 
 /// Settings and where each came from.
@@ -116,7 +117,7 @@ impl Loaded {
             origin: origin.clone(),
             setting: field.name(),
             expected,
-            got: if field.secret { "something else".into() } else { value.to_string() },
+            got: if field.secrecy == Secrecy::Public { value.to_string() } else { "something else".into() },
         })?;
         self.origins[index] = origin;
         Ok(())
@@ -145,8 +146,7 @@ impl Loaded {
                 section = field.section;
             }
             let key = field.key;
-            // Left out, the anonymous user's password would not be checked. So it hides itself behind a wrong one.
-            let line = if field.secret && *origin != Origin::Default && key != "anonymous_pass" {
+            let line = if field.secrecy == Secrecy::LeftOut && *origin != Origin::Default {
                 format!("# {key} is set and not shown")
             } else {
                 format!("{key} = {}", (field.show)(&self.settings))

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use posthouse_auth::tokens::{TokenSettings, Verifier};
 
-use super::fields::filled;
 use super::units::Given;
+use super::values::filled;
 use crate::cli::absolute;
 
 /// Bytes that are read of a file with keys.

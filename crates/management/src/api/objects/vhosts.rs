@@ -69,7 +69,7 @@ const METADATA: [&str; 4] = ["description", "tags", "default_queue_type", "prote
 fn value(call: &Call<'_>, sample: &Sample, name: &str, series: Wanted) -> Result<Value, Refusal> {
     let vhost = call.visible_vhost(name)?;
     let metadata = vhost.metadata();
-    let default_type = metadata.default_queue_type.or(call.broker().settings().defaults.queue_type);
+    let default_type = call.broker().settings().defaults.queue_type_in(metadata.default_queue_type);
     let mut value = json!({
         "name": name,
         "description": metadata.description,

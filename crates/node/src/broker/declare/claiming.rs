@@ -154,7 +154,7 @@ impl Client {
     ) -> Result<MetaOp, BrokerError> {
         let (vhost, name) = (self.vhost.name(), Name::truncated(&declaration.name));
         inner.check_queues_limit(vhost, &name, 1 + claimed_queues(inner, definitions, vhost, &name))?;
-        let default = inner.metadata.default_queue_type.or(self.broker.settings.defaults.queue_type);
+        let default = self.broker.settings.defaults.queue_type_in(inner.metadata.default_queue_type);
         let declaration = with_default_type(default, declaration);
         let resource = Resource::queue(vhost, &name);
         new_machine(&declaration, resource)?;

@@ -168,7 +168,7 @@ impl Broker {
                 &name,
                 1 + self.shared_definitions().map_or(0, claimed),
             )?;
-            let default = inner.metadata.default_queue_type.or(self.settings.defaults.queue_type);
+            let default = self.settings.defaults.queue_type_in(inner.metadata.default_queue_type);
             let declaration = with_default_type(default, declaration);
             let machine = new_machine(&declaration, resource)?;
             let arguments = &declaration.arguments;

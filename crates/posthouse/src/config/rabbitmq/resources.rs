@@ -1,5 +1,7 @@
 //! Memory, disk, the log's level and the cluster's nodes.
 
+use posthouse_node::broker::thresholds::budget_below;
+
 use super::lines::Entry;
 use super::{Translation, listeners};
 use crate::config::error::ConfigError;
@@ -11,8 +13,7 @@ const MEMORY_BYTES_MIN: u64 = 16 << 20;
 pub(super) fn translate(to: &mut Translation<'_>, memory_bytes: u64) -> Result<(), ConfigError> {
     let entries = to.entries;
     if let Some((entry, bytes)) = amount(to, "vm_memory_high_watermark", memory_bytes)? {
-        // Messages are paged out before publishers are blocked, in the proportion of the defaults.
-        let shares = [("memory.watermark", bytes), ("memory.budget", bytes / 3 * 2)];
+        let shares = [("memory.watermark", bytes), ("memory.budget", budget_below(bytes))];
         for (setting, bytes) in shares {
             let value = match entry.key.ends_with(".relative") {
                 true => format!("{}%", (bytes as f64 * 100.0 / memory_bytes as f64).round().max(1.0)),

@@ -37,10 +37,14 @@ pub(crate) fn read(path: &Path) -> Result<Option<Vec<String>>, ConfigError> {
     if !path.exists() {
         return Ok(None);
     }
-    let text = layers::read_text(path)?;
+    Ok(Some(names_in(&layers::read_text(path)?)))
+}
+
+/// Returns the names in the text of the file.
+pub(crate) fn names_in(text: &str) -> Vec<String> {
     let code = text.lines().filter_map(|line| line.split('%').next());
     let words = code.flat_map(|line| line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
-    Ok(Some(words.filter(|word| !word.is_empty()).map(str::to_owned).collect()))
+    words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }
 
 /// The text of a file with these plugins.

@@ -36,13 +36,18 @@ impl Variables {
     /// Reads the assignments of `rabbitmq-env.conf`, where names lack `RABBITMQ_`.
     pub(super) fn of_file(path: &Path) -> Result<Self, ConfigError> {
         let text = if path.exists() { layers::read_text(path)? } else { String::new() };
+        Ok(Self::of_text(&text))
+    }
+
+    /// Reads the assignments in the text of such a file.
+    pub(super) fn of_text(text: &str) -> Self {
         let assignment = |line: &str| {
             let (name, value) =
                 line.split('#').next()?.trim().trim_start_matches("export ").split_once('=')?;
             let name = format!("RABBITMQ_{}", name.trim_start_matches("RABBITMQ_"));
             Some((name, value.trim_matches(['"', '\'']).to_owned()))
         };
-        Ok(Self(text.lines().filter_map(assignment).collect()))
+        Self(text.lines().filter_map(assignment).collect())
     }
 
     /// Returns a variable unless it is empty.

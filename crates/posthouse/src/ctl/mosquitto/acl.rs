@@ -8,7 +8,7 @@ use std::path::Path;
 
 use posthouse_model::text::{pattern, topic_keys};
 
-use super::{lines, split_word};
+use super::{Line, lines, split_word};
 
 /// A level of a key that is not the wildcard for many levels.
 const ONE_LEVEL: &str = "[^.#]*";
@@ -36,8 +36,13 @@ pub(super) struct Acl {
 
 impl Acl {
     pub(super) fn read(path: &Path) -> Result<Self, String> {
+        Self::of_lines(lines(path)?)
+    }
+
+    /// Reads the lines of such a file.
+    pub(super) fn of_lines(lines: Vec<Line>) -> Result<Self, String> {
         let (mut acl, mut user) = (Self::default(), None);
-        for line in lines(path)? {
+        for line in lines {
             let rule = |text, has_names| {
                 Rule::parse(text, has_names).map_err(|got| format!("{}: {got}", line.place))
             };

@@ -67,13 +67,17 @@ fn translate(path: &Path) -> Result<(Value, String), String> {
 
 /// Reads a password file, `USER:HASH` on each line.
 fn passwords(path: &str) -> Result<BTreeMap<String, String>, String> {
+    passwords_in(lines(Path::new(path))?)
+}
+
+fn passwords_in(lines: Vec<Line>) -> Result<BTreeMap<String, String>, String> {
     let read = |line: Line| match line.text.split_once(':').filter(|(_, hash)| hash.starts_with('$')) {
         Some((user, hash)) => Ok((user.to_owned(), hash.to_owned())),
         None => {
             Err(format!("{}: expected USER:HASH; mosquitto_passwd -U hashes plain passwords", line.place))
         }
     };
-    lines(Path::new(path))?.into_iter().map(read).collect()
+    lines.into_iter().map(read).collect()
 }
 
 /// A line that is neither empty nor a comment.
@@ -96,7 +100,11 @@ fn split_word(text: &str) -> (&str, &str) {
 
 fn lines(path: &Path) -> Result<Vec<Line>, String> {
     let text = config::read_text(path).map_err(|error| error.to_string())?;
-    Ok(config::conf_files::filled_lines(&text)
+    Ok(lines_in(path, &text))
+}
+
+fn lines_in(path: &Path, text: &str) -> Vec<Line> {
+    config::conf_files::filled_lines(text)
         .map(|(number, text)| Line { place: format!("{}:{number}", path.display()), text: text.to_owned() })
-        .collect())
+        .collect()
 }

@@ -5,6 +5,8 @@
 //! on purpose, is a plain call that belongs on a blocking thread.
 
 pub mod authorities;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 pub mod mechanism;
 mod mosquitto;
 pub mod password;

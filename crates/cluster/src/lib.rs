@@ -8,6 +8,8 @@
 mod consensus;
 pub mod consuming;
 pub mod copying;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 pub mod group;
 pub mod lanes;
 pub mod link;

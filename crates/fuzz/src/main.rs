@@ -5,6 +5,7 @@
 #![allow(unexpected_cfgs, reason = "`run` sets `fuzzing`")]
 #![cfg_attr(fuzzing, no_main)]
 
+mod groups;
 mod network;
 mod stored;
 mod text;
@@ -18,7 +19,10 @@ static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_
     Ok("stored") => stored::records,
     Ok("text") => text::files_and_selectors,
     Ok("pattern") => text::pattern,
-    _ => panic!("the target is one of amqp, mqtt, proxy, stored, text and pattern"),
+    Ok("clients") => groups::clients,
+    Ok("links") => groups::links,
+    Ok("files") => groups::files,
+    _ => panic!("the target is one of amqp, mqtt, proxy, stored, text, pattern, clients, links and files"),
 });
 
 #[cfg(fuzzing)]

@@ -13,6 +13,8 @@ mod console;
 #[cfg(not(feature = "console"))]
 #[path = "no_console.rs"]
 mod console;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 pub mod http;
 mod leases;
 mod listing;

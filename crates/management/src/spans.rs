@@ -222,7 +222,7 @@ async fn post(collector: &Collector, body: Bytes) -> Result<Answer, Box<dyn Erro
 }
 
 /// Reads seconds, or a date.
-fn retry_after(given: &str, now: SystemTime) -> Option<Duration> {
+pub(crate) fn retry_after(given: &str, now: SystemTime) -> Option<Duration> {
     let until = || Some(httpdate::parse_http_date(given).ok()?.duration_since(now).unwrap_or_default());
     given.parse().map(Duration::from_secs).ok().or_else(until)
 }

@@ -9,6 +9,8 @@ pub mod args;
 pub mod errors;
 pub mod exchange;
 pub mod field;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 pub mod ids;
 pub mod limits;
 pub mod message;

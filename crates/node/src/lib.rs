@@ -8,6 +8,8 @@ pub mod broker;
 pub mod clock;
 pub mod cluster;
 pub mod definitions;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 pub mod lifecycle;
 pub mod monitoring;
 pub mod publish;

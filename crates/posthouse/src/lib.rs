@@ -14,6 +14,8 @@ mod cluster;
 mod completions;
 mod config;
 mod ctl;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod output;
 mod parts;
 mod process;

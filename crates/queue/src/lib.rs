@@ -20,6 +20,8 @@ pub mod chunks;
 pub mod delivery;
 pub mod dense_map;
 pub mod durable;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod header_value;
 pub mod machine;
 pub mod notes;

@@ -5,6 +5,8 @@
 
 pub mod amqp;
 pub mod control;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 pub mod mqtt;
 pub mod net;
 #[cfg(test)]

@@ -8,6 +8,8 @@ pub mod disk;
 pub mod engine;
 pub mod error;
 mod fields;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 pub mod meta;
 pub mod reset;
 pub mod segment;

@@ -7,6 +7,8 @@ pub mod client;
 pub mod cures;
 mod expiry;
 mod files;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 pub mod generate;
 pub mod handed_over;
 pub mod hello;

@@ -93,7 +93,7 @@ impl Verifier {
         validation
     }
 
-    fn read(&self, claims: &Value) -> Result<Grant, &'static str> {
+    pub(crate) fn read(&self, claims: &Value) -> Result<Grant, &'static str> {
         let preferred = self.settings.preferred_username_claims.iter().map(String::as_str);
         let mut names = preferred.chain(["sub", "client_id"]).filter_map(|claim| claims[claim].as_str());
         let user = names.find(|name| !name.is_empty()).and_then(|name| Name::new(name).ok());

@@ -306,3 +306,21 @@ pub(crate) fn decode_members(bytes: &[u8]) -> Option<Membership<u64, ()>> {
     let Members { voters, all } = Members::decode(bytes)?;
     Some(Membership::new_with_defaults(voters, all))
 }
+
+/// Reads the input as each kind of message.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    fn of<M: Message>(input: &[u8]) {
+        posthouse_model::fuzzing::rewritten(input, |bytes| {
+            M::decode(Bytes::copy_from_slice(bytes))?.encode().ok()
+        });
+    }
+    of::<VoteRequest<Types>>(input);
+    of::<VoteResponse<Types>>(input);
+    of::<AppendEntriesRequest<Types>>(input);
+    of::<AppendEntriesResponse<Types>>(input);
+    of::<TransferLeaderRequest<Types>>(input);
+    of::<TransferLeaderResponse<Types>>(input);
+    of::<Copy>(input);
+    of::<Vote>(input);
+}

@@ -5,7 +5,7 @@ mod copies;
 mod fence;
 mod lost;
 mod members;
-mod messages;
+pub(crate) mod messages;
 mod network;
 mod partial_cuts;
 mod service;

@@ -326,6 +326,16 @@ impl Proof {
     }
 }
 
+/// Reads a hello, and after its first half another, which both nodes must answer alike.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    posthouse_model::fuzzing::rewritten(input, |bytes| Some(Hello::decode(bytes)?.encode()));
+    let (first, second) = input.split_at(input.len() / 2);
+    if let (Some(own), Some(other)) = (Hello::decode(first), Hello::decode(second)) {
+        assert_eq!(own.agree(&other).ok(), other.agree(&own).ok());
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

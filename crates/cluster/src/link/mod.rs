@@ -4,7 +4,7 @@
 
 pub(super) mod body;
 mod frame;
-mod hello;
+pub(crate) mod hello;
 pub mod kind;
 #[cfg(test)]
 mod tests;

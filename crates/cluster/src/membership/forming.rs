@@ -295,6 +295,14 @@ fn found(mut nodes: Vec<Identity>) -> std::io::Result<Cluster> {
     Ok(Cluster { id, members: (1..).zip(nodes).map(member).collect(), former: Vec::new(), is_as_made: true })
 }
 
+/// Reads what a node says while a cluster forms.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(text: &str) {
+    if let Some(situation) = Situation::decode(text) {
+        assert!(Situation::decode(&situation.encode()).is_some());
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

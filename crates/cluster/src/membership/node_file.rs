@@ -463,6 +463,15 @@ fn cut(line: &str) -> String {
     line.chars().take(80).collect()
 }
 
+/// Reads the text of a file, and what would be stored in its place.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(text: &str) {
+    let identity = |file: &NodeFile| (file.id, file.boot, file.required, file.forced);
+    if let Ok(file) = read(Path::new(FILE), text) {
+        assert_eq!(read(Path::new(FILE), &file.text()).ok().as_ref().map(identity), Some(identity(&file)));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

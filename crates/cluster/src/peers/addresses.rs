@@ -56,7 +56,7 @@ pub fn is_address(text: &str) -> bool {
 }
 
 /// Reads an answer, without its malformed lines.
-fn decode(answer: &[u8]) -> impl Iterator<Item = (u64, &str)> {
+pub(crate) fn decode(answer: &[u8]) -> impl Iterator<Item = (u64, &str)> {
     str::from_utf8(answer).unwrap_or_default().lines().filter_map(|line| {
         let (node, address) = line.split_once(' ').filter(|(_, address)| is_address(address))?;
         Some((u64::from_str_radix(node, 16).ok()?, address))

@@ -37,7 +37,7 @@ impl Condition {
         [&self.now_ms.to_le_bytes(), self.trouble.as_deref().unwrap_or_default().as_bytes()].concat().into()
     }
 
-    fn decode(mut bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let now_ms = bytes.try_get_u64_le().ok()?;
         let trouble = std::str::from_utf8(bytes).ok()?;
         Some(Self { now_ms, trouble: (!trouble.is_empty()).then(|| trouble.to_owned()) })

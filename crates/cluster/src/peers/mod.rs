@@ -3,12 +3,12 @@
 //! Every node connects to every other. It sends requests on outgoing connections and serves requests on incoming ones.
 //! There is one connection for each [`Purpose`], so that a large message cannot delay a vote.
 
-mod addresses;
+pub(crate) mod addresses;
 mod answering;
 mod asking;
 pub mod conditions;
 mod dialing;
-mod reaching;
+pub(crate) mod reaching;
 #[cfg(test)]
 mod simulated;
 #[cfg(test)]

@@ -48,10 +48,10 @@ impl Service for Reaching {
     }
 }
 
-fn encode(nodes: &BTreeSet<u64>) -> Bytes {
+pub(crate) fn encode(nodes: &BTreeSet<u64>) -> Bytes {
     nodes.iter().flat_map(|node| node.to_le_bytes()).collect()
 }
 
-fn decode(bytes: &[u8]) -> BTreeSet<u64> {
+pub(crate) fn decode(bytes: &[u8]) -> BTreeSet<u64> {
     bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect()
 }

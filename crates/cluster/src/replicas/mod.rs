@@ -9,13 +9,13 @@ mod healing;
 mod leadership;
 mod machine;
 mod progress;
-mod recovery;
+pub(crate) mod recovery;
 mod replica;
-mod reports;
+pub(crate) mod reports;
 mod role;
 mod slot;
 mod status;
-mod stored_members;
+pub(crate) mod stored_members;
 mod survivor;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -187,6 +187,17 @@ impl Report {
     }
 }
 
+/// Reads a leader's report.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    let read = |bytes: &[u8]| Report::decode(1, &mut Bytes::copy_from_slice(bytes));
+    posthouse_model::fuzzing::round_trip(input, read, |report| {
+        let mut out = Vec::new();
+        report.encode(&mut out);
+        out
+    });
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

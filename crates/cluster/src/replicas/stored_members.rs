@@ -116,7 +116,7 @@ impl Replicas {
     }
 }
 
-fn decode(mut bytes: Bytes) -> Option<Members> {
+pub(crate) fn decode(mut bytes: Bytes) -> Option<Members> {
     let id = EntryId { term: bytes.try_get_u32_le().ok()?, index: bytes.try_get_u64_le().ok()? };
     Some(StoredMembership::new(Some(to_log_id(id)), decode_members(&bytes)?))
 }

@@ -20,7 +20,7 @@ pub struct Origin {
 }
 
 /// Encodes several changes from one node as an entry.
-pub(super) fn encode(first: Origin, changes: &[Bytes]) -> Bytes {
+pub(crate) fn encode(first: Origin, changes: &[Bytes]) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u64_le(first.node);
     out.put_u32_le(first.boot);
@@ -34,7 +34,7 @@ pub(super) fn encode(first: Origin, changes: &[Bytes]) -> Bytes {
 }
 
 /// Decodes an entry's changes; `None` if it is malformed.
-pub(super) fn decode(mut entry: Bytes) -> Option<Vec<(Origin, Bytes)>> {
+pub(crate) fn decode(mut entry: Bytes) -> Option<Vec<(Origin, Bytes)>> {
     let (node, boot) = (entry.try_get_u64_le().ok()?, entry.try_get_u32_le().ok()?);
     let mut number = entry.try_get_u64_le().ok()?;
     let mut changes = Vec::new();
@@ -68,7 +68,7 @@ impl Applied {
     }
 
     /// Encodes `(node u64 | boot u32 | number u64) x nodes`, after their count as u32.
-    pub(super) fn put(&self, out: &mut BytesMut) {
+    pub(crate) fn put(&self, out: &mut BytesMut) {
         out.put_u32_le(self.0.len() as u32);
         for (node, (boot, number)) in &self.0 {
             out.put_u64_le(*node);
@@ -78,7 +78,7 @@ impl Applied {
     }
 
     /// Decodes the output of [`Self::put`].
-    pub(super) fn take(bytes: &mut Bytes) -> Option<Self> {
+    pub(crate) fn take(bytes: &mut Bytes) -> Option<Self> {
         let count = bytes.try_get_u32_le().ok()?;
         let one = |_| {
             let node = bytes.try_get_u64_le().ok()?;

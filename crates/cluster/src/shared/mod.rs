@@ -4,7 +4,7 @@
 //! Any node proposes changes. They are numbered, and repeated until the group has committed them: each is applied once,
 //! in the order of the node's calls, whatever happens to leaders and connections.
 
-mod changes;
+pub(crate) mod changes;
 pub(crate) mod log;
 mod machine;
 mod proposals;

@@ -92,7 +92,7 @@ pub(crate) async fn log_in(
 }
 
 /// Converts a `Basic` header to a SASL PLAIN response.
-fn credentials(header: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn credentials(header: &[u8]) -> Option<Vec<u8>> {
     let (scheme, encoded) = header.split_at_checked("Basic ".len())?;
     if !scheme.eq_ignore_ascii_case(b"Basic ") {
         return None;

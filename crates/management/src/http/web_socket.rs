@@ -99,7 +99,7 @@ fn upgrade() -> [(HeaderName, HeaderValue); 2] {
 
 /// Validates an upgrade request. Returns the response headers that depend on it, and
 /// [`HandedOver::is_unlisted_page`].
-fn accept<B>(
+pub(crate) fn accept<B>(
     request: &Request<B>,
     names: &[&'static str],
     origins: &[String],

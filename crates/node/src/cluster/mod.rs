@@ -3,7 +3,7 @@
 
 pub mod absence;
 pub(crate) mod converting;
-mod exchanges;
+pub(crate) mod exchanges;
 pub mod nodes;
 pub(crate) mod of_cluster;
 pub mod protocol_8;

@@ -279,3 +279,12 @@ impl Definitions {
         all.to_vec()
     }
 }
+
+/// Reads a file of definitions, for all virtual hosts and for one.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(document: &[u8]) {
+    for into in [None, Some(&Name::truncated("/"))] {
+        let read = read::read(document, into);
+        drop(read.map(|definitions| definitions.counts()).map_err(|error| error.to_string()));
+    }
+}

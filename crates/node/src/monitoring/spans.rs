@@ -134,7 +134,7 @@ impl Trace {
 }
 
 /// Reads `VERSION-TRACE-SPAN-FLAGS`; none also if the publisher does not record the trace. Later versions may add more.
-fn parse(parent: &str) -> Option<(u128, u64)> {
+pub(crate) fn parse(parent: &str) -> Option<(u128, u64)> {
     let mut parts = parent.split('-');
     let version = hex(parts.next()?, 2)?;
     let (trace, span, flags) = (hex(parts.next()?, 32)?, hex(parts.next()?, 16)?, hex(parts.next()?, 2)?);

@@ -11,6 +11,8 @@ mod cluster;
 pub(crate) mod conf_files;
 mod error;
 mod fields;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 mod layers;
 mod oauth2;
 mod profile;

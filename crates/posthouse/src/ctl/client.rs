@@ -221,7 +221,7 @@ fn is_timeout(error: &std::io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
 }
 
-fn read_answer(line: &[u8]) -> Result<Value, CtlError> {
+pub(super) fn read_answer(line: &[u8]) -> Result<Value, CtlError> {
     if line.is_empty() {
         return Err(CtlError::State("the broker closed the connection without a response".into()));
     }

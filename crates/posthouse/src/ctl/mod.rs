@@ -10,10 +10,12 @@ mod commands;
 mod definition_files;
 #[cfg(feature = "completions")]
 pub(crate) mod description;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 mod get;
 mod help;
 mod message_files;
-mod mosquitto;
+pub(crate) mod mosquitto;
 mod password;
 mod procedures;
 mod progress;

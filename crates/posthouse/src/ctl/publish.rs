@@ -58,7 +58,7 @@ pub(super) fn run(request: &Request, broker: &Target) -> Result<String, CtlError
 type Arguments = (Map<String, Value>, Option<Vec<u8>>);
 
 /// Returns the arguments of the requests, and the body if it is on the command line.
-fn arguments(request: &Request) -> Result<Arguments, CtlError> {
+pub(super) fn arguments(request: &Request) -> Result<Arguments, CtlError> {
     let text = |name: &str| request.args.get(name).and_then(Value::as_str);
     let is_set = |name: &str| request.args.contains_key(name);
     let mut words = request.args[WORDS].as_array().into_iter().flatten().filter_map(Value::as_str);

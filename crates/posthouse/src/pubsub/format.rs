@@ -226,6 +226,25 @@ impl Arrived<'_> {
     }
 }
 
+/// Reads a format, and writes a message in it that has the same text everywhere.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(text: &str) {
+    let Ok(format) = read(text) else { return };
+    let message = Arrived {
+        topic: text.to_owned(),
+        qos: Some(1),
+        retain: false,
+        redelivered: false,
+        route: None,
+        properties: Map::from_iter([("headers".to_owned(), json!({"a-b": text}))]),
+        header: None,
+        payload: text.as_bytes(),
+    };
+    for is_terminal in [false, true] {
+        format.write(&message, is_terminal, &mut Vec::new());
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

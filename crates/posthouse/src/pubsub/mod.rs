@@ -4,7 +4,7 @@
 
 mod access;
 mod destination;
-mod format;
+pub(crate) mod format;
 mod over_amqp;
 mod over_http;
 mod over_mqtt;

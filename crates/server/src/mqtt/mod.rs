@@ -8,6 +8,8 @@ mod bridge;
 mod clients;
 mod counts;
 mod failure;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 mod headers;
 mod opening;
 mod own_queue;

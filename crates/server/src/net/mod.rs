@@ -15,4 +15,4 @@ pub(crate) mod outbox;
 pub(crate) mod protocol;
 mod spare;
 mod transport;
-mod web_socket;
+pub(crate) mod web_socket;

@@ -286,6 +286,29 @@ fn add_header(head: &mut Vec<u8>, opcode: u8, bytes: usize) {
     }
 }
 
+/// Reads frames whole, and in pieces of the sizes in the first two bytes. Payloads and answers must be the same.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    let &[first, second, ref frames @ ..] = input else { return };
+    let read = |sizes: [usize; 2]| {
+        let (mut socket, mut rest) = (WebSocket::default(), frames);
+        let (mut payloads, mut answers, mut is_valid) = (Vec::new(), Vec::new(), true);
+        for size in sizes.into_iter().cycle() {
+            let Some(piece) =
+                rest.split_off(..size.min(rest.len())).filter(|piece| is_valid && !piece.is_empty())
+            else {
+                break;
+            };
+            let start = payloads.len();
+            payloads.extend_from_slice(piece);
+            is_valid = socket.decode(&mut payloads, start).is_ok();
+        }
+        assert!(socket.flush(|parts| io::Write::write_vectored(&mut answers, parts)).is_ok());
+        (payloads, answers, is_valid, socket.has_ended())
+    };
+    assert_eq!(read([first, second].map(|size| usize::from(size) + 1)), read([usize::MAX; 2]));
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::collection::vec;

@@ -417,5 +417,25 @@ fn decode_queues(
     }
 }
 
+/// Reads the input as a file, and as the version, the number of queues and the content of one with right checksums.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    let path = Path::new("checkpoint");
+    if input.len() >= SHORT_HEADER + TRAILER {
+        drop(parse(input, path, u64_at(input, 8)));
+    }
+    let &[version, count, ref content @ ..] = input else { return };
+    let mut file = [&MAGIC[..], &[version, 0, 1, 0], &[0; 16]].concat();
+    let mut seed = crc32c::crc32c(&file);
+    if u16::from(version) >= VERSION_OF_LENGTH {
+        file.extend(((HEADER + content.len() + TRAILER) as u64).to_le_bytes());
+        file.extend(u64::from(crc32c::crc32c(&file)).to_le_bytes());
+        seed = crc32c::crc32c(&[0; 8]);
+    }
+    let checked = [content, &u64::from(count).to_le_bytes()].concat();
+    let crc = crc32c::crc32c_append(seed, &checked).to_le_bytes();
+    drop(parse(&[&file[..], &checked, &crc, &END_MAGIC].concat(), path, 0));
+}
+
 #[cfg(test)]
 mod tests;

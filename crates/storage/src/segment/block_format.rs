@@ -203,6 +203,22 @@ fn newer(path: &Path, expected: u16, got: u16) -> StorageError {
     StorageError::UnsupportedVersion { path: path.to_owned(), expected: expected.into(), got: got.into() }
 }
 
+/// Reads the input as a segment's header, a block's header and a summary. The headers get right checksums.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    let path = Path::new("segment");
+    if let Some(mut header) = input.first_chunk::<FILE_HEADER>().copied() {
+        seal(&mut header, FILE_CRC_AT);
+        drop(check_file_header(&header, path, SegmentId(u64_at(&header, 8)), Class::Durable));
+    }
+    if let Some(mut header) = input.first_chunk::<BLOCK_HEADER>().copied() {
+        seal(&mut header, BLOCK_CRC_AT);
+        let read = |bytes: &[u8]| BlockHeader::decode(bytes, path, 0).ok();
+        posthouse_model::fuzzing::round_trip(&header, read, BlockHeader::encode);
+    }
+    drop(check_summary(input, path, 0));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

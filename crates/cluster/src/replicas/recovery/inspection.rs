@@ -108,6 +108,13 @@ impl Inspection {
     }
 }
 
+/// Reads what a node says about its replicas.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    let read = |bytes: &[u8]| Inspection::decode(Bytes::copy_from_slice(bytes)).ok();
+    posthouse_model::fuzzing::round_trip(input, read, Inspection::encode);
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -7,7 +7,7 @@
 //!
 //! The order to that replica is `term u32`, after which it continues.
 
-mod inspection;
+pub(crate) mod inspection;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -211,7 +211,7 @@ fn name(headers: &HeaderMap) -> String {
     format!("posthouse-{}", port.trim_matches(|digit: char| !digit.is_ascii_digit()))
 }
 
-fn token(headers: &HeaderMap) -> Option<&str> {
+pub(crate) fn token(headers: &HeaderMap) -> Option<&str> {
     let name = name(headers);
     let cookies = headers.get_all(COOKIE).into_iter().filter_map(|cookies| cookies.to_str().ok());
     let mut pairs =
@@ -225,6 +225,15 @@ fn cookie(headers: &HeaderMap, token: &str, age: Duration) -> Option<HeaderValue
     let (name, seconds, secure) = (name(headers), age.as_secs(), if is_secure { "; Secure" } else { "" });
     let cookie = format!("{name}={token}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
     HeaderValue::from_str(&cookie).ok()
+}
+
+/// Reads a session as it is stored and as other nodes send it.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    posthouse_model::fuzzing::rewritten(input, |bytes| {
+        let (key, session) = Session::from_json(&serde_json::from_slice(bytes).ok()?)?;
+        Some(session.to_json(&key).to_string())
+    });
 }
 
 #[cfg(test)]

@@ -147,6 +147,15 @@ impl Message {
     }
 }
 
+/// Reads what another node remembers of an exchange.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    posthouse_model::fuzzing::rewritten(input, |bytes| {
+        let read: Contents = serde_json::from_slice(bytes).ok()?;
+        serde_json::to_vec(&Contents::new(&read.values().collect::<Vec<_>>(), &read.messages())).ok()
+    });
+}
+
 #[cfg(test)]
 mod tests {
     use posthouse_model::message::props::Properties;

@@ -8,7 +8,7 @@
 //! message is lost, because a node learns of a value only when its message is safe.
 
 mod arbiter;
-mod commands;
+pub(crate) mod commands;
 mod fetching;
 mod spreading;
 mod state;

@@ -18,7 +18,7 @@ mod moving;
 pub mod mqtt_clients;
 mod quorum;
 pub(crate) mod reading;
-mod remote_consumers;
+pub(crate) mod remote_consumers;
 mod sending;
 mod serving;
 mod shard_client;

@@ -422,3 +422,10 @@ impl Arguments {
         })
     }
 }
+
+/// Reads the terms of a consumer or a reader of another node.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    std::hint::black_box(Terms::decode(&Bytes::copy_from_slice(input)));
+    posthouse_model::fuzzing::rewritten(input, |bytes| Some(Arguments::decode(bytes)?.encode()));
+}

@@ -13,7 +13,7 @@ use std::num::NonZeroU16;
 
 pub(crate) mod apply;
 pub(crate) mod bounds;
-mod copying;
+pub(crate) mod copying;
 mod damage;
 pub(crate) mod groups;
 pub(crate) mod joining;

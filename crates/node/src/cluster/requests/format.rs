@@ -105,7 +105,7 @@ enum Answer {
 }
 
 /// Returns `None` for a request that stays unanswered.
-pub(super) fn write_answer(result: Result<Output, CallError>) -> Option<Bytes> {
+pub(crate) fn write_answer(result: Result<Output, CallError>) -> Option<Bytes> {
     let answer = match result {
         Ok(output) => Answer::Done(output),
         Err(CallError::Unsupported) => return None,
@@ -117,7 +117,7 @@ pub(super) fn write_answer(result: Result<Output, CallError>) -> Option<Bytes> {
     serde_json::to_vec(&answer).ok().map(Bytes::from)
 }
 
-pub(super) fn read_answer(answer: &[u8]) -> Result<Output, CallError> {
+pub(crate) fn read_answer(answer: &[u8]) -> Result<Output, CallError> {
     match serde_json::from_slice(answer)? {
         Answer::Done(output) => Ok(output),
         Answer::NotLeader => Err(CallError::NotLeader),

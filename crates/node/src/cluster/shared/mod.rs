@@ -13,6 +13,8 @@ pub mod claims;
 pub(crate) mod conditions;
 pub(crate) mod conversions;
 pub(crate) mod currency;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 mod inheriting;
 pub mod known;
 pub(crate) mod listeners;

@@ -101,7 +101,7 @@ fn put_placement(Placement { layout, groups }: Placement) -> MetaOp {
     put(&[PLACEMENT], &PlacementValue { v: VERSION, zones, replicas, everywhere, groups })
 }
 
-fn read_placement(value: &[u8]) -> Option<Placement> {
+pub(super) fn read_placement(value: &[u8]) -> Option<Placement> {
     let PlacementValue { v, zones, replicas, everywhere, groups } = serde_json::from_slice(value).ok()?;
     let layout = Layout { zones, groups: groups.keys().copied().collect(), replicas, everywhere };
     (v == VERSION).then_some(Placement { layout, groups })

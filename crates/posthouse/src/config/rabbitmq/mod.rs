@@ -169,3 +169,21 @@ impl Translation<'_> {
         Ok(())
     }
 }
+
+/// Translates the texts of `rabbitmq.conf`, `enabled_plugins` and `rabbitmq-env.conf` as [`read`] does their files.
+#[cfg(feature = "fuzzing")]
+pub(super) fn translate_texts(
+    [conf, enabled, env]: [&str; 3],
+    memory_bytes: u64,
+) -> Result<Vec<One>, ConfigError> {
+    let (path, variables, mut entries) = (Path::new(FILE_NAME), Variables::of_text(env), Entries::default());
+    entries.read(path, conf, &variables)?;
+    let whole = Origin::File { path: path.to_owned(), line: 1 };
+    let mut to = Translation { entries: &entries, whole, given: Vec::new(), warnings: &mut Vec::new() };
+    entries.all().try_for_each(|entry| to.translate(entry))?;
+    listeners::translate(&mut to, Some(&plugins::names_in(enabled)), &variables)?;
+    tls::translate(&mut to)?;
+    logins::translate(&mut to)?;
+    resources::translate(&mut to, memory_bytes)?;
+    Ok(to.given)
+}

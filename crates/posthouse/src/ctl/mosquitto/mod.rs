@@ -108,3 +108,14 @@ fn lines_in(path: &Path, text: &str) -> Vec<Line> {
         .map(|(number, text)| Line { place: format!("{}:{number}", path.display()), text: text.to_owned() })
         .collect()
 }
+
+/// Reads a text as each of Mosquitto's files, and opens none that it names.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(text: &str) {
+    let lines = || lines_in(Path::new("file"), text);
+    drop(passwords_in(lines()));
+    match Acl::of_lines(lines()) {
+        Ok(acl) => acl.users().map(Some).chain([None]).for_each(|user| drop(acl.patterns(user))),
+        Err(_) => drop(settings::translate(&Conf(lines()))),
+    }
+}

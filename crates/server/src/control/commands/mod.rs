@@ -13,7 +13,7 @@ mod queues;
 mod reading;
 mod replicas;
 mod streams;
-mod super_stream_options;
+pub(crate) mod super_stream_options;
 mod topology;
 mod users;
 mod vhosts;

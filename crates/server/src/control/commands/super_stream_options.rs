@@ -106,6 +106,12 @@ fn sum(mut text: &str, units: &[(char, u64)]) -> Option<u64> {
     Some(total)
 }
 
+/// Reads a size and a duration.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(text: &str) {
+    std::hint::black_box((parse_bytes(text), parse_duration(text)));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -465,5 +465,22 @@ impl<'a> LogRecord<'a> {
     }
 }
 
+/// Reads the input as a file's header, a batch's header and a record. The headers get right checksums.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    if let Some(mut bytes) = input.first_chunk::<FILE_HEADER_BYTES>().copied() {
+        seal(&mut bytes, FILE_CRC_AT);
+        if let ReadHeader::Valid(header) = FileHeader::decode(&bytes) {
+            assert_eq!(FileHeader::decode(&header.encode()), ReadHeader::Valid(header));
+        }
+    }
+    if let Some(mut bytes) = input.first_chunk::<BATCH_HEADER_BYTES>().copied() {
+        seal(&mut bytes, BATCH_CRC_AT);
+        let read = |bytes: &[u8]| BatchHeader::decode(bytes, u64_at(bytes, 24));
+        posthouse_model::fuzzing::round_trip(&bytes, read, BatchHeader::encode);
+    }
+    std::hint::black_box((could_be_record(input), record_is_intact(input, 0, 0), LogRecord::parse(input)));
+}
+
 #[cfg(test)]
 mod tests;

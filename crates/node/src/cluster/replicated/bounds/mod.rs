@@ -7,7 +7,7 @@
 //! and its successor relies on them only if the log has no other term in between.
 
 mod bound;
-mod notes;
+pub(crate) mod notes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

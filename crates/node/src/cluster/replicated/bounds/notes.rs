@@ -60,6 +60,16 @@ impl AppliedBounds {
     }
 }
 
+/// Applies a note, and restores the bounds from the notes that they would leave.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    let (key, value) = posthouse_model::fuzzing::key_and_value(input);
+    let (mut applied, mut restored) = (AppliedBounds::default(), AppliedBounds::default());
+    applied.apply(key, value);
+    applied.notes().iter().for_each(|note| restored.restore(&note.key, &note.value));
+    assert_eq!(restored, applied);
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -5,7 +5,7 @@
 
 mod incoming;
 mod outgoing;
-mod parts;
+pub(crate) mod parts;
 #[cfg(test)]
 mod tests;
 

@@ -115,3 +115,13 @@ fn read_state(bytes: &[u8]) -> Option<CopiedState> {
     let is_whole = end <= state.next_seq && state.covered == state.next_seq;
     is_whole.then(|| state.with_places(|_| Some(())))
 }
+
+/// Reads a part of a copy.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    posthouse_model::fuzzing::rewritten(input, |bytes| {
+        let mut part = Part::new();
+        read(Bytes::copy_from_slice(bytes))?.into_iter().for_each(|piece| part.push(piece));
+        Some(part.pieces.concat())
+    });
+}

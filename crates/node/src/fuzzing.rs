@@ -1,0 +1,111 @@
+//! Entry points for `crates/fuzz`. Each takes any input, and panics only if a parser breaks a rule.
+
+use std::hint::black_box;
+
+use bytes::Bytes;
+use posthouse_model::fuzzing::rewritten;
+use posthouse_model::message::chunk::Chunk;
+use posthouse_model::message::props::HeaderView;
+use posthouse_storage::meta::MetaOp;
+
+use crate::admin::messages::filter::MessageFilter;
+use crate::admin::messages::lines::{self, Message};
+use crate::admin::messages::scheduled;
+pub use crate::cluster::exchanges::commands::fuzz as exchange_contents;
+use crate::cluster::protocol_8;
+pub use crate::cluster::remote::remote_consumers::fuzz as consumer_terms;
+pub use crate::cluster::replicated::bounds::notes::fuzz as bound_note;
+pub use crate::cluster::replicated::copying::parts::fuzz as copied_part;
+use crate::cluster::requests::format::{self, Request};
+pub use crate::cluster::shared::fuzzing::{operations, system_record};
+pub use crate::definitions::fuzz as definitions;
+use crate::definitions::records;
+use crate::monitoring::spans;
+use crate::publish::route_bytes;
+use crate::vhost::recent_history::Publication;
+
+/// Reads a `traceparent`, and the identifier of a scheduled message.
+pub fn identifiers(text: &str) {
+    if let Some((trace, span)) = spans::parse(text) {
+        assert_eq!(text[3..52], format!("{trace:032x}-{span:016x}"));
+    }
+    black_box(scheduled::parse_id(text).is_ok());
+}
+
+/// Reads a filter, and tries it on the message in the second line.
+pub fn filter(text: &str) {
+    let (filter, line) = text.split_once('\n').unwrap_or((text, ""));
+    if let (Ok(filter), Ok(message)) = (MessageFilter::parse(filter), lines::read(line.as_bytes())) {
+        black_box(stored(&message).records().any(|record| filter.matches(&record)));
+    }
+}
+
+/// Reads a line of messages. Each has a valid header, and is the same after an export and an import.
+pub fn message_line(input: &[u8]) {
+    for mut message in lines::split(input).filter_map(|line| lines::read(line).ok()) {
+        assert!(HeaderView::parse(&message.header).is_ok_and(|header| header.check_headers().is_ok()));
+        let mut line = Vec::new();
+        stored(&message).records().for_each(|record| lines::write(&record, &mut line));
+        message.routing_key.get_or_insert_default();
+        assert_eq!(lines::read(&line), Ok(message));
+    }
+}
+
+fn stored(Message { exchange, routing_key, header, body }: &Message) -> std::sync::Arc<Chunk> {
+    let route = &route_bytes(exchange, routing_key.as_deref().unwrap_or_default());
+    Publication { route, is_persistent: false, header, body }.to_kept()
+}
+
+/// Reads a stored definition of any kind. The first line is its key, and the rest its value.
+pub fn definition_record(input: &[u8]) {
+    type Rewrite = fn(&[u8], &[u8]) -> Option<MetaOp>;
+    let kinds: [Rewrite; 8] = [
+        |key, value| records::read_vhost(key, value).ok().map(|read| records::put_vhost(&read.0, &read.1)),
+        |key, value| {
+            records::read_queue(key, value).ok().map(|read| records::put_queue(read.0, &read.1, &read.2))
+        },
+        |key, value| {
+            records::read_exchange(key, value).ok().map(|read| records::topology_change(&read.0, &read.1))
+        },
+        |key, value| {
+            records::read_binding(key, value).ok().map(|read| records::topology_change(&read.0, &read.1))
+        },
+        |key, value| {
+            records::read_schedule(key, value).ok()?.map(|read| records::put_schedule(&read.0, read.1))
+        },
+        |key, value| {
+            records::read_window(key, value).ok()?.map(|read| records::put_window(&read.0, &read.1, read.2))
+        },
+        |key, value| {
+            let ([vhost, component, name], value) = records::read_parameter(key, value).ok()?;
+            Some(records::put_parameter(&vhost, &component, &name, &value))
+        },
+        |key, value| {
+            let (name, value) = records::read_global_parameter(key, value).ok()?;
+            Some(records::put_global_parameter(&name, &value))
+        },
+    ];
+    let (key, value) = input.split_at(input.iter().position(|&byte| byte == b'\n').unwrap_or_default());
+    for rewrite in kinds {
+        if let Some(MetaOp::Put { key, value, .. }) = rewrite(key, value) {
+            assert!(rewrite(&key, &value).is_some(), "{} is refused", value.escape_ascii());
+        }
+    }
+    black_box(records::read_next_queue_id(input).is_ok());
+}
+
+/// Reads a request of another node or its answer, in the present protocol and in protocol 8.
+pub fn request(input: &[u8]) {
+    rewritten(input, |bytes| serde_json::to_vec(&serde_json::from_slice::<Request>(bytes).ok()?).ok());
+    rewritten(input, |bytes| format::write_answer(format::read_answer(bytes)));
+    if let Some(request) = protocol_8::requests::decode(input) {
+        let frame = protocol_8::requests::encode(&request);
+        assert!(frame.is_some_and(|frame| protocol_8::requests::decode(&frame.body).is_some()));
+    }
+    black_box(protocol_8::requests::read_answer(input).is_ok());
+}
+
+/// Reads a batch of messages in protocol 8.
+pub fn forwarded_batch(input: &[u8]) {
+    black_box(protocol_8::forwarding::decode(Bytes::copy_from_slice(input)));
+}

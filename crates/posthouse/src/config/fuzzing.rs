@@ -1,0 +1,52 @@
+//! Entry points for `crates/fuzz` to the settings. No file that a setting names is opened.
+
+use std::hint::black_box;
+use std::path::Path;
+
+use super::error::Origin;
+use super::fields::FIELDS;
+use super::layers::{self, One};
+use super::units::Given;
+use super::{ConfigError, Loaded, Machine, Settings, bridges, profile, rabbitmq};
+
+const MACHINE: Machine = Machine { memory: 1 << 30 };
+
+/// Reads a file of settings. Its bridges are shown in a form that is read back the same.
+pub fn toml(text: &str) {
+    let path = Path::new("posthouse.toml");
+    apply(layers::from_text(path, text));
+    let shown = |text: &str| bridges::from_text(path, text).map(|read| bridges::to_toml(&read));
+    if let Ok(text) = shown(text) {
+        assert_eq!(shown(&text).map_err(|error| error.to_string()), Ok(text));
+    }
+}
+
+/// Reads the texts of `rabbitmq.conf`, `enabled_plugins` and `rabbitmq-env.conf`, with zeros between them.
+pub fn rabbitmq_files(text: &str) {
+    let mut texts = text.split('\0');
+    apply(rabbitmq::translate_texts([(); 3].map(|()| texts.next().unwrap_or_default()), MACHINE.memory));
+}
+
+/// Gives a value to the setting that the first byte selects. It is shown as TOML that is read back the same.
+pub fn setting(input: &[u8]) {
+    let Some((&index, value)) = input.split_first() else { return };
+    let (field, Ok(value)) = (&FIELDS[usize::from(index) % FIELDS.len()], str::from_utf8(value)) else {
+        return;
+    };
+    let shown = |value: &Given| {
+        let mut settings = Settings::new(MACHINE);
+        (field.set)(&mut settings, value).map(|()| (field.show)(&settings))
+    };
+    let Some(first) = shown(&Given::One(value.to_owned())).ok().filter(|_| !field.secret) else { return };
+    let text = format!("[{}]\n{} = {first}", field.section, field.key);
+    let read = layers::from_text(Path::new("posthouse.toml"), &text).map_err(|error| error.to_string());
+    assert_eq!(read.and_then(|given| shown(&given[0].value)), Ok(first), "{text}");
+}
+
+fn apply(given: Result<Vec<One>, ConfigError>) {
+    let origins = vec![Origin::Default; FIELDS.len()];
+    let mut loaded = Loaded { settings: Settings::new(MACHINE), warnings: Vec::new(), origins };
+    let set = given.and_then(|given| given.into_iter().try_for_each(|one| loaded.set(one)));
+    drop(set.and_then(|()| profile::apply(&mut loaded)).map_err(|error| error.to_string()));
+    black_box((loaded.settings.memory.budget_bytes(), loaded.settings.memory.watermark_bytes()));
+}

@@ -44,7 +44,7 @@ pub(crate) fn decode(mut entry: Bytes) -> Option<Vec<(Origin, Bytes)>> {
             return None;
         }
         changes.push((Origin { node, boot, number }, entry.split_to(length)));
-        number += 1;
+        number = number.checked_add(1)?;
     }
     Some(changes)
 }
@@ -105,6 +105,11 @@ mod tests {
         assert_eq!(decode(entry.clone()), Some(numbered));
         assert_eq!(decode(entry.slice(..entry.len() - 1)), None);
         assert_eq!(decode(entry.slice(..10)), None);
+    }
+
+    #[test]
+    fn entry_whose_numbers_overflow_is_malformed() {
+        assert_eq!(decode(encode(origin(2, u64::MAX), &[Bytes::new(), Bytes::new()])), None);
     }
 
     #[test]

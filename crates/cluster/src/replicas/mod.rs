@@ -178,11 +178,7 @@ impl Replicas {
     ///
     /// # Errors
     /// A replica cannot start; none is left running.
-    pub fn start(
-        logs: Logs,
-        groups: impl IntoIterator<Item = u16>,
-        apply: &Arc<dyn Apply>,
-    ) -> Result<Self, ReplicasError> {
+    pub fn start(logs: Logs, groups: &BTreeSet<u16>, apply: &Arc<dyn Apply>) -> Result<Self, ReplicasError> {
         Self::start_with(Arc::new(logs), groups, apply, None)
     }
 
@@ -192,16 +188,17 @@ impl Replicas {
     /// As [`Self::start`].
     pub fn join(
         logs: Arc<Logs>,
-        groups: impl IntoIterator<Item = u16>,
+        groups: &BTreeSet<u16>,
         apply: &Arc<dyn Apply>,
         members: &Members,
     ) -> Result<Self, ReplicasError> {
         Self::start_with(logs, groups, apply, Some(members))
     }
 
+    /// Neither generic nor `async`, so that openraft is compiled in this crate and not in its users.
     fn start_with(
         logs: Arc<Logs>,
-        groups: impl IntoIterator<Item = u16>,
+        groups: &BTreeSet<u16>,
         apply: &Arc<dyn Apply>,
         members: Option<&Members>,
     ) -> Result<Self, ReplicasError> {
@@ -220,15 +217,14 @@ impl Replicas {
     /// Starts replicas among the caller's tasks. The methods that block do nothing then.
     pub(crate) async fn start_here(
         logs: Arc<Logs>,
-        groups: impl IntoIterator<Item = u16>,
+        groups: &BTreeSet<u16>,
         apply: &Arc<dyn Apply>,
         members: Option<&Members>,
     ) -> Result<Self, ReplicasError> {
         let (apply, fitness, reports) = (Arc::clone(apply), Arc::default(), Reports::default());
         let beat = Beat::new();
         let context = Arc::new(Context { logs, apply, members: members.cloned(), fitness, reports, beat });
-        let slots: BTreeMap<_, _> =
-            groups.into_iter().map(|group| (group, Slot::new(&context, group))).collect();
+        let slots: BTreeMap<_, _> = groups.iter().map(|&group| (group, Slot::new(&context, group))).collect();
         let slots = Arc::new(Slots(slots));
         if let Some(members) = members {
             members.peers.serve(DRAINED, context.fitness.clone());

@@ -20,6 +20,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaPos, MetaStore, MetaTable};
@@ -118,7 +119,17 @@ impl Shared {
     ///
     /// # Errors
     /// The store cannot be read or is damaged.
-    pub async fn start(
+    pub fn start<'a>(
+        store: Arc<MetaStore>,
+        state: Box<dyn State>,
+        peers: &'a Peers,
+        options: &'a SharedOptions,
+    ) -> BoxFuture<'a, Result<Self, SharedError>> {
+        // Boxed, so that openraft is compiled in this crate and not in its users.
+        Box::pin(Self::start_tasks(store, state, peers, options))
+    }
+
+    async fn start_tasks(
         store: Arc<MetaStore>,
         state: Box<dyn State>,
         peers: &Peers,

@@ -158,6 +158,15 @@ pub fn ask(
         missing.insert(info.id);
         info.waker.ask(asker.clone());
     }
+    await_reports(connections, &answers, missing)
+}
+
+/// Waits for the reports of these connections, as [`ask`] says.
+fn await_reports(
+    connections: &Connections,
+    answers: &mpsc::Receiver<SessionReport>,
+    mut missing: HashSet<u64>,
+) -> Result<Vec<SessionReport>, usize> {
     let deadline = Instant::now() + PATIENCE;
     let mut reports = Vec::with_capacity(missing.len());
     while !missing.is_empty() {

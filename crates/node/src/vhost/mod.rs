@@ -299,7 +299,7 @@ impl VirtualHost {
         });
         let schedule = self.schedule();
         queues.retain(|queue| !is_hidden(queue, schedule.as_deref()));
-        queues.sort_unstable_by(|a, b| a.definition.name.cmp(&b.definition.name));
+        sort_by_name(&mut queues);
         queues
     }
 
@@ -431,4 +431,9 @@ pub(crate) fn is_hidden(queue: &Arc<QueueHandle>, schedule: Option<&Schedule>) -
         || queue.is_shared_schedule()
         || is_listening(queue)
         || queue.definition.name.starts_with(REPLY_QUEUE_PREFIX)
+}
+
+/// Not generic, so that the sort is compiled once.
+pub(crate) fn sort_by_name(queues: &mut [Arc<QueueHandle>]) {
+    queues.sort_unstable_by(|a, b| a.definition.name.cmp(&b.definition.name));
 }

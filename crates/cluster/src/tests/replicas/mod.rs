@@ -213,8 +213,8 @@ fn start_with(disk: &SimDisk, members: Option<&Members>) -> (Node, Recovered) {
     });
     let apply: Arc<dyn Apply> = queue.clone();
     let replicas = match members {
-        Some(members) => Replicas::join(Arc::new(logs), GROUPS, &apply, members),
-        None => Replicas::start(logs, GROUPS, &apply),
+        Some(members) => Replicas::join(Arc::new(logs), &GROUPS.into(), &apply, members),
+        None => Replicas::start(logs, &GROUPS.into(), &apply),
     };
     let replicas = replicas.unwrap();
     (Node { replicas, queue, applied }, recovered)

@@ -99,7 +99,8 @@ impl Process {
         let (replicas, peers) = (Arc::<OnceLock<Replicas>>::default(), members.peers.clone());
         let (started, logs, apply) = (replicas.clone(), state.logs.clone(), state.clone() as Arc<dyn Apply>);
         scheduler::spawn(owner, async move {
-            _ = started.set(Replicas::start_here(logs, GROUPS, &apply, Some(&members)).await.unwrap());
+            _ = started
+                .set(Replicas::start_here(logs, &GROUPS.into(), &apply, Some(&members)).await.unwrap());
         });
         Self { owner, replicas, state, peers, is_purging: Arc::default() }
     }

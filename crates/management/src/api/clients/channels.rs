@@ -87,7 +87,7 @@ fn counts(row: &ChannelRow) -> ((u64, u16), ChannelCounts) {
     ((row.connection, row.number), row.counts)
 }
 
-fn list_if(call: &Call<'_>, which: impl Fn(&ConnectionInfo) -> bool) -> Answer {
+fn list_if(call: &Call<'_>, which: &dyn Fn(&ConnectionInfo) -> bool) -> Answer {
     let rows = listings::channels(call.broker().connections(), |info| sees(call, info) && which(info))?;
     let histories = call.broker().statistics().of_channels(rows.iter().map(counts));
     let rows = rows.iter().zip(&histories).map(|(row, messages)| value(call, row, messages, None));
@@ -95,17 +95,17 @@ fn list_if(call: &Call<'_>, which: impl Fn(&ConnectionInfo) -> bool) -> Answer {
 }
 
 fn list(call: &Call<'_>) -> Answer {
-    list_if(call, is_of_client(call))
+    list_if(call, &is_of_client(call))
 }
 
 fn list_of_connection(call: &Call<'_>) -> Answer {
     let connection = find(call)?;
-    list_if(call, |info| info.id == connection.id)
+    list_if(call, &|info| info.id == connection.id)
 }
 
 fn list_of_vhost(call: &Call<'_>) -> Answer {
     let vhost = call.vhost()?;
-    list_if(call, |info| info.vhost == **vhost.name())
+    list_if(call, &|info| info.vhost == **vhost.name())
 }
 
 fn show(call: &Call<'_>) -> Answer {

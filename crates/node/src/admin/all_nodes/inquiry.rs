@@ -79,7 +79,7 @@ impl<'a, T: Send + 'static> Inquiry<'a, T> {
 
     /// Blocks until each node has answered or is silent. Returns the answers by node name.
     pub fn answers(mut self) -> Vec<(Name, T)> {
-        let mut answers = Vec::new();
+        let mut answers: Vec<(Name, T)> = Vec::new();
         if !self.broker.is_in_cluster() {
             return answers;
         }
@@ -87,7 +87,11 @@ impl<'a, T: Send + 'static> Inquiry<'a, T> {
         loop {
             self.asked.retain_mut(|(liveness, pending)| {
                 match pending.take(&waker) {
-                    Some(Ok(answer)) => answers.push((liveness.node.clone(), answer)),
+                    Some(Ok(answer)) => {
+                        // A sort would be compiled again for each type of answer.
+                        let place = answers.partition_point(|(node, _)| *node <= liveness.node);
+                        answers.insert(place, (liveness.node.clone(), answer));
+                    }
                     Some(Err(error)) => note_silence(&liveness.node, &error),
                     None if liveness.check(self.broker) => return true,
                     None => note_silence(&liveness.node, &CallError::TimedOut(SURVEY_TIME)),
@@ -95,7 +99,6 @@ impl<'a, T: Send + 'static> Inquiry<'a, T> {
                 false
             });
             if self.asked.is_empty() {
-                answers.sort_by(|a, b| a.0.cmp(&b.0));
                 return answers;
             }
             thread::park_timeout(TICK);

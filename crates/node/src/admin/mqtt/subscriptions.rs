@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names::{QUEUE_PREFIX, client_id_in, is_for_qos_0};
-use crate::vhost::VirtualHost;
+use crate::vhost::{VirtualHost, sort_by_name};
 
 /// The argument of a subscription's binding with the client's options, as the byte that SUBSCRIBE has.
 pub const OPTIONS: &str = "x-mqtt-options";
@@ -48,7 +48,7 @@ pub fn list(vhost: &VirtualHost, exchange: &str, which: &Which, count: usize) ->
         false => {
             let found = vhost.route_own(exchange, &key, None);
             let mut queues: Vec<_> = found.iter().filter_map(|&id| vhost.queue_by_id(id)).collect();
-            queues.sort_unstable_by(|a, b| a.definition.name.cmp(&b.definition.name));
+            sort_by_name(&mut queues);
             queues
         }
     };

@@ -49,7 +49,7 @@ impl Broker {
         // The groups are started once.
         let _ = groups.placing.nodes.set(nodes.clone());
         let apply: Arc<dyn Apply> = Applier::new(self, Some(nodes));
-        groups.start(Replicas::join(logs, groups.all().iter().copied(), &apply, members)?);
+        groups.start(Replicas::join(logs, groups.all(), &apply, members)?);
         groups.replace_incomplete();
         if is_survivor {
             for group in groups.all().iter().copied().filter_map(GroupId::new) {

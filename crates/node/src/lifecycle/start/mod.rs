@@ -220,7 +220,7 @@ fn begin(
             groups.joining.keep_logs(logs);
         } else {
             let apply: Arc<dyn Apply> = Applier::new(broker, None);
-            groups.start(Replicas::start(logs, groups.all().iter().copied(), &apply)?);
+            groups.start(Replicas::start(logs, groups.all(), &apply)?);
         }
     }
     restore::begin(broker.services(), &queues);

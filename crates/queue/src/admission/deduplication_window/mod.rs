@@ -173,6 +173,18 @@ impl DeduplicationWindow {
                 None => unknown += 1,
             }
         }
+        self.restore_values(kept, new, window, now_ms);
+        unknown
+    }
+
+    /// Takes the values of a checkpoint, and the `new` ones of the log.
+    fn restore_values(
+        &mut self,
+        mut kept: Vec<KeptValue>,
+        mut new: Vec<KeptValue>,
+        window: WindowLimits,
+        now_ms: u64,
+    ) {
         kept.sort_unstable_by_key(|value| value.stamp);
         // Values older than the checkpoint's last one that it does not contain were evicted.
         let from = kept.last().map_or(0, |last| last.stamp + 1);
@@ -185,7 +197,6 @@ impl DeduplicationWindow {
             self.next_stamp = stamp + 1;
             self.forget_excess(window.size, now_ms);
         }
-        unknown
     }
 
     /// Evicts the oldest values beyond `size`, which was not known during recovery.

@@ -3,6 +3,7 @@
 //! Each pattern must match a whole name. `*` stands for any text, and `%2F`, `%2A` and `%25` for `/`, `*` and `%`.
 
 use posthouse_model::errors::Permission;
+use posthouse_model::text::percent;
 
 /// The permissions of one token.
 #[derive(PartialEq, Eq, Debug)]
@@ -100,14 +101,8 @@ impl Wildcard {
 
 /// Decodes `%XX`; none if an escape is malformed.
 fn unescape(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
+    let decoded = percent::decode(text);
+    String::from_utf8(decoded.bytes).ok().filter(|_| decoded.is_well_formed)
 }
 
 #[cfg(test)]

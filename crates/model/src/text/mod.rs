@@ -5,5 +5,6 @@ pub mod json;
 pub mod long_keys;
 pub mod nearest;
 pub mod pattern;
+pub mod percent;
 pub mod selector;
 pub mod topic_keys;

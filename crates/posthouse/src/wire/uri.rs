@@ -1,6 +1,8 @@
 //! Brokers' addresses: `amqp://user:password@host:port/vhost`, parts percent-encoded and optional. An `s` more, as in
 //! `amqps://`, is for TLS.
 
+use posthouse_model::text::percent;
+
 /// The protocol of a broker address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Protocol {
@@ -103,17 +105,9 @@ fn read(text: &str, wanted: Option<Protocol>, expected: &str) -> Result<Uri, Str
 }
 
 fn decode(text: &str) -> Result<String, String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        let mut digit = || rest.next().and_then(|b| char::from(b).to_digit(16));
-        bytes.push(match byte {
-            b'%' => match (digit(), digit()) {
-                (Some(high), Some(low)) => (high * 16 + low) as u8,
-                _ => return Err("expected two hexadecimal digits after %".to_owned()),
-            },
-            other => other,
-        });
+    let percent::Decoded { bytes, is_well_formed } = percent::decode(text);
+    if !is_well_formed {
+        return Err("expected two hexadecimal digits after %".to_owned());
     }
     // The text may be a password.
     String::from_utf8(bytes).map_err(|_| "expected UTF-8 after decoding %".to_owned())

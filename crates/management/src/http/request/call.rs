@@ -9,6 +9,7 @@ use posthouse_auth::authorities::Identity;
 use posthouse_auth::permissions::Access;
 use posthouse_model::text::json::{self, JsonError};
 use posthouse_model::text::nearest;
+use posthouse_model::text::percent;
 use posthouse_node::admin::messages::import_lines::Imported;
 use posthouse_node::broker::Broker;
 use posthouse_node::session::client::Client;
@@ -61,7 +62,7 @@ impl Request {
             (decode(name), decode(value))
         });
         let target = uri.path_and_query().map_or("", |target| target.as_str());
-        let is_utf8 = str::from_utf8(&decode_bytes(target)).is_ok();
+        let is_utf8 = str::from_utf8(&percent::decode(target).bytes).is_ok();
         Self {
             method,
             headers,
@@ -108,18 +109,7 @@ impl Request {
 
 /// Decodes `%XX` sequences; invalid ones stay as they are.
 pub(crate) fn decode(text: &str) -> String {
-    String::from_utf8_lossy(&decode_bytes(text)).into_owned()
-}
-
-fn decode_bytes(text: &str) -> Vec<u8> {
-    let (bytes, mut decoded, mut at) = (text.as_bytes(), Vec::with_capacity(text.len()), 0);
-    while let Some(&byte) = bytes.get(at) {
-        let digits = text.get(at + 1..at + 3).filter(|_| byte == b'%');
-        let escaped = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        decoded.push(escaped.unwrap_or(byte));
-        at += if escaped.is_some() { 3 } else { 1 };
-    }
-    decoded
+    String::from_utf8_lossy(&percent::decode(text).bytes).into_owned()
 }
 
 pub(crate) struct Call<'a> {

@@ -6,6 +6,7 @@ use futures_util::FutureExt;
 use posthouse::fuzzing as program;
 use posthouse_auth::fuzzing as auth;
 use posthouse_cluster::fuzzing as cluster;
+use posthouse_control::fuzzing as control;
 use posthouse_management::fuzzing as management;
 use posthouse_mqtt::client::{Client, Event, Message};
 use posthouse_mqtt::packet::{Qos, Version};
@@ -34,8 +35,8 @@ pub(crate) fn clients(input: &[u8]) {
         b'l' => as_text(input, node::filter),
         b'm' => as_text(input, server::mqtt_topic),
         b'n' => server::mqtt_properties(input),
-        b'o' => server::command(input),
-        b'p' => as_text(input, server::super_stream_option),
+        b'o' => control::command(input),
+        b'p' => as_text(input, control::super_stream_option),
         b'q' => mqtt_client(input),
         _ => {}
     }

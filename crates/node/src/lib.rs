@@ -18,6 +18,8 @@ pub mod random;
 pub mod session;
 pub mod store;
 mod striped;
+#[cfg(feature = "testing")]
+pub mod test_broker;
 pub mod transfer;
 pub mod vhost;
 mod workers;

@@ -4,7 +4,7 @@ pub use crate::config::fuzzing::{rabbitmq_files, setting, toml};
 pub use crate::ctl::fuzzing::{answer, command_line};
 pub use crate::ctl::mosquitto::fuzz as mosquitto_file;
 pub use crate::pubsub::format::fuzz as format;
-use crate::wire::uri;
+use posthouse_client::uri;
 
 /// Reads a URI. Any text is read back the same as the password of one.
 pub fn uri(text: &str) {

@@ -23,8 +23,6 @@ mod pubsub;
 mod serve;
 #[cfg(feature = "cluster")]
 mod try_cluster;
-#[cfg_attr(not(feature = "bench"), allow(dead_code, reason = "the load generator uses more of it"))]
-mod wire;
 
 /// Does what the command line asks for, and returns the exit code.
 pub fn run() -> std::process::ExitCode {

@@ -4,10 +4,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use posthouse_cluster::membership::node_file::NodeFile;
+use posthouse_control::starting::StartingControl;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::nodes::Nodes;
 use posthouse_node::lifecycle::start::StartOptions;
-use posthouse_server::control::starting::StartingControl;
 use posthouse_tls::server::Tls;
 use tokio::runtime::Runtime;
 

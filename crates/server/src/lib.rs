@@ -4,10 +4,7 @@
 //! two, and `net` drives it.
 
 pub mod amqp;
-pub mod control;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod mqtt;
 pub mod net;
-#[cfg(test)]
-mod test_broker;

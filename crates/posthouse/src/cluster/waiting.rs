@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use posthouse_cluster::membership::node_file::Cluster;
 use posthouse_cluster::peers::Peers;
+use posthouse_control::starting::{StartingControl, StartingNode};
 use posthouse_model::sync::Mutex;
-use posthouse_server::control::starting::{StartingControl, StartingNode};
 use posthouse_storage::datadir::format_of;
 use tokio::runtime::Runtime;
 

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use posthouse_sockets::Address;
-
 use super::settings::Settings;
 use super::units::{Given, Share};
 use super::values::{

@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::path::Path;
 
 use super::error::Origin;
-use super::fields::FIELDS;
+use super::fields::{FIELDS, Secrecy};
 use super::layers::{self, One};
 use super::units::Given;
 use super::{ConfigError, Loaded, Machine, Settings, bridges, profile, rabbitmq};
@@ -37,7 +37,10 @@ pub fn setting(input: &[u8]) {
         let mut settings = Settings::new(MACHINE);
         (field.set)(&mut settings, value).map(|()| (field.show)(&settings))
     };
-    let Some(first) = shown(&Given::One(value.to_owned())).ok().filter(|_| !field.secret) else { return };
+    let Some(first) = shown(&Given::One(value.to_owned())).ok().filter(|_| field.secrecy == Secrecy::Public)
+    else {
+        return;
+    };
     let text = format!("[{}]\n{} = {first}", field.section, field.key);
     let read = layers::from_text(Path::new("posthouse.toml"), &text).map_err(|error| error.to_string());
     assert_eq!(read.and_then(|given| shown(&given[0].value)), Ok(first), "{text}");

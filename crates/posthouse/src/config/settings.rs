@@ -97,7 +97,7 @@ impl Server {
     pub(crate) fn control_path(&self) -> Option<PathBuf> {
         match (&self.control_socket, self.storage) {
             (Some(path), _) => Some(path.clone()),
-            (None, Storage::Log) => Some(self.data_dir.join(posthouse_server::control::FILE_NAME)),
+            (None, Storage::Log) => Some(self.data_dir.join(posthouse_control::FILE_NAME)),
             (None, Storage::Memory) => None,
         }
     }

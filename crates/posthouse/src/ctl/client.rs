@@ -1,13 +1,13 @@
-//! The client of the control socket, whose protocol is described in [`posthouse_server::control`].
+//! The client of the control socket, whose protocol is described in [`posthouse_control`].
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use posthouse_server::control::MAX_REQUEST_BYTES;
-use posthouse_server::control::addressee::Addressee;
-use posthouse_server::control::commands::{Cause, VERSION};
+use posthouse_control::MAX_REQUEST_BYTES;
+use posthouse_control::addressee::Addressee;
+use posthouse_control::commands::{Cause, VERSION};
 use serde_json::{Value, json};
 
 use super::command_line::is_local;

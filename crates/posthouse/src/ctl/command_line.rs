@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use posthouse_server::control::addressee::Addressee;
+use posthouse_control::addressee::Addressee;
 use serde_json::{Map, Value};
 
 use super::commands::{self, Answer, Command, CtlOption, OptionKind, Rest};

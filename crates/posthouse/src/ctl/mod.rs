@@ -178,7 +178,7 @@ fn socket_path(request: &Request) -> Result<PathBuf, CtlError> {
     if has_default_dir && (request.manner == Manner::RabbitMq || is_of_service()) {
         server.data_dir = SERVICE_DATA_DIR.into();
     }
-    let in_data_dir = || server.data_dir.join(posthouse_server::control::FILE_NAME);
+    let in_data_dir = || server.data_dir.join(posthouse_control::FILE_NAME);
     Ok(if explicit { in_data_dir() } else { server.control_path().unwrap_or_else(in_data_dir) })
 }
 

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
-use posthouse_server::control::commands::Cause;
+use posthouse_control::commands::Cause;
 use serde_json::{Value, json};
 
 use super::Manner;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use posthouse_cluster::membership::node_file::NodeFile;
 use posthouse_cluster::membership::survivor::Forced;
-use posthouse_server::control::addressee::Addressee;
+use posthouse_control::addressee::Addressee;
 use posthouse_storage::datadir::{DataDir, DataDirError};
 use posthouse_storage::reset;
 use serde_json::{Value, json};

@@ -180,7 +180,7 @@ fn every_command_is_accepted_by_the_control_socket() {
         }
         fields.extend(command.flags.iter().map(|flag| ((*flag).to_owned(), Value::from(true))));
         let ask = |fields: &serde_json::Map<String, Value>| {
-            posthouse_server::control::commands::Command::new(command.name, &Value::Object(fields.clone()))
+            posthouse_control::commands::Command::new(command.name, &Value::Object(fields.clone()))
         };
         assert!(ask(&fields).is_ok(), "{}: {:?}", command.name, ask(&fields).err());
         for option in command.options.iter().filter(|option| option.default.is_none()) {

@@ -7,8 +7,8 @@ use posthouse_mqtt::packet::{Qos, Version};
 use posthouse_tls::client::ClientSettings;
 use posthouse_tls::outgoing::OutgoingTls;
 
-use crate::wire::mqtt_client::{read_qos, read_version};
-use crate::wire::uri::{self, Protocol, Uri};
+use posthouse_client::mqtt_client::{read_qos, read_version};
+use posthouse_client::uri::{self, Protocol, Uri};
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct Access {

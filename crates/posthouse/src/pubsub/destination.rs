@@ -3,7 +3,7 @@
 use clap::Args;
 use posthouse_model::text::topic_keys;
 
-use crate::wire::uri::Protocol;
+use posthouse_client::uri::Protocol;
 
 /// The exchange of topics, for programs that do not speak MQTT.
 const TOPICS: &str = "amq.topic";

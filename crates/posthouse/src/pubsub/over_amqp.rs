@@ -15,9 +15,9 @@ use super::destination::{Route, topic_of};
 use super::format::Arrived;
 use super::pub_command::{PubArgs, Sender};
 use super::sub_command::{Printer, SubArgs};
-use crate::wire::PATIENCE;
-use crate::wire::amqp_client::{CHANNEL, Client, refuse_close};
-use crate::wire::socket::Socket;
+use posthouse_client::PATIENCE;
+use posthouse_client::amqp_client::{CHANNEL, Client, refuse_close};
+use posthouse_client::socket::Socket;
 
 /// Maximum number of unconfirmed messages.
 const WINDOW: usize = 1_000;

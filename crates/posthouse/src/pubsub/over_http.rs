@@ -18,8 +18,8 @@ use super::destination::{Route, topic_of};
 use super::format::Arrived;
 use super::pub_command::{PubArgs, Sender};
 use super::sub_command::{Printer, SubArgs};
-use crate::wire::PATIENCE;
-use crate::wire::uri::{Uri, encode};
+use posthouse_client::PATIENCE;
+use posthouse_client::uri::{Uri, encode};
 
 /// Messages that are leased at a time.
 const LEASED: u64 = 100;

@@ -14,8 +14,8 @@ use super::access::Access;
 use super::format::Arrived;
 use super::pub_command::{PubArgs, Sender};
 use super::sub_command::{Printer, SubArgs};
-use crate::wire::mqtt_client::{MqttClient, Wanted};
-use crate::wire::{PATIENCE, TICK};
+use posthouse_client::mqtt_client::{MqttClient, Wanted};
+use posthouse_client::{PATIENCE, TICK};
 
 /// Buffered packets are written once they reach this size.
 const WRITE_BYTES: usize = 64 << 10;

@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 use super::access::Access;
 use super::destination::PlaceArgs;
 use super::{Failure, over_amqp, over_http, over_mqtt};
-use crate::wire::uri::Protocol;
+use posthouse_client::uri::Protocol;
 
 /// The largest message that is read.
 const BODY_BYTES_MAX: u64 = 512 << 20;

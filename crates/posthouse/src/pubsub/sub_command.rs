@@ -10,7 +10,7 @@ use super::access::Access;
 use super::destination::PlaceArgs;
 use super::format::{self, Arrived, Format};
 use super::{Failure, over_amqp, over_http, over_mqtt};
-use crate::wire::uri::Protocol;
+use posthouse_client::uri::Protocol;
 
 /// Buffered output is written once it reaches this size.
 const WRITE_BYTES: usize = 64 << 10;

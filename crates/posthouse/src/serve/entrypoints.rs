@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_amqp::handshake::tune::Tune;
+use posthouse_control::{Control, Facts};
 use posthouse_management::http::server::HttpServer;
 use posthouse_management::http::web_socket::WebSockets;
 use posthouse_management::spans::Exporter;
 use posthouse_node::broker::Broker;
 use posthouse_server::amqp::AmqpSettings;
-use posthouse_server::control::{Control, Facts};
 use posthouse_server::mqtt::Mqtt;
 use posthouse_server::net::listen::{Listener, ListenerSettings, Server};
 use posthouse_sockets::{Address, Bound};

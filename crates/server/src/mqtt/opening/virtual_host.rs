@@ -47,7 +47,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::test_broker::broker;
+    use posthouse_node::test_broker::broker;
 
     #[test]
     fn certificates_come_before_ports_and_ports_before_the_default() {

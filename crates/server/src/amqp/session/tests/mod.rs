@@ -21,7 +21,7 @@ use crate::amqp::channel::Channel;
 use crate::amqp::handshake::Handshake;
 use crate::net::listen::task_bytes;
 use crate::net::protocol::Session as _;
-use crate::test_broker::broker;
+use posthouse_node::test_broker::broker;
 
 const FRAME_MAX: u32 = 131_072;
 

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use super::{consume, counts, declare, input, send, session};
 use crate::amqp::session::Session;
 use crate::net::protocol::Session as _;
-use crate::test_broker::broker;
+use posthouse_node::test_broker::broker;
 
 const FRAME_MAX: u32 = 4096;
 

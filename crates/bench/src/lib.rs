@@ -1,0 +1,125 @@
+//! `posthouse bench`: a load generator for any broker of AMQP 0-9-1 or MQTT, and reference measurements.
+//!
+//! As many threads as there are cores for each side, each with an event loop over its connections ([`event_loop`]);
+//! large reads and writes, templates in which only numbers are patched: so that the broker is measured and not the
+//! generator. Every body is numbered ([`payload`]) and every delivery checked ([`results::tally`]).
+
+mod ahead;
+mod amqp;
+mod consuming;
+mod event_loop;
+mod modes;
+mod mqtt;
+mod pace;
+mod payload;
+mod phases;
+mod publishing;
+mod results;
+mod shared;
+mod window;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+
+use amqp::plan::{Plan, Workload};
+use amqp::{flags, run};
+use modes::{bindings, expiring, fdatasync, idle, sink, start};
+
+/// Arguments of `posthouse bench`.
+#[derive(Args, Debug)]
+pub struct BenchArgs {
+    #[command(subcommand)]
+    command: BenchCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum BenchCommand {
+    /// Load an AMQP 0-9-1 broker, measure it, verify what arrives
+    Amqp(Box<flags::AmqpArgs>),
+    /// Load an MQTT broker, measure it, verify what arrives
+    Mqtt(Box<mqtt::MqttArgs>),
+    /// Measure write and fdatasync on a disk: the floor of durable confirms
+    Fdatasync(fdatasync::FdatasyncArgs),
+    /// Measure how long a broker takes from start to accepting: bench start -- COMMAND ARGS
+    Start(start::StartArgs),
+    /// Serve as a broker that only counts and repeats: the generator's own ceiling
+    #[command(hide = true)]
+    Sink(sink::SinkArgs),
+}
+
+/// What a benchmark has found.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// The result, in the form that was asked for.
+    pub text: String,
+    /// How the messages received differ from those sent.
+    pub complaint: Option<String>,
+}
+
+/// Why a benchmark has no result.
+#[derive(Debug)]
+pub enum Failure {
+    /// The flags do not go together.
+    Usage(String),
+    /// It could not be run to its end.
+    Run(anyhow::Error),
+}
+
+/// Runs a benchmark, and prints its progress meanwhile.
+///
+/// # Errors
+/// It has no result.
+pub fn run(args: BenchArgs) -> Result<Report, Failure> {
+    let plain = |text| Report { text, complaint: None };
+    match args.command {
+        BenchCommand::Amqp(args) => amqp(&args.plan().map_err(Failure::Usage)?),
+        BenchCommand::Mqtt(args) => {
+            args.check().map_err(Failure::Usage)?;
+            mqtt(&args)
+        }
+        BenchCommand::Fdatasync(args) => fdatasync::run(&args).map(plain),
+        BenchCommand::Start(args) => start::run(&args).map(plain),
+        BenchCommand::Sink(args) => sink::run(&args).map(|()| Report::default()),
+    }
+    .map_err(Failure::Run)
+}
+
+fn amqp(plan: &Plan) -> Result<Report> {
+    let (text, json, complaint) = match plan.workload {
+        Workload::Messages => outcome(run::run(plan)?)?,
+        Workload::Connections(n) => objects(&idle::connections(plan, n)?)?,
+        Workload::Declares(n) => objects(&idle::declares(plan, n)?)?,
+        Workload::Bindings(n) => {
+            let bindings = bindings::run(plan, n)?;
+            (bindings.to_text(), serde_json::to_string(&bindings)?, None)
+        }
+        Workload::Expiring(n) => {
+            let expiring = expiring::run(plan, n)?;
+            (expiring.to_text(), serde_json::to_string(&expiring)?, expiring.complaint())
+        }
+    };
+    Ok(report((text, json, complaint), plan.json))
+}
+
+fn mqtt(args: &mqtt::MqttArgs) -> Result<Report> {
+    let result = match args.idle_connections {
+        Some(n) => objects(&mqtt::connections(args, n)?)?,
+        None => outcome(mqtt::run(args)?)?,
+    };
+    Ok(report(result, args.json))
+}
+
+/// A result as text and as JSON, and its verification error, if any.
+type Shown = (String, String, Option<String>);
+
+fn report((text, json, complaint): Shown, as_json: bool) -> Report {
+    Report { text: if as_json { json + "\n" } else { text }, complaint }
+}
+
+fn outcome(outcome: run::Outcome) -> Result<Shown> {
+    Ok((outcome.summary.to_text(), serde_json::to_string(&outcome.summary)?, outcome.complaint))
+}
+
+fn objects(objects: &idle::Objects) -> Result<Shown> {
+    Ok((objects.to_text(), serde_json::to_string(objects)?, None))
+}

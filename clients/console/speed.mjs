@@ -1,7 +1,7 @@
 /**
- * Measures the console with a release build, on a machine that does nothing else:
+ * Measures the console with the profile dist, on a machine that does nothing else:
  *
- *     POSTHOUSE=target/release/posthouse node clients/console/speed.mjs
+ *     POSTHOUSE=target/dist/posthouse node clients/console/speed.mjs
  *
  * How long a browser without a cache takes to paint, what it loads, how fast pages are with 100,000 queues and with ten, and what
  * an open page costs the broker. `clients/run --only console` installs what this needs, and Debian's package chromium.

@@ -1,5 +1,5 @@
-//! Measures how many entries a second groups sharing one log can persist: `cargo run --release -p posthouse-cluster
-//! --example log_speed -- DIR GROUPS ENTRY_BYTES`. Writes to `DIR` for 3 seconds.
+//! Measures how many entries a second groups sharing one log can persist: `cargo run --profile dist -p
+//! posthouse-cluster --example log_speed -- DIR GROUPS ENTRY_BYTES`. Writes to `DIR` for 3 seconds.
 #![expect(clippy::print_stdout, reason = "a program for the terminal")]
 
 use std::error::Error;

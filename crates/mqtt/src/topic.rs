@@ -7,14 +7,14 @@ use crate::errors::PacketError;
 /// The prefix of shared subscriptions.
 const SHARED: &str = "$share/";
 
-/// Checks a topic name: not empty, and no wildcards (MQTT-3.3.2-2, MQTT-4.7.3-1).
+/// Checks a topic name: not empty, no wildcards and no U+0000 (MQTT-3.3.2-2, MQTT-4.7.3-1, MQTT-4.7.3-2).
 ///
 /// # Errors
 /// It is invalid.
 #[inline]
 pub fn check_name(name: &str) -> Result<(), PacketError> {
-    let has_wildcard = || name.bytes().any(|byte| matches!(byte, b'+' | b'#'));
-    if name.is_empty() || has_wildcard() { Err(PacketError::BadTopicName) } else { Ok(()) }
+    let has_forbidden = || name.bytes().any(|byte| matches!(byte, b'+' | b'#' | 0));
+    if name.is_empty() || has_forbidden() { Err(PacketError::BadTopicName) } else { Ok(()) }
 }
 
 /// Checks a topic filter: wildcards stand for whole levels, `#` for the last (MQTT-4.7.1-1 and -2).
@@ -114,7 +114,7 @@ mod tests {
         for bad in ["", "sport/tennis#", "sport/#/ranking", "sport+", "+a/b", "##", "a/+#"] {
             assert_eq!(check_filter(bad), Err(PacketError::BadTopicFilter), "{bad}");
         }
-        for bad in ["", "a/+", "#", "a+b"] {
+        for bad in ["", "a/+", "#", "a+b", "a\0"] {
             assert_eq!(check_name(bad), Err(PacketError::BadTopicName), "{bad}");
         }
         assert_eq!(check_name("/"), Ok(()));

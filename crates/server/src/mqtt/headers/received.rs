@@ -128,7 +128,7 @@ fn describe(header: HeaderView<'_>, client_id: &str) -> DecodedHeader {
 fn write_users(header: HeaderView<'_>, headers_max: usize, properties: &mut PropertyWriter<'_>) {
     let Some(headers) = header.headers() else { return };
     if let Some(RawValue::Array(texts)) = headers.get(USER_PROPERTIES.as_bytes()) {
-        let mut texts = texts.iter().map_while(shown);
+        let mut texts = texts.iter().map_while(shown).take(2 * headers_max);
         while let (Some(name), Some(value)) = (texts.next(), texts.next()) {
             properties.user(&name, &value);
         }
@@ -173,7 +173,7 @@ fn is_text(text: &str) -> bool {
 mod tests {
     use posthouse_model::field::{FieldTable, FieldValue};
     use posthouse_model::message::props::Properties;
-    use posthouse_mqtt::packet::{Packet, PublishHead, Version, next_frame, write_publish};
+    use posthouse_mqtt::packet::{Kind, Packet, PublishHead, Version, next_frame, write_publish};
     use posthouse_mqtt::property::{self, Value};
 
     use super::*;
@@ -261,5 +261,18 @@ mod tests {
         PropertyWriter::new(&mut expected).user("number", "5");
         let described = DecodedHeader { properties: expected, ..DecodedHeader::default() };
         assert_eq!(Reader::default().read(&header, ""), &described);
+    }
+
+    #[test]
+    fn other_protocols_cannot_make_properties_invalid() {
+        let users = FieldValue::Array(vec![FieldValue::string("a"); 2 * USER_PROPERTIES_MAX + 2]);
+        let headers = Some(FieldTable(vec![(USER_PROPERTIES.to_owned(), users)]));
+        let mut header = Vec::new();
+        Properties { headers, reply_to: Some("a\0b".into()), ..Properties::default() }.encode(0, &mut header);
+        let mut reader = Reader::default();
+        let delivered =
+            property::Properties::parse(&reader.read(&header, "").properties, Kind::Publish).unwrap();
+        assert!(delivered.iter().all(|(property, _)| property == Property::User));
+        assert_eq!(delivered.iter().count(), USER_PROPERTIES_MAX);
     }
 }

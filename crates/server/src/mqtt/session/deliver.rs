@@ -280,7 +280,7 @@ impl Delivering {
     ) -> Option<(Qos, bool)> {
         let Writing { headers, topic, properties, expiring, .. } = writing;
         let described = headers.read(record.header(), self.info.client_id().unwrap_or_default());
-        // An AMQP client may have used a wildcard in a routing key: no MQTT client could read the topic.
+        // An AMQP client may have a wildcard or U+0000 in a routing key: no MQTT client could read the topic.
         topic::check_name(topic).ok()?;
         if topic.starts_with('$') && !matches!(source, Source::Named(_)) && is_forged(topic, record) {
             return None;

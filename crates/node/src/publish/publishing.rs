@@ -16,6 +16,7 @@
 //!    or while messages wait for other nodes ([`Publishing::is_holding`])
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use posthouse_model::errors::ResourceKind;
 use posthouse_model::errors::{BrokerError, Permission};
@@ -171,6 +172,11 @@ impl Publishing {
 
     /// Forgets routes and quotas when the topology, users or permissions have changed since.
     pub fn refresh(&mut self, client: &Client) {
+        // Before the epoch is read, for `survey::await_batches`.
+        let may_be_routing = &client.waker().may_be_routing;
+        if !may_be_routing.load(Ordering::Relaxed) {
+            may_be_routing.store(true, Ordering::SeqCst);
+        }
         // Before the epoch: another session's catch-up may end at any time.
         self.may_lack_definitions = client.broker.may_lack_definitions();
         let epoch = (client.vhost.epoch(), client.broker.authorities().generation());

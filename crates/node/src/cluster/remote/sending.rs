@@ -15,6 +15,7 @@ use crate::admin::relay::{Command, SURVEY_TIME};
 use crate::broker::Broker;
 use crate::cluster::shared::replies;
 use crate::queue::handle::QueueHandle;
+use crate::session::survey::await_batches;
 
 /// How long a node that stops waits for the answers to its messages, and for the disk before its own last answers.
 const CLOSE_TIME: Duration = Duration::from_secs(2);
@@ -53,6 +54,9 @@ impl Command for AwaitArrival {
 
 impl AwaitArrival {
     pub(crate) fn run(self, broker: &Broker) -> bool {
+        if !await_batches(broker.connections()) {
+            return false;
+        }
         let (id, asked_at) = (QueueId(self.0), Instant::now());
         let Some((shards, queue)) = broker.shards.get().zip(broker.vhosts().queue_by_id(id)) else {
             return true;

@@ -20,6 +20,7 @@ use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, QueueDeclaration};
 use crate::definitions::records;
 use crate::queue::mqtt_names::{self, LISTENING_PREFIX};
+use crate::session::survey::await_batches;
 use crate::vhost::VirtualHost;
 
 /// The binding key for all topics.
@@ -69,10 +70,11 @@ impl Broker {
         Ok(())
     }
 
-    /// Waits until this node's local queues have what the other nodes have forwarded so far. Returns false if that
-    /// takes too long.
+    /// Waits until this node's local queues have what any node's sessions have routed to them so far. Returns false if
+    /// that takes too long.
     pub fn await_forwarded(&self, vhost: &VirtualHost) -> bool {
-        vhost.find_queue(&self.listening_queue()).is_none_or(|queue| self.await_arrival(queue.id))
+        await_batches(self.connections())
+            && vhost.find_queue(&self.listening_queue()).is_none_or(|queue| self.await_arrival(queue.id))
     }
 
     /// Stops the other nodes from forwarding messages to this one.

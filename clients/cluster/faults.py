@@ -80,6 +80,8 @@ SLOW: list[Fault] = [
 if "POSTHOUSE_EARLIER" in os.environ:
     SLOW += [members.other_release, members.rolling_upgrade]
 SAMPLE_ROUNDS = 10
+# The sample runs beside other programs. Unlimited publishers may then outrun a consumer, which each round waits for.
+SAMPLE_PACE = 6
 ROUNDS_PER_AUDIT = 5
 # After which a client that waits for an answer is taken to wait for ever.
 ROUND_SECONDS = 600
@@ -113,7 +115,7 @@ def parse_options() -> argparse.Namespace:
     length = parser.add_mutually_exclusive_group()
     length.add_argument("--rounds", type=positive(int), help="run so many faults")
     length.add_argument("--hours", type=positive(float), help="run faults for so long")
-    parser.add_argument("--pace", type=positive(float), help="messages a second of each publisher (default: unlimited)")
+    parser.add_argument("--pace", type=positive(float), help="messages a second of each publisher")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="decides the order of the faults")
     parser.add_argument("--only", nargs="+", choices=names, metavar="FAULT", help="run these faults only")
     parser.add_argument("--without", nargs="+", choices=names, metavar="FAULT", default=[], help="leave these out")
@@ -126,6 +128,8 @@ def parse_options() -> argparse.Namespace:
         parser.error("no fault is left")
     if not options.rounds and not options.hours:
         options.rounds = SAMPLE_ROUNDS if is_sample else len(options.faults)
+    if is_sample and not options.pace:
+        options.pace = SAMPLE_PACE
     options.rounds_per_audit = SAMPLE_ROUNDS if is_sample else ROUNDS_PER_AUDIT
     return options
 

@@ -1,8 +1,8 @@
 //! `posthouse bench`: a load generator for any broker of AMQP 0-9-1 or MQTT, and reference measurements.
 //!
-//! As many threads as there are cores for each side, each with an event loop over its connections ([`event_loop`]);
+//! As many threads as there are cores for each side, each with an event loop over its connections (`event_loop.rs`);
 //! large reads and writes, templates in which only numbers are patched: so that the broker is measured and not the
-//! generator. Every body is numbered ([`payload`]) and every delivery checked ([`results::tally`]).
+//! generator. Every body is numbered (`payload.rs`) and every delivery checked (`results/tally.rs`).
 
 mod ahead;
 mod amqp;

@@ -3,6 +3,7 @@
 mod binaries;
 mod documents;
 mod lines;
+mod profiles;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -97,3 +97,20 @@ pub(crate) fn delete(client: &mut Client, plan: &Plan) -> Result<()> {
     }
     Ok(())
 }
+
+/// Waits until everything sent was processed; returns the number of messages in the queue.
+pub(crate) fn settle(client: &mut Client, queue: &str) -> Result<u32> {
+    let method = Method::QueueDeclare {
+        queue,
+        passive: true,
+        durable: false,
+        exclusive: false,
+        auto_delete: false,
+        nowait: false,
+        arguments: FieldTable::default(),
+    };
+    client.call(&method, |m| match m {
+        Method::QueueDeclareOk { message_count, .. } => Some(*message_count),
+        _ => None,
+    })
+}

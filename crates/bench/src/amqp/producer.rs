@@ -4,6 +4,7 @@ use anyhow::Result;
 use posthouse_amqp::frame::{FrameKind, next_frame};
 use posthouse_amqp::method::Method;
 
+use crate::amqp::declarations::settle;
 use crate::publishing::Publishes;
 use crate::window::Window;
 use posthouse_client::amqp_client::{Client, refuse_close};
@@ -29,16 +30,7 @@ impl<'a> Producer<'a> {
             let any = Method::BasicQos { prefetch_size: 0, prefetch_count: 0, global: false };
             return self.client.call(&any, |m| matches!(m, Method::BasicQosOk {}).then_some(()));
         };
-        let method = Method::QueueDeclare {
-            queue,
-            passive: true,
-            durable: false,
-            exclusive: false,
-            auto_delete: false,
-            nowait: false,
-            arguments: Default::default(),
-        };
-        self.client.call(&method, |m| matches!(m, Method::QueueDeclareOk { .. }).then_some(()))
+        settle(&mut self.client, queue).map(drop)
     }
 }
 

@@ -9,7 +9,7 @@ use posthouse_model::field::FieldTable;
 use posthouse_model::message::props::Properties;
 use serde::Serialize;
 
-use crate::amqp::declarations;
+use crate::amqp::declarations::{self, settle};
 use crate::amqp::plan::Plan;
 use crate::results::process::Process;
 use crate::results::report::count;
@@ -164,21 +164,4 @@ fn write_when_full(client: &mut Client, bytes: &mut Vec<u8>, full: usize) -> Res
         bytes.clear();
     }
     Ok(())
-}
-
-/// Waits until everything sent was processed; returns the number of messages in the queue.
-pub(crate) fn settle(client: &mut Client, queue: &str) -> Result<u32> {
-    let method = Method::QueueDeclare {
-        queue,
-        passive: true,
-        durable: false,
-        exclusive: false,
-        auto_delete: false,
-        nowait: false,
-        arguments: FieldTable::default(),
-    };
-    client.call(&method, |m| match m {
-        Method::QueueDeclareOk { message_count, .. } => Some(*message_count),
-        _ => None,
-    })
 }

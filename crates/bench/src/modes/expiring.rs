@@ -7,9 +7,8 @@ use posthouse_amqp::method::Method;
 use posthouse_model::field::{FieldTable, FieldValue};
 use serde::Serialize;
 
-use super::bindings::settle;
 use super::idle::{Measure, pipeline};
-use crate::amqp::declarations;
+use crate::amqp::declarations::{self, settle};
 use crate::amqp::delivery::{Parser, consumer_tag};
 use crate::amqp::plan::Plan;
 use crate::amqp::template::{Headers, Shape, Template};

@@ -59,16 +59,9 @@ pub(super) fn read(
     }
     let whole = Origin::File { path: path.to_owned(), line: 1 };
     let mut to = Translation { entries: &entries, whole, given: Vec::new(), warnings };
-    entries.all().try_for_each(|entry| to.translate(entry))?;
     let plugins = plugins::read(&plugins::path(directory, variables.get(plugins::VARIABLE)))?;
-    listeners::translate(
-        &mut to,
-        plugins.as_deref(),
-        &Variables::of_file(&directory.join("rabbitmq-env.conf"))?,
-    )?;
-    tls::translate(&mut to)?;
-    logins::translate(&mut to)?;
-    resources::translate(&mut to, memory_bytes)?;
+    let of_file = Variables::of_file(&directory.join("rabbitmq-env.conf"))?;
+    to.translate_all(plugins.as_deref(), &of_file, memory_bytes)?;
     let advanced = variables.get("RABBITMQ_ADVANCED_CONFIG_FILE").map(PathBuf::from);
     to.check_erlang_terms(&advanced.unwrap_or_else(|| directory.join("advanced.config")))?;
     to.check_erlang_terms(&directory.join("rabbitmq.config"))?;
@@ -97,6 +90,21 @@ struct Translation<'a> {
 }
 
 impl Translation<'_> {
+    /// Translates all entries, given the enabled plugins and the variables of `rabbitmq-env.conf`.
+    fn translate_all(
+        &mut self,
+        plugins: Option<&[String]>,
+        variables: &Variables,
+        memory_bytes: u64,
+    ) -> Result<(), ConfigError> {
+        let entries = self.entries;
+        entries.all().try_for_each(|entry| self.translate(entry))?;
+        listeners::translate(self, plugins, variables)?;
+        tls::translate(self)?;
+        logins::translate(self)?;
+        resources::translate(self, memory_bytes)
+    }
+
     fn translate(&mut self, entry: &Entry) -> Result<(), ConfigError> {
         if entry.value.starts_with("encrypted:") {
             return Err(entry.refusal("encrypted values cannot be read; write $(VARIABLE) instead"));
@@ -180,10 +188,6 @@ pub(super) fn translate_texts(
     entries.read(path, conf, &variables)?;
     let whole = Origin::File { path: path.to_owned(), line: 1 };
     let mut to = Translation { entries: &entries, whole, given: Vec::new(), warnings: &mut Vec::new() };
-    entries.all().try_for_each(|entry| to.translate(entry))?;
-    listeners::translate(&mut to, Some(&plugins::names_in(enabled)), &variables)?;
-    tls::translate(&mut to)?;
-    logins::translate(&mut to)?;
-    resources::translate(&mut to, memory_bytes)?;
+    to.translate_all(Some(&plugins::names_in(enabled)), &variables, memory_bytes)?;
     Ok(to.given)
 }

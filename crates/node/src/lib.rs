@@ -18,7 +18,7 @@ pub mod random;
 pub mod session;
 pub mod store;
 mod striped;
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 pub mod test_broker;
 pub mod transfer;
 pub mod vhost;

@@ -1,4 +1,4 @@
-//! The broker that the tests of the crates above serve.
+//! The broker that tests serve, here and in the crates above.
 
 use std::sync::Arc;
 
@@ -10,27 +10,36 @@ use crate::lifecycle::start::{StartOptions, StorageMode, start};
 
 /// A broker in memory with the user `guest`, whose password takes no time to verify.
 pub fn broker() -> Arc<Broker> {
+    let mut options = options(StorageMode::InMemory, 1 << 30);
+    options.settings.memory_watermark_bytes = 1 << 30;
+    (options.settings.max_consumers_per_channel, options.settings.max_connections) = (100, 100);
+    start(options).expect("a broker in memory starts")
+}
+
+/// Options with this memory budget, and a watermark of twice that. A fatal problem panics.
+pub(crate) fn options(storage_mode: StorageMode, memory_budget_bytes: usize) -> StartOptions {
     let settings = Settings {
         max_message_bytes: 1 << 20,
         max_header_bytes: 128 << 10,
-        memory_budget_bytes: 1 << 30,
-        memory_watermark_bytes: 1 << 30,
+        memory_budget_bytes,
+        memory_watermark_bytes: 2 * memory_budget_bytes,
         disk_free_limit_bytes: 0,
-        max_consumers_per_channel: 100,
-        max_connections: 100,
+        max_consumers_per_channel: 10,
+        max_connections: 10,
         node_name: "rabbit@test".into(),
         defaults: Default::default(),
     };
     let hash_cost = HashCost { memory_kib: 8, passes: 1 };
-    start(StartOptions {
+    let auth = AuthSettings { hash_cost, ..AuthSettings::default() };
+    let default_user = ("guest".to_owned(), "guest".to_owned());
+    StartOptions {
         settings,
-        auth: AuthSettings { hash_cost, ..AuthSettings::default() },
-        default_user: ("guest".into(), "guest".into()),
+        auth,
+        default_user,
         definitions: None,
         event_vhost: None,
         nodes: None,
-        storage_mode: StorageMode::InMemory,
+        storage_mode,
         on_fatal: |problem| panic!("{problem}"),
-    })
-    .expect("a broker in memory starts")
+    }
 }

@@ -2,6 +2,7 @@
 //! `posthouse_cluster` provides the connections and protocols.
 
 pub mod absence;
+pub(crate) mod batches;
 pub(crate) mod converting;
 pub(crate) mod exchanges;
 pub mod nodes;

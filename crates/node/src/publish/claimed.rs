@@ -153,6 +153,7 @@ async fn publish_batch(
     publishing.claimed = Some(Vec::new());
     publishing.begin_batch(&client, received_ms);
     let mut refused = publishing.enqueue_held(&client, messages, &ticket.unconfirmed, is_current);
+    publishing.end_batch();
     let (needs, entries) = (publishing.needs(), publishing.claimed.take().unwrap_or_default());
     let mut duplicates = std::mem::take(&mut publishing.duplicates);
     let read_on = async {

@@ -29,6 +29,14 @@ impl LazyPublishing {
         }
     }
 
+    /// See [`Publishing::end_batch`].
+    #[inline]
+    pub fn end_batch(&mut self) {
+        if let Some(publishing) = &mut self.0 {
+            publishing.end_batch();
+        }
+    }
+
     /// See [`Publishing::refresh`].
     pub fn refresh(&mut self, client: &Client) {
         if let Some(publishing) = &mut self.0 {

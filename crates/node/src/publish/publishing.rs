@@ -8,7 +8,7 @@
 //!    and [`Publishing::add_route`] the first time), and publishes by it ([`Publishing::publish`]). A header that came
 //!    from a client must be one that can be stored ([`Publishing::can_store`]) or be encoded anew. For a series of
 //!    plain messages, [`Publishing::publish_plain`] does all but the checks of alarms and size.
-//! 3. enqueues the messages ([`Publishing::flush`])
+//! 3. enqueues the messages ([`Publishing::flush`]), and ends the batch ([`Publishing::end_batch`])
 //! 4. gets the confirms to send ([`Publishing::take_answers`]): some publishes were refused, and the others are safe
 //!    once the positions that they need [have passed](crate::broker::Broker::passed). Until then it sleeps
 //!    ([`Client::wake_after`]).
@@ -16,7 +16,6 @@
 //!    or while messages wait for other nodes ([`Publishing::is_holding`])
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use posthouse_model::errors::ResourceKind;
 use posthouse_model::errors::{BrokerError, Permission};
@@ -27,6 +26,7 @@ use posthouse_model::text::long_keys;
 use smallvec::SmallVec;
 
 use crate::broker::condition::Minority;
+use crate::cluster::batches::OpenBatch;
 use crate::publish::duplicate_answers::{Duplicates, Wait};
 use crate::publish::held::HeldMessages;
 use crate::publish::routing::by_exchange::ByExchange;
@@ -76,6 +76,8 @@ pub struct Publishing {
     pub(super) doubted: u64,
     /// Set in the task that publishes held messages under their claim: their values, which are in flight.
     pub(super) claimed: Option<Vec<(Origin, AcceptedEntry)>>,
+    /// See [`Self::end_batch`].
+    batch: Option<OpenBatch>,
 }
 
 /// Messages that went to no queue, and are not counted in the virtual host yet.
@@ -161,22 +163,28 @@ impl Publishing {
             replacements: client.broker.replacements(),
             may_lack_definitions: false,
             claimed: None,
+            batch: None,
         }
     }
 
     /// Begins a batch of messages that were received at `now_ms`, milliseconds since the Unix epoch.
     pub fn begin_batch(&mut self, client: &Client, now_ms: u64) {
         self.publisher.received_ms = now_ms;
+        if self.batch.is_none() {
+            self.batch = client.broker.services().open_batch();
+        }
         self.refresh(client);
+    }
+
+    /// Ends the batch, after its messages were enqueued and before any wait. Dropping this does the same. Until then,
+    /// others assume that messages may be on their way by bindings that have changed.
+    #[inline]
+    pub fn end_batch(&mut self) {
+        self.batch = None;
     }
 
     /// Forgets routes and quotas when the topology, users or permissions have changed since.
     pub fn refresh(&mut self, client: &Client) {
-        // Before the epoch is read, for `survey::await_batches`.
-        let may_be_routing = &client.waker().may_be_routing;
-        if !may_be_routing.load(Ordering::Relaxed) {
-            may_be_routing.store(true, Ordering::SeqCst);
-        }
         // Before the epoch: another session's catch-up may end at any time.
         self.may_lack_definitions = client.broker.may_lack_definitions();
         let epoch = (client.vhost.epoch(), client.broker.authorities().generation());

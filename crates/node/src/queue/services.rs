@@ -10,6 +10,7 @@ use posthouse_storage::engine::MessageStore;
 use posthouse_storage::segment::SegmentStore;
 use posthouse_storage::wal::Wal;
 
+use crate::cluster::batches::{Batches, OpenBatch};
 use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::replicated::groups::Groups;
 use crate::cluster::replicated::recorder::Recorder;
@@ -22,6 +23,7 @@ use crate::queue::timers::Timers;
 pub struct Services {
     wal: Option<Arc<Wal>>,
     groups: OfCluster<Groups>,
+    batches: Batches,
     segments: Option<Arc<SegmentStore>>,
     pager: Option<Pager>,
     dead_letters: DeadLetterRequests,
@@ -48,6 +50,7 @@ impl Services {
         Self {
             wal: messages.map(|messages| messages.wal().clone()),
             groups: groups.filter(|_| messages.is_some()).map(OfCluster::from).unwrap_or_default(),
+            batches: Batches::default(),
             segments: messages.map(|messages| messages.segments().clone()),
             pager,
             dead_letters,
@@ -67,6 +70,17 @@ impl Services {
     #[inline]
     pub(crate) fn groups(&self) -> Option<&Groups> {
         self.groups.get()
+    }
+
+    /// The batches of messages that are being routed.
+    pub(crate) fn batches(&self) -> &Batches {
+        &self.batches
+    }
+
+    /// Opens a batch, before its messages are routed. Only a node of a cluster ever waits for batches.
+    #[inline]
+    pub(crate) fn open_batch(&self) -> Option<OpenBatch> {
+        (self.groups().is_some() || cfg!(test)).then(|| self.batches.open())
     }
 
     /// Returns a recorder, which holds the log's staging lock and is the only way to log records of queues; none when

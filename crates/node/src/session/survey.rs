@@ -5,7 +5,6 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
@@ -33,7 +32,6 @@ pub struct ReportRequest {
 impl ReportRequest {
     /// Sends the response. The requester may have timed out.
     pub fn send(&self, report: SessionReport) {
-        report.info.waker.may_be_routing.store(false, Ordering::SeqCst);
         let _ = self.answers.send(report);
     }
 }
@@ -163,12 +161,6 @@ pub fn ask(
     await_reports(connections, &answers, missing)
 }
 
-/// Waits until the sessions have handed over the messages that they have routed so far, perhaps by bindings that have
-/// changed since: a session reports only between its batches. Returns false if one does not in time. Blocks.
-pub(crate) fn await_batches(connections: &Connections) -> bool {
-    ask(connections, |info| info.waker.may_be_routing.load(Ordering::SeqCst), None).is_ok()
-}
-
 /// Waits for the reports of these connections, as [`ask`] says.
 fn await_reports(
     connections: &Connections,
@@ -236,24 +228,5 @@ mod tests {
             survey.join().unwrap().unwrap().iter().map(|report| report.info.id).collect::<Vec<_>>()
         });
         assert_eq!(ids, [old.id, young.id]);
-    }
-
-    #[test]
-    fn only_sessions_that_may_be_routing_are_waited_for() {
-        let connections = Connections::default();
-        let [_idle, routing] = [connect(&connections), connect(&connections)];
-        routing.waker.may_be_routing.store(true, Ordering::SeqCst);
-        std::thread::scope(|scope| {
-            let waiting = scope.spawn(|| await_batches(&connections));
-            let request = asked(&routing);
-            assert!(!waiting.is_finished());
-            request.send(SessionReport {
-                info: routing.clone(),
-                channels: Vec::new(),
-                consumers: Vec::new(),
-            });
-            assert!(waiting.join().unwrap());
-        });
-        assert!(await_batches(&connections), "nobody is asked, so nobody needs to answer");
     }
 }

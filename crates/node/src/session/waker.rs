@@ -46,8 +46,6 @@ pub struct Inbox {
 #[derive(Debug, Default)]
 pub struct SessionWaker {
     is_notified: AtomicBool,
-    /// Whether the session has begun to route messages since its last report. Only its own task changes this.
-    pub(crate) may_be_routing: AtomicBool,
     waiter: AtomicWaker,
     inbox: Mutex<Inbox>,
     /// Absent until the session has published to a replication group.

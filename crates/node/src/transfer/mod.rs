@@ -21,6 +21,7 @@ use posthouse_queue::removal::moves::stalled::{Line, StallReason};
 use posthouse_queue::removal::removed::Reason;
 use smallvec::SmallVec;
 
+use crate::cluster::batches::OpenBatch;
 use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::remote::{Shard, Shards};
 use crate::cluster::replicated::bounds::Departure;
@@ -176,6 +177,8 @@ pub(crate) struct Transfer<'a> {
     effects: Effects<'static>,
     /// For messages that exchanges on their way record or compare.
     compared: Option<Compared<'a>>,
+    /// The messages are routed while this exists.
+    _batch: Option<OpenBatch>,
 }
 
 impl<'a> Transfer<'a> {
@@ -212,6 +215,7 @@ impl<'a> Transfer<'a> {
             exchanged_with: None,
             effects: Effects::default(),
             compared: None,
+            _batch: mover.services.open_batch(),
         }
     }
 

@@ -1,5 +1,7 @@
 //! Transfers between queues of a broker without connections.
 
+use std::time::Duration;
+
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::Seq;
@@ -10,11 +12,14 @@ use posthouse_model::queue_settings::{Overflow, QueueSettings};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, Routed};
 
 use super::*;
+use crate::admin::messages::send::Sender;
 use crate::broker::Broker;
 use crate::broker::declare::QueueDeclaration;
+use crate::lifecycle::start::StorageMode;
 use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
 use crate::publish::{Publisher, SHARE_BYTES_MIN};
 use crate::queue::operations;
+use crate::session::client::Client;
 use crate::session::waker::SessionWaker;
 
 fn declare(broker: &Arc<Broker>, name: &str) -> Arc<QueueHandle> {
@@ -201,4 +206,21 @@ fn exchanges_do_not_record_a_message_rerouted_meanwhile() {
         vhost.bind(broker.store(), binding).unwrap();
     };
     assert_eq!(enter_after(rebind), (0, false));
+}
+
+#[test]
+fn messages_without_a_connection_are_waited_for_until_they_are_enqueued() {
+    let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
+    let source = declare(&broker, "source");
+    let none_is_open = || broker.services().batches().await_open(Duration::ZERO);
+    let transfer = Transfer::new(broker.mover(), &source, Mode::Ready, 1);
+    assert!(!none_is_open());
+    transfer.commit();
+    assert!(none_is_open());
+
+    let mut sender = Sender::new(Client::operator(broker.clone(), broker.vhost("/").unwrap()));
+    sender.publishing.begin_batch(&sender.client, 1);
+    assert!(!none_is_open());
+    sender.confirm(&mut None);
+    assert!(none_is_open());
 }

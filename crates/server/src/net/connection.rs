@@ -220,6 +220,7 @@ async fn drive<S: Session>(
         if !written {
             session.suspend_consumers();
         }
+        session.publishing().0.end_batch();
         let reads = paused_until.is_none() && !session.refuses_input();
         if reads && io.may_have_more {
             give_way(io.transport.keeps_turn()).await;

@@ -183,6 +183,7 @@ impl Sender {
     /// refusal, and sets `refused` when a queue is full, or does not answer in time: it may have no leader.
     pub(crate) fn confirm(&mut self, refused: &mut Option<Refused>) -> u64 {
         self.publishing.flush();
+        self.publishing.end_batch();
         let (mut inbox, mut refusals, mut needs) = (Inbox::default(), Vec::new(), None);
         let begun = Instant::now();
         loop {

@@ -15,7 +15,6 @@ use crate::admin::relay::{Command, SURVEY_TIME};
 use crate::broker::Broker;
 use crate::cluster::shared::replies;
 use crate::queue::handle::QueueHandle;
-use crate::session::survey::await_batches;
 
 /// How long a node that stops waits for the answers to its messages, and for the disk before its own last answers.
 const CLOSE_TIME: Duration = Duration::from_secs(2);
@@ -54,7 +53,7 @@ impl Command for AwaitArrival {
 
 impl AwaitArrival {
     pub(crate) fn run(self, broker: &Broker) -> bool {
-        if !await_batches(broker.connections()) {
+        if !broker.services().batches().await_open(SURVEY_TIME) {
             return false;
         }
         let (id, asked_at) = (QueueId(self.0), Instant::now());

@@ -16,11 +16,11 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_queue::topology::{BindingRecord, DestinationName, TopologyChange};
 use smallvec::SmallVec;
 
+use crate::admin::relay::SURVEY_TIME;
 use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, QueueDeclaration};
 use crate::definitions::records;
 use crate::queue::mqtt_names::{self, LISTENING_PREFIX};
-use crate::session::survey::await_batches;
 use crate::vhost::VirtualHost;
 
 /// The binding key for all topics.
@@ -70,10 +70,10 @@ impl Broker {
         Ok(())
     }
 
-    /// Waits until this node's local queues have what any node's sessions have routed to them so far. Returns false if
-    /// that takes too long.
+    /// Waits until this node's local queues have what any node has routed to them so far. Returns false if that
+    /// takes too long.
     pub fn await_forwarded(&self, vhost: &VirtualHost) -> bool {
-        await_batches(self.connections())
+        self.services().batches().await_open(SURVEY_TIME)
             && vhost.find_queue(&self.listening_queue()).is_none_or(|queue| self.await_arrival(queue.id))
     }
 

@@ -127,6 +127,7 @@ fn copy(client: &Client, from: &QueueHandle, to: &QueueHandle) -> Result<(), Box
         }
     })?;
     publishing.flush();
+    publishing.end_batch();
     Handle::current()
         .block_on(timeout(COMMIT_TIME, client.broker.until_passed(client.waker(), publishing.needs())))?;
     if !client.passed_and_refused().1.is_empty() {

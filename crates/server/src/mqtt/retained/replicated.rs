@@ -143,6 +143,7 @@ impl Mqtt {
             }
         });
         publishing.flush();
+        publishing.end_batch();
         while !publishing.needs().passed_by(client.passed()) {
             client.wake_after(publishing.needs());
             client.waker().wait();

@@ -10,9 +10,9 @@ def show(title: str, values: list[float], digits: int) -> None:
     print(f"{title}: {median} ({least} - {most})", flush=True)
 
 
-def bench(binary: str, uri: str, *arguments: str) -> dict:
+def bench(binary: str, uri: str, *arguments: str, protocol: str = "amqp") -> dict:
     """The summary of a run. Fails if a message was lost, repeated, reordered or damaged."""
-    command = [binary, "bench", "amqp", "--uri", uri, "--json", *arguments]
+    command = [binary, "bench", protocol, "--uri", uri, "--json", *arguments]
     done = subprocess.run(command, capture_output=True, text=True)
     if done.returncode != 0:
         raise RuntimeError(f"{' '.join(command)} failed:\n{done.stderr[-2000:]}")

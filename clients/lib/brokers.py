@@ -183,6 +183,26 @@ def _rabbitmq_node(root: pathlib.Path, directory: str, epmd: int, amqp: int, dis
     }
 
 
+@contextlib.contextmanager
+def mosquitto(settings: str) -> Iterator[int]:
+    """Debian's Mosquitto with these lines of configuration, on a free port, which it yields."""
+    [port] = free_ports(1)
+    with tempfile.NamedTemporaryFile("w", suffix=".conf") as file:
+        file.write(f"listener {port} 127.0.0.1\n{settings}")
+        file.flush()
+        environment = {**os.environ, "PATH": f"{os.environ['PATH']}:/usr/sbin"}
+        process = subprocess.Popen(["mosquitto", "-c", file.name], env=environment)
+        try:
+            while not listens(port):
+                if process.poll() is not None:
+                    raise Problem(f"Mosquitto exited with {process.returncode}")
+                time.sleep(0.05)
+            yield port
+        finally:
+            process.terminate()
+            process.wait()
+
+
 def rabbitmqctl(*words):
     """What a command to the RabbitMQ that was started here says."""
     done = subprocess.run(

@@ -9,14 +9,12 @@ import contextlib
 import functools
 import os
 import pathlib
-import subprocess
 import sys
 import tempfile
 import tomllib
 import traceback
 
 import brokers
-import checks
 import install
 
 sys.path.append(str(install.CLIENTS / "compare"))
@@ -26,23 +24,6 @@ from conversations import CONVERSATIONS, Talk  # noqa: E402
 DECLARED = pathlib.Path(__file__).parent / "differences.toml"
 # Overlapping subscriptions bring a message once, as the specifications want.
 SETTINGS = "allow_anonymous true\nallow_duplicate_messages false\nlog_type none\n"
-
-
-@contextlib.contextmanager
-def mosquitto():
-    """Mosquitto on a free port, which it yields."""
-    [port] = brokers.free_ports(1)
-    with tempfile.NamedTemporaryFile("w", suffix=".conf") as settings:
-        settings.write(f"listener {port} 127.0.0.1\n{SETTINGS}")
-        settings.flush()
-        environment = {**os.environ, "PATH": f"{os.environ['PATH']}:/usr/sbin"}
-        process = subprocess.Popen(["mosquitto", "-c", settings.name], env=environment)
-        try:
-            checks.until(lambda: brokers.listens(port), "Mosquitto listens")
-            yield port
-        finally:
-            process.terminate()
-            process.wait()
 
 
 @contextlib.contextmanager
@@ -74,7 +55,7 @@ def main():
     differences = tomllib.loads(DECLARED.read_text())["difference"]
     declared = [{**entry, "rabbitmq": entry["mosquitto"], "other": entry["posthouse"]} for entry in differences]
     wrong = 0
-    with mosquitto() as known, posthouse() as other:
+    with brokers.mosquitto(SETTINGS) as known, posthouse() as other:
         # One after the other: the topics are the same for all versions.
         for name in (name for name in CONVERSATIONS if wanted in name):
             known_answers, other_answers = (functools.partial(transcript, name, port) for port in (known, other))

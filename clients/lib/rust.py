@@ -13,8 +13,9 @@ from install import CLIENTS, ROOT, command
 TARGET = ROOT / "target/clients"
 # Without debug information they are built in two thirds of the time.
 CARGO = ["cargo", "--config=profile.dev.debug=0"]
-# Client programs, each a cargo package of its own in the directory of its name.
-PROGRAMS = {name: TARGET / f"debug/{name}-client" for name in ("lapin", "rumqttc")}
+# Client programs, each a cargo package of its own in the directory of its name. They are examples, because
+# `cargo install --git` searches the whole repository, and refuses to choose among several binaries.
+PROGRAMS = {name: TARGET / f"debug/examples/{name}-client" for name in ("lapin", "rumqttc")}
 # Packages that are published with tests, and the packages here that are locked to them.
 LOCKED_BY = {"lapin": "lapin", "rabbitmqadmin": "http-client", "rabbitmq_http_client": "http-client"}
 # The test programs that talk to the broker under test; in lapin's others the broker is a thread of the test.
@@ -38,7 +39,7 @@ TESTS = {
 def build(program):
     """Builds one of PROGRAMS."""
     manifest = CLIENTS / program / "Cargo.toml"
-    command([*CARGO, "build", "--quiet", "--locked", "--manifest-path", manifest, "--target-dir", TARGET])
+    command([*CARGO, "build", "--quiet", "--locked", "--examples", "--manifest-path", manifest, "--target-dir", TARGET])
 
 
 def manifest(package):

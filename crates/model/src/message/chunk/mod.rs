@@ -68,13 +68,13 @@ pub struct Place {
 
 impl Chunk {
     /// Checks and indexes records that were read from disk; `None` when `bytes` are not complete records with ascending
-    /// deltas.
+    /// deltas below the highest number.
     pub fn parse(mut bytes: Vec<u8>) -> Option<Self> {
         let mut builder = ChunkBuilder::default();
         let mut offset = 0;
         while offset < bytes.len() {
             let record = Record::parse(&bytes[offset..])?;
-            if builder.count > 0 && record.delta() < builder.end_delta {
+            if record.delta() == u32::MAX || builder.count > 0 && record.delta() < builder.end_delta {
                 return None;
             }
             builder.note(Noted::of(&record), offset);
@@ -384,6 +384,13 @@ mod tests {
             builder.push(0, 1, b"\0\x01q", b"h", &i.to_le_bytes());
         }
         builder.finish()
+    }
+
+    #[test]
+    fn a_delta_without_a_successor_is_damage() {
+        let mut bytes = build(1).bytes().to_vec();
+        bytes[4..8].fill(0xff);
+        assert!(Chunk::parse(bytes).is_none());
     }
 
     #[test]

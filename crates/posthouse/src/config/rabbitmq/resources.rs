@@ -10,8 +10,14 @@ use crate::config::units::{parse_size, show_size};
 /// The least that the settings of memory accept.
 const MEMORY_BYTES_MIN: u64 = 16 << 20;
 
+/// RabbitMQ 3's default, which its publishers and queued messages may need. RabbitMQ 4 has less.
+const RABBITMQ_3_MESSAGE_SIZE: &str = "128MiB";
+
 pub(super) fn translate(to: &mut Translation<'_>, memory_bytes: u64) -> Result<(), ConfigError> {
     let entries = to.entries;
+    if entries.get("max_message_size").is_none() {
+        to.set("amqp.max_message_size", RABBITMQ_3_MESSAGE_SIZE, None);
+    }
     if let Some((entry, bytes)) = amount(to, "vm_memory_high_watermark", memory_bytes)? {
         let shares = [("memory.watermark", bytes), ("memory.budget", budget_below(bytes))];
         for (setting, bytes) in shares {

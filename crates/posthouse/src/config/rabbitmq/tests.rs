@@ -48,6 +48,8 @@ fn keys_become_settings() {
     for (text, setting, expected) in [
         ("", "amqp.listeners", "[ALL:5672]"),
         ("", "http.listeners", "[127.0.0.1:15672]"),
+        ("", "amqp.max_message_size", "128MiB"),
+        ("max_message_size = 1048576", "amqp.max_message_size", "1MiB"),
         ("", "auth.anonymous_pass", "guest"),
         ("listeners.tcp = none", "amqp.listeners", "off"),
         (

@@ -41,11 +41,17 @@ pub(super) fn login(
 }
 
 /// Logs at most one connection a second, with the number of those that were left out before it.
-fn log(limiter: &LogRateLimiter, info: &ConnectionInfo, what: &str) {
+fn log(limiter: &LogRateLimiter, info: &ConnectionInfo, what: impl std::fmt::Display) {
     if let Some(count) = limiter.count(now_ms()) {
         let (client_id, unlogged) = (info.client_id(), Some(count - 1).filter(|count| *count > 0));
         tracing::info!(name = %info.name, user = %info.user, vhost = %info.vhost, client_id, unlogged, "{what}");
     }
+}
+
+/// Logs that the broker has closed a channel. Many clients hide the reason.
+pub(crate) fn channel_failed(info: &ConnectionInfo, reason: &str) {
+    static FAILED: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
+    log(&FAILED, info, format_args!("channel closed: {reason:?}"));
 }
 
 /// Emits `connection.created`.

@@ -245,6 +245,7 @@ impl Session {
             *slot = Some(Box::new(Channel::closing(number)));
         }
         let text = failure.error.reply_text();
+        crate::net::events::channel_failed(&self.client.info, &text);
         let (class_id, method_id) = failure.ids;
         let reply_code = failure.error.code as u16;
         self.send(number, &Method::ChannelClose { reply_code, reply_text: &text, class_id, method_id });

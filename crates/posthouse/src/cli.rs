@@ -3,7 +3,7 @@
 //! Every error is one line on stderr, `posthouse: subject: expected ..., got ...`. Exit codes: [`USAGE`] for a wrong
 //! flag, setting or configuration file, [`STATE`] when the state of the machine or of the data forbids the request.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
@@ -12,10 +12,14 @@ use clap::{Args, Parser, Subcommand};
 #[cfg(feature = "bench")]
 use crate::bench;
 use crate::config::{self, Flag, Loaded};
+use crate::output::one_line::escaped;
 pub(crate) use crate::output::terminal::{STATE, USAGE, absolute, fail, print, warn};
 #[cfg(feature = "cluster")]
 use crate::try_cluster;
 use crate::{check, ctl, parts, pubsub, serve};
+
+/// The file that the packages give to the service.
+const SERVICE_CONFIG: &str = "/etc/posthouse/posthouse.toml";
 
 /// The Posthouse message broker.
 #[derive(Parser, Debug)]
@@ -175,7 +179,7 @@ pub(crate) fn run() -> ExitCode {
     };
     match cli.command.unwrap_or(Command::Serve(cli.serve)) {
         Command::Serve(args) => with_settings(args, |loaded| serve::serve(&loaded)),
-        Command::Config(args) => with_settings(args, |loaded| print(&loaded.to_toml())),
+        Command::Config(args) => print_settings(args),
         Command::Check(args) => check::run(&args),
         Command::Ctl(args) => ctl::run(args.words, ctl::Manner::Own),
         #[cfg(feature = "cluster")]
@@ -193,6 +197,24 @@ pub(crate) fn run() -> ExitCode {
             crate::completions::write_pages(<Cli as clap::CommandFactory>::command(), &directory)
         }
     }
+}
+
+/// Prints the settings, with warnings of what would surprise whoever checks them.
+fn print_settings(args: ServeArgs) -> ExitCode {
+    let overlooks_service = args.config.is_none() && Path::new(SERVICE_CONFIG).exists();
+    with_settings(args, |mut loaded| {
+        let tls = &loaded.settings.tls;
+        for path in tls.certfile.iter().chain(&tls.keyfile).chain(&tls.cacertfile).chain(&tls.crlfile) {
+            if let Err(error) = std::fs::File::open(path) {
+                loaded.warnings.push(escaped(&format!("tls: cannot read {}: {error}", path.display())));
+            }
+        }
+        if overlooks_service {
+            let hint = format!("no file was read; for the service's settings, add --config {SERVICE_CONFIG}");
+            loaded.warnings.push(hint);
+        }
+        print(&loaded.to_toml())
+    })
 }
 
 fn with_settings(args: ServeArgs, then: impl FnOnce(Loaded) -> ExitCode) -> ExitCode {

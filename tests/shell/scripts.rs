@@ -123,4 +123,6 @@ fn completions_know_the_commands_of_ctl() {
     let dir = tempfile::tempdir().unwrap();
     printed(&["man_pages", dir.path().to_str().unwrap()], "");
     assert!(std::fs::read_to_string(dir.path().join("posthouse-ctl.1")).unwrap().contains("list_queues"));
+    let page = std::fs::read_to_string(dir.path().join("posthouse-ctl-add_user.1")).unwrap();
+    assert!(page.contains("[PASSWORD]"), "{page}");
 }

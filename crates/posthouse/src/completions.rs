@@ -16,15 +16,24 @@ pub(crate) fn print(program: Command, shell: Shell) -> ExitCode {
     cli::print(&String::from_utf8_lossy(&script))
 }
 
-/// Writes a page for the program and one for each subcommand.
+/// Writes a page for the program and one for each subcommand, those of `ctl` too.
 pub(crate) fn write_pages(program: Command, directory: &Path) -> ExitCode {
     let mut program = with_ctl(program).disable_help_subcommand(true);
     program.build();
-    let pages = program.get_subcommands().filter(|command| !command.is_hide_set()).chain([&program]);
-    match pages.cloned().try_for_each(|command| Man::new(command).generate_to(directory).map(drop)) {
+    match write_tree(&program, directory) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => cli::fail(cli::STATE, format_args!("cannot write to {}: {error}", directory.display())),
     }
+}
+
+fn write_tree(command: &Command, directory: &Path) -> std::io::Result<()> {
+    Man::new(command.clone())
+        .source(concat!("posthouse ", env!("CARGO_PKG_VERSION")))
+        .generate_to(directory)?;
+    command
+        .get_subcommands()
+        .filter(|inner| !inner.is_hide_set())
+        .try_for_each(|inner| write_tree(inner, directory))
 }
 
 /// `ctl` has a parser of its own, so the argument parser knows nothing of its commands.

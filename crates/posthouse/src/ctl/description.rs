@@ -30,5 +30,12 @@ fn describe_command(command: &'static commands::Command) -> Command {
         Answer::Rows { columns, .. } if command.positional.is_empty() => words.value_parser(columns.to_vec()),
         _ => words.value_hint(ValueHint::AnyPath),
     };
-    Command::new(command.name).about(command.about).args(options).args(flags).args(vhost).arg(words)
+    let long_about = format!("{}\n\n{}\n\n{}", command.usage(), command.about, command.details);
+    Command::new(command.name)
+        .about(command.about)
+        .long_about(long_about)
+        .args(options)
+        .args(flags)
+        .args(vhost)
+        .arg(words)
 }

@@ -16,6 +16,7 @@ import threading
 import time
 from collections.abc import Iterator
 
+import checks
 from install import Problem
 
 LISTENING = re.compile(r"listening for AMQP 0-9-1 on (\S+:\d+)")
@@ -193,10 +194,7 @@ def mosquitto(settings: str) -> Iterator[int]:
         environment = {**os.environ, "PATH": f"{os.environ['PATH']}:/usr/sbin"}
         process = subprocess.Popen(["mosquitto", "-c", file.name], env=environment)
         try:
-            while not listens(port):
-                if process.poll() is not None:
-                    raise Problem(f"Mosquitto exited with {process.returncode}")
-                time.sleep(0.05)
+            checks.until(lambda: listens(port), "Mosquitto listens")
             yield port
         finally:
             process.terminate()

@@ -91,6 +91,8 @@ fn replica_without_a_segment_file_votes_until_it_can_be_replaced_even_after_a_re
     cluster.let_lead(2);
     cluster.nodes[2].stop();
     std::fs::remove_file(find_in_segments(&cluster.nodes[2], 3).0).unwrap();
+    // The leader hears of the damage a moment after the last answer of a node that is gone.
+    cluster.let_lead(0);
     cluster.nodes[1].kill();
     cluster.nodes[2].start_again();
     await_line(cluster.nodes[2].process(), FOUND);

@@ -2,6 +2,10 @@
 //!
 //! A new replica first catches up as a learner. Departing voters are replaced in one change, once all new replicas are
 //! ready. So a node and its replacement are never voters at the same time, and a group that moves keeps its size.
+//!
+//! A change cannot be taken back, and stops the group until most of its new voters answer. The leader therefore counts
+//! only on replicas that have answered since it planned the change: an earlier answer may be from a node that has just
+//! failed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +14,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftMetrics;
 use openraft::storage::RaftStateMachine;
-use openraft::type_config::alias::LogIdOf;
+use openraft::type_config::alias::{InstantOf, LogIdOf};
 use openraft::{ChangeMembers, Instant, Raft, ServerState};
 use tokio::sync::{Mutex, watch};
 use tracing::{info, warn};
@@ -58,7 +62,7 @@ pub(crate) async fn follow<M>(
     M: RaftStateMachine<Types>,
 {
     let metrics = raft.metrics();
-    let mut said = String::new();
+    let (mut said, mut planned) = (String::new(), None);
     loop {
         beat.next(INTERVAL).await;
         if has_stopped(&raft) {
@@ -71,14 +75,21 @@ pub(crate) async fn follow<M>(
                 (members.nodes().map(|(node, ())| *node).collect(), members.voter_ids().collect());
             let wanted = lost.wanted(metrics.current_term, wanted().as_ref(), &voters);
             // A leader that has removed itself leads a moment longer, but openraft expects no change from it.
-            if metrics.state != ServerState::Leader || !voters.contains(&metrics.id) {
+            let leads = metrics.state == ServerState::Leader && voters.contains(&metrics.id);
+            let (voters, damaged) = (members.get_joint_config(), lost.damaged(metrics.current_term));
+            let plan = |since| {
+                let is_ready = |node| is_ready(&metrics, node, since);
+                without(voters, &damaged, is_ready).or_else(|| next(voters, &all, wanted.as_ref()?, is_ready))
+            };
+            let Some(change) = plan(None).filter(|_| leads) else {
+                planned = None;
                 continue;
-            }
-            let (voters, is_ready) = (members.get_joint_config(), |node| is_ready(&metrics, node));
-            without(voters, &lost.damaged(metrics.current_term), is_ready)
-                .or_else(|| next(voters, &all, &wanted?, is_ready))
+            };
+            let since = *planned.get_or_insert_with(InstantOf::<Types>::now);
+            plan(Some(since)).filter(|checked| *checked == change)
         };
         let Some(change) = change else { continue };
+        planned = None;
         let (shown, _changing) = (change.to_string(), changing.0.lock().await);
         match raft.change_membership(change, false).await {
             Ok(_) => info!(group = what, change = shown, "replication group membership changed"),
@@ -107,10 +118,11 @@ pub(crate) fn is_of<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>, nodes: &B
     is_committed && members.get_joint_config() == std::slice::from_ref(nodes) && all.eq(nodes)
 }
 
-/// Whether a replica is responsive and lacks only a few entries.
-fn is_ready(metrics: &RaftMetrics<Types>, node: u64) -> bool {
+/// Whether a replica is responsive, has answered `since` that time, and lacks only a few entries.
+fn is_ready(metrics: &RaftMetrics<Types>, node: u64, since: Option<InstantOf<Types>>) -> bool {
     let answered = metrics.heartbeat.as_ref().and_then(|all| all.get(&node)?.as_ref());
-    let is_responsive = answered.is_some_and(|at| at.elapsed() < Timing::default().election.end);
+    let is_responsive =
+        answered.is_some_and(|at| at.elapsed() < Timing::default().election.end && Some(**at) >= since);
     let matched = metrics.replication.as_ref().and_then(|all| all.get(&node).copied().flatten());
     let last = metrics.last_log_index.unwrap_or_default();
     node == metrics.id || is_responsive && matched.is_some_and(|id: LogIdOf<Types>| id.index + LAG > last)

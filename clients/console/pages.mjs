@@ -35,7 +35,7 @@ const PAGES = [
   ['queues/%2F/log/readers', 'Next message'], ['dead-letters', 'rejected'],
   ['scheduled', 'Nothing is scheduled'], ['streams', 'log'], ['exchanges', EVIL], [`exchanges/%2F/${EVIL_IN_PATH}`, 'Where would this go?'],
   ['connections', 'There are no connections'], ['channels', 'no open channels'], ['vhosts', EVIL], ['users', EVIL], [`users/${EVIL_IN_PATH}`, 'may do nothing'],
-  ['policies', EVIL], ['parameters', EVIL], ['nodes', 'Where clients connect'], ['cluster', 'is in no cluster'], ['definitions', 'Export'], ['events?filter=img', EVIL], ['events/log', 'HTTP login refused'],
+  ['schemas', 'is a required property'], ['policies', EVIL], ['parameters', EVIL], ['nodes', 'Where clients connect'], ['cluster', 'is in no cluster'], ['definitions', 'Export'], ['events?filter=img', EVIL], ['events/log', 'HTTP login refused'],
   ['settings', 'Version'], ['mqtt', EVIL], [`mqtt/clients/%2F/${EVIL_IN_PATH}`, 'It disconnected by itself'], ['mqtt/topics?matching=rooms/%2B', EVIL],
   [`mqtt/topics?topic=rooms%2F${EVIL_IN_PATH}`, 'Publish again'], ['mqtt/subscriptions?topic=rooms/x', 'rooms/#'], ['mqtt/disconnects', EVIL], ['mqtt/disconnects?unexpected=true', 'No client is like this'],
   ['mqtt/bridges', 'There are no bridges'],
@@ -60,6 +60,8 @@ async function fill(broker) {
   await broker.call('PUT', `topic-permissions/%2F/${EVIL_IN_PATH}`, { exchange: EVIL, write: EVIL, read: '' });
   const publish = (key, payload) => broker.call('POST', 'exchanges/%2F/amq.default/publish', {
     routing_key: key, payload, payload_encoding: 'string', properties: { delivery_mode: 2, type: EVIL, headers: { [EVIL]: EVIL } } });
+  await broker.call('PUT', `schemas/%2F/${EVIL_IN_PATH}`, { type: 'json', source: JSON.stringify({ required: [EVIL] }) });
+  await broker.call('PUT', `validations/%2F/${EVIL_IN_PATH}`, { exchange: '', key: 'orders', schemas: [EVIL], 'on-failure': 'log' });
   await publish(EVIL, EVIL);
   for (let order = 0; order < 3; order += 1) await publish('orders', JSON.stringify({ order }));
   await broker.call('POST', 'queues/%2F/orders/get', { count: 3, ackmode: 'reject_requeue_false', encoding: 'auto' });
@@ -81,7 +83,7 @@ function watch(page) {
   const complaints = [];
   page.on('console', (message) => {
     // The browser notes refused requests, which are part of what is tried here.
-    const isRefusal = /status of (401|404) /.test(message.text());
+    const isRefusal = /status of (400|401|404) /.test(message.text());
     if (['error', 'warning'].includes(message.type()) && !isRefusal) complaints.push(message.text());
   });
   page.on('pageerror', (error) => complaints.push(String(error)));
@@ -437,6 +439,37 @@ const scenarios = {
     await page.getByLabel('Names that match').fill('^orders');
     await page.getByText('Applies to 2 queues').waitFor();
     await page.getByRole('button', { name: 'Cancel' }).click();
+  },
+
+  async 'a schema names the offending field, and decodes bodies'({ page, broker }) {
+    await broker.call('PUT', 'queues/%2F/readings', { durable: true });
+    await broker.call('POST', 'bindings/%2F/e/amq.fanout/q/readings', {});
+    await page.goto(`${broker.url}#/schemas`);
+    const dialog = page.getByRole('dialog');
+    const save = () => dialog.getByRole('button', { name: 'Save' }).click();
+    await page.getByRole('button', { name: 'Add a schema' }).click();
+    await dialog.getByLabel('Name').fill('reading');
+    await dialog.getByLabel('Type').selectOption('protobuf');
+    await dialog.getByLabel('Definition').fill('message Reading {\n  required string sensor 1;\n}');
+    await save();
+    await dialog.getByText("schema 'reading': line 2: ").waitFor();
+    await dialog.getByLabel('Definition').fill('message Reading { required string sensor = 1; optional int32 pressure = 2; }');
+    await save();
+    await page.getByRole('button', { name: 'Add a rule' }).click();
+    await dialog.getByLabel('Name').fill('plant');
+    await dialog.getByRole('textbox', { name: 'Exchange', exact: true }).fill('amq.match');
+    await dialog.getByLabel('Invalid messages').selectOption('divert:');
+    await dialog.getByLabel('That exchange').fill('amq.fanout');
+    await dialog.getByLabel('Schemas').fill('reading');
+    await save();
+    await page.getByText('divert:amq.fanout').waitFor();
+    await broker.call('POST', 'exchanges/%2F/amq.match/publish', { routing_key: 'a', payload: 'ECo=', payload_encoding: 'base64', properties: {} });
+    await page.getByRole('table', { name: 'Invalid messages' }).getByText('sensor', { exact: true }).waitFor();
+    await page.goto(`${broker.url}#/queues/%2F/readings/messages?at=0`);
+    await page.getByText('"pressure": 42').waitFor();
+    await page.getByText('sensor: a required field is missing').waitFor();
+    await broker.call('DELETE', 'validations/%2F/plant');
+    await broker.call('DELETE', 'queues/%2F/readings');
   },
 
   async 'messages are saved and published again'({ page, broker }) {

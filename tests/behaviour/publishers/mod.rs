@@ -11,3 +11,4 @@ mod scheduled;
 mod scheduled_for_full_queues;
 mod scheduled_limit;
 mod transactions;
+mod validation;

@@ -127,6 +127,7 @@ impl Comparison<'_> {
             post(&format!("queues/{{vhost}}/{{queue}}/messages/{verb}"), json!({"dry_run": true}));
         }
         post("queues/{vhost}/{queue}/messages/import", json!({"payload": "x"}));
+        post("schemas/{vhost}/{name}/check", json!({"payload": "x", "payload_encoding": "string"}));
         post("auth/hash_password", json!({"password": "secret"}));
         post("session", json!({}));
         for (method, end) in [("POST", "/acknowledge"), ("POST", "/reject"), ("DELETE", "")] {
@@ -207,6 +208,8 @@ fn fill(http: &HttpClient) {
         ("policies/%2F/own", json!({"pattern": "none", "definition": {"durability": "sync"}})),
         ("policies/%2F/skipping", json!({"pattern": "dying", "definition": {"delivery-limit": 1}})),
         ("operator-policies/%2F/one", policy(json!({"max-length": 98}))),
+        ("schemas/%2F/one", json!({"type": "protobuf", "source": "message A { required bool b = 1; }"})),
+        ("validations/%2F/one", json!({"exchange": "amq.topic", "key": "", "schemas": ["one"]})),
         ("global-parameters/one", json!({"value": 1})),
         ("vhost-limits/%2F/max-queues", json!({"value": 99})),
         ("user-limits/guest/max-channels", json!({"value": 99})),
@@ -229,6 +232,7 @@ fn fill(http: &HttpClient) {
         assert_eq!(http.send("POST", "exchanges/%2F/amq.default/publish", &message(key, properties)).0, 200);
     }
     http.send("POST", "exchanges/%2F/amq.direct/publish", &message("nowhere", &plain));
+    assert_eq!(http.send("POST", "exchanges/%2F/amq.topic/publish", &message("", &plain)).0, 400);
 }
 
 /// Connects consumers of a queue and of a stream, and an MQTT client that was connected before.

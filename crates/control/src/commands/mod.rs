@@ -12,6 +12,7 @@ mod policies;
 mod queues;
 mod reading;
 mod replicas;
+mod schemas;
 mod streams;
 pub(crate) mod super_stream_options;
 mod topology;
@@ -56,6 +57,7 @@ enum Subject {
     Connections(connections::Command),
     Policies(policies::Command),
     Parameters(parameters::Command),
+    Schemas(schemas::Command),
     Definitions(definitions::Command),
 }
 
@@ -76,6 +78,7 @@ const READERS: &[Reader] = &[
     |request| connections::Command::deserialize(request).map(Subject::Connections),
     |request| policies::Command::deserialize(request).map(Subject::Policies),
     |request| parameters::Command::deserialize(request).map(Subject::Parameters),
+    |request| schemas::Command::deserialize(request).map(Subject::Schemas),
     |request| definitions::Command::deserialize(request).map(Subject::Definitions),
 ];
 
@@ -108,6 +111,7 @@ impl Command {
         match &self.0 {
             Subject::Definitions(command) => command.payload_bytes(),
             Subject::Messages(command) => command.payload_bytes(),
+            Subject::Schemas(command) => command.payload_bytes(),
             _ => None,
         }
     }
@@ -262,6 +266,7 @@ pub(crate) fn run(
             | Subject::Broker(broker::Command::Status {})
             | Subject::Checks(checks::Command::Alarms {} | checks::Command::CheckAlarms {})
             | Subject::Vhosts(_)
+            | Subject::Schemas(_)
             | Subject::Messages(_)
             | Subject::Cluster(
                 cluster::Command::ClusterStatus {}
@@ -288,6 +293,7 @@ fn dispatch(shared: &Shared, command: Command, payload: &[u8], held: &Held) -> R
         Subject::Messages(command) => {
             messages::run(&shared.broker, command, payload, held).map(Outcome::Done)
         }
+        Subject::Schemas(command) => Ok(Outcome::Done(schemas::run(&shared.broker, command, payload)?)),
         changing => {
             let operator = Name::truncated(events::OPERATOR);
             let policy = if let Subject::Policies(command) = &changing { command.sets() } else { None };
@@ -311,12 +317,13 @@ fn change(broker: &Arc<Broker>, subject: Subject, payload: &[u8]) -> Result<Valu
         Subject::Policies(command) => policies::run(broker, command),
         Subject::Parameters(command) => parameters::run(broker, command),
         Subject::Definitions(command) => definitions::import(broker, &command, payload),
-        // These commands change no definitions and were handled above.
+        // These commands were handled above.
         Subject::Broker(_)
         | Subject::Checks(_)
         | Subject::Cluster(_)
         | Subject::Replicas(_)
         | Subject::Reading(_)
+        | Subject::Schemas(_)
         | Subject::Messages(_) => Ok(Value::Null),
     }
 }

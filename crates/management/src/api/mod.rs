@@ -17,8 +17,8 @@ use accounts::{logins, permissions, sessions, users};
 use clients::{channels, connections, mqtt, retained};
 use messages::{contents, files, programs, publishing, tails};
 use objects::{
-    bindings, definitions, exchanges, members, parameters, policies, previews, queues, replicas, streams,
-    vhosts,
+    bindings, definitions, exchanges, members, parameters, policies, previews, queues, replicas, schemas,
+    streams, vhosts,
 };
 use status::{events, features, health, nodes, overview, problems};
 
@@ -62,6 +62,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("Permissions", permissions::ROUTES),
     ("Logins", logins::ROUTES),
     ("Policies", policies::ROUTES),
+    ("Schemas", schemas::ROUTES),
     ("Parameters", parameters::ROUTES),
     ("Definitions", definitions::ROUTES),
     ("Features", features::ROUTES),

@@ -29,6 +29,7 @@ mod queue_lines;
 mod queues;
 mod storage;
 mod text;
+mod validation;
 
 use queue_lines::{Chosen, Lines};
 use text::Text;
@@ -84,6 +85,7 @@ fn aggregated(call: &Call<'_>) -> Answer {
     objects::write_totals(&mut text, &view);
     global::write(&mut text, &view);
     bridges::write(&mut text, &view);
+    validation::write(&mut text, &view);
     cluster::write(&mut text, &view);
     Ok(Reply::Metrics(Box::new(once(text.into()))))
 }
@@ -95,6 +97,7 @@ fn per_object(call: &Call<'_>) -> Answer {
     node::write(&mut text, &view, "per-object");
     global::write(&mut text, &view);
     bridges::write(&mut text, &view);
+    validation::write(&mut text, &view);
     cluster::write(&mut text, &view);
     objects::write_connections(&mut text, &view);
     let channels = listings::channels(call.broker().connections(), |_| true)?;

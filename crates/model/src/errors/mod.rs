@@ -97,6 +97,9 @@ pub enum BrokerError {
     /// The message's properties and headers do not fit into a frame of AMQP; sizes in bytes.
     #[error("properties and headers of {size} bytes are larger than the {max} that amqp.frame_max allows")]
     HeadersTooLarge { size: usize, max: usize },
+    /// The body does not match the schemas of a rule that rejects such messages.
+    #[error("invalid message for rule '{rule}': {violation}")]
+    InvalidBody { rule: String, violation: String },
     /// The stream already stores the maximum number of named offsets.
     #[error("{stream} has offsets of {limit} consumer names, which is the most that are stored")]
     TooManyStoredOffsets { stream: OwnedResource, limit: usize },

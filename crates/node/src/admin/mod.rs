@@ -387,7 +387,7 @@ pub fn operator(broker: &Arc<Broker>, vhost: &str) -> Result<Client> {
 }
 
 /// The virtual host of that name.
-pub(crate) fn find_vhost(vhosts: &VirtualHosts, name: &str) -> Result<Arc<VirtualHost>> {
+pub fn find_vhost(vhosts: &VirtualHosts, name: &str) -> Result<Arc<VirtualHost>> {
     vhosts.get(name).map_err(|_| AdminError::NoSuchVhost(name.to_owned()))
 }
 
@@ -419,6 +419,7 @@ pub mod queues;
 pub mod quorum_critical;
 pub mod relay;
 mod relayed;
+pub mod schemas;
 mod set_policy;
 #[cfg(test)]
 mod tests;

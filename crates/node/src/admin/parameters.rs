@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::{AdminError, Result, clear_policy, clear_vhost_limits, find_vhost, set_policy, set_vhost_limits};
 use crate::broker::Broker;
 use crate::definitions::records::{self, LIMITS, VHOST_LIMITS};
+use crate::vhost::validation::{Change, SCHEMA, VALIDATION};
 
 /// Sets a parameter of a virtual host.
 pub fn set_parameter(broker: &Broker, vhost: &str, component: &str, name: &str, value: &Value) -> Result<()> {
@@ -19,6 +20,10 @@ pub fn set_parameter(broker: &Broker, vhost: &str, component: &str, name: &str, 
     if component == PolicyKind::Operator.component() {
         let kind = PolicyKind::Operator;
         return set_policy(broker, vhost, kind, Policy::from_value(name, value, kind)?);
+    }
+    if matches!(component, SCHEMA | VALIDATION) {
+        check_name(component, name)?;
+        return change_checked(broker, vhost, Change { component, name, value: Some(value) });
     }
     if component != VHOST_LIMITS {
         return Err(AdminError::Invalid(format!("component {component} not found")));
@@ -47,12 +52,38 @@ pub fn clear_parameter(broker: &Broker, vhost: &str, component: &str, name: &str
             clear_vhost_limits(broker, vhost)
         };
     }
-    found.change(|inner| {
-        let key = (component.to_owned(), name.to_owned());
-        inner.parameters.remove(&key).ok_or(AdminError::NoSuchParameter)?;
-        broker.store().persist(vec![records::delete_parameter(vhost, component, name)]);
-        Ok::<(), AdminError>(())
-    })?;
+    change_checked(broker, vhost, Change { component, name, value: None })
+}
+
+fn check_name(component: &str, name: &str) -> Result<()> {
+    match (1..=255).contains(&name.len()) && !name.contains(char::is_control) {
+        true => Ok(()),
+        false => Err(AdminError::Invalid(format!(
+            "expected a {component} name of 1 to 255 bytes without control characters, got {name:.300?}"
+        ))),
+    }
+}
+
+/// Sets or removes a parameter that is no policy and no limit, unless a schema or rule would then not work.
+fn change_checked(broker: &Broker, vhost: &str, change: Change<'_>) -> Result<()> {
+    let (found, Change { component, name, value }) = (find_vhost(broker.vhosts(), vhost)?, change);
+    if let Some(mistake) = found.validation().mistakes_of(&[change]).into_iter().next() {
+        return Err(AdminError::Invalid(match value {
+            Some(_) => mistake,
+            None => format!("{component} '{name}' is in use; without it, {mistake}"),
+        }));
+    }
+    let (event, record) = match value {
+        Some(value) => ("parameter.set", records::put_parameter(vhost, component, name, value)),
+        None => ("parameter.cleared", records::delete_parameter(vhost, component, name)),
+    };
+    let existed = found.change_parameter((component, name), value, || broker.store().persist(vec![record]));
+    if value.is_none() && !existed {
+        return Err(AdminError::NoSuchParameter);
+    }
+    broker
+        .events()
+        .emit(event, |fields| fields.text("name", name).text("component", component).text("vhost", vhost));
     Ok(broker.store().meta().flush()?)
 }
 

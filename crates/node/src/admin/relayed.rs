@@ -35,6 +35,7 @@ use crate::admin::queues::pause::SetPaused;
 use crate::admin::queues::replicate::{self, HasConverted};
 use crate::admin::queues::tracking::ListTracking;
 use crate::admin::relay::{CallError, CallResult, Command, QueueCommand};
+use crate::admin::schemas::CountValidations;
 use crate::admin::{AdminError, Result, listings};
 use crate::broker::Broker;
 use crate::cluster::absence::mqtt_sessions::ReportAbsence;
@@ -68,6 +69,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_as_leader(ForgetOffset::run);
     broker.serve_command(|_, SignOfLife {}| Ok(true));
     broker.serve_command(|broker, CountTotals {}| Ok(CountTotals::run(broker)));
+    broker.serve_command(|broker, CountValidations {}| Ok(CountValidations::run(broker)));
     broker.serve_command(|broker, ReportVhosts {}| Ok(ReportVhosts::run(broker)));
     broker.serve_command(|broker, command: ListDisconnects| Ok(command.run(broker)));
     broker.serve_command(|broker, command: ListHolders| command.run(broker));

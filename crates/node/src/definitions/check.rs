@@ -14,6 +14,7 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, Topology};
 use serde_json::Value;
 
+use super::ParameterDefinition;
 use super::read::binding_label;
 use super::{
     Definitions, DefinitionsError, Notes, PermissionDefinition, RESERVED_PREFIX, TopicPermissionDefinition,
@@ -24,6 +25,7 @@ use crate::broker::defaults::Defaults;
 use crate::definitions::records::VHOST_LIMITS;
 use crate::vhost::VirtualHost;
 use crate::vhost::all::VirtualHosts;
+use crate::vhost::validation::{Change, Validation};
 
 /// Checks a document, and removes from it the objects to skip. With `leaves_out_conflicts`, those are also objects that
 /// conflict with the existing users and virtual hosts.
@@ -50,6 +52,7 @@ pub(super) fn check(
         let label = || format!("{} '{}' in vhost '{}'", parameter.component, parameter.name, parameter.vhost);
         check.vhosts.find(&parameter.vhost, label).map(drop)
     });
+    check.schemas(&all.parameters);
     check.retain(&mut all.policies, |check, policy| {
         let (component, name) = (policy.kind.component(), &policy.policy.name);
         let label = || format!("{component} '{name}' in vhost '{}'", policy.vhost);
@@ -121,6 +124,21 @@ struct Check<'a> {
 
 impl Check<'_> {
     /// Removes the objects that are refused, and notes why.
+    /// Notes the mistakes of schemas and validation rules, which may refer to others of the document.
+    fn schemas(&mut self, parameters: &[ParameterDefinition]) {
+        let mut by_vhost: HashMap<&Name, Vec<Change<'_>>> = HashMap::new();
+        for ParameterDefinition { vhost, component, name, value } in parameters {
+            by_vhost.entry(vhost).or_default().push(Change { component, name, value: Some(value) });
+        }
+        let none = Validation::default();
+        for (name, changes) in by_vhost {
+            let validation = self.vhosts.existing(name).map_or(&none, |vhost| vhost.validation());
+            for mistake in validation.mistakes_of(&changes) {
+                self.mistakes.note(format!("vhost '{name}': {mistake}"));
+            }
+        }
+    }
+
     fn retain<T>(&mut self, all: &mut Vec<T>, check: impl Fn(&Self, &T) -> Checked) {
         all.retain(|one| match check(self, one) {
             Ok(()) => true,

@@ -26,12 +26,13 @@ use crate::vhost::VirtualHost;
 use crate::vhost::all::VirtualHosts;
 use crate::vhost::apply_policies;
 use crate::vhost::metadata::VhostMetadata;
+use crate::vhost::validation::VALIDATION;
 
 type Result<T> = std::result::Result<T, DefinitionsError>;
 
 /// Applies the definitions. Returns the skipped objects.
 pub(super) fn apply(broker: &Broker, definitions: Definitions) -> Result<Notes> {
-    let Definitions { users, vhosts, parameters, global_parameters, exchanges, queues, .. } = definitions;
+    let Definitions { users, vhosts, mut parameters, global_parameters, exchanges, queues, .. } = definitions;
     let mut left_out = definitions.left_out;
     for vhost in vhosts {
         let label = format!("vhost '{}'", vhost.name);
@@ -58,6 +59,8 @@ pub(super) fn apply(broker: &Broker, definitions: Definitions) -> Result<Notes> 
         put_auth(broker.store(), broker.authorities(), AuthChange::PutTopicPermissions(record))
             .map_err(|problem| stopped(&label, problem))?;
     }
+    // A rule without its schemas would fail every message.
+    parameters.sort_by_key(|parameter| parameter.component == VALIDATION);
     for parameter in parameters {
         let label = format!("{} '{}' in vhost '{}'", parameter.component, parameter.name, parameter.vhost);
         put_parameter(broker.vhosts(), broker.store(), broker.events(), parameter)
@@ -159,10 +162,8 @@ fn put_parameter(
     if component == VHOST_LIMITS {
         admin::put_vhost_limits(store, events, &vhost, VhostLimits::from_value(&value)?);
     } else {
-        vhost.change(|inner| {
-            store.persist(vec![records::put_parameter(vhost.name(), &component, &name, &value)]);
-            inner.parameters.insert((component, name), value);
-        });
+        let persist = || store.persist(vec![records::put_parameter(vhost.name(), &component, &name, &value)]);
+        vhost.change_parameter((&component, &name), Some(&value), persist);
     }
     Ok(())
 }

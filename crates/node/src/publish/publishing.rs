@@ -255,7 +255,10 @@ impl Publishing {
         // Random routing is repeated for every message; this lookup only shows whether the route needs that.
         let mut found = client.vhost.route(&exchange, &key)?;
         let key = long_keys::shorten(&key);
-        found.is_per_message |= long_keys::is_shortened(key.as_bytes());
+        let (is_long, validation) = (long_keys::is_shortened(key.as_bytes()), client.vhost.validation());
+        found.is_per_message |= is_long;
+        let checks = validation.checks(&exchange, [&*key]);
+        let is_validated = !checks.is_empty() || is_long && validation.has_rules_for(&exchange);
         if self.routes.is_full() {
             self.routes.forget();
         }
@@ -268,7 +271,7 @@ impl Publishing {
             slot: self.slot_for(client, &with_queue(found.queues, also)),
             mandatory: to.mandatory && !found.swallowed,
             is_per_message,
-            is_slow: is_per_message || !found.tails.is_empty(),
+            is_slow: is_per_message || is_validated || !found.tails.is_empty(),
             tails: found.tails,
             queues,
             place: self
@@ -277,6 +280,7 @@ impl Publishing {
                 .unwrap_or_else(|| self.by_exchange.place(client.vhost.activity().exchange(&exchange))),
             bytes: route_bytes(&exchange, &key).into(),
             also,
+            checks: is_validated.then(|| checks.into()),
         };
         Ok(self.routes.insert(sent, route))
     }
@@ -284,8 +288,8 @@ impl Publishing {
     /// Whether publishing is atomic: after a crash, a message of this route is in all of its durable queues or in none.
     pub fn is_atomic(&self, client: &Client, route: RouteId) -> bool {
         let route = self.routes.get(route);
-        // With per-message routing the queues are unknown, but a standalone broker has only one log.
-        let is_known = !route.is_per_message || !client.broker.is_in_cluster();
+        // With per-message routing or a rule the queues are unknown, but a standalone broker has only one log.
+        let is_known = !route.is_per_message && route.checks.is_none() || !client.broker.is_in_cluster();
         is_known && route.slot.is_none_or(|slot| self.publisher.is_atomic(slot))
     }
 
@@ -299,7 +303,7 @@ impl Publishing {
     /// Publishes a message by a route.
     ///
     /// # Errors
-    /// Its headers request something invalid or forbidden.
+    /// Its headers request something invalid or forbidden, or a validation rule rejects its body.
     #[inline(always)] // As `ChunkBuilder::push`.
     pub fn publish(
         &mut self,
@@ -391,18 +395,25 @@ impl Publishing {
         &mut self,
         client: &Client,
         route: RouteId,
-        header: HeaderView<'_>,
+        message: Message<'_>,
         reply_queue: Option<&str>,
     ) -> Result<(), BrokerError> {
-        let route = self.routes.get(route);
-        if self.headers.is_special(header) || long_keys::is_shortened(route.key().as_bytes()) {
+        let (route, header) = (self.routes.get(route), message.header);
+        let is_long = long_keys::is_shortened(route.key().as_bytes());
+        if self.headers.is_special(header) || is_long || route.checks.is_some() {
             let special = self.read_special(client, route, header, reply_queue)?;
+            self.validate_in_advance(client, route, message, &special)?;
             let is_fixed = !route.is_per_message && special.extra_keys.is_empty();
             if !is_fixed || route.slot.is_some_and(|slot| self.publisher.has_numbered(slot)) {
                 check_numbered(header)?;
             }
         }
         Ok(())
+    }
+
+    /// Answers a publish as one that a queue has refused.
+    pub fn refuse(&mut self, origin: Origin) {
+        self.publisher.refuse(origin);
     }
 
     /// Counts an unroutable message. An MQTT topic without a subscriber is normal, and is not counted against its

@@ -8,6 +8,7 @@ mod cursors;
 pub mod deduplication;
 mod exchanges;
 pub mod metadata;
+mod parameters;
 pub mod policies;
 mod policy_list;
 pub mod recent_history;
@@ -15,6 +16,7 @@ pub mod routing;
 pub mod skipped_policies;
 mod tails;
 pub(crate) mod unknown_arguments;
+pub mod validation;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,6 +45,7 @@ use crate::vhost::metadata::VhostMetadata;
 use crate::vhost::policies::Policies;
 use crate::vhost::recent_history::{Histories, Kept};
 use crate::vhost::tails::ExchangeTails;
+use crate::vhost::validation::Validation;
 
 /// The pseudo-queue of direct replies, which clients consume from and name in `reply-to`: it stands for a queue of
 /// their own.
@@ -65,6 +68,9 @@ pub struct VirtualHost {
     /// Locked after `inner`, never before it.
     histories: Mutex<Histories>,
     windows: Mutex<WindowsByExchange>,
+    validation: Validation,
+    /// Held while a schema is compiled, and so locked before `inner`.
+    changing_parameters: Mutex<()>,
 }
 
 /// State of a virtual host, which its lock guards. Changes go through [`VirtualHost::change`].
@@ -75,7 +81,7 @@ pub(crate) struct Inner {
     pub(crate) policies: Policies,
     pub(crate) metadata: VhostMetadata,
     pub(crate) limits: VhostLimits,
-    /// Runtime parameters that the broker does not use, by component and name.
+    /// Runtime parameters other than policies and limits, by component and name.
     pub(crate) parameters: BTreeMap<(String, String), Value>,
     /// Scheduled messages; none until there was one. Their queue is among the others, but no limit counts it.
     pub(crate) schedule: Option<Arc<Schedule>>,
@@ -172,6 +178,8 @@ impl VirtualHost {
             inner: RwLock::new(inner),
             histories: Mutex::default(),
             windows: Mutex::default(),
+            validation: Validation::default(),
+            changing_parameters: Mutex::default(),
         }
     }
 

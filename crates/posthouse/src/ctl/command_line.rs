@@ -263,6 +263,10 @@ fn options(command: &Command, words: &Words, args: &mut Map<String, Value>) -> R
         };
         let value = match own.kind {
             OptionKind::Text | OptionKind::Pairs => Value::from(text),
+            OptionKind::Texts => {
+                let all = words.options.iter().filter(|(flag, _)| *flag == own.flag());
+                all.map(|(_, value)| value.as_str()).collect()
+            }
             OptionKind::Number => {
                 let bad = |_| format!("{}: expected a whole number, got {text:?}", own.flag());
                 Value::from(text.parse::<i64>().map_err(bad)?)

@@ -6,6 +6,7 @@ use posthouse_amqp::messages::assembler::Step;
 use posthouse_amqp::messages::deliver::Return;
 use posthouse_amqp::messages::publish::{PublishView, is_publish};
 use posthouse_amqp::reply::ReplyError;
+use posthouse_model::errors::BrokerError;
 use posthouse_model::field::long_tags;
 use posthouse_model::message::props::{CLASS_BASIC, HeaderView};
 use posthouse_node::publish::publishing::{Destination, Message, Outcome, RouteId};
@@ -153,7 +154,12 @@ impl Session {
         let Some(channel) = channel::find(&mut self.channels, number) else { return Ok(()) };
         if let Some(transaction) = &mut channel.transaction {
             let publishing = self.publishing.get(&self.client);
-            publishing.check(&self.client, route, header, channel.reply_queue.as_deref())?;
+            publishing.check(
+                &self.client,
+                route,
+                Message { header, body },
+                channel.reply_queue.as_deref(),
+            )?;
             let bytes = transaction.publish(publish, header.payload(), body);
             return self.count_transaction(bytes);
         }
@@ -185,7 +191,15 @@ impl Session {
         let Some(channel) = channel::find(&mut self.channels, number) else { return Ok(()) };
         let publishing = self.publishing.get(&self.client);
         let dropped = publishing.dropped();
-        let outcome = publishing.publish(&self.client, route, Message { header, body }, channel.source())?;
+        let outcome =
+            match publishing.publish(&self.client, route, Message { header, body }, channel.source()) {
+                // The channel stays open, as when a queue is full.
+                Err(BrokerError::InvalidBody { .. }) => {
+                    publishing.refuse(channel.source().origin);
+                    Outcome::Accepted
+                }
+                outcome => outcome?,
+            };
         channel.published.publish += 1;
         channel.published.dropped += publishing.dropped() - dropped;
         if let Outcome::Unroutable(route) = outcome {

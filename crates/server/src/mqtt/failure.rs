@@ -71,6 +71,7 @@ fn reason_of(error: &BrokerError) -> Reason {
         (BrokerError::MessageTooLarge { .. } | BrokerError::HeadersTooLarge { .. }, _) => {
             Reason::PACKET_TOO_LARGE
         }
+        (BrokerError::InvalidBody { .. }, _) => Reason::PAYLOAD_FORMAT_INVALID,
         // Do not reveal which virtual hosts exist.
         (BrokerError::VhostNotFound(_), _) | (_, ErrorKind::Refused) => Reason::NOT_AUTHORIZED,
         (_, ErrorKind::Limit) => Reason::QUOTA_EXCEEDED,

@@ -123,6 +123,12 @@ const LINES = {
     to: link(['mqtt', 'bridges']),
     action: t('See the bridges'),
   }),
+  invalid_messages: ({ vhost, rule }) => ({
+    tone: 'warn',
+    text: rich('The rule {rule} has kept invalid messages from their queues in the last minute.', { rule: html`<strong>${rule}</strong>` }),
+    to: link(['schemas'], { vhost }),
+    action: t('See which'),
+  }),
   certificate: ({ expires_in_seconds: seconds, file, node }) => ({
     tone: seconds < 7 * 86_400 ? 'bad' : 'warn',
     text: html`

@@ -76,7 +76,7 @@ pub(crate) fn properties(message: &mut Map<String, Value>) -> Result<Properties,
     }
 }
 
-fn payload(body: &Map<String, Value>) -> Result<Vec<u8>, Refusal> {
+pub(crate) fn payload(body: &Map<String, Value>) -> Result<Vec<u8>, Refusal> {
     let payload = text(body, "payload")?;
     match text(body, "payload_encoding")? {
         "string" => Ok(payload.as_bytes().to_vec()),

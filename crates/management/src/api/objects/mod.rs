@@ -10,5 +10,6 @@ pub(super) mod policies;
 pub(super) mod previews;
 pub(super) mod queues;
 pub(super) mod replicas;
+pub(super) mod schemas;
 pub(super) mod streams;
 pub(super) mod vhosts;

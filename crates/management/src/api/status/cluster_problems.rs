@@ -13,7 +13,7 @@ use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};
 
 /// The problems that nodes report, in the order of importance.
-const ORDER: [&str; 10] = [
+const ORDER: [&str; 11] = [
     "alarm",
     "blocked",
     "throttled",
@@ -22,11 +22,12 @@ const ORDER: [&str; 10] = [
     "no_consumer",
     "dead_letters",
     "skipped_policy",
+    "invalid_messages",
     "unroutable",
     "certificate",
 ];
 /// Those among them that stay the problem of one node. The others are added up.
-const OF_NODES: [&str; 3] = ["alarm", "bridge", "certificate"];
+const OF_NODES: [&str; 4] = ["alarm", "bridge", "invalid_messages", "certificate"];
 
 /// Buffered messages by virtual host and queue.
 type Buffered = BTreeMap<(String, String), u64>;

@@ -13,6 +13,7 @@ use posthouse_node::monitoring::statistics::{QueueStats, Sample, VhostStats};
 use posthouse_node::session::connections::ConnectionState;
 use posthouse_node::vhost::activity::Counted;
 use posthouse_node::vhost::skipped_policies::Skipped;
+use posthouse_schema::rule::OnFailure;
 use serde_json::{Value, json};
 
 use super::cluster_problems;
@@ -49,6 +50,7 @@ fn list(call: &Call<'_>) -> Answer {
     problems.extend(bridges(call));
     problems.extend(queues(call, &sample));
     problems.extend(skipped_policies(call, &sample));
+    problems.extend(invalid_messages(call));
     let seen = sample.vhosts.iter().filter(|stats| call.sees(stats.vhost.name()));
     // An exchange may be among the first only in the sum of all nodes.
     let named = if call.request.form == Form::Whole { usize::MAX } else { NAMED };
@@ -167,6 +169,21 @@ fn skipped_policies(call: &Call<'_>, sample: &Sample) -> Option<Value> {
         rows.extend(named);
     }
     (count > 0).then(|| json!({"problem": "skipped_policy", "count": count, "queues": rows}))
+}
+
+/// Reports the validation rules that have lately kept messages from their queues.
+fn invalid_messages(call: &Call<'_>) -> Vec<Value> {
+    let mut problems = Vec::new();
+    for vhost in call.broker().vhosts().list().iter().filter(|vhost| call.sees(vhost.name())) {
+        let rules =
+            vhost.validation().rules().into_iter().filter(|active| active.rule.on_failure != OnFailure::Log);
+        let failing =
+            rules.filter(|active| active.failed_at().is_some_and(|at| now_ms().abs_diff(at) < WHILE_MS));
+        let row =
+            |rule: &str| json!({"problem": "invalid_messages", "vhost": vhost.name().as_str(), "rule": rule});
+        problems.extend(failing.take(NAMED).map(|active| row(&active.name)));
+    }
+    problems
 }
 
 /// Returns a queue's growth in messages per second; `None` if it does not grow or its delay is negligible.

@@ -94,6 +94,9 @@ impl Sender {
             &HeaderView::parse(header).map_err(|problem| problem.to_string())?.persistent_by_default();
         client.check_header_size(header.len()).map_err(|refusal| refusal.to_string())?;
         let header = HeaderView::parse(header).map_err(|problem| problem.to_string())?;
+        let validated =
+            publishing.validate_for_queue(client, &queue.definition.name, Message { header, body });
+        validated.map_err(|refusal| refusal.to_string())?;
         let routing_key = routing_key.as_deref().unwrap_or(&queue.definition.name);
         let named = Destination { exchange, routing_key, mandatory: false };
         let published =

@@ -163,7 +163,7 @@ impl Sender {
         let source = Source { origin: (0, *sent), is_answered: true, reply_queue: None };
         let outcome = publishing.publish(client, route, Message { header, body }, source);
         match outcome? {
-            Outcome::Accepted => {
+            Outcome::Accepted | Outcome::Diverted => {
                 *sent += 1;
                 Ok(None)
             }

@@ -184,7 +184,7 @@ fn put_parameter(
         vhost.change(|inner| inner.policies.set(kind, policy)).map_err(invalid)?;
         apply_policies::apply(services, &vhost);
     } else {
-        vhost.change(|inner| inner.parameters.insert((component, name), value));
+        vhost.change_parameter((&component, &name), Some(&value), || {});
     }
     Ok(())
 }
@@ -268,6 +268,6 @@ fn delete_parameter(
         vhost.change(|inner| inner.policies.clear(kind, &name));
         apply_policies::apply(services, &vhost);
     } else {
-        vhost.change(|inner| inner.parameters.remove(&(component, name)));
+        vhost.change_parameter((&component, &name), None, || {});
     }
 }

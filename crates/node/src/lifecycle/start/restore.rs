@@ -521,8 +521,7 @@ fn restore_parameters(
         }
         let kind = PolicyKind::ALL.into_iter().find(|kind| kind.component() == component);
         let Some(kind) = kind else {
-            // The broker does not use it, and stores it for the next export.
-            vhost.change(|inner| inner.parameters.insert((component, name), value));
+            vhost.change_parameter((&component, &name), Some(&value), || {});
             continue;
         };
         let policy = Policy::from_value(&name, &value, kind).map_err(|e| bad(e.to_string()))?;

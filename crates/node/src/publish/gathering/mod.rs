@@ -320,6 +320,11 @@ impl Publisher {
         }
     }
 
+    /// Adds a publish to the refused ones.
+    pub(super) fn refuse(&mut self, origin: Origin) {
+        self.refused.push(origin);
+    }
+
     /// The publishes that were refused since the last call.
     pub fn take_refused(&mut self) -> Vec<Origin> {
         std::mem::take(&mut self.refused)

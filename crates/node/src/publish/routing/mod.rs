@@ -5,3 +5,4 @@ pub(super) mod later;
 pub(super) mod routes;
 pub(super) mod slow_path;
 pub(super) mod special;
+mod validating;

@@ -7,6 +7,7 @@ use posthouse_model::ids::QueueId;
 
 use crate::monitoring::tail::Tails;
 use crate::publish::SlotId;
+use crate::vhost::validation::rules::Check;
 
 /// A cached route, valid until another one is added.
 pub type RouteId = usize;
@@ -19,6 +20,8 @@ pub enum Outcome {
     Accepted,
     /// It is mandatory and goes to no queue. With exchange and routing key as two short strings.
     Unroutable(Arc<[u8]>),
+    /// It is invalid, and is gathered for the queues of the exchange that its rule names.
+    Diverted,
 }
 
 /// The route of messages with one exchange and key.
@@ -42,6 +45,8 @@ pub(in crate::publish) struct Route {
     pub bytes: Arc<[u8]>,
     /// An additional queue that gets the messages.
     pub also: Option<QueueId>,
+    /// The validation rules of its key, if it has any. Those of a long key are found for each message.
+    pub checks: Option<Arc<[Check]>>,
 }
 
 impl Route {
@@ -177,6 +182,7 @@ mod tests {
             place: 0,
             bytes: route_bytes("x", key).into(),
             also: None,
+            checks: None,
         };
         let mut routes = Routes::default();
         assert_eq!(routes.find(b""), None);

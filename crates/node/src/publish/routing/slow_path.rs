@@ -1,5 +1,5 @@
 //! The slow path of publishing: messages with properties that the broker acts on, and those whose targets are chosen
-//! one by one, or that are traced or tailed.
+//! one by one, or that are validated, traced or tailed.
 
 use std::borrow::Cow;
 
@@ -49,6 +49,11 @@ impl Publishing {
         source: Source<'_>,
     ) -> Result<Outcome, BrokerError> {
         let special = self.read_special(client, route, message.header, source.reply_queue)?;
+        if (route.checks.is_some() || !special.extra_keys.is_empty())
+            && self.validate(client, route, message, &special, source.origin)?
+        {
+            return Ok(Outcome::Diverted);
+        }
         if !route.is_per_message && special.extra_keys.is_empty() {
             self.show(&route.tails, route, &special, message);
         }
@@ -154,6 +159,7 @@ impl Publishing {
             match &outcome {
                 Ok(Outcome::Accepted) => sink.end(span, "accepted"),
                 Ok(Outcome::Unroutable(_)) => sink.end(span, "returned"),
+                Ok(Outcome::Diverted) => sink.end(span, "diverted"),
                 Err(refusal) => sink.end(Span { refusal: Some(refusal.to_string()), ..span }, "refused"),
             }
         }

@@ -11,6 +11,7 @@ mod policies;
 mod queues;
 #[cfg(feature = "cluster")]
 mod replicas;
+mod schemas;
 #[cfg(feature = "cluster")]
 mod stopped;
 mod streams;
@@ -36,6 +37,7 @@ pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
     ("Connections", connections::COMMANDS),
     ("MQTT clients", mqtt::COMMANDS),
     ("Policies and parameters", policies::COMMANDS),
+    ("Schemas", schemas::COMMANDS),
     ("Definitions", definitions::COMMANDS),
     ("Clusters", cluster::COMMANDS),
     #[cfg(feature = "cluster")]
@@ -92,6 +94,8 @@ pub(crate) struct CtlOption {
 pub(crate) enum OptionKind {
     /// Any text.
     Text,
+    /// Any text, as often as wanted.
+    Texts,
     /// A whole number.
     Number,
     /// `NAME=VALUE`, as often as wanted.
@@ -182,6 +186,7 @@ impl Command {
             }
             // Writing to a string cannot fail.
             let _ = match self.required.contains(&option.name) {
+                true if option.kind == OptionKind::Texts => write!(text, " {flag} {value}..."),
                 true => write!(text, " {flag} {value}"),
                 false if option.kind == OptionKind::Pairs => write!(text, " [{flag} {value}]..."),
                 false => write!(text, " [{flag} {value}]"),

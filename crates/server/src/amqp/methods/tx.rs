@@ -7,6 +7,7 @@ use posthouse_amqp::errors;
 use posthouse_amqp::method::Method;
 use posthouse_amqp::reply::ReplyError;
 use posthouse_model::message::props::HeaderView;
+use posthouse_node::publish::publishing::Message;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::consuming::deadlines::NEVER_MS;
 use posthouse_node::session::consuming::settling::Verdict;
@@ -133,12 +134,17 @@ impl Session {
         self.transaction_bytes -= bytes;
         // All or nothing: an exchange may have been deleted since. The transaction keeps its deliveries until nothing
         // can fail.
-        for Publish { publish, header, .. } in &publishes {
+        for Publish { publish, header, body } in &publishes {
             let route = self.route_of(publish)?;
             if let Ok(header) = HeaderView::parse(header) {
                 let channel = channel::find(&mut self.channels, number);
                 let reply_queue = channel.and_then(|channel| channel.reply_queue.as_deref());
-                self.publishing.get(&self.client).check(&self.client, route, header, reply_queue)?;
+                self.publishing.get(&self.client).check(
+                    &self.client,
+                    route,
+                    Message { header, body },
+                    reply_queue,
+                )?;
             }
         }
         let all_routed = self.publish_committed(number, publishes);

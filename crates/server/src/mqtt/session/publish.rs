@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use posthouse_model::errors::Permission;
+use posthouse_model::errors::{BrokerError, Permission};
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::headers::delivery_time;
 use posthouse_model::message::props::HeaderView;
@@ -13,7 +13,7 @@ use posthouse_mqtt::property::{Property, Value};
 use posthouse_mqtt::reason::Reason;
 use posthouse_mqtt::session::aliases::ReceivedAliases;
 use posthouse_node::clock::now_ms;
-use posthouse_node::publish::publishing::{Destination, Message, Publishing, RouteId, Source};
+use posthouse_node::publish::publishing::{Destination, Message, Outcome, Publishing, RouteId, Source};
 use posthouse_node::queue::mqtt_names;
 use posthouse_node::session::client::Client;
 use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
@@ -53,6 +53,8 @@ pub(in crate::mqtt) enum Published {
     Routed,
     /// Also to the additional queue, which is left out if a crash could leave the message in that queue alone.
     WithAlso,
+    /// To the queues for invalid messages; `with_also` says whether also to the additional one.
+    Diverted { with_also: bool },
     /// Nowhere: it has QoS 2 or comes from a bridge, and one of its queues is full.
     Refused,
 }
@@ -126,12 +128,14 @@ impl Session {
         } else {
             publisher.publish((name, delay_ms), publish, also)
         };
-        let is_marked = matches!(published, Ok(Published::WithAlso));
+        let is_marked =
+            matches!(published, Ok(Published::WithAlso | Published::Diverted { with_also: true }));
         let reason = match published {
             Ok(Published::Refused) => {
                 self.log_refusal();
                 Reason::QUOTA_EXCEEDED
             }
+            Ok(Published::Diverted { .. }) if !publish.payload.is_empty() => Reason::SUCCESS,
             Ok(_) if publish.head.retain => {
                 self.note_retained(name);
                 Reason::SUCCESS
@@ -193,6 +197,8 @@ impl Session {
                 }
                 Ok(Reason::SUCCESS)
             }
+            // The rule counts and logs it.
+            Reason::PAYLOAD_FORMAT_INVALID => Ok(Reason::SUCCESS),
             _ => Err(failure),
         }
     }
@@ -252,7 +258,8 @@ impl Publisher<'_> {
         }
         let queue = topics.queue(self.client)?;
         let published = self.send(name, publish, about, also)?;
-        if published == Published::Refused {
+        let is_invalid = matches!(published, Published::Diverted { .. }) && !publish.payload.is_empty();
+        if published == Published::Refused || is_invalid {
             return Ok(published);
         }
         let about = About { qos: publish.head.qos, retain: Retain::Retained, ..About::default() };
@@ -298,12 +305,22 @@ impl Publisher<'_> {
         };
         let message = Message { header, body: payload };
         // Nothing is mandatory, so nothing is returned.
-        self.publishing.publish(self.client, route, message, source).map(drop)?;
+        let outcome = match self.publishing.publish(self.client, route, message, source) {
+            // It clears the topic's retained message, although subscribers do not get it.
+            Err(BrokerError::InvalidBody { .. }) if head.retain && payload.is_empty() => {
+                return Ok(Published::Routed);
+            }
+            outcome => outcome?,
+        };
         if is_resent_if_refused && self.publishing.is_limited(route) {
             // The check of the next message must count this one.
             self.publishing.flush();
         }
-        Ok(if also.is_some() { Published::WithAlso } else { Published::Routed })
+        Ok(match (outcome, also.is_some()) {
+            (Outcome::Diverted, with_also) => Published::Diverted { with_also },
+            (_, true) => Published::WithAlso,
+            (_, false) => Published::Routed,
+        })
     }
 
     /// Finds the route of a topic, with the additional queue `also`.

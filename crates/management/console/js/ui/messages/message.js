@@ -1,7 +1,9 @@
 /** One message, readable: where it came from, why it died, its properties and its body. */
 
+import { exchangeInPath, get, path } from '../../api.js';
 import { age, bytes as size, count, time } from '../../format.js';
 import { html, onValue, useEffect, useMemo, useState } from '../../html.js';
+import { useLive } from '../../live.js';
 import { notify, store, useStore } from '../../store.js';
 import { rich, t, word } from '../../text.js';
 import { Act } from '../widgets/dialog.js';
@@ -50,9 +52,22 @@ const DROP = {
   },
 };
 
-/** @param {{message: any}} props */
-function Body({ message }) {
-  const { schema, type } = useStore(protobuf);
+/** The stored Protobuf schema for where a message was first published; null if there is none. @param {string} vhost @param {any} message */
+function useStoredSchema(vhost, message) {
+  const headers = message.properties?.headers ?? {};
+  const death = Array.isArray(headers['x-death']) ? headers['x-death'].at(-1) : null;
+  const exchange = String(headers['x-validation-exchange'] ?? death?.exchange ?? message.exchange ?? '');
+  const key = String(death?.['routing-keys']?.[0] ?? message.routing_key ?? '');
+  return useLive(async () => {
+    const [first] = await get(path('exchanges', vhost, exchangeInPath(exchange), 'decoders'), { routing_key: key });
+    return first ? { schema: readSchema(bytesOf({ payload: first.descriptor, payload_encoding: 'base64' })), type: `.${first.message}` } : null;
+  }, [vhost, exchange, key], { once: true }).data;
+}
+
+/** @param {{vhost: string, message: any}} props */
+function Body({ vhost, message }) {
+  const [given, stored] = [useStore(protobuf), useStoredSchema(vhost, message)];
+  const { schema, type } = given.schema || !stored ? given : stored;
   const [chosen, setChosen] = useState('');
   const raw = useMemo(() => bytesOf(message), [message.payload]);
   const [bytes, setBytes] = useState(/** @type {Uint8Array} */ (raw));
@@ -106,8 +121,8 @@ function holder({ connection, client, consumer_tag: tag, user, delivered_at: sin
     <div>${t('for {time}', { time: age(since) })}${until && ` · ${t('until {time}', { time: time(until) })}`}</div>`;
 }
 
-/** Headers that say why a message died; they are shown in words. */
-const IN_WORDS = /^x-(death|first-death-.*|last-death-.*)$/;
+/** Headers that say why a message died or was diverted; they are shown in words. */
+const IN_WORDS = /^x-(validation-error|death|first-death-.*|last-death-.*)$/;
 
 /**
  * @param {object} props
@@ -134,7 +149,8 @@ export function Message({ vhost, message, onClose, children }) {
         </div>
       </div>
       ${deaths.length > 0 && html`<section class="state warn"><div class="stack"><h3>${t('Why it was dead-lettered')}</h3><${Deaths} vhost=${vhost} deaths=${deaths} /></div></section>`}
-      <${Body} message=${message} />
+      ${headers['x-validation-error'] && html`<section class="state warn"><div class="stack"><h3>${t('Why it was diverted')}</h3><p>${valueText(headers['x-validation-error'])}</p></div></section>`}
+      <${Body} vhost=${vhost} message=${message} />
       <${Facts} of=${[
         [t('Exchange'), html`<${ExchangeLink} vhost=${vhost} name=${message.exchange} />`],
         [t('Routing key'), html`<code>${message.routing_key}</code>`],

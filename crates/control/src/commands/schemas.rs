@@ -1,0 +1,138 @@
+//! Schemas and validation rules.
+
+use posthouse_model::name::Name;
+use posthouse_model::text::files;
+use posthouse_node::admin::{self, AdminError, schemas};
+use posthouse_node::broker::Broker;
+use posthouse_node::monitoring::events;
+use posthouse_node::vhost::validation::{SCHEMA, VALIDATION};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{root, rows};
+
+/// `vhost` is `/` when left out. `bytes` of a file follow the request.
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(super) enum Command {
+    SetSchema {
+        #[serde(default = "root")]
+        vhost: String,
+        name: String,
+        r#type: String,
+        message: Option<String>,
+        #[serde(default)]
+        strict: bool,
+        bytes: usize,
+    },
+    CheckSchema {
+        #[serde(default = "root")]
+        vhost: String,
+        name: String,
+        bytes: usize,
+    },
+    ClearSchema(Named),
+    ListSchemas(Within),
+    SetValidation {
+        #[serde(default = "root")]
+        vhost: String,
+        name: String,
+        exchange: String,
+        key: String,
+        schema: Vec<String>,
+        on_failure: String,
+        max_bytes: u64,
+    },
+    ClearValidation(Named),
+    ListValidations(Within),
+    ListValidationFailures(Within),
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Named {
+    #[serde(default = "root")]
+    vhost: String,
+    name: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Within {
+    #[serde(default = "root")]
+    vhost: String,
+}
+
+impl Command {
+    /// How many bytes follow the request's line.
+    pub(super) fn payload_bytes(&self) -> Option<usize> {
+        match self {
+            Self::SetSchema { bytes, .. } | Self::CheckSchema { bytes, .. } => Some(*bytes),
+            _ => None,
+        }
+    }
+}
+
+/// Runs the command.
+pub(super) fn run(broker: &Broker, command: Command, file: &[u8]) -> Result<Value, AdminError> {
+    let find = |vhost: &str| admin::find_vhost(broker.vhosts(), vhost);
+    match command {
+        Command::SetSchema { vhost, name, r#type, message, strict, .. } => {
+            let source =
+                files::decode(file).map_err(|why| AdminError::Invalid(format!("schema '{name}': {why}")))?;
+            let value = json!({"type": r#type, "source": source, "message": message, "strict": strict});
+            change(broker, SCHEMA, &Named { vhost, name }, Some(value))
+        }
+        Command::SetValidation { vhost, name, exchange, key, schema, on_failure, max_bytes } => {
+            let value = json!({
+                "exchange": exchange, "key": key, "schemas": schema, "on-failure": on_failure, "max-bytes": max_bytes,
+            });
+            change(broker, VALIDATION, &Named { vhost, name }, Some(value))
+        }
+        Command::ClearSchema(named) => change(broker, SCHEMA, &named, None),
+        Command::ClearValidation(named) => change(broker, VALIDATION, &named, None),
+        Command::CheckSchema { vhost, name, .. } => {
+            match schemas::check(&*find(&vhost)?, &name, file).map_err(naming(SCHEMA, &name))? {
+                Some(violation) => {
+                    Err(AdminError::Invalid(format!("invalid for schema '{name}': {violation}")))
+                }
+                None => Ok(Value::Null),
+            }
+        }
+        Command::ListSchemas(Within { vhost }) => Ok(rows(schemas::schemas(&*find(&vhost)?))),
+        Command::ListValidations(Within { vhost }) => Ok(rows(schemas::rules(broker, [&*find(&vhost)?]))),
+        Command::ListValidationFailures(Within { vhost }) => {
+            let mut all = Vec::new();
+            for rule in schemas::rules(broker, [&*find(&vhost)?]) {
+                all.extend(rule.failures.iter().map(|failure| {
+                    let mut row = json!(failure);
+                    row["rule"] = rule.name.as_str().into();
+                    row
+                }));
+            }
+            Ok(all.into())
+        }
+    }
+}
+
+fn change(
+    broker: &Broker,
+    component: &str,
+    named: &Named,
+    value: Option<Value>,
+) -> Result<Value, AdminError> {
+    let Named { vhost, name } = named;
+    let changed = admin::change(broker, &Name::truncated(events::OPERATOR), || match &value {
+        Some(value) => admin::set_parameter(broker, vhost, component, name, value),
+        None => admin::clear_parameter(broker, vhost, component, name),
+    });
+    changed.map(|()| Value::Null).map_err(naming(component, name))
+}
+
+/// Says which parameter does not exist.
+fn naming(component: &str, name: &str) -> impl FnOnce(AdminError) -> AdminError {
+    move |error| match error {
+        AdminError::NoSuchParameter => AdminError::Invalid(format!("there is no {component} '{name}'")),
+        other => other,
+    }
+}

@@ -1,0 +1,113 @@
+//! A rule in force, with what it has seen on this node.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use posthouse_model::sync::Mutex;
+use posthouse_schema::catalog::{Catalog, Schema};
+use posthouse_schema::rule::Rule;
+use posthouse_schema::violation::Violation;
+use serde::{Deserialize, Serialize};
+
+/// Failures that are remembered for each rule.
+pub(crate) const FAILURES_MAX: usize = 20;
+
+/// The least time between two lines in the log about one rule.
+const LOG_PAUSE_MS: u64 = 60_000;
+
+/// A rule, and its counts since it was set or the node started.
+#[derive(Debug)]
+pub struct ActiveRule {
+    /// Its name.
+    pub name: String,
+    /// Its definition.
+    pub rule: Rule,
+    valid: AtomicU64,
+    failures: Mutex<Failures>,
+}
+
+#[derive(Debug, Default)]
+struct Failures {
+    count: u64,
+    /// The newest first.
+    latest: VecDeque<Failure>,
+    logged_ms: u64,
+}
+
+/// An invalid message.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Failure {
+    /// When it was received, in milliseconds since the Unix epoch.
+    pub at: u64,
+    /// Who published it.
+    pub user: String,
+    /// Its routing key.
+    pub routing_key: String,
+    /// See [`Violation::field`].
+    pub field: String,
+    /// What is wrong; it may quote the body.
+    pub reason: String,
+}
+
+impl ActiveRule {
+    pub(super) fn new(name: &str, rule: Rule) -> Self {
+        Self { name: name.to_owned(), rule, valid: AtomicU64::new(0), failures: Mutex::default() }
+    }
+
+    /// Messages that matched.
+    pub fn valid(&self) -> u64 {
+        self.valid.load(Ordering::Relaxed)
+    }
+
+    /// Messages that did not.
+    pub fn invalid(&self) -> u64 {
+        self.failures.lock().count
+    }
+
+    /// The latest of those, the newest first.
+    pub fn failures(&self) -> Vec<Failure> {
+        self.failures.lock().latest.iter().cloned().collect()
+    }
+
+    /// When the latest one was received.
+    pub fn failed_at(&self) -> Option<u64> {
+        self.failures.lock().latest.front().map(|failure| failure.at)
+    }
+
+    pub(crate) fn count_valid(&self) {
+        self.valid.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts a failure. Returns whether it is time to log one.
+    pub(crate) fn count_invalid(&self, failure: Failure) -> bool {
+        let mut failures = self.failures.lock();
+        let is_due = failure.at.abs_diff(failures.logged_ms) >= LOG_PAUSE_MS;
+        if is_due {
+            failures.logged_ms = failure.at;
+        }
+        failures.count += 1;
+        failures.latest.truncate(FAILURES_MAX - 1);
+        failures.latest.push_front(failure);
+        is_due
+    }
+}
+
+/// A rule with its schemas, as a cached route carries it.
+#[derive(Clone, Debug)]
+pub(crate) struct Check {
+    pub(crate) active: Arc<ActiveRule>,
+    /// In the rule's order. Two nodes may have removed a schema and set a rule for it at the same time.
+    pub(crate) schemas: Vec<Option<Arc<Schema>>>,
+}
+
+impl Check {
+    pub(super) fn new(active: Arc<ActiveRule>, catalog: &Catalog) -> Self {
+        Self { schemas: active.rule.schemas.iter().map(|name| catalog.get(name).cloned()).collect(), active }
+    }
+
+    /// Checks a body, and counts nothing.
+    pub(crate) fn run(&self, encoding: Option<&[u8]>, body: &[u8]) -> Result<(), Violation> {
+        self.active.rule.check(|position| self.schemas[position].as_deref(), encoding, body)
+    }
+}

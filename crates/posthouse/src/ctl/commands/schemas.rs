@@ -1,0 +1,153 @@
+//! Schemas and validation rules.
+
+use std::io::Read;
+
+use posthouse_schema::definition::SOURCE_BYTES_MAX;
+use posthouse_schema::rule::{MAX_BYTES_DEFAULT, MAX_BYTES_MAX};
+use serde_json::Value;
+
+use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
+use crate::config::parse_size;
+use crate::ctl::client::{self, CtlError, Target};
+use crate::ctl::command_line::Request;
+
+/// In the order of `help`.
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
+        name: "set_schema",
+        positional: &["name", "file"],
+        vhost: true,
+        options: &[text("type", None), text("message", None)],
+        required: &["type"],
+        flags: &["strict"],
+        answer: Answer::Done("Setting schema \"{name}\" in vhost \"{vhost}\" ..."),
+        about: "store a schema of the type json, protobuf or xml",
+        details: "For protobuf, --message names the message of bodies, and --strict refuses unknown fields.",
+        // In UTF-16 it has twice the bytes.
+        by_ctl: Some(|request, broker| send_file(request, broker, 2 * SOURCE_BYTES_MAX as u64 + 2)),
+        ..DONE
+    },
+    Command {
+        name: "check_schema",
+        positional: &["name", "file"],
+        vhost: true,
+        answer: Answer::Done("The file is valid for schema \"{name}\"."),
+        about: "check a file against a schema, as if it were the body of a message",
+        by_ctl: Some(|request, broker| send_file(request, broker, MAX_BYTES_MAX)),
+        ..DONE
+    },
+    Command {
+        name: "clear_schema",
+        positional: &["name"],
+        vhost: true,
+        answer: Answer::Done("Clearing schema \"{name}\" in vhost \"{vhost}\" ..."),
+        about: "remove a schema that no rule and no other schema uses",
+        ..DONE
+    },
+    Command {
+        name: "list_schemas",
+        vhost: true,
+        rest: Rest::Columns,
+        answer: Answer::Rows {
+            title: "Listing schemas for vhost \"{vhost}\" ...",
+            shown: &["name", "type", "rules", "problem"],
+            columns: &["vhost", "name", "type", "message", "strict", "rules", "problem", "source"],
+        },
+        about: "schemas, and the rules that use them",
+        ..DONE
+    },
+    Command {
+        name: "set_validation",
+        positional: &["name"],
+        vhost: true,
+        options: &[
+            text("exchange", None),
+            text("key", Some("#")),
+            CtlOption { name: "schema", kind: OptionKind::Texts, default: None },
+            text("on_failure", Some("reject")),
+            text("max_bytes", None),
+        ],
+        required: &["exchange", "schema"],
+        answer: Answer::Done("Setting validation \"{name}\" in vhost \"{vhost}\" ..."),
+        about: "make messages to an exchange and key match a schema",
+        details: "--key is a pattern as in a topic binding. --schema may be repeated, and one must match. \
+                  --on-failure is reject, divert:EXCHANGE or log. Bodies above --max-bytes, by default 1MiB, fail.",
+        by_ctl: Some(set_validation),
+        ..DONE
+    },
+    Command {
+        name: "clear_validation",
+        positional: &["name"],
+        vhost: true,
+        answer: Answer::Done("Clearing validation \"{name}\" in vhost \"{vhost}\" ..."),
+        about: "remove a validation rule",
+        ..DONE
+    },
+    Command {
+        name: "list_validations",
+        vhost: true,
+        rest: Rest::Columns,
+        answer: Answer::Rows {
+            title: "Listing validation rules for vhost \"{vhost}\" ...",
+            shown: &["name", "exchange", "key", "schemas", "on-failure", "valid", "invalid", "problem"],
+            columns: &[
+                "vhost",
+                "name",
+                "exchange",
+                "key",
+                "schemas",
+                "on-failure",
+                "max-bytes",
+                "valid",
+                "invalid",
+                "problem",
+            ],
+        },
+        about: "validation rules, with their counts of messages",
+        ..DONE
+    },
+    Command {
+        name: "list_validation_failures",
+        vhost: true,
+        rest: Rest::Columns,
+        answer: Answer::Rows {
+            title: "Listing invalid messages for vhost \"{vhost}\" ...",
+            shown: &["rule", "user", "routing_key", "field", "reason"],
+            columns: &["rule", "at", "user", "routing_key", "field", "reason"],
+        },
+        about: "the latest invalid messages of each rule, with the offending field",
+        ..DONE
+    },
+];
+
+const fn text(name: &'static str, default: Option<&'static str>) -> CtlOption {
+    CtlOption { name, kind: OptionKind::Text, default }
+}
+
+/// Sends a request with the contents of its file, which the operator's directory and permissions apply to.
+fn send_file(request: &Request, broker: &Target, max_bytes: u64) -> Result<Value, CtlError> {
+    let (mut args, mut bytes) = (request.args.clone(), Vec::new());
+    let file = args.remove("file").unwrap_or_default();
+    let file = file.as_str().unwrap_or_default();
+    let read = match file {
+        "-" => std::io::stdin().take(max_bytes + 1).read_to_end(&mut bytes),
+        path => {
+            std::fs::File::open(path).and_then(|opened| opened.take(max_bytes + 1).read_to_end(&mut bytes))
+        }
+    };
+    if read.map_err(|error| CtlError::Usage(format!("cannot read {file}: {error}")))? as u64 > max_bytes {
+        return Err(CtlError::Usage(format!("{file}: expected at most {max_bytes} bytes, got more")));
+    }
+    args.insert("bytes".to_owned(), bytes.len().into());
+    client::ask(broker, request.command.name, args.into(), &bytes)
+}
+
+fn set_validation(request: &Request, broker: &Target) -> Result<Value, CtlError> {
+    let mut args = request.args.clone();
+    let size = args.get("max_bytes").and_then(Value::as_str);
+    let invalid = |size| CtlError::Usage(format!("--max-bytes: expected a size like 4MiB, got {size:?}"));
+    let max_bytes =
+        size.map_or(Ok(MAX_BYTES_DEFAULT), |size| parse_size(size).ok_or_else(|| invalid(size)))?;
+    args.insert("max_bytes".to_owned(), max_bytes.into());
+    client::ask(broker, request.command.name, args.into(), &[])
+}

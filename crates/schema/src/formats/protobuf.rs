@@ -1,0 +1,158 @@
+//! Protobuf, from the text of a `.proto` file.
+
+use prost_reflect::prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage, Value};
+use protox::Compiler;
+use protox::file::{File, FileResolver, GoogleFileResolver};
+
+use crate::definition::{Definition, Format, Mistake};
+use crate::sources::Sources;
+use crate::violation::Violation;
+
+/// The name of the file that is compiled, which its errors begin with.
+const OWN: &str = "posthouse-schema.proto";
+
+/// Levels of messages that are searched for the field that cannot be decoded. Each level decodes the rest again.
+const SEARCHED_LEVELS: usize = 8;
+
+#[derive(Debug)]
+pub(crate) struct Protobuf {
+    /// None if the definition names none, and the file has not exactly one.
+    message: Option<MessageDescriptor>,
+    is_strict: bool,
+}
+
+/// The file itself, Google's well-known types, and the stored schemas.
+struct Files {
+    own: String,
+    sources: Sources,
+}
+
+impl FileResolver for Files {
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        if name == OWN {
+            return File::from_source(name, &self.own);
+        }
+        GoogleFileResolver::new().open_file(name).or_else(|not_found| {
+            let found = self.sources.find(name, Format::Protobuf).map_err(|_| not_found)?;
+            File::from_source(name, &found.source)
+        })
+    }
+}
+
+impl Protobuf {
+    pub(super) fn compile(definition: &Definition, sources: &Sources) -> Result<Self, Mistake> {
+        let files = Files { own: definition.source.clone(), sources: sources.clone() };
+        let mut compiler = Compiler::with_file_resolver(files);
+        compiler.open_file(OWN).map_err(|error| mistake(&error))?;
+        let pool = compiler.descriptor_pool();
+        let own: Vec<_> = pool.get_file_by_name(OWN).iter().flat_map(|file| file.messages()).collect();
+        let message = match &definition.message {
+            Some(name) => Some(pool.get_message_by_name(name.trim_start_matches('.')).ok_or_else(|| {
+                let names: Vec<_> = own.iter().map(MessageDescriptor::full_name).collect();
+                Mistake::new(None, format!("message: expected one of {}, got '{name}'", names.join(", ")))
+            })?),
+            None => own.first().filter(|_| own.len() == 1).cloned(),
+        };
+        Ok(Self { message, is_strict: definition.strict })
+    }
+
+    pub(super) fn message(&self) -> Result<&MessageDescriptor, &'static str> {
+        self.message.as_ref().ok_or("it does not say which of its messages bodies are; set it with a message")
+    }
+
+    pub(super) fn descriptor(&self) -> Option<(&str, Vec<u8>)> {
+        self.message.as_ref().map(|message| (message.full_name(), message.parent_pool().encode_to_vec()))
+    }
+
+    pub(super) fn check(&self, body: &[u8]) -> Result<(), Violation> {
+        let message = self.message().map_err(|lack| Violation::new("", lack))?;
+        match DynamicMessage::decode(message.clone(), body) {
+            Ok(decoded) => self.check_message(&decoded),
+            Err(error) => Err(Violation::new(&undecodable_field(message, body, SEARCHED_LEVELS), error)),
+        }
+    }
+
+    /// Checks what decoding accepts: missing required fields, and unknown fields and values.
+    fn check_message(&self, message: &DynamicMessage) -> Result<(), Violation> {
+        let descriptor = message.descriptor();
+        if let Some(unknown) = message.unknown_fields().next().filter(|_| self.is_strict) {
+            let number = unknown.number().to_string();
+            return Err(Violation::new(&number, format!("{} has no field {number}", descriptor.full_name())));
+        }
+        if let Some(missing) =
+            descriptor.fields().find(|field| field.is_required() && !message.has_field(field))
+        {
+            return Err(Violation::new(missing.name(), "a required field is missing"));
+        }
+        for (field, value) in message.fields() {
+            self.check_value(&field.kind(), value).map_err(|violation| within(field.name(), &violation))?;
+        }
+        for (field, value) in message.extensions() {
+            self.check_value(&field.kind(), value).map_err(|violation| within(field.name(), &violation))?;
+        }
+        Ok(())
+    }
+
+    fn check_value(&self, kind: &Kind, value: &Value) -> Result<(), Violation> {
+        match (value, kind) {
+            (Value::Message(message), _) => self.check_message(message),
+            (Value::EnumNumber(number), Kind::Enum(known))
+                if self.is_strict && known.get_value(*number).is_none() =>
+            {
+                Err(Violation::new("", format!("{} has no value {number}", known.full_name())))
+            }
+            (Value::List(items), _) => items.iter().enumerate().try_for_each(|(index, item)| {
+                self.check_value(kind, item).map_err(|violation| within(&index.to_string(), &violation))
+            }),
+            (Value::Map(entries), Kind::Message(entry)) => {
+                let kind = entry.map_entry_value_field().kind();
+                entries.values().try_for_each(|value| self.check_value(&kind, value))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn joined(outer: &str, inner: &str) -> String {
+    if inner.is_empty() { outer.to_owned() } else { format!("{outer}.{inner}") }
+}
+
+fn within(field: &str, violation: &Violation) -> Violation {
+    Violation::new(&joined(field, &violation.field), &violation.reason)
+}
+
+/// The path of the first field that cannot be decoded, which the library's error does not have.
+fn undecodable_field(message: &MessageDescriptor, mut rest: &[u8], levels: usize) -> String {
+    loop {
+        let start = rest;
+        let Ok((number, wire_type)) = decode_key(&mut rest) else { return String::new() };
+        let (mut value, field) = (rest, message.get_field(number));
+        let name = field.as_ref().map_or("", FieldDescriptor::name);
+        if skip_field(wire_type, number, &mut rest, DecodeContext::default()).is_err() {
+            return name.to_owned();
+        }
+        if DynamicMessage::decode(message.clone(), &start[..start.len() - rest.len()]).is_ok() {
+            continue;
+        }
+        return match (field.as_ref().map(FieldDescriptor::kind), wire_type, decode_varint(&mut value)) {
+            (Some(Kind::Message(inner)), WireType::LengthDelimited, Ok(length)) if levels > 1 => {
+                joined(name, &undecodable_field(&inner, &value[..length as usize], levels - 1))
+            }
+            _ => name.to_owned(),
+        };
+    }
+}
+
+/// The library gives the place of an error only in this form: `FILE:LINE:COLUMN: TEXT`.
+fn mistake(error: &protox::Error) -> Mistake {
+    let placed = format!("{error:?}");
+    let line = placed.strip_prefix(OWN).and_then(|rest| rest.split(':').nth(1)?.parse().ok());
+    match (line, error.is_file_not_found()) {
+        (_, true) => {
+            Mistake::new(line, format!("{error} among the stored schemas, and files are never loaded"))
+        }
+        (Some(_), _) => Mistake::new(line, error),
+        (None, _) => Mistake::new(None, placed),
+    }
+}

@@ -1,9 +1,10 @@
-//! Checks the names in an XML Schema. The library skips elements that it does not know, and finds a reference to
-//! nothing only when a body has that part, so a misspelt schema would accept or refuse the wrong bodies.
+//! Checks the names and patterns in an XML Schema. The library skips elements that it does not know and patterns that
+//! it cannot read, and finds a reference to nothing only when a body has that part, so a misspelt schema would accept
+//! or refuse the wrong bodies.
 
 use std::collections::BTreeSet;
 
-use uppsala::{Document, Element, NodeId, XS_NAMESPACE};
+use uppsala::{Document, Element, NodeId, XS_NAMESPACE, XsdRegex};
 
 use crate::definition::Mistake;
 
@@ -51,7 +52,7 @@ fn namespace<'a>(document: &'a Document<'a>, node: NodeId, prefix: &str) -> &'a 
     declared.find(|(known, _)| known == prefix).map_or("", |(_, namespace)| namespace)
 }
 
-/// Refuses unknown elements, and references to what the document does not define.
+/// Refuses unknown elements, bad patterns, and references to what the document does not define.
 pub(super) fn check<'a>(document: &'a Document<'a>) -> Result<(), Mistake> {
     let root = document.document_element();
     let target = root.and_then(|root| document.get_attribute(root, "targetNamespace")).unwrap_or_default();
@@ -75,6 +76,11 @@ pub(super) fn check<'a>(document: &'a Document<'a>) -> Result<(), Mistake> {
                 "expected an element of XML Schema 1.0, got '{}'",
                 element.name.prefixed_name()
             ));
+        }
+        if name == "pattern"
+            && let Some(Err(problem)) = element.get_attribute("value").map(XsdRegex::compile)
+        {
+            return refuse(format!("expected a pattern: {problem}"));
         }
         for attribute in element.attributes.iter().filter(|attribute| attribute.name.namespace_uri.is_none())
         {

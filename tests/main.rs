@@ -8,6 +8,7 @@
 mod access;
 mod behaviour;
 mod cluster;
+mod databases;
 mod durability;
 mod management;
 mod misbehaviour;

@@ -35,7 +35,7 @@ const PAGES = [
   ['queues/%2F/log/readers', 'Next message'], ['dead-letters', 'rejected'],
   ['scheduled', 'Nothing is scheduled'], ['streams', 'log'], ['exchanges', EVIL], [`exchanges/%2F/${EVIL_IN_PATH}`, 'Where would this go?'],
   ['connections', 'There are no connections'], ['channels', 'no open channels'], ['vhosts', EVIL], ['users', EVIL], [`users/${EVIL_IN_PATH}`, 'may do nothing'],
-  ['schemas', 'is a required property'], ['policies', EVIL], ['parameters', EVIL], ['nodes', 'Where clients connect'], ['cluster', 'is in no cluster'], ['definitions', 'Export'], ['events?filter=img', EVIL], ['events/log', 'HTTP login refused'],
+  ['schemas', 'is a required property'], ['databases', 'default.sqlite'], ['policies', EVIL], ['parameters', EVIL], ['nodes', 'Where clients connect'], ['cluster', 'is in no cluster'], ['definitions', 'Export'], ['events?filter=img', EVIL], ['events/log', 'HTTP login refused'],
   ['settings', 'Version'], ['mqtt', EVIL], [`mqtt/clients/%2F/${EVIL_IN_PATH}`, 'It disconnected by itself'], ['mqtt/topics?matching=rooms/%2B', EVIL],
   [`mqtt/topics?topic=rooms%2F${EVIL_IN_PATH}`, 'Publish again'], ['mqtt/subscriptions?topic=rooms/x', 'rooms/#'], ['mqtt/disconnects', EVIL], ['mqtt/disconnects?unexpected=true', 'No client is like this'],
   ['mqtt/bridges', 'There are no bridges'],
@@ -65,6 +65,7 @@ async function fill(broker) {
   await publish(EVIL, EVIL);
   for (let order = 0; order < 3; order += 1) await publish('orders', JSON.stringify({ order }));
   await broker.call('POST', 'queues/%2F/orders/get', { count: 3, ackmode: 'reject_requeue_false', encoding: 'auto' });
+  await queue('stored', { 'x-database': 'default' });
   await queue('leased');
   await publish('leased', 'x');
   await broker.call('POST', 'queues/%2F/leased/leases', { count: 1, visibility: 600 });

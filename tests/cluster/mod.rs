@@ -9,6 +9,7 @@ mod consuming;
 mod converting;
 mod copying;
 mod damage;
+mod databases;
 mod deleting;
 mod exchanges;
 mod first_member;

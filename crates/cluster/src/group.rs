@@ -36,7 +36,7 @@ impl fmt::Display for Change {
 const ERA_TERMS: u32 = 1_000_000;
 
 /// The term after which a group is recovered, given the highest one that any node knows.
-pub(crate) fn next_era(term: u32) -> u32 {
+pub fn next_era(term: u32) -> u32 {
     (term / ERA_TERMS + 1).saturating_mul(ERA_TERMS)
 }
 

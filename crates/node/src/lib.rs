@@ -7,6 +7,7 @@ pub mod admin;
 pub mod broker;
 pub mod clock;
 pub mod cluster;
+pub mod database;
 pub mod definitions;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;

@@ -38,6 +38,7 @@ pub(crate) fn options(storage_mode: StorageMode, memory_budget_bytes: usize) -> 
         default_user,
         definitions: None,
         event_vhost: None,
+        databases: Vec::new(),
         nodes: None,
         storage_mode,
         on_fatal: |problem| panic!("{problem}"),

@@ -9,7 +9,13 @@ struct Part {
     section: Option<&'static str>,
 }
 
-const PARTS: [Part; 4] = [
+const PARTS: [Part; 5] = [
+    Part {
+        is_there: cfg!(feature = "databases"),
+        name: "databases",
+        command: None,
+        section: Some("database"),
+    },
     Part {
         is_there: cfg!(feature = "completions"),
         name: "completions",

@@ -150,6 +150,7 @@ fn measure(case: Case) -> u64 {
         default_user: ("guest".into(), "guest".into()),
         definitions: None,
         event_vhost: None,
+        databases: Vec::new(),
         nodes: None,
         storage_mode,
         on_fatal: |problem| panic!("{problem}"),

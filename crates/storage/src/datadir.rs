@@ -13,7 +13,7 @@
 //!   wal/quarantine/ damaged parts of the log, set aside for inspection
 //! ```
 //!
-//! The web console has a file of its own there, `console-sessions.json`.
+//! The web console has a file of its own there, `console-sessions.json`, and the database `default` is in `databases/`.
 //!
 //! Opening never removes anything but what lies in `spill/`. Format 2: segments may have blocks of version 2. Format 3:
 //! the log may have moves. Format 4: the log may have notes, and checkpoints are of version 2. Format 5: the log may
@@ -348,6 +348,15 @@ fn wipe(directory: &Path) -> io::Result<()> {
 
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
+}
+
+/// Makes a directory in the data directory unless it is there, and returns when that is durable.
+///
+/// # Errors
+/// The system refuses it.
+pub fn make_sub_directory(path: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().mode(0o700).recursive(true).create(path)?;
+    path.parent().map_or(Ok(()), sync_directory)
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ const FILES: [&str; 7] = [
     "console-sessions.new",
     "control.sock",
 ];
-const DIRECTORIES: [&str; 3] = ["wal", "segments", "spill"];
+const DIRECTORIES: [&str; 4] = ["wal", "segments", "spill", "databases"];
 /// These stay, `FORMAT` until the end.
 const KEPT: [&str; 3] = ["FORMAT", "LOCK", "lost+found"];
 

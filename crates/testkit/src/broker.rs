@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use crate::balanced::{Balancer, Membership, NODES, QueueHome};
 use crate::handshake::Handshake;
 use crate::http::HttpClient;
+use crate::in_database::InDatabase;
 use crate::peer::Peer;
 use crate::process::Process;
 use crate::relay::Relay;
@@ -136,7 +137,8 @@ struct HttpAddresses {
 /// A running broker. Its standard error is shown when the test fails.
 ///
 /// With `POSTHOUSE_TEST_CLUSTER` set it is three nodes behind a load balancer, which stop and start together. Its
-/// process, data directory and address for metrics are then those of the first node.
+/// process, data directory and address for metrics are then those of the first node. With `POSTHOUSE_TEST_DATABASE` the
+/// queues that its peers declare are in a database.
 pub struct Broker {
     options: Options,
     /// Empty when the broker is external or stopped. They end before their directories are deleted.
@@ -146,6 +148,7 @@ pub struct Broker {
     external: bool,
     membership: Option<Membership>,
     balancer: Option<Balancer>,
+    database: Option<InDatabase>,
 }
 
 impl Broker {
@@ -164,6 +167,7 @@ impl Broker {
                 external: true,
                 membership: None,
                 balancer: None,
+                database: None,
             },
             Err(_) => Self::start(Options::memory()),
         }
@@ -171,11 +175,21 @@ impl Broker {
 
     /// Starts a broker and waits until it listens.
     pub fn start(options: Options) -> Self {
-        let membership = Membership::wanted_for(&options);
+        let (membership, database) = (Membership::wanted_for(&options), InDatabase::wanted());
         let nodes = if membership.is_some() { NODES } else { 1 };
         let data_dirs: Vec<_> = (0..nodes).map(|_| TempDir::new().expect("a temporary directory")).collect();
-        let (processes, addresses, balancer) = launch_all(&options, &data_dirs, membership.as_ref());
-        let broker = Self { options, processes, data_dirs, addresses, external: false, membership, balancer };
+        let (processes, addresses, balancer) =
+            launch_all(&options, &data_dirs, membership.as_ref(), database.as_ref());
+        let broker = Self {
+            options,
+            processes,
+            data_dirs,
+            addresses,
+            external: false,
+            membership,
+            balancer,
+            database,
+        };
         broker.await_nodes();
         broker
     }
@@ -250,6 +264,7 @@ impl Broker {
     pub fn peer_with(&self, handshake: &Handshake) -> Peer {
         let mut peer = Peer::open(self.address(), handshake);
         peer.open_channel(1);
+        peer.database = self.database.clone();
         peer.queue_home = self.balancer.as_ref().map(|balancer| {
             let address = balancer.amqp.node_before(peer.stream().local_addr().expect("it is connected"));
             Box::new(QueueHome::new(address, handshake))
@@ -303,7 +318,7 @@ impl Broker {
     pub fn start_again(&mut self) {
         assert!(self.processes.is_empty(), "the broker runs");
         (self.processes, self.addresses, self.balancer) =
-            launch_all(&self.options, &self.data_dirs, self.membership.as_ref());
+            launch_all(&self.options, &self.data_dirs, self.membership.as_ref(), self.database.as_ref());
         self.await_nodes();
     }
 
@@ -380,10 +395,19 @@ fn launch_all(
     options: &Options,
     data_dirs: &[TempDir],
     membership: Option<&Membership>,
+    database: Option<&InDatabase>,
 ) -> (Vec<Process>, Vec<Addresses>, Option<Balancer>) {
-    let launch_node = |(node, data_dir)| match membership {
-        Some(membership) => launch(&membership.options_of(node, options), data_dir),
-        None => launch(options, data_dir),
+    let launch_node = |(node, data_dir)| {
+        let mut options =
+            membership.map_or_else(|| options.clone(), |membership| membership.options_of(node, options));
+        if let Some(database) = database {
+            options.storage = Storage::Log;
+            options.settings.insert(0, ("POSTHOUSE__LOG__FILE_SIZE", "4MiB".to_owned()));
+            options
+                .listeners
+                .extend(database.config.as_ref().map(|file| ("--config", file.path().display().to_string())));
+        }
+        launch(&options, data_dir)
     };
     let processes: Vec<_> = data_dirs.iter().enumerate().map(launch_node).collect();
     let nodes: Vec<_> = processes.iter().map(|process| addresses(process, options)).collect();

@@ -194,6 +194,13 @@ impl Peer {
     /// that, it is never exclusive.
     #[track_caller]
     pub fn declare(&mut self, channel: u16, queue: &Queue<'_>) -> (String, u32, u32) {
+        if let Some((database, stored)) =
+            self.database.clone().and_then(|it| Some((it.clone(), it.queue(queue)?)))
+        {
+            let declared = self.declare_here(channel, &stored);
+            database.note(&declared.0);
+            return declared;
+        }
         match self.queue_home.as_mut().and_then(|home| home.declare(queue)) {
             Some(name) => self.declare_here(channel, &Queue::passive(&name)),
             None => self.declare_here(channel, queue),

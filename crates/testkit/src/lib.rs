@@ -14,12 +14,15 @@ mod event_stream;
 pub mod expect;
 pub mod handshake;
 pub mod http;
+mod in_database;
 pub mod mqtt;
 pub mod peer;
 pub mod ports;
+pub mod postgres;
 pub mod process;
 mod relay;
 mod scraper;
+pub mod sql;
 mod time_limit;
 
 use std::time::Duration;

@@ -11,6 +11,7 @@ use posthouse_amqp::method::{Method, write_method};
 
 use crate::TIMEOUT;
 use crate::balanced::QueueHome;
+use crate::in_database::InDatabase;
 
 /// A raw peer.
 pub struct Peer {
@@ -24,6 +25,8 @@ pub struct Peer {
     pub frame_max: u32,
     /// `None` unless tests run against clusters.
     pub(crate) queue_home: Option<Box<QueueHome>>,
+    /// `None` unless tests run with their queues in a database.
+    pub(crate) database: Option<InDatabase>,
 }
 
 /// An event of the socket.
@@ -67,7 +70,15 @@ impl Peer {
         let stream = TcpStream::connect_timeout(&address, TIMEOUT).expect("the broker accepts connections");
         stream.set_nodelay(true).expect("a socket option");
         stream.set_write_timeout(Some(TIMEOUT)).expect("a socket option");
-        Self { stream, buf: Vec::new(), taken: 0, aside: VecDeque::new(), frame_max: 0, queue_home: None }
+        Self {
+            stream,
+            buf: Vec::new(),
+            taken: 0,
+            aside: VecDeque::new(),
+            frame_max: 0,
+            queue_home: None,
+            database: None,
+        }
     }
 
     /// The socket.
@@ -98,7 +109,8 @@ impl Peer {
     #[track_caller]
     pub fn send(&mut self, channel: u16, method: &Method<'_>) {
         let mut out = Vec::new();
-        let adapted = self.queue_home.as_ref().map(|home| home.adapt(method));
+        let adapted = self.database.as_ref().and_then(|database| database.adapt(method));
+        let adapted = adapted.or_else(|| self.queue_home.as_ref().map(|home| home.adapt(method)));
         write_method(&mut out, channel, adapted.as_ref().unwrap_or(method));
         self.send_bytes(&out);
     }

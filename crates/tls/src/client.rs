@@ -19,13 +19,22 @@ pub struct ClientSettings {
     pub accepts_any: bool,
 }
 
+impl ClientSettings {
+    /// Reads the files, which takes a moment.
+    ///
+    /// # Errors
+    /// A file is missing or damaged.
+    pub fn load(&self) -> Result<Arc<ClientConfig>, TlsError> {
+        if self.accepts_any { accept_any_config(&self.files) } else { self.files.load() }
+    }
+}
+
 /// Begins a connection to a server of this name or address.
 ///
 /// # Errors
 /// The host is neither a name nor an address, or a file is missing or damaged.
 pub fn connect(host: &str, settings: &ClientSettings) -> Result<ClientConnection, TlsError> {
-    let config =
-        if settings.accepts_any { accept_any_config(&settings.files)? } else { settings.files.load()? };
+    let config = settings.load()?;
     let name = ServerName::try_from(host.to_owned()).map_err(|error| Error::General(error.to_string()))?;
     Ok(ClientConnection::new(config, name)?)
 }

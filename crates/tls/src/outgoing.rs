@@ -1,9 +1,10 @@
-//! TLS of connections that the broker makes to other servers.
+//! TLS and passwords of connections that the broker makes to other servers.
 
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use posthouse_model::text::files;
 use rustls::client::{WantsClientCert, WebPkiServerVerifier};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ConfigBuilder};
@@ -22,6 +23,9 @@ const SYSTEM: [&str; 4] = [
     "/etc/ssl/ca-bundle.pem",
     "/etc/ssl/cert.pem",
 ];
+
+/// Maximum size of a password file.
+const PASSWORD_BYTES_MAX: u64 = 65_535;
 
 /// Files for connections to a server.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -78,4 +82,46 @@ pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> io::Result<tokio_rustls::client::TlsStream<S>> {
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     TlsConnector::from(config).connect(name, socket).await.map_err(with_cure)
+}
+
+/// Reads a password, without a byte order mark and trailing line breaks.
+///
+/// # Errors
+/// The file is missing, empty or too large.
+pub fn read_password(path: &Path) -> Result<Vec<u8>, String> {
+    let mut password = Vec::new();
+    let file = std::fs::File::open(path);
+    let read = file.and_then(|file| file.take(PASSWORD_BYTES_MAX + 1).read_to_end(&mut password));
+    read.map_err(|problem| format!("cannot read the password in {}: {problem}", path.display()))?;
+    if password.len() as u64 > PASSWORD_BYTES_MAX {
+        return Err(format!("{}: expected at most {PASSWORD_BYTES_MAX} bytes, got more", path.display()));
+    }
+    // Other bytes stay as they are: a password need not be a text.
+    let is_marked = [files::UTF_8_MARK, b"\xff\xfe"].iter().any(|mark| password.starts_with(mark));
+    if let Some(text) = files::decode(&password).ok().filter(|_| is_marked) {
+        password = text.into_owned().into_bytes();
+    }
+    while password.last().is_some_and(|last| matches!(last, b'\r' | b'\n')) {
+        password.pop();
+    }
+    match password.is_empty() {
+        true => Err(format!("{}: expected a password, got an empty file", path.display())),
+        false => Ok(password),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn password_ends_before_the_line_end() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("password");
+        for (content, expected) in [("s3 cret\r\n", Some(&b"s3 cret"[..])), ("x", Some(b"x")), ("\n", None)] {
+            std::fs::write(&path, content).unwrap();
+            assert_eq!(read_password(&path).ok().as_deref(), expected);
+        }
+        assert!(read_password(&directory.path().join("none")).unwrap_err().contains("none"));
+    }
 }

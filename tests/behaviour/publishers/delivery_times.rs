@@ -161,9 +161,9 @@ fn delivery_time_applies_after_dead_lettering() {
     );
     let began = now_ms();
     publish(&mut peer, &source, in_ms(400), "x");
-    peer.await_counts(1, &target, (1, 0));
+    peer.consume(1, &Consume::no_ack(&target));
+    let message = peer.message(1);
     assert!(now_ms() - began >= 400);
-    let message = peer.get(1, &target, true).unwrap();
     assert!(message.properties().headers.unwrap().get("x-death").is_some());
 }
 

@@ -88,6 +88,7 @@ fn prefetched_messages_stay_and_the_next_has_the_highest_priority() {
     let (a, b) = (peer.message(1), peer.message(1));
     assert_eq!((a.text(), b.text()), ("a".to_owned(), "b".to_owned()));
     publish(&mut peer, "", &queue, &[("high", Some(5))]);
+    assert_eq!(peer.counts(1, &queue), (2, 1));
     peer.expect_quiet(1);
     peer.ack(1, a.tag);
     assert_eq!(peer.message(1).text(), "high");

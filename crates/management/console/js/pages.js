@@ -32,6 +32,7 @@ export const PAGES = [
   { at: 'users', title: () => t('Users'), group: true, needs: 'administrator', load: async () => (await import('./pages/admin/users.js')).Users },
   { at: 'policies', title: () => t('Policies'), group: true, load: async () => (await import('./pages/admin/policies.js')).Policies },
   { at: 'schemas', title: () => t('Schemas'), group: true, load: async () => (await import('./pages/admin/schemas.js')).Schemas },
+  { at: 'databases', title: () => t('Databases'), group: true, needs: 'monitoring', load: async () => (await import('./pages/admin/databases.js')).Databases },
   { at: 'parameters', title: () => t('Parameters'), group: true, needs: 'policymaker', load: async () => (await import('./pages/admin/parameters.js')).Parameters },
   { at: 'definitions', title: () => t('Definitions'), group: true, needs: 'administrator', load: async () => (await import('./pages/admin/definitions.js')).Definitions },
   { at: 'nodes', title: () => t('Node'), group: true, needs: 'monitoring', load: async () => (await import('./pages/admin/node.js')).Node },

@@ -20,7 +20,7 @@ use objects::{
     bindings, definitions, exchanges, members, parameters, policies, previews, queues, replicas, schemas,
     streams, vhosts,
 };
-use status::{events, features, health, nodes, overview, problems};
+use status::{databases, events, features, health, nodes, overview, problems};
 
 use crate::http::request::call::Call;
 use crate::http::response::live::{Live, STREAMS_MAX, Source};
@@ -63,6 +63,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("Logins", logins::ROUTES),
     ("Policies", policies::ROUTES),
     ("Schemas", schemas::ROUTES),
+    ("Databases", databases::ROUTES),
     ("Parameters", parameters::ROUTES),
     ("Definitions", definitions::ROUTES),
     ("Features", features::ROUTES),

@@ -21,6 +21,7 @@ use crate::shared::Shared;
 
 mod bridges;
 mod cluster;
+mod databases;
 mod global;
 mod node;
 mod objects;
@@ -86,6 +87,7 @@ fn aggregated(call: &Call<'_>) -> Answer {
     global::write(&mut text, &view);
     bridges::write(&mut text, &view);
     validation::write(&mut text, &view);
+    databases::write(&mut text, &view);
     cluster::write(&mut text, &view);
     Ok(Reply::Metrics(Box::new(once(text.into()))))
 }
@@ -98,6 +100,7 @@ fn per_object(call: &Call<'_>) -> Answer {
     global::write(&mut text, &view);
     bridges::write(&mut text, &view);
     validation::write(&mut text, &view);
+    databases::write(&mut text, &view);
     cluster::write(&mut text, &view);
     objects::write_connections(&mut text, &view);
     let channels = listings::channels(call.broker().connections(), |_| true)?;

@@ -19,6 +19,14 @@ const OF_OTHER_QUEUE_TYPES_CONSUMERS: [&str; 3] =
 /// The argument with a queue's type.
 pub const QUEUE_TYPE: &str = "x-queue-type";
 
+/// The argument with the name of the database that has a queue's messages.
+pub const DATABASE: &str = "x-database";
+
+/// Returns the database that the arguments of a queue name, if any.
+pub fn database_of(arguments: &FieldTable) -> Option<&str> {
+    arguments.get(DATABASE)?.as_str()
+}
+
 /// Returns whether an argument of a queue's declaration has a known name and a valid value.
 pub fn is_understood(name: &str, arguments: &FieldTable) -> bool {
     let value = arguments.get(name);

@@ -31,6 +31,9 @@ pub enum BrokerError {
     /// The replicated queue has no leader: an election is running, or a majority of its nodes is not connected.
     #[error("{0} has no leader at the moment: try again, and see that most nodes of the cluster run")]
     QueueLeaderless(OwnedResource),
+    /// The database that has the queue's messages is down, or is being read.
+    #[error("{0} waits for its database: see posthouse ctl list_databases")]
+    QueueAwaitsDatabase(OwnedResource),
     /// The virtual host does not exist.
     #[error("vhost {0} not found")]
     VhostNotFound(String),
@@ -335,7 +338,8 @@ impl BrokerError {
             | Self::VhostNotFound(_)
             | Self::QueueElsewhere { .. }
             | Self::QueueNodeDown { .. }
-            | Self::QueueLeaderless(_) => ErrorKind::NotFound,
+            | Self::QueueLeaderless(_)
+            | Self::QueueAwaitsDatabase(_) => ErrorKind::NotFound,
             Self::AccessRefused { .. }
             | Self::TopicAccessRefused { .. }
             | Self::VhostAccessRefused { .. }

@@ -384,6 +384,13 @@ pub(crate) const SETTINGS: &[Setting] = &[
         about: "What a confirm promises; streams cannot have `memory`.",
         ..ROW
     },
+    // It decides where a queue is created, and is no setting of the running queue.
+    Setting {
+        argument: Some(crate::args::DATABASE),
+        queues: Queues::classic_and_quorum(First),
+        about: "The [database](../guides/databases.md) that has the messages of a durable queue.",
+        ..ROW
+    },
     Setting {
         argument: Some("x-dead-letter-exchange"),
         queues: Queues::classic_and_quorum(First),

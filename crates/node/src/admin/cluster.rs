@@ -173,7 +173,7 @@ pub fn replicas_of(broker: &Broker, queue: &QueueHandle) -> QueueReplicas {
     let own = &broker.settings().node_name;
     let home = broker.vhost(&queue.definition.vhost).ok().and_then(|vhost| vhost.home_elsewhere(queue.id));
     let leader = home.map_or_else(|| own.clone(), |home| home.to_string());
-    let group = queue.definition.group.zip(broker.services().groups());
+    let group = queue.definition.replication_group().zip(broker.services().groups());
     let Some((shard, (group, groups))) = broker.replicated_shard_of(queue).zip(group) else {
         let members = vec![leader.clone()];
         return QueueReplicas { leader, online: members.clone(), members, group: None };
@@ -221,7 +221,7 @@ pub(crate) fn rebalance_here(services: &Services) -> u64 {
 
 /// The replication group of a queue, if it has one.
 pub fn group_of(queue: &QueueHandle) -> Option<u16> {
-    queue.definition.group.map(GroupId::get)
+    queue.definition.replication_group().map(GroupId::get)
 }
 
 /// Asks a group's `leader` to hand it over to `node`. Returns true once `node` is that leader: it then keeps the group
@@ -292,7 +292,7 @@ pub fn drain(broker: &Arc<Broker>) -> Result<usize, DrainError> {
         open.retain(|id| connections.contains(*id));
         open.is_empty()
     });
-    let Some(shards) = broker.shards.get() else { return Ok(closed) };
+    let Some(shards) = broker.shards.get().filter(|_| broker.is_in_cluster()) else { return Ok(closed) };
     let led = || own_statuses(broker).filter(|status| status.state == "leader").count();
     let held = || {
         let schedules = broker.vhosts().list().into_iter().filter_map(|vhost| vhost.schedule());

@@ -341,7 +341,9 @@ pub fn clear_topic_permissions(
 pub fn delete_queue(broker: &Broker, vhost: &str, name: &str, when: DeleteIf) -> Result<u64> {
     let vhost = find_vhost(broker.vhosts(), vhost)?;
     let Some(queue) = vhost.find_queue(name) else { return broker.delete_unshared(vhost.name(), name, when) };
-    broker.probe_home(&vhost, &queue)?;
+    if !broker.deletes_without_database(&queue, when) {
+        broker.probe_home(&vhost, &queue)?;
+    }
     let messages = broker.delete_queue(&vhost, name, when, None)?;
     broker.store().meta().flush()?;
     Ok(messages)
@@ -408,6 +410,7 @@ fn persist_auth(store: &Store, changes: &[AuthChange]) -> Result<()> {
 
 pub mod all_nodes;
 pub mod cluster;
+pub mod databases;
 pub mod descriptions;
 pub mod health;
 pub mod listings;

@@ -275,6 +275,7 @@ pub(crate) fn out_of_reach(queue: &QueueHandle, leader: &str) -> BrokerError {
     let resource = Resource::queue(&definition.vhost, &definition.name).into();
     match definition.group {
         _ if queue.lock().deleted => BrokerError::NotFound(resource),
+        Some(_) if definition.is_in_database() => BrokerError::QueueAwaitsDatabase(resource),
         // The node may run, and only have lost its lead.
         Some(_) => BrokerError::QueueLeaderless(resource),
         None => BrokerError::QueueNodeDown {

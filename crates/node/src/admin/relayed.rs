@@ -13,6 +13,7 @@ use crate::admin::all_nodes::actions::NodeAction;
 use crate::admin::all_nodes::bindings::ListUnsharedBindings;
 use crate::admin::all_nodes::clients::{ListClients, ListDisconnects};
 use crate::admin::cluster::{self, FindHeir, Lead, ListReplicas, Rebalance};
+use crate::admin::databases::{self, ListDatabases};
 use crate::admin::descriptions::ListQueues;
 use crate::admin::listings::cluster_queues::ListBuffered;
 use crate::admin::listings::consumers::{ListSeats, ListSubscribers, ListUnsharedConsumers};
@@ -70,6 +71,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|_, SignOfLife {}| Ok(true));
     broker.serve_command(|broker, CountTotals {}| Ok(CountTotals::run(broker)));
     broker.serve_command(|broker, CountValidations {}| Ok(CountValidations::run(broker)));
+    broker.serve_command(|broker, ListDatabases {}| Ok(databases::own(broker)));
     broker.serve_command(|broker, ReportVhosts {}| Ok(ReportVhosts::run(broker)));
     broker.serve_command(|broker, command: ListDisconnects| Ok(command.run(broker)));
     broker.serve_command(|broker, command: ListHolders| command.run(broker));

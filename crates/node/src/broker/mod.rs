@@ -29,6 +29,7 @@ use crate::cluster::remote::deleted::DeletedQueues;
 use crate::cluster::replicated::groups::Groups;
 use crate::cluster::requests::Requests;
 use crate::cluster::shared::Definitions;
+use crate::database::Databases;
 use crate::monitoring::events::Events;
 use crate::monitoring::spans::SpanSink;
 use crate::monitoring::statistics::Statistics;
@@ -171,7 +172,7 @@ impl Broker {
     /// Creates a broker without virtual hosts; [`crate::lifecycle::start::start`] makes a complete one.
     pub(crate) fn new(
         settings: Settings,
-        (store, groups): (Store, Option<Groups>),
+        (store, groups, databases): (Store, Option<Groups>, Option<Databases>),
         pager: Option<Pager>,
         dead_letters: DeadLetterRequests,
         authorities: Arc<Authorities>,
@@ -181,7 +182,7 @@ impl Broker {
         let messages = store.storage().map(|storage| &storage.messages);
         Self {
             thresholds: Thresholds::new(settings.memory_watermark_bytes, settings.disk_free_limit_bytes),
-            services: Services::new(messages, groups, pager, dead_letters, budget_bytes),
+            services: Services::new(messages, (groups, databases), pager, dead_letters, budget_bytes),
             settings,
             store,
             workers: Workers::default(),

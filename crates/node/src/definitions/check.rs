@@ -38,6 +38,7 @@ pub(super) fn check(
     leaves_out_conflicts: bool,
 ) -> Result<Definitions, DefinitionsError> {
     let mut check = Check {
+        broker,
         authorities: broker.authorities(),
         defaults: &broker.settings().defaults,
         vhosts: Vhosts::new(broker.vhosts(), &all),
@@ -112,6 +113,7 @@ impl Vhosts {
 }
 
 struct Check<'a> {
+    broker: &'a Broker,
     authorities: &'a Authorities,
     defaults: &'a Defaults,
     vhosts: Vhosts,
@@ -233,7 +235,7 @@ impl Check<'_> {
             Some(known) => declare::check_equivalent(&known, *durable, false, *auto_delete, 0, arguments)
                 .map_err(|problem| kept(&label(), &problem)),
             None => declare::new_machine(queue, Resource::queue(vhost_name, name))
-                .map(drop)
+                .and_then(|_| self.broker.check_database(queue, Resource::queue(vhost_name, name)))
                 .map_err(|problem| mistake(&label(), problem)),
         }
     }

@@ -35,7 +35,7 @@ impl QueueOwner for Broker {
                 let mut state = queue.lock();
                 match &mut state.machine {
                     Machine::Queue(machine) if !queue.has_stream_here => {
-                        paging::note_written(machine, segments, first_seq, location, false);
+                        paging::note_written((&queue, machine), segments, first_seq, location, false);
                     }
                     machine => streams::written(machine, segments, first_seq, location),
                 }
@@ -164,8 +164,11 @@ impl Broker {
     }
 
     fn durable_queues(&self) -> Vec<Arc<QueueHandle>> {
-        let mut queues: Vec<_> =
-            self.vhosts().all_queues().filter(|queue| queue.definition.durable).collect();
+        let mut queues: Vec<_> = self
+            .vhosts()
+            .all_queues()
+            .filter(|queue| queue.definition.durable && !queue.definition.is_in_database())
+            .collect();
         queues.sort_unstable_by_key(|queue| queue.id);
         queues
     }

@@ -22,6 +22,7 @@ pub fn warn_of_stored_settings(broker: &Broker) -> Result<(), MetaError> {
     for vhost in broker.vhosts().list() {
         skipped_policies::log(&vhost, &vhost.skipped_by_policies());
     }
+    warn_once(broker, b"databases_checked", || vec![broker.queues_outside_their_databases()])?;
     warn_once(broker, b"permissions_checked", || stricter_permissions(broker))
 }
 

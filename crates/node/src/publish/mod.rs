@@ -11,6 +11,7 @@ pub mod firehose;
 mod gathering;
 mod held;
 pub mod lazy;
+pub(crate) mod outbox_rows;
 mod own_messages;
 pub mod publishing;
 pub mod quotas;

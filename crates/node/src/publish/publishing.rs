@@ -29,6 +29,7 @@ use crate::broker::condition::Minority;
 use crate::cluster::batches::OpenBatch;
 use crate::publish::duplicate_answers::{Duplicates, Wait};
 use crate::publish::held::HeldMessages;
+use crate::publish::outbox_rows::OutboxRows;
 use crate::publish::routing::by_exchange::ByExchange;
 use crate::publish::routing::routes::{Route, Routes, route_bytes};
 use crate::publish::routing::special::{HeaderCheck, check_numbered};
@@ -76,6 +77,8 @@ pub struct Publishing {
     pub(super) doubted: u64,
     /// Set in the task that publishes held messages under their claim: their values, which are in flight.
     pub(super) claimed: Option<Vec<(Origin, AcceptedEntry)>>,
+    /// Set if the messages are the rows of an outbox.
+    pub(super) outbox: Option<Box<OutboxRows>>,
     /// See [`Self::end_batch`].
     batch: Option<OpenBatch>,
 }
@@ -163,6 +166,7 @@ impl Publishing {
             replacements: client.broker.replacements(),
             may_lack_definitions: false,
             claimed: None,
+            outbox: None,
             batch: None,
         }
     }
@@ -271,7 +275,7 @@ impl Publishing {
             slot: self.slot_for(client, &with_queue(found.queues, also)),
             mandatory: to.mandatory && !found.swallowed,
             is_per_message,
-            is_slow: is_per_message || is_validated || !found.tails.is_empty(),
+            is_slow: is_per_message || is_validated || self.outbox.is_some() || !found.tails.is_empty(),
             tails: found.tails,
             queues,
             place: self
@@ -288,8 +292,8 @@ impl Publishing {
     /// Whether publishing is atomic: after a crash, a message of this route is in all of its durable queues or in none.
     pub fn is_atomic(&self, client: &Client, route: RouteId) -> bool {
         let route = self.routes.get(route);
-        // With per-message routing or a rule the queues are unknown, but a standalone broker has only one log.
-        let is_known = !route.is_per_message && route.checks.is_none() || !client.broker.is_in_cluster();
+        // With per-message routing or a rule the queues are unknown, but a broker without lanes has only one log.
+        let is_known = !route.is_per_message && route.checks.is_none() || !client.broker.has_lanes();
         is_known && route.slot.is_none_or(|slot| self.publisher.is_atomic(slot))
     }
 

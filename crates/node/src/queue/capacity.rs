@@ -22,6 +22,9 @@ pub(crate) struct Room {
 impl Room {
     pub(crate) const UNLIMITED: Self = Self { messages: u64::MAX, bytes: u64::MAX, max_body_bytes: u64::MAX };
 
+    /// That of a queue which takes nothing for now.
+    pub(crate) const NONE: Self = Self { messages: 0, bytes: 0, ..Self::UNLIMITED };
+
     pub(crate) fn of(queue: &QueueHandle) -> Self {
         let state = queue.lock();
         let (Capacity { messages, bytes }, settings) = (state.machine.capacity(), state.machine.settings());

@@ -12,8 +12,10 @@ use posthouse_storage::wal::Wal;
 
 use crate::cluster::batches::{Batches, OpenBatch};
 use crate::cluster::of_cluster::OfCluster;
+use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::groups::Groups;
 use crate::cluster::replicated::recorder::Recorder;
+use crate::database::{Databases, is_database};
 use crate::queue::dead_letter_requests::DeadLetterRequests;
 use crate::queue::handle::MemoryUse;
 use crate::queue::paging::pager::Pager;
@@ -23,6 +25,7 @@ use crate::queue::timers::Timers;
 pub struct Services {
     wal: Option<Arc<Wal>>,
     groups: OfCluster<Groups>,
+    databases: OfCluster<Databases>,
     batches: Batches,
     segments: Option<Arc<SegmentStore>>,
     pager: Option<Pager>,
@@ -42,7 +45,7 @@ impl Services {
     /// Without messages on disk there is no log, no replication group, no segment and no pager.
     pub(crate) fn new(
         messages: Option<&MessageStore>,
-        groups: Option<Groups>,
+        (groups, databases): (Option<Groups>, Option<Databases>),
         pager: Option<Pager>,
         dead_letters: DeadLetterRequests,
         memory_budget_bytes: usize,
@@ -50,6 +53,7 @@ impl Services {
         Self {
             wal: messages.map(|messages| messages.wal().clone()),
             groups: groups.filter(|_| messages.is_some()).map(OfCluster::from).unwrap_or_default(),
+            databases: databases.map(OfCluster::from).unwrap_or_default(),
             batches: Batches::default(),
             segments: messages.map(|messages| messages.segments().clone()),
             pager,
@@ -72,6 +76,21 @@ impl Services {
         self.groups.get()
     }
 
+    /// The databases; none without a data directory.
+    #[inline]
+    pub(crate) fn databases(&self) -> Option<&Databases> {
+        self.databases.get()
+    }
+
+    /// What gathers the changes of a group, which may be that of a database.
+    #[inline]
+    pub(crate) fn groups_with(&self, group: GroupId) -> Option<&Groups> {
+        match is_database(group) {
+            true => Some(self.databases()?.groups_of(group)),
+            false => self.groups(),
+        }
+    }
+
     /// The batches of messages that are being routed.
     pub(crate) fn batches(&self) -> &Batches {
         &self.batches
@@ -87,7 +106,7 @@ impl Services {
     /// everything is in memory only.
     #[inline]
     pub(crate) fn recorder(&self) -> Option<Recorder<'_>> {
-        self.wal.as_ref().map(|wal| Recorder::new(wal.stage(), self.groups()))
+        self.wal.as_ref().map(|wal| Recorder::new(wal.stage(), self))
     }
 
     /// The position up to which the log is durable and everything is applied that was proposed to replication groups.

@@ -83,6 +83,21 @@ impl Client {
         Self { broker, identity, vhost, info, access: None, awaited: Awaited::default() }
     }
 
+    /// The publisher of an outbox: a user, or without one an operator. It is in no list of connections.
+    pub(crate) fn of_outbox(
+        broker: Arc<Broker>,
+        vhost: Arc<VirtualHost>,
+        user: Option<(Arc<Identity>, Access)>,
+        (name, waker): (String, Arc<SessionWaker>),
+    ) -> Self {
+        let (identity, access) = user.unzip();
+        let (identity, id) =
+            (identity.unwrap_or_else(|| Arc::new(operator())), broker.connections().next_id());
+        let mut info = ConnectionInfo::new(id, name, Protocol::default(), &identity.user, vhost.name());
+        info.waker = waker;
+        Self::new(broker, identity, vhost, access, Arc::new(info))
+    }
+
     /// Notifies the session.
     pub fn waker(&self) -> &Arc<SessionWaker> {
         &self.info.waker

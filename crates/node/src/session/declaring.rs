@@ -116,7 +116,7 @@ impl Client {
         Ok(self.recount(&declared).map(|counts| match counts {
             Ok((messages, consumers)) => Ok(Declared { messages, consumers, ..declared }),
             // During an election the counts are those of this node's replica.
-            Err(BrokerError::QueueLeaderless(_)) => Ok(declared),
+            Err(BrokerError::QueueLeaderless(_) | BrokerError::QueueAwaitsDatabase(_)) => Ok(declared),
             Err(error) => Err(error),
         }))
     }

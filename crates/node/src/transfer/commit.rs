@@ -44,6 +44,7 @@ impl Transfer<'_> {
         }
         match self.mode {
             Mode::Copied => 0,
+            _ if group.is_late => 0,
             _ => self.settle_at_source(group, logged),
         }
     }
@@ -118,14 +119,15 @@ impl Transfer<'_> {
     ) -> Logged {
         let persisted = self.source.definition.durable
             && (group.persistent || self.source.persists_all() || self.was_persisted(group));
-        let removes = persisted && self.mode != Mode::Copied;
+        let removes = persisted && self.mode != Mode::Copied && !group.is_late;
         let count = chunk.map_or(group.builder.count(), |chunk| chunk.count());
         let payload = || match chunk {
             Some(chunk) => Payload::Shared(chunk.clone()),
             None => Payload::Copy(group.builder.bytes()),
         };
         let (source, ranges) = (self.source.definition.group, &group.ranges);
-        let only = entered.only().filter(|_| removes);
+        // No record of the log may name a queue of a database.
+        let only = entered.only().filter(|_| removes && !self.source.definition.is_in_database());
         let mut notes = notes.iter();
         for (place, queues) in entered.iter() {
             recorder.record(place, |stage| {

@@ -44,6 +44,11 @@ impl<'a> Compared<'a> {
     pub(super) fn vhost(&self) -> &'a VirtualHost {
         self.vhost
     }
+
+    /// Whether the transfer has claimed anything of exchanges.
+    pub(super) fn has_claim(&self) -> bool {
+        self.claimed.is_some()
+    }
 }
 
 impl<'a> Transfer<'a> {

@@ -1,6 +1,9 @@
 //! Keeps the [bounds](crate::cluster::replicated::bounds) of a replicated source above the messages that are moved out
 //! of it: its next leader may move them again.
 
+use std::time::Instant;
+
+use super::late::DATABASE_TIME;
 use super::{Mode, Mover, Moving, Transfer};
 use crate::cluster::replicated::bounds::{Bounds, Departure};
 use crate::queue::handle::QueueHandle;
@@ -27,13 +30,22 @@ impl Transfer<'_> {
         }
     }
 
-    /// Waits until the messages may leave. Returns false if they must stay for the next leader.
+    /// Waits until the messages may leave. Returns false if they must stay for the next leader, or until their
+    /// database answers.
     pub(super) fn may_depart(&self) -> bool {
-        let Mover { services, workers, .. } = self.mover;
+        let (Mover { services, workers, .. }, since) = (self.mover, Instant::now());
+        let is_late = || self.source.definition.is_in_database() && since.elapsed() > DATABASE_TIME;
+        if !self.departures.is_empty() && self.mover.lacks_database(self.source) {
+            return false;
+        }
         let wait = || {
             let leadership = self.source.definition.group.zip(self.leadership)?;
             let entry = self.mover.bounds_of(self.source)?.cover(services, self.source, &self.departures)?;
-            Some(services.groups()?.wait_for_entry(leadership, entry, || workers.are_stopping()))
+            Some(
+                services
+                    .groups_with(leadership.0)?
+                    .wait_for_entry(leadership, entry, || workers.are_stopping() || is_late()),
+            )
         };
         self.departures.is_empty() || wait() == Some(true)
     }

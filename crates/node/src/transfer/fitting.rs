@@ -62,7 +62,7 @@ impl Transfer<'_> {
         for at in 0..group.targets.len() {
             let queue = group.targets[at].0.clone();
             if let Some(shard) = self.mover.replicated_shard_of(&queue)
-                && !shard.wait_for_leader()
+                && (self.mover.awaits_database(&queue) || !shard.wait_for_leader())
             {
                 // Waiting longer would hold up all other moves.
                 self.end_reservations(group, &reserved);
@@ -134,6 +134,12 @@ impl Transfer<'_> {
             let queue = &group.targets[at].0;
             self.reserved.end(queue.id, &mut queue.lock().machine, group.capacity());
         }
+    }
+
+    /// Leaves all messages of a group in their queue.
+    pub(super) fn hold_back_all(&mut self, mut group: Group, obstacle: StallReason) {
+        let all = Unfit::take(&mut group, obstacle, |_, _| true);
+        self.hold_back(&group, all);
     }
 
     /// Leaves messages of a group in their queue.

@@ -116,6 +116,8 @@ pub(super) struct Group {
     pub(super) ranges: Vec<(Seq, Seq)>,
     /// One for each message; empty if exchanges record none.
     pub(super) traces: Vec<Traces>,
+    /// Whether a database has yet to answer, so that the messages [stay](super::late) in their source.
+    pub(super) is_late: bool,
 }
 
 /// The number of messages in some ranges.

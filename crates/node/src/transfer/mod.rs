@@ -24,9 +24,11 @@ use smallvec::SmallVec;
 use crate::cluster::batches::OpenBatch;
 use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::remote::{Shard, Shards};
+use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::bounds::Departure;
 use crate::cluster::replicated::groups::Leadership;
 use crate::cluster::shared::Definitions;
+use crate::database::Database;
 use crate::queue::capacity::{AwaitsCapacity, Reservations, Room, await_capacity};
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
@@ -48,6 +50,7 @@ pub mod dead_letters;
 mod departures;
 mod fitting;
 mod group;
+pub(crate) mod late;
 mod losses;
 pub mod schedule;
 mod to_leaders;
@@ -93,9 +96,36 @@ impl<'a> Mover<'a> {
         }
     }
 
-    /// This node's leadership of a queue, if that is replicated in a cluster and led here.
+    /// How much of the outbox of the database with the group `own` may enter a queue now. Blocks briefly if another
+    /// node knows that.
+    pub(crate) fn room_for_rows(self, queue: &Arc<QueueHandle>, own: GroupId) -> Room {
+        match self.led(queue).filter(|_| queue.definition.group != Some(own)) {
+            Some(_) if self.replicated_shard_of(queue).is_some_and(|shard| !shard.has_leader()) => Room::NONE,
+            Some(_) if self.awaits_database(queue) => Room::NONE,
+            Some((shards, vhost)) => shards.room_in(vhost, queue),
+            None => Room::of(queue),
+        }
+    }
+
+    /// Whether a queue is in a database that is out of this node's reach, as far as it knows.
+    pub(crate) fn lacks_database(self, queue: &QueueHandle) -> bool {
+        let group = queue.definition.group.filter(|_| queue.definition.is_in_database());
+        let is_down = |database: &Arc<Database>| database.status.lock().problem.is_some();
+        self.services.databases().zip(group).is_some_and(|(all, group)| all.get(group).is_none_or(is_down))
+    }
+
+    /// Like [`Self::lacks_database`], and also if the database owes the answer to an earlier move.
+    fn awaits_database(self, queue: &QueueHandle) -> bool {
+        let databases = self.services.databases().filter(|_| queue.definition.is_in_database());
+        let is_late =
+            databases.zip(queue.definition.group).is_some_and(|(all, group)| all.late_moves.awaits(group));
+        is_late || self.lacks_database(queue)
+    }
+
+    /// This node's leadership of a queue, if that is led here, and is replicated in a cluster or is in a database.
     fn leadership_of(self, queue: &QueueHandle) -> Option<Leadership> {
-        self.shards.get().and(self.services.groups())?.leadership(queue.definition.group?)
+        let group = self.shards.get().and(queue.definition.group)?;
+        self.services.groups_with(group)?.leadership(group)
     }
 }
 
@@ -318,7 +348,10 @@ impl<'a> Transfer<'a> {
     pub(crate) fn commit_listing(mut self) -> Outcome {
         let services = self.mover.services;
         if !self.may_depart() {
-            self.groups.clear();
+            let groups = std::mem::take(&mut self.groups);
+            if self.source.definition.is_in_database() && !self.is_deposed() {
+                groups.into_iter().for_each(|group| self.hold_back_all(group, StallReason::NoLeader));
+            }
         }
         let mut entering = Vec::new();
         self.claim_exchanges();
@@ -333,7 +366,7 @@ impl<'a> Transfer<'a> {
                 }
             }
         }
-        self.send_to_leaders(&mut entering);
+        let mut late = self.send_to_leaders(&mut entering);
         self.stalled.append(&mut self.behind);
         let mut done = Done::default();
         {
@@ -359,6 +392,10 @@ impl<'a> Transfer<'a> {
             done.blocked = self.stalled.iter().any(waits_again);
             done.stalled -= done.excess;
             self.settle_dropped(recorder.as_mut());
+            late.iter_mut().zip(&recorder).for_each(|(late, recorder)| late.until = recorder.position());
+        }
+        if let Some((late, databases)) = late.zip(services.databases()) {
+            databases.late_moves.add(late);
         }
         let decided = self.forget_unmoved();
         // No session is woken while the staging lock is held.

@@ -402,6 +402,10 @@ impl Membership for MembershipManager {
         self.nodes.ids().into_iter().all(|id| id == own || self.peers.known_protocol(id) >= protocol)
     }
 
+    fn leader_of_definitions(&self) -> Option<NodeNumber> {
+        self.nodes.number_of(self.group.leader()?).map(NodeNumber)
+    }
+
     fn require_shared_schedules(&self) {
         if let Err(problem) = self.file.lock().require_schedules() {
             tracing::error!(%problem, "cannot persist cluster membership");

@@ -471,6 +471,7 @@ impl Node {
     pub(crate) fn stop(&self, broker: &Broker) {
         self.arrivals.end();
         broker.close_lanes();
+        broker.close_databases();
         broker.leave_groups();
         self.runtime.block_on(self.group.stop());
         self.definitions.undo();

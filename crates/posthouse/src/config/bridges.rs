@@ -1,53 +1,25 @@
-//! `[bridge.NAME]`: bridges to other MQTT brokers. There may be any number of them, so they can be set only in a file.
+//! `[bridge.NAME]`: bridges to other MQTT brokers.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use posthouse_model::text::nearest::nearest;
 use posthouse_mqtt::bridge::topics::{Line, Topics};
 use posthouse_mqtt::packet::Version;
 use posthouse_server::mqtt::{BridgeSettings, SessionLimits};
 use posthouse_tls::outgoing::OutgoingTls;
-use toml::Spanned;
-use toml::de::DeValue;
 
-use super::error::{ConfigError, Origin};
-use super::layers::{self, line_of};
+use super::named::{Key, Section, key, path, shown_path};
 use super::units::Given;
 use super::values::{duration, filled, list, quoted, size, small, word};
 
-/// The TOML table with one subtable per bridge.
-pub(super) const SECTION: &str = "bridge";
-
-/// Longest name of a bridge: it is a part of names of queues.
-const NAME_BYTES_MAX: usize = 64;
+pub(super) const SECTION: Section<BridgeSettings> =
+    Section { name: "bridge", keys: KEYS, new, name_of: |bridge| &bridge.name, find_missing };
 
 /// MQTT 3.1 cannot report whether the remote broker has the session, so QoS 2 could lose or duplicate messages.
 const VERSIONS: &[(&str, Version)] = &[("5.0", Version::V5), ("3.1.1", Version::V311)];
 
-/// A setting of a bridge.
-struct Key {
-    name: &'static str,
-    /// Sets the value, or returns what was expected.
-    set: fn(&mut BridgeSettings, &Given) -> Result<(), String>,
-    /// The value as TOML; none when it is left out.
-    show: fn(&BridgeSettings) -> Option<String>,
-}
-
-macro_rules! key {
-    ($name:literal, |$bridge:ident, $given:ident| $set:expr, |$shown:ident| $show:expr) => {
-        Key {
-            name: $name,
-            set: |$bridge, $given| {
-                $set;
-                Ok(())
-            },
-            show: |$shown| $show,
-        }
-    };
-}
-
-const KEYS: &[Key] = &[
+/// The address comes first: it determines whether TLS is used.
+const KEYS: &[Key<BridgeSettings>] = &[
     key!("address", |bridge, given| set_address(bridge, given)?, |bridge| Some(quoted(&shown_address(
         bridge
     )))),
@@ -127,75 +99,6 @@ fn new(name: &str) -> BridgeSettings {
     }
 }
 
-/// Reads the bridges in the text of a configuration file.
-pub(super) fn from_text(path: &Path, text: &str) -> Result<Vec<BridgeSettings>, ConfigError> {
-    let document = layers::parse(path, text)?;
-    let at = |offset: usize| Origin::File { path: path.to_owned(), line: line_of(text, offset) };
-    let mut bridges = Vec::new();
-    for (section, content) in document.get_ref().iter().filter(|(name, _)| name.get_ref() == SECTION) {
-        let refused = |origin, setting: String, expected: &str, got: &str| ConfigError::Value {
-            origin,
-            setting,
-            expected: expected.to_owned(),
-            got: got.to_owned(),
-        };
-        let origin = at(section.span().start);
-        let DeValue::Table(tables) = content.get_ref() else {
-            let got = content.get_ref().type_str();
-            return Err(refused(origin, SECTION.to_owned(), "tables like [bridge.NAME]", got));
-        };
-        for (name, keys) in tables {
-            let (origin, name) = (at(name.span().start), name.get_ref().as_ref());
-            let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
-            if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_plain) {
-                let expected = "a name of up to 64 letters, digits, \"-\", \"_\" and \".\"";
-                return Err(refused(origin, SECTION.to_owned(), expected, &format!("{name:?}")));
-            }
-            let DeValue::Table(keys) = keys.get_ref() else {
-                let expected = "a table like [bridge.NAME] for each bridge";
-                return Err(refused(
-                    origin,
-                    format!("{SECTION}.{name}"),
-                    expected,
-                    keys.get_ref().type_str(),
-                ));
-            };
-            let given = keys.iter().map(|(key, value)| (key.get_ref().as_ref(), at(key.span().start), value));
-            bridges.push(read(name, origin, given.collect(), text)?);
-        }
-    }
-    Ok(bridges)
-}
-
-/// Names, origins and values of settings.
-type Pairs<'d, 't> = Vec<(&'d str, Origin, &'d Spanned<DeValue<'t>>)>;
-
-fn read(name: &str, origin: Origin, pairs: Pairs<'_, '_>, text: &str) -> Result<BridgeSettings, ConfigError> {
-    let mut bridge = new(name);
-    let full = |key: &str| format!("{SECTION}.{name}.{key}");
-    if let Some((unknown, origin, _)) =
-        pairs.iter().find(|(name, ..)| KEYS.iter().all(|key| key.name != *name))
-    {
-        let nearest = nearest(unknown, KEYS.iter().map(|key| key.name));
-        let nearest = nearest.map(|(known, _)| full(known)).unwrap_or_default();
-        return Err(ConfigError::Unknown { origin: origin.clone(), name: full(unknown), nearest });
-    }
-    // Apply in table order: the address determines whether TLS is used.
-    for key in KEYS {
-        let Some((_, origin, value)) = pairs.iter().find(|(name, ..)| *name == key.name) else { continue };
-        let given = layers::given(value, text, origin, || full(key.name))?;
-        (key.set)(&mut bridge, &given).map_err(|expected| ConfigError::Value {
-            origin: origin.clone(),
-            setting: full(key.name),
-            expected,
-            got: given.to_string(),
-        })?;
-    }
-    let Some((key, expected)) = find_missing(&bridge) else { return Ok(bridge) };
-    let (setting, expected, got) = (full(key), expected.to_owned(), "nothing".to_owned());
-    Err(ConfigError::Value { origin, setting, expected, got })
-}
-
 /// Returns the first missing setting of a bridge, and a description of the expected value.
 fn find_missing(bridge: &BridgeSettings) -> Option<(&'static str, &'static str)> {
     let own = bridge.tls.as_ref().and_then(|tls| tls.own.as_ref());
@@ -215,25 +118,6 @@ fn find_missing(bridge: &BridgeSettings) -> Option<(&'static str, &'static str)>
     } else {
         None
     }
-}
-
-/// Formats bridges as in a configuration file.
-pub(super) fn to_toml(bridges: &[BridgeSettings]) -> String {
-    let mut text = String::new();
-    for bridge in bridges {
-        text += &format!("\n[{SECTION}.{}]\n", quoted_if_needed(&bridge.name));
-        for key in KEYS {
-            if let Some(value) = (key.show)(bridge) {
-                text += &format!("{} = {value}\n", key.name);
-            }
-        }
-    }
-    text
-}
-
-/// Quotes a name with a dot, which TOML would read as two keys.
-fn quoted_if_needed(name: &str) -> String {
-    if name.contains('.') { quoted(name) } else { name.to_owned() }
 }
 
 const ADDRESS: &str = "an address like \"mqtts://broker.example:8883\" or \"mqtt://10.0.0.1\"";
@@ -284,14 +168,6 @@ fn own(bridge: &mut BridgeSettings) -> Result<&mut (PathBuf, PathBuf), String> {
     Ok(tls(bridge)?.own.get_or_insert_default())
 }
 
-fn path(given: &Given) -> Result<PathBuf, String> {
-    filled(given, "the path of a file").map(Into::into)
-}
-
-fn shown_path(path: &Path) -> String {
-    quoted(&path.to_string_lossy())
-}
-
 fn topic(given: &Given) -> Result<String, String> {
     const EXPECTED: &str = "a topic without wildcards";
     let name = filled(given, EXPECTED)?;
@@ -313,7 +189,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Vec<BridgeSettings>, String> {
-        from_text(Path::new("p.toml"), text).map_err(|problem| problem.to_string())
+        SECTION.read_all(std::path::Path::new("p.toml"), text).map_err(|problem| problem.to_string())
     }
 
     #[test]
@@ -346,7 +222,7 @@ mod tests {
             (&*b.host, b.port, files.ca_file.is_some(), files.own.is_some()),
             ("broker.example", 1, true, true)
         );
-        assert_eq!(read(&to_toml(&bridges)), Ok(bridges));
+        assert_eq!(read(&SECTION.to_toml(&bridges)), Ok(bridges));
     }
 
     #[test]

@@ -7,15 +7,18 @@ use super::error::Origin;
 use super::fields::{FIELDS, Secrecy};
 use super::layers::{self, One};
 use super::units::Given;
-use super::{ConfigError, Loaded, Machine, Settings, bridges, profile, rabbitmq};
+use super::{ConfigError, Loaded, Machine, Settings, bridges, databases, profile, rabbitmq};
 
 const MACHINE: Machine = Machine { memory: 1 << 30 };
 
-/// Reads a file of settings. Its bridges are shown in a form that is read back the same.
+/// Reads a file of settings. Its bridges and databases are shown in a form that is read back the same.
 pub fn toml(text: &str) {
     let path = Path::new("posthouse.toml");
     apply(layers::from_text(path, text));
-    let shown = |text: &str| bridges::from_text(path, text).map(|read| bridges::to_toml(&read));
+    let shown = |text: &str| {
+        let bridges = bridges::SECTION.to_toml(&bridges::SECTION.read_all(path, text)?);
+        Ok::<_, ConfigError>(bridges + &databases::SECTION.to_toml(&databases::SECTION.read_all(path, text)?))
+    };
     if let Ok(text) = shown(text) {
         assert_eq!(shown(&text).map_err(|error| error.to_string()), Ok(text));
     }

@@ -10,10 +10,10 @@ use posthouse_model::text::nearest::nearest;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::bridges;
 use super::error::{ConfigError, Origin};
 use super::fields::FIELDS;
 use super::units::Given;
+use super::{bridges, databases};
 use crate::output::one_line::escaped;
 
 /// The largest configuration file in bytes; anything larger was given by mistake.
@@ -56,14 +56,14 @@ pub(crate) fn read_text(path: &Path) -> Result<String, ConfigError> {
     files::decode(&bytes).map(Into::into).map_err(|error| unreadable(error.to_string()))
 }
 
-/// Reads the text of a configuration file, without its bridges.
+/// Reads the text of a configuration file, without its bridges and databases.
 pub(super) fn from_text(path: &Path, text: &str) -> Result<Vec<One>, ConfigError> {
     let at = |offset: usize| Origin::File { path: path.to_owned(), line: line_of(text, offset) };
     let document = parse(path, text)?;
     let mut found = Vec::new();
     for (section, content) in document.get_ref() {
         let name = section.get_ref().as_ref();
-        if name == bridges::SECTION {
+        if [bridges::SECTION.name, databases::SECTION.name].contains(&name) {
             continue;
         }
         let origin = at(section.span().start);

@@ -9,11 +9,13 @@
 mod bridges;
 mod cluster;
 pub(crate) mod conf_files;
+mod databases;
 mod error;
 mod fields;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 mod layers;
+mod named;
 mod oauth2;
 mod profile;
 pub(crate) mod rabbitmq;
@@ -76,7 +78,7 @@ pub(crate) fn load(
     Ok(loaded)
 }
 
-/// Returns the settings of a file. Its bridges and warnings go to `loaded`.
+/// Returns the settings of a file. Its bridges, databases and warnings go to `loaded`.
 fn from_file(
     path: &Path,
     variables: &rabbitmq::Variables,
@@ -86,7 +88,8 @@ fn from_file(
     match text.filter(|text| !rabbitmq::is_its_file(path, text)) {
         Some(text) => {
             let given = layers::from_text(path, &text)?;
-            loaded.settings.bridges = bridges::from_text(path, &text)?;
+            loaded.settings.bridges = bridges::SECTION.read_all(path, &text)?;
+            loaded.settings.databases = databases::SECTION.read_all(path, &text)?;
             Ok(given)
         }
         None => rabbitmq::read(path, variables, loaded.settings.memory.total, &mut loaded.warnings),
@@ -97,7 +100,8 @@ fn from_file(
 pub(crate) fn check_toml(name: &str, text: &str) -> Result<(), ConfigError> {
     let mut loaded = load(None, std::iter::empty(), Vec::new(), Machine::detect())?;
     layers::from_text(Path::new(name), text)?.into_iter().try_for_each(|one| loaded.set(one))?;
-    bridges::from_text(Path::new(name), text).map(drop)
+    bridges::SECTION.read_all(Path::new(name), text)?;
+    databases::SECTION.read_all(Path::new(name), text).map(drop)
 }
 
 /// Refuses settings of features that this build lacks, unless they have their default values.
@@ -155,7 +159,8 @@ impl Loaded {
             };
             text += &format!("{line:<44} # {origin}; {}\n", field.doc);
         }
-        text += &bridges::to_toml(&self.settings.bridges);
+        text += &bridges::SECTION.to_toml(&self.settings.bridges);
+        text += &databases::SECTION.to_toml(&self.settings.databases);
         let memory = &self.settings.memory;
         let mib = |bytes: u64| format!("{} MiB", bytes >> 20);
         let (total, budget, watermark) =

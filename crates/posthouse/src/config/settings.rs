@@ -7,6 +7,7 @@ use std::time::Duration;
 use posthouse_management::spans::Collector;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
+use posthouse_node::database::DatabaseSettings;
 use posthouse_node::lifecycle::start::UndefinedQueues;
 use posthouse_server::mqtt::BridgeSettings;
 use posthouse_sockets::Address;
@@ -50,6 +51,8 @@ pub(crate) struct Settings {
     pub(crate) telemetry: Telemetry,
     /// `[bridge.NAME]`
     pub(crate) bridges: Vec<BridgeSettings>,
+    /// Databases for queues and outboxes.
+    pub(crate) databases: Vec<DatabaseSettings>,
 }
 
 /// Where durable state is stored.
@@ -406,6 +409,7 @@ impl Settings {
             telemetry: Telemetry { collector: None },
             cluster: Cluster::default(),
             bridges: Vec::new(),
+            databases: Vec::new(),
         }
     }
 }

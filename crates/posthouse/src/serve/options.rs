@@ -65,6 +65,9 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
             groups,
         },
     };
+    if let Some((database, absent)) = settings.databases.first().zip(parts::refuse_section("database")) {
+        return Err(format!("database.{}: {absent}", database.name));
+    }
     let default_user = &settings.auth.default_user;
     let default_pass = match &*settings.auth.default_pass {
         "" => new_password()?,
@@ -96,6 +99,7 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
             ..AuthSettings::default()
         },
         definitions: settings.server.load_definitions.as_deref().map(read_definitions).transpose()?,
+        databases: settings.databases.clone(),
         nodes: None,
         event_vhost: settings.server.event_exchange.clone(),
         default_user: (default_user.clone(), default_pass),

@@ -175,8 +175,15 @@ impl<L: Copy> DurableQueue<L> {
 
     /// Replaces the sources of the chunks in memory, in order. Where `next` returns none, the chunk stays.
     pub fn page_out(&mut self, mut next: impl FnMut() -> Option<Source<L>>) {
-        self.memory_bytes = self.growing.as_ref().map_or(0, Growing::bytes);
-        for chunk in self.chunks.iter_mut().filter(|chunk| chunk.memory_bytes() > 0) {
+        let growing = self.growing.as_ref().map_or(0, Growing::bytes);
+        // From the end, because most chunks of a long queue were paged out before.
+        let (mut from, mut unfound) = (self.chunks.len(), self.memory_bytes - growing);
+        while from > 0 && unfound > 0 {
+            from -= 1;
+            unfound = unfound.saturating_sub(self.chunks[from].memory_bytes());
+        }
+        self.memory_bytes = growing;
+        for chunk in self.chunks.range_mut(from..).filter(|chunk| chunk.memory_bytes() > 0) {
             if let Some(source) = next() {
                 chunk.source = source;
             }

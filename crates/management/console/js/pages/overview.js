@@ -95,6 +95,8 @@ function unroutable({ vhost, count: all, exchanges }) {
   }];
 }
 
+const toDatabases = () => ({ to: link(['databases']), action: t('See the databases') });
+
 /** Problems of the broker itself. @type {Record<string, (problem: any, node: any) => Line>} */
 const LINES = {
   alarm: ({ reason }, node) => ({
@@ -122,6 +124,21 @@ const LINES = {
     text: rich('The bridge {name} has no link to {address}: {reason}', { name: html`<strong>${name}</strong>`, address, reason }),
     to: link(['mqtt', 'bridges']),
     action: t('See the bridges'),
+  }),
+  database: ({ name, state, reason }) => ({
+    tone: state === 'down' ? 'bad' : 'warn',
+    text: html`${rich('Messages wait for the database {name}.', { name: html`<strong>${name}</strong>` })} ${reason}`,
+    ...toDatabases(),
+  }),
+  outbox_lag: ({ name, outbox_lag_ms: ms }) => ({
+    tone: 'warn',
+    text: rich('The outbox of {name} is {n} seconds behind.', { name: html`<strong>${name}</strong>`, n: Math.round(ms / 1000) }),
+    ...toDatabases(),
+  }),
+  outbox_rejected: ({ name }) => ({
+    tone: 'warn',
+    text: rich('Rows of the outbox of {name} were moved to posthouse_rejected in the last minute.', { name: html`<strong>${name}</strong>` }),
+    ...toDatabases(),
   }),
   invalid_messages: ({ vhost, rule }) => ({
     tone: 'warn',

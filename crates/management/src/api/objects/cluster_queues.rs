@@ -269,7 +269,7 @@ pub(super) fn merge(call: &Call<'_>, mut row: Value, others: Vec<Value>) -> Answ
 }
 
 /// Fills in the tag of an exclusive or single active consumer, which its session knows and the leader may not.
-fn name_sole_consumer(row: &mut Value) {
+pub(super) fn name_sole_consumer(row: &mut Value) {
     for (field, property, wanted) in [
         (EXCLUSIVE_TAG, "exclusive", Value::from(true)),
         (ACTIVE_TAG, "activity_status", Value::from("single_active")),

@@ -367,7 +367,7 @@ fn list(call: &Call<'_>) -> Answer {
         (true, false) => Detail::Definition,
     };
     let only = only(call.request.query("only"))?;
-    match call.broker().is_in_cluster() {
+    match call.broker().has_lanes() {
         true => cluster_queues::list(call, vhosts, only, detail),
         false => listed_objects(call.request, Queues::select(call.broker(), &vhosts, only, detail)),
     }
@@ -395,6 +395,7 @@ fn show(call: &Call<'_>) -> Answer {
     // Consumers that may be on several nodes are added to the merged answer.
     if !call.broker().is_in_cluster() || mqtt_names::is_own(call.part(1)) {
         value["consumer_details"] = channels::consumers(call, &[queue])?.into();
+        cluster_queues::name_sole_consumer(&mut value);
     }
     // RabbitMQ counts by exchange and channel only in its detailed mode.
     value["incoming"] = json!([]);

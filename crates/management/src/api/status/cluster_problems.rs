@@ -13,11 +13,14 @@ use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};
 
 /// The problems that nodes report, in the order of importance.
-const ORDER: [&str; 11] = [
+const ORDER: [&str; 14] = [
     "alarm",
     "blocked",
     "throttled",
+    "database",
     "bridge",
+    "outbox_lag",
+    "outbox_rejected",
     "growing",
     "no_consumer",
     "dead_letters",
@@ -27,7 +30,8 @@ const ORDER: [&str; 11] = [
     "certificate",
 ];
 /// Those among them that stay the problem of one node. The others are added up.
-const OF_NODES: [&str; 4] = ["alarm", "bridge", "invalid_messages", "certificate"];
+const OF_NODES: [&str; 7] =
+    ["alarm", "database", "bridge", "outbox_lag", "outbox_rejected", "invalid_messages", "certificate"];
 
 /// Buffered messages by virtual host and queue.
 type Buffered = BTreeMap<(String, String), u64>;

@@ -2,6 +2,7 @@
 
 pub(super) mod cluster_events;
 mod cluster_problems;
+pub(super) mod databases;
 pub(super) mod events;
 pub(super) mod features;
 pub(super) mod health;

@@ -16,7 +16,7 @@ use posthouse_node::vhost::skipped_policies::Skipped;
 use posthouse_schema::rule::OnFailure;
 use serde_json::{Value, json};
 
-use super::cluster_problems;
+use super::{cluster_problems, databases};
 use crate::api::clients::connections;
 use crate::api::messages::contents::is_dead_letter;
 use crate::cluster::{Form, Reach};
@@ -47,6 +47,7 @@ fn list(call: &Call<'_>) -> Answer {
     let sample = call.broker().statistics().latest(call.broker());
     let mut problems = alarms(call);
     problems.extend(publishers(call));
+    problems.extend(databases::problems(call));
     problems.extend(bridges(call));
     problems.extend(queues(call, &sample));
     problems.extend(skipped_policies(call, &sample));

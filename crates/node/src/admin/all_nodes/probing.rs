@@ -36,10 +36,14 @@ impl Broker {
         })
     }
 
-    /// Fails for a replicated queue that lacks its majority. Calls that waited for its election would occupy the
-    /// handlers of the API just when operators need them.
+    /// Fails for a replicated queue that lacks its majority or its database. Calls that waited for its election would
+    /// occupy the handlers of the API just when operators need them.
     #[inline]
     pub(crate) fn check_majority(&self, queue: &QueueHandle) -> Result<()> {
-        self.minority_of(queue).map_or(Ok(()), |_| Err(out_of_reach(queue, "").into()))
+        match self.minority_of(queue).is_some() || self.lacks_database_of(queue) && self.lacks_replica(queue)
+        {
+            true => Err(out_of_reach(queue, "").into()),
+            false => Ok(()),
+        }
     }
 }

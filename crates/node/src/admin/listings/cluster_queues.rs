@@ -43,7 +43,7 @@ pub fn all_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
     for row in &mut rows {
         row["messages_buffered"] = buffered.iter().filter_map(|node| node.get(name(row))).sum::<u64>().into();
     }
-    if broker.is_in_cluster() {
+    if broker.has_lanes() {
         name_active_consumers(broker, vhost, &mut rows)?;
     }
     Ok(rows)

@@ -168,15 +168,23 @@ impl Target {
         change: impl FnOnce(&Arc<QueueHandle>) -> Option<u64>,
     ) -> Option<Outcome> {
         let vhost = broker.vhost(&self.vhost).ok()?;
-        let queue = vhost.find_queue(&self.queue).filter(|queue| broker.serves(&vhost, queue))?;
+        let can_change =
+            |queue: &Arc<QueueHandle>| broker.serves(&vhost, queue) && !broker.lacks_database_of(queue);
+        let queue = vhost.find_queue(&self.queue).filter(can_change)?;
         let Some(group) = broker.replicated_shard_of(&queue).and(queue.definition.group) else {
             return change(&queue).map(Outcome::Messages);
         };
-        let leadership = || broker.services().groups()?.leadership(group);
-        let before = leadership().filter(|_| !broker.is_opening(&queue))?;
+        let groups = broker.services().groups_with(group)?;
+        let before = groups.leadership(group).filter(|_| !broker.is_opening(&queue))?;
         let removed = change(&queue)?;
-        broker.services().sync().ok()?;
-        (leadership() == Some(before)).then_some(Outcome::Messages(removed))
+        let is_committed = match queue.definition.is_in_database() {
+            true => {
+                let gives_up = || broker.lacks_database_of(&queue);
+                groups.wait_for_entry((group, before), groups.progress(group)?.0, gives_up)
+            }
+            false => broker.services().sync().is_ok() && groups.leadership(group) == Some(before),
+        };
+        is_committed.then_some(Outcome::Messages(removed))
     }
 
     /// Whether the name is that of another queue than the one with the id, or its successor. `None` without a majority.

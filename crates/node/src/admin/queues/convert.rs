@@ -100,6 +100,9 @@ fn begin(queue: &QueueHandle, to: QueueKind) -> Result<(QueueKind, QueueSetup), 
     if from == QueueKind::Stream || to == QueueKind::Stream {
         return refused("expected a classic or a quorum queue, and one of these as its new type");
     }
+    if definition.is_in_database() {
+        return refused("expected a queue that is in no database");
+    }
     if to == QueueKind::Quorum && !definition.durable {
         return refused("expected a durable queue that is not exclusive");
     }

@@ -74,8 +74,16 @@ impl Broker {
         when: DeleteIf,
         client: Option<&Client>,
     ) -> Removed {
+        if self.deletes_without_database(queue, when) {
+            let removed = self.remove_queue(vhost, queue, when);
+            self.cancel_stranded_consumers();
+            return Reply::ready(removed);
+        }
         // Whether a queue of this node is empty depends on the buffers of the others.
-        let needs_others = when.empty && self.stores(&queue.definition) && queue.definition.owner.is_none();
+        let needs_others = when.empty
+            && self.is_in_cluster()
+            && self.stores(&queue.definition)
+            && queue.definition.owner.is_none();
         let call_here =
             || Some(LeaderCall::new(self.requests.get()?, &self.vhost(vhost.name()).ok()?, queue));
         let Some(call) = self.leader_call(vhost, queue).or_else(|| needs_others.then(call_here)?) else {

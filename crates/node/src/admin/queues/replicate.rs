@@ -34,7 +34,11 @@ pub(super) fn replicate(broker: &Broker, vhost: &str, name: &str) -> Result<Opti
     let Some(former) = definitions.queue(vhost, name) else { return Ok(None) };
     let (_, definition, setup) = &former;
     let (from, is_replicated) = (setup.kind(), definition.group.is_some());
-    if !definition.durable || from == QueueKind::Stream || is_replicated && from == QueueKind::Classic {
+    if !definition.durable
+        || definition.is_in_database()
+        || from == QueueKind::Stream
+        || is_replicated && from == QueueKind::Classic
+    {
         return Ok(None);
     }
     if !is_replicated {

@@ -158,6 +158,7 @@ impl Client {
         let declaration = with_default_type(default, declaration);
         let resource = Resource::queue(vhost, &name);
         new_machine(&declaration, resource)?;
+        self.broker.check_database(&declaration, resource)?;
         let QueueDeclaration { durable, exclusive, auto_delete, arguments, .. } = declaration;
         let has_effect = |name: &str| is_understood(name, &arguments);
         self.broker.unknown_arguments.warn(resource, &arguments, has_effect, queue_arguments());
@@ -165,8 +166,7 @@ impl Client {
         let mut definition =
             QueueDefinition { vhost: vhost.clone(), name, durable, auto_delete, owner, group: None };
         let setup = QueueSetup::declared(arguments);
-        let groups = self.broker.groups_for(&definition, &setup);
-        definition.group = groups.map(|groups| groups.of_new_queue(vhost, &definition.name));
+        definition.group = self.broker.group_for(&definition, &setup);
         Ok(records::put_queue(self.broker.store().next_queue_id(), &definition, &setup))
     }
 }

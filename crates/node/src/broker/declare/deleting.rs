@@ -112,6 +112,7 @@ impl Broker {
         effects: &mut Effects<'_>,
     ) {
         state.deleted = true;
+        self.services().databases().inspect(|databases| databases.note_deleted(self.store(), queue));
         if let Some(deleted) = self.deleted_queues.get() {
             deleted.add(queue.id, &queue.definition);
             self.shards.get().inspect(|shards| shards.buffers.remove(queue.id, u64::MAX));

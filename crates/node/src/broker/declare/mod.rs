@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use posthouse_model::args::{QUEUE_TYPE, QueueArguments, is_understood, queue_arguments};
+use posthouse_model::args::{QUEUE_TYPE, QueueArguments, database_of, is_understood, queue_arguments};
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::exchange::arguments::EXCHANGE_ARGUMENTS;
 use posthouse_model::field::{FieldTable, FieldValue};
@@ -19,8 +19,9 @@ use posthouse_storage::meta::MetaOp;
 
 use crate::broker::Broker;
 use crate::clock::now_ms;
-use crate::cluster::replicated::groups::Groups;
+use crate::cluster::replicated::GroupId;
 use crate::cluster::shared::replies;
+use crate::database;
 use crate::definitions::records;
 use crate::queue::expiry;
 use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
@@ -154,6 +155,7 @@ impl Broker {
         let resource = Resource::queue(vhost.name(), &name);
         // An exclusive queue is deleted with its connection, so it is never stored.
         let stored = durable && !exclusive;
+        self.prepare_database(&declaration, resource)?;
         let outcome = vhost.change(|inner| {
             inner.check_not_deleted(vhost.name())?;
             if let Some(queue) = redeclare(inner, &declaration, connection)? {
@@ -171,6 +173,7 @@ impl Broker {
             let default = self.settings.defaults.queue_type_in(inner.metadata.default_queue_type);
             let declaration = with_default_type(default, declaration);
             let machine = new_machine(&declaration, resource)?;
+            self.check_database(&declaration, resource)?;
             let arguments = &declaration.arguments;
             let has_effect = |name: &str| is_understood(name, arguments);
             self.unknown_arguments.warn(resource, arguments, has_effect, queue_arguments());
@@ -221,12 +224,15 @@ impl Broker {
         declaration: &QueueDeclaration,
     ) -> Result<(), BrokerError> {
         let QueueDeclaration { name, durable, auto_delete, arguments, .. } = declaration;
+        let resource = Resource::queue(vhost.name(), name);
+        self.prepare_database(declaration, resource)?;
         vhost.change(|inner| {
             inner.check_not_deleted(vhost.name())?;
             if inner.topology.queue_id(name).is_some() {
                 return Ok(());
             }
-            let machine = new_machine(declaration, Resource::queue(vhost.name(), name))?;
+            let machine = new_machine(declaration, resource)?;
+            self.check_database(declaration, resource)?;
             let definition = QueueDefinition {
                 vhost: vhost.name().clone(),
                 name: Name::truncated(name),
@@ -273,15 +279,19 @@ impl Broker {
         queue
     }
 
-    /// The replication groups, if a new queue belongs into one.
-    fn groups_for(&self, definition: &QueueDefinition, setup: &QueueSetup) -> Option<&Groups> {
+    /// The group of a new queue, if it belongs into a database or a replication group.
+    fn group_for(&self, definition: &QueueDefinition, setup: &QueueSetup) -> Option<GroupId> {
+        if let Some(database) = database_of(&setup.arguments) {
+            return Some(database::group_of(database));
+        }
         // Some MQTT queues are local to their node.
         let is_replicated = match setup.kind() {
             QueueKind::Classic => false,
             QueueKind::Quorum => definition.durable && !mqtt_names::is_own(&definition.name),
             QueueKind::Stream => true,
         };
-        self.services().groups().filter(|_| is_replicated)
+        let groups = self.services().groups().filter(|_| is_replicated)?;
+        Some(groups.of_new_queue(&definition.vhost, &definition.name))
     }
 
     /// Adds a queue, to a replication group if it is replicated and there are any. `machine` has the settings of the
@@ -296,8 +306,8 @@ impl Broker {
         let mut ops = Vec::new();
         let id = self.store().next_queue_id();
         let setup = QueueSetup::declared(arguments);
-        let groups = self.groups_for(&definition, &setup);
-        definition.group = groups.map(|groups| groups.of_new_queue(&definition.vhost, &definition.name));
+        definition.group = self.group_for(&definition, &setup);
+        let groups = definition.group.and_then(|group| self.services().groups_with(group));
         groups.inspect(|groups| groups.placing.note_queue(&definition));
         let led = definition.group.zip(groups).filter(|(group, groups)| !groups.leads(*group));
         if let Some((group, groups)) = led {
@@ -322,6 +332,7 @@ impl Broker {
         }
         // There is no record, so the log's staging lock is not taken under that of the virtual host.
         effects.carry_out(self.services());
+        self.services().databases().inspect(|databases| databases.note_declared(&queue));
         inner.insert_queue(queue.clone());
         (queue, ops)
     }

@@ -14,7 +14,6 @@ use super::{PeerMessage, Shard};
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::cluster::nodes::NodeNumber;
-use crate::cluster::replicated::GroupId;
 use crate::queue::handle::QueueHandle;
 use crate::queue::paging;
 
@@ -66,7 +65,7 @@ impl Batches {
     ) -> Vec<Arc<QueueHandle>> {
         self.entrance.resolve(&batch.parts);
         let (barred, fences) = self.fences_against(broker, &batch);
-        match broker.services().groups().zip(GroupId::new(shard.group)) {
+        match shard.groups(broker) {
             Some((groups, group)) => {
                 groups.hold(group);
                 let receipt = self.entrance.enter(&batch.parts, &barred);

@@ -222,7 +222,8 @@ impl Entrance {
     fn is_deposed(&mut self, Source { group, term }: Source) -> bool {
         let latest = self.terms.entry(group).or_default();
         *latest = term.max(*latest);
-        let known = || self.broker.services().groups()?.term(GroupId::new(group)?);
+        let known =
+            || GroupId::new(group).and_then(|group| self.broker.services().groups_with(group)?.term(group));
         term < *latest || known() > Some(term.into())
     }
 

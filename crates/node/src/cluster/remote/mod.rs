@@ -1,8 +1,10 @@
 //! Clients of one node use queues that another one leads. `posthouse_cluster` has the protocols (`lanes` for
 //! publishing, `consuming`); here they are connected with sessions on one side and with queues on the other.
 //!
-//! A *shard* is the set of queues that one node leads: those declared on it, or those of a replication group, whose
-//! leader can change. Every node has a client side for its sessions' requests to a shard (`shard_client.rs`). The
+//! A *shard* is the set of queues that one node leads: those declared on it, or those of a replication group or a
+//! database, whose leader can change.
+//!
+//! Every node has a client side for its sessions' requests to a shard (`shard_client.rs`). The
 //! leader also has a server side for all nodes (`serving.rs`). One thread per shard connects both (`threads.rs`); a
 //! node talks to itself as it does to other nodes.
 
@@ -49,7 +51,10 @@ use crate::broker::Broker;
 use crate::cluster::absence::mqtt_departures::SessionAges;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::protocol_8;
+use crate::cluster::replicated::GroupId;
+use crate::cluster::replicated::groups::Groups;
 use crate::cluster::requests::Requests;
+use crate::database::{NOWHERE, is_database};
 use crate::queue::handle::QueueHandle;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use barriers::Barrier;
@@ -170,6 +175,8 @@ struct State {
     leadership: Option<u64>,
     /// The last leadership in which the nodes have reported their consumers and holds.
     opened: Option<u64>,
+    /// The highest term of a welcome.
+    latest_term: u32,
     /// The number of the next leadership.
     next_leadership: u64,
     wants: ShardClient,
@@ -232,7 +239,7 @@ impl Shards {
     #[inline]
     pub(crate) fn of(&self, queue: &QueueHandle) -> Option<Arc<Shard>> {
         if let Some(group) = queue.definition.group {
-            return self.groups.get(&group.get()).cloned();
+            return self.group(group.get()).cloned();
         }
         let node = NodeNumber::of(queue.id);
         if node == self.own { None } else { self.node(node) }
@@ -243,9 +250,11 @@ impl Shards {
         self.nodes.read().get(&node.0).cloned()
     }
 
-    /// The shard of a replication group.
+    /// The shard of a replication group or a database.
     pub(crate) fn group(&self, group: u16) -> Option<&Arc<Shard>> {
-        self.groups.get(&group)
+        let unknown =
+            || self.groups.get(&NOWHERE.get()).filter(|_| GroupId::new(group).is_some_and(is_database));
+        self.groups.get(&group).or_else(unknown)
     }
 
     fn all(&self) -> impl Iterator<Item = Arc<Shard>> {
@@ -355,6 +364,22 @@ impl Shard {
         }
     }
 
+    /// Whether the shard has a known leader now.
+    pub(crate) fn has_leader(&self) -> bool {
+        self.lock().leader.is_some()
+    }
+
+    /// The highest term in which a leader has welcomed this node.
+    pub(crate) fn latest_term(&self) -> u32 {
+        self.lock().latest_term
+    }
+
+    /// The shard's group and what gathers its changes, unless it is that of a node.
+    fn groups<'a>(&self, broker: &'a Broker) -> Option<(&'a Groups, GroupId)> {
+        let group = GroupId::new(self.group)?;
+        Some((broker.services().groups_with(group)?, group))
+    }
+
     /// The waker of the shard's thread.
     pub(crate) fn waker(&self) -> &Arc<SessionWaker> {
         &self.waker
@@ -392,6 +417,7 @@ impl Shard {
         }
         let mut state = self.lock();
         if let PeerMessage::Lane(LaneFrame::Welcome(welcome)) = said {
+            state.latest_term = state.latest_term.max(welcome.epoch.term);
             if self.group == 0 {
                 state.wants.lane.mark_forgotten(welcome.epoch);
             }

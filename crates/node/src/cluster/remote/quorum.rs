@@ -55,14 +55,21 @@ impl Broker {
         groups.map(|groups| (groups.all().clone(), groups.placing.everywhere())).unwrap_or_default()
     }
 
-    /// Whether a replicated queue has its messages only on other nodes.
+    /// Whether a replicated queue has its messages only on other nodes, or only in its database.
     pub fn lacks_replica(&self, queue: &QueueHandle) -> bool {
+        if queue.definition.is_in_database() {
+            return self.database_of(queue).is_none_or(|database| !database.is_owned());
+        }
         let replicated = queue.definition.group.zip(self.services().groups());
         replicated.is_some_and(|(group, groups)| !groups.has_replica(group))
     }
 
-    /// Whether a queue is replicated, and this node reaches enough of its replicas for an election.
+    /// Whether a queue is replicated, and this node reaches enough of its replicas for an election; or whether it is
+    /// in a database that may have an owner.
     pub fn can_elect(&self, queue: &QueueHandle) -> bool {
+        if queue.definition.is_in_database() {
+            return !self.lacks_database_of(queue);
+        }
         queue.definition.group.is_some_and(|group| self.reaches_majority_of(group.get()))
     }
 
@@ -84,12 +91,12 @@ impl Broker {
         let groups = self.services().groups().filter(|groups| groups.are_shared());
         let catch_up =
             |(groups, group): (&Groups, GroupId)| self.minority_of(queue).is_none() && groups.catch_up(group);
-        groups.zip(queue.definition.group).is_none_or(catch_up)
+        groups.zip(queue.definition.replication_group()).is_none_or(catch_up)
     }
 
     /// Returns a quorum queue's Raft term.
     pub fn term_of(&self, queue: &QueueHandle) -> u64 {
-        let term = || self.services().groups()?.term(queue.definition.group?);
+        let term = || self.services().groups()?.term(queue.definition.replication_group()?);
         self.replicated_shard_of(queue).and_then(|_| term()).unwrap_or(1)
     }
 

@@ -144,7 +144,9 @@ impl Serving {
         }
         self.entering = Some(Batches::new(broker, shard));
         // The nodes may have consumers and messages from an earlier leader, or from this node's last run.
-        self.leader = Leader::lead(broker.nodes().names.iter().map(|(node, _)| u64::from(node.0)));
+        self.leader = Leader::lead(
+            broker.nodes().names.iter().map(|(node, _)| *node).chain([shard.own]).map(|node| node.0.into()),
+        );
         self.roll_call_since = Some(Instant::now());
         // Nobody has tried to reach them while this node followed.
         self.callers.values_mut().for_each(|caller| caller.lost_since = None);
@@ -240,8 +242,7 @@ impl Serving {
             }
         }
         // Settlements are in the log already, or will be in these entries of the group.
-        let groups = broker.services().groups();
-        let group = groups.zip(GroupId::new(shard.group));
+        let group = shard.groups(broker);
         if let Some((begun, applied)) = group.map_or(Some((0, 0)), |(groups, group)| groups.progress(group)) {
             self.leader.propose(begun);
             self.leader.apply(applied);

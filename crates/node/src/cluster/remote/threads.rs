@@ -8,6 +8,7 @@ use posthouse_cluster::consuming::{self, ConsumingFrame};
 use posthouse_cluster::lanes::{LaneFrame, Receiver};
 use posthouse_cluster::peers::ONE_PATH;
 use posthouse_model::ids::QueueId;
+use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, RwLock};
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_storage::meta::MetaPos;
@@ -18,6 +19,7 @@ use super::{Neighbour, PeerMessage, Shard, ShardClient, Shards, State, Wire};
 use crate::broker::Broker;
 use crate::cluster::absence::mqtt_departures::SessionAges;
 use crate::cluster::nodes::{NodeNumber, Nodes};
+use crate::database::Databases;
 use crate::queue::handle::QueueHandle;
 
 /// The delay before an unreachable node is called again, and between checks for what wakes no thread.
@@ -31,11 +33,21 @@ impl Shards {
         boot: u32,
         buffers: Buffers,
     ) -> std::io::Result<Self> {
-        let nodes = broker.nodes();
+        let mut nodes = broker.nodes();
+        if nodes.names.is_empty() {
+            // A standalone broker, for its databases.
+            nodes.names.push((nodes.own, Name::truncated(&broker.settings().node_name)));
+        }
         let (own, mut receiver) = (nodes.own, Receiver::default());
         receiver.lead(boot);
         let here = Shard::new((own, wire), 0, Some(own), Arc::new(Mutex::new(receiver)));
-        let groups = broker.services().groups().into_iter().flat_map(|groups| groups.lanes().all());
+        let of_databases = broker.services().databases().into_iter().flat_map(Databases::all_groups);
+        let groups = broker
+            .services()
+            .groups()
+            .into_iter()
+            .chain(of_databases)
+            .flat_map(|groups| groups.lanes().all());
         let shards = Self {
             own,
             boot,
@@ -292,7 +304,6 @@ mod tests {
 
     use posthouse_cluster::link::Frame;
     use posthouse_cluster::peers::Series;
-    use posthouse_model::name::Name;
 
     use super::*;
     use crate::broker::declare::QueueDeclaration;

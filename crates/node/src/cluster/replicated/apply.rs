@@ -55,8 +55,8 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// The changes of an entry, by queue and in order.
 #[derive(Default)]
-struct Changes<'a> {
-    by_queue: BTreeMap<QueueId, Vec<QueueRecord<'a>>>,
+pub(crate) struct Changes<'a> {
+    pub(crate) by_queue: BTreeMap<QueueId, Vec<QueueRecord<'a>>>,
     deleted: Vec<QueueId>,
 }
 
@@ -78,7 +78,9 @@ impl Applier {
         if let Some(queue) = queues.get(&id) {
             return queue.clone();
         }
-        let are_shared = broker.services().groups().is_some_and(Groups::are_shared);
+        let are_shared = GroupId::new(group)
+            .and_then(|group| broker.services().groups_with(group))
+            .is_some_and(Groups::are_shared);
         let queue = match are_shared {
             // Its definition may come later than its messages. That may take as long as an election.
             true => tokio::task::block_in_place(|| broker.defined_queue(id)),
@@ -104,7 +106,7 @@ impl Apply for Applier {
     fn apply(&self, group: u16, term: u32, lsn: Lsn, changes: &[u8]) {
         let Some(broker) = self.broker.upgrade() else { return };
         let services = broker.services();
-        let Some(groups) = services.groups() else { return };
+        let Some(groups) = GroupId::new(group).and_then(|group| services.groups_with(group)) else { return };
         let Some(records) = Group::parse(changes) else {
             return broker
                 .fatal(&format!("replication group {group} has committed changes of an unknown form"));
@@ -171,7 +173,7 @@ impl Apply for Applier {
         let Some(broker) = self.broker.upgrade() else { return };
         let Some(groups) = broker.services().groups() else { return };
         match role {
-            Role::Leads { term } => self.lead(&broker, groups, group, term),
+            Role::Leads { term } => broker.lead_group(groups, group, term),
             Role::Follows { leader } => self.follow(&broker, groups, group, leader),
         }
     }
@@ -294,7 +296,7 @@ fn ended() -> io::Error {
 }
 
 impl<'a> Changes<'a> {
-    fn of(records: &Group<'a>) -> Self {
+    pub(crate) fn of(records: &Group<'a>) -> Self {
         let mut changes = Self::default();
         for record in records.records() {
             match record {

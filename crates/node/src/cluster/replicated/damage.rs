@@ -8,7 +8,9 @@ use crate::queue::handle::QueueHandle;
 impl Groups {
     /// Reports damaged messages of a queue. Returns whether other nodes may have them, so that their block must stay.
     pub(crate) fn replace_damaged(&self, queue: &QueueHandle, problem: &dyn Display) -> bool {
-        let Some(group) = queue.definition.group.filter(|_| self.are_shared()) else { return false };
+        let Some(group) = queue.definition.replication_group().filter(|_| self.are_shared()) else {
+            return false;
+        };
         // Before the replicas have started, it is for the next read to report them.
         self.shared_replicas()
             .is_none_or(|replicas| replicas.replace_damaged(group.get(), &queue.definition.name, problem))

@@ -5,6 +5,8 @@
 //!
 //! A proposal is tagged with the log position at which it was made. Waiting for it means waiting until all proposals at
 //! or below that position are applied.
+//!
+//! Each [database](crate::database) has its own `Groups` with one group, whose entries its thread takes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -57,6 +59,8 @@ pub(crate) struct Groups {
     leaders: Mutex<BTreeMap<u16, Name>>,
     /// Absent until the replicas have started; changes wait for them.
     replicas: OfCluster<Replicas>,
+    /// Wakes the thread that takes the entries, if the only group is that of a database.
+    writer: Option<Arc<SessionWaker>>,
     pub(super) gates: Mutex<Gates>,
     /// Notified when an entry is applied.
     applied: Condvar,
@@ -164,7 +168,15 @@ impl Groups {
     /// Groups without replicas: new queues are divided among those from 1 to `last`, and the data directory has logs of
     /// `found`. In a cluster, this node does not lead any yet.
     pub(crate) fn new(last: GroupId, found: impl IntoIterator<Item = u16>, are_shared: bool) -> Self {
-        let all: BTreeSet<u16> = (1..=last.get()).chain(found).collect();
+        Self::of(last, (1..=last.get()).chain(found).collect(), are_shared)
+    }
+
+    /// The group of a database, which this node does not lead yet. `writer` is woken when it has an entry to take.
+    pub(crate) fn of_database(group: GroupId, writer: Arc<SessionWaker>) -> Self {
+        Self { writer: Some(writer), ..Self::of(group, [group.get()].into(), true) }
+    }
+
+    fn of(last: GroupId, all: BTreeSet<u16>, are_shared: bool) -> Self {
         let mut gates = Gates::default();
         let mut lanes = Lanes::default();
         if are_shared {
@@ -180,6 +192,7 @@ impl Groups {
             lanes,
             leaders: Mutex::default(),
             replicas: OfCluster::new(),
+            writer: None,
             gates: Mutex::new(gates),
             applied: Condvar::new(),
             applied_up_to: AtomicU64::new(Lsn::MAX),
@@ -286,7 +299,7 @@ impl Groups {
 
     /// Whether this node decides on the changes of a group.
     pub(crate) fn leads(&self, group: GroupId) -> bool {
-        self.gates.lock().by_group.get(&group.get()).is_none_or(|gate| !gate.follows)
+        self.gates.lock().by_group.get(&group.get()).map_or(self.writer.is_none(), |gate| !gate.follows)
     }
 
     /// This node's leadership of a group, if it leads.
@@ -339,6 +352,52 @@ impl Groups {
             .by_group
             .get(&group.get())
             .map_or(Some((0, 0)), |gate| (!gate.follows).then_some((gate.begun, gate.applied)))
+    }
+
+    /// Records changes for the next entry of a database, if this node owns that.
+    pub(super) fn record_for_database(
+        &self,
+        group: GroupId,
+        position: Lsn,
+        record: impl FnOnce(&mut Stage<'_>),
+    ) {
+        let mut gates = self.gates.lock();
+        if gates.by_group.contains_key(&group.get()) {
+            gates.record(group, position, record);
+            self.close_full_entry(&mut gates, group);
+        }
+    }
+
+    /// Lets the open entry of a database be taken, now that its batch is complete.
+    pub(super) fn end_batch_of_database(&self, group: GroupId) {
+        let mut gates = self.gates.lock();
+        gates.end_batch(group);
+        self.close_full_entry(&mut gates, group);
+    }
+
+    fn close_full_entry(&self, gates: &mut Gates, group: GroupId) {
+        let Some(gate) = gates.by_group.get_mut(&group.get()).filter(|gate| !gate.is_held) else { return };
+        if gate.open_bytes >= ENTRY_BYTES {
+            self.waiting_bytes.fetch_add(gate.close(), Ordering::SeqCst);
+        }
+    }
+
+    /// Tells the thread of a database that it may have an entry to take.
+    pub(super) fn wake_writer(&self) {
+        self.writer.iter().for_each(|writer| writer.resume());
+    }
+
+    /// Takes the next entry of a database. Several may be taken before the first is applied, if they are committed
+    /// together.
+    pub(crate) fn take_entry(&self, group: GroupId) -> Option<Bytes> {
+        let mut gates = self.gates.lock();
+        let gate = gates.by_group.get_mut(&group.get())?;
+        if gate.closed.is_empty() {
+            self.waiting_bytes.fetch_add(gate.close(), Ordering::SeqCst);
+        }
+        let (entry, changes) = gate.closed.pop_front()?;
+        gate.proposed.push_back(entry);
+        Some(changes)
     }
 
     /// Proposes the next entry of each group that can accept one.

@@ -1,4 +1,4 @@
-//! Records changes of queues: in the log, or for the next entry of the queue's replication group.
+//! Records changes of queues: in the log, or for the next entry of the queue's replication group or database.
 
 use posthouse_cluster::lanes::Mark;
 use posthouse_model::ids::{Lsn, QueueId, Seq};
@@ -8,7 +8,9 @@ use smallvec::SmallVec;
 
 use super::groups::{Gates, Groups};
 use super::{GroupId, lanes};
+use crate::database::is_database;
 use crate::queue::handle::QueueHandle;
+use crate::queue::services::Services;
 
 /// Takes records of queues, and holds the log's staging lock meanwhile. So the order of records is that of the changes,
 /// across all queues.
@@ -19,14 +21,16 @@ pub(crate) struct Recorder<'a> {
 }
 
 struct Proposals<'a> {
-    groups: Option<&'a Groups>,
+    services: &'a Services,
     /// Locked from the first change that must be proposed.
     gates: Option<MutexGuard<'a, Gates>>,
+    /// Those that have got records. Their threads are woken once the staging lock is released.
+    databases: Vec<&'a Groups>,
 }
 
 impl<'a> Recorder<'a> {
-    pub(crate) fn new(log: Stage<'a>, groups: Option<&'a Groups>) -> Self {
-        Self { log, proposals: Proposals { groups, gates: None } }
+    pub(crate) fn new(log: Stage<'a>, services: &'a Services) -> Self {
+        Self { log, proposals: Proposals { services, gates: None, databases: Vec::new() } }
     }
 
     /// The position of the log.
@@ -47,7 +51,13 @@ impl<'a> Recorder<'a> {
     #[cold]
     fn propose(&mut self, group: GroupId, record: impl FnOnce(&mut Stage<'_>)) {
         let position = self.log.position();
-        if let Some(groups) = self.proposals.groups {
+        let Some(groups) = self.proposals.services.groups_with(group) else { return };
+        if is_database(group) {
+            groups.record_for_database(group, position, record);
+            if !self.proposals.databases.iter().any(|known| std::ptr::eq(*known, groups)) {
+                self.proposals.databases.push(groups);
+            }
+        } else {
             let gates = self.proposals.gates.get_or_insert_with(|| groups.gates.lock());
             gates.record(group, position, record);
             groups.note_applied(gates);
@@ -58,20 +68,25 @@ impl<'a> Recorder<'a> {
     pub(crate) fn end_batch(&mut self, group: GroupId, mark: &Mark) {
         let (key, value) = mark.to_note();
         self.record(Some(group), |stage| _ = stage.note(lanes::queue_of(group), &key, &value));
-        if let Some(gates) = &mut self.proposals.gates {
+        if is_database(group) {
+            self.proposals.services.groups_with(group).inspect(|groups| groups.end_batch_of_database(group));
+        } else if let Some(gates) = &mut self.proposals.gates {
             gates.end_batch(group);
         }
     }
 
-    /// Records that a queue was deleted. The nodes of a cluster know that from its definition.
+    /// Records that a queue was deleted. The nodes of a cluster and the owner of a database know that from its
+    /// definition.
     pub(crate) fn queue_deleted(&mut self, group: Option<GroupId>, queue: QueueId) {
-        let are_shared = self.proposals.groups.is_some_and(Groups::are_shared);
-        if group.is_none() || !are_shared {
+        let are_shared = group
+            .and_then(|group| self.proposals.services.groups_with(group))
+            .is_some_and(Groups::are_shared);
+        if !are_shared {
             self.record(group, |stage| _ = stage.queue_deleted(queue));
         }
     }
 
-    /// Whether any of the records were for a group.
+    /// Whether any of the records were for a replication group.
     #[inline]
     pub(crate) fn has_proposed(&self) -> bool {
         self.proposals.gates.is_some()
@@ -81,9 +96,12 @@ impl<'a> Recorder<'a> {
 impl Drop for Proposals<'_> {
     #[inline]
     fn drop(&mut self) {
-        if let Some((groups, mut gates)) = self.groups.zip(self.gates.take()) {
+        if let Some(mut gates) = self.gates.take()
+            && let Some(groups) = self.services.groups()
+        {
             groups.propose(&mut gates);
         }
+        self.databases.iter().for_each(|groups| groups.wake_writer());
     }
 }
 

@@ -15,7 +15,7 @@ use super::apply::Applier;
 use super::groups::Groups;
 use crate::broker::Broker;
 use crate::clock::now_ms;
-use crate::cluster::nodes::Nodes;
+use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::lifecycle::start::SegmentsOfQueue;
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
@@ -73,7 +73,7 @@ impl Broker {
         }
     }
 
-    pub(super) fn queues_of(&self, group: u16) -> impl Iterator<Item = Arc<QueueHandle>> {
+    pub(crate) fn queues_of(&self, group: u16) -> impl Iterator<Item = Arc<QueueHandle>> {
         let is_of_group =
             move |queue: &Arc<QueueHandle>| queue.definition.group.map(GroupId::get) == Some(group);
         self.vhosts().all_queues().filter(is_of_group)
@@ -110,51 +110,55 @@ impl Broker {
 }
 
 impl Applier {
+    /// Makes this node a follower of the node with the identity `leader`, if there is one.
+    pub(super) fn follow(&self, broker: &Broker, groups: &Groups, group: u16, leader: Option<u64>) {
+        broker.follow_group(groups, group, leader.and_then(|leader| self.number_of(leader)));
+    }
+}
+
+impl Broker {
     /// Makes this node the leader of a group.
-    pub(super) fn lead(&self, broker: &Broker, groups: &Groups, group: u16, term: u32) {
+    pub(crate) fn lead_group(&self, groups: &Groups, group: u16, term: u32) {
         if GroupId::new(group).is_some_and(|group| groups.leads(group)) {
             // It led in an earlier term, whose proposals may be lost.
-            self.follow(broker, groups, group, None);
+            self.follow_group(groups, group, None);
         }
-        let shard = broker.shards.get().and_then(|shards| shards.group(group));
+        let shard = self.shards.get().and_then(|shards| shards.group(group));
         shard.inspect(|shard| shard.await_abdication());
         groups.lead(group, term);
-        groups
-            .lanes()
-            .bounds(group)
-            .inspect(|bounds| bounds.lead(broker.services(), broker.queues_of(group)));
-        self.in_all_queues(broker, group, lead);
+        groups.lanes().bounds(group).inspect(|bounds| bounds.lead(self.services(), self.queues_of(group)));
+        self.in_all_queues(group, lead);
         groups.lanes().change_term(group, Some(term));
         groups.note_leader(group, None);
-        GroupId::new(group).into_iter().for_each(|group| broker.note_leader(groups, group));
+        GroupId::new(group).into_iter().for_each(|group| self.note_leader(groups, group));
         if let Some(shard) = shard {
-            shard.change_leader(Some(broker.nodes().own), true);
+            shard.change_leader(Some(self.nodes().own), true);
         }
     }
 
     /// Makes this node a follower of `leader`, if there is one.
-    pub(super) fn follow(&self, broker: &Broker, groups: &Groups, group: u16, leader: Option<u64>) {
-        let Nodes { own, names, .. } = broker.nodes();
-        let leader = leader.and_then(|leader| self.number_of(leader)).filter(|leader| *leader != own);
+    pub(crate) fn follow_group(&self, groups: &Groups, group: u16, leader: Option<NodeNumber>) {
+        let Nodes { own, names, .. } = self.nodes();
+        let leader = leader.filter(|leader| *leader != own);
         let name = names.into_iter().find(|(node, _)| Some(*node) == leader).map(|(_, name)| name);
         // Whoever holds the staging lock has a leadership for all of its changes, or for none.
-        let staging = broker.services().recorder();
+        let staging = self.services().recorder();
         let sessions = groups.follow(group);
         drop(staging);
         if let Some(sessions) = sessions {
             groups.lanes().change_term(group, None);
-            self.in_all_queues(broker, group, follow);
+            self.in_all_queues(group, follow);
             sessions.iter().for_each(|session| session.position_passed());
         }
         groups.note_leader(group, name);
-        GroupId::new(group).into_iter().for_each(|group| broker.note_leader(groups, group));
-        if let Some(shard) = broker.shards.get().and_then(|shards| shards.group(group)) {
+        GroupId::new(group).into_iter().for_each(|group| self.note_leader(groups, group));
+        if let Some(shard) = self.shards.get().and_then(|shards| shards.group(group)) {
             shard.change_leader(leader, false);
         }
     }
 
-    fn in_all_queues(&self, broker: &Broker, group: u16, change: impl Fn(&Services, &Arc<QueueHandle>)) {
-        broker.queues_of(group).for_each(|queue| change(broker.services(), &queue));
+    fn in_all_queues(&self, group: u16, change: impl Fn(&Services, &Arc<QueueHandle>)) {
+        self.queues_of(group).for_each(|queue| change(self.services(), &queue));
     }
 }
 

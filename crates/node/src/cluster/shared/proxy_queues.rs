@@ -43,8 +43,10 @@ impl VirtualHost {
     /// The queue is on another node.
     pub fn check_is_here(&self, queue: &QueueHandle) -> Result<(), BrokerError> {
         let Some(node) = self.home_elsewhere(queue.id) else { return Ok(()) };
+        let is_in_database = queue.definition.is_in_database();
         let queue = Resource::queue(self.name(), &queue.definition.name).into();
         Err(match &*node {
+            "" if is_in_database => BrokerError::QueueAwaitsDatabase(queue),
             "" => BrokerError::QueueLeaderless(queue),
             node => BrokerError::QueueElsewhere { queue, node: node.to_owned() },
         })

@@ -24,7 +24,7 @@
 //! 4: `former` has for each type its first backlog, its highest priority and that of messages without one, and `base`
 //! is the first backlog of the current type. In version 3 types have no first backlogs: the first type began at 0, and
 //! the others each after the one before. Streams of a replication group have version 5: other brokers would make quorum
-//! queues of them.
+//! queues of them. Queues in a database have version 6: other brokers would take its group for a replication group.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -56,6 +56,8 @@ const FORMER_PRIORITIES_IN_A_ROW_VERSION: u32 = 3;
 const FORMER_PRIORITIES_VERSION: u32 = 4;
 /// The version of replicated streams.
 const REPLICATED_STREAM_VERSION: u32 = 5;
+/// The version of queues in a database.
+const DATABASE_VERSION: u32 = 6;
 /// Prefix of the keys of schedules.
 const SCHEDULE: &str = "schedule";
 /// Prefix of the keys of deduplication windows.
@@ -167,6 +169,7 @@ const ELSEWHERE: u64 = u64::MAX;
 pub fn put_queue(id: QueueId, definition: &QueueDefinition, setup: &QueueSetup) -> MetaOp {
     let value = QueueValue {
         v: match setup.settings() {
+            _ if definition.is_in_database() => DATABASE_VERSION,
             _ if setup.kind() == QueueKind::Stream && definition.group.is_some() => REPLICATED_STREAM_VERSION,
             settings if !settings.former_priorities.is_empty() => FORMER_PRIORITIES_VERSION,
             settings if settings.max_priority > 0 => PRIORITIES_VERSION,
@@ -201,7 +204,7 @@ pub fn read_queue(
     value: &[u8],
 ) -> Result<(QueueId, QueueDefinition, QueueSetup), RecordError> {
     let table = MetaTable::Queues.name();
-    let value: QueueValue = read_value_up_to(REPLICATED_STREAM_VERSION, table, value)?;
+    let value: QueueValue = read_value_up_to(DATABASE_VERSION, table, value)?;
     let [vhost, name] = read_key(table, raw_key)?;
     let definition = QueueDefinition {
         vhost: read_name(table, &vhost)?,

@@ -55,8 +55,8 @@ fn queues_with_priorities_have_a_version_of_their_own() {
     let kept = br#"{"v":2,"id":7,"auto_delete":true,"arguments":"AAAAFA54LW1heC1wcmlvcml0eUkAAAAJ"}"#;
     assert_eq!(String::from_utf8_lossy(&value), String::from_utf8_lossy(kept));
     assert_eq!(read_queue(&key, kept).unwrap().2, setup);
-    let newer = read_queue(&key, br#"{"v":6,"id":7,"auto_delete":true,"arguments":"AAAAAA=="}"#);
-    let expected = "cannot read a definition in table queues: expected version 5 at most, got 6";
+    let newer = read_queue(&key, br#"{"v":7,"id":7,"auto_delete":true,"arguments":"AAAAAA=="}"#);
+    let expected = "cannot read a definition in table queues: expected version 6 at most, got 7";
     assert_eq!(newer.unwrap_err().to_string(), expected);
 }
 

@@ -21,7 +21,10 @@ pub(super) fn assign_groups(meta: &MetaStore, groups: &Groups, nodes: &Nodes) ->
     let mut ops = Vec::new();
     for (key, value) in meta.scan(MetaTable::Queues)? {
         let (id, mut definition, setup) = records::read_queue(&key, &value)?;
-        if setup.kind() != QueueKind::Classic && !mqtt_names::is_own(&definition.name) {
+        if setup.kind() != QueueKind::Classic
+            && !definition.is_in_database()
+            && !mqtt_names::is_own(&definition.name)
+        {
             definition.group = Some(groups.of_new_queue(&definition.vhost, &definition.name));
             ops.push(records::put_queue(id, &definition, &setup));
         }

@@ -33,6 +33,7 @@ use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::apply::Applier;
 use crate::cluster::replicated::groups::Groups;
+use crate::database::{DatabaseSettings, Databases};
 use crate::definitions::records::{self, RecordError};
 use crate::lifecycle::{due_queues, paging_threads, transfer_threads};
 use crate::monitoring::events::publisher;
@@ -97,6 +98,8 @@ pub struct StartOptions {
     pub event_vhost: Option<String>,
     /// Where messages and definitions are stored.
     pub storage_mode: StorageMode,
+    /// The databases that have settings. They need a data directory.
+    pub databases: Vec<DatabaseSettings>,
     /// The nodes of the broker's cluster, without names if the cluster is still to be formed: [`define_first`] then
     /// creates its first definitions. `None` for a standalone broker.
     pub nodes: Option<Nodes>,
@@ -136,6 +139,9 @@ pub enum StartError {
     /// A replication group.
     #[error(transparent)]
     Groups(#[from] ReplicasError),
+    /// The settings of databases.
+    #[error("{0}")]
+    Databases(String),
     /// A stored user or permission.
     #[error(transparent)]
     Stored(#[from] DecodeError),
@@ -179,7 +185,19 @@ fn run(
     let event_vhost = options.event_vhost.as_deref().map(Name::truncated);
     let found = logs.as_ref().map(Logs::groups).unwrap_or_default();
     let groups = options.storage_mode.groups().map(|last| Groups::new(last, found, options.nodes.is_some()));
-    let store = (store, groups);
+    let databases = match (store.storage(), options.databases.first()) {
+        (Some(storage), _) => {
+            Databases::new(&options.databases, storage.path(), &settings.defaults.vhost).map(Some)
+        }
+        (None, Some(first)) => {
+            Err(format!("database.{}: expected a broker with a data directory", first.name))
+        }
+        (None, None) => Ok(None),
+    };
+    let databases = databases
+        .map_err(StartError::Databases)
+        .inspect_err(|_| store.storage().into_iter().for_each(Storage::abandon))?;
+    let store = (store, groups, databases);
     let broker = Broker::new(settings, store, pager, dead_letters, authorities, event_vhost);
     broker.set_on_fatal(options.on_fatal);
     if let Some(nodes) = options.nodes.as_ref().filter(|nodes| !nodes.names.is_empty()) {
@@ -224,6 +242,7 @@ fn begin(
         }
     }
     restore::begin(broker.services(), &queues);
+    broker.start_databases(options.nodes.is_none())?;
     if options.nodes.is_none() {
         define(broker, options, hashing)?;
     }
@@ -236,6 +255,7 @@ fn begin(
         upkeep::start_checkpoints(broker, events.take_work(), options.on_fatal)?;
         upkeep::start_rewriting(broker)?;
     }
+    broker.open_databases();
     transfer_threads::start_dead_letters(broker, requests)?;
     upkeep::start_watch(broker)?;
     publisher::start(broker)?;

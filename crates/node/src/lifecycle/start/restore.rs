@@ -6,6 +6,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use posthouse_auth::authorities::Authorities;
 use posthouse_auth::users::{AuthChange, PermissionRecord, TopicPermissionRecord, User};
+use posthouse_database::NOT_BUILT;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::{QueueId, Seq, first_of_backlog};
 use posthouse_model::limits::VhostLimits;
@@ -247,7 +248,11 @@ pub(super) fn restore_queue(
     if kind == QueueKind::Stream {
         warn_of_arguments(&setup, &definition);
     }
-    let groups = broker.services().groups().filter(|groups| groups.are_shared());
+    let groups = definition.group.and_then(|group| broker.services().groups_with(group));
+    let groups = groups.filter(|groups| groups.are_shared());
+    if groups.is_none() && definition.is_in_database() {
+        return Err(StartError::Databases(format!("{resource} is in a database, and {NOT_BUILT}")));
+    }
     let group = definition.group.zip(groups);
     groups.inspect(|groups| groups.placing.note_queue(&definition));
     // The queues of replication groups are on every node, if only as empty followers.
@@ -292,6 +297,7 @@ pub(super) fn restore_queue(
         } else if !former.is_some_and(|former| broker.replace_queue(inner, former, &queue)) {
             inner.topology.add_queue(queue.definition.name.clone(), id, true);
         }
+        broker.services().databases().inspect(|databases| databases.note_declared(&queue));
         inner.insert_queue(queue.clone());
         inner.elsewhere.extend(home.or(leader).map(|node| (id, node)));
     });

@@ -25,6 +25,7 @@ pub fn abandon(broker: &Broker) {
 /// # Errors
 /// When the last checkpoint cannot be written; confirmed messages are on disk all the same.
 pub fn stop(broker: &Broker) -> Result<(), OpenError> {
+    broker.close_databases();
     // Any of the threads below may be waiting for the log.
     if let Some(wal) = broker.wal() {
         wal.begin_close();

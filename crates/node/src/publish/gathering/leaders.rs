@@ -29,6 +29,8 @@ pub(super) enum Role {
     Node,
     /// The lanes to a replication group that this node leads.
     Group,
+    /// The outbox of the database with this group, which this node owns. It is like a session for all other queues.
+    Outbox(GroupId),
 }
 
 /// The ends of a queue's messages, by which later ones are told.
@@ -124,6 +126,25 @@ impl Publisher {
         Self { role: if group.is_some() { Role::Group } else { Role::Node }, ..Self::new(broker, waker) }
     }
 
+    /// Makes it the publisher of a database's outbox, whose messages enter even queues that have become full.
+    pub(crate) fn serve_outbox(&mut self, group: GroupId) {
+        self.role = Role::Outbox(group);
+        self.set_must_enter(true);
+    }
+
+    /// Sets [`Messages::must_enter`] for all later messages.
+    pub(crate) fn set_must_enter(&mut self, must_enter: bool) {
+        self.flush();
+        let mut enqueuer = self.take_enqueuer();
+        enqueuer.must_enter = must_enter;
+        self.enqueuer = Some(enqueuer);
+    }
+
+    /// The queues of a slot.
+    pub(crate) fn queues_of(&self, id: SlotId) -> impl Iterator<Item = &Arc<QueueHandle>> {
+        self.slots.get(id as usize).into_iter().flat_map(|slot| &slot.targets).map(|target| &target.queue)
+    }
+
     /// Sets [`Messages::connected_at`] for all later messages.
     pub(crate) fn set_connected_at(&mut self, entry: u64) {
         let mut enqueuer = self.take_enqueuer();
@@ -154,7 +175,8 @@ impl Publisher {
     /// The shard whose leader must be asked for a queue, if any.
     pub(super) fn shard_of(&self, queue: &QueueHandle) -> Option<Arc<Shard>> {
         match self.role {
-            Role::Session => self.broker.shards.get()?.leader_of(queue),
+            Role::Outbox(own) if queue.definition.group == Some(own) => None,
+            Role::Session | Role::Outbox(_) => self.broker.shards.get()?.leader_of(queue),
             Role::Node => self.broker.replicated_shard_of(queue).cloned(),
             Role::Group => None,
         }

@@ -197,8 +197,11 @@ impl Publisher {
     }
 
     fn target(&mut self, queue: Arc<QueueHandle>) -> Target {
-        let (id, queue) =
-            if self.role == Role::Session { self.broker.entrance_of(queue) } else { (queue.id, queue) };
+        let (id, queue) = if matches!(self.role, Role::Session | Role::Outbox(_)) {
+            self.broker.entrance_of(queue)
+        } else {
+            (queue.id, queue)
+        };
         self.target_known_as(id, queue)
     }
 

@@ -58,9 +58,17 @@ impl Publishing {
         let later =
             Later { due_ms, persistent, replicated, hidden_keys: &special.hidden_keys, also: route.also };
         let kept = special.header_to_store(header);
+        // Other rows of an outbox are checked in advance and must enter, but a full schedule has to refuse this one.
+        let is_limited_row = self.outbox.is_some() && vhost.max_scheduled_messages().is_some();
+        if is_limited_row {
+            self.publisher.set_must_enter(false);
+        }
         let slot = self.publisher.append_later(vhost, later, &route.bytes, kept, body)?;
         if self.publisher.may_refuse(slot) {
             self.publisher.note_origin(slot, source.origin);
+        }
+        if is_limited_row {
+            self.publisher.set_must_enter(true);
         }
         Ok(Outcome::Accepted)
     }

@@ -103,8 +103,8 @@ impl Publishing {
             self.hold(client, held, uses, source.origin);
             return Ok(route.no_queue(is_returned));
         }
-        self.by_exchange.routed(route.place, queues);
         let Some(slot) = slot else {
+            self.by_exchange.routed(route.place, queues);
             // The message has no queue, or its queues were deleted.
             client.vhost.forget_entries(&entries);
             if !is_swallowed {
@@ -112,6 +112,11 @@ impl Publishing {
             }
             return Ok(route.no_queue(is_mandatory));
         };
+        let Some(slot) = self.admit(client, slot, body.len()) else {
+            client.vhost.forget_entries(&entries);
+            return Ok(Outcome::Accepted);
+        };
+        self.by_exchange.routed(route.place, queues);
         let mut bytes = Cow::from(&route.bytes[..]);
         if !special.hidden_keys.is_empty() {
             bytes.to_mut().extend_from_slice(&special.hidden_keys);
@@ -125,14 +130,7 @@ impl Publishing {
             false => self.publisher.append(slot, persistent, &bytes, kept, body),
         }
         if !entries.is_empty() {
-            match &mut self.claimed {
-                Some(claimed) => {
-                    let is_persistent = self.publisher.persists(slot, persistent);
-                    let entries = entries.into_iter().map(|entry| AcceptedEntry { entry, is_persistent });
-                    claimed.extend(entries.map(|entry| (source.origin, entry)));
-                }
-                None => self.publisher.note_entries(slot, &client.vhost, entries),
-            }
+            self.note_entries(client, (slot, persistent), entries, source);
         }
         if is_numbered {
             self.publisher.note_numbered(slot);
@@ -141,6 +139,24 @@ impl Publishing {
             self.publisher.note_origin(slot, source.origin);
         }
         Ok(Outcome::Accepted)
+    }
+
+    /// Keeps the deduplication entries of the last gathered message, until its fate is known.
+    fn note_entries(
+        &mut self,
+        client: &Client,
+        (slot, persistent): (SlotId, bool),
+        entries: EntriesOfMessage,
+        source: Source<'_>,
+    ) {
+        match &mut self.claimed {
+            Some(claimed) => {
+                let is_persistent = self.publisher.persists(slot, persistent);
+                let entries = entries.into_iter().map(|entry| AcceptedEntry { entry, is_persistent });
+                claimed.extend(entries.map(|entry| (source.origin, entry)));
+            }
+            None => self.publisher.note_entries(slot, &client.vhost, entries),
+        }
     }
 
     /// Like [`Self::publish_slow`], with a span if the message is traced.

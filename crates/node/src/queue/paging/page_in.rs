@@ -199,7 +199,7 @@ fn read_planned(
 pub(crate) enum FailedRead {
     /// The messages are intact; the system lacks something, such as file descriptors.
     TryAgain,
-    /// The messages are damaged here, and stay in the queue until its replica is replaced.
+    /// The messages are damaged here, and stay in the queue until its replica is replaced or its database is read again.
     OnOtherNodes,
     /// The messages are lost.
     Damage,
@@ -213,8 +213,10 @@ pub(crate) fn note_failed_read(
     problem: &StorageError,
 ) -> FailedRead {
     let is_replaced = || services.groups().is_some_and(|groups| groups.replace_damaged(queue, problem));
+    let database = services.databases().zip(queue.definition.group).and_then(|(all, group)| all.get(group));
+    let is_read_again = || database.inspect(|database| database.reload()).is_some();
     match after_failed_read(problem) {
-        FailedRead::Damage if is_replaced() => FailedRead::OnOtherNodes,
+        FailedRead::Damage if is_read_again() || is_replaced() => FailedRead::OnOtherNodes,
         failed => failed,
     }
 }

@@ -81,14 +81,14 @@ pub fn write_chunks(
             })
             .collect();
         let class = match persistence {
-            Persistence::Persistent => Class::Durable,
-            Persistence::Transient => Class::Transient,
+            Persistence::Persistent if !queue.definition.is_in_database() => Class::Durable,
+            _ => Class::Transient,
         };
         let locations = segments.write(class, &blocks)?;
         let mut state = queue.lock();
         for (write, location) in of_class.iter().zip(locations) {
             if let Some(machine) = state.machine.queue() {
-                note_written(machine, segments, write.first_seq, location, evict);
+                note_written((queue, machine), segments, write.first_seq, location, evict);
             }
         }
         release(&mut state, segments);
@@ -97,16 +97,18 @@ pub fn write_chunks(
 }
 
 /// Records where a chunk was written. A chunk in a durable segment survives a restart, so a copy that was written to a
-/// transient one meanwhile is released.
+/// transient one meanwhile is released. The messages of a database are in transient ones only.
 pub(crate) fn note_written(
-    machine: &mut Queue<Location, ConsumerWaker>,
+    (queue, machine): (&QueueHandle, &mut Queue<Location, ConsumerWaker>),
     segments: &SegmentStore,
     first_seq: Seq,
     location: Location,
     evict: bool,
 ) {
     match location.class {
-        Class::Transient if machine.is_persisted(first_seq) => segments.release(&location),
+        Class::Transient if machine.is_persisted(first_seq) && !queue.definition.is_in_database() => {
+            segments.release(&location)
+        }
         Class::Transient => machine.written(first_seq, location, evict),
         Class::Durable => {
             machine.written(first_seq, location, evict);

@@ -5,6 +5,7 @@ mod broker;
 mod checks;
 mod cluster;
 mod connections;
+mod databases;
 mod definitions;
 mod mqtt;
 mod policies;
@@ -38,6 +39,7 @@ pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
     ("MQTT clients", mqtt::COMMANDS),
     ("Policies and parameters", policies::COMMANDS),
     ("Schemas", schemas::COMMANDS),
+    ("Databases", databases::COMMANDS),
     ("Definitions", definitions::COMMANDS),
     ("Clusters", cluster::COMMANDS),
     #[cfg(feature = "cluster")]

@@ -1,7 +1,6 @@
 //! Connecting to the other broker.
 
 use std::io;
-use std::path::Path;
 use std::time::Duration;
 
 use posthouse_mqtt::bridge::path::BROKER_ID;
@@ -24,9 +23,6 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The identifier of SUBSCRIBE. Messages get it only when tens of thousands are in flight.
 const SUBSCRIBE_ID: u16 = u16::MAX;
-
-/// Maximum size of a password file.
-const PASSWORD_BYTES_MAX: u64 = 65_535;
 
 /// A socket, with TLS or without it.
 pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -124,7 +120,7 @@ impl Bridge {
         let password = match settings.password_file.clone() {
             None => None,
             Some(path) => {
-                let read = tokio::task::spawn_blocking(move || read_password(&path)).await;
+                let read = tokio::task::spawn_blocking(move || outgoing::read_password(&path)).await;
                 Some(read.map_err(|problem| problem.to_string())??)
             }
         };
@@ -174,38 +170,5 @@ impl Bridge {
         };
         let filters = filters.iter().map(|&(filter, qos)| (filter, options(qos)));
         write_subscribe(out, SUBSCRIBE_ID, self.settings.version, None, filters);
-    }
-}
-
-/// Reads a password, without trailing line breaks.
-fn read_password(path: &Path) -> Result<Vec<u8>, String> {
-    use std::io::Read;
-    let mut password = Vec::new();
-    let file = std::fs::File::open(path);
-    let read = file.and_then(|file| file.take(PASSWORD_BYTES_MAX + 1).read_to_end(&mut password));
-    read.map_err(|problem| format!("cannot read the password in {}: {problem}", path.display()))?;
-    while password.last().is_some_and(|last| matches!(last, b'\r' | b'\n')) {
-        password.pop();
-    }
-    match password.len() as u64 {
-        0 => Err(format!("{}: expected a password, got an empty file", path.display())),
-        1..=PASSWORD_BYTES_MAX => Ok(password),
-        _ => Err(format!("{}: expected at most {PASSWORD_BYTES_MAX} bytes, got more", path.display())),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn password_ends_before_the_line_end() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("password");
-        for (content, expected) in [("s3 cret\r\n", Some(&b"s3 cret"[..])), ("x", Some(b"x")), ("\n", None)] {
-            std::fs::write(&path, content).unwrap();
-            assert_eq!(read_password(&path).ok().as_deref(), expected);
-        }
-        assert!(read_password(&directory.path().join("none")).unwrap_err().contains("none"));
     }
 }

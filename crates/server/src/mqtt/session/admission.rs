@@ -45,7 +45,7 @@ impl Session {
     pub(super) fn admits(&mut self, packet: &Packet<'_>) -> bool {
         match packet {
             Packet::Publish(publish) if publish.head.retain || self.resends_refused(publish.head.qos) => {
-                !self.client.broker.is_in_cluster() || self.admits_publish(publish)
+                !self.client.broker.has_lanes() || self.admits_publish(publish)
             }
             Packet::Subscribe(subscribe) => {
                 subscribe.filters.iter().all(|(filter, _)| self.admits_filter(filter))
@@ -113,8 +113,11 @@ impl Session {
         let aliased =
             alias.and_then(|alias| Some(self.received_aliases.as_mut()?.resolve(alias, "").ok()?.to_owned()));
         let Ok((name, None)) = read_delay(aliased.as_deref().unwrap_or(head.topic)) else { return true };
-        while let Some(wait) =
-            self.ask_for_retained(name, publish).or_else(|| self.ask_leaders(name, publish))
+        let is_in_cluster = self.client.broker.is_in_cluster();
+        while let Some(wait) = is_in_cluster
+            .then(|| self.ask_for_retained(name, publish))
+            .flatten()
+            .or_else(|| self.ask_leaders(name, publish))
         {
             if !self.begin_wait(wait) {
                 return false;

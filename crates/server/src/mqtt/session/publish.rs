@@ -159,8 +159,8 @@ impl Session {
         if qos == Qos::ExactlyOnce && !reason.is_error() {
             self.exactly_once.note_received(id, is_marked);
         }
-        // In a cluster, a mark could survive a crash in which the message is lost.
-        let is_marked_later = self.client.broker.is_in_cluster();
+        // In a cluster or with a database, a mark could survive a crash in which the message is lost.
+        let is_marked_later = self.client.broker.has_lanes();
         let is_unmarked = qos == Qos::ExactlyOnce && !reason.is_error() && self.is_durable && !is_marked;
         if is_unmarked && !is_marked_later {
             self.mark_received(id);

@@ -83,7 +83,7 @@ impl Services {
     /// The bounds of a group that several nodes share.
     #[inline]
     pub(crate) fn bounds(&self, group: u16) -> Option<&Bounds> {
-        self.groups()?.lanes().bounds(group)
+        self.groups_with(GroupId::new(group)?)?.lanes().bounds(group)
     }
 }
 
@@ -112,13 +112,15 @@ impl Bounds {
     }
 
     /// Records that the last entry of a term is applied.
-    pub(super) fn end_term(&self, term: u32) {
+    pub(crate) fn end_term(&self, term: u32) {
         *self.previous_term.lock() = Some(term);
     }
 
     /// Takes over the bounds of earlier leaders, before the group's queues begin to lead.
     pub(super) fn lead(&self, services: &Services, queues: impl Iterator<Item = Arc<QueueHandle>>) {
-        let Some(leadership) = services.groups().and_then(|groups| groups.leadership(self.group)) else {
+        let Some(leadership) =
+            services.groups_with(self.group).and_then(|groups| groups.leadership(self.group))
+        else {
             return;
         };
         let known = {
@@ -161,7 +163,8 @@ impl Bounds {
     ) -> Option<u64> {
         let min_margin = min_margin(queue);
         let mut leading = self.leading.lock();
-        let (leadership, (_, applied)) = (leading.leadership, services.groups()?.progress(self.group)?);
+        let (leadership, (_, applied)) =
+            (leading.leadership, services.groups_with(self.group)?.progress(self.group)?);
         leading.unreviewed.insert(queue.id);
         let (backlogs, mut entry) = (&mut leading.of(queue).backlogs, 0);
         for &Departure { last, count } in departures {
@@ -194,7 +197,9 @@ impl Bounds {
         for id in deserted {
             unreviewed.insert(id);
             let Some(QueueBounds { queue, backlogs, .. }) = queues.get_mut(&id) else { continue };
-            let Some((_, applied)) = services.groups().and_then(|groups| groups.progress(self.group)) else {
+            let Some((_, applied)) =
+                services.groups_with(self.group).and_then(|groups| groups.progress(self.group))
+            else {
                 continue;
             };
             if queue.upgrade().is_some_and(|queue| queue.lock().machine.consumers().is_empty()) {
@@ -213,7 +218,9 @@ impl Bounds {
     /// Lowers the bounds that are further ahead than their consumers have needed since the last review.
     pub(crate) fn review(&self, services: &Services) {
         let Leading { leadership, queues, unreviewed, scan_at } = &mut *self.leading.lock();
-        let Some((_, applied)) = services.groups().and_then(|groups| groups.progress(self.group)) else {
+        let Some((_, applied)) =
+            services.groups_with(self.group).and_then(|groups| groups.progress(self.group))
+        else {
             return;
         };
         let mut notes = Vec::new();
@@ -241,7 +248,7 @@ impl Bounds {
 
     /// Proposes notes in one entry, and returns its number; none if the leadership has ended.
     fn propose(&self, services: &Services, leadership: Option<Leadership>, notes: &[Note]) -> Option<u64> {
-        let (groups, mut recorder) = (services.groups()?, services.recorder()?);
+        let (groups, mut recorder) = (services.groups_with(self.group)?, services.recorder()?);
         if groups.leadership(self.group) != leadership {
             return None;
         }

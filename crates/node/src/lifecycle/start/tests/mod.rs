@@ -60,6 +60,7 @@ fn options() -> StartOptions {
         default_user: ("guest".into(), "guest".into()),
         definitions: None,
         event_vhost: None,
+        databases: Vec::new(),
         nodes: None,
         storage_mode: StorageMode::InMemory,
         // The log has stopped by itself; the test notices by what it confirms.

@@ -1,0 +1,4 @@
+//! Connections to the two kinds of database.
+
+pub(crate) mod postgres;
+pub(crate) mod sqlite;

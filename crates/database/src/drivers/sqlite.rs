@@ -1,0 +1,110 @@
+//! An SQLite file, which applications may have open at the same time.
+
+use std::path::Path;
+use std::time::Duration;
+
+use rusqlite::types::ValueRef;
+use rusqlite::{ErrorCode, OpenFlags};
+
+use crate::error::{Error, Kind, Result};
+use crate::sql::{Access, Connection, EachRow, Row, Statement, Value};
+
+/// How long an application may keep its write lock before that is a problem.
+const BUSY_TIME: Duration = Duration::from_secs(2);
+
+/// The log is cut back to this size after a large transaction.
+const LOG_BYTES: i64 = 16 << 20;
+
+pub(crate) struct Sqlite(rusqlite::Connection);
+
+impl From<rusqlite::Error> for Error {
+    fn from(error: rusqlite::Error) -> Self {
+        let is_diverged = error.sqlite_error_code() == Some(ErrorCode::ConstraintViolation)
+            || error.to_string().starts_with("no such table");
+        Self::new(if is_diverged { Kind::Diverged } else { Kind::Unavailable }, error)
+    }
+}
+
+impl Sqlite {
+    /// Opens a file, and creates it if it is missing.
+    pub(crate) fn open(path: &Path) -> Result<Self> {
+        let flags = OpenFlags::default().difference(OpenFlags::SQLITE_OPEN_URI);
+        // An absolute path is never read as a URI, however SQLite was built.
+        let path = std::path::absolute(path).map_err(Error::unavailable)?;
+        let connection = rusqlite::Connection::open_with_flags(path, flags)?;
+        connection.busy_timeout(BUSY_TIME)?;
+        connection.set_prepared_statement_cache_capacity(32);
+        let mode: String =
+            connection.pragma_update_and_check(None, "journal_mode", "WAL", |row| row.get(0))?;
+        if mode != "wal" {
+            return Err(Error::unavailable(format!("expected the journal mode WAL, got {mode}")));
+        }
+        connection.pragma_update(None, "synchronous", "FULL")?;
+        connection.pragma_update(None, "journal_size_limit", LOG_BYTES)?;
+        Ok(Self(connection))
+    }
+}
+
+impl Connection for Sqlite {
+    fn begin(&mut self, access: Access) -> Result<()> {
+        // A transaction that takes its write lock later would fail instead of waiting.
+        Ok(self.0.execute_batch(if access == Access::Write { "BEGIN IMMEDIATE" } else { "BEGIN" })?)
+    }
+
+    fn run(&mut self, statements: &[Statement<'_>], each: EachRow<'_>) -> Result<()> {
+        for Statement { sql, values } in statements {
+            let mut prepared = self.0.prepare_cached(&sql.replace('$', "?"))?;
+            for place in 0..values.iter().find_map(length).unwrap_or(1) {
+                for (number, value) in (1_usize..).zip(values) {
+                    prepared.raw_bind_parameter(number, at(value, place))?;
+                }
+                let mut rows = prepared.raw_query();
+                while let Some(row) = rows.next()? {
+                    each(row)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self) -> Result<()> {
+        Ok(self.0.execute_batch("COMMIT")?)
+    }
+}
+
+/// The length of a list.
+fn length(value: &Value<'_>) -> Option<usize> {
+    match value {
+        Value::Int(_) | Value::Text(_) => None,
+        Value::Ints(all) => Some(all.len()),
+        Value::Texts(all) => Some(all.len()),
+        Value::Blobs(all) => Some(all.len()),
+    }
+}
+
+/// A value, or one place of a list.
+fn at<'a>(value: &'a Value<'_>, place: usize) -> ValueRef<'a> {
+    match value {
+        Value::Int(number) => ValueRef::Integer(*number),
+        Value::Text(text) => ValueRef::Text(text.as_bytes()),
+        Value::Ints(all) => ValueRef::Integer(all[place]),
+        Value::Texts(all) => ValueRef::Text(all[place].as_bytes()),
+        Value::Blobs(all) => all[place].map_or(ValueRef::Null, ValueRef::Blob),
+    }
+}
+
+impl Row for rusqlite::Row<'_> {
+    fn int(&self, column: usize) -> i64 {
+        match self.get_ref(column) {
+            Ok(ValueRef::Integer(number)) => number,
+            _ => 0,
+        }
+    }
+
+    fn bytes(&self, column: usize) -> &[u8] {
+        match self.get_ref(column) {
+            Ok(ValueRef::Text(bytes) | ValueRef::Blob(bytes)) => bytes,
+            _ => &[],
+        }
+    }
+}

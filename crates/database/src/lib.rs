@@ -1,0 +1,25 @@
+//! The tables in which a database keeps queues and an outbox, in SQLite and PostgreSQL.
+//!
+//! One broker at a time owns the tables. It [claims](tables::Tables::claim) them, [reads](reading) its queues once, and
+//! from then on only [commits](tables::Tables::commit) their [changes] and reads the [outbox]. All calls block.
+//!
+//! Names and bodies reach the database only as bound parameters.
+
+pub mod address;
+pub mod changes;
+#[cfg(feature = "drivers")]
+mod drivers;
+pub mod error;
+pub mod outbox;
+pub mod reading;
+pub mod schema;
+mod sql;
+pub mod tables;
+#[cfg(all(test, feature = "drivers"))]
+mod tests;
+
+/// Whether this build can open databases.
+pub const IS_BUILT: bool = cfg!(feature = "drivers");
+
+/// What a build without them says.
+pub const NOT_BUILT: &str = "this build has no databases";

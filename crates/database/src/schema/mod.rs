@@ -1,0 +1,87 @@
+//! The tables, and where the two kinds of SQL differ.
+
+use crate::error::{Error, Result};
+use crate::sql::{Connection, Statement};
+
+/// The version of the tables, which `posthouse_owner` has.
+pub const VERSION: i64 = 1;
+
+/// A kind of database.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Dialect {
+    /// SQLite.
+    Sqlite,
+    /// PostgreSQL.
+    Postgres,
+}
+
+impl Dialect {
+    /// Its name, as in a URL.
+    pub fn name(self) -> &'static str {
+        self.choose("postgres", "sqlite")
+    }
+
+    /// The dialect of this name.
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Postgres, Self::Sqlite].into_iter().find(|dialect| dialect.name() == name)
+    }
+
+    /// The SQL that creates the tables.
+    pub fn schema(self) -> &'static str {
+        self.choose(include_str!("postgres.sql"), include_str!("sqlite.sql"))
+    }
+
+    pub(crate) fn choose<T>(self, postgres: T, sqlite: T) -> T {
+        if self == Self::Postgres { postgres } else { sqlite }
+    }
+
+    /// An expression for a time in milliseconds since the Unix epoch.
+    pub(crate) fn millis(self, time: &str) -> String {
+        match self {
+            // Neither infinity nor the year 294,276 may make the outbox unreadable.
+            Self::Postgres => format!("least(greatest(extract(epoch FROM {time}) * 1000, 0), 1e15)::bigint"),
+            Self::Sqlite => format!("CAST(round((julianday({time}) - 2440587.5) * 86400000) AS INTEGER)"),
+        }
+    }
+
+    /// An expression for the database's time in milliseconds since the Unix epoch.
+    pub(crate) fn now_ms(self) -> String {
+        self.millis(self.choose("clock_timestamp()", "'now'"))
+    }
+
+    /// The source of an `INSERT` whose parameters are so many lists.
+    pub(crate) fn rows_of_lists(self, lists: usize) -> String {
+        let all = (1..=lists).map(|number| format!("${number}")).collect::<Vec<_>>().join(", ");
+        self.choose(format!("SELECT * FROM unnest({all})"), format!("VALUES ({all})"))
+    }
+
+    /// The end of a condition that holds for each value of a list.
+    pub(crate) fn is_among(self, list: &str) -> String {
+        self.choose(format!("= ANY({list})"), format!("= {list}"))
+    }
+}
+
+/// Creates the tables unless they exist, and returns whether it has. Refuses those of another version.
+pub(crate) fn prepare(connection: &mut dyn Connection, dialect: Dialect) -> Result<bool> {
+    let find = dialect.choose(
+        "SELECT 1 WHERE to_regclass('posthouse_owner') IS NOT NULL",
+        "SELECT 1 FROM sqlite_master WHERE name = 'posthouse_owner'",
+    );
+    if connection.collect(Statement::new(find, []), |_| ())?.is_empty() {
+        let all: Vec<_> =
+            dialect.schema().split_terminator(";\n").map(|sql| Statement::new(sql, [])).collect();
+        let advice =
+            |error| Error::unavailable(format!("cannot create the tables of ctl database_schema: {error}"));
+        return connection.execute(&all).map(|()| true).map_err(advice);
+    }
+    match connection.collect(Statement::new("SELECT version FROM posthouse_owner", []), |row| row.int(0))?[..]
+    {
+        [VERSION] => Ok(false),
+        [other] => Err(Error::unavailable(format!(
+            "expected tables of version {VERSION}, got version {other}: a newer Posthouse has used them"
+        ))),
+        ref rows => {
+            Err(Error::unavailable(format!("expected one row in posthouse_owner, got {}", rows.len())))
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! What both drivers can do: run statements with bound parameters in a transaction.
+
+#![cfg_attr(not(feature = "drivers"), expect(dead_code, reason = "only the drivers read statements"))]
+
+use std::borrow::Cow;
+
+use crate::error::Result;
+
+/// A parameter. PostgreSQL gets a list as an array, and SQLite runs the statement once for each place in the lists.
+#[derive(Clone, Debug)]
+pub(crate) enum Value<'a> {
+    Int(i64),
+    Text(Cow<'a, str>),
+    Ints(Vec<i64>),
+    Texts(Vec<Cow<'a, str>>),
+    Blobs(Vec<Option<&'a [u8]>>),
+}
+
+/// A statement whose parameters are `$1`, `$2` and so on.
+#[derive(Clone, Debug)]
+pub(crate) struct Statement<'a> {
+    pub(crate) sql: Cow<'static, str>,
+    pub(crate) values: Vec<Value<'a>>,
+}
+
+impl<'a> Statement<'a> {
+    pub(crate) fn new(sql: impl Into<Cow<'static, str>>, values: impl Into<Vec<Value<'a>>>) -> Self {
+        Self { sql: sql.into(), values: values.into() }
+    }
+}
+
+/// A row of a result. `NULL` reads as 0 or as no bytes.
+pub(crate) trait Row {
+    fn int(&self, column: usize) -> i64;
+
+    /// The bytes of a text or a blob.
+    fn bytes(&self, column: usize) -> &[u8];
+
+    fn text(&self, column: usize) -> Cow<'_, str> {
+        String::from_utf8_lossy(self.bytes(column))
+    }
+}
+
+/// Gets the rows of results, as they arrive.
+pub(crate) type EachRow<'a> = &'a mut dyn FnMut(&dyn Row) -> Result<()>;
+
+/// Whether a transaction writes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Access {
+    Read,
+    Write,
+}
+
+/// A connection. After any error it must be dropped, which rolls its transaction back.
+pub(crate) trait Connection: Send {
+    fn begin(&mut self, access: Access) -> Result<()>;
+
+    /// Runs statements in their order.
+    fn run(&mut self, statements: &[Statement<'_>], each: EachRow<'_>) -> Result<()>;
+
+    /// Returns when the transaction is on the database's disk.
+    fn commit(&mut self) -> Result<()>;
+}
+
+impl dyn Connection + '_ {
+    /// Runs a query, and converts its rows.
+    pub(crate) fn collect<T>(
+        &mut self,
+        query: Statement<'_>,
+        read: impl Fn(&dyn Row) -> T,
+    ) -> Result<Vec<T>> {
+        let mut rows = Vec::new();
+        self.run(&[query], &mut |row| {
+            rows.push(read(row));
+            Ok(())
+        })?;
+        Ok(rows)
+    }
+
+    /// Runs statements without results.
+    pub(crate) fn execute(&mut self, statements: &[Statement<'_>]) -> Result<()> {
+        self.run(statements, &mut |_| Ok(()))
+    }
+}
+
+/// Bytes as a text that PostgreSQL accepts.
+pub(crate) fn readable(bytes: &[u8]) -> Cow<'_, str> {
+    match String::from_utf8_lossy(bytes) {
+        text if text.contains('\0') => text.replace('\0', "\u{fffd}").into(),
+        text => text,
+    }
+}

@@ -1,0 +1,88 @@
+//! Lets a standalone broker reach the queues of databases as a node of a cluster does: through shards, of which it is
+//! the only client. They start with the first database, so a broker without one does not pay for them.
+
+use std::io;
+use std::sync::{Arc, Weak};
+
+use posthouse_cluster::link::{Frame, Purpose};
+use posthouse_cluster::peers::Series;
+use posthouse_model::name::Name;
+use tokio::runtime::{Builder, Runtime};
+
+use super::{Databases, keeper};
+use crate::admin::relay::CallError;
+use crate::broker::Broker;
+use crate::cluster::remote::{Responded, Wire};
+use crate::cluster::requests::{PendingAnswer, Transport};
+
+/// The boot of every run. No batch outlives its process, so each run forgets the marks of the last.
+const BOOT: u32 = 1;
+
+/// Has the timers of requests. Unlike a bare runtime, it may be dropped in a task.
+pub(super) struct OwnRuntime(Option<Runtime>);
+
+impl Drop for OwnRuntime {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+/// The links of a broker without other nodes.
+struct NoLinks;
+
+impl Wire for NoLinks {
+    fn send(&self, _: &Name, _: Option<u32>, _: &Series, _: Frame, ended: Responded) {
+        ended(None);
+    }
+
+    fn connected(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn may_speak(&self, _: &Name, _: u16) -> bool {
+        true
+    }
+}
+
+impl Transport for NoLinks {
+    fn send(&self, _: &str, _: Purpose, _: Frame) -> PendingAnswer {
+        Box::pin(std::future::ready(Err(CallError::Unreachable)))
+    }
+
+    fn may_speak(&self, _: &str, _: u16) -> bool {
+        true
+    }
+}
+
+impl Databases {
+    /// Starts the shards and the threads of a standalone broker, unless they run. No virtual host may be locked.
+    pub(super) fn open_alone(&self) -> io::Result<()> {
+        let Some(broker) = self.alone.get().and_then(Weak::upgrade) else { return Ok(()) };
+        let mut started = self.runtime.lock();
+        if started.is_some() {
+            return Ok(());
+        }
+        let runtime =
+            Builder::new_multi_thread().worker_threads(1).thread_name("requests").enable_time().build()?;
+        let handle = runtime.handle().clone();
+        *started = Some(OwnRuntime(Some(runtime)));
+        // It is set once.
+        let _ = broker.deleted_queues.set(Default::default());
+        broker.start_requests(Box::new(NoLinks), handle.clone());
+        broker.start_shards(&(Arc::new(NoLinks) as Arc<dyn Wire>), BOOT, 0)?;
+        // A value may count as a duplicate only once its message is committed. The caller may be a task, which must
+        // not block on a runtime.
+        std::thread::scope(|scope| {
+            std::thread::Builder::new().spawn_scoped(scope, || broker.share_exchanges(&handle)).map(drop)
+        })?;
+        keeper::start_all(&broker, self)
+    }
+}
+
+impl Broker {
+    /// Whether some queues confirm apart from this broker's log: it is a node of a cluster, or uses a database.
+    #[inline]
+    pub fn has_lanes(&self) -> bool {
+        self.is_in_cluster() || self.shards.get().is_some()
+    }
+}

@@ -1,0 +1,98 @@
+//! Declares queues with `x-database`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use posthouse_database::{IS_BUILT, NOT_BUILT};
+use posthouse_model::args::{DATABASE, database_of};
+use posthouse_model::errors::{BrokerError, Resource};
+
+use super::{DEFAULT, Database, Databases};
+use crate::broker::Broker;
+use crate::broker::declare::QueueDeclaration;
+use crate::lifecycle::warnings::Change;
+use crate::queue::handle::QueueHandle;
+
+impl Database {
+    /// Whether a virtual host may have queues here.
+    pub(crate) fn serves(&self, vhost: &str) -> bool {
+        self.name == DEFAULT || self.vhost == vhost
+    }
+}
+
+impl Databases {
+    /// Has a new queue stored in its database, if it has one. Called before publishers can find it.
+    pub(crate) fn note_declared(&self, queue: &Arc<QueueHandle>) {
+        if let Some(database) = queue.definition.group.and_then(|group| self.get(group)) {
+            database.declared.lock().push(queue.clone());
+            database.is_used.store(true, Ordering::Release);
+            database.waker.resume();
+        }
+    }
+}
+
+impl Broker {
+    /// Prepares for a queue that may be declared in a database. No virtual host may be locked.
+    pub(crate) fn prepare_database(
+        &self,
+        declaration: &QueueDeclaration,
+        queue: Resource<'_>,
+    ) -> Result<(), BrokerError> {
+        match self.services().databases().filter(|_| database_of(&declaration.arguments).is_some()) {
+            Some(databases) if self.check_database(declaration, queue).is_ok() => databases
+                .open_alone()
+                .map_err(|problem| refusal(queue, &format!("cannot start a thread: {problem}"))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that a new queue can be in the database that it names, if any.
+    pub(crate) fn check_database(
+        &self,
+        declaration: &QueueDeclaration,
+        queue: Resource<'_>,
+    ) -> Result<(), BrokerError> {
+        if declaration.arguments.get(DATABASE).is_none() {
+            return Ok(());
+        }
+        let refuse = |reason: &str| Err(refusal(queue, reason));
+        let Some(databases) = self.services().databases().filter(|_| IS_BUILT) else {
+            return refuse(if IS_BUILT {
+                "a broker without a data directory has no databases"
+            } else {
+                NOT_BUILT
+            });
+        };
+        let usable = || databases.all.iter().filter(|database| database.serves(queue.vhost));
+        let name = database_of(&declaration.arguments).unwrap_or_default();
+        if usable().all(|database| database.name != name) {
+            let names = usable().map(|database| &*database.name).collect::<Vec<_>>().join(", ");
+            return refuse(&format!("expected a database of this virtual host ({names}), got '{name}'"));
+        }
+        if !declaration.durable || declaration.exclusive {
+            return refuse("expected a durable queue that is not exclusive");
+        }
+        if queue.name.contains('\0') || queue.vhost.contains('\0') {
+            return refuse("expected names without a zero byte");
+        }
+        let is_old = |node: &&_| self.requests.get().is_some_and(|requests| !requests.is_current(node));
+        match self.other_names().iter().map(|node| node.as_str()).find(is_old) {
+            Some(node) => refuse(&format!("node {node} has an older version: upgrade it first")),
+            None => Ok(()),
+        }
+    }
+
+    /// The queues that an earlier release has declared, for which `x-database` had no meaning.
+    pub(crate) fn queues_outside_their_databases(&self) -> Change {
+        let queues = self.vhosts().all_queues().filter(|queue| {
+            !queue.definition.is_in_database() && queue.lock().setup.arguments.get(DATABASE).is_some()
+        });
+        let names =
+            queues.map(|queue| format!("'{}' in '{}'", queue.definition.name, queue.definition.vhost));
+        ("x-database chooses a database for a queue, but only when that is declared anew", names.collect())
+    }
+}
+
+fn refusal(queue: Resource<'_>, reason: &str) -> BrokerError {
+    BrokerError::invalid_argument(DATABASE, queue, format!("\"{reason}\""))
+}

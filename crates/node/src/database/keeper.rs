@@ -1,0 +1,324 @@
+//! The thread of a database: it follows the owner, or takes the database over and runs its [`Writer`].
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use posthouse_cluster::group::next_era;
+use posthouse_database::address::Address;
+use posthouse_database::error::{Error, Kind, Result};
+use posthouse_database::tables::{Claim, Claimant, Displaces, LEASE, Tables};
+use tracing::info;
+
+use super::owner::Owner;
+use super::writer::Writer;
+use super::{DEFAULT, Database, Databases, loading};
+use crate::broker::Broker;
+use crate::cluster::nodes::NodeNumber;
+use crate::lifecycle::start::StartError;
+use crate::workers::Stopping;
+
+/// How often a node that does not own a database checks whether it should.
+const FOLLOW_PAUSE: Duration = Duration::from_millis(50);
+
+/// The pause of a caller that waits for the threads.
+const POLL: Duration = Duration::from_millis(2);
+
+/// How long a standalone broker waits at its start until its databases are read or have failed.
+const START_TIME: Duration = LEASE.saturating_add(Duration::from_secs(2));
+
+/// How long a broker that stops waits for its last settlements, and then for their commit.
+const CLOSE_TIME: Duration = Duration::from_secs(2);
+
+/// Growing pauses between attempts.
+#[derive(Default)]
+pub(super) struct Backoff(Duration);
+
+impl Backoff {
+    pub(super) fn next(&mut self) -> Duration {
+        self.0 = (self.0 * 2).clamp(Duration::from_millis(10), Duration::from_secs(1));
+        self.0
+    }
+}
+
+impl Broker {
+    /// Starts the threads of the databases, once the queues are restored. A standalone broker without any starts none.
+    pub(crate) fn start_databases(self: &Arc<Self>, is_alone: bool) -> std::result::Result<(), StartError> {
+        let Some(databases) = self.services().databases() else { return Ok(()) };
+        databases.restore_deletions(self.store())?;
+        if !is_alone {
+            return Ok(start_all(self, databases)?);
+        }
+        // It is set once.
+        let _ = databases.alone.set(Arc::downgrade(self));
+        let has_queues = || self.vhosts().all_queues().any(|queue| queue.definition.is_in_database());
+        if databases.used().next().is_some() || has_queues() {
+            databases.open_alone()?;
+        }
+        Ok(())
+    }
+
+    /// Lets the threads begin, once the first definitions are there. On a standalone broker, waits a moment for them,
+    /// so that the first clients find the queues of a database that works.
+    pub(crate) fn open_databases(&self) {
+        let Some(databases) = self.services().databases() else { return };
+        databases.may_begin.store(true, Ordering::Release);
+        databases.used().for_each(|database| database.waker.resume());
+        let is_settled = |database: &Arc<Database>| {
+            let has_failed = |status: &super::Status| status.problem.is_some() && !status.awaits_lease;
+            database.is_owned() || has_failed(&database.status.lock())
+        };
+        let since = Instant::now();
+        while databases.alone.get().is_some()
+            && !databases.used().all(is_settled)
+            && since.elapsed() < START_TIME
+        {
+            std::thread::sleep(POLL);
+        }
+    }
+
+    /// Commits what clients have done so far, and ends the threads' work. Does not wait for a database that is down.
+    pub fn close_databases(&self) {
+        let Some(databases) = self.services().databases() else { return };
+        let owned: Vec<_> = databases.used().filter(|database| database.is_owned()).collect();
+        for database in owned.iter().filter(|database| database.status.lock().problem.is_none()) {
+            let shard = self.shards.get().and_then(|shards| shards.group(database.group.get())).cloned();
+            if let Some((shard, requests)) = shard.zip(self.requests.get()) {
+                requests
+                    .begin(async move { _ = tokio::time::timeout(CLOSE_TIME, shard.until_handled()).await })
+                    .wait();
+            }
+        }
+        let until = Instant::now() + CLOSE_TIME;
+        for database in &databases.all {
+            database.closes_at.get_or_init(|| until);
+            database.waker.resume();
+        }
+        while owned.iter().any(|database| database.is_owned()) && Instant::now() < until + CLOSE_TIME {
+            std::thread::sleep(POLL);
+        }
+    }
+}
+
+/// Starts the thread of each database.
+pub(super) fn start_all(broker: &Arc<Broker>, databases: &Databases) -> io::Result<()> {
+    for database in &databases.all {
+        let (weak, database) = (Arc::downgrade(broker), database.clone());
+        broker.workers().spawn("database", move |stopping| {
+            let (asked, about) = (weak.clone(), database.clone());
+            let gives_up = move || asked.upgrade().is_none_or(|broker| about.must_give_up(&broker));
+            let mut keeper = Keeper::new(database.clone(), Tables::new(database.login.clone(), gives_up));
+            while let Some(broker) = weak.upgrade() {
+                if database.closes_at.get().is_some() || stopping.is_requested() {
+                    return keeper.close(&broker, stopping);
+                }
+                let pause = keeper.turn(&broker, stopping);
+                drop(broker);
+                database.waker.wait_at_most(pause);
+            }
+        })?;
+    }
+    Ok(())
+}
+
+impl Database {
+    /// Whether this node must stop waiting for the database.
+    pub(super) fn must_give_up(&self, broker: &Broker) -> bool {
+        let is_late = |at: &Instant| !self.is_owned() || *at <= Instant::now();
+        self.closes_at.get().is_some_and(is_late)
+            || matches!(self.owner(broker), Owner::Other(_) | Owner::Nobody(_))
+    }
+}
+
+struct Keeper {
+    database: Arc<Database>,
+    tables: Tables,
+    /// Present while this node owns the database.
+    writer: Option<Writer>,
+    /// The node that the queues follow; none while they do not know that.
+    followed: Option<Option<NodeNumber>>,
+    /// The epoch of the last claim; 0 before the first.
+    epoch: u32,
+    /// Whether this run has served the queues before.
+    has_served: bool,
+    /// Whether the next claim must account for a [`Kind::Taken`] or a [`Kind::Rewound`].
+    was_displaced: bool,
+    was_rewound: bool,
+    backoff: Backoff,
+    retry_at: Option<Instant>,
+}
+
+impl Keeper {
+    fn new(database: Arc<Database>, tables: Tables) -> Self {
+        let (writer, followed, epoch, has_served, was_displaced, was_rewound, backoff, retry_at) =
+            Default::default();
+        Self {
+            database,
+            tables,
+            writer,
+            followed,
+            epoch,
+            has_served,
+            was_displaced,
+            was_rewound,
+            backoff,
+            retry_at,
+        }
+    }
+
+    /// Does what is due. Returns how long the thread may sleep unless it is woken.
+    fn turn(&mut self, broker: &Arc<Broker>, stopping: &Stopping) -> Duration {
+        let Some(databases) = broker.services().databases() else { return Duration::MAX };
+        if !self.database.is_used() || !databases.may_begin.load(Ordering::Acquire) {
+            return Duration::MAX;
+        }
+        if databases.alone.get().is_none() && !broker.has_joined() {
+            return FOLLOW_PAUSE;
+        }
+        databases.late_moves.finish(broker.mover());
+        let owner = self.database.owner(broker);
+        if owner != Owner::Unchanged {
+            self.database.status.lock().is_chosen = owner == Owner::Own;
+        }
+        match owner {
+            Owner::Own => return self.own(broker, stopping),
+            Owner::Unchanged if self.writer.is_some() => return self.own(broker, stopping),
+            Owner::Unchanged => {}
+            Owner::Other(node) => {
+                self.follow(broker, Some(node));
+                self.database.note_available();
+                self.database.forget_old_deletions(broker.store());
+            }
+            Owner::Nobody(reason) => {
+                self.follow(broker, None);
+                self.database.note_problem(&reason);
+            }
+        }
+        self.database.declared.lock().clear();
+        FOLLOW_PAUSE
+    }
+
+    fn own(&mut self, broker: &Arc<Broker>, stopping: &Stopping) -> Duration {
+        let done = match &mut self.writer {
+            Some(writer) => writer.turn(broker, &mut self.tables, stopping),
+            None if self.retry_at > Some(Instant::now()) => return FOLLOW_PAUSE,
+            None => self.take_over(broker).map(|()| Duration::ZERO),
+        };
+        let error = match done {
+            Ok(pause) => {
+                if self.writer.as_ref().is_some_and(Writer::is_established) {
+                    self.backoff = Backoff::default();
+                }
+                return pause;
+            }
+            Err(error) => error,
+        };
+        self.was_displaced |= error.kind == Kind::Taken;
+        self.was_rewound |= error.kind == Kind::Rewound;
+        if !self.database.must_give_up(broker) {
+            self.database.note_error(&error);
+        }
+        self.follow(broker, None);
+        broker.cancel_stranded_consumers();
+        let pause = self.backoff.next();
+        self.retry_at = Some(Instant::now() + pause);
+        pause
+    }
+
+    /// Makes the queues empty followers of a node, or of none.
+    fn follow(&mut self, broker: &Broker, leader: Option<NodeNumber>) {
+        let Database { groups, group, status, .. } = &*self.database;
+        if self.followed.replace(leader) == Some(leader) {
+            return;
+        }
+        let has_led = self.writer.take().is_some();
+        self.tables.close();
+        broker.follow_group(groups, group.get(), leader);
+        if has_led {
+            loading::empty_queues(broker, *group);
+            let status = &mut *status.lock();
+            (status.warnings, status.committing_since, status.oldest_row_at, status.held_keys) =
+                Default::default();
+        }
+    }
+
+    fn take_over(&mut self, broker: &Arc<Broker>) -> Result<()> {
+        self.follow(broker, None);
+        let database = self.database.clone();
+        // A node that is behind would take deleted queues for unknown ones, and one that is cut off would displace its
+        // successor.
+        broker.shared_definitions().map_or(Ok(()), |all| all.catch_up()).map_err(Error::unavailable)?;
+        if database.owner(broker) != Owner::Own {
+            return Ok(());
+        }
+        let claim = self.claim(broker)?;
+        database.must_reload.store(false, Ordering::Release);
+        let forgets_marks = !self.has_served && !broker.is_in_cluster();
+        let (rows, messages) = loading::load(broker, &database, &mut self.tables, claim, forgets_marks)?;
+        database.note_available();
+        broker.lead_group(&database.groups, database.group.get(), claim.epoch);
+        info!(
+            database = database.name,
+            epoch = claim.epoch,
+            queues = rows.len(),
+            messages,
+            "database opened"
+        );
+        (self.writer, self.followed, self.has_served) =
+            (Some(Writer::new(broker, database, rows)), None, true);
+        Ok(())
+    }
+
+    fn claim(&mut self, broker: &Broker) -> Result<Claim> {
+        let database = &*self.database;
+        let is_embedded = database.name == DEFAULT;
+        if let Address::Sqlite(file) = &database.login.address
+            && let Some(directory) = file.parent().filter(|_| is_embedded)
+        {
+            posthouse_storage::datadir::make_sub_directory(directory).map_err(Error::unavailable)?;
+        }
+        let identity =
+            broker.cluster_id().map_or_else(|| format!("{:016x}", broker.store().identity()), str::to_owned);
+        if !broker.is_in_cluster() {
+            // The next run must know the claim as its own.
+            broker.store().meta().flush().map_err(Error::unavailable)?;
+        }
+        let shard = broker.shards.get().and_then(|shards| shards.group(database.group.get()));
+        let (known, was_rewound) =
+            (shard.map_or(0, |shard| shard.latest_term()).max(self.epoch), self.was_rewound);
+        let claim = self.tables.claim(&Claimant {
+            broker: &identity,
+            node: &broker.settings().node_name,
+            displaces: match is_embedded {
+                true => Displaces::Anybody,
+                // A broker with a copy of the data directory has the same identity.
+                false if self.was_displaced && !broker.is_in_cluster() => Displaces::Nobody,
+                false => Displaces::Itself,
+            },
+            // An era tells the nodes that committed messages may be gone.
+            next_epoch: &|stored| match was_rewound || stored < known {
+                true => next_era(stored.max(known)).max(stored + 1),
+                false => stored + 1,
+            },
+        })?;
+        if claim.has_created {
+            info!(database = database.name, "created the tables of a new database");
+        }
+        (self.epoch, self.was_displaced, self.was_rewound) = (claim.epoch, false, false);
+        Ok(claim)
+    }
+
+    /// Commits what is left, and lets another broker take over at once.
+    fn close(mut self, broker: &Arc<Broker>, stopping: &Stopping) {
+        let is_finished =
+            self.writer.as_mut().is_some_and(|writer| writer.finish(broker, &mut self.tables, stopping));
+        if is_finished && !broker.is_in_cluster() {
+            // The lease ends by itself otherwise.
+            let _ = self.tables.release();
+        }
+        if self.writer.is_some() {
+            self.follow(broker, None);
+        }
+    }
+}

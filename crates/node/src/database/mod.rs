@@ -1,0 +1,226 @@
+//! Queues in databases, and outboxes. `posthouse_database` has the SQL.
+//!
+//! A database is a [replication group](crate::cluster::replicated) whose commit is an SQL transaction. It has its own
+//! [`Groups`], so that nothing else waits for it, and its own [shard](crate::cluster::remote), which a standalone broker
+//! runs too (`alone`). Its queues are like replicated ones: they propose their records, apply them once committed, and
+//! follow while this node does not own the database (`owner`). They are in no checkpoint.
+//!
+//! One thread per database (`keeper`) claims it, reads its queues (`loading`), commits their records (`writer`, `rows`)
+//! and publishes its outbox (`outbox`).
+
+mod alone;
+mod declaring;
+mod deletions;
+mod keeper;
+mod loading;
+mod outbox;
+mod owner;
+mod rows;
+pub(crate) mod status;
+mod writer;
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Instant;
+
+use posthouse_database::address::Address;
+use posthouse_database::tables::Login;
+use posthouse_model::sync::Mutex;
+
+use crate::broker::Broker;
+use crate::cluster::replicated::GroupId;
+use crate::cluster::replicated::groups::Groups;
+use crate::queue::handle::{QueueDefinition, QueueHandle};
+use crate::session::waker::SessionWaker;
+use crate::transfer::late::LateMoves;
+use deletions::Deletions;
+use status::Status;
+
+/// The database that needs no settings.
+pub const DEFAULT: &str = "default";
+
+/// Its file, in the data directory.
+const DEFAULT_FILE: &str = "databases/default.sqlite";
+
+/// The group of [`DEFAULT`]. Those of the other databases are above it, and replication groups below.
+const FIRST_GROUP: GroupId = GroupId::new(0x8000).unwrap();
+
+/// Stands for the groups of all databases that this node has no settings for. Nobody leads it.
+pub(crate) const NOWHERE: GroupId = GroupId::MAX;
+
+/// The settings of one database.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DatabaseSettings {
+    /// The name in `x-database`.
+    pub name: String,
+    /// Where it is; none for [`DEFAULT`].
+    pub address: Option<Address>,
+    /// A file with the password.
+    pub password_file: Option<std::path::PathBuf>,
+    /// The virtual host of its outbox and, except for [`DEFAULT`], of its queues; none for the broker's default.
+    pub vhost: Option<String>,
+    /// The user whose permissions apply to its outbox; none if that may publish anywhere in the virtual host.
+    pub publish_as: Option<String>,
+    /// The node of a cluster that has its SQLite file; none for the oldest.
+    pub node: Option<String>,
+}
+
+/// Whether a group is that of a database.
+#[inline]
+pub(crate) fn is_database(group: GroupId) -> bool {
+    group >= FIRST_GROUP
+}
+
+/// The group of a database. It is stored with queues, and the same on all nodes.
+pub(crate) fn group_of(name: &str) -> GroupId {
+    let hash =
+        name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    let others = u32::from(NOWHERE.get() - FIRST_GROUP.get() - 1);
+    FIRST_GROUP.saturating_add(if name == DEFAULT { 0 } else { 1 + (hash % others) as u16 })
+}
+
+impl QueueDefinition {
+    /// Whether a database has its messages.
+    #[inline]
+    pub fn is_in_database(&self) -> bool {
+        self.group.is_some_and(is_database)
+    }
+
+    /// Its group, if that has replicas on nodes.
+    #[inline]
+    pub fn replication_group(&self) -> Option<GroupId> {
+        self.group.filter(|group| !is_database(*group))
+    }
+}
+
+/// The databases of a broker that has a data directory.
+pub(crate) struct Databases {
+    all: Vec<Arc<Database>>,
+    /// See [`NOWHERE`].
+    nowhere: Groups,
+    /// Set at the start of a standalone broker, which runs no shard before it needs one.
+    alone: OnceLock<Weak<Broker>>,
+    /// The runtime of such a broker's shards, once they run.
+    runtime: Mutex<Option<alone::OwnRuntime>>,
+    /// Set when the broker has its first definitions.
+    may_begin: AtomicBool,
+    pub(crate) late_moves: LateMoves,
+}
+
+/// One database, as sessions and its thread share it.
+pub(crate) struct Database {
+    pub(crate) name: String,
+    pub(crate) group: GroupId,
+    pub(crate) login: Login,
+    pub(crate) vhost: String,
+    publish_as: Option<String>,
+    node: Option<String>,
+    groups: Groups,
+    /// Wakes its thread.
+    waker: Arc<SessionWaker>,
+    /// False while [`DEFAULT`] has neither a file nor a queue.
+    is_used: AtomicBool,
+    /// Set when messages must be read from the database again.
+    must_reload: AtomicBool,
+    /// New queues that its thread has not seen.
+    declared: Mutex<Vec<Arc<QueueHandle>>>,
+    deletions: Deletions,
+    /// When the broker, which is stopping, gives up on it.
+    closes_at: OnceLock<Instant>,
+    pub(crate) status: Mutex<Status>,
+}
+
+impl Databases {
+    /// Prepares these databases and [`DEFAULT`], without opening any.
+    ///
+    /// # Errors
+    /// Two names have the same group.
+    pub(crate) fn new(
+        settings: &[DatabaseSettings],
+        data_dir: &Path,
+        default_vhost: &str,
+    ) -> Result<Self, String> {
+        let implied = DatabaseSettings { name: DEFAULT.to_owned(), ..DatabaseSettings::default() };
+        let implied = settings.iter().all(|given| given.name != DEFAULT).then_some(&implied);
+        let mut all: Vec<Arc<Database>> = Vec::new();
+        for given in settings.iter().chain(implied) {
+            let DatabaseSettings { name, address, password_file, vhost, publish_as, node } = given.clone();
+            let (group, waker, file) =
+                (group_of(&name), Arc::<SessionWaker>::default(), data_dir.join(DEFAULT_FILE));
+            if let Some(other) = all.iter().find(|other| other.group == group) {
+                return Err(format!(
+                    "database.{name}: rename it, because its number is that of {}",
+                    other.name
+                ));
+            }
+            all.push(Arc::new(Database {
+                is_used: (address.is_some() || file.exists()).into(),
+                login: Login { address: address.unwrap_or(Address::Sqlite(file)), password_file },
+                vhost: vhost.unwrap_or_else(|| default_vhost.to_owned()),
+                groups: Groups::of_database(group, waker.clone()),
+                name,
+                group,
+                publish_as,
+                node,
+                waker,
+                must_reload: AtomicBool::new(false),
+                declared: Mutex::default(),
+                deletions: Deletions::default(),
+                closes_at: OnceLock::new(),
+                status: Mutex::default(),
+            }));
+        }
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        let nowhere = Groups::of_database(NOWHERE, Arc::default());
+        let (alone, runtime, may_begin, late_moves) = Default::default();
+        Ok(Self { all, nowhere, alone, runtime, may_begin, late_moves })
+    }
+
+    /// The database of a group, if this node has its settings.
+    pub(crate) fn get(&self, group: GroupId) -> Option<&Arc<Database>> {
+        self.all.iter().find(|database| database.group == group)
+    }
+
+    /// Those that have settings, a file or a queue, by name.
+    pub(crate) fn used(&self) -> impl Iterator<Item = &Arc<Database>> {
+        self.all.iter().filter(|database| database.is_used())
+    }
+
+    /// What gathers the changes of a database.
+    pub(crate) fn groups_of(&self, group: GroupId) -> &Groups {
+        self.get(group).map_or(&self.nowhere, |database| &database.groups)
+    }
+
+    /// Those of all databases, and of [`NOWHERE`].
+    pub(crate) fn all_groups(&self) -> impl Iterator<Item = &Groups> {
+        self.all.iter().map(|database| &database.groups).chain([&self.nowhere])
+    }
+}
+
+impl Database {
+    fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::Acquire)
+    }
+
+    /// Whether this node has read its queues, and commits their changes.
+    pub(crate) fn is_owned(&self) -> bool {
+        self.groups.leads(self.group)
+    }
+
+    /// Has its queues read again, because this node's copy of their messages is damaged.
+    pub(crate) fn reload(&self) {
+        self.must_reload.store(true, Ordering::Release);
+        self.waker.resume();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_of_names_never_change() {
+        assert_eq!([DEFAULT, "shop"].map(|name| group_of(name).get()), [0x8000, 0x81d4]);
+    }
+}

@@ -1,0 +1,96 @@
+//! Which node should own a database. Nodes may disagree for a moment: the database's epoch then decides.
+
+use posthouse_database::schema::Dialect;
+
+use super::Database;
+use crate::broker::Broker;
+use crate::broker::condition::Minority;
+use crate::broker::declare::DeleteIf;
+use crate::cluster::nodes::{NodeNumber, Nodes};
+use crate::queue::handle::QueueHandle;
+
+/// Who should own a database.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Owner {
+    /// This node.
+    Own,
+    /// Another one.
+    Other(NodeNumber),
+    /// The last one, until an election is over.
+    Unchanged,
+    /// No node that this one reaches, for this reason.
+    Nobody(String),
+}
+
+impl Database {
+    /// PostgreSQL belongs to the leader of the definitions, and an SQLite file to the node that has it.
+    pub(super) fn owner(&self, broker: &Broker) -> Owner {
+        let Some(membership) = broker.membership() else { return Owner::Own };
+        let nodes = broker.nodes();
+        let chosen = match self.login.address.dialect() {
+            Dialect::Postgres if broker.minority() == Some(Minority::InCluster) => {
+                return Owner::Nobody(Minority::InCluster.reason().to_owned());
+            }
+            Dialect::Postgres => membership.leader_of_definitions(),
+            Dialect::Sqlite => match &self.node {
+                Some(name) if nodes.names.iter().all(|(_, known)| **known != **name) => {
+                    return Owner::Nobody(format!("the cluster has no node {name}"));
+                }
+                Some(name) => nodes.names.iter().find(|(_, known)| **known == **name).map(|(node, _)| *node),
+                None => oldest(&nodes),
+            },
+        };
+        let is_current = |name: &str| broker.requests.get().is_none_or(|requests| requests.is_current(name));
+        match nodes.names.iter().find(|(node, _)| Some(*node) == chosen) {
+            None => Owner::Unchanged,
+            Some((node, _)) if *node == nodes.own => Owner::Own,
+            Some((_, name)) if !is_current(name) => {
+                Owner::Nobody(format!("node {name} has an older version"))
+            }
+            Some((node, name)) if broker.is_online(name) => Owner::Other(*node),
+            Some(_) if self.login.address.dialect() == Dialect::Postgres => Owner::Unchanged,
+            Some((_, name)) => Owner::Nobody(format!("node {name}, which has its file, is down")),
+        }
+    }
+}
+
+/// The node that has joined first. A replacement is as old as the node that it has replaced.
+fn oldest(nodes: &Nodes) -> Option<NodeNumber> {
+    let first_number = |node: &NodeNumber| {
+        nodes.former.iter().filter(|(_, heir)| heir == node).map(|(former, _)| *former).fold(*node, Ord::min)
+    };
+    nodes.names.iter().map(|(node, _)| *node).min_by_key(first_number)
+}
+
+impl Broker {
+    /// The database of a queue, if it has one and this node has its settings.
+    pub(crate) fn database_of(&self, queue: &QueueHandle) -> Option<&Database> {
+        Some(self.services().databases()?.get(queue.definition.group?)?)
+    }
+
+    /// Whether a queue is in a database that is out of this node's reach, as far as it knows.
+    pub(crate) fn lacks_database_of(&self, queue: &QueueHandle) -> bool {
+        self.mover().lacks_database(queue)
+    }
+
+    /// Whether such a queue is deleted at once. Its database may never return, and learns of the deletion if it does.
+    pub(crate) fn deletes_without_database(&self, queue: &QueueHandle, when: DeleteIf) -> bool {
+        self.lacks_database_of(queue) && !when.empty && !when.unused && self.minority().is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use posthouse_model::name::Name;
+
+    use super::*;
+
+    #[test]
+    fn replacement_keeps_the_place_of_its_predecessor() {
+        let names = [2, 3, 4].map(|node| (NodeNumber(node), Name::truncated("n"))).into();
+        let mut nodes = Nodes { names, ..Nodes::default() };
+        assert_eq!(oldest(&nodes), Some(NodeNumber(2)));
+        nodes.former.push((NodeNumber(1), NodeNumber(4)));
+        assert_eq!(oldest(&nodes), Some(NodeNumber(4)));
+    }
+}

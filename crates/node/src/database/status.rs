@@ -1,0 +1,75 @@
+//! What operators see of a database on this node.
+
+use std::fmt::Display;
+use std::time::Instant;
+
+use posthouse_database::error::Error;
+use tracing::{info, warn};
+
+use super::Database;
+use crate::clock::now_ms;
+
+/// The state of a database on this node. Counts are since its start.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Status {
+    /// Whether this node should own it.
+    pub(crate) is_chosen: bool,
+    /// Why its queues wait, and since when in milliseconds since the Unix epoch.
+    pub(crate) problem: Option<(String, u64)>,
+    /// Whether that problem is only the lease of another broker.
+    pub(crate) awaits_lease: bool,
+    /// Why its outbox waits, or why queues in it are not served, although it answers.
+    pub(crate) warnings: [Option<String>; 2],
+    /// When the transaction began that is not committed yet.
+    pub(crate) committing_since: Option<Instant>,
+    /// When the first row of the outbox was inserted, if it has one.
+    pub(crate) oldest_row_at: Option<Instant>,
+    /// Exchanges and keys whose rows wait for a queue.
+    pub(crate) held_keys: usize,
+    pub(crate) commits: u64,
+    pub(crate) published: u64,
+    pub(crate) rejected: u64,
+    /// When the last row was rejected, in milliseconds since the Unix epoch.
+    pub(crate) rejected_at: Option<u64>,
+}
+
+/// What a [warning](Status::warnings) is about.
+#[derive(Clone, Copy)]
+pub(super) enum Subject {
+    Outbox,
+    Queues,
+}
+
+impl Database {
+    /// Records why its queues wait. A problem that lasts is logged once.
+    pub(super) fn note_problem(&self, problem: &dyn Display) {
+        let (problem, mut status) = (problem.to_string(), self.status.lock());
+        if status.problem.as_ref().is_none_or(|(known, _)| *known != problem) {
+            warn!(database = self.name, %problem, "database is unavailable: its queues and its outbox wait");
+            status.problem =
+                Some((problem, status.problem.as_ref().map_or_else(now_ms, |(_, since)| *since)));
+        }
+    }
+
+    /// Like [`Self::note_problem`], for a failure of the database itself.
+    pub(super) fn note_error(&self, error: &Error) {
+        self.status.lock().awaits_lease = error.kind == posthouse_database::error::Kind::Taken;
+        self.note_problem(error);
+    }
+
+    /// Records that it works.
+    pub(super) fn note_available(&self) {
+        if self.status.lock().problem.take().is_some() {
+            info!(database = self.name, "database is available again");
+        }
+    }
+
+    /// Sets or clears a warning. One that lasts is logged once.
+    pub(super) fn warn(&self, subject: Subject, warning: Option<String>) {
+        let known = &mut self.status.lock().warnings[subject as usize];
+        if let Some(warning) = warning.as_ref().filter(|_| *known != warning) {
+            warn!(database = self.name, "{warning}");
+        }
+        *known = warning;
+    }
+}

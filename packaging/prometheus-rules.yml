@@ -39,6 +39,19 @@ groups:
         expr: increase(rabbitmq_global_messages_unroutable_dropped_total{protocol!~"mqtt.*"}[5m]) > 0
         annotations:
           summary: "{{ $labels.instance }} drops messages for which there is no queue"
+      - alert: PosthouseDatabaseDown
+        expr: posthouse_database_up == 0
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the database {{ $labels.database }}, whose queues and outbox wait"
+      - alert: PosthouseOutboxBehind
+        expr: posthouse_database_outbox_lag_seconds > 60
+        annotations:
+          summary: "A row has been in the outbox of {{ $labels.database }} for more than a minute"
+      - alert: PosthouseOutboxRejects
+        expr: increase(posthouse_database_outbox_rejected_total[5m]) > 0
+        annotations:
+          summary: "Rows of the outbox of {{ $labels.database }} were moved to posthouse_rejected"
       - alert: PosthouseLoginsRefused
         expr: rate(rabbitmq_auth_attempts_failed_total[5m]) > 1
         for: 5m

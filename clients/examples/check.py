@@ -2,17 +2,20 @@
 
     examples/check.py               with posthouse's binary in POSTHOUSE
 
-Starts the broker itself, with the HTTP API on a port that is known.
+Starts PostgreSQL and the broker itself, with the HTTP API on a port that is known.
 """
 
 import os
 import re
 import subprocess
 import sys
+import tempfile
 
 import brokers
 import checks
 import install
+import postgres
+from api import Api
 
 EXAMPLES = install.ROOT / "examples"
 
@@ -41,10 +44,13 @@ def promised(path):
 
 def main():
     programs = sorted(path for path in EXAMPLES.iterdir() if path.suffix in {".py", ".sh"})
-    checks.equal(len(programs), 9, "examples")
-    with brokers.posthouse_with_api(os.environ["POSTHOUSE"]) as (uri, api):
-        environment = {**os.environ, "AMQP_URI": uri, "POSTHOUSE_API": f"http://guest:guest@{api}/api"}
-        checks.run(*(scenario(path, environment) for path in programs))
+    checks.equal(len(programs), 10, "examples")
+    with postgres.server() as database, tempfile.NamedTemporaryFile("w", suffix=".toml") as settings:
+        print(f'[database.shop]\nurl = "{database}"', file=settings, flush=True)
+        with brokers.posthouse_with_api(os.environ["POSTHOUSE"], "--config", settings.name) as (uri, api):
+            checks.until(lambda: Api(api).get("databases/shop")["state"] == "running", "the database", seconds=60)
+            addresses = {"AMQP_URI": uri, "POSTHOUSE_API": f"http://guest:guest@{api}/api", "DATABASE_URL": database}
+            checks.run(*(scenario(path, {**os.environ, **addresses}) for path in programs))
 
 
 if __name__ == "__main__":

@@ -54,12 +54,12 @@ def posthouse(binary, data=None, options=()):
 
 
 @contextlib.contextmanager
-def posthouse_with_api(binary):
+def posthouse_with_api(binary, *options):
     """A Posthouse with a fresh data directory; yields its URI and the address of its HTTP API."""
     [port] = free_ports(1)
     api = f"127.0.0.1:{port}"
     with tempfile.TemporaryDirectory(prefix="posthouse-clients-") as directory, open(f"{directory}/log", "w+") as log:
-        process, uri = start_posthouse(binary, f"{directory}/data", "127.0.0.1:0", log, "--http", api)
+        process, uri = start_posthouse(binary, f"{directory}/data", "127.0.0.1:0", log, "--http", api, *options)
         try:
             yield uri, api
         finally:

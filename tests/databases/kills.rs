@@ -121,9 +121,9 @@ impl<'a> Trial<'a> {
         // Spreads the strikes over a poll of the outbox and its commits.
         thread::sleep(Duration::from_micros((round * round * 397 % 12_000) as u64));
         if strike(&mut self.broker) {
-            while !matches!(publisher.method(1).get(), Method::BasicAck { delivery_tag, .. } if delivery_tag == 2 * BURST as u64)
-            {
-            }
+            let last = 2 * BURST as u64;
+            let is_last = |method: Method<'_>| matches!(method, Method::BasicAck { delivery_tag, .. } if delivery_tag == last);
+            while !is_last(publisher.method(1).get()) {}
             self.confirmed.extend(second.iter().cloned());
         }
     }
@@ -209,7 +209,8 @@ fn nothing_committed_is_lost_or_enters_twice_in_postgres() {
 #[test]
 fn nothing_committed_is_lost_or_enters_twice_in_sqlite() {
     let shop = Shop::sqlite();
-    let trigger = "CREATE TRIGGER note AFTER INSERT ON posthouse_messages BEGIN INSERT INTO entries VALUES (NEW.body); END";
+    let trigger = "CREATE TRIGGER note AFTER INSERT ON posthouse_messages \
+                   BEGIN INSERT INTO entries VALUES (NEW.body); END";
     let mut trial = Trial::begin(&shop, trigger);
     (0..rounds()).for_each(|round| trial.round(round, kill));
     trial.finish(0);

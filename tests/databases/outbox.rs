@@ -158,7 +158,8 @@ fn rows_wait_for_their_user_and_have_its_permissions(shop: &Shop) {
     let (sql, mut peer) = (shop.sql(), broker.peer());
     peer.declare(1, &stored("orders", table([])));
     peer.bind(1, "orders", "amq.topic", "#");
-    let forged = r#"INSERT INTO posthouse_outbox (exchange, routing_key, properties) VALUES ('amq.topic', 'own', '{"user_id": "guest"}');"#;
+    let forged = r#"INSERT INTO posthouse_outbox (exchange, routing_key, properties)
+                    VALUES ('amq.topic', 'own', '{"user_id": "guest"}');"#;
     sql.run(
         &[
             &insert("", "orders", "a"),

@@ -96,7 +96,8 @@ impl Tables {
     pub fn messages(&mut self, each: EachMessage<'_>) -> Result<u64> {
         let sql = "SELECT vhost, queue, priority, seq, exchange, routing_key, header, body, received_ms, route, flags, \
                    publisher, failures, deliveries, due_ms FROM posthouse_messages \
-                   WHERE (vhost, queue, priority, seq) > ($1, $2, $3, $4) ORDER BY vhost, queue, priority, seq LIMIT $5";
+                   WHERE (vhost, queue, priority, seq) > ($1, $2, $3, $4) \
+                   ORDER BY vhost, queue, priority, seq LIMIT $5";
         let (mut name, mut place, mut malformed) = (QueueName::of_owner(), (-1, -1), 0);
         let mut after = [String::new(), String::new()];
         loop {

@@ -33,8 +33,9 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 
 /// Queues grow and shrink faster than their statistics follow, so the planner is left no choice but the primary keys.
 /// Its penalties would then start the compiler. An owner that hangs must not keep its lock.
-const SETTINGS: &str = "SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), \
-    set_config('jit', 'off', true), set_config('idle_in_transaction_session_timeout', '5s', true), \
+const SETTINGS: &str = "SELECT set_config('enable_seqscan', 'off', true), \
+    set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true), \
+    set_config('idle_in_transaction_session_timeout', '5s', true), \
     CASE current_setting('synchronous_commit') WHEN 'off' THEN set_config('synchronous_commit', 'on', true) END";
 
 pub(crate) struct Postgres {

@@ -199,7 +199,7 @@ fn read_planned(
 pub(crate) enum FailedRead {
     /// The messages are intact; the system lacks something, such as file descriptors.
     TryAgain,
-    /// The messages are damaged here, and stay in the queue until its replica is replaced or its database is read again.
+    /// The messages are damaged here, and stay in the queue until its replica is replaced or its database is reread.
     OnOtherNodes,
     /// The messages are lost.
     Damage,

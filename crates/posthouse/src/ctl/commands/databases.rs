@@ -42,8 +42,8 @@ pub(super) const COMMANDS: &[Command] = &[
         rest: Rest::List("database"),
         answer: Answer::Text,
         about: "print the SQL that creates the broker's tables in a database",
-        details: "Name postgres, which is the default, or sqlite, or a database of the running broker. The broker creates \
-                  the tables itself if it may.",
+        details: "Name postgres, which is the default, or sqlite, or a database of the running broker. The broker \
+                  creates the tables itself if it may.",
         by_ctl: Some(schema),
         ..DONE
     },

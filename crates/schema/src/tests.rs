@@ -122,9 +122,82 @@ fn xml_names_the_offending_field() {
         (b"<!DOCTYPE invoice [<!ENTITY a 'b'>]><invoice><to>&a;</to><total>1</total></invoice>", Some("")),
         (many("<total>1</total>", "").as_bytes(), None),
         (many("<total>1</total>", "<total>x</total>").as_bytes(), Some("/invoice/total")),
-        (many("<total>x</total>", "").as_bytes(), Some("")),
+        (many("<total>x</total>", "").as_bytes(), Some("/invoice/total")),
+        (b"<invoice><to a='1'/><total>1</total></invoice>", Some("/invoice/to/@a")),
     ] {
         assert_eq!(field(&schema, body).as_deref(), expected, "{:.80}", String::from_utf8_lossy(body));
+    }
+}
+
+#[test]
+fn xml_values_are_compared_as_the_standard_says() {
+    let restricted = |base: &str, facets: &str| {
+        let restriction = format!("<xs:restriction base='xs:{base}'>{facets}</xs:restriction>");
+        format!("<xs:element name='r'><xs:simpleType>{restriction}</xs:simpleType></xs:element>")
+    };
+    let fixed = "<xs:element name='r'><xs:complexType><xs:attribute name='v' fixed='a'/></xs:complexType></xs:element>";
+    for (content, valid, invalid) in [
+        (restricted("string", "<xs:length value='2'/>"), "<r>ää</r>", "<r>ä</r>"),
+        (restricted("string", "<xs:pattern value='a+'/><xs:pattern value='b+'/>"), "<r>b</r>", "<r>ab</r>"),
+        (restricted("string", r"<xs:pattern value='\w+'/>"), "<r>ü$</r>", "<r>a_b</r>"),
+        (restricted("decimal", "<xs:enumeration value='1.0'/>"), "<r>1.00</r>", "<r>1.1</r>"),
+        ("<xs:element name='r' type='xs:int' default='1'/>".to_owned(), "<r/>", "<r a='1'>1</r>"),
+        (fixed.to_owned(), "<r v='a'/>", "<r v='b'/>"),
+    ] {
+        // A file that was decoded still names its encoding.
+        let schema = of("xml", &format!("<?xml version='1.0' encoding='UTF-16'?>{}", xsd(&content)));
+        assert_eq!((field(&schema, valid), field(&schema, invalid).is_some()), (None, true), "{content}");
+    }
+}
+
+#[test]
+fn xml_schemas_include_stored_ones_on_any_thread_and_after_many_names() {
+    let any =
+        "<xs:sequence><xs:any processContents='skip' minOccurs='0' maxOccurs='unbounded'/></xs:sequence>";
+    let parts = xsd(&format!(
+        "<xs:import namespace='http://www.w3.org/XML/1998/namespace' schemaLocation='http://www.w3.org/2001/xml.xsd'/>\
+         <xs:complexType name='open'>{any}<xs:attribute ref='xml:lang' use='required'/></xs:complexType>"
+    ));
+    let own = xsd("<xs:include schemaLocation='common/parts.xsd'/><xs:element name='r' type='open'/>");
+    let all = catalog(&[("own", of("xml", &own)), ("parts", of("xml", &parts))]);
+    let check =
+        |content: &str| all.get("own").unwrap().check(format!("<r xml:lang='de'>{content}</r>").as_bytes());
+    let names: String = (0..5000).map(|number| format!("<n{number:0300}/>")).collect();
+    std::thread::scope(|scope| _ = scope.spawn(|| assert_eq!((check(&names), check("")), (Ok(()), Ok(())))));
+    assert_eq!(all.get("own").unwrap().check(b"<r/>").unwrap_err().field, "/r");
+    assert!(check(&("<a>".repeat(128) + &"</a>".repeat(128))).is_err());
+}
+
+#[test]
+fn no_json_schema_and_body_overflow_the_stack() {
+    let chained = |links: usize, link: &dyn Fn(Value) -> Value| {
+        let mut all: serde_json::Map<_, _> = (0..links)
+            .map(|at| (at.to_string(), link(json!({"$ref": format!("#/$defs/{}", at + 1)}))))
+            .collect();
+        all.insert(links.to_string(), json!({"type": "object", "additionalProperties": {"$ref": "#"}}));
+        of("json", &json!({"$ref": "#/$defs/0", "$defs": all}).to_string())
+    };
+    let links: [&(dyn Fn(Value) -> Value + Sync); 4] = [
+        &|next| json!({"allOf": [next]}),
+        &|next| json!({"anyOf": [next, false]}),
+        &|next| json!({"oneOf": [false, next]}),
+        &|next| json!({"if": true, "then": next}),
+    ];
+    let check_all = || {
+        for (link, (count, levels)) in
+            links.iter().flat_map(|link| [(0, 127), (2, 73), (30, 8)].map(|it| (link, it)))
+        {
+            let (schema, nested) =
+                (chained(count, link), |last| "{\"]\\\"\":".repeat(levels) + last + &"}".repeat(levels));
+            assert!(field(&schema, nested("1")).is_some());
+            assert_eq!(field(&schema, nested("{}")).as_deref(), Some(""));
+            assert_eq!(field(&schema, nested("").replacen("{\"]\\\"\":}", "{}", 1)), None);
+        }
+    };
+    let half_a_stack = std::thread::Builder::new().stack_size(1 << 20);
+    std::thread::scope(|scope| _ = half_a_stack.spawn_scoped(scope, check_all).unwrap());
+    for schema in [chained(31, links[0]), chained(5000, &|next| next), of("json", r##"{"$ref": "#"}"##)] {
+        assert!(mistake(schema).starts_with("expected at most 64 subschemas in a chain"));
     }
 }
 
@@ -154,15 +227,14 @@ fn a_bad_schema_is_refused_with_its_line() {
             "line 3: import 'other.proto' not found",
         ),
         ("xml", xsd("<xs:element>"), "line 3: "),
-        (
-            "xml",
-            xsd("<xs:elemnt name='a'/>"),
-            "line 2: expected an element of XML Schema 1.0, got 'xs:elemnt'",
-        ),
-        ("xml", xsd("\n<xs:element name='a' type='xs:strng'/>"), "line 3: there is no type 'xs:strng'"),
-        ("xml", invoice().replace("type=\"amount", "type=\"sum"), "line 4: there is no type 'sum'"),
-        ("xml", xsd("<xs:include schemaLocation='a.xsd'/>"), "line 2: expected a schema in one document"),
-        ("xml", xsd(&format!("{pattern}</xs:restriction></xs:simpleType>")), "line 3: "),
+        ("xml", xsd("<xs:elemnt name='a'/>"), "line 2: "),
+        ("xml", xsd("\n<xs:element name='a' type='xs:strng'/>"), "line 3: "),
+        ("xml", invoice().replace("type=\"amount", "type=\"sum"), "line 4: "),
+        ("xml", invoice().replace("maxOccurs", "maxOcurs"), "line 4: "),
+        ("xml", xsd("<xs:include schemaLocation='a.xsd'/>"), "line 2: 'a.xsd' is no stored schema"),
+        ("xml", xsd("<xs:import namespace='a' schemaLocation='file:///no/such.xsd'/>"), "line 2: '"),
+        ("json", "{\n\"$ref\": \"other.json\"}".to_owned(), "line 2: 'other.json' is no stored schema"),
+        ("xml", xsd(&format!("{pattern}</xs:restriction></xs:simpleType>")), "line 2: invalid pattern"),
         ("yaml", String::new(), "unknown variant `yaml`"),
     ] {
         let got = mistake(of(format, &source));

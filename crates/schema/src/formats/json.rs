@@ -10,16 +10,19 @@ use posthouse_model::text::files::UTF_8_MARK;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::line_at;
+use super::{BASE, json_depth, line_at};
 use crate::definition::{Format, Mistake};
 use crate::sources::Sources;
 use crate::violation::Violation;
 
-/// What relative references are resolved against, in a schema without `$id`.
-const BASE: &str = "json-schema:///";
+/// The parser refuses a body with so many levels.
+const PARSER_LEVELS: usize = 128;
 
 #[derive(Debug)]
-pub(crate) struct JsonSchema(Validator<JsonText>);
+pub(crate) struct JsonSchema {
+    validator: Validator<JsonText>,
+    levels_max: usize,
+}
 
 impl Retrieve for Sources {
     fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn Error + Send + Sync>> {
@@ -33,11 +36,14 @@ impl JsonSchema {
         let tree: Value = serde_json::from_str(source)
             .map_err(|error| Mistake::new(Some(error.line()), format!("expected JSON: {error}")))?;
         let options = jsonschema::options_for::<JsonText>()
+            .with_base_uri(BASE)
             .with_retriever(sources.clone())
             // Without backtracking, the time of a match is linear in the text.
             .with_pattern_options(PatternOptions::regex())
             .should_validate_formats(true);
-        options.build(&tree).map(Self).map_err(|error| mistake(source, &error))
+        let validator = options.build(&tree).map_err(|error| mistake(source, &error))?;
+        let levels_max = json_depth::levels_max(&tree, sources).map_err(|why| Mistake::new(None, why))?;
+        Ok(Self { validator, levels_max })
     }
 
     pub(super) fn check(&self, body: &[u8]) -> Result<(), Violation> {
@@ -46,10 +52,16 @@ impl JsonSchema {
         }
         let document =
             JsonText::parse(body).map_err(|error| Violation::new("", format!("expected JSON: {error}")))?;
-        if self.0.is_valid(document.root()) {
+        if self.levels_max < PARSER_LEVELS && json_depth::is_deeper(body, self.levels_max) {
+            return Err(Violation::new(
+                "",
+                format!("expected at most {} levels for this schema", self.levels_max),
+            ));
+        }
+        if self.validator.is_valid(document.root()) {
             return Ok(());
         }
-        self.0.validate(document.root()).map_err(|error| {
+        self.validator.validate(document.root()).map_err(|error| {
             // These are reported for the object that has or lacks the field.
             let field = match error.kind() {
                 ValidationErrorKind::Required { property } => property.as_str(),

@@ -1,20 +1,23 @@
 //! One interface to the validators of all formats, which are libraries.
 
 mod json;
+mod json_depth;
 mod protobuf;
 mod xml;
-mod xsd_names;
 
 use crate::definition::{Definition, Format, Mistake};
 use crate::sources::Sources;
 use crate::violation::Violation;
+
+/// What relative references are resolved against.
+const BASE: &str = "stored:///";
 
 /// A compiled schema.
 #[derive(Debug)]
 pub(crate) enum Validator {
     Json(Box<json::JsonSchema>),
     Protobuf(protobuf::Protobuf),
-    Xml(Box<xml::XmlSchema>),
+    Xml(xml::XmlSchema),
 }
 
 impl Validator {
@@ -22,7 +25,7 @@ impl Validator {
         Ok(match definition.format {
             Format::Json => Self::Json(json::JsonSchema::compile(&definition.source, sources)?.into()),
             Format::Protobuf => Self::Protobuf(protobuf::Protobuf::compile(definition, sources)?),
-            Format::Xml => Self::Xml(xml::XmlSchema::compile(&definition.source)?.into()),
+            Format::Xml => Self::Xml(xml::XmlSchema::compile(&definition.source, sources)?),
         })
     }
 

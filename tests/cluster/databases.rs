@@ -97,6 +97,10 @@ fn default_database_is_on_one_node_and_waits_for_it() {
     publisher.select_confirms(1);
     publish(&mut publisher, "orders", &["during"]);
     cluster.all_print(&[one, two], &["list_databases"], "which has its file, is down");
+    assert_eq!(
+        cluster.nodes[one].http().get("problems").to_string().matches("which has its file").count(),
+        1
+    );
     cluster.nodes[owner].start_again();
     assert!(matches!(publisher.method(1).get(), Method::BasicAck { .. }));
     assert_eq!(cluster.nodes[one].peer().drain(1, "orders"), ["before", "during"]);

@@ -122,7 +122,10 @@ impl<'a> Trial<'a> {
         thread::sleep(Duration::from_micros((round * round * 397 % 12_000) as u64));
         if strike(&mut self.broker) {
             let last = 2 * BURST as u64;
-            let is_last = |method: Method<'_>| matches!(method, Method::BasicAck { delivery_tag, .. } if delivery_tag == last);
+            let is_last = |method: Method<'_>| match method {
+                Method::BasicAck { delivery_tag, .. } => delivery_tag == last,
+                _ => false,
+            };
             while !is_last(publisher.method(1).get()) {}
             self.confirmed.extend(second.iter().cloned());
         }
@@ -155,7 +158,7 @@ impl<'a> Trial<'a> {
 fn add_orders(sql: &Sql, round: usize) {
     for number in 0..BURST {
         let (exchange, key) =
-            if round % 3 == 0 || number % 3 == 0 { ("amq.direct", "both") } else { ("", "orders") };
+            if round.is_multiple_of(3) || number % 3 == 0 { ("amq.direct", "both") } else { ("", "orders") };
         let (body, end) =
             (format!("inserted {round}.{number} {key}"), if number % 4 == 0 { "ROLLBACK" } else { "COMMIT" });
         sql.run(&format!(

@@ -27,9 +27,10 @@ fn committed_rows_reach_any_exchange_in_their_order_and_others_never(shop: &Shop
         "BEGIN; {} COMMIT",
         bodies.iter().map(|body| insert("amq.topic", "order.paid", body)).collect::<String>()
     ));
-    let properties = json!({"message_id": "own", "priority": 3, "headers": {"x-delay": 1}});
+    let properties = json!({"message_id": "own", "priority": 3, "type": null, "headers": {"x-delay": 1}});
     sql.run(&format!(
-        "INSERT INTO posthouse_outbox (routing_key, properties) VALUES ('orders', '{properties}')"
+        "INSERT INTO posthouse_outbox (exchange, routing_key, properties) \
+         VALUES ('amq.default', 'orders', '{properties}')"
     ));
     await_rows(&sql, "posthouse_outbox", 0);
     peer.consume(1, &Consume::no_ack("orders"));

@@ -98,7 +98,7 @@ fn tls_of(parameters: &[&str]) -> Result<(ClientSettings, &'static str), String>
         None | Some("prefer") if authorities.is_none() => ("sslmode=prefer", true),
         Some("require") => ("sslmode=require", authorities.is_none()),
         None | Some("prefer" | "verify-ca" | "verify-full") => ("sslmode=require", false),
-        Some(_) => return Err("an sslmode of disable, prefer, require or verify-full".to_owned()),
+        Some(_) => return Err("an sslmode of disable, prefer, require, verify-ca or verify-full".to_owned()),
     };
     let own = match own {
         (Some(certificate), Some(key)) => Some((certificate.into(), key.into())),

@@ -15,7 +15,8 @@ pub mod reading;
 pub mod schema;
 mod sql;
 pub mod tables;
-#[cfg(all(test, feature = "drivers"))]
+#[cfg(test)]
+#[cfg(feature = "drivers")]
 mod tests;
 
 /// Whether this build can open databases.

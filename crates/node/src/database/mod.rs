@@ -154,6 +154,9 @@ impl Databases {
                     other.name
                 ));
             }
+            if let Some(other) = all.iter().find(|other| Some(&other.login.address) == address.as_ref()) {
+                return Err(format!("database.{name}: expected another url than that of {}", other.name));
+            }
             all.push(Arc::new(Database {
                 is_used: (address.is_some() || file.exists()).into(),
                 login: Login { address: address.unwrap_or(Address::Sqlite(file)), password_file },

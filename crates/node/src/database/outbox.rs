@@ -31,7 +31,7 @@ use crate::session::positions::Positions;
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The longest pause between two polls.
-const PAUSE_MAX: Duration = Duration::from_millis(40);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// A poll that finds nothing takes at most this part of the thread's time, however many rows it has to pass over.
 const IDLE_SHARE: u32 = 4;
@@ -59,6 +59,8 @@ pub(super) struct Outbox {
     held_at: (Instant, u64),
     poll_at: Instant,
     pause: Duration,
+    /// How long the last poll has taken.
+    poll_time: Duration,
     /// Failed polls in a row, and whether the writer has yet to hear of the last.
     failures: (u32, bool),
     logged_ms: u64,
@@ -93,6 +95,7 @@ impl Outbox {
             held_at: (now, 0),
             poll_at: now,
             pause: PAUSE_MIN,
+            poll_time: Duration::ZERO,
             failures,
             logged_ms,
             is_closed,
@@ -106,8 +109,9 @@ impl Outbox {
             let begun = Instant::now();
             let polled = self.poll(broker, tables, handled);
             self.pause = (self.pause * 2).min(PAUSE_MAX);
-            self.poll_at =
-                Instant::now() + self.pause.max(begun.elapsed() * IDLE_SHARE).min(Duration::from_secs(1));
+            // One slow poll may be chance.
+            let usual = begun.elapsed().min(std::mem::replace(&mut self.poll_time, begun.elapsed()));
+            self.poll_at = Instant::now() + self.pause.max(usual * IDLE_SHARE).min(Duration::from_secs(1));
             if self.batch.is_some() {
                 (self.poll_at, self.pause) = (begun, PAUSE_MIN / 2);
             }
@@ -326,6 +330,8 @@ impl Session {
         let header = header(&properties, body.len());
         client.check_header_size(header.len()).map_err(|why| why.to_string())?;
         let message = Message { header: HeaderView::parse(&header).map_err(|why| why.to_string())?, body };
+        // As in the HTTP API.
+        let exchange = if exchange == "amq.default" { "" } else { exchange };
         let to = Destination { exchange, routing_key, mandatory: true };
         publishing.publish_row(client, (row.line.as_bytes(), to), message, (row.id, row.has_entered))
     }
@@ -342,7 +348,11 @@ fn parse_properties(text: &[u8]) -> Result<Properties, String> {
         return Ok(Properties::default());
     }
     match json::parse(text).map_err(|why| why.to_string())? {
-        Value::Object(fields) => read_properties(fields),
+        Value::Object(mut fields) => {
+            // SQL builds these from columns without a value.
+            fields.retain(|_, value| !value.is_null());
+            read_properties(fields)
+        }
         // Some programs encode an empty object as an empty list.
         Value::Array(none) if none.is_empty() => Ok(Properties::default()),
         Value::Null => Ok(Properties::default()),

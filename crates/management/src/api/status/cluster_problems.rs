@@ -1,7 +1,7 @@
 //! The problems of a cluster: outages first, and then those of all nodes as if they were one broker's.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use posthouse_node::admin::all_nodes::{SilentNode, minority_without, silent_nodes};
 use posthouse_node::monitoring::statistics::Sample;
@@ -70,6 +70,11 @@ pub(super) fn merge(call: &Call<'_>, own: Value, others: Vec<Value>) -> Answer {
             add(all, more);
         }
         is_same
+    });
+    // Each node reports a database that has no owner.
+    let mut databases = BTreeSet::new();
+    reported.retain(|row| {
+        row["problem"] != "database" || databases.insert((row["name"].to_string(), row["reason"].to_string()))
     });
     reported.iter_mut().for_each(keep_worst);
     reported.sort_by_key(|row| ORDER.iter().position(|kind| row["problem"] == *kind));

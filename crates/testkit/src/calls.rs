@@ -194,9 +194,11 @@ impl Peer {
     /// that, it is never exclusive.
     #[track_caller]
     pub fn declare(&mut self, channel: u16, queue: &Queue<'_>) -> (String, u32, u32) {
-        if let Some((database, stored)) =
-            self.database.clone().and_then(|it| Some((it.clone(), it.queue(queue)?)))
+        if let Some(database) = self.database.clone().filter(|_| !queue.passive)
+            && let Some(arguments) = database.arguments(&queue.arguments)
         {
+            // Most tests make a queue exclusive or transient only to have it cleaned up.
+            let stored = Queue { durable: true, exclusive: false, arguments, ..queue.clone() };
             let declared = self.declare_here(channel, &stored);
             database.note(&declared.0);
             return declared;

@@ -7,9 +7,8 @@ use posthouse_amqp::method::Method;
 use posthouse_model::sync::Mutex;
 use tempfile::NamedTempFile;
 
-use crate::calls::Queue;
 use crate::postgres::Postgres;
-use crate::text;
+use crate::{FieldTable, text};
 
 /// Set to `sqlite` or `postgres` to have the queues of all tests there.
 const IN_DATABASE: &str = "POSTHOUSE_TEST_DATABASE";
@@ -40,16 +39,12 @@ impl InDatabase {
         }
     }
 
-    /// Returns the declaration of a queue in the database. Most tests make a queue exclusive or transient only to have
-    /// it cleaned up. Streams stay as they are.
-    pub(crate) fn queue<'a>(&self, queue: &Queue<'a>) -> Option<Queue<'a>> {
-        if queue.passive || queue.arguments.get("x-queue-type") == Some(&text("stream")) {
-            return None;
-        }
-        let mut queue = Queue { durable: true, exclusive: false, ..queue.clone() };
-        queue.arguments.0.retain(|(name, _)| name != "x-database");
-        queue.arguments.0.push(("x-database".to_owned(), text(self.name)));
-        Some(queue)
+    /// Returns the arguments that put a queue into the database. Streams stay as they are.
+    pub(crate) fn arguments(&self, given: &FieldTable) -> Option<FieldTable> {
+        let mut arguments = given.clone();
+        arguments.0.retain(|(name, _)| name != "x-database");
+        arguments.0.push(("x-database".to_owned(), text(self.name)));
+        (given.get("x-queue-type") != Some(&text("stream"))).then_some(arguments)
     }
 
     /// Notes that a queue is in the database.
@@ -59,11 +54,21 @@ impl InDatabase {
 
     /// Changes further declarations of such a queue alike.
     pub(crate) fn adapt<'a>(&self, method: &Method<'a>) -> Option<Method<'a>> {
-        let Method::QueueDeclare { queue, passive, auto_delete, nowait, ref arguments, .. } = *method else {
+        let Method::QueueDeclare {
+            queue, passive: passive @ false, auto_delete, nowait, ref arguments, ..
+        } = *method
+        else {
             return None;
         };
-        let declared =
-            Queue { passive, auto_delete, nowait, arguments: arguments.clone(), ..Queue::named(queue) };
-        self.queues.lock().contains(queue).then(|| Some(self.queue(&declared)?.method()))?
+        let arguments = self.arguments(arguments).filter(|_| self.queues.lock().contains(queue))?;
+        Some(Method::QueueDeclare {
+            queue,
+            passive,
+            durable: true,
+            exclusive: false,
+            auto_delete,
+            nowait,
+            arguments,
+        })
     }
 }

@@ -150,8 +150,10 @@ impl Comparison<'_> {
         ] {
             self.call(method, template, path, &Value::Null, status);
         }
-        let (template, unroutable) =
-            ("exchanges/{vhost}/{exchange}/messages", json!({"messages": [{"payload": "x"}]}));
+        let (template, unroutable) = (
+            "exchanges/{vhost}/{exchange}/messages",
+            json!({"messages": [{"routing_key": "nowhere", "payload": "x"}]}),
+        );
         self.call("POST", template, &filled(template), &unroutable, 400);
     }
 }
@@ -263,7 +265,9 @@ fn answers_have_exactly_the_documented_fields_and_types() {
     let far = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = far.local_addr().unwrap();
     let bridge = format!("[bridge.far]\naddress = \"mqtt://{address}\"\ntopics = [\"up/# out 1\"]\n");
-    std::fs::write(&config, bridge).unwrap();
+    // A directory is no database, so that is down too.
+    let database = format!("[database.one]\nurl = \"sqlite:{}\"\n", directory.path().display());
+    std::fs::write(&config, bridge + &database).unwrap();
     let broker = Broker::start(
         Options::log()
             .standalone("its health checks ask one node about its own ports")

@@ -44,6 +44,7 @@ use crate::session::positions::{Awaited, Positions};
 use crate::session::waker::SessionWaker;
 use crate::store::Store;
 use crate::transfer::Mover;
+use crate::transfer::late::LateMoves;
 use crate::transfer::schedule::ScheduleWaker;
 use crate::vhost::all::VirtualHosts;
 use crate::vhost::claims::Claims;
@@ -143,6 +144,8 @@ pub struct Broker {
     pub(crate) absences: OfCluster<Absences>,
     /// Queues that other nodes may still send messages to, in a cluster.
     pub(crate) deleted_queues: OfCluster<DeletedQueues>,
+    /// Moves that a database has yet to answer.
+    late_moves: LateMoves,
     /// Queues that replicated ones have replaced, in a cluster.
     pub(crate) remainders: OfCluster<Remainders>,
     /// Queues grouped by their leader, in a cluster.
@@ -210,6 +213,7 @@ impl Broker {
             absences: OfCluster::new(),
             interrupted_deletions: Mutex::default(),
             deleted_queues: OfCluster::new(),
+            late_moves: LateMoves::default(),
             remainders: OfCluster::new(),
             shards: OfCluster::new(),
             requests: OfCluster::new(),
@@ -327,8 +331,10 @@ impl Broker {
 
     /// The parts that move messages between queues.
     pub(crate) fn mover(&self) -> Mover<'_> {
-        let Self { services, vhosts, shards, shared: definitions, exchange_claims, workers, .. } = self;
-        Mover { services, vhosts, shards, definitions, exchange_claims, workers }
+        let Self {
+            services, vhosts, shards, shared: definitions, exchange_claims, late_moves, workers, ..
+        } = self;
+        Mover { services, vhosts, shards, definitions, exchange_claims, late_moves, workers }
     }
 
     /// Open connections.

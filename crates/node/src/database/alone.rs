@@ -2,7 +2,7 @@
 //! the only client. They start with the first database, so a broker without one does not pay for them.
 
 use std::io;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use posthouse_cluster::link::{Frame, Purpose};
 use posthouse_cluster::peers::Series;
@@ -26,6 +26,9 @@ impl Drop for OwnRuntime {
         self.0.take().into_iter().for_each(Runtime::shutdown_background);
     }
 }
+
+/// Starts the shards and the threads of a standalone broker, unless they run.
+pub(super) type Opener = Box<dyn Fn(&Databases) -> io::Result<()> + Send + Sync>;
 
 /// The links of a broker without other nodes.
 struct NoLinks;
@@ -55,9 +58,20 @@ impl Transport for NoLinks {
 }
 
 impl Databases {
-    /// Starts the shards and the threads of a standalone broker, unless they run. No virtual host may be locked.
+    /// Notes that the broker is a standalone one.
+    pub(super) fn set_alone(&self, broker: &Arc<Broker>) {
+        let broker = Arc::downgrade(broker);
+        // It is set once.
+        let _ =
+            self.alone.set(Box::new(move |all| broker.upgrade().map_or(Ok(()), |broker| all.open(&broker))));
+    }
+
+    /// Calls the [`Opener`] of a standalone broker. No virtual host may be locked.
     pub(super) fn open_alone(&self) -> io::Result<()> {
-        let Some(broker) = self.alone.get().and_then(Weak::upgrade) else { return Ok(()) };
+        self.alone.get().map_or(Ok(()), |open| open(self))
+    }
+
+    fn open(&self, broker: &Arc<Broker>) -> io::Result<()> {
         let mut started = self.runtime.lock();
         if started.is_some() {
             return Ok(());
@@ -75,7 +89,7 @@ impl Databases {
         std::thread::scope(|scope| {
             std::thread::Builder::new().spawn_scoped(scope, || broker.share_exchanges(&handle)).map(drop)
         })?;
-        keeper::start_all(&broker, self)
+        keeper::start_all(broker, self)
     }
 }
 

@@ -50,8 +50,7 @@ impl Broker {
         if !is_alone {
             return Ok(start_all(self, databases)?);
         }
-        // It is set once.
-        let _ = databases.alone.set(Arc::downgrade(self));
+        databases.set_alone(self);
         let has_queues = || self.vhosts().all_queues().any(|queue| queue.definition.is_in_database());
         if databases.used().next().is_some() || has_queues() {
             databases.open_alone()?;
@@ -176,7 +175,7 @@ impl Keeper {
         if databases.alone.get().is_none() && !broker.has_joined() {
             return FOLLOW_PAUSE;
         }
-        databases.late_moves.finish(broker.mover());
+        broker.mover().late_moves.finish(broker.services());
         let owner = self.database.owner(broker);
         if owner != Owner::Unchanged {
             self.database.status.lock().is_chosen = owner == Owner::Own;

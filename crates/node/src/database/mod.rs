@@ -21,19 +21,17 @@ mod writer;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use posthouse_database::address::Address;
 use posthouse_database::tables::Login;
 use posthouse_model::sync::Mutex;
 
-use crate::broker::Broker;
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::groups::Groups;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::session::waker::SessionWaker;
-use crate::transfer::late::LateMoves;
 use deletions::Deletions;
 use status::Status;
 
@@ -100,12 +98,11 @@ pub(crate) struct Databases {
     /// See [`NOWHERE`].
     nowhere: Groups,
     /// Set at the start of a standalone broker, which runs no shard before it needs one.
-    alone: OnceLock<Weak<Broker>>,
+    alone: OnceLock<alone::Opener>,
     /// The runtime of such a broker's shards, once they run.
     runtime: Mutex<Option<alone::OwnRuntime>>,
     /// Set when the broker has its first definitions.
     may_begin: AtomicBool,
-    pub(crate) late_moves: LateMoves,
 }
 
 /// One database, as sessions and its thread share it.
@@ -176,8 +173,8 @@ impl Databases {
         }
         all.sort_by(|one, other| one.name.cmp(&other.name));
         let nowhere = Groups::of_database(NOWHERE, Arc::default());
-        let (alone, runtime, may_begin, late_moves) = Default::default();
-        Ok(Self { all, nowhere, alone, runtime, may_begin, late_moves })
+        let (alone, runtime, may_begin) = Default::default();
+        Ok(Self { all, nowhere, alone, runtime, may_begin })
     }
 
     /// The database of a group, if this node has its settings.

@@ -7,12 +7,12 @@ use std::time::Duration;
 use posthouse_model::ids::{Lsn, Seq};
 use posthouse_model::sync::Mutex;
 
-use super::Mover;
-use crate::cluster::remote::Moves;
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::groups::Leadership;
 use crate::queue::handle::QueueHandle;
+use crate::queue::services::Services;
 use crate::queue::update::update;
+use crate::session::waker::SessionWaker;
 
 /// How long the mover waits for a database.
 pub(super) const DATABASE_TIME: Duration = Duration::from_secs(1);
@@ -25,7 +25,8 @@ pub(crate) struct LateMoves(Mutex<Vec<LateMove>>);
 pub(super) struct LateMove {
     /// The databases that were sent messages.
     pub(super) groups: Vec<GroupId>,
-    pub(super) moves: Moves,
+    /// Gets their answers.
+    pub(super) session: Arc<SessionWaker>,
     pub(super) source: Arc<QueueHandle>,
     /// This node's leadership of the source. The next leader moves the messages again.
     pub(super) leadership: Option<Leadership>,
@@ -45,19 +46,17 @@ impl LateMoves {
     }
 
     /// Removes the messages that are answered from their sources.
-    pub(crate) fn finish(&self, mover: Mover<'_>) {
-        let is_answered = |late: &mut LateMove| !late.moves.session.has_open_batches();
+    pub(crate) fn finish(&self, services: &Services) {
+        let is_answered = |late: &mut LateMove| !late.session.has_open_batches();
         let answered: Vec<_> = self.0.lock().extract_if(.., is_answered).collect();
         for LateMove { source, leadership, ranges, until, .. } in answered {
-            if mover.services.wal().is_some_and(|wal| wal.durable() < until && wal.sync().is_err()) {
+            if services.wal().is_some_and(|wal| wal.durable() < until && wal.sync().is_err()) {
                 return;
             }
-            update(mover.services, &source, |state, effects| {
-                let Some(machine) =
-                    state.machine.queue().filter(|_| mover.leadership_of(&source) == leadership)
-                else {
-                    return;
-                };
+            let present =
+                || source.definition.group.and_then(|group| services.groups_with(group)?.leadership(group));
+            update(services, &source, |state, effects| {
+                let Some(machine) = state.machine.queue().filter(|_| present() == leadership) else { return };
                 let is_persistent =
                     |&(first, last): &(Seq, Seq)| machine.settle_moving(first, last).persistent;
                 if ranges.iter().map(is_persistent).fold(false, |any, one| any | one)

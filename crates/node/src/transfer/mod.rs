@@ -67,6 +67,8 @@ pub(crate) struct Mover<'a> {
     pub(crate) definitions: &'a OfCluster<Weak<Definitions>>,
     /// Grants the use of deduplication windows and histories, in a cluster.
     pub(crate) exchange_claims: &'a OfCluster<Box<dyn Claims>>,
+    /// Moves that a database has yet to answer.
+    pub(crate) late_moves: &'a late::LateMoves,
     /// A stop ends the wait for a leader.
     pub(crate) workers: &'a Workers,
 }
@@ -116,10 +118,8 @@ impl<'a> Mover<'a> {
 
     /// Like [`Self::lacks_database`], and also if the database owes the answer to an earlier move.
     fn awaits_database(self, queue: &QueueHandle) -> bool {
-        let databases = self.services.databases().filter(|_| queue.definition.is_in_database());
-        let is_late =
-            databases.zip(queue.definition.group).is_some_and(|(all, group)| all.late_moves.awaits(group));
-        is_late || self.lacks_database(queue)
+        let group = queue.definition.group.filter(|_| queue.definition.is_in_database());
+        group.is_some_and(|group| self.late_moves.awaits(group)) || self.lacks_database(queue)
     }
 
     /// This node's leadership of a queue, if that is led here, and is replicated in a cluster or is in a database.
@@ -394,9 +394,7 @@ impl<'a> Transfer<'a> {
             self.settle_dropped(recorder.as_mut());
             late.iter_mut().zip(&recorder).for_each(|(late, recorder)| late.until = recorder.position());
         }
-        if let Some((late, databases)) = late.zip(services.databases()) {
-            databases.late_moves.add(late);
-        }
+        late.into_iter().for_each(|late| self.mover.late_moves.add(late));
         let decided = self.forget_unmoved();
         // No session is woken while the staging lock is held.
         self.effects.finish(services);

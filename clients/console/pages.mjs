@@ -457,15 +457,15 @@ const scenarios = {
     await dialog.getByLabel('Definition').fill('message Reading { required string sensor = 1; optional int32 pressure = 2; }');
     await save();
     await page.getByRole('button', { name: 'Add a rule' }).click();
-    await dialog.getByLabel('Name').fill('plant');
+    await dialog.getByRole('textbox', { name: 'Name', exact: true }).fill('plant');
     await dialog.getByRole('textbox', { name: 'Exchange', exact: true }).fill('amq.match');
     await dialog.getByLabel('Invalid messages').selectOption('divert:');
     await dialog.getByLabel('That exchange').fill('amq.fanout');
-    await dialog.getByLabel('Schemas').fill('reading');
+    await dialog.getByRole('textbox', { name: 'Schemas' }).fill('reading');
     await save();
     await page.getByText('divert:amq.fanout').waitFor();
     await broker.call('POST', 'exchanges/%2F/amq.match/publish', { routing_key: 'a', payload: 'ECo=', payload_encoding: 'base64', properties: {} });
-    await page.getByRole('table', { name: 'Invalid messages' }).getByText('sensor', { exact: true }).waitFor();
+    await page.getByRole('region', { name: 'Invalid messages' }).getByText('sensor', { exact: true }).waitFor();
     await page.goto(`${broker.url}#/queues/%2F/readings/messages?at=0`);
     await page.getByText('"pressure": 42').waitFor();
     await page.getByText('sensor: a required field is missing').waitFor();

@@ -1,7 +1,7 @@
 //! Queues in databases, and outboxes. `posthouse_database` has the SQL.
 //!
 //! A database is a [replication group](crate::cluster::replicated) whose commit is an SQL transaction. It has its own
-//! [`Groups`], so that nothing else waits for it, and its own [shard](crate::cluster::remote), which a standalone
+//! `Groups`, so that nothing else waits for it, and its own [shard](crate::cluster::remote), which a standalone
 //! broker runs too (`alone`). Its queues are like replicated ones: they propose their records, apply them once
 //! committed, and follow while this node does not own the database (`owner`). They are in no checkpoint.
 //!

@@ -4,6 +4,7 @@ mod json;
 mod json_depth;
 mod protobuf;
 mod xml;
+mod xsd_patterns;
 
 use crate::definition::{Definition, Format, Mistake};
 use crate::sources::Sources;

@@ -21,7 +21,7 @@ use xsd_schema::validation::{
 use xsd_schema::xml::ParseLimits;
 use xsd_schema::{EmbeddedLoader, SchemaError, SchemaLoader, SchemaResult, SchemaSet, SchemaSetBuilder};
 
-use super::BASE;
+use super::{BASE, xsd_patterns};
 use crate::definition::{Definition, Format, Mistake};
 use crate::sources::Sources;
 use crate::violation::Violation;
@@ -71,7 +71,7 @@ impl SchemaLoader for Loader {
             let found = stored.find(location.trim_start_matches(BASE), Format::Xml);
             self.found.lock().insert(location.to_owned(), found.map_err(SchemaError::resolution)?);
         }
-        let source = self.found.lock().get(location).map(|found| found.source.clone());
+        let source = self.found.lock().get(location).map(|found| xsd_patterns::rewrite(&found.source));
         source.ok_or_else(|| SchemaError::resolution(format!("'{location}' is no stored schema")))
     }
 
@@ -136,7 +136,7 @@ fn located(reason: &str, at: Option<&SourceLocation>) -> Mistake {
 
 impl XmlSchema {
     pub(super) fn compile(source: &str, sources: &Sources) -> Result<Self, Mistake> {
-        let texts = Texts { own: source.to_owned(), by_location: Arc::default() };
+        let texts = Texts { own: xsd_patterns::rewrite(source), by_location: Arc::default() };
         texts.compile(Some(sources.clone()))?;
         Ok(Self(Arc::new(texts)))
     }

@@ -20,8 +20,7 @@ pub const SCHEMA: &str = "schema";
 /// The component of parameters that are rules.
 pub const VALIDATION: &str = "validation";
 
-/// Schemas and rules. Changes go through [`VirtualHost::change_parameter`](super::VirtualHost::change_parameter), one
-/// at a time.
+/// Schemas and rules. Changes go through `VirtualHost::change_parameter`, one at a time.
 #[derive(Debug, Default)]
 pub struct Validation(RwLock<State>);
 

@@ -1,0 +1,1 @@
+//! Backups as objects in a directory or in S3.

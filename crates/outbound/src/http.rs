@@ -1,0 +1,95 @@
+//! The one HTTP client. It keeps connections for later requests, follows no redirect and uses no proxy.
+
+use std::error::Error;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use hyper::header::{HeaderValue, USER_AGENT};
+pub use hyper::{Method, Request, Response, StatusCode, Uri, header};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use posthouse_tls::outgoing::OutgoingTls;
+use posthouse_tls::server::TlsError;
+use tokio::time::timeout;
+
+use crate::dialing::Dialer;
+
+/// How long an unused connection is kept. Most servers close theirs after five seconds or later.
+const IDLE_TIME: Duration = Duration::from_secs(4);
+
+const AGENT: HeaderValue = HeaderValue::from_static(concat!("posthouse/", env!("CARGO_PKG_VERSION")));
+
+/// A client. Clones share their connections, which live on the runtime of their first request.
+#[derive(Clone, Debug)]
+pub struct HttpClient(Client<Dialer, Full<Bytes>>);
+
+/// How much a caller accepts of an answer.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// From the call to the last byte of the answer.
+    pub time: Duration,
+    /// Bytes of its body.
+    pub bytes: usize,
+}
+
+/// Why there is no answer. No text has the URL, which may hold a secret.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum HttpError {
+    /// The request was not sent.
+    #[error("cannot connect: {0}")]
+    Connect(String),
+    /// The server may have carried it out.
+    #[error("the connection failed: {0}")]
+    Lost(String),
+    /// The same.
+    #[error("no answer within {0:?}")]
+    TimedOut(Duration),
+    /// The server has answered with more bytes than these.
+    #[error("expected an answer of at most {0} bytes, got more")]
+    TooLong(usize),
+}
+
+impl HttpClient {
+    /// Creates a client that trusts the system's authorities, unless the files name others.
+    ///
+    /// # Errors
+    /// One of the files is missing or damaged.
+    pub fn new(tls: &OutgoingTls) -> Result<Self, TlsError> {
+        let config = (*tls != OutgoingTls::default()).then(|| tls.load()).transpose()?;
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIME);
+        Ok(Self(builder.build(Dialer::new(config))))
+    }
+
+    /// Sends a request with an absolute URL, and returns the answer whatever its status.
+    ///
+    /// # Errors
+    /// There is no complete answer within the limits.
+    pub async fn send(
+        &self,
+        mut request: Request<Bytes>,
+        limits: Limits,
+    ) -> Result<Response<Bytes>, HttpError> {
+        request.headers_mut().entry(USER_AGENT).or_insert(AGENT);
+        let exchange = async {
+            let answer =
+                self.0.request(request.map(Full::new)).await.map_err(|error| match error.is_connect() {
+                    true => HttpError::Connect(cause(&error)),
+                    false => HttpError::Lost(cause(&error)),
+                })?;
+            let (head, body) = answer.into_parts();
+            match Limited::new(body, limits.bytes).collect().await {
+                Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
+                Err(error) if error.is::<LengthLimitError>() => Err(HttpError::TooLong(limits.bytes)),
+                Err(error) => Err(HttpError::Lost(cause(&*error))),
+            }
+        };
+        timeout(limits.time, Box::pin(exchange)).await.unwrap_or(Err(HttpError::TimedOut(limits.time)))
+    }
+}
+
+/// Returns the innermost error. The others only say in which layer it has happened.
+fn cause(error: &(dyn Error + 'static)) -> String {
+    std::iter::successors(Some(error), |error| (*error).source()).last().unwrap_or(error).to_string()
+}

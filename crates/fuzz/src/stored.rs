@@ -29,4 +29,6 @@ pub(crate) fn records(input: &[u8]) {
     if let Some(group) = Group::parse(input) {
         black_box(group.records().count());
     }
+    black_box(posthouse_storage::meta::read_dump(input));
+    posthouse_storage::fuzzing::key_file(input);
 }

@@ -2,9 +2,11 @@
 
 use std::fmt::Display;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::disk::DiskFile;
 use crate::error::StorageError;
+use crate::keys::{Key, KeyId, Keyring};
 
 pub(crate) fn corrupt(
     path: &Path,
@@ -58,4 +60,14 @@ pub(crate) fn fill(
 /// For `map_err`: the operating system failed to `action` the file.
 pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> StorageError {
     move |source| StorageError::io(action, path, source)
+}
+
+/// A sealed unit did not open with its key.
+pub(crate) fn altered(path: &Path, offset: u64, what: &'static str) -> StorageError {
+    corrupt(path, offset, what, "what was encrypted", "other bytes")
+}
+
+/// Finds the key that an intact header names.
+pub(crate) fn find_key(keys: Option<&Keyring>, key: KeyId, path: &Path) -> Result<Arc<Key>, StorageError> {
+    keys.and_then(|keys| keys.get(key)).ok_or_else(|| StorageError::MissingKey { path: path.to_owned(), key })
 }

@@ -4,6 +4,7 @@
 //! posthouse-data/
 //!   LOCK            held with flock while a process uses the directory; holds that process's number
 //!   FORMAT          "posthouse data directory, format 9\n"
+//!   ENCRYPTION      with encryption: the ids of the keys that data may be sealed with
 //!   meta.redb       the metadata store
 //!   checkpoint-<n>  states of all queues at a log position; replay starts there
 //!   checkpoint.new  space reserved for the next one
@@ -22,6 +23,8 @@
 //! 6. Format 8: the log may have delays, and checkpoints are of version 7. Format 9: messages may have delivery times,
 //! and checkpoints are of version 8. Opening a directory of an older format makes it one of format 9. Format 10, which
 //! only a node with replication groups writes: the log may have their records, and checkpoints may be of version 9.
+//! Formats 11 and 12 are 9 and 10 with encryption: batches of the log, segment files, checkpoints and definitions may be
+//! sealed.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, Write};
@@ -37,8 +40,17 @@ use crate::disk::real::{RealDisk, make_private, private};
 /// The format of a data directory without replication groups.
 pub const DATA_FORMAT: u32 = 9;
 
-/// The format of one with them, and the newest that this build reads.
+/// The format of one with them.
 pub const GROUP_FORMAT: u32 = 10;
+
+/// What encryption adds to either format.
+const ENCRYPTED: u32 = 2;
+
+/// The newest format that this build reads.
+const NEWEST_FORMAT: u32 = GROUP_FORMAT + ENCRYPTED;
+
+/// The content of `FORMAT` during a restore. Every version refuses it and prints it.
+const RESTORING: &str = "restore was interrupted: empty this directory and restore again";
 
 const FORMAT_PREFIX: &str = "posthouse data directory, format ";
 const SUB_DIRECTORIES: [&str; 3] = ["wal", "segments", "spill"];
@@ -80,12 +92,13 @@ pub enum DataDirError {
     },
     /// It belongs to a node of a cluster and is opened without cluster settings.
     #[error(
-        "data directory {path} has replication groups (format {GROUP_FORMAT}): start it with the cluster settings that \
-         it had"
+        "data directory {path} has replication groups (format {format}): start it with the cluster settings that it had"
     )]
     Replicated {
         /// The directory.
         path: String,
+        /// Its format.
+        format: u32,
     },
     /// The FORMAT file is invalid.
     #[error("data directory {path}: FORMAT is damaged: expected \"{FORMAT_PREFIX}N\", got {got:?}")]
@@ -109,6 +122,14 @@ pub enum DataDirError {
         /// The directory.
         path: String,
         /// One of the other entries.
+        found: String,
+    },
+    /// It is to take a restored backup, but is not empty.
+    #[error("expected an empty directory, got {path}, which holds {found:?}")]
+    NotEmpty {
+        /// The directory.
+        path: String,
+        /// One of its entries.
         found: String,
     },
     /// It is no data directory, and must not be created.
@@ -147,7 +168,55 @@ impl DataDir {
         Self::open_as(path, GROUP_FORMAT)
     }
 
+    /// Locks an empty or missing directory for a restore. No broker starts on it before [`Self::set_format`].
+    ///
+    /// # Errors
+    /// It is not empty, or not writable.
+    pub(crate) fn open_for_restore(path: &Path) -> Result<Self, DataDirError> {
+        let check = || match refuse_foreign(path) {
+            Err(DataDirError::Foreign { path, found }) => Err(DataDirError::NotEmpty { path, found }),
+            checked => checked,
+        };
+        path.exists().then(check).transpose()?;
+        Self::lock_and(path, || check().map(|()| Some(RESTORING.to_owned())))
+    }
+
+    /// Makes a restored directory that of a standalone broker.
+    pub(crate) fn set_format(&self, is_encrypted: bool) -> Result<(), DataDirError> {
+        self.replace_format(if is_encrypted { DATA_FORMAT + ENCRYPTED } else { DATA_FORMAT })
+    }
+
+    /// Makes versions without encryption refuse the directory.
+    pub(crate) fn mark_encrypted(&self) -> Result<(), DataDirError> {
+        match read_format(&self.path)? {
+            Some(format @ ..=GROUP_FORMAT) => self.replace_format(format + ENCRYPTED),
+            _ => Ok(()),
+        }
+    }
+
+    fn replace_format(&self, format: u32) -> Result<(), DataDirError> {
+        let unusable =
+            |source| DataDirError::Unusable { path: shown(&self.path), action: "writing FORMAT", source };
+        write_format(&self.path, &format!("{FORMAT_PREFIX}{format}")).map_err(unusable)
+    }
+
     fn open_as(path: &Path, format: u32) -> Result<Self, DataDirError> {
+        Self::lock_and(path, || match read_format(path)? {
+            Some(found) if without_encryption(found) == format => Ok(None),
+            Some(found) if without_encryption(found) > format => {
+                Err(DataDirError::Replicated { path: shown(path), format: found })
+            }
+            // From now on files may be written that the older version cannot read.
+            Some(found) => Ok(Some(format!("{FORMAT_PREFIX}{}", format + found - without_encryption(found)))),
+            None => refuse_foreign(path).map(|()| Some(format!("{FORMAT_PREFIX}{format}"))),
+        })
+    }
+
+    /// Locks and prepares the directory. `next_format` returns the line for `FORMAT`, unless that stays.
+    fn lock_and(
+        path: &Path,
+        next_format: impl FnOnce() -> Result<Option<String>, DataDirError>,
+    ) -> Result<Self, DataDirError> {
         let unusable = |action| move |source| DataDirError::Unusable { path: shown(path), action, source };
         let made = make(path).map_err(unusable("creating it"))?;
         let mut lock = private()
@@ -161,15 +230,8 @@ impl DataDir {
             Err(problem) if problem.kind() == io::ErrorKind::StorageFull => {}
             noted => noted.map_err(unusable("writing LOCK"))?,
         }
-        match read_format(path)? {
-            Some(found) if found == format => {}
-            Some(found) if found > format => return Err(DataDirError::Replicated { path: shown(path) }),
-            // From now on files may be written that the older version cannot read.
-            Some(_) => write_format(path, format).map_err(unusable("writing FORMAT"))?,
-            None => {
-                refuse_foreign(path)?;
-                write_format(path, format).map_err(unusable("writing FORMAT"))?;
-            }
+        if let Some(line) = next_format()? {
+            write_format(path, &line).map_err(unusable("writing FORMAT"))?;
         }
         for name in SUB_DIRECTORIES {
             RealDisk.create_dir_all(&path.join(name)).map_err(unusable("creating a subdirectory"))?;
@@ -267,12 +329,21 @@ fn note_process(lock: &mut File) -> io::Result<()> {
     lock.set_len(line.len() as u64)
 }
 
-/// Returns the format of a data directory; `None` if it does not exist or is not a data directory.
+/// Returns the format that a data directory has apart from encryption; `None` if it is no data directory.
 ///
 /// # Errors
 /// It is newer than this build, or damaged.
 pub fn format_of(path: &Path) -> Result<Option<u32>, DataDirError> {
-    read_format(path)
+    Ok(read_format(path)?.map(without_encryption))
+}
+
+/// Returns whether a directory has ever been opened with keys.
+pub(crate) fn is_encrypted(path: &Path) -> bool {
+    matches!(read_format(path), Ok(Some(format)) if format > GROUP_FORMAT)
+}
+
+fn without_encryption(format: u32) -> u32 {
+    if format > GROUP_FORMAT { format - ENCRYPTED } else { format }
 }
 
 fn read_format(path: &Path) -> Result<Option<u32>, DataDirError> {
@@ -287,9 +358,9 @@ fn read_format(path: &Path) -> Result<Option<u32>, DataDirError> {
     }
     let text = String::from_utf8_lossy(&text);
     match text.trim_end().strip_prefix(FORMAT_PREFIX).and_then(|n| n.parse::<u32>().ok()) {
-        Some(format) if (1..=GROUP_FORMAT).contains(&format) => Ok(Some(format)),
-        Some(got) if got > GROUP_FORMAT => {
-            Err(DataDirError::Newer { path: shown(path), expected: GROUP_FORMAT, got })
+        Some(format) if (1..=NEWEST_FORMAT).contains(&format) => Ok(Some(format)),
+        Some(got) if got > NEWEST_FORMAT => {
+            Err(DataDirError::Newer { path: shown(path), expected: NEWEST_FORMAT, got })
         }
         _ => Err(DataDirError::BadFormat { path: shown(path), got: text.chars().take(80).collect() }),
     }
@@ -310,10 +381,10 @@ fn refuse_foreign(path: &Path) -> Result<(), DataDirError> {
     Ok(())
 }
 
-fn write_format(path: &Path, format: u32) -> io::Result<()> {
+fn write_format(path: &Path, line: &str) -> io::Result<()> {
     let temporary = path.join("FORMAT.new");
     let mut file = private().create(true).truncate(true).open(&temporary)?;
-    writeln!(file, "{FORMAT_PREFIX}{format}")?;
+    writeln!(file, "{line}")?;
     file.sync_all()?;
     fs::rename(&temporary, path.join("FORMAT"))?;
     sync_directory(path)
@@ -465,8 +536,8 @@ mod tests {
         );
         for (text, expected) in [
             (
-                "posthouse data directory, format 11\n",
-                "has format 11, this version reads formats up to 10: use a newer version",
+                "posthouse data directory, format 13\n",
+                "has format 13, this version reads formats up to 12: use a newer version",
             ),
             (
                 "garbage",

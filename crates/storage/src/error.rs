@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::keys::KeyId;
+
 /// An error of storage. Every variant about a file names it, and the byte offset where one applies.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
@@ -116,6 +118,26 @@ pub enum StorageError {
         /// The group.
         group: u16,
     },
+    /// Something is sealed with a key that is not there. That never counts as damage.
+    #[error(
+        "{} is encrypted with the key {key}, which is not among the given keys: check encryption.key_file",
+        path.display()
+    )]
+    MissingKey {
+        /// The file or the data directory.
+        path: PathBuf,
+        /// The key.
+        key: KeyId,
+    },
+    /// An encrypted data directory is opened without any key.
+    #[error("{} is encrypted: set encryption.key_file or encryption.key_command", dir.display())]
+    NoKeys {
+        /// The data directory.
+        dir: PathBuf,
+    },
+    /// An image for a backup lacks changes, and must be taken again.
+    #[error("the image of the data directory is incomplete: {0}")]
+    Image(String),
     /// Storage stopped for good after an earlier error; nothing more becomes durable.
     #[error("storage has stopped: {reason}")]
     Stopped {

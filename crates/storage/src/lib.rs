@@ -5,11 +5,14 @@ pub mod checkpoint;
 mod corrupt;
 pub mod datadir;
 pub mod disk;
+pub mod encryption;
 pub mod engine;
 pub mod error;
 mod fields;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+pub mod journal;
+pub mod keys;
 pub mod meta;
 pub mod reset;
 pub mod segment;

@@ -13,7 +13,10 @@ use crate::datadir::{DataDirError, shown, sync_directory, take_lock};
 const UNFINISHED: &str = "reset was interrupted: run posthouse ctl reset again\n";
 
 /// The names of a broker's files, besides its checkpoints. An operator's copies of them have other names.
-const FILES: [&str; 7] = [
+const FILES: [&str; 10] = [
+    "ENCRYPTION",
+    "ENCRYPTION.new",
+    "meta.redb.new",
     "FORMAT.new",
     "NODE",
     "NODE.new",

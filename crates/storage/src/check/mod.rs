@@ -14,8 +14,11 @@ use crate::checkpoint::{self, QueueState};
 use crate::datadir::DataDir;
 use crate::disk::Disk;
 use crate::disk::real::RealDisk;
+use crate::disk::with_keys;
+use crate::encryption::check_keys;
 use crate::engine::{GroupRecovery, NoGroups, OpenError, Presence, Replay};
 use crate::error::StorageError;
+use crate::keys::Keyring;
 use crate::meta::{self, MetaCensus};
 use crate::segment::{self, Class, SEGMENT_BYTES, SegmentStore};
 use crate::wal;
@@ -61,25 +64,30 @@ impl CheckReport {
 /// When it is in use, is not a data directory, is of a newer format, has replication groups, or cannot be read. Damage
 /// is no error but in the report.
 pub fn check(dir: &Path) -> Result<CheckReport, OpenError> {
-    check_with_groups(dir, &mut NoGroups)
+    check_with_groups(dir, None, &mut NoGroups)
 }
 
 /// As [`check`], for any data directory; `groups` gets what the log has of replication groups.
 ///
 /// # Errors
-/// As [`check`], but for groups.
-pub fn check_with_groups(dir: &Path, groups: &mut dyn GroupRecovery) -> Result<CheckReport, OpenError> {
+/// As [`check`], but for groups; and when a key is missing.
+pub fn check_with_groups(
+    dir: &Path,
+    keys: Option<Keyring>,
+    groups: &mut dyn GroupRecovery,
+) -> Result<CheckReport, OpenError> {
     let data = DataDir::open_read_only(dir)?;
+    check_keys(dir, keys.as_ref())?;
     let mut report = CheckReport::default();
     if meta::exists(&data.meta_file()) {
-        match meta::inspect(&data.meta_file()) {
+        match meta::inspect(&data.meta_file(), keys.as_ref()) {
             Ok(census) => report.meta = Some(census),
             Err(damage) => report.damages.push(damage.to_string()),
         }
     } else if let Err(incomplete) = Presence::of(&RealDisk, dir)?.allows_no_definitions(dir) {
         report.damages.push(incomplete.to_string());
     }
-    check_messages(Arc::new(RealDisk), dir, groups, &mut report)?;
+    check_messages(with_keys(RealDisk, keys), dir, groups, &mut report)?;
     Ok(report)
 }
 

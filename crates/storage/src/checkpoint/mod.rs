@@ -39,6 +39,8 @@
 //! delivery times.
 //!
 //! An idle queue takes about ten bytes.
+//!
+//! With encryption, version 10 wraps a checkpoint of version 8 or 9: see `sealed.rs`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -50,13 +52,15 @@ use crate::corrupt::{bad_crc, corrupt, io, read_exact};
 use crate::disk::{Access, Disk, DiskFile};
 use crate::error::StorageError;
 use crate::fields::{u16_at, u32_at, u64_at};
+use crate::keys::{Key, Keyring};
 use crate::segment::Location;
 use queue_state::{VERSION_OF_TIMES, decode_queue, encode_queue};
 
 mod queue_state;
+mod sealed;
 
 const VERSION: u16 = 8;
-/// The version with an end, which is the newest.
+/// The version with an end.
 const VERSION_OF_END: u16 = 9;
 /// The first version whose header contains the length.
 const VERSION_OF_LENGTH: u16 = 3;
@@ -156,6 +160,9 @@ pub struct CheckpointWriter<'a> {
     header: Vec<u8>,
     buffer: Vec<u8>,
     written: u64,
+    key: Option<Arc<Key>>,
+    /// Bytes of the file so far, which are more than those written if it is sealed.
+    stored: u64,
     crc: u32,
     queues: u64,
 }
@@ -187,7 +194,9 @@ impl<'a> CheckpointWriter<'a> {
             buffer.extend_from_slice(&end.to_le_bytes());
         }
         let (written, crc) = (HEADER as u64, crc32c::crc32c(&number.to_le_bytes()));
-        Ok(Self { disk, dir: dir.to_owned(), file, number, header, buffer, written, crc, queues: 0 })
+        let (dir, key) = (dir.to_owned(), disk.keys().map(Keyring::newest));
+        let stored = if key.is_some() { sealed::FIRST_PIECE_AT } else { written };
+        Ok(Self { disk, dir, file, number, header, buffer, written, key, stored, crc, queues: 0 })
     }
 
     /// Adds a queue.
@@ -219,23 +228,30 @@ impl<'a> CheckpointWriter<'a> {
         let crc = crc32c::crc32c(&self.header);
         self.header.extend_from_slice(&crc.to_le_bytes());
         self.header.resize(HEADER, 0);
+        if let Some(key) = &self.key {
+            self.header = sealed::headers(&self.header, key.id(), self.stored);
+        }
         self.file.write_all_at(&self.header, 0).map_err(io("write", &path))?;
         before_sync()?;
         self.file.sync_data().map_err(io("sync", &path))?;
         let target = self.dir.join(file_name(self.number));
         self.disk.rename(&path, &target).map_err(io("rename", &path))?;
         self.disk.sync_dir(&self.dir).map_err(io("sync", &self.dir))?;
-        Ok(self.written)
+        Ok(self.stored)
     }
 
     fn flush(&mut self) -> Result<(), StorageError> {
         let path = self.dir.join(TEMPORARY);
-        let offset = self.written;
+        let offset = self.stored;
+        self.crc = crc32c::crc32c_append(self.crc, &self.buffer);
+        self.written += self.buffer.len() as u64;
+        if let Some(key) = &self.key {
+            sealed::make_piece(&mut self.buffer, key, self.number, offset);
+        }
         self.file
             .write_all_at(&self.buffer, offset)
             .map_err(|e| StorageError::io_at("write", &path, offset, e))?;
-        self.crc = crc32c::crc32c_append(self.crc, &self.buffer);
-        self.written += self.buffer.len() as u64;
+        self.stored += self.buffer.len() as u64;
         self.buffer.clear();
         Ok(())
     }
@@ -260,6 +276,18 @@ pub fn reserve(disk: &dyn Disk, dir: &Path, last_bytes: u64) -> Result<(), Stora
         Err(error) if error.is_transient() => Ok(()),
         reserved => reserved,
     }
+}
+
+/// Overwrites what an earlier checkpoint has left in the reserved space, durably.
+pub(crate) fn wipe_reserved(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+    let (path, zeroes) = (dir.join(TEMPORARY), vec![0; FLUSH_BYTES]);
+    let file = open_or_create(disk, &path)?;
+    let size = file.size().map_err(io("measure", &path))?;
+    for at in (0..size).step_by(FLUSH_BYTES) {
+        file.write_all_at(&zeroes[..FLUSH_BYTES.min((size - at) as usize)], at)
+            .map_err(io("write", &path))?;
+    }
+    file.sync_data().map_err(io("sync", &path))
 }
 
 fn open_or_create(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>, StorageError> {
@@ -323,6 +351,10 @@ fn read(disk: &dyn Disk, path: &Path, number: u64) -> Result<(Checkpoint, u64), 
             return Err(corrupt(path, 0, "checkpoint length", expected, size));
         }
     };
+    if sealed::is_sealed(&bytes) {
+        let (bytes, length) = sealed::open(bytes, path, number, disk.keys())?;
+        return Ok((parse(&bytes, path, number)?.0, length));
+    }
     let (checkpoint, length) = parse(&bytes, path, number)?;
     Ok((checkpoint, length as u64))
 }
@@ -333,7 +365,7 @@ fn parse(bytes: &[u8], path: &Path, number: u64) -> Result<(Checkpoint, usize), 
     }
     let version = u16_at(bytes, 4);
     if version > VERSION_OF_END {
-        let (path, expected, got) = (path.to_owned(), VERSION_OF_END.into(), version.into());
+        let (path, expected, got) = (path.to_owned(), sealed::VERSION.into(), version.into());
         return Err(StorageError::UnsupportedVersion { path, expected, got });
     }
     let (header, length, seed) = if version < VERSION_OF_LENGTH {
@@ -423,6 +455,7 @@ pub fn fuzz(input: &[u8]) {
     let path = Path::new("checkpoint");
     if input.len() >= SHORT_HEADER + TRAILER {
         drop(parse(input, path, u64_at(input, 8)));
+        drop(sealed::open(input.to_vec(), path, 0, None));
     }
     let &[version, count, ref content @ ..] = input else { return };
     let mut file = [&MAGIC[..], &[version, 0, 1, 0], &[0; 16]].concat();

@@ -4,12 +4,19 @@
 //! Positional reads and writes only, no memory mapping: a full or failing disk must cause an [`io::Error`], never a
 //! signal. Errors carry no path; the caller knows it and adds it, with the offset.
 
+mod in_memory;
 pub mod real;
 pub mod sim;
+mod with_keys;
 
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
+
+pub(crate) use in_memory::InMemory;
+pub use with_keys::with_keys;
+
+use crate::keys::Keyring;
 
 /// The access mode of an opened file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,6 +52,11 @@ pub trait Disk: Send + Sync {
 
     /// Returns the bytes that an unprivileged process may still allocate on the file system that holds `path`.
     fn free_space(&self, path: &Path) -> io::Result<u64>;
+
+    /// Returns the keys with which its users seal what they write; none if they write in the clear.
+    fn keys(&self) -> Option<&Keyring> {
+        None
+    }
 }
 
 /// An open file. Methods take `&self`: positions are arguments, so one handle serves many threads.

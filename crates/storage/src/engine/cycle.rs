@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use posthouse_model::ids::{Lsn, QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
+use posthouse_model::sync::MutexGuard;
 
 use super::MessageStore;
 use super::rewrite::{LiveBytes, Mover};
@@ -155,12 +156,19 @@ impl MessageStore {
     /// When anything fails. The change is made then unless the store is [closed](Self::close), and may be durable or
     /// not. When [`StorageError::is_transient`], it can be tried again without a change.
     pub fn replace(&self, owner: &dyn QueueOwner, change: impl FnOnce()) -> Result<(), StorageError> {
-        let mut progress = self.progress.lock();
-        if self.closed.load(Ordering::Relaxed) {
-            return Err(StorageError::Stopped { reason: "the last checkpoint is written".to_owned() });
-        }
+        let mut progress = self.between_cycles()?;
+        self.wal.journal().inspect(|journal| journal.fail("a replica was replaced meanwhile"));
         change();
         self.delete_dead_segments(owner, &mut progress).map(drop)
+    }
+
+    /// Waits for a running cycle, and keeps the next one from beginning.
+    pub(super) fn between_cycles(&self) -> Result<MutexGuard<'_, Progress>, StorageError> {
+        let progress = self.progress.lock();
+        match self.closed.load(Ordering::Relaxed) {
+            true => Err(StorageError::Stopped { reason: "the last checkpoint is written".to_owned() }),
+            false => Ok(progress),
+        }
     }
 
     fn cycle(
@@ -174,6 +182,17 @@ impl MessageStore {
             Some(wanted) => wanted,
             None => self.wal.durable(),
         };
+        self.cycle_to(owner, target, clean, progress)
+    }
+
+    /// Runs a cycle that moves everything below `target` to segments.
+    pub(super) fn cycle_to(
+        &self,
+        owner: &dyn QueueOwner,
+        target: Lsn,
+        clean: bool,
+        progress: &mut Progress,
+    ) -> Result<CheckpointReport, StorageError> {
         let lsn = owner.release_point(target)?;
         let stopped_at = clean.then(|| self.wal.appended());
         // A checkpoint above the log's end would hide what is staged there after a crash.

@@ -45,10 +45,13 @@
 
 mod cycle;
 mod groups;
+mod image;
 mod presence;
 mod recovered;
 mod replay;
+mod restoring;
 mod rewrite;
+mod rotation;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -58,9 +61,12 @@ use cycle::Progress;
 pub use cycle::{CheckpointReport, ChunkSink, LiveChunk, QueueOwner};
 pub(crate) use groups::NoGroups;
 pub use groups::{Committed, GroupRecovery};
+pub use image::{Image, Part};
 use posthouse_model::sync::Mutex;
 pub use recovered::{Recovered, RecoveredQueue};
+pub use restoring::{Appended, RestoreError, Restoring, StoredImage};
 pub use rewrite::{Rewritten, TransientSurvey};
+pub use rotation::KeyUsage;
 
 use posthouse_model::ids::{Lsn, QueueId};
 
@@ -68,7 +74,10 @@ use crate::checkpoint;
 use crate::datadir::{DataDir, DataDirError};
 use crate::disk::Disk;
 use crate::disk::real::RealDisk;
+use crate::disk::with_keys;
+use crate::encryption::{KeysInUse, check_keys};
 use crate::error::StorageError;
+use crate::keys::Keyring;
 use crate::meta::{self, MetaError, MetaFatal, MetaStore};
 use crate::segment::{self, SEGMENT_BYTES, SegmentStore};
 use crate::wal::{self, LogRecord, Wal, WalEvents, WalOptions};
@@ -90,6 +99,8 @@ pub struct StorageOptions {
     /// Minimum size in bytes at which a replayed record for several queues stays one shared chunk; smaller records are
     /// copied into a chunk of each queue.
     pub shared_bytes: usize,
+    /// The keys of an encrypted data directory. A [`MessageStore`] takes them from its disk.
+    pub keys: Option<Keyring>,
 }
 
 impl Default for StorageOptions {
@@ -99,6 +110,7 @@ impl Default for StorageOptions {
             replay_bytes: 64 << 20,
             segment_bytes: SEGMENT_BYTES,
             shared_bytes: 16 << 10,
+            keys: None,
         }
     }
 }
@@ -126,6 +138,13 @@ pub enum OpenError {
     Messages(#[from] StorageError),
 }
 
+impl OpenError {
+    /// Whether it is an error of a checkpoint after which nothing may be confirmed.
+    pub fn is_fatal(&self) -> bool {
+        matches!(self, Self::Messages(error) if !error.is_transient())
+    }
+}
+
 /// An open data directory.
 pub struct Storage {
     /// Virtual hosts, users, queues and so on.
@@ -148,6 +167,7 @@ impl Storage {
         events: Arc<dyn WalEvents>,
         meta_fatal: MetaFatal,
     ) -> Result<(Self, Recovered), OpenError> {
+        check_keys(path, options.keys.as_ref())?;
         Self::open_parts(DataDir::open(path)?, options, events, meta_fatal, &mut NoGroups)
     }
 
@@ -162,6 +182,7 @@ impl Storage {
         meta_fatal: MetaFatal,
         groups: &mut dyn GroupRecovery,
     ) -> Result<(Self, Recovered), OpenError> {
+        check_keys(path, options.keys.as_ref())?;
         Self::open_parts(DataDir::open_with_groups(path)?, options, events, meta_fatal, groups)
     }
 
@@ -176,8 +197,12 @@ impl Storage {
             if !meta::exists(&dir.meta_file()) {
                 Presence::of(&RealDisk, dir.path())?.allows_no_definitions(dir.path())?;
             }
-            let meta = MetaStore::open(&dir.meta_file(), meta_fatal)?;
-            let disk = Arc::new(RealDisk);
+            if let Some(keys) = &options.keys {
+                dir.mark_encrypted()?;
+                KeysInUse::admit(&RealDisk, dir.path(), keys)?;
+            }
+            let meta = MetaStore::open_with_keys(&dir.meta_file(), options.keys.as_ref(), meta_fatal)?;
+            let disk = with_keys(RealDisk, options.keys.clone());
             let (messages, recovered) =
                 MessageStore::open_with_groups(disk, dir.path(), options, events, groups)?;
             Ok((meta, messages, recovered))
@@ -230,6 +255,8 @@ pub struct MessageStore {
     dir: PathBuf,
     /// Held while a cycle runs.
     progress: Mutex<Progress>,
+    /// Empty without encryption. Changed only while `progress` is held.
+    keys_in_use: Mutex<KeysInUse>,
     /// A clean checkpoint was written, so no other may follow.
     closed: AtomicBool,
 }
@@ -265,6 +292,7 @@ impl MessageStore {
             let path = dir.join(name);
             disk.create_dir_all(&path).map_err(|e| StorageError::io("make", &path, e))?;
         }
+        let keys_in_use = disk.keys().map(|keys| KeysInUse::admit(&*disk, dir, keys)).transpose()?;
         let presence = Presence::of(&*disk, dir)?;
         let loaded = checkpoint::load(&*disk, dir)?;
         // A killed process may have renamed the checkpoint without syncing the directory. Nothing may be deleted until
@@ -303,8 +331,11 @@ impl MessageStore {
         recovered.damages.extend(report.damage.iter().map(wal::Damage::error));
         checkpoint::reserve(&*disk, dir, loaded.bytes)?;
         let progress = Mutex::new(Progress { next_number: loaded.next_number, lsn: start });
-        let closed = AtomicBool::new(false);
-        Ok((Self { wal, segments, disk, dir: dir.to_owned(), progress, closed }, recovered))
+        if keys_in_use.as_ref().is_some_and(KeysInUse::is_rotating) {
+            wal.retire_files();
+        }
+        let (keys_in_use, closed) = (Mutex::new(keys_in_use.unwrap_or_default()), AtomicBool::new(false));
+        Ok((Self { wal, segments, disk, dir: dir.to_owned(), progress, keys_in_use, closed }, recovered))
     }
 
     /// Logs that the store is in use. Deliveries leave no record, so without this one a crash could be mistaken for the

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 
-use posthouse_model::ids::QueueId;
+use posthouse_model::ids::{QueueId, Seq, first_of_backlog};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::queue_record::{Payload, QueueRecord};
 use posthouse_queue::durable::{DurableQueue, Source};
@@ -92,6 +92,34 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
+    /// Applies a record to one backlog.
+    pub(super) fn apply_to(&mut self, id: QueueId, record: QueueRecord<'_>) -> Result<(), StorageError> {
+        self.change_counting(id, record);
+        self.stay_in_budget()
+    }
+
+    /// Returns the number of a backlog's next message.
+    pub(super) fn next_seq(&mut self, id: QueueId) -> Seq {
+        self.known(id).map_or(0, |queue| queue.next_seq())
+    }
+
+    /// Takes the backlogs of a queue out.
+    pub(super) fn take(&mut self, queue: QueueId) -> Vec<RecoveredQueue> {
+        let ids = (0..=u8::MAX).map(|backlog| queue.with_backlog_of(first_of_backlog(backlog)));
+        let mut taken: Vec<_> = ids.filter_map(|id| self.queues.remove(&id)).collect();
+        for backlog in &mut taken {
+            self.in_memory = self.in_memory.saturating_sub(backlog.state.memory_bytes());
+            backlog.state.close();
+        }
+        taken
+    }
+
+    /// Moves all messages to segments.
+    pub(super) fn write_all(&mut self) -> Result<(), StorageError> {
+        self.drop_settled();
+        self.try_page_out()
+    }
+
     /// Returns an id above that of every queue seen so far.
     pub(super) fn next_queue_id(&self) -> u64 {
         let named = self.queues.keys().chain(&self.deleted).filter(|&&id| id != NO_QUEUE);
@@ -133,13 +161,22 @@ impl<'a> Replay<'a> {
     fn enqueue(&mut self, enqueue: &Enqueue<'_>) -> Result<(), StorageError> {
         let messages = self.messages(enqueue);
         for (id, first) in enqueue.targets() {
-            let Some(queue) = self.known(id) else { continue };
-            let before = queue.memory_bytes();
             let (count, messages) = (enqueue.count(), messages.clone());
-            queue.apply(QueueRecord::Enqueued { first, count, messages });
-            let after = queue.memory_bytes();
-            self.in_memory = (self.in_memory + after).saturating_sub(before);
+            self.change_counting(id, QueueRecord::Enqueued { first, count, messages });
         }
+        self.stay_in_budget()
+    }
+
+    /// Applies a record that may add messages.
+    fn change_counting(&mut self, id: QueueId, record: QueueRecord<'_>) {
+        let Some(queue) = self.known(id) else { return };
+        let before = queue.memory_bytes();
+        queue.apply(record);
+        let after = queue.memory_bytes();
+        self.in_memory = (self.in_memory + after).saturating_sub(before);
+    }
+
+    fn stay_in_budget(&mut self) -> Result<(), StorageError> {
         if self.in_memory <= self.budget {
             return Ok(());
         }
@@ -198,14 +235,7 @@ impl<'a> Replay<'a> {
     /// checkpoint syncs what it names. On a full disk they stay in memory: before the crash these messages were there,
     /// or in segments that no checkpoint named and that were deleted just now.
     fn page_out(&mut self) -> Result<(), StorageError> {
-        let mut locations = VecDeque::new();
-        let written = self.write_chunks(&mut locations);
-        self.in_memory = 0;
-        for queue in self.queues.values_mut() {
-            queue.state.page_out(|| locations.pop_front().map(Source::Block));
-            self.in_memory += queue.state.memory_bytes();
-        }
-        match written {
+        match self.try_page_out() {
             Err(error) if error.is_transient() => {
                 tracing::warn!(%error, bytes = self.in_memory, "cannot page out messages during replay");
                 // Try again when the memory use has doubled.
@@ -214,6 +244,17 @@ impl<'a> Replay<'a> {
             }
             written => written,
         }
+    }
+
+    fn try_page_out(&mut self) -> Result<(), StorageError> {
+        let mut locations = VecDeque::new();
+        let written = self.write_chunks(&mut locations);
+        self.in_memory = 0;
+        for queue in self.queues.values_mut() {
+            queue.state.page_out(|| locations.pop_front().map(Source::Block));
+            self.in_memory += queue.state.memory_bytes();
+        }
+        written
     }
 
     /// Writes the chunks in memory in order; `locations` are those of the first ones, also after an error.

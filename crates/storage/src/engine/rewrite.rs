@@ -45,14 +45,7 @@ impl MessageStore {
         live: &HashMap<SegmentId, u64>,
     ) -> Result<Rewritten, StorageError> {
         let files = for_one_turn(self.segments.mostly_dead(Class::Durable, live), live);
-        let mut blocks = Vec::new();
-        if !files.is_empty() {
-            owner.states(&mut |state| {
-                let in_files = state.blocks.into_iter().filter(|block| files.contains(&block.location.file));
-                blocks.extend(in_files.map(|block| (state.id, block)));
-            });
-        }
-        self.copy_live(owner, Class::Durable, blocks)
+        self.rewrite_files(owner, Class::Durable, &files)
     }
 
     /// Copies the live messages of closed transient files that are mostly dead and whose live bytes have not changed
@@ -72,16 +65,30 @@ impl MessageStore {
         let live = &survey.0;
         let mut files = self.segments.mostly_dead(Class::Transient, live);
         files.retain(|file| live.contains_key(file) && before.get(file) == live.get(file));
-        let files = for_one_turn(files, live);
+        self.rewrite_files(owner, Class::Transient, &for_one_turn(files, live))
+    }
+
+    /// Copies the live messages of some closed files.
+    pub(super) fn rewrite_files(
+        &self,
+        owner: &dyn QueueOwner,
+        class: Class,
+        files: &HashSet<SegmentId>,
+    ) -> Result<Rewritten, StorageError> {
         let mut blocks = Vec::new();
-        if !files.is_empty() {
-            owner.transient_blocks(&mut |queue, block| {
-                if files.contains(&block.location.file) {
-                    blocks.push((queue, block));
-                }
-            });
+        let mut add = |queue, block: BlockRef| {
+            if files.contains(&block.location.file) {
+                blocks.push((queue, block));
+            }
+        };
+        match class {
+            _ if files.is_empty() => {}
+            Class::Durable => {
+                owner.states(&mut |state| state.blocks.into_iter().for_each(|block| add(state.id, block)))
+            }
+            Class::Transient => owner.transient_blocks(&mut add),
         }
-        self.copy_live(owner, Class::Transient, blocks)
+        self.copy_live(owner, class, blocks)
     }
 
     fn copy_live(

@@ -45,7 +45,8 @@ impl SmallDisk {
     }
 
     fn open(&self, fatal: MetaFatal) -> MetaStore {
-        MetaStore::start(RedbStore::on(self.clone(), "m".into()).unwrap(), Path::new("m"), fatal).unwrap()
+        MetaStore::start(RedbStore::on(self.clone(), "m".into(), None).unwrap(), Path::new("m"), fatal)
+            .unwrap()
     }
 }
 

@@ -17,20 +17,26 @@
 //!
 //! On disk it is one redb file, `meta.redb`, with one redb table per [`MetaTable`]; the key `format` of the
 //! `system` table holds the format version as decimal text: 1, or 2 when the nodes of a cluster share definitions.
+//! With encryption, the key `encryption-key` there names the key of all other entries (`sealed_entries.rs`).
 
 mod committer;
+mod dump;
 mod redb_store;
 mod retrying_file;
+mod sealed_entries;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use committer::Writer;
+pub use dump::{DumpedEntry, read_dump};
 use posthouse_model::sync::Mutex;
 use redb_store::RedbStore;
 pub(crate) use redb_store::exists;
 pub use redb_store::{MetaCensus, inspect};
+
+use crate::keys::{Key, KeyId, Keyring};
 
 /// The format version of a store whose definitions are its own.
 pub const META_FORMAT: u32 = 1;
@@ -193,6 +199,14 @@ pub enum MetaError {
         /// The value found.
         got: String,
     },
+    /// Its entries are sealed with a key that is not there.
+    #[error("metadata store {path} is encrypted with the key {key}, which is not among the given keys")]
+    MissingKey {
+        /// The file.
+        path: String,
+        /// The key's id.
+        key: String,
+    },
     /// The store's own error: input or output failed, or the file is damaged.
     #[error("metadata store {path}: {text}")]
     Store {
@@ -218,7 +232,7 @@ pub type MetaEntries = Vec<(Vec<u8>, Vec<u8>)>;
 type Memory = Mutex<BTreeMap<(MetaTable, Vec<u8>), Vec<u8>>>;
 
 enum Kind {
-    Disk { store: Arc<RedbStore>, writer: Writer },
+    Disk { store: Arc<RedbStore>, writer: Writer, fatal: MetaFatal },
     Memory { map: Memory, position: Mutex<u64> },
 }
 
@@ -235,14 +249,38 @@ impl MetaStore {
     /// # Errors
     /// When the file cannot be opened, is damaged, or has a newer format.
     pub fn open(path: &Path, fatal: MetaFatal) -> Result<Self, MetaError> {
-        Self::start(RedbStore::open(path)?, path, fatal)
+        Self::open_with_keys(path, None, fatal)
+    }
+
+    /// As [`Self::open`], for a store that may be encrypted. With keys, a new one is.
+    ///
+    /// # Errors
+    /// As [`Self::open`], and when its key is missing.
+    pub fn open_with_keys(path: &Path, keys: Option<&Keyring>, fatal: MetaFatal) -> Result<Self, MetaError> {
+        Self::start(RedbStore::open(path, keys)?, path, fatal)
+    }
+
+    /// Returns the key of the file's entries.
+    pub(crate) fn key(&self) -> Option<KeyId> {
+        let Kind::Disk { store, .. } = &self.kind else { return None };
+        store.key()
+    }
+
+    /// Replaces the file by one whose entries are sealed with this key, unless they are.
+    pub(crate) fn seal_with(&self, key: Arc<Key>) -> Result<(), MetaError> {
+        match &self.kind {
+            Kind::Disk { store, fatal, .. } if store.key() != Some(key.id()) => {
+                store.seal_again(key).inspect_err(|error| fatal(&error.to_string()))?
+            }
+            _ => Ok(()),
+        }
     }
 
     fn start(store: RedbStore, path: &Path, fatal: MetaFatal) -> Result<Self, MetaError> {
         let store = Arc::new(store);
-        let writer = Writer::start(Arc::clone(&store), fatal)
+        let writer = Writer::start(Arc::clone(&store), Arc::clone(&fatal))
             .map_err(|e| MetaError::Store { path: path.display().to_string(), text: e.to_string() })?;
-        Ok(Self { kind: Kind::Disk { store, writer }, shared: OnceLock::new() })
+        Ok(Self { kind: Kind::Disk { store, writer, fatal }, shared: OnceLock::new() })
     }
 
     /// A store without a file: every change is committed at once and lost when the process ends.

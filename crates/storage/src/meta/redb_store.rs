@@ -4,17 +4,21 @@
 use std::cell::Cell;
 use std::fs::{self, File};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 
+use posthouse_model::sync::RwLock;
 use redb::backends::{FileBackend, InMemoryBackend};
 use redb::{
-    Database, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, TableError,
+    Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
+    TableError,
 };
 
 use super::retrying_file::{DiskSpace, RetryingFile};
+use super::sealed_entries;
 use super::{FORMAT_KEY, META_FORMAT, MetaEntries, MetaError, MetaOp, MetaTable, SHARED_FORMAT, format_op};
 use crate::disk::real::private;
+use crate::keys::{Key, KeyId, Keyring};
 
 /// Pages redb may keep in memory. Everything is scanned once at boot and written afterwards.
 const CACHE_BYTES: usize = 16 << 20;
@@ -25,47 +29,87 @@ fn definition(table: MetaTable) -> Definition {
     TableDefinition::new(table.name())
 }
 
+/// The key of the entry in the table `system` that has the id of the store's key, as text.
+const KEY_ID_KEY: &[u8] = b"encryption-key";
+
+type AnyError = Box<dyn std::error::Error>;
+
 pub(super) struct RedbStore {
-    database: Database,
+    /// Replaced only by [`Self::seal_again`].
+    file: RwLock<StoreFile>,
     path: String,
     space: Arc<DiskSpace>,
 }
 
+struct StoreFile {
+    database: Database,
+    /// What all entries of the caller are sealed with.
+    key: Option<Arc<Key>>,
+}
+
 impl RedbStore {
-    pub(super) fn open(path: &Path) -> Result<Self, MetaError> {
-        guarded(&path.display().to_string(), || Self::try_open(path))
+    pub(super) fn open(path: &Path, keys: Option<&Keyring>) -> Result<Self, MetaError> {
+        guarded(&path.display().to_string(), || Self::try_open(path, keys))
     }
 
-    fn try_open(path: &Path) -> Result<Self, MetaError> {
+    fn try_open(path: &Path, keys: Option<&Keyring>) -> Result<Self, MetaError> {
         let name = path.display().to_string();
         if exists(path) {
             let file = File::options().read(true).write(true).open(path);
             // The last commit of a killed process may be in the kernel's memory only.
             let file = file.and_then(|file| file.sync_all().map(|()| file)).map_err(|e| failed(&name, &e))?;
-            return Self::on(FileBackend::new(file).map_err(|e| failed(&name, &e))?, name);
+            return Self::on(FileBackend::new(file).map_err(|e| failed(&name, &e))?, name, keys);
         }
         // It gets its name when it is complete, so that a file of this name is always a store.
-        let unfinished = path.with_extension("redb.new");
-        let file = private().create(true).truncate(true).open(&unfinished);
-        let file = FileBackend::new(file.map_err(|e| failed(&name, &e))?).map_err(|e| failed(&name, &e))?;
-        let store = Self::on(file, name)?;
-        rename_durably(&unfinished, path).map_err(|e| failed(&store.path, &e))?;
+        let store = Self::on(unfinished_file(path).map_err(|e| failed(&name, &*e))?, name, keys)?;
+        rename_durably(&unfinished(path), path).map_err(|e| failed(&store.path, &e))?;
         Ok(store)
     }
 
     /// Opens the store in a file, or makes one when the file is empty. From then on writes wait on a full disk.
-    pub(super) fn on(file: impl StorageBackend, name: String) -> Result<Self, MetaError> {
+    pub(super) fn on(
+        file: impl StorageBackend,
+        name: String,
+        keys: Option<&Keyring>,
+    ) -> Result<Self, MetaError> {
         let space = Arc::new(DiskSpace::default());
-        let mut builder = Database::builder();
-        builder.set_cache_size(CACHE_BYTES);
-        let opened = builder.create_with_backend(RetryingFile::new(file, Arc::clone(&space)));
-        let store = Self { database: opened.map_err(|e| failed(&name, &e))?, path: name, space };
-        match store.format()? {
+        let mut file = StoreFile::on(file, &space).map_err(|e| failed(&name, &*e))?;
+        match file.check(&name, keys)? {
             Some(_) => {}
-            None => store.commit(&[format_op(META_FORMAT)])?,
+            None => file.begin(META_FORMAT, keys.map(Keyring::newest)).map_err(|e| failed(&name, &*e))?,
         }
-        store.space.set_waits(true);
-        Ok(store)
+        space.set_waits(true);
+        Ok(Self { file: RwLock::new(file), path: name, space })
+    }
+
+    /// Returns the key of its entries.
+    pub(super) fn key(&self) -> Option<KeyId> {
+        self.file.read().key.as_deref().map(Key::id)
+    }
+
+    /// Copies all entries into a new file under this key, which replaces the present one with its free pages. Commits
+    /// wait meanwhile. The inner error leaves the store as it was; after the outer one nothing may be committed.
+    pub(super) fn seal_again(&self, key: Arc<Key>) -> Result<Result<(), MetaError>, MetaError> {
+        let (mut file, path) = (self.file.write(), Path::new(&self.path));
+        let copy = || -> Result<_, AnyError> {
+            let mut next = StoreFile::on(unfinished_file(path)?, &self.space)?;
+            next.begin(file.format(&self.path)?.unwrap_or(META_FORMAT), Some(key))?;
+            next.commit(&file.all(&MetaTable::ALL)?)?;
+            let dir = File::open(directory_of(path))?;
+            fs::rename(unfinished(path), path)?;
+            Ok((next, dir))
+        };
+        match guarded(&self.path, || copy().map_err(|e| failed(&self.path, &*e))) {
+            Ok((next, dir)) => {
+                *file = next;
+                dir.sync_all().map(Ok).map_err(|e| failed(&self.path, &e))
+            }
+            Err(error) => {
+                // The next attempt overwrites it otherwise.
+                let _ = fs::remove_file(unfinished(path));
+                Ok(Err(error))
+            }
+        }
     }
 
     /// Returns whether a write waits on a full disk, or failed after waiting.
@@ -81,10 +125,66 @@ impl RedbStore {
     /// Commits one durable transaction. Quick repair keeps the allocator's state in every commit, so that an unclean
     /// stop does not make the next start walk the whole file; it costs a second sync, shared by the whole batch.
     pub(super) fn commit(&self, ops: &[MetaOp]) -> Result<(), MetaError> {
-        guarded(&self.path, || self.try_commit(ops).map_err(|e| failed(&self.path, &*e)))
+        guarded(&self.path, || self.file.read().commit(ops).map_err(|e| failed(&self.path, &*e)))
     }
 
-    fn try_commit(&self, ops: &[MetaOp]) -> Result<(), Box<dyn std::error::Error>> {
+    pub(super) fn scan(&self, table: MetaTable) -> Result<MetaEntries, MetaError> {
+        guarded(&self.path, || self.file.read().scan(table).map_err(|e| failed(&self.path, &*e)))
+    }
+
+    /// Returns the changes that would make these tables as they are at one moment.
+    pub(super) fn all(&self, tables: &[MetaTable]) -> Result<Vec<MetaOp>, MetaError> {
+        guarded(&self.path, || self.file.read().all(tables).map_err(|e| failed(&self.path, &*e)))
+    }
+}
+
+/// Whether an entry is the store's own. It is never sealed.
+fn is_own(table: MetaTable, key: &[u8]) -> bool {
+    table == MetaTable::System && [FORMAT_KEY, KEY_ID_KEY].contains(&key)
+}
+
+fn unfinished(path: &Path) -> PathBuf {
+    path.with_extension("redb.new")
+}
+
+fn unfinished_file(path: &Path) -> Result<FileBackend, AnyError> {
+    Ok(FileBackend::new(private().create(true).truncate(true).open(unfinished(path))?)?)
+}
+
+impl StoreFile {
+    fn on(file: impl StorageBackend, space: &Arc<DiskSpace>) -> Result<Self, AnyError> {
+        let mut builder = Database::builder();
+        builder.set_cache_size(CACHE_BYTES);
+        Ok(Self {
+            database: builder.create_with_backend(RetryingFile::new(file, Arc::clone(space)))?,
+            key: None,
+        })
+    }
+
+    /// Gives an empty store its format and its key.
+    fn begin(&mut self, format: u32, key: Option<Arc<Key>>) -> Result<(), AnyError> {
+        let names_key = |key: &Key| MetaOp::Put {
+            table: MetaTable::System,
+            key: KEY_ID_KEY.to_vec(),
+            value: key.id().to_string().into_bytes(),
+        };
+        self.commit(
+            &[format_op(format)].into_iter().chain(key.as_deref().map(names_key)).collect::<Vec<_>>(),
+        )?;
+        self.key = key;
+        Ok(())
+    }
+
+    /// Finds the store's key, and returns its format; none if it is empty.
+    fn check(&mut self, path: &str, keys: Option<&Keyring>) -> Result<Option<u32>, MetaError> {
+        if let Some(text) = self.own_entry(KEY_ID_KEY).map_err(|e| failed(path, &*e))? {
+            let key = KeyId::parse(&text).and_then(|id| keys?.get(id));
+            self.key = Some(key.ok_or_else(|| MetaError::MissingKey { path: path.to_owned(), key: text })?);
+        }
+        self.format(path)
+    }
+
+    fn commit(&self, ops: &[MetaOp]) -> Result<(), AnyError> {
         let mut transaction = self.database.begin_write()?;
         transaction.set_durability(Durability::Immediate)?;
         transaction.set_quick_repair(true);
@@ -100,6 +200,10 @@ impl RedbStore {
                     Some(open) => open,
                     None => slot.insert(transaction.open_table(definition(table))?),
                 };
+                let sealed = self.key.as_deref().filter(|_| !is_own(table, key));
+                let sealed =
+                    sealed.map(|with| sealed_entries::seal(with, table, key, value.map(|it| &it[..])));
+                let (key, value) = sealed.as_ref().map_or((key, value), |(key, value)| (key, value.as_ref()));
                 match value {
                     Some(value) => open.insert(&key[..], &value[..])?,
                     None => open.remove(&key[..])?,
@@ -110,12 +214,20 @@ impl RedbStore {
         Ok(())
     }
 
-    pub(super) fn scan(&self, table: MetaTable) -> Result<MetaEntries, MetaError> {
-        guarded(&self.path, || self.try_scan(table).map_err(|e| failed(&self.path, &*e)))
+    fn scan(&self, table: MetaTable) -> Result<MetaEntries, AnyError> {
+        self.entries(&self.database.begin_read()?, table)
     }
 
-    fn try_scan(&self, table: MetaTable) -> Result<MetaEntries, Box<dyn std::error::Error>> {
-        let transaction = self.database.begin_read()?;
+    fn all(&self, tables: &[MetaTable]) -> Result<Vec<MetaOp>, AnyError> {
+        let (transaction, mut ops) = (self.database.begin_read()?, Vec::new());
+        for &table in tables {
+            let entries = self.entries(&transaction, table)?;
+            ops.extend(entries.into_iter().map(|(key, value)| MetaOp::Put { table, key, value }));
+        }
+        Ok(ops)
+    }
+
+    fn entries(&self, transaction: &ReadTransaction, table: MetaTable) -> Result<MetaEntries, AnyError> {
         let open = match transaction.open_table(definition(table)) {
             Err(TableError::TableDoesNotExist(_)) => return Ok(Vec::new()),
             other => other?,
@@ -123,27 +235,34 @@ impl RedbStore {
         let mut found = Vec::new();
         for entry in open.iter()? {
             let (key, value) = entry?;
-            if table != MetaTable::System || key.value() != FORMAT_KEY {
-                found.push((key.value().to_vec(), value.value().to_vec()));
+            let (key, value) = (key.value(), value.value());
+            match &self.key {
+                _ if is_own(table, key) => {}
+                None => found.push((key.to_vec(), value.to_vec())),
+                Some(with) => {
+                    found.push(sealed_entries::open(with, table, key, value).ok_or("an entry is damaged")?);
+                }
             }
+        }
+        if self.key.is_some() {
+            found.sort_unstable();
         }
         Ok(found)
     }
 
-    fn format(&self) -> Result<Option<u32>, MetaError> {
-        let read = || -> Result<Option<Vec<u8>>, Box<dyn std::error::Error>> {
-            let transaction = self.database.begin_read()?;
-            match transaction.open_table(definition(MetaTable::System)) {
-                Err(TableError::TableDoesNotExist(_)) => Ok(None),
-                other => Ok(other?.get(FORMAT_KEY)?.map(|value| value.value().to_vec())),
-            }
-        };
-        let Some(bytes) = read().map_err(|e| failed(&self.path, &*e))? else { return Ok(None) };
-        let text = String::from_utf8_lossy(&bytes).into_owned();
+    fn own_entry(&self, key: &[u8]) -> Result<Option<String>, AnyError> {
+        match self.database.begin_read()?.open_table(definition(MetaTable::System)) {
+            Err(TableError::TableDoesNotExist(_)) => Ok(None),
+            other => Ok(other?.get(key)?.map(|value| String::from_utf8_lossy(value.value()).into_owned())),
+        }
+    }
+
+    fn format(&self, path: &str) -> Result<Option<u32>, MetaError> {
+        let Some(text) = self.own_entry(FORMAT_KEY).map_err(|e| failed(path, &*e))? else { return Ok(None) };
         match text.parse::<u32>() {
             Ok(format) if (1..=SHARED_FORMAT).contains(&format) => Ok(Some(format)),
-            Ok(0) | Err(_) => Err(MetaError::BadFormat { path: self.path.clone(), got: text }),
-            Ok(got) => Err(MetaError::Newer { path: self.path.clone(), expected: SHARED_FORMAT, got }),
+            Ok(0) | Err(_) => Err(MetaError::BadFormat { path: path.to_owned(), got: text }),
+            Ok(got) => Err(MetaError::Newer { path: path.to_owned(), expected: SHARED_FORMAT, got }),
         }
     }
 }
@@ -166,11 +285,11 @@ pub struct MetaCensus {
 ///
 /// # Errors
 /// When the file cannot be read, is damaged, or has a newer format.
-pub fn inspect(path: &Path) -> Result<MetaCensus, MetaError> {
-    guarded(&path.display().to_string(), || try_inspect(path))
+pub fn inspect(path: &Path, keys: Option<&Keyring>) -> Result<MetaCensus, MetaError> {
+    guarded(&path.display().to_string(), || try_inspect(path, keys))
 }
 
-fn try_inspect(path: &Path) -> Result<MetaCensus, MetaError> {
+fn try_inspect(path: &Path, keys: Option<&Keyring>) -> Result<MetaCensus, MetaError> {
     let name = path.display().to_string();
     let bytes = std::fs::read(path).map_err(|e| failed(&name, &e))?;
     let copy = InMemoryBackend::new();
@@ -184,11 +303,11 @@ fn try_inspect(path: &Path) -> Result<MetaCensus, MetaError> {
         }
         Err(e) => return Err(failed(&name, &e)),
     }
-    let store = RedbStore { database, path: name, space: Arc::default() };
-    store.format()?;
+    let mut store = StoreFile { database, key: None };
+    store.check(&name, keys)?;
     let mut census = MetaCensus { file_bytes: bytes.len() as u64, ..MetaCensus::default() };
     for table in MetaTable::ALL {
-        let entries = store.scan(table)?;
+        let entries = store.scan(table).map_err(|e| failed(&name, &*e))?;
         census.entries[table as usize] = entries.len() as u64;
         match table {
             MetaTable::Queues => census.queues = entries,
@@ -209,8 +328,11 @@ pub(crate) fn exists(path: &Path) -> bool {
 
 fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
-    let dir = to.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(dir)?.sync_all()
+    File::open(directory_of(to))?.sync_all()
+}
+
+fn directory_of(file: &Path) -> &Path {
+    file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 thread_local! {

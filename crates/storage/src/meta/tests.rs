@@ -46,7 +46,7 @@ fn file_store_returns_committed_changes_after_a_restart() {
     check_interface(&MetaStore::open(&path, no_fatal()).unwrap());
     check_content(&MetaStore::open(&path, no_fatal()).unwrap());
     let before = std::fs::read(&path).unwrap();
-    let census = inspect(&path).unwrap();
+    let census = inspect(&path, None).unwrap();
     assert_eq!(census.entries, [0, 1, 0, 0, 0, 2, 0, 0, 0, 0, 0]);
     assert_eq!(std::fs::read(&path).unwrap(), before);
 }
@@ -68,7 +68,7 @@ fn committed_changes_survive_a_crash() {
     check_interface(&store);
     let copy = dir.path().join("copy.redb");
     std::fs::copy(dir.path().join("meta.redb"), &copy).unwrap();
-    assert_eq!(inspect(&copy).unwrap().entries[MetaTable::Queues as usize], 2);
+    assert_eq!(inspect(&copy, None).unwrap().entries[MetaTable::Queues as usize], 2);
     check_content(&MetaStore::open(&copy, no_fatal()).unwrap());
 }
 
@@ -84,7 +84,7 @@ fn unknown_metadata_formats_are_refused() {
         MetaStore::open(&path, no_fatal()).unwrap().apply(vec![put(MetaTable::System, "format", format)]);
         let error = MetaStore::open(&path, no_fatal()).err().unwrap().to_string();
         assert!(error.contains(expected), "{error}");
-        let error = inspect(&path).err().unwrap().to_string();
+        let error = inspect(&path, None).err().unwrap().to_string();
         assert!(error.contains(expected), "{error}");
     }
 }
@@ -95,7 +95,7 @@ fn damaged_metadata_is_an_error_and_not_an_empty_store() {
     let path = dir.path().join("meta.redb");
     std::fs::write(&path, b"this is not a database, but it is longer than nothing").unwrap();
     assert!(matches!(MetaStore::open(&path, no_fatal()), Err(MetaError::Store { .. })));
-    assert!(matches!(inspect(&path), Err(MetaError::Store { .. })));
+    assert!(matches!(inspect(&path, None), Err(MetaError::Store { .. })));
 }
 
 #[test]

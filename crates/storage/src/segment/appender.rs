@@ -4,12 +4,14 @@ use std::io::IoSlice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::block_format::{self, BLOCK_HEADER, BlockHeader, FILE_HEADER, Owner};
+use super::block_format::{self, BLOCK_HEADER, BlockHeader, CONTEXT_BYTES, FILE_HEADER, Owner};
+use super::reader::SegmentFile;
 use super::sharing::Shared;
 use super::{BlockIn, Class, Location, MAX_BLOCK_BYTES, SegmentId, SegmentStore};
 use crate::corrupt::io;
 use crate::disk::DiskFile;
 use crate::error::StorageError;
+use crate::keys::{Key, KeyId, Keyring};
 
 /// Blocks per write call: each gives two slices, and the kernel takes 1,024.
 const BLOCKS_PER_WRITE: usize = 256;
@@ -19,7 +21,19 @@ pub(super) type OpenFile = (SegmentId, Arc<dyn DiskFile>);
 struct Current {
     id: SegmentId,
     file: Arc<dyn DiskFile>,
+    key: Option<Arc<Key>>,
     end: u32,
+}
+
+impl Current {
+    fn key_id(&self) -> Option<KeyId> {
+        self.key.as_deref().map(Key::id)
+    }
+
+    /// Returns the bytes that a block takes in this file.
+    fn stored_bytes(&self, block: &BlockIn) -> u32 {
+        block_bytes(block).saturating_add(block_format::sealing_bytes(self.key_id()))
+    }
 }
 
 pub(super) struct Appender {
@@ -61,15 +75,18 @@ impl Appender {
             check_size(block)?;
         }
         while let Some(first) = blocks.first() {
-            let needed = block_bytes(first);
-            if self.current.as_ref().is_some_and(|c| c.end.saturating_add(needed) > store.file_bytes) {
+            if self
+                .current
+                .as_ref()
+                .is_some_and(|c| c.end.saturating_add(c.stored_bytes(first)) > store.file_bytes)
+            {
                 self.close(store);
             }
             let mut current = match self.current.take() {
                 Some(current) => current,
                 None => self.create(store)?,
             };
-            let (now, later) = blocks.split_at(count_fitting(current.end, blocks, store.file_bytes));
+            let (now, later) = blocks.split_at(count_fitting(&current, blocks, store.file_bytes));
             let written = write_blocks(store, self.class, &mut current, now);
             if self.class == Class::Durable && self.dirty.last().is_none_or(|(id, _)| *id != current.id) {
                 self.dirty.push((current.id, Arc::clone(&current.file)));
@@ -90,16 +107,28 @@ impl Appender {
         let id = SegmentId(store.next_id.fetch_add(1, Ordering::Relaxed));
         let path = store.dirs[self.class as usize].join(super::file_name(id));
         let file = store.disk.create(&path).map_err(io("create", &path))?;
-        let header = block_format::file_header(id, self.class);
+        let key = store.disk.keys().map(Keyring::newest);
+        let key_id = key.as_deref().map(Key::id);
+        let header = block_format::file_header(id, self.class, key_id);
         if let Err(error) = file.write_all_at(&header, 0) {
             // Nothing refers to the file; if it cannot be removed, the next start deletes it.
             let _ = store.disk.remove(&path);
             return Err(io("write", &path)(error));
         }
         self.new_entries = true;
-        store.files.lock().created(id, self.class, FILE_HEADER as u64);
-        store.handles.lock().put(id, Arc::clone(&file));
-        Ok(Current { id, file, end: FILE_HEADER as u32 })
+        store.files.lock().created(id, self.class, FILE_HEADER as u64, key_id);
+        store
+            .handles
+            .lock()
+            .put(id, Arc::new(SegmentFile { path, file: Arc::clone(&file), key: key.clone() }));
+        Ok(Current { id, file, key, end: FILE_HEADER as u32 })
+    }
+
+    /// Lets the next block begin a new file, unless the current one has this key.
+    pub(super) fn change_key(&mut self, store: &SegmentStore, key: KeyId) {
+        if self.current.as_ref().is_some_and(|current| current.key_id() != Some(key)) {
+            self.close(store);
+        }
     }
 
     fn close(&mut self, store: &SegmentStore) {
@@ -130,10 +159,10 @@ fn block_bytes(block: &BlockIn) -> u32 {
 }
 
 /// Returns the number of blocks that one write appends to the file: at least one, even when it is larger than a file.
-fn count_fitting(mut end: u32, blocks: &[&BlockIn], limit: u32) -> usize {
-    let mut count = 0;
+fn count_fitting(file: &Current, blocks: &[&BlockIn], limit: u32) -> usize {
+    let (mut end, mut count) = (file.end, 0);
     for block in blocks.iter().take(BLOCKS_PER_WRITE) {
-        end = end.saturating_add(block_bytes(block));
+        end = end.saturating_add(file.stored_bytes(block));
         if count > 0 && end > limit {
             break;
         }
@@ -153,16 +182,19 @@ fn write_blocks(
     let locations = blocks.iter().map(|block| {
         let (len, records, shared) = (block_bytes(block), block.chunk.count(), block.is_shared());
         let location = Location { file: current.id, class, shared, offset, len, records };
-        offset += len;
+        offset += current.stored_bytes(block);
         location
     });
     let locations: Vec<_> = locations.collect();
-    let headers: Vec<_> =
-        blocks.iter().zip(&locations).map(|(block, location)| header(block, location)).collect();
+    let encode = |(block, location): (&&BlockIn, _)| match &current.key {
+        Some(key) => sealed(block, location, key),
+        None => head(block, location, crc32c::crc32c(block.chunk.bytes())),
+    };
+    let encoded: Vec<_> = blocks.iter().zip(&locations).map(encode).collect();
     let mut slices = Vec::with_capacity(blocks.len() * 2);
-    for (header, block) in headers.iter().zip(blocks) {
-        slices.push(IoSlice::new(header));
-        slices.push(IoSlice::new(block.chunk.bytes()));
+    for (encoded, block) in encoded.iter().zip(blocks) {
+        slices.push(IoSlice::new(encoded));
+        slices.extend(current.key.is_none().then(|| IoSlice::new(block.chunk.bytes())));
     }
     // After an error the file's end is unchanged, so the next write overwrites this one.
     current.file.write_at(&mut slices, start.into()).map_err(|error| {
@@ -173,17 +205,34 @@ fn write_blocks(
     Ok(locations)
 }
 
-/// Returns the block header, with the summary behind it where there is one.
-fn header(block: &BlockIn, location: &Location) -> Vec<u8> {
-    let bytes = block.chunk.bytes();
+/// Returns a whole block of a sealed file.
+fn sealed(block: &BlockIn, location: &Location, key: &Key) -> Vec<u8> {
+    let mut bytes = head(block, location, 0);
+    bytes.reserve_exact(block.chunk.bytes().len() + block_format::sealing_bytes(Some(key.id())) as usize);
+    let context = bytes[..CONTEXT_BYTES].to_vec();
+    key.seal(&context, &mut bytes, BLOCK_HEADER);
+    let records_at = bytes.len();
+    bytes.extend_from_slice(block.chunk.bytes());
+    key.seal(&context, &mut bytes, records_at);
+    let header = header(block, location, crc32c::crc32c(&bytes[records_at..]));
+    bytes[..BLOCK_HEADER].copy_from_slice(&header);
+    bytes
+}
+
+fn header(block: &BlockIn, location: &Location, crc: u32) -> [u8; BLOCK_HEADER] {
     let header = BlockHeader {
         owner: Owner::of(location, block.queue, block.first_seq),
         count: block.chunk.count(),
-        length: bytes.len() as u32,
-        crc: crc32c::crc32c(bytes),
+        length: block.chunk.bytes().len() as u32,
+        crc,
         summary: block.summary.len() as u16,
     };
-    let mut head = header.encode().to_vec();
+    header.encode()
+}
+
+/// Returns the block header, with the summary behind it where there is one.
+fn head(block: &BlockIn, location: &Location, crc: u32) -> Vec<u8> {
+    let mut head = header(block, location, crc).to_vec();
     if !block.summary.is_empty() {
         head.extend_from_slice(&block.summary);
         head.extend_from_slice(&crc32c::crc32c(&block.summary).to_le_bytes());

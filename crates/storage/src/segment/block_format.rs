@@ -1,7 +1,7 @@
-//! The bytes of a segment file. Little-endian; files are of version 1, blocks of version 1, 2 or 3:
+//! The bytes of a segment file. Little-endian; files are of version 1 or 2, blocks of version 1, 2 or 3:
 //!
 //! ```text
-//! file header:  magic "PHSG" u32 | version u16 | class u16 | file id u64 | zero u32 |
+//! file header:  magic "PHSG" u32 | version u16 | class u16 | file id u64 | key id u32 |
 //!               crc32c of the 20 bytes before u32
 //! block header: magic "PHBK" u32 | version u16 | summary bytes u16 | queue id u64 | first seq u64 | count u32 |
 //!               length u32 | crc32c of the records u32 | crc32c of the 36 bytes before u32
@@ -17,6 +17,11 @@
 //! version 1, with zero for its bytes. A block of version 3 is *shared*: several queues refer to it, each with another
 //! first seq, so that it names none of them, but its own place. A file is appended to only by the process that made it;
 //! what follows its last whole block was never named by a checkpoint.
+//!
+//! A file of version 1 has the key id zero. In one of version 2, each block has two [sealed](crate::keys) units after its
+//! header: the summary with its checksum, also if that is empty, and the records. Their context is the first 32 bytes of
+//! the header, and its checksum of the records is that of the second unit. Lengths in headers and in checkpoints count
+//! the bytes in the clear.
 
 use std::fmt;
 use std::path::Path;
@@ -27,8 +32,10 @@ use super::{Class, Location, SegmentId};
 use crate::corrupt::{bad_crc, corrupt};
 use crate::error::StorageError;
 use crate::fields::{crc_around, put, seal, u16_at, u32_at, u64_at};
+use crate::keys::{KeyId, SEAL_BYTES};
 
-const FILE_VERSION: u16 = 1;
+/// The newest version of a file, which sealed ones have.
+const FILE_VERSION: u16 = 2;
 /// The newest version of a block.
 const BLOCK_VERSION: u16 = 3;
 /// The version of shared blocks; every block of this version is shared.
@@ -39,26 +46,34 @@ pub(super) const FILE_HEADER: usize = 24;
 pub(crate) const BLOCK_HEADER: usize = 40;
 const FILE_CRC_AT: usize = 20;
 const BLOCK_CRC_AT: usize = 36;
+/// Bytes of a block's header that are the context of its sealed units.
+pub(super) const CONTEXT_BYTES: usize = 32;
 const FILE_MAGIC: [u8; 4] = *b"PHSG";
 const BLOCK_MAGIC: [u8; 4] = *b"PHBK";
 
-pub(super) fn file_header(id: SegmentId, class: Class) -> [u8; FILE_HEADER] {
+/// Returns the bytes that a block takes beyond its length, in a file with this key.
+pub(super) fn sealing_bytes(key: Option<KeyId>) -> u32 {
+    key.map_or(0, |_| 2 * SEAL_BYTES as u32)
+}
+
+pub(super) fn file_header(id: SegmentId, class: Class, key: Option<KeyId>) -> [u8; FILE_HEADER] {
     let mut bytes = [0; FILE_HEADER];
     put(&mut bytes, 0, FILE_MAGIC);
-    put(&mut bytes, 4, FILE_VERSION.to_le_bytes());
+    put(&mut bytes, 4, key.map_or(1, |_| FILE_VERSION).to_le_bytes());
     put(&mut bytes, 6, (class as u16).to_le_bytes());
     put(&mut bytes, 8, id.0.to_le_bytes());
+    put(&mut bytes, 16, KeyId::field(key));
     seal(&mut bytes, FILE_CRC_AT);
     bytes
 }
 
-/// Checks a file header against what the file should be.
+/// Checks a file header against what the file should be, and returns its key.
 pub(super) fn check_file_header(
     bytes: &[u8],
     path: &Path,
     id: SegmentId,
     class: Class,
-) -> Result<(), StorageError> {
+) -> Result<Option<KeyId>, StorageError> {
     if bytes[0..4] != FILE_MAGIC {
         return Err(bad_magic(path, 0, "segment magic", FILE_MAGIC, &bytes[0..4]));
     }
@@ -70,12 +85,13 @@ pub(super) fn check_file_header(
     if version > FILE_VERSION {
         return Err(newer(path, FILE_VERSION, version));
     }
-    if bytes != file_header(id, class) {
+    let key = KeyId::of_field(u32_at(bytes, 16));
+    if bytes != file_header(id, class, key) {
         let got = format!("segment {:016x} of class {}", u64_at(bytes, 8), u16_at(bytes, 6));
         let expected = format!("segment {id} of class {}", class as u16);
         return Err(corrupt(path, 0, "file header", expected, got));
     }
-    Ok(())
+    Ok(key)
 }
 
 /// The queue or queues that a block belongs to.
@@ -233,7 +249,7 @@ mod tests {
         let bytes = header.encode();
         assert_eq!(&bytes[..36], expected);
         assert_eq!(BlockHeader::decode(&bytes, Path::new("f"), 0).unwrap(), header);
-        let file = file_header(SegmentId(5), Class::Durable);
+        let file = file_header(SegmentId(5), Class::Durable, None);
         assert_eq!(&file[..20], b"PHSG\x01\0\0\0\x05\0\0\0\0\0\0\0\0\0\0\0");
         check_file_header(&file, Path::new("f"), SegmentId(5), Class::Durable).unwrap();
     }
@@ -282,7 +298,7 @@ mod tests {
             wrong[bit / 8] ^= 1 << (bit % 8);
             assert!(BlockHeader::decode(&wrong, Path::new("f"), 0).is_err(), "bit {bit}");
         }
-        let file = file_header(SegmentId(5), Class::Transient);
+        let file = file_header(SegmentId(5), Class::Transient, None);
         for bit in 0..file.len() * 8 {
             let mut wrong = file;
             wrong[bit / 8] ^= 1 << (bit % 8);

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
+use super::block_format::sealing_bytes;
+use super::reader::SegmentFile;
 use super::{Class, Location, SegmentId, SegmentUsage};
-use crate::disk::DiskFile;
+use crate::keys::KeyId;
 
 /// Handles kept open for reading.
 pub(super) const OPEN_HANDLES: usize = 64;
@@ -16,9 +18,24 @@ struct Account {
     open: bool,
     /// A block in it is damaged, so it is not compacted.
     set_aside: bool,
+    /// An image needs it, so it is not deleted.
+    is_pinned: bool,
+    key: Option<KeyId>,
     total_bytes: u64,
     live_bytes: u64,
     live_blocks: u32,
+}
+
+impl Account {
+    fn new(class: Class, total_bytes: u64, key: Option<KeyId>) -> Self {
+        let (open, set_aside, is_pinned) = (false, false, false);
+        Self { class, open, set_aside, is_pinned, key, total_bytes, live_bytes: 0, live_blocks: 0 }
+    }
+
+    /// The bytes of the file, less those that only seal its live blocks. A copy of them would have these again.
+    fn comparable_bytes(&self) -> u64 {
+        self.total_bytes.saturating_sub(u64::from(self.live_blocks) * u64::from(sealing_bytes(self.key)))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -30,18 +47,41 @@ pub(super) struct Files {
 
 impl Files {
     /// Adds a durable file of an earlier process.
-    pub(super) fn found(&mut self, id: SegmentId, size: u64) {
-        self.insert(id, Class::Durable, false, size);
+    pub(super) fn found(&mut self, id: SegmentId, size: u64, key: Option<KeyId>) {
+        self.accounts.insert(id, Account::new(Class::Durable, size, key));
     }
 
     /// Adds a file that is being appended to.
-    pub(super) fn created(&mut self, id: SegmentId, class: Class, size: u64) {
-        self.insert(id, class, true, size);
+    pub(super) fn created(&mut self, id: SegmentId, class: Class, size: u64, key: Option<KeyId>) {
+        self.accounts.insert(id, Account { open: true, ..Account::new(class, size, key) });
     }
 
-    fn insert(&mut self, id: SegmentId, class: Class, open: bool, total_bytes: u64) {
-        let account = Account { class, open, set_aside: false, total_bytes, live_bytes: 0, live_blocks: 0 };
-        self.accounts.insert(id, account);
+    /// Returns where a block ends in its file.
+    pub(super) fn end_of(&self, location: &Location) -> u64 {
+        let key = self.accounts.get(&location.file).and_then(|account| account.key);
+        u64::from(location.offset) + u64::from(location.len) + u64::from(sealing_bytes(key))
+    }
+
+    /// Sets whether a file must stay. Returns its size and its key.
+    pub(super) fn pin(&mut self, id: SegmentId, is_pinned: bool) -> Option<(u64, Option<KeyId>)> {
+        let account = self.accounts.get_mut(&id)?;
+        account.is_pinned = is_pinned;
+        Some((account.total_bytes, account.key))
+    }
+
+    /// Returns the files of a class that have another key and can be rewritten, with their sizes.
+    pub(super) fn without_key(&self, class: Class, key: KeyId) -> Vec<(SegmentId, u64)> {
+        let is_due =
+            |a: &Account| a.class == class && a.key != Some(key) && !a.set_aside && a.live_blocks > 0;
+        self.accounts.iter().filter(|(_, a)| is_due(a)).map(|(id, a)| (*id, a.total_bytes)).collect()
+    }
+
+    pub(super) fn bytes_by_key(&self) -> BTreeMap<Option<KeyId>, u64> {
+        let mut bytes = BTreeMap::new();
+        self.accounts
+            .values()
+            .for_each(|account| *bytes.entry(account.key).or_default() += account.total_bytes);
+        bytes
     }
 
     pub(super) fn size(&self, id: SegmentId) -> Option<u64> {
@@ -50,8 +90,8 @@ impl Files {
 
     /// Counts a live block, or one more reference to a shared one; a block just written also extends the file.
     pub(super) fn add(&mut self, location: &Location) {
+        let end = self.end_of(location);
         if let Some(account) = self.accounts.get_mut(&location.file) {
-            let end = u64::from(location.offset) + u64::from(location.len);
             account.total_bytes = account.total_bytes.max(end);
         }
         self.count(location);
@@ -109,7 +149,7 @@ impl Files {
     }
 
     pub(super) fn retired(&self) -> Vec<SegmentId> {
-        let dead = |a: &Account| a.class == Class::Durable && !a.open && a.live_blocks == 0;
+        let dead = |a: &Account| a.class == Class::Durable && !a.open && !a.is_pinned && a.live_blocks == 0;
         self.accounts.iter().filter(|(_, a)| dead(a)).map(|(id, _)| *id).collect()
     }
 
@@ -129,7 +169,7 @@ impl Files {
             .accounts
             .iter()
             .filter(|(_, a)| a.class == class && !a.open && !a.set_aside && a.live_blocks > 0)
-            .map(|(id, a)| (live_bytes.get(id).copied().unwrap_or(0), a.total_bytes, *id))
+            .map(|(id, a)| (live_bytes.get(id).copied().unwrap_or(0), a.comparable_bytes(), *id))
             .filter(|(live, total, _)| live * 2 < *total)
             .collect();
         found.sort_unstable();
@@ -150,11 +190,11 @@ impl Files {
 /// The most recently used handles.
 #[derive(Default)]
 pub(super) struct Handles {
-    recent: VecDeque<(SegmentId, Arc<dyn DiskFile>)>,
+    recent: VecDeque<(SegmentId, Arc<SegmentFile>)>,
 }
 
 impl Handles {
-    pub(super) fn get(&mut self, id: SegmentId) -> Option<Arc<dyn DiskFile>> {
+    pub(super) fn get(&mut self, id: SegmentId) -> Option<Arc<SegmentFile>> {
         let at = self.recent.iter().position(|(known, _)| *known == id)?;
         let entry = self.recent.remove(at)?;
         let file = Arc::clone(&entry.1);
@@ -162,7 +202,7 @@ impl Handles {
         Some(file)
     }
 
-    pub(super) fn put(&mut self, id: SegmentId, file: Arc<dyn DiskFile>) {
+    pub(super) fn put(&mut self, id: SegmentId, file: Arc<SegmentFile>) {
         self.forget(id);
         self.recent.push_front((id, file));
         self.recent.truncate(OPEN_HANDLES);

@@ -21,7 +21,7 @@ mod files;
 mod reader;
 mod sharing;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -34,9 +34,11 @@ use posthouse_model::sync::Mutex;
 use crate::corrupt::{corrupt, io};
 use crate::disk::Disk;
 use crate::error::StorageError;
+use crate::keys::KeyId;
 use appender::{Appender, OpenFile};
 use block_format::BLOCK_HEADER;
 use files::{Files, Handles};
+pub(crate) use reader::{SegmentFile, check_blocks};
 
 /// The usual limit of a file. It is closed when it would grow beyond; only a block that is larger by itself makes a
 /// larger file.
@@ -153,9 +155,14 @@ impl SegmentStore {
         let mut next = next_id;
         for id in list(&*disk, dir)? {
             let path = dirs[0].join(file_name(id));
-            let open = disk.open(&path, crate::disk::Access::Read);
-            let size = open.and_then(|file| file.size()).map_err(io("open", &path))?;
-            files.found(id, size);
+            let file = disk.open(&path, crate::disk::Access::Read).map_err(io("open", &path))?;
+            let key = match disk.keys().map(|_| reader::key_in_header(&*file, &path, id, Class::Durable)) {
+                Some(Ok(key)) => key,
+                Some(Err(error @ StorageError::Io { .. })) => return Err(error),
+                // A damaged header is reported when the file is read.
+                Some(Err(_)) | None => None,
+            };
+            files.found(id, file.size().map_err(io("open", &path))?, key);
             next = next.max(id.0 + 1);
         }
         Ok(Self {
@@ -179,8 +186,8 @@ impl SegmentStore {
     /// # Errors
     /// When the file is missing or ends before the block does; the block is then not counted.
     pub fn adopt(&self, location: &Location) -> Result<(), StorageError> {
-        let end = u64::from(location.offset) + u64::from(location.len);
         let mut files = self.files.lock();
+        let end = files.end_of(location);
         let Some(size) = files.size(location.file).filter(|_| location.class == Class::Durable) else {
             return Err(corrupt(&self.path(location), location.offset.into(), "block", "a file", "none"));
         };
@@ -199,7 +206,7 @@ impl SegmentStore {
             // An empty file stands in: a start is refused if the checkpoint names files and there is none at all. That
             // refusal is also the worst that a failure here leads to.
             let _ = self.disk.create(&self.path(location)).and_then(|_| self.disk.sync_dir(&self.dirs[0]));
-            files.found(location.file, 0);
+            files.found(location.file, 0, None);
         }
         files.set_aside(location.file);
         files.count(location);
@@ -333,6 +340,27 @@ impl SegmentStore {
     /// Returns the space that the files of a class use.
     pub fn usage(&self, class: Class) -> SegmentUsage {
         self.files.lock().usage(class)
+    }
+
+    /// Sets whether a durable file stays although it is dead. Returns its present size, below which it never changes,
+    /// and its key.
+    pub(crate) fn pin(&self, file: SegmentId, is_pinned: bool) -> Option<(u64, Option<KeyId>)> {
+        self.files.lock().pin(file, is_pinned)
+    }
+
+    /// Closes the files that are being written, unless they have this key.
+    pub(crate) fn change_key(&self, key: KeyId) {
+        self.appenders.iter().for_each(|appender| appender.lock().change_key(self, key));
+    }
+
+    /// Returns the files of a class that have live blocks under another key, with their sizes.
+    pub(crate) fn without_key(&self, class: Class, key: KeyId) -> Vec<(SegmentId, u64)> {
+        self.files.lock().without_key(class, key)
+    }
+
+    /// Returns the bytes of all files by their key.
+    pub(crate) fn bytes_by_key(&self) -> BTreeMap<Option<KeyId>, u64> {
+        self.files.lock().bytes_by_key()
     }
 
     fn path(&self, location: &Location) -> PathBuf {

@@ -19,6 +19,7 @@ use super::log_format::{
 use super::staging::{Buffer, Cursor, Writer};
 use super::waiters::LogWaiter;
 use crate::error::StorageError;
+use crate::keys::{Key, Keyring, SEAL_BYTES};
 
 static ZEROES: [u8; BATCH_ALIGN as usize] = [0; BATCH_ALIGN as usize];
 
@@ -42,6 +43,8 @@ pub(super) struct LogWriter {
     /// The time by which unsynced records must be synced.
     sync_at: Option<Instant>,
     due: Vec<Arc<dyn LogWaiter>>,
+    /// A sealed copy of the batch's records. Consumers share the originals.
+    sealed: Vec<u8>,
 }
 
 impl LogWriter {
@@ -57,6 +60,7 @@ impl LogWriter {
             relaxed: false,
             sync_at: None,
             due: Vec::new(),
+            sealed: Vec::new(),
         }
     }
 
@@ -171,19 +175,36 @@ impl LogWriter {
         let mut from = self.buffer.start();
         while from.at < self.buffer.bytes.len() {
             let to = self.buffer.advance(from, limit);
-            self.change_file_for(to.lsn - from.lsn)?;
+            let seal_bytes = self.inner.maker.disk.keys().map_or(0, |_| SEAL_BYTES as u64);
+            self.change_file_for(to.lsn - from.lsn + seal_bytes)?;
+            // After the file is chosen: one that is made for a new key gets nothing of an older one.
+            let key = self.inner.maker.disk.keys().map(Keyring::newest);
             self.buffer.seal(from, to, self.file.header.salt);
             let header = BatchHeader {
                 length: (to.lsn - from.lsn) as u32, // `batch_bytes` and one record are below 4 GiB
                 records: to.records,
                 flags: 0,
+                key: key.as_deref().map(Key::id),
                 salt: self.file.header.salt,
                 number: self.next_batch,
                 first: from.lsn,
                 durable_before: self.inner.durable.position(),
             };
+            if let Some(key) = key {
+                self.sealed.clear();
+                self.sealed.reserve_exact(header.stored_bytes() as usize);
+                self.buffer.pieces(from, to).for_each(|piece| self.sealed.extend_from_slice(piece));
+                key.seal(&header.encode(), &mut self.sealed, 0);
+            }
             self.write_batch(&header, from, to)?;
             from = to;
+        }
+        if self.sealed.capacity() as u64 > 2 * limit {
+            self.sealed = Vec::new();
+        }
+        // Before the positions advance: whoever waits for them then finds the records in the journal.
+        if let Some(journal) = self.inner.journal() {
+            journal.append(self.buffer.of_queues());
         }
         self.inner.written.raise(self.written, &mut self.due);
         Ok(())
@@ -191,12 +212,15 @@ impl LogWriter {
 
     fn write_batch(&mut self, header: &BatchHeader, from: Cursor, to: Cursor) -> Result<(), StorageError> {
         let head = header.encode();
-        let padding = header.file_bytes() as usize - BATCH_HEADER_BYTES - header.length as usize;
+        let padding = header.file_bytes() as usize - BATCH_HEADER_BYTES - header.stored_bytes() as usize;
         let mut was_full = false;
         loop {
             let mut slices = Vec::with_capacity(2 * (to.shared - from.shared) + 3);
             slices.push(IoSlice::new(&head));
-            slices.extend(self.buffer.pieces(from, to).map(IoSlice::new));
+            match header.key {
+                Some(_) => slices.push(IoSlice::new(&self.sealed)),
+                None => slices.extend(self.buffer.pieces(from, to).map(IoSlice::new)),
+            }
             slices.push(IoSlice::new(&ZEROES[..padding]));
             match self.file.file.write_at(&mut slices, self.at) {
                 Ok(()) => break,
@@ -222,9 +246,10 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Continues in the next file when a batch with `length` bytes of records does not fit into this one.
+    /// Continues in the next file when a batch with `length` bytes of records does not fit into this one, or this
+    /// one is retired.
     fn change_file_for(&mut self, length: u64) -> Result<(), StorageError> {
-        if self.at + batch_file_bytes(length) <= self.file.bytes {
+        if self.at + batch_file_bytes(length) <= self.file.bytes && !self.inner.is_retired(&self.file) {
             return Ok(());
         }
         if self.is_unsynced() {
@@ -254,6 +279,7 @@ impl LogWriter {
             length: 0,
             records: 0,
             flags: FLAG_CLOSED,
+            key: None,
             salt: self.file.header.salt,
             number: self.next_batch,
             first: self.written,

@@ -1,4 +1,6 @@
+mod encryption;
 mod full_disk;
+mod images;
 mod owner;
 mod presence;
 mod rewriting;
@@ -41,11 +43,16 @@ fn options() -> StorageOptions {
         salt_seed: 7,
         ..WalOptions::default()
     };
-    StorageOptions { wal, replay_bytes: 20 << 10, segment_bytes: 8 << 10, shared_bytes: 2 << 10 }
+    StorageOptions { wal, replay_bytes: 20 << 10, segment_bytes: 8 << 10, shared_bytes: 2 << 10, keys: None }
 }
 
 fn open(disk: &SimDisk) -> Result<(MessageStore, Recovered), StorageError> {
-    MessageStore::open(Arc::new(disk.clone()), Path::new(DIR), options(), Arc::new(NoEvents))
+    MessageStore::open(
+        with_keys(disk.clone(), encryption::keys()),
+        Path::new(DIR),
+        options(),
+        Arc::new(NoEvents),
+    )
 }
 
 fn start(disk: &SimDisk, before: Option<&Owner>) -> (Owner, Recovered) {

@@ -213,6 +213,7 @@ fn open_handles_are_bounded() {
     let mut handles = files::Handles::default();
     let disk = disk(1);
     let file = disk.create(Path::new("/d/x")).unwrap();
+    let file = Arc::new(super::reader::SegmentFile { path: "/d/x".into(), file, key: None });
     for id in 0..1000 {
         handles.put(SegmentId(id), Arc::clone(&file));
         assert!(handles.get(SegmentId(0)).is_some());

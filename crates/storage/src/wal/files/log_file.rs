@@ -29,6 +29,8 @@ pub(in crate::wal) struct LogFile {
     pub(in crate::wal) header: FileHeader,
     /// Its length.
     pub(in crate::wal) bytes: u64,
+    /// The number with which this process has created it, or 0. Reuse leaves earlier content behind the new.
+    pub(in crate::wal) created_as: u64,
     pub(in crate::wal) file: Arc<dyn DiskFile>,
 }
 
@@ -106,7 +108,7 @@ impl LogFileFactory {
             }
         }
         let header = self.header(number);
-        let log_file = LogFile { path: path.to_owned(), header, bytes, file };
+        let log_file = LogFile { path: path.to_owned(), header, bytes, created_as: number, file };
         log_file.write_header()?;
         self.sync_dir()?;
         Ok(log_file)

@@ -16,7 +16,7 @@ use posthouse_model::ids::Lsn;
 use super::log_file::LogFile;
 use super::shortage::{Shortage, Shortages};
 use crate::error::StorageError;
-use crate::wal::Inner;
+use crate::wal::{Inner, Wal};
 
 /// A full file: its records' positions are `first..end`.
 pub(in crate::wal) struct Sealed {
@@ -47,6 +47,8 @@ pub(in crate::wal) struct Ring {
     /// The length of the file that the writer thread waits for.
     need: Option<u64>,
     shortages: Shortages,
+    /// Whether the keeper may be at work on a retired file.
+    handles_retired: bool,
     /// Files are made ahead of need.
     ahead: bool,
     /// The log is being closed: no files are made ahead of need, and the wait for a needed one is short.
@@ -88,7 +90,15 @@ impl Ring {
     }
 
     fn job(&mut self, inner: &Inner) -> Option<Job> {
-        if let Some(at) = self.free.iter().position(|file| file.bytes != self.file_bytes) {
+        self.handles_retired = self.ready.iter().chain(&self.free).any(|file| inner.is_retired(file));
+        if self.handles_retired {
+            let (retired, ready): (VecDeque<_>, _) =
+                self.ready.drain(..).partition(|file| inner.is_retired(file));
+            self.ready = ready;
+            self.free.extend(retired);
+        }
+        let is_useless = |file: &LogFile| file.bytes != self.file_bytes || inner.is_retired(file);
+        if let Some(at) = self.free.iter().position(is_useless) {
             return self.free.remove(at).map(Job::Remove);
         }
         let need = self.need.unwrap_or(0);
@@ -122,7 +132,34 @@ impl Ring {
     }
 }
 
+impl Wal {
+    /// Has all present files removed instead of reused, once they are released, because they hold data under an older
+    /// key. The next record goes into a new file.
+    pub(crate) fn retire_files(&self) {
+        let mut ring = self.inner.ring.lock();
+        self.inner.retired_below.store(ring.next_number, Ordering::Release);
+        // The file is not left because it is full.
+        ring.taken = None;
+        ring.handles_retired = true;
+        self.inner.ring_changed.notify_all();
+    }
+
+    /// Returns the bytes of the retired files that are left; more than 0 as long as there may be any.
+    pub(crate) fn retired_bytes(&self) -> u64 {
+        let ring = self.inner.ring.lock();
+        let sealed = ring.sealed.iter().map(|sealed| &sealed.file);
+        let all = sealed.chain(&ring.current).chain(&ring.ready).chain(&ring.free);
+        let bytes: u64 = all.filter(|file| self.inner.is_retired(file)).map(|file| file.bytes).sum();
+        bytes.max(ring.handles_retired.into())
+    }
+}
+
 impl Inner {
+    /// See [`Wal::retire_files`].
+    pub(in crate::wal) fn is_retired(&self, file: &LogFile) -> bool {
+        file.created_as < self.retired_below.load(Ordering::Acquire)
+    }
+
     /// Takes a file of at least `bytes` bytes that is ready for writing. Waits for the keeper, and on a full disk.
     pub(in crate::wal) fn take_file(&self, bytes: u64) -> Result<LogFile, StorageError> {
         let mut ring = self.ring.lock();

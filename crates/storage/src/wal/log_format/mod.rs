@@ -9,8 +9,8 @@
 //! | magic "PHWALOG\n" | version u32 | crc u32 | file number u64 | salt u64 |
 //!
 //! batch (56 bytes of header, `length` bytes of records, zeroes up to a multiple of 512)
-//! | magic u32 | length u32 | crc u32 | records u32 | flags u16 | zero 6 | salt u64 | batch number u64 |
-//! | first lsn u64 | durable lsn before u64 | record ... |
+//! | magic u32 | length u32 | crc u32 | records u32 | flags u16 | zero u16 | key id u32 | salt u64 |
+//! | batch number u64 | first lsn u64 | durable lsn before u64 | record ... |
 //!
 //! record (24 bytes of header; `length` counts header and body)
 //! | length u32 | kind u8 | replication group u24 | index u64 | term u32 | crc u32 | body |
@@ -55,6 +55,8 @@
 //!   these records twice or in another order is harmless: the latest time wins. Kind 9 exists from data directory
 //!   format 8 on.
 //! * Flag 1 on a batch without records: the log was closed in good order there.
+//! * The key id is zero up to data directory format 10. Otherwise the records of the batch are [sealed](crate::keys) as
+//!   one unit, with the batch's header as the context. `length` and lsns still count the bytes in the clear.
 
 use posthouse_model::ids::{Lsn, QueueId, Seq};
 use posthouse_model::queue_record::QueueRecord;
@@ -62,6 +64,7 @@ use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
 use posthouse_model::queue_record::delays::DelayRange;
 
 use crate::fields::{crc_around, put, seal, u16_at, u32_at, u64_at};
+use crate::keys::{KeyId, SEAL_BYTES};
 
 /// The format version this build writes, and the newest it reads.
 pub const VERSION: u32 = 1;
@@ -142,6 +145,8 @@ pub(super) struct BatchHeader {
     pub(super) length: u32,
     pub(super) records: u32,
     pub(super) flags: u16,
+    /// The key that its records are sealed with.
+    pub(super) key: Option<KeyId>,
     pub(super) salt: u64,
     pub(super) number: u64,
     pub(super) first: Lsn,
@@ -155,6 +160,7 @@ impl BatchHeader {
         put(&mut bytes, 4, self.length.to_le_bytes());
         put(&mut bytes, 12, self.records.to_le_bytes());
         put(&mut bytes, 16, self.flags.to_le_bytes());
+        put(&mut bytes, 20, KeyId::field(self.key));
         put(&mut bytes, 24, self.salt.to_le_bytes());
         put(&mut bytes, 32, self.number.to_le_bytes());
         put(&mut bytes, 40, self.first.to_le_bytes());
@@ -173,6 +179,7 @@ impl BatchHeader {
             length: u32_at(bytes, 4),
             records: u32_at(bytes, 12),
             flags: u16_at(bytes, 16),
+            key: KeyId::of_field(u32_at(bytes, 20)),
             salt,
             number: u64_at(bytes, 32),
             first: u64_at(bytes, 40),
@@ -187,7 +194,12 @@ impl BatchHeader {
 
     /// Bytes it takes in the file.
     pub(super) fn file_bytes(&self) -> u64 {
-        batch_file_bytes(u64::from(self.length))
+        batch_file_bytes(self.stored_bytes())
+    }
+
+    /// Bytes of its records as they are stored.
+    pub(super) fn stored_bytes(&self) -> u64 {
+        u64::from(self.length) + self.key.map_or(0, |_| SEAL_BYTES as u64)
     }
 }
 
@@ -463,6 +475,23 @@ impl<'a> LogRecord<'a> {
         let (queue, rest) = body.split_first_chunk()?;
         Some(Self::Queue { queue: QueueId(u64::from_le_bytes(*queue)), record: read(rest)? })
     }
+}
+
+/// Calls `visit` for each whole record at the beginning of `bytes`, whatever its checksum. Returns how many bytes they
+/// have; `None` if one is malformed.
+pub(crate) fn each_record<E>(
+    bytes: &[u8],
+    mut visit: impl FnMut(LogRecord<'_>) -> Result<(), E>,
+) -> Result<Option<usize>, E> {
+    let mut at = 0;
+    while bytes.len() - at >= RECORD_HEADER_BYTES
+        && let Some(record) = bytes[at..].get(..record_length(bytes, at))
+    {
+        let Some(parsed) = LogRecord::parse(record) else { return Ok(None) };
+        visit(parsed)?;
+        at += record.len();
+    }
+    Ok(Some(at))
 }
 
 /// Reads the input as a file's header, a batch's header and a record. The headers get right checksums.

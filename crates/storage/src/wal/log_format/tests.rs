@@ -15,6 +15,7 @@ fn headers_read_back_and_refuse_any_flipped_bit() {
     let bytes = file.encode();
     assert_eq!(FileHeader::decode(&bytes), ReadHeader::Valid(file));
     let batch = BatchHeader {
+        key: None,
         length: 100,
         records: 2,
         flags: FLAG_CLOSED,

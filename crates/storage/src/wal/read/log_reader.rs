@@ -192,6 +192,10 @@ impl<'a> Recovery<'a> {
             return Ok(Found::Nothing);
         }
         records.clear();
+        if !window.open_batch(place.offset, &header, self.disk.keys())? {
+            records.resize(header.length as usize, 0);
+            return Ok(Found::Broken(header));
+        }
         let bytes = window.get(place.offset + BATCH_HEADER_BYTES as u64, u64::from(header.length))?;
         records.extend_from_slice(bytes);
         let mut at = 0;

@@ -10,7 +10,7 @@ use std::path::Path;
 use posthouse_model::ids::Lsn;
 
 use super::scan::Window;
-use crate::corrupt::corrupt;
+use crate::corrupt::{altered, corrupt};
 use crate::error::StorageError;
 use crate::wal::Wal;
 use crate::wal::files::log_file::LogFile;
@@ -71,6 +71,9 @@ impl Wal {
                 })?;
                 if batch.end() > at {
                     *bookmark = Bookmark { file: file.header.number, offset, first: batch.first };
+                    if !window.open_batch(offset, &batch, self.inner.maker.disk.keys())? {
+                        return Err(altered(&file.path, offset, "log batch"));
+                    }
                     let mut records = BatchRecords { path: &file.path, window: &mut window, offset, batch };
                     if records.visit(group, at, visit)?.is_break() {
                         return Ok(());

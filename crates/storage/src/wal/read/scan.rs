@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use posthouse_model::ids::Lsn;
 
+use crate::corrupt::find_key;
 use crate::disk::{Access, Disk, DiskFile};
 use crate::error::StorageError;
+use crate::keys::Keyring;
 use crate::wal::files::log_file::LogFile;
 use crate::wal::log_format::{
     BATCH_ALIGN, BATCH_HEADER_BYTES, BatchHeader, FILE_HEADER_BYTES, FIRST_BATCH_AT, FileHeader,
@@ -64,7 +66,7 @@ impl Survey {
             };
             survey.next_number = survey.next_number.max(header.number + 1);
             let first = window.batch_at(FIRST_BATCH_AT, header.salt)?.map(|batch| batch.first);
-            let log_file = LogFile { path, header, bytes, file };
+            let log_file = LogFile { path, header, bytes, created_as: 0, file };
             survey.sources.push(Source { log_file, first, untouched });
         }
         survey.sources.sort_by_key(|source| source.log_file.header.number);
@@ -181,6 +183,21 @@ impl Window {
         let file_bytes = self.bytes;
         let header = BatchHeader::decode(self.get(offset, BATCH_HEADER_BYTES as u64)?, salt);
         Ok(header.filter(|header| header.file_bytes() <= file_bytes.saturating_sub(offset)))
+    }
+
+    /// Decrypts the records of the batch at `offset`, if they are sealed, so that [`Self::get`] returns them until it is
+    /// asked for something else. Returns false if they are damaged.
+    pub(in crate::wal) fn open_batch(
+        &mut self,
+        offset: u64,
+        header: &BatchHeader,
+        keys: Option<&Keyring>,
+    ) -> Result<bool, StorageError> {
+        let Some(key) = header.key else { return Ok(true) };
+        let (key, at) = (find_key(keys, key, &self.path)?, offset + BATCH_HEADER_BYTES as u64);
+        let length = self.get(at, header.stored_bytes())?.len();
+        let unit = &mut self.buffer[(at - self.start) as usize..][..length];
+        Ok(key.open(&header.encode(), unit).is_some())
     }
 
     /// Returns the first batch header at or after `offset`.

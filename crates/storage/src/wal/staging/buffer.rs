@@ -6,7 +6,7 @@ use bytes::Bytes;
 use posthouse_model::ids::Lsn;
 use posthouse_model::message::chunk::Chunk;
 
-use crate::wal::log_format::{record_length, seal_record};
+use crate::wal::log_format::{RaftHead, record_length, seal_record};
 
 /// A run of staged records. Shared payloads stay outside of `bytes`.
 #[derive(Default)]
@@ -121,6 +121,16 @@ impl Buffer {
         self.clear();
         self.first = next;
         Some(all)
+    }
+
+    /// Returns the memory of all records but those of replication groups, in order.
+    pub(in crate::wal) fn of_queues(&self) -> impl Iterator<Item = &[u8]> {
+        let next = |from: &Cursor| (from.at < self.bytes.len()).then(|| self.advance(*from, 0));
+        let places = std::iter::successors(Some(self.start()), next);
+        let is_of_queue =
+            |from: &Cursor| self.bytes[from.at..].first_chunk().and_then(RaftHead::decode).is_none();
+        let records = places.clone().zip(places.skip(1)).filter(move |(from, _)| is_of_queue(from));
+        records.flat_map(|(from, to)| self.pieces(from, to))
     }
 
     /// Returns the memory of the records from `from` to `to`, in order.

@@ -1,0 +1,351 @@
+//! Makes the data directory of a standalone broker from [images](super::Image).
+//!
+//! Blocks are copied one file at a time, because they name their queue, which may get another id, and because the files
+//! of several nodes have the same numbers. The journals are then applied as recovery applies the log. The result is one
+//! checkpoint without a clean stop, so all messages count as redelivered.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::fs;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use posthouse_model::ids::{Lsn, QueueId, Seq, backlog_of, first_of_backlog};
+use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_model::message::record::Record;
+use posthouse_model::queue_record::{Payload, QueueRecord};
+use posthouse_queue::durable::Source;
+
+use super::image::{Part, read_states};
+use super::{RecoveredQueue, Replay, StorageOptions};
+use crate::checkpoint::{self, BlockRef, CheckpointWriter, QueueState};
+use crate::corrupt::io;
+use crate::datadir::{DataDir, make_sub_directory, sync_directory};
+use crate::disk::real::{RealDisk, private};
+use crate::disk::{Disk, with_keys};
+use crate::encryption::KeysInUse;
+use crate::error::StorageError;
+use crate::keys::Keyring;
+use crate::meta::{MetaOp, MetaStore};
+use crate::segment::{BlockIn, Class, SEGMENT_BYTES, SegmentFile, SegmentId, SegmentStore};
+use crate::wal::log_format::each_record;
+use crate::wal::{Enqueue, LogRecord, Shortage, Wal, WalEvents, WalOptions};
+
+/// Why a restore has failed, in one line.
+pub type RestoreError = Box<dyn Error + Send + Sync>;
+
+type Result<T> = std::result::Result<T, RestoreError>;
+
+/// An image in a backup.
+pub trait StoredImage {
+    /// Passes a part to `sink`, piece by piece.
+    ///
+    /// # Errors
+    /// The part cannot be read, or `sink` fails.
+    fn read(&self, part: Part, sink: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()>;
+
+    /// Returns the id that a queue of the image gets; none if it is left out. No two queues of a restore get the same.
+    fn new_id(&self, queue: QueueId) -> Option<QueueId>;
+
+    /// Returns whether the image has this segment file. If not, the messages in it are left out.
+    fn has(&self, file: SegmentId) -> bool;
+}
+
+/// Messages that go behind those of another queue, such as those that a node has buffered for it.
+pub struct Appended {
+    /// The id under which they are read.
+    pub from: QueueId,
+    /// Their queue.
+    pub to: QueueId,
+    /// Chooses the backlog of a message there, given the one that it has had.
+    pub backlog: Box<dyn Fn(u8, &Record<'_>) -> u8>,
+}
+
+/// A directory that is being restored. No broker starts on it, and dropping it empties it again.
+pub struct Restoring {
+    dir: DataDir,
+    disk: Arc<dyn Disk>,
+    is_finished: bool,
+}
+
+impl Restoring {
+    /// Begins in an empty or missing directory. With keys, everything is sealed with the newest.
+    ///
+    /// # Errors
+    /// The directory is not empty, or not writable.
+    pub fn begin(path: &Path, keys: Option<Keyring>) -> Result<Self> {
+        let restoring = Self {
+            dir: DataDir::open_for_restore(path)?,
+            disk: with_keys(RealDisk, keys),
+            is_finished: false,
+        };
+        restoring.disk.keys().map(|keys| KeysInUse::admit(&RealDisk, path, keys)).transpose()?;
+        Ok(restoring)
+    }
+
+    /// Writes the messages, and returns how many there are.
+    ///
+    /// # Errors
+    /// An image cannot be read, or the directory not written.
+    pub fn add_messages(&self, images: &[&dyn StoredImage], appended: &[Appended]) -> Result<u64> {
+        restore_messages(&self.disk, self.dir.path(), images, appended)
+    }
+
+    /// Writes a file in a subdirectory, whose pieces `read` passes to its sink.
+    ///
+    /// # Errors
+    /// `read` fails, or the file cannot be written.
+    pub fn add_file(
+        &self,
+        name: &str,
+        read: impl FnOnce(&mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()>,
+    ) -> Result<()> {
+        let path = self.dir.path().join(name);
+        let dir = path.parent().unwrap_or(&path);
+        make_sub_directory(dir).map_err(io("make", dir))?;
+        let mut file = private().create_new(true).open(&path).map_err(io("create", &path))?;
+        read(&mut |piece| Ok(file.write_all(piece).map_err(io("write", &path))?))?;
+        Ok(file.sync_all().and_then(|()| sync_directory(dir)).map_err(io("sync", &path))?)
+    }
+
+    /// Writes the definitions, and lets brokers start on the directory.
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub fn finish(mut self, definitions: Vec<MetaOp>) -> Result<()> {
+        let meta = MetaStore::open_with_keys(&self.dir.meta_file(), self.disk.keys(), Arc::new(|_| {}))?;
+        meta.store(definitions);
+        meta.close()?;
+        drop(meta);
+        self.dir.set_format(self.disk.keys().is_some())?;
+        self.is_finished = true;
+        Ok(())
+    }
+}
+
+impl Drop for Restoring {
+    fn drop(&mut self) {
+        if self.is_finished {
+            return;
+        }
+        let entries = fs::read_dir(self.dir.path()).into_iter().flatten().flatten();
+        let mut paths: Vec<PathBuf> =
+            entries.map(|entry| entry.path()).filter(|it| !it.ends_with("lost+found")).collect();
+        paths.sort_by_key(|path| path.ends_with("FORMAT"));
+        // After a failure `FORMAT` stays, and says what has happened.
+        let _ = paths.iter().try_for_each(|path| fs::remove_file(path).or_else(|_| fs::remove_dir_all(path)));
+        self.dir.abandon();
+    }
+}
+
+pub(super) fn restore_messages(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    images: &[&dyn StoredImage],
+    appended: &[Appended],
+) -> Result<u64> {
+    let segments = SegmentStore::open(disk.clone(), dir, 0, SEGMENT_BYTES)?;
+    let mut states = Vec::new();
+    for image in images {
+        states.append(&mut copy_blocks(&**disk, &segments, *image)?);
+    }
+    let StorageOptions { replay_bytes, shared_bytes, .. } = StorageOptions::default();
+    let mut replay = Replay::new(&segments, replay_bytes, shared_bytes, states, false);
+    for image in images {
+        apply_journal(&mut replay, *image, Part::Journal)?;
+        apply_journal(&mut replay, *image, Part::LateJournal)?;
+    }
+    for appended in appended {
+        append(&mut replay, &segments, appended)?;
+    }
+    replay.write_all()?;
+    // A checkpoint without a log counts as an incomplete directory.
+    let options = WalOptions { has_threads: false, ..WalOptions::default() };
+    Wal::open(disk.clone(), &dir.join("wal"), options, 0, Arc::new(Unheard), &mut |_, _| Ok(()))?;
+    let (mut writer, mut messages) = (CheckpointWriter::begin(&**disk, dir, 0, 0, None)?, 0);
+    for queue in replay.finish(false) {
+        messages += queue.state.live();
+        writer.add(&state_of(&queue))?;
+    }
+    let bytes = writer.finish(|| segments.sync())?;
+    checkpoint::reserve(&**disk, dir, bytes)?;
+    Ok(messages)
+}
+
+/// Copies the blocks of an image, and returns its states with their new ids and locations.
+fn copy_blocks(disk: &dyn Disk, to: &SegmentStore, image: &dyn StoredImage) -> Result<Vec<QueueState>> {
+    let mut bytes = Vec::new();
+    image.read(Part::States, &mut |piece| {
+        bytes.extend_from_slice(piece);
+        Ok(())
+    })?;
+    let states = read_states(&bytes).ok_or(UNREADABLE)?.into_iter();
+    let mut states: Vec<_> = states.filter_map(|state| Some((backlog_id(image, state.id)?, state))).collect();
+    // For each block, the states that refer to it and its place in each.
+    let mut files = BTreeMap::<SegmentId, BTreeMap<u32, Vec<(usize, usize)>>>::new();
+    for (queue, (_, state)) in states.iter_mut().enumerate() {
+        state.blocks.retain(|block| image.has(block.location.file));
+        for (place, BlockRef { location, .. }) in state.blocks.iter().enumerate() {
+            files.entry(location.file).or_default().entry(location.offset).or_default().push((queue, place));
+        }
+    }
+    for (id, blocks) in files {
+        let file = fetch(disk, image, id)?;
+        for references in blocks.into_values() {
+            let (first, place) = (&states[references[0].0].1, references[0].1);
+            let (chunk, summary) =
+                file.read(&first.blocks[place].location, first.id, first.blocks[place].first_seq)?;
+            let chunk = Arc::new(chunk.for_queues(references.len()));
+            let copy = |&(queue, place): &(usize, usize)| {
+                let (id, state) = &states[queue];
+                BlockIn {
+                    queue: *id,
+                    first_seq: state.blocks[place].first_seq,
+                    chunk: chunk.clone(),
+                    summary: summary.clone(),
+                }
+            };
+            let locations = to.write(Class::Durable, &references.iter().map(copy).collect::<Vec<_>>())?;
+            for ((queue, place), location) in references.into_iter().zip(locations) {
+                states[queue].1.blocks[place].location = location;
+            }
+        }
+    }
+    Ok(states.into_iter().map(|(id, state)| QueueState { id, ..state }).collect())
+}
+
+const UNREADABLE: &str = "the backup has messages in a form that this version cannot read";
+
+/// Opens a segment file of an image. It stays in memory: an encrypted backup may hold files from before the encryption.
+fn fetch(disk: &dyn Disk, image: &dyn StoredImage, id: SegmentId) -> Result<SegmentFile> {
+    let (path, mut bytes) = (PathBuf::from(format!("segment {id} of the backup")), Vec::new());
+    image.read(Part::Segment(id), &mut |piece| {
+        bytes.extend_from_slice(piece);
+        Ok(())
+    })?;
+    Ok(SegmentFile::in_memory(bytes, path, id, disk.keys())?)
+}
+
+fn backlog_id(image: &dyn StoredImage, backlog: QueueId) -> Option<QueueId> {
+    Some(image.new_id(backlog.without_backlog())?.with_backlog_of(backlog.0))
+}
+
+fn apply_journal(replay: &mut Replay<'_>, image: &dyn StoredImage, part: Part) -> Result<()> {
+    let mut pending = Vec::new();
+    image.read(part, &mut |piece| {
+        pending.extend_from_slice(piece);
+        let used = each_record(&pending, |record| apply(replay, image, record, part == Part::Journal))?;
+        pending.drain(..used.ok_or(UNREADABLE)?);
+        Ok(())
+    })?;
+    if pending.is_empty() { Ok(()) } else { Err(UNREADABLE.into()) }
+}
+
+/// Applies a record, or if it is not `whole` only what adds messages.
+fn apply(replay: &mut Replay<'_>, image: &dyn StoredImage, record: LogRecord<'_>, whole: bool) -> Result<()> {
+    let mut change = |queue, record: QueueRecord<'_>| match backlog_id(image, queue) {
+        Some(queue) if whole || matches!(record, QueueRecord::Enqueued { .. }) => {
+            replay.apply_to(queue, record)
+        }
+        _ => Ok(()),
+    };
+    let mut enter = |entered: Enqueue<'_>| {
+        let (count, records) = (entered.count(), entered.records());
+        let record = |first| QueueRecord::Enqueued { first, count, messages: Payload::Copy(records) };
+        entered.targets().try_for_each(|(queue, first)| change(queue, record(first)))
+    };
+    match record {
+        LogRecord::Enqueue(entered) => enter(entered)?,
+        LogRecord::Move { entered, source, removed } => {
+            enter(entered)?;
+            change(source, removed)?;
+        }
+        LogRecord::Queue { queue, record } => change(queue, record)?,
+        LogRecord::Group(group) => {
+            group.records().try_for_each(|record| apply(replay, image, record, whole))?
+        }
+        // The definitions say which queues exist.
+        LogRecord::QueueDeleted { .. } | LogRecord::Raft { .. } => {}
+    }
+    Ok(())
+}
+
+fn append(
+    replay: &mut Replay<'_>,
+    segments: &SegmentStore,
+    Appended { from, to, backlog }: &Appended,
+) -> Result<()> {
+    let mut message = ChunkBuilder::default();
+    for RecoveredQueue { id, state, .. } in replay.take(*from) {
+        for chunk in state.chunks() {
+            let records = match &chunk.source {
+                Source::Memory(records) => records.clone(),
+                Source::Block(location) => Arc::new(segments.read(location, id, chunk.first_seq)?),
+            };
+            let mut rest = records.bytes();
+            for record in records.records() {
+                let bytes = rest.split_off(..record.len()).unwrap_or_default();
+                if chunk.settled.as_ref().is_some_and(|settled| settled.get(record.delta())) {
+                    continue;
+                }
+                let lowest: Seq = first_of_backlog(backlog(backlog_of(chunk.first_seq), &record));
+                let target = to.with_backlog_of(lowest);
+                let first = replay.next_seq(target).max(lowest);
+                message.clear();
+                message.copy_record_as(bytes, 0);
+                replay.apply_to(
+                    target,
+                    QueueRecord::Enqueued { first, count: 1, messages: Payload::Copy(message.bytes()) },
+                )?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the state of a queue whose messages are all in segments. What it covers stays as it was, so that a start
+/// finds the publishers' numbers of the later messages as it does for those in the log.
+fn state_of(RecoveredQueue { id, state, .. }: &RecoveredQueue) -> QueueState {
+    let blocks = state.chunks().filter_map(|chunk| {
+        let Source::Block(location) = chunk.source else { return None };
+        Some(BlockRef {
+            location,
+            first_seq: chunk.first_seq,
+            span: chunk.span,
+            settled: chunk.settled.clone(),
+            received: chunk.received,
+            expires: chunk.expires,
+            shares: chunk.shares.clone(),
+        })
+    });
+    let note = |(key, value): (&[u8], &[u8])| posthouse_queue::notes::Note {
+        key: key.to_vec(),
+        value: value.to_vec(),
+    };
+    QueueState {
+        id: *id,
+        next_seq: state.next_seq(),
+        floor: state.floor(),
+        covered: state.covered(),
+        delivered_below: state.delivered_below(),
+        blocks: blocks.collect(),
+        notes: state.notes().map(note).collect(),
+        attempts: state.attempts().collect(),
+        delays: state.delays().collect(),
+        delivery_times: state.delivery_times().collect(),
+    }
+}
+
+/// The owner of a log that gets no record.
+struct Unheard;
+
+impl WalEvents for Unheard {
+    fn fatal(&self, _: &StorageError) {}
+
+    fn shortage(&self, _: Option<Shortage>) {}
+
+    fn checkpoint_wanted(&self, _: Lsn) {}
+
+    fn drained(&self) {}
+}

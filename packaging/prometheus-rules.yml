@@ -71,3 +71,8 @@ groups:
         expr: posthouse_certificate_expires_at_seconds - time() < 30 * 86400
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires within a month"
+      - alert: PosthouseBackupOverdue
+        expr: time() - posthouse_backup_last_success_timestamp_seconds > 2 * posthouse_backup_interval_seconds
+        for: 1h
+        annotations:
+          summary: "{{ $labels.instance }} has missed a scheduled backup; see backup_status"

@@ -13,5 +13,6 @@ mod durability;
 mod management;
 mod misbehaviour;
 mod mqtt;
+mod protection;
 mod shell;
 mod structure;

@@ -1,1 +1,46 @@
-//! Backups as objects in a directory or in S3.
+//! Backups as objects in a directory or in S3. A *target* has:
+//!
+//! ```text
+//! backups/ID.json   one manifest for each backup, written last: see `manifest.rs`
+//! objects/NAME      pieces of at most 16 MiB, which backups share: see `objects.rs`
+//! locks/NAME        empty; who is writing or pruning: see `locks.rs`
+//! ```
+//!
+//! What the pieces mean is the business of `posthouse-storage` and `posthouse-node`. All calls block.
+
+mod locks;
+pub mod manifest;
+mod objects;
+mod pruning;
+mod repository;
+#[cfg_attr(not(feature = "stores"), path = "no_store.rs")]
+mod store;
+pub mod target;
+#[cfg(test)]
+#[cfg(feature = "stores")]
+mod tests;
+mod upload;
+
+pub use objects::{Digest, PIECE_BYTES};
+pub use pruning::Pruned;
+pub use repository::Repository;
+pub use upload::Upload;
+
+/// Whether this build can open targets.
+pub const IS_BUILT: bool = cfg!(feature = "stores");
+
+/// Why a backup cannot be written or read, in one line that shows no secret.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Error(pub String);
+
+/// The result of a call.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// Leaves the calling thread a tenth of the share that a thread of clients has. It must hold no lock that they need for
+/// long.
+pub fn yield_to_clients() {
+    // Elsewhere it would concern the whole process. A refusal only makes the backup less polite.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10);
+}

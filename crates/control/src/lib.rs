@@ -36,8 +36,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_node::backup::Backups;
 use posthouse_node::broker::Broker;
 use posthouse_node::definitions::MAX_BYTES;
+use posthouse_node::lifecycle::encryption::Encryption;
 use posthouse_sockets::{Address, unix};
 use posthouse_tls::server::Tls;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -60,6 +62,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Process information for `status` that the broker itself does not have.
 #[derive(Clone, Debug)]
 pub struct Facts {
+    /// The backups of this node.
+    pub backups: Arc<Backups>,
+    /// Its keys.
+    pub encryption: Encryption,
     /// The program's version.
     pub version: &'static str,
     /// The listeners, such as `AMQP 0-9-1 on 127.0.0.1:5672`.

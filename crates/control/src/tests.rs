@@ -8,7 +8,10 @@ use super::*;
 use posthouse_node::test_broker::broker;
 
 fn listen(path: &Path) -> io::Result<Control> {
+    let broker = broker();
     let facts = Facts {
+        backups: Backups::start(&broker, Default::default(), Default::default(), "1").unwrap(),
+        encryption: Encryption::serve(&broker, None),
         version: "1.2.3",
         listeners: vec!["here".into()],
         endpoints: Vec::new(),
@@ -17,7 +20,7 @@ fn listen(path: &Path) -> io::Result<Control> {
         data_dir: None,
         set_log_filter: |_| Ok(()),
     };
-    Control::listen(broker(), path, facts)
+    Control::listen(broker, path, facts)
 }
 
 #[tokio::test]

@@ -24,3 +24,15 @@ pub const IS_BUILT: bool = cfg!(feature = "drivers");
 
 /// What a build without them says.
 pub const NOT_BUILT: &str = "this build has no databases";
+
+/// Writes a new SQLite file with what another has at one moment, while that is in use.
+///
+/// # Errors
+/// One of them cannot be read or written.
+#[cfg_attr(not(feature = "drivers"), expect(unused_variables, reason = "nothing is copied"))]
+pub fn copy_sqlite(from: &std::path::Path, to: &std::path::Path) -> error::Result<()> {
+    #[cfg(feature = "drivers")]
+    return drivers::sqlite::copy(from, to);
+    #[cfg(not(feature = "drivers"))]
+    Err(error::Error::unavailable(NOT_BUILT))
+}

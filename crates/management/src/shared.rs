@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_node::backup::Backups;
 use posthouse_node::broker::Broker;
 use posthouse_node::clock;
 use posthouse_node::monitoring::tally::LogRateLimiter;
@@ -27,6 +28,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Facts about the process that the broker does not know.
 #[derive(Clone, Debug)]
 pub struct Facts {
+    /// The backups of this node.
+    pub backups: Arc<Backups>,
     /// The program's version.
     pub version: &'static str,
     /// The RabbitMQ version whose behaviour is followed.

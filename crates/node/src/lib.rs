@@ -4,6 +4,7 @@
 //! they came by ([`posthouse_model::message::props`]).
 
 pub mod admin;
+pub mod backup;
 pub mod broker;
 pub mod clock;
 pub mod cluster;

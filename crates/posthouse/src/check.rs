@@ -27,6 +27,7 @@ use posthouse_storage::check::{self, CheckReport};
 use posthouse_storage::meta::MetaTable;
 
 use crate::cli;
+use crate::offline::OfflineArgs;
 
 /// Arguments of `posthouse check`.
 #[derive(clap::Args, Debug)]
@@ -34,14 +35,20 @@ pub(crate) struct CheckArgs {
     /// Data directory of a stopped broker
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,
+    #[command(flatten)]
+    settings: OfflineArgs,
 }
 
 /// Verifies the directory; exit code 1 on damage. Changes nothing.
 pub(crate) fn run(args: &CheckArgs) -> ExitCode {
     let dir = cli::absolute(&args.dir);
+    let keys = match args.settings.load() {
+        Ok((_, keys)) => keys,
+        Err(problem) => return cli::fail(cli::USAGE, format_args!("{problem}")),
+    };
     // Without the rest of its group, treat a replica's whole log as committed.
     let mut groups = Replay::new(LogOptions { is_alone: true, ..LogOptions::default() });
-    let mut report = match check::check_with_groups(&dir, &mut groups) {
+    let mut report = match check::check_with_groups(&dir, keys, &mut groups) {
         Ok(report) => report,
         Err(problem) => return cli::fail(cli::STATE, format_args!("{problem}")),
     };

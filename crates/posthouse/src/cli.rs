@@ -9,6 +9,8 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Args, Parser, Subcommand};
 
+#[cfg(feature = "backups")]
+use crate::backups;
 #[cfg(feature = "bench")]
 use crate::bench;
 use crate::config::{self, Flag, Loaded};
@@ -39,6 +41,12 @@ enum Command {
     Config(ServeArgs),
     /// Verify the data directory of a stopped broker
     Check(check::CheckArgs),
+    /// List, verify or prune the backups in a directory or in S3
+    #[cfg(feature = "backups")]
+    Backup(backups::BackupArgs),
+    /// Make a data directory from a backup
+    #[cfg(feature = "backups")]
+    Restore(backups::RestoreArgs),
     /// Administer a running broker
     Ctl(ctl::CtlArgs),
     /// Run a cluster of three nodes on this machine, to try it
@@ -181,6 +189,10 @@ pub(crate) fn run() -> ExitCode {
         Command::Serve(args) => with_settings(args, |loaded| serve::serve(&loaded)),
         Command::Config(args) => print_settings(args),
         Command::Check(args) => check::run(&args),
+        #[cfg(feature = "backups")]
+        Command::Backup(args) => backups::run(&args),
+        #[cfg(feature = "backups")]
+        Command::Restore(args) => backups::restore(&args),
         Command::Ctl(args) => ctl::run(args.words, ctl::Manner::Own),
         #[cfg(feature = "cluster")]
         Command::TryCluster(args) => try_cluster::run(&args),

@@ -1,6 +1,8 @@
 //! The `posthouse` binary: the broker, its administration and its load generator in one file.
 
 mod aliases;
+#[cfg(feature = "backups")]
+mod backups;
 #[cfg(feature = "bench")]
 mod bench;
 mod check;
@@ -16,6 +18,7 @@ mod config;
 mod ctl;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod offline;
 mod output;
 mod parts;
 mod process;

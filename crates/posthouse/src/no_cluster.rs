@@ -8,6 +8,7 @@ use posthouse_control::starting::StartingControl;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::nodes::Nodes;
 use posthouse_node::lifecycle::start::StartOptions;
+use posthouse_storage::keys::Keyring;
 use posthouse_tls::server::Tls;
 use tokio::runtime::Runtime;
 
@@ -47,7 +48,12 @@ impl Prepared {
         match self.never {}
     }
 
-    pub(crate) fn convert(&mut self, _: &str, _: Option<Arc<Tls>>) -> Result<(), String> {
+    pub(crate) fn convert(
+        &mut self,
+        _: &str,
+        _: Option<Arc<Tls>>,
+        _: Option<&Keyring>,
+    ) -> Result<(), String> {
         match self.never {}
     }
 

@@ -9,7 +9,19 @@ struct Part {
     section: Option<&'static str>,
 }
 
-const PARTS: [Part; 5] = [
+const PARTS: &[Part] = &[
+    Part {
+        is_there: cfg!(feature = "backups"),
+        name: "backups",
+        command: Some("backup"),
+        section: Some("backup"),
+    },
+    Part {
+        is_there: cfg!(feature = "backups"),
+        name: "backups",
+        command: Some("restore"),
+        section: Some("s3"),
+    },
     Part {
         is_there: cfg!(feature = "databases"),
         name: "databases",

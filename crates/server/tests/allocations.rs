@@ -126,6 +126,7 @@ fn measure(case: Case) -> u64 {
     let dir = tempfile::tempdir().unwrap();
     let storage_mode = if case.on_disk {
         StorageMode::InDirectory {
+            keys: None,
             path: dir.path().to_owned(),
             wal: WalOptions::default(),
             undefined_queues: UndefinedQueues::default(),

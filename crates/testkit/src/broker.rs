@@ -175,9 +175,17 @@ impl Broker {
 
     /// Starts a broker and waits until it listens.
     pub fn start(options: Options) -> Self {
+        Self::start_on(options, TempDir::new().expect("a temporary directory"))
+    }
+
+    /// Like [`Self::start`], on this data directory.
+    pub fn start_on(options: Options, data_dir: TempDir) -> Self {
         let (membership, database) = (Membership::wanted_for(&options), InDatabase::wanted());
         let nodes = if membership.is_some() { NODES } else { 1 };
-        let data_dirs: Vec<_> = (0..nodes).map(|_| TempDir::new().expect("a temporary directory")).collect();
+        let data_dirs: Vec<_> = [data_dir]
+            .into_iter()
+            .chain((1..nodes).map(|_| TempDir::new().expect("a temporary directory")))
+            .collect();
         let (processes, addresses, balancer) =
             launch_all(&options, &data_dirs, membership.as_ref(), database.as_ref());
         let broker = Self {
@@ -363,7 +371,10 @@ impl Broker {
     /// output.
     #[track_caller]
     pub fn check(&self) -> String {
-        let output = program().arg("check").arg(self.data_dir()).output().expect("the program runs");
+        let keys =
+            self.options.settings.iter().filter(|(name, _)| name.starts_with("POSTHOUSE__ENCRYPTION__"));
+        let output = program().arg("check").arg(self.data_dir()).envs(keys.cloned()).output();
+        let output = output.expect("the program runs");
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let complaint = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{}: {text}{complaint}", output.status);

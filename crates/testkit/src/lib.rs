@@ -21,6 +21,7 @@ pub mod ports;
 pub mod postgres;
 pub mod process;
 mod relay;
+pub mod s3;
 mod scraper;
 pub mod sql;
 mod time_limit;

@@ -9,6 +9,7 @@ mod definitions;
 mod messages;
 mod parameters;
 mod policies;
+mod protection;
 mod queues;
 mod reading;
 mod replicas;
@@ -59,6 +60,7 @@ enum Subject {
     Parameters(parameters::Command),
     Schemas(schemas::Command),
     Definitions(definitions::Command),
+    Protection(protection::Command),
 }
 
 type Reader = fn(&Value) -> serde_json::Result<Subject>;
@@ -80,6 +82,7 @@ const READERS: &[Reader] = &[
     |request| parameters::Command::deserialize(request).map(Subject::Parameters),
     |request| schemas::Command::deserialize(request).map(Subject::Schemas),
     |request| definitions::Command::deserialize(request).map(Subject::Definitions),
+    |request| protection::Command::deserialize(request).map(Subject::Protection),
 ];
 
 /// The subjects that a build without clusters lacks.
@@ -263,6 +266,7 @@ pub(crate) fn run(
         command.0,
         Subject::Reading(_)
             | Subject::Connections(_)
+            | Subject::Protection(protection::Command::EncryptionStatus {})
             | Subject::Broker(broker::Command::Status {})
             | Subject::Checks(checks::Command::Alarms {} | checks::Command::CheckAlarms {})
             | Subject::Vhosts(_)
@@ -284,6 +288,7 @@ fn dispatch(shared: &Shared, command: Command, payload: &[u8], held: &Held) -> R
     match command.0 {
         Subject::Broker(command) => broker::run(shared, &command),
         Subject::Checks(command) => checks::run(shared, command).map(Outcome::Done),
+        Subject::Protection(command) => protection::run(shared, command).map(Outcome::Done),
         Subject::Cluster(command) => cluster::run(shared, &command).map(Outcome::Done),
         Subject::Replicas(command) => replicas::run(shared, &command).map(Outcome::Done),
         Subject::Definitions(definitions::Command::ExportDefinitions {}) => {
@@ -320,6 +325,7 @@ fn change(broker: &Arc<Broker>, subject: Subject, payload: &[u8]) -> Result<Valu
         // These commands were handled above.
         Subject::Broker(_)
         | Subject::Checks(_)
+        | Subject::Protection(_)
         | Subject::Cluster(_)
         | Subject::Replicas(_)
         | Subject::Reading(_)

@@ -45,6 +45,14 @@ impl Sqlite {
     }
 }
 
+/// Writes a new file with what a database has at one moment, while others go on changing that.
+pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
+    let to = std::path::absolute(to).map_err(Error::unavailable)?;
+    let to = to.to_str().ok_or_else(|| Error::unavailable("expected a path in UTF-8"))?;
+    Sqlite::open(from)?.0.execute("VACUUM INTO ?1", [to])?;
+    Ok(())
+}
+
 impl Connection for Sqlite {
     fn begin(&mut self, access: Access) -> Result<()> {
         // A transaction that takes its write lock later would fail instead of waiting.

@@ -86,7 +86,7 @@ impl HttpServer {
         let leases = Arc::new(Leases::default());
         let lender: Arc<dyn LeaseHolder> = leases.clone();
         broker.connections().add_lender(Arc::downgrade(&lender));
-        let sessions = Arc::new(Sessions::open(facts.data_dir.as_deref()));
+        let sessions = Arc::new(Sessions::open(broker.console_sessions()));
         sessions.serve(&broker);
         leases.serve(&broker);
         let shared = Arc::new(Shared {

@@ -25,6 +25,7 @@ mod databases;
 mod global;
 mod node;
 mod objects;
+mod protection;
 mod queue_details;
 mod queue_lines;
 mod queues;
@@ -88,6 +89,7 @@ fn aggregated(call: &Call<'_>) -> Answer {
     bridges::write(&mut text, &view);
     validation::write(&mut text, &view);
     databases::write(&mut text, &view);
+    protection::write(&mut text, &view);
     cluster::write(&mut text, &view);
     Ok(Reply::Metrics(Box::new(once(text.into()))))
 }
@@ -101,6 +103,7 @@ fn per_object(call: &Call<'_>) -> Answer {
     bridges::write(&mut text, &view);
     validation::write(&mut text, &view);
     databases::write(&mut text, &view);
+    protection::write(&mut text, &view);
     cluster::write(&mut text, &view);
     objects::write_connections(&mut text, &view);
     let channels = listings::channels(call.broker().connections(), |_| true)?;

@@ -58,6 +58,7 @@ pub mod condition;
 pub mod declare;
 pub mod defaults;
 pub mod global_parameters;
+pub mod restored;
 pub mod retained_topics;
 mod schedules;
 pub mod thresholds;

@@ -7,7 +7,7 @@ use posthouse_database::{IS_BUILT, NOT_BUILT};
 use posthouse_model::args::{DATABASE, database_of};
 use posthouse_model::errors::{BrokerError, Resource};
 
-use super::{DEFAULT, Database, Databases};
+use super::{DEFAULT, Database, Databases, NOT_ENCRYPTED};
 use crate::broker::Broker;
 use crate::broker::declare::QueueDeclaration;
 use crate::lifecycle::warnings::Change;
@@ -68,6 +68,9 @@ impl Broker {
         if usable().all(|database| database.name != name) {
             let names = usable().map(|database| &*database.name).collect::<Vec<_>>().join(", ");
             return refuse(&format!("expected a database of this virtual host ({names}), got '{name}'"));
+        }
+        if name == DEFAULT && self.is_encrypted() {
+            return refuse(NOT_ENCRYPTED);
         }
         if !declaration.durable || declaration.exclusive {
             return refuse("expected a durable queue that is not exclusive");

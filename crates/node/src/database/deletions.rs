@@ -35,6 +35,11 @@ fn read_key(key: &[u8]) -> Option<(GroupId, QueueId)> {
     (kind == KIND).then_some((group.parse().ok()?, QueueId(id.parse().ok()?)))
 }
 
+/// Whether an entry of the table `system` is one of these.
+pub(crate) fn is_deletion(key: &[u8]) -> bool {
+    read_key(key).is_some()
+}
+
 impl Databases {
     /// Reads the deletions of earlier runs.
     pub(super) fn restore_deletions(&self, store: &Store) -> Result<(), MetaError> {

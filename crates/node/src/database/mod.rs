@@ -33,13 +33,17 @@ use crate::cluster::replicated::groups::Groups;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::session::waker::SessionWaker;
 use deletions::Deletions;
+pub(crate) use deletions::is_deletion;
 use status::Status;
 
 /// The database that needs no settings.
 pub const DEFAULT: &str = "default";
 
 /// Its file, in the data directory.
-const DEFAULT_FILE: &str = "databases/default.sqlite";
+pub(crate) const DEFAULT_FILE: &str = "databases/default.sqlite";
+
+/// Why a broker with encryption at rest does without it.
+const NOT_ENCRYPTED: &str = "the database default cannot be encrypted, and this broker encrypts its data";
 
 /// The group of [`DEFAULT`]. Those of the other databases are above it, and replication groups below.
 const FIRST_GROUP: GroupId = GroupId::new(0x8000).unwrap();
@@ -212,6 +216,19 @@ impl Database {
     pub(crate) fn reload(&self) {
         self.must_reload.store(true, Ordering::Release);
         self.waker.resume();
+    }
+}
+
+/// Refuses encryption for a data directory that has the file of [`DEFAULT`], which would stay in the clear.
+///
+/// # Errors
+/// It has.
+pub fn check_encryptable(data_dir: &Path) -> Result<(), String> {
+    let file = data_dir.join(DEFAULT_FILE);
+    let cure = "move its messages to other queues, delete its queues, and remove the directory";
+    match file.parent().filter(|_| file.exists()) {
+        Some(dir) => Err(format!("the database {DEFAULT} cannot be encrypted: {cure} {}", dir.display())),
+        None => Ok(()),
     }
 }
 

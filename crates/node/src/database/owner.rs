@@ -2,10 +2,11 @@
 
 use posthouse_database::schema::Dialect;
 
-use super::Database;
+use super::{DEFAULT, Database, NOT_ENCRYPTED};
 use crate::broker::Broker;
 use crate::broker::condition::Minority;
 use crate::broker::declare::DeleteIf;
+use crate::broker::restored::PAUSED;
 use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::queue::handle::QueueHandle;
 
@@ -23,8 +24,18 @@ pub(super) enum Owner {
 }
 
 impl Database {
+    /// Whether this node should own it.
+    pub(crate) fn is_here(&self, broker: &Broker) -> bool {
+        self.owner(broker) == Owner::Own
+    }
+
     /// PostgreSQL belongs to the leader of the definitions, and an SQLite file to the node that has it.
     pub(super) fn owner(&self, broker: &Broker) -> Owner {
+        match self.name == DEFAULT {
+            true if broker.is_encrypted() => return Owner::Nobody(NOT_ENCRYPTED.to_owned()),
+            false if broker.is_external_paused() => return Owner::Nobody(PAUSED.to_owned()),
+            _ => {}
+        }
         let Some(membership) = broker.membership() else { return Owner::Own };
         let nodes = broker.nodes();
         let chosen = match self.login.address.dialect() {

@@ -2,6 +2,7 @@
 
 pub mod checkpoint;
 pub(crate) mod due_queues;
+pub mod encryption;
 mod paging_threads;
 pub mod start;
 mod transfer_threads;

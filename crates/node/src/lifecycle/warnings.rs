@@ -6,6 +6,7 @@ use posthouse_storage::meta::{MetaError, MetaOp, MetaTable};
 
 use crate::broker::Broker;
 use crate::broker::declare::unique_name;
+use crate::broker::restored::PAUSED;
 use crate::vhost::skipped_policies;
 
 /// How many objects of each kind are named.
@@ -21,6 +22,9 @@ pub(crate) type Change = (&'static str, Vec<String>);
 pub fn warn_of_stored_settings(broker: &Broker) -> Result<(), MetaError> {
     for vhost in broker.vhosts().list() {
         skipped_policies::log(&vhost, &vhost.skipped_by_policies());
+    }
+    if broker.is_external_paused() {
+        tracing::warn!("bridges, databases and backups are {PAUSED}");
     }
     warn_once(broker, b"databases_checked", || vec![broker.queues_outside_their_databases()])?;
     warn_once(broker, b"permissions_checked", || stricter_permissions(broker))

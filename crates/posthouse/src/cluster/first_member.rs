@@ -15,6 +15,7 @@ use posthouse_cluster::shared::{self, SharedError};
 use posthouse_node::cluster::nodes::NodeNumber;
 use posthouse_node::cluster::shared::members::{Member, MemberState};
 use posthouse_storage::datadir::DataDir;
+use posthouse_storage::keys::Keyring;
 use posthouse_storage::meta::MetaStore;
 use posthouse_tls::server::Tls;
 use tokio::runtime::Builder;
@@ -27,9 +28,14 @@ impl Prepared {
     ///
     /// # Errors
     /// The data directory is in use, or cannot be written.
-    pub(crate) fn convert(&mut self, own_name: &str, tls: Option<Arc<Tls>>) -> Result<(), String> {
+    pub(crate) fn convert(
+        &mut self,
+        own_name: &str,
+        tls: Option<Arc<Tls>>,
+        keys: Option<&Keyring>,
+    ) -> Result<(), String> {
         if !self.is_standalone {
-            return self.begin_forced_start(own_name, tls);
+            return self.begin_forced_start(own_name, tls, keys);
         }
         let _locked = DataDir::open(&self.data_dir).map_err(text)?;
         let (identity, cluster) = first_member::prepare(own_name).map_err(text)?;

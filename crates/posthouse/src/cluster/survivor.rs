@@ -18,6 +18,7 @@ use posthouse_node::cluster::nodes::NodeNumber;
 use posthouse_node::cluster::shared::Definitions;
 use posthouse_node::cluster::shared::members::{self, Member, MemberState};
 use posthouse_storage::datadir::DataDir;
+use posthouse_storage::keys::Keyring;
 use posthouse_storage::meta::MetaStore;
 use posthouse_tls::server::Tls;
 use tokio::runtime::Builder;
@@ -33,7 +34,12 @@ impl Prepared {
     ///
     /// # Errors
     /// Another member runs, or the data directory is in use or cannot be written.
-    pub(super) fn begin_forced_start(&mut self, own_name: &str, tls: Option<Arc<Tls>>) -> Result<(), String> {
+    pub(super) fn begin_forced_start(
+        &mut self,
+        own_name: &str,
+        tls: Option<Arc<Tls>>,
+        keys: Option<&Keyring>,
+    ) -> Result<(), String> {
         if NodeFile::load(&self.data_dir).map_err(text)?.and_then(|file| file.forced())
             != Some(Forced::Requested)
         {
@@ -43,7 +49,7 @@ impl Prepared {
         let mut file = NodeFile::open(&self.data_dir).map_err(text)?;
         let Some(before) = file.cluster().cloned() else { return Ok(()) };
         // Nothing is written, so nothing can fail later.
-        let store = MetaStore::open(&locked.meta_file(), Arc::new(|_| {})).map_err(text)?;
+        let store = MetaStore::open_with_keys(&locked.meta_file(), keys, Arc::new(|_| {})).map_err(text)?;
         let (has_definitions, recorded) = (has_begun(&store), members::numbers_in(&store));
         store.close().map_err(text)?;
         let identity =

@@ -11,7 +11,7 @@ use super::values::{
     path_prefix, paths, quoted, size, small, storage, storage_name, undefined_queues, undefined_queues_name,
     versions, vhost, whole_seconds, word,
 };
-use super::{cluster, oauth2};
+use super::{cluster, oauth2, protection};
 
 /// One setting.
 pub(super) struct Field {
@@ -393,6 +393,43 @@ pub(super) const FIELDS: &[Field] = &[
     field!(disk.free_limit, "free disk space that blocks publishers", |g| g.size(0..=1 << 50), |v| size(*v)),
     field!(log.file_size, "one log file", |g| log_file_size(g), |v| size(*v)),
     field!(log.files, "log files kept and reused", |g| small(g, 4, LOG_FILES_MAX), |v| v.to_string()),
+    field!(
+        encryption.key_file,
+        "file with the keys of encryption at rest, \"none\" for no encryption",
+        |g| protection::optional(g, "a path").map(|path| path.map(Into::into)),
+        |v| protection::path_or_none(v.as_deref())
+    ),
+    field!(
+        encryption.key_command,
+        "command that prints those keys instead",
+        Secrecy::LeftOut,
+        |g| protection::optional(g, "a command"),
+        |v| protection::or_none(v.as_ref())
+    ),
+    field!(backup.to, "directory or s3://BUCKET/PREFIX for backups", |g| protection::target(g), |v| {
+        protection::or_none(v.as_ref())
+    }),
+    field!(backup.every, "time between scheduled backups", |g| protection::every(g), |v| v
+        .map_or(quoted("none"), duration)),
+    field!(backup.keep, "whole backups that stay there, 0 for all", |g| protection::keep(g), |v| v
+        .map_or(0, |keep| keep.get())
+        .to_string()),
+    field!(s3.endpoint, "URL of a server that is not Amazon's", |g| protection::endpoint(g), |v| {
+        protection::or_none(v.as_ref())
+    }),
+    field!(s3.region, "region of the bucket", |g| filled(g, "a region"), |v| quoted(v)),
+    field!(
+        s3.credentials,
+        "\"environment\", a file like ~/.aws/credentials, or \"instance\" for the machine's role",
+        |g| protection::credentials(g),
+        |v| protection::show_credentials(v)
+    ),
+    field!(
+        s3.ca_file,
+        "authorities of the server's certificate, \"none\" for the system's",
+        |g| protection::optional(g, "a path").map(|path| path.map(Into::into)),
+        |v| protection::path_or_none(v.as_deref())
+    ),
     field!(
         auth.loopback_users,
         "users who may connect from this machine only",

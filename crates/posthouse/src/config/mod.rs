@@ -18,6 +18,7 @@ mod layers;
 mod named;
 mod oauth2;
 mod profile;
+mod protection;
 pub(crate) mod rabbitmq;
 mod settings;
 mod system;

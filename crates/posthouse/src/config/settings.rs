@@ -4,9 +4,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use posthouse_backup::target::S3Settings;
 use posthouse_management::spans::Collector;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
+use posthouse_node::backup::BackupSettings;
 use posthouse_node::database::DatabaseSettings;
 use posthouse_node::lifecycle::start::UndefinedQueues;
 use posthouse_server::mqtt::BridgeSettings;
@@ -15,6 +17,7 @@ use posthouse_tls::peer::AlternativeName;
 
 use super::cluster::Cluster;
 use super::oauth2::OAuth2;
+use super::protection::Encryption;
 use super::system::Machine;
 use super::units::Share;
 
@@ -41,6 +44,12 @@ pub(crate) struct Settings {
     pub(crate) disk: Disk,
     /// `[log]`
     pub(crate) log: Log,
+    /// `[encryption]`
+    pub(crate) encryption: Encryption,
+    /// `[backup]`
+    pub(crate) backup: BackupSettings,
+    /// `[s3]`
+    pub(crate) s3: S3Settings,
     /// `[auth]`
     pub(crate) auth: Auth,
     /// `[auth_oauth2]`
@@ -396,6 +405,9 @@ impl Settings {
             },
             disk: Disk { free_limit: 50_000_000 },
             log: Log { file_size: 64 << 20, files: 8 },
+            encryption: Encryption::default(),
+            backup: BackupSettings::default(),
+            s3: S3Settings::default(),
             auth: Auth {
                 loopback_users: vec!["guest".into()],
                 anonymous_user: Some("guest".into()),

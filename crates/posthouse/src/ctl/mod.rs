@@ -213,6 +213,13 @@ fn show(request: &Request, answer: &Value) -> String {
     }
 }
 
+/// Returns a table of these columns of some rows.
+#[cfg(feature = "backups")]
+pub(crate) fn show_table(columns: &[&str], rows: &Value) -> String {
+    let columns: Vec<String> = columns.iter().map(|&column| column.to_owned()).collect();
+    table::table(&columns, rows, true, std::io::stdout().is_terminal())
+}
+
 /// Fills in the placeholders of a sentence.
 fn fill_sentence(said: &str, request: &Request, answer: &Value) -> String {
     let mut text = said.replace("{vhost}", request.vhost());

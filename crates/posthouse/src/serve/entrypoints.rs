@@ -9,7 +9,9 @@ use posthouse_control::{Control, Facts};
 use posthouse_management::http::server::HttpServer;
 use posthouse_management::http::web_socket::WebSockets;
 use posthouse_management::spans::Exporter;
+use posthouse_node::backup::Backups;
 use posthouse_node::broker::Broker;
+use posthouse_node::lifecycle::encryption::Encryption;
 use posthouse_server::amqp::AmqpSettings;
 use posthouse_server::mqtt::Mqtt;
 use posthouse_server::net::listen::{Listener, ListenerSettings, Server};
@@ -125,8 +127,11 @@ pub(super) fn start_servers(
     let mut endpoints = named(["amqp", "amqp/ssl"], ["mqtt", "mqtt/ssl"]);
     endpoints.extend(http_listeners.endpoints());
     let http_addresses = http_listeners.addresses();
-    let control =
-        start_control(broker, settings, &[&spoken[..], &http_addresses].concat(), &endpoints, tls.clone())?;
+    let backups =
+        Backups::start(broker, settings.backup.clone(), settings.s3.clone(), env!("CARGO_PKG_VERSION"));
+    let backups = backups.map_err(|problem| format!("cannot start a thread: {problem}"))?;
+    let all = [&spoken[..], &http_addresses].concat();
+    let control = start_control(broker, settings, (&all, &endpoints), tls.clone(), backups.clone())?;
     let amqp_settings = AmqpSettings {
         tune: Tune {
             channel_max: amqp.channel_max,
@@ -148,7 +153,8 @@ pub(super) fn start_servers(
         mqtt: mqtt.as_ref().filter(|_| speaks_mqtt).map(|mqtt| server.mqtt_entrance(browsers, mqtt)),
         origins: settings.http.allowed_origins.clone(),
     };
-    let http = http::serve(broker, loaded, (http_listeners, tls), (&endpoints, web_sockets), places)?;
+    let http =
+        http::serve(broker, loaded, (http_listeners, tls), (&endpoints, web_sockets), places, backups)?;
     let collector = settings.telemetry.collector.clone();
     let spans = collector.map(|collector| Exporter::start(broker, collector, env!("CARGO_PKG_VERSION")));
     let mut greeting = String::new();
@@ -195,13 +201,15 @@ fn listen_for_amqp(
 fn start_control(
     broker: &Arc<Broker>,
     settings: &Settings,
-    listeners: &[(&str, Address)],
-    endpoints: &[(&'static str, Address)],
+    (listeners, endpoints): (&[(&str, Address)], &[(&'static str, Address)]),
     tls: Option<Arc<Tls>>,
+    backups: Arc<Backups>,
 ) -> Result<Option<Control>, String> {
     let Some(path) = settings.server.control_path() else { return Ok(None) };
     let listeners = listeners.iter().map(|(name, address)| format!("{name} on {address}"));
     let facts = Facts {
+        backups,
+        encryption: Encryption::serve(broker, settings.encryption.source()?),
         version: env!("CARGO_PKG_VERSION"),
         listeners: listeners.collect(),
         endpoints: endpoints.to_vec(),

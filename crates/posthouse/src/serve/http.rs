@@ -7,6 +7,7 @@ use posthouse_management::http::server::{HttpServer, Listeners};
 use posthouse_management::http::site::Site;
 use posthouse_management::http::web_socket::WebSockets;
 use posthouse_management::shared::{Facts, ListenerFacts, Proxies};
+use posthouse_node::backup::Backups;
 use posthouse_node::broker::Broker;
 use posthouse_sockets::{Address, Bound, Listener};
 use posthouse_tls::server::Tls;
@@ -124,6 +125,7 @@ pub(crate) fn serve(
     (taken, tls): (Taken<Listener>, Option<Arc<Tls>>),
     (endpoints, web_sockets): (&[(&'static str, Address)], WebSockets),
     places: Places,
+    backups: Arc<Backups>,
 ) -> Result<Option<HttpServer>, String> {
     let Taken { api, secure, metrics, secure_metrics, web_mqtt } = taken;
     // The other nodes of a cluster need the handlers of this one.
@@ -134,6 +136,7 @@ pub(crate) fn serve(
     }
     let server = &loaded.settings.server;
     let facts = Facts {
+        backups,
         version: env!("CARGO_PKG_VERSION"),
         rabbitmq_version: COMPATIBLE_VERSION,
         listeners: endpoints

@@ -5,6 +5,7 @@ pub(super) mod http;
 pub(super) mod mqtt;
 pub(super) mod optional;
 mod options;
+mod protection;
 pub(super) mod tls;
 
 use std::process::ExitCode;
@@ -81,7 +82,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     let sockets = Sockets::take(loaded)?;
     let control = cluster.as_ref().and_then(|cluster| cluster.answer_operators(runtime, settings));
     if let Some(cluster) = &mut cluster {
-        cluster.convert(&settings.node_name(), tls.clone())?;
+        cluster.convert(&settings.node_name(), tls.clone(), options.storage_mode.keys())?;
         options.nodes = Some(cluster.nodes.clone());
     }
     let first_user = options.default_user.clone();

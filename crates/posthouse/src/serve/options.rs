@@ -51,7 +51,7 @@ fn replication_groups(settings: &Settings) -> Result<Option<GroupId>, String> {
 
 /// Returns the options of a broker with these settings, except for the nodes of its cluster.
 pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String> {
-    let groups = replication_groups(settings)?;
+    let (groups, keys) = (replication_groups(settings)?, super::protection::check(settings)?);
     let storage_mode = match settings.server.storage {
         Storage::Memory => StorageMode::InMemory,
         Storage::Log => StorageMode::InDirectory {
@@ -62,6 +62,7 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
                 ..log_options(settings.server.profile)
             },
             undefined_queues: settings.server.undefined_queues,
+            keys,
             groups,
         },
     };

@@ -16,10 +16,6 @@
 mod sharing;
 
 use std::collections::{HashMap, VecDeque};
-use std::fs::OpenOptions;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -32,6 +28,7 @@ use posthouse_auth::users::User;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
 use posthouse_node::clock::now_ms;
+use posthouse_storage::encryption::SmallFile;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -47,8 +44,7 @@ const IDLE_MAX: Duration = Duration::from_secs(8 * 3600);
 /// A session expires this long after the login.
 const AGE_MAX: Duration = Duration::from_secs(7 * 86_400);
 
-/// The file in the data directory, and its version.
-const FILE: &str = "console-sessions.json";
+/// The version of the file.
 const VERSION: u64 = 1;
 
 /// A SHA-256 hash, used instead of the secret so that a lookup reveals nothing about tokens.
@@ -60,7 +56,7 @@ pub(crate) struct Sessions {
     /// Sessions of whose end other nodes may not know, oldest first. Locked before `known`.
     ended: Mutex<VecDeque<Key>>,
     /// The file that persists the sessions; locked while it is written.
-    file: Mutex<Option<PathBuf>>,
+    file: Mutex<Option<SmallFile>>,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -100,9 +96,8 @@ impl Session {
 
 impl Sessions {
     /// Restores the sessions from the data directory. Starts empty without a directory or if the file is unreadable.
-    pub(crate) fn open(data_dir: Option<&Path>) -> Self {
-        let file = data_dir.map(|path| path.join(FILE));
-        let text = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
+    pub(crate) fn open(file: Option<SmallFile>) -> Self {
+        let text = file.as_ref().and_then(SmallFile::read).unwrap_or_default();
         let stored: Value = serde_json::from_slice(&text).unwrap_or_default();
         let rows = stored["sessions"].as_array().filter(|_| stored["v"] == VERSION);
         let known = rows.into_iter().flatten().filter_map(Session::from_json).collect();
@@ -119,10 +114,10 @@ impl Sessions {
             self.known.lock().iter().map(|(key, session)| session.to_json(key)).collect();
         let ended: Vec<String> = self.ended.lock().iter().map(|key| URL_SAFE_NO_PAD.encode(key)).collect();
         let text = json!({"v": VERSION, "sessions": sessions, "ended": ended}).to_string();
-        if let Err(error) = replace(file, text.as_bytes()) {
-            tracing::warn!(%error, file = %file.display(), "cannot persist console sessions; a restart ends them");
+        if let Err(error) = file.write(text.into_bytes()) {
+            tracing::warn!(%error, file = %file.path().display(), "cannot persist console sessions; a restart ends them");
             // A missing file needs no removal.
-            let _ = std::fs::remove_file(file);
+            let _ = std::fs::remove_file(file.path());
         }
     }
 
@@ -181,14 +176,6 @@ impl Sessions {
         }
         cookie(headers, "", Duration::ZERO)
     }
-}
-
-/// Replaces a file with one that only its owner can access.
-fn replace(file: &Path, text: &[u8]) -> io::Result<()> {
-    let next = file.with_extension("new");
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600).open(&next)?.write_all(text)?;
-    std::fs::rename(next, file)
 }
 
 /// Returns a value that distinguishes passwords without revealing them.
@@ -258,13 +245,14 @@ mod tests {
             used: Instant::now(),
             checked: None,
         };
-        let before = Sessions::open(Some(directory.path()));
+        let small = SmallFile::console_sessions(directory.path(), None);
+        let before = Sessions::open(Some(small.clone()));
         before.known.lock().insert([1; 32], session.clone());
         before.keep();
-        let after = Sessions::open(Some(directory.path()));
+        let after = Sessions::open(Some(small.clone()));
         let found = after.known.lock().remove(&[1; 32]).unwrap();
         assert_eq!(Session { used: session.used, ..found }, session);
-        let file = directory.path().join(FILE);
+        let file = small.path().to_owned();
         let text = std::fs::read_to_string(&file).unwrap();
         std::fs::create_dir(file.with_extension("new")).unwrap();
         before.keep();
@@ -273,7 +261,7 @@ mod tests {
             [&text[..text.len() / 2], &text.replace("\"v\":1", "\"v\":2"), &text.replace("key", "k")]
         {
             std::fs::write(&file, damaged).unwrap();
-            assert!(Sessions::open(Some(directory.path())).known.lock().is_empty(), "{damaged}");
+            assert!(Sessions::open(Some(small.clone())).known.lock().is_empty(), "{damaged}");
         }
     }
 

@@ -116,7 +116,7 @@ impl Apply for Applier {
             self.follow(&broker, groups, group, None);
         }
         let (mut effects, now_ms) = (Effects::default(), now_ms());
-        let changes = Changes::of(&records);
+        let (entry, changes) = (changes, Changes::of(&records));
         for (id, records) in changes.by_queue {
             if lanes::group_of(id).is_some() {
                 groups.lanes().apply(group, &records);
@@ -146,6 +146,8 @@ impl Apply for Applier {
                 places.into_iter().for_each(|place| schedule.arrived(place));
             }
         }
+        // Afterwards: an image that begins meanwhile has these changes in its states or in its journal.
+        services.wal().and_then(|wal| wal.journal()).inspect(|journal| journal.append_entry(group, entry));
         if !changes.deleted.is_empty() {
             let mut queues = self.queues.lock();
             changes.deleted.iter().for_each(|id| _ = queues.remove(id));

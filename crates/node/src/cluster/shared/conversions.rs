@@ -91,7 +91,7 @@ impl Conversion {
     }
 
     /// Decodes an entry of the table `system`; `None` for other entries, and if the format is unknown.
-    pub(super) fn read(key: &[u8], value: &[u8]) -> Option<Self> {
+    pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Self> {
         let queue = [b"[", key.strip_prefix(PREFIX)?].concat();
         Some(Self { queue, ..serde_json::from_slice(value).ok()? }).filter(|read| read.v == VERSION)
     }

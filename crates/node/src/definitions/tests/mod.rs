@@ -68,6 +68,7 @@ fn imported_definitions_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("data");
     let keep = || StorageMode::InDirectory {
+        keys: None,
         path: path.clone(),
         wal: WalOptions::default(),
         undefined_queues: start::UndefinedQueues::default(),

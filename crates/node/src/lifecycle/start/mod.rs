@@ -23,6 +23,7 @@ use posthouse_cluster::{Apply, LogOptions, Logs, Replay, Replicas, ReplicasError
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_storage::engine::{OpenError, Recovered, Storage, StorageOptions};
+use posthouse_storage::keys::Keyring;
 use posthouse_storage::meta::{MetaError, MetaStore, MetaTable};
 use posthouse_storage::wal::WalOptions;
 use tracing::error;
@@ -35,7 +36,7 @@ use crate::cluster::replicated::apply::Applier;
 use crate::cluster::replicated::groups::Groups;
 use crate::database::{DatabaseSettings, Databases};
 use crate::definitions::records::{self, RecordError};
-use crate::lifecycle::{due_queues, paging_threads, transfer_threads};
+use crate::lifecycle::{due_queues, encryption, paging_threads, transfer_threads};
 use crate::monitoring::events::publisher;
 use crate::monitoring::statistics;
 use crate::queue::dead_letter_requests::{DeadLetterRequests, Request};
@@ -63,6 +64,8 @@ pub enum StorageMode {
         path: PathBuf,
         /// The log's options.
         wal: WalOptions,
+        /// The keys of encryption at rest, if that is on.
+        keys: Option<Keyring>,
         /// Treatment of messages of undefined queues after an orderly stop.
         undefined_queues: UndefinedQueues,
         /// How many replication groups new quorum queues are divided among; none for a broker without groups. A
@@ -254,6 +257,7 @@ fn begin(
         paging_threads::start(work, broker, segments.clone())?;
         upkeep::start_checkpoints(broker, events.take_work(), options.on_fatal)?;
         upkeep::start_rewriting(broker)?;
+        encryption::start_rotating(broker)?;
     }
     broker.open_databases();
     transfer_threads::start_dead_letters(broker, requests)?;
@@ -270,6 +274,14 @@ fn begin(
 }
 
 impl StorageMode {
+    /// The keys of encryption at rest, if that is on.
+    pub fn keys(&self) -> Option<&Keyring> {
+        match self {
+            Self::InMemory => None,
+            Self::InDirectory { keys, .. } => keys.as_ref(),
+        }
+    }
+
     /// Replication groups for new queues.
     fn groups(&self) -> Option<GroupId> {
         match self {
@@ -283,11 +295,12 @@ fn open(
     options: &StartOptions,
     events: &Arc<LogEvents>,
 ) -> Result<(Store, Recovered, Option<Logs>), StartError> {
-    let StorageMode::InDirectory { path, wal, .. } = &options.storage_mode else {
+    let StorageMode::InDirectory { path, wal, keys, .. } = &options.storage_mode else {
         return Ok((Store::new(None), Recovered::default(), None));
     };
     let on_fatal = options.on_fatal;
-    let storage_options = StorageOptions { wal: wal.clone(), ..StorageOptions::default() };
+    let storage_options =
+        StorageOptions { wal: wal.clone(), keys: keys.clone(), ..StorageOptions::default() };
     let meta_fatal = Arc::new(move |problem: &str| on_fatal(problem));
     let (storage, recovered, logs) = match options.storage_mode.groups() {
         None => {

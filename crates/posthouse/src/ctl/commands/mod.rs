@@ -9,6 +9,7 @@ mod databases;
 mod definitions;
 mod mqtt;
 mod policies;
+mod protection;
 mod queues;
 #[cfg(feature = "cluster")]
 mod replicas;
@@ -41,6 +42,7 @@ pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
     ("Schemas", schemas::COMMANDS),
     ("Databases", databases::COMMANDS),
     ("Definitions", definitions::COMMANDS),
+    ("Backups and encryption", protection::COMMANDS),
     ("Clusters", cluster::COMMANDS),
     #[cfg(feature = "cluster")]
     ("Replicas and leaders", replicas::COMMANDS),

@@ -19,6 +19,7 @@ use posthouse_mqtt::bridge::forwarding::LinkError;
 use posthouse_mqtt::bridge::topics::Topics;
 use posthouse_mqtt::packet::{Qos, RetainHandling, SubscribeOptions, Version};
 use posthouse_mqtt::reason::Reason;
+use posthouse_node::broker::restored::PAUSED;
 use posthouse_node::session::connections::bridges::BridgeInfo;
 use posthouse_tls::outgoing::OutgoingTls;
 use tokio::time::{Instant, sleep};
@@ -177,6 +178,10 @@ impl Bridge {
         if !self.is_prepared {
             self.is_new |= !self.prepare().await?;
             self.is_prepared = true;
+        }
+        while self.mqtt.broker.is_external_paused() {
+            self.info.set_down(PAUSED);
+            sleep(*self.settings.retry.start()).await;
         }
         let remote = self.connect().await?;
         let local = self.open(&remote.terms).await?;

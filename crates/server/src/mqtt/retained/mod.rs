@@ -144,6 +144,11 @@ impl Topics {
             // A crash came between a message and the removal of its predecessor.
             let message = Kept { number, payload_bytes: record.body().len() as u32 };
             let former = kept.insert(&name, message).filter(|former| former.number != number);
+            // A tombstone, from the backup of a cluster.
+            if record.body().is_empty() {
+                kept.remove(&name);
+                replaced.push((number, number));
+            }
             replaced.extend(former.map(|former| (former.number, former.number)));
         });
         if let Err(problem) = read {

@@ -156,6 +156,7 @@ impl Node {
         let data_dir = DataDir::open(&dir.path().join("data")).unwrap();
         let store = Store::new(Some(Storage::of_parts(data_dir, meta, messages)));
         let storage_mode = StorageMode::InDirectory {
+            keys: None,
             path: dir.path().to_owned(),
             wal: WalOptions::default(),
             undefined_queues: UndefinedQueues::default(),

@@ -1,0 +1,48 @@
+//! Stands in for `store/` in a build without backups.
+
+use crate::target::{S3Settings, Target};
+use crate::{Error, Result};
+
+pub(crate) enum Store {}
+
+pub(crate) enum Writing {}
+
+pub(crate) struct Listed {
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+    pub(crate) modified_ms: i64,
+}
+
+impl Store {
+    pub(crate) fn open(_: &Target, _: &S3Settings, _: bool) -> Result<Self> {
+        Err(Error("this build has no backups".to_owned()))
+    }
+
+    pub(crate) fn begin_put(&self, _: &str, _: Vec<u8>) -> Writing {
+        match *self {}
+    }
+
+    pub(crate) fn finish(&self, writing: Writing) -> Result<()> {
+        match writing {}
+    }
+
+    pub(crate) fn put(&self, _: &str, _: Vec<u8>) -> Result<()> {
+        match *self {}
+    }
+
+    pub(crate) fn get(&self, _: &str) -> Result<Vec<u8>> {
+        match *self {}
+    }
+
+    pub(crate) fn list(&self, _: &str) -> Result<Vec<Listed>> {
+        match *self {}
+    }
+
+    pub(crate) fn delete(&self, _: &str) -> Result<()> {
+        match *self {}
+    }
+
+    pub(crate) fn delete_unfinished(&self) {
+        match *self {}
+    }
+}

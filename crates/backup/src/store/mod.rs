@@ -1,0 +1,132 @@
+//! Blocking calls of `object_store`. An object appears whole or not at all, and is durable when its write returns.
+
+mod s3;
+
+use std::error::Error as _;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures_util::TryStreamExt;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path as Key;
+use object_store::prefix::PrefixStore;
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
+
+use crate::target::{S3Settings, Target};
+use crate::{Error, Result, yield_to_clients};
+
+/// An open target.
+pub(crate) struct Store {
+    objects: Arc<dyn ObjectStore>,
+    runtime: Runtime,
+    target: Target,
+}
+
+/// A write that is under way.
+pub(crate) struct Writing(String, JoinHandle<object_store::Result<()>>);
+
+/// An object of a folder.
+pub(crate) struct Listed {
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+    /// By the clock of the store.
+    pub(crate) modified_ms: i64,
+}
+
+impl Store {
+    /// Opens a target. Only if it `creates`, a missing directory is made.
+    pub(crate) fn open(target: &Target, s3: &S3Settings, creates: bool) -> Result<Self> {
+        let failed = |problem: String| Error(format!("{target}: {problem}"));
+        let objects: Arc<dyn ObjectStore> = match target {
+            Target::Directory(path) => Arc::new(directory(path, creates).map_err(failed)?),
+            Target::S3 { bucket, prefix } => {
+                Arc::new(PrefixStore::new(s3::open(bucket, s3).map_err(failed)?, &**prefix))
+            }
+        };
+        let mut threads = Builder::new_multi_thread();
+        threads.worker_threads(1).thread_name("backup").on_thread_start(yield_to_clients).enable_all();
+        let runtime = threads.build().map_err(|error| failed(format!("cannot start a thread: {error}")))?;
+        Ok(Self { objects, runtime, target: target.clone() })
+    }
+
+    pub(crate) fn begin_put(&self, name: &str, bytes: Vec<u8>) -> Writing {
+        let (objects, key) = (self.objects.clone(), Key::from(name));
+        Writing(
+            name.to_owned(),
+            self.runtime.spawn(async move { objects.put(&key, bytes.into()).await.map(drop) }),
+        )
+    }
+
+    pub(crate) fn finish(&self, Writing(name, task): Writing) -> Result<()> {
+        let written = self.runtime.block_on(task).unwrap_or_else(|source| Err(source.into()));
+        written.map_err(|error| self.failed("write", &name, &error))
+    }
+
+    pub(crate) fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()> {
+        self.finish(self.begin_put(name, bytes))
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Result<Vec<u8>> {
+        let read = self.runtime.block_on(async { self.objects.get(&name.into()).await?.bytes().await });
+        read.map(Vec::from).map_err(|error| match error {
+            object_store::Error::NotFound { .. } => Error(format!("{}/{name} is missing", self.target)),
+            error => self.failed("read", name, &error),
+        })
+    }
+
+    pub(crate) fn list(&self, folder: &str) -> Result<Vec<Listed>> {
+        let listed = |object: ObjectMeta| Listed {
+            name: object.location.filename().unwrap_or_default().to_owned(),
+            bytes: object.size,
+            modified_ms: object.last_modified.timestamp_millis(),
+        };
+        let all = self
+            .runtime
+            .block_on(async { self.objects.list(Some(&folder.into())).map_ok(listed).try_collect().await });
+        all.map_err(|error| self.failed("list", folder, &error))
+    }
+
+    /// A missing object is no error.
+    pub(crate) fn delete(&self, name: &str) -> Result<()> {
+        match self.runtime.block_on(async { self.objects.delete(&name.into()).await }) {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(self.failed("delete", name, &error)),
+        }
+    }
+
+    /// Deletes what interrupted writes have left in a directory, which no list shows. No backup may be under way.
+    pub(crate) fn delete_unfinished(&self) {
+        let Target::Directory(path) = &self.target else { return };
+        let files = std::fs::read_dir(path.join(crate::objects::FOLDER)).into_iter().flatten().flatten();
+        let is_unfinished = |path: &PathBuf| {
+            let name = path.file_name().and_then(|name| name.to_str()?.split_once('#'));
+            name.is_some_and(|(name, _)| crate::objects::is_name(name))
+        };
+        // The next pruning tries again.
+        files.map(|file| file.path()).filter(is_unfinished).for_each(|path| _ = std::fs::remove_file(path));
+    }
+
+    fn failed(&self, action: &str, name: &str, error: &object_store::Error) -> Error {
+        let cause = std::iter::successors(error.source(), |error| (*error).source()).last();
+        let cause = s3::brief(&cause.map_or_else(|| error.to_string(), ToString::to_string));
+        Error(format!("cannot {action} {}/{name}: {cause}", self.target))
+    }
+}
+
+fn directory(path: &Path, creates: bool) -> std::result::Result<LocalFileSystem, String> {
+    if creates && !path.is_dir() {
+        // It will hold messages and password hashes.
+        std::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(path)
+            .map_err(|error| error.to_string())?;
+        let mut parents = path.ancestors().skip(1).filter_map(|parent| std::fs::File::open(parent).ok());
+        parents.next().map_or(Ok(()), |parent| parent.sync_all()).map_err(|error| error.to_string())?;
+    }
+    std::fs::read_dir(path).map_err(|error| error.to_string())?;
+    Ok(LocalFileSystem::new_with_prefix(path).map_err(|error| error.to_string())?.with_fsync(true))
+}

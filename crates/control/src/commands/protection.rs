@@ -1,0 +1,52 @@
+//! Backups and encryption at rest.
+
+use std::num::NonZeroUsize;
+
+use posthouse_model::name::Name;
+use posthouse_node::admin::{self, AdminError};
+use posthouse_node::backup::Order;
+use posthouse_node::monitoring::events::OPERATOR;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{Failure, Shared, rows};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(super) enum Command {
+    /// Only begins it.
+    Backup {
+        to: Option<String>,
+        keep: Option<NonZeroUsize>,
+        #[serde(default)]
+        partial: bool,
+    },
+    BackupStatus {},
+    CancelBackup {},
+    ResumeExternal {},
+    RotateEncryptionKey {},
+    EncryptionStatus {},
+}
+
+/// Runs the command.
+pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Result<Value, Failure> {
+    Ok(match command {
+        Command::Backup { to, keep, partial } => {
+            let to = to
+                .map(|to| to.parse())
+                .transpose()
+                .map_err(|expected| Failure::usage(format!("expected {expected}")))?;
+            json!({"id": facts.backups.begin(Order { to, keep, partial }).map_err(|error| Failure::state(error.0))?})
+        }
+        Command::BackupStatus {} => rows(facts.backups.list()),
+        Command::CancelBackup {} => {
+            json!({"id": facts.backups.cancel().ok_or_else(|| Failure::state("this node runs no backup"))?})
+        }
+        Command::ResumeExternal {} => {
+            let resumed = admin::change(broker, &Name::truncated(OPERATOR), || broker.resume_external());
+            json!({"was_paused": resumed.map_err(AdminError::from)?})
+        }
+        Command::RotateEncryptionKey {} => rows(facts.encryption.rotate(broker)?),
+        Command::EncryptionStatus {} => rows(facts.encryption.status(broker)),
+    })
+}

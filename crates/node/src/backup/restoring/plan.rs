@@ -1,0 +1,289 @@
+//! Makes the definitions of a standalone broker from those of a backup's nodes, and says where each node's messages go.
+//!
+//! * A queue gets the state that its home node or its group's contributor has. What other nodes have buffered for it,
+//!   and what is left of a queue that it has replaced, goes behind that.
+//! * All schedules of a virtual host become one.
+//! * MQTT's queues lose the ending of a cluster. Wills are left out: their clients may still be connected to the original.
+//! * Ids that name a node are replaced, because the nodes of a later cluster would assign them again.
+//! * Transient queues and exchanges are left out, as after a restart, and so is everything about nodes.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use posthouse_backup::manifest::{Manifest, NodeImage};
+use posthouse_model::args::QUEUE_TYPE;
+use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::ids::QueueId;
+use posthouse_model::message::record::Record;
+use posthouse_model::name::Name;
+use posthouse_model::queue_kind::QueueKind;
+use posthouse_queue::topology::{DestinationName, TopologyChange};
+use posthouse_storage::engine::Appended;
+use posthouse_storage::meta::{DumpedEntry, MetaOp, MetaTable};
+
+use crate::broker::restored;
+use crate::cluster::nodes::NodeNumber;
+use crate::cluster::shared::conversions::{Conversion, Stored};
+use crate::database::is_deletion;
+use crate::definitions::records::{self, RecordError};
+use crate::publish::priority;
+use crate::queue::handle::QueueDefinition;
+use crate::queue::mqtt_names;
+use crate::queue::setup::QueueSetup;
+
+/// What a restore writes.
+pub(super) struct Plan {
+    pub(super) definitions: Vec<MetaOp>,
+    /// For each image, the new ids of the queues that are read from it.
+    pub(super) ids: Vec<HashMap<QueueId, QueueId>>,
+    pub(super) appended: Vec<Appended>,
+    pub(super) queues: u64,
+}
+
+/// A queue of an image, by the image's place.
+type Origin = (usize, QueueId);
+
+/// A queue or a schedule of the restored broker.
+#[derive(Default)]
+struct Gathered {
+    /// None for a schedule.
+    defined: Option<(QueueDefinition, QueueSetup)>,
+    /// The id that it keeps, unless that names a node.
+    id: Option<QueueId>,
+    /// Whose state it gets.
+    base: Option<Origin>,
+    /// Whose messages follow.
+    behind: Vec<Origin>,
+}
+
+struct Planner<'a> {
+    images: &'a [NodeImage],
+    /// By virtual host and name; schedules have none.
+    queues: BTreeMap<(Name, Option<Name>), Gathered>,
+    /// Virtual host, exchange and origin of deduplication windows.
+    windows: Vec<(Name, Name, Origin)>,
+    definitions: Vec<MetaOp>,
+    next_id: u64,
+}
+
+impl Plan {
+    /// `entries` has the definitions of each image.
+    pub(super) fn of(manifest: &Manifest, entries: &[Vec<DumpedEntry<'_>>]) -> Result<Self, RecordError> {
+        let (queues, windows, definitions) = Default::default();
+        let mut planner = Planner { images: &manifest.images, queues, windows, definitions, next_id: 1 };
+        // Queues of single nodes first: the retained messages of a cluster are newer than theirs.
+        for of_nodes in [true, false] {
+            for (image, entries) in entries.iter().enumerate().filter(|(image, _)| of_nodes || *image == 0) {
+                for (_, key, value) in entries.iter().filter(|(table, ..)| *table == MetaTable::Queues) {
+                    let queue = records::read_queue(key, value)?;
+                    if queue.1.durable && mqtt_names::is_own(&queue.1.name) == of_nodes {
+                        planner.add_queue(image, queue);
+                    }
+                }
+            }
+        }
+        for (image, entries) in entries.iter().enumerate() {
+            entries.iter().try_for_each(|entry| planner.add_entry(image, *entry))?;
+        }
+        planner.add_topology(entries)?;
+        planner.definitions.push(restored::mark(&manifest.id));
+        Ok(planner.finish())
+    }
+}
+
+/// The name that a queue has in a standalone broker.
+fn standalone(name: &Name) -> Name {
+    mqtt_names::without_cluster(name).map_or_else(|| name.clone(), Name::truncated)
+}
+
+impl Planner<'_> {
+    /// The images that may have messages under the id of a queue. The first has the queue itself, unless it is none.
+    fn origins(
+        &self,
+        image: usize,
+        id: QueueId,
+        definition: &QueueDefinition,
+    ) -> (Option<Origin>, Vec<Origin>) {
+        let find =
+            |has: &dyn Fn(&NodeImage) -> bool| self.images.iter().position(has).map(|image| (image, id));
+        match definition.group {
+            _ if definition.is_in_database() => (None, Vec::new()),
+            _ if mqtt_names::is_own(&definition.name) => (Some((image, id)), Vec::new()),
+            Some(group) => (find(&|image| image.groups.contains(&group.get())), Vec::new()),
+            None => {
+                let home =
+                    find(&|image| image.homes.as_ref().is_none_or(|all| all.contains(&NodeNumber::of(id).0)));
+                (
+                    home,
+                    (0..self.images.len())
+                        .map(|image| (image, id))
+                        .filter(|other| Some(*other) != home)
+                        .collect(),
+                )
+            }
+        }
+    }
+
+    fn add_queue(&mut self, image: usize, (id, definition, mut setup): Stored) {
+        let (mut base, mut behind) = self.origins(image, id, &definition);
+        let name = (!definition.is_shared_schedule()).then(|| standalone(&definition.name));
+        match name.as_deref() {
+            Some(mqtt_names::WILLS) => return,
+            // A standalone broker has them in a classic queue.
+            Some(mqtt_names::RETAINED) if definition.group.is_some() => {
+                behind.extend(base.take());
+                setup = QueueSetup::declared(FieldTable(vec![(
+                    QUEUE_TYPE.to_owned(),
+                    FieldValue::string("classic"),
+                )]));
+            }
+            _ => {}
+        }
+        match self.queues.entry((definition.vhost.clone(), name.clone())) {
+            Entry::Occupied(known) => known.into_mut().behind.extend(base.into_iter().chain(behind)),
+            Entry::Vacant(new) => {
+                let group = definition.group.filter(|_| definition.is_in_database());
+                let defined = name.map(|name| (QueueDefinition { name, group, ..definition }, setup));
+                new.insert(Gathered { defined, id: Some(id), base, behind });
+            }
+        }
+    }
+
+    fn add_entry(&mut self, image: usize, (table, key, value): DumpedEntry<'_>) -> Result<(), RecordError> {
+        let is_kept = match table {
+            MetaTable::Queues | MetaTable::Exchanges | MetaTable::Bindings | MetaTable::SharedLog => false,
+            MetaTable::System => self.add_system(image, key, value)?,
+            _ => image == 0,
+        };
+        self.definitions.extend(is_kept.then(|| MetaOp::Put {
+            table,
+            key: key.to_vec(),
+            value: value.to_vec(),
+        }));
+        Ok(())
+    }
+
+    /// Returns whether an entry of the table `system` stays as it is.
+    fn add_system(&mut self, image: usize, key: &[u8], value: &[u8]) -> Result<bool, RecordError> {
+        if let Some((vhost, id)) = records::read_schedule(key, value)? {
+            let schedule = self.queues.entry((vhost, None)).or_default();
+            match schedule.base {
+                Some(_) => schedule.behind.push((image, id)),
+                None => schedule.base = Some((image, id)),
+            }
+        } else if image > 0 {
+            return Ok(is_deletion(key));
+        } else if let Some((vhost, exchange, id)) = records::read_window(key, value)? {
+            self.windows.push((vhost, exchange, (image, id)));
+        } else if let Some(conversion) = Conversion::read(key, value) {
+            for (id, definition, _) in conversion.predecessors() {
+                let (home, others) = self.origins(image, id, &definition);
+                let successor = self.queues.get_mut(&(definition.vhost, Some(standalone(&definition.name))));
+                // Older than what nodes have buffered for the successor.
+                successor
+                    .into_iter()
+                    .for_each(|queue| _ = queue.behind.splice(..0, home.iter().chain(&others).copied()));
+            }
+        } else if key == records::NEXT_QUEUE_ID {
+            self.reserve(QueueId(records::read_next_queue_id(value)?));
+        }
+        Ok(is_deletion(key) || key.ends_with(b"_checked"))
+    }
+
+    /// Adds the durable exchanges, and the bindings whose ends stay.
+    fn add_topology(&mut self, entries: &[Vec<DumpedEntry<'_>>]) -> Result<(), RecordError> {
+        let of_table =
+            |wanted, image: usize| entries[image].iter().filter(move |(table, ..)| *table == wanted);
+        let mut transient = HashSet::new();
+        for (_, key, value) in
+            (0..entries.len().min(1)).flat_map(|image| of_table(MetaTable::Exchanges, image))
+        {
+            match records::read_exchange(key, value)? {
+                (vhost, TopologyChange::PutExchange(exchange)) if !exchange.durable => {
+                    transient.insert((vhost, exchange.name));
+                }
+                (vhost, change) => self.definitions.push(records::topology_change(&vhost, &change)),
+            }
+        }
+        for image in 0..entries.len() {
+            for (_, key, value) in of_table(MetaTable::Bindings, image) {
+                let (vhost, TopologyChange::PutBinding(mut binding)) = records::read_binding(key, value)?
+                else {
+                    continue;
+                };
+                let is_durable = |exchange: &Name| !transient.contains(&(vhost.clone(), exchange.clone()));
+                let stays = match &mut binding.destination {
+                    DestinationName::Exchange(exchange) => image == 0 && is_durable(exchange),
+                    DestinationName::Queue(queue) => {
+                        let is_of_image = image == 0 || mqtt_names::is_own(queue);
+                        *queue = standalone(queue);
+                        is_of_image && self.queues.contains_key(&(vhost.clone(), Some(queue.clone())))
+                    }
+                };
+                if stays && is_durable(&binding.source) {
+                    self.definitions
+                        .push(records::topology_change(&vhost, &TopologyChange::PutBinding(binding)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps an id from being assigned. Returns it, unless it names a node.
+    fn reserve(&mut self, id: QueueId) -> Option<QueueId> {
+        let is_kept = NodeNumber::of(id) == NodeNumber::default();
+        self.next_id = self.next_id.max(if is_kept { id.0 + 1 } else { 0 });
+        is_kept.then_some(id)
+    }
+
+    fn new_id(&mut self) -> QueueId {
+        self.next_id += 1;
+        QueueId(self.next_id - 1)
+    }
+
+    fn finish(mut self) -> Plan {
+        let (mut ids, mut appended) = (vec![HashMap::new(); self.images.len()], Vec::new());
+        let (mut all, mut kept) = (std::mem::take(&mut self.queues), HashSet::new());
+        // Nodes that have been standalone brokers may have used the same ids.
+        for queue in all.values_mut() {
+            queue.id = queue.id.and_then(|id| self.reserve(id)).filter(|id| kept.insert(*id));
+        }
+        let queues = all.values().filter(|queue| queue.defined.is_some()).count() as u64;
+        for ((vhost, _), Gathered { defined, id, base, behind }) in all {
+            let id = id.unwrap_or_else(|| self.new_id());
+            base.into_iter().for_each(|(image, old)| _ = ids[image].insert(old, id));
+            for (image, old) in behind {
+                let from = self.new_id();
+                ids[image].insert(old, from);
+                appended.push(Appended {
+                    from,
+                    to: id,
+                    backlog: backlog_in(defined.as_ref().map(|(_, setup)| setup)),
+                });
+            }
+            self.definitions.push(match &defined {
+                Some((definition, setup)) => records::put_queue(id, definition, setup),
+                None => records::put_schedule(&vhost, id),
+            });
+        }
+        for (vhost, exchange, (image, old)) in std::mem::take(&mut self.windows) {
+            let id = self.new_id();
+            ids[image].insert(old, id);
+            self.definitions.push(records::put_window(&vhost, &exchange, id));
+        }
+        self.definitions.push(records::put_next_queue_id(self.next_id));
+        Plan { definitions: self.definitions, ids, appended, queues }
+    }
+}
+
+/// Chooses backlogs in a queue by priority. In a schedule they are the slots of times, which stay.
+fn backlog_in(queue: Option<&QueueSetup>) -> Box<dyn Fn(u8, &Record<'_>) -> u8> {
+    match queue {
+        None => Box::new(|slot, _| slot),
+        Some(setup) if setup.kind() == QueueKind::Stream => Box::new(|_, _| 0),
+        Some(setup) => {
+            let priorities = setup.settings().priorities();
+            Box::new(move |_, record| priorities.backlog_of(priority(record.header())))
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! The coordinator of a backup.
+//!
+//! Each replication group comes from the first node by name that has a replica, whoever leads it. That node is the same
+//! in the next backup, whose segment files are then in the target already.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use posthouse_backup::manifest::{File, Kind, Manifest, NodeImage};
+use posthouse_backup::target::Target;
+use posthouse_backup::{Digest, Error, PIECE_BYTES, Repository, Result, Upload, yield_to_clients};
+use tracing::warn;
+
+use super::source::{Answer, Ask, Offer, Replicas, SILENCE_MAX, Step};
+use super::{Backups, identity};
+use crate::admin::relay::{BRIEF_TIME, CallError, Command};
+use crate::broker::Broker;
+use crate::clock::now_ms;
+use crate::session::reply::Reply;
+
+/// One backup.
+pub(super) struct Job {
+    pub(super) backups: Arc<Backups>,
+    pub(super) broker: Arc<Broker>,
+    pub(super) to: Target,
+    pub(super) keep: Option<NonZeroUsize>,
+    pub(super) partial: bool,
+    pub(super) began_ms: u64,
+    /// See `Backups::spawn`.
+    pub(super) unless_newer: Option<Duration>,
+}
+
+/// A node that takes part.
+struct Share {
+    offer: Offer,
+    image: NodeImage,
+    replicas: Replicas,
+    /// Its files with their lengths.
+    files: Vec<(Kind, u64)>,
+}
+
+impl Job {
+    /// Returns the manifest; none if another node has made the backup, or is making it.
+    pub(super) fn run(&self) -> Result<Option<Manifest>> {
+        let storage = self.broker.store().storage();
+        let storage =
+            storage.ok_or(Error("a broker without a data directory has nothing to back up".to_owned()))?;
+        if matches!(&self.to, Target::Directory(path) if path.starts_with(storage.path())) {
+            return Err(Error(format!("expected a target outside the data directory, got {}", self.to)));
+        }
+        let repository = Repository::create(&self.to, &self.backups.s3, storage.messages.keys().cloned())?;
+        let (own, node) = (identity(&self.broker), self.broker.nodes().own.0);
+        let writer = format!("{own}-{node}");
+        let mut upload = repository.upload(&writer)?;
+        if let Some(age) = self.unless_newer {
+            let has_rival = upload.has_rival()?;
+            self.backups.note_newest(&self.broker, &repository)?;
+            if has_rival || now_ms() < self.backups.last_success_ms() + age.as_millis() as u64 {
+                return Ok(None);
+            }
+        }
+        let (id, began_ms) = (Manifest::id_at(self.began_ms), self.began_ms);
+        let version = self.backups.version.to_owned();
+        let mut manifest = Manifest { id, broker: own.clone(), version, began_ms, ..Manifest::default() };
+        self.holding(|| self.copy(&mut manifest, &mut upload))?;
+        manifest.ended_ms = now_ms();
+        upload.finish(&mut manifest)?;
+        if let Some(keep) = self.keep {
+            // Clocks may be wrong, so no backup is trusted to be newer than this one.
+            let may_go = |other: &Manifest| other.broker == own && other.id <= manifest.id;
+            match repository.prune(&writer, keep, &may_go) {
+                Ok(pruned) => self.backups.report(|row| row.pruned = pruned.backups),
+                Err(problem) => {
+                    warn!(%problem, "old backups were not pruned");
+                    self.backups
+                        .report(|row| row.problem = format!("old backups were not pruned: {problem}"));
+                }
+            }
+        }
+        Ok(Some(manifest))
+    }
+
+    /// All nodes, by name.
+    fn nodes(&self) -> Vec<String> {
+        let others = self.broker.other_names();
+        let mut nodes: Vec<_> =
+            others.iter().map(ToString::to_string).chain([self.own().to_owned()]).collect();
+        nodes.sort_unstable();
+        nodes
+    }
+
+    fn own(&self) -> &str {
+        &self.broker.settings().node_name
+    }
+
+    /// Keeps the images of all nodes alive during `work`, and drops them afterwards.
+    fn holding(&self, work: impl FnOnce() -> Result<()>) -> Result<()> {
+        let tell_all = |step: Step| {
+            let answers: Vec<_> =
+                self.nodes().iter().map(|node| self.ask_within(node, step.clone(), BRIEF_TIME)).collect();
+            // A node that misses it gives the backup up by itself.
+            answers.into_iter().for_each(|answer| _ = answer.wait());
+        };
+        let (stop, stopped) = mpsc::channel::<()>();
+        let done = std::thread::scope(|scope| {
+            let hold = move || {
+                while stopped.recv_timeout(SILENCE_MAX / 10) == Err(RecvTimeoutError::Timeout) {
+                    tell_all(Step::Hold);
+                }
+            };
+            let _stop = stop;
+            let holding = std::thread::Builder::new().name("backup".to_owned()).spawn_scoped(scope, hold);
+            holding.map_err(|error| Error(format!("cannot start a thread: {error}"))).and_then(|_| work())
+        });
+        tell_all(Step::Release);
+        done
+    }
+
+    fn backup(&self) -> (String, String) {
+        (self.own().to_owned(), Manifest::id_at(self.began_ms))
+    }
+
+    fn ask(&self, node: &str, step: Step) -> Result<Answer> {
+        self.ask_within(node, step, Ask::PATIENCE).wait()
+    }
+
+    /// Another node is at work when this returns. This node is done.
+    fn ask_within(&self, node: &str, step: Step, patience: Duration) -> Reply<Result<Answer>> {
+        let (ask, name) = (Ask { backup: self.backup(), step }, node.to_owned());
+        let named = move |problem: String| Error(format!("node {name}: {problem}"));
+        if node == self.own() {
+            return Reply::ready(
+                self.backups.source.answer(&self.broker, ask).map_err(|error| named(error.0)),
+            );
+        }
+        let call = self.broker.call_within(node, &ask, patience);
+        Reply::new(async move {
+            call.await.map_err(|error: CallError| error.to_string()).flatten().map_err(named)
+        })
+    }
+
+    /// Has all nodes take a step at once, and waits for all.
+    fn ask_all(&self, shares: &[Share], step: impl Fn(&Share) -> Step) -> Result<Vec<Answer>> {
+        let ask = |share: &Share| self.ask_within(&share.image.node, step(share), Ask::PATIENCE);
+        let others: Vec<_> =
+            shares.iter().map(|share| (share.image.node != self.own()).then(|| ask(share))).collect();
+        let all: Vec<_> =
+            shares.iter().zip(others).map(|(share, other)| other.unwrap_or_else(|| ask(share))).collect();
+        all.into_iter().map(Reply::wait).collect()
+    }
+
+    /// Notes what a partial backup lacks. Any other fails.
+    fn do_without(&self, manifest: &mut Manifest, Error(problem): Error) -> Result<()> {
+        if !self.partial {
+            return Err(Error(format!("{problem}; with --partial the backup does without it")));
+        }
+        manifest.missing.push(problem);
+        Ok(())
+    }
+
+    /// Reserves the nodes, and divides the replication groups among them. This node comes first.
+    fn gather(&self, manifest: &mut Manifest) -> Result<Vec<Share>> {
+        let mut shares = Vec::new();
+        // In the order of their names, so that one of two coordinators gets all.
+        for node in self.nodes() {
+            match self.ask_within(&node, Step::Offer, SILENCE_MAX / 2).wait() {
+                Ok(Answer::Offered(offer)) => {
+                    let image = NodeImage { node, homes: offer.homes.clone(), ..NodeImage::default() };
+                    shares.push(Share { offer, image, replicas: Replicas::default(), files: Vec::new() });
+                }
+                Ok(_) => return Err(unexpected()),
+                Err(problem) if node == self.own() || problem.0.ends_with("is running") => {
+                    return Err(problem);
+                }
+                Err(problem) => self.do_without(manifest, problem)?,
+            }
+        }
+        let all = self.broker.services().groups().map(|groups| groups.all().clone()).unwrap_or_default();
+        for group in all {
+            let majority =
+                self.broker.services().groups().map_or(0, |groups| groups.nodes_of(group).majority);
+            let has_replica = |share: &Share| share.offer.replicas.contains(&group);
+            let is_current = shares.iter().filter(|share| has_replica(share)).count() >= majority.max(1);
+            if !is_current {
+                self.do_without(manifest, Error(format!("replication group {group} has no majority")))?;
+            }
+            if let Some(first) = shares.iter_mut().find(|share| has_replica(share)) {
+                first.image.groups.push(group);
+                first.replicas.all.insert(group);
+                first.replicas.current.extend(is_current.then_some(group));
+            }
+        }
+        shares.sort_by_key(|share| share.image.node != self.own());
+        match shares.iter().find(|share| share.offer.is_encrypted && !shares[0].offer.is_encrypted) {
+            Some(share) => Err(Error(format!(
+                "node {} is encrypted and this one is not: back up there",
+                share.image.node
+            ))),
+            None => Ok(shares),
+        }
+    }
+
+    fn copy(&self, manifest: &mut Manifest, upload: &mut Upload<'_>) -> Result<()> {
+        let mut shares = self.gather(manifest)?;
+        self.ask_all(&shares, |share| Step::Begin(share.replicas.clone()))?;
+        let database = shares.iter().find(|share| share.offer.has_database);
+        database.map(|share| self.ask(&share.image.node, Step::CopyDatabase)).transpose()?;
+        let is_alone = shares.len() == 1 && database.is_none() && !self.broker.is_in_cluster();
+        for (answer, share) in self.ask_all(&shares, |_| Step::End { is_alone })?.into_iter().zip(&mut shares)
+        {
+            let Answer::Ended(mut ended) = answer else { return Err(unexpected()) };
+            manifest.keys.append(&mut ended.keys);
+            (share.files, share.image.audit_head) = (ended.files, ended.audit_head);
+        }
+        let bytes = shares.iter().flat_map(|share| &share.files).map(|(_, length)| length).sum();
+        self.backups.report(|row| row.bytes = bytes);
+        yield_to_clients();
+        for Share { mut image, files, .. } in shares {
+            for (kind, length) in files {
+                match self.ask(&image.node, Step::Hash(kind)) {
+                    Ok(Answer::Hashed(hashes)) => {
+                        image.files.push(self.copy_file(&image.node, (kind, length), &hashes, upload)?)
+                    }
+                    Ok(_) => return Err(unexpected()),
+                    // The file is damaged if the node still has its image.
+                    Err(problem)
+                        if matches!(kind, Kind::Segment(_)) && self.ask(&image.node, Step::Hold).is_ok() =>
+                    {
+                        self.do_without(manifest, problem)?;
+                    }
+                    Err(problem) => return Err(problem),
+                }
+            }
+            manifest.images.push(image);
+        }
+        Ok(())
+    }
+
+    fn copy_file(
+        &self,
+        node: &str,
+        (kind, length): (Kind, u64),
+        hashes: &[Digest],
+        upload: &mut Upload<'_>,
+    ) -> Result<File> {
+        let mut pieces = Vec::new();
+        for (piece, digest) in (0..).zip(hashes) {
+            if self.backups.is_cancelled.load(Ordering::Relaxed) || self.broker.workers().are_stopping() {
+                return Err(Error("the backup was cancelled".to_owned()));
+            }
+            let bytes = PIECE_BYTES.min(length - piece * PIECE_BYTES);
+            pieces.push(upload.add(*digest, bytes, |out| self.read(node, kind, piece, out))?);
+            self.backups.report(|row| {
+                (row.done_bytes, row.written_bytes) = (row.done_bytes + bytes, upload.written_bytes())
+            });
+        }
+        self.ask(node, Step::Forget(kind))?;
+        Ok(File { kind, pieces })
+    }
+
+    fn read(&self, node: &str, kind: Kind, piece: u64, out: &mut Vec<u8>) -> Result<()> {
+        if node == self.own() {
+            let read = self.backups.source.read(&self.backup(), kind, piece, out);
+            return read.map_err(|problem| Error(format!("node {node}: {problem}")));
+        }
+        let Answer::Read(text) = self.ask(node, Step::Read(kind, piece))? else { return Err(unexpected()) };
+        STANDARD.decode_vec(text, out).map_err(|_| unexpected())
+    }
+}
+
+fn unexpected() -> Error {
+    Error("the nodes do not understand each other".to_owned())
+}

@@ -1,0 +1,35 @@
+//! A broker that was restored from a backup leaves everything outside it alone until an operator says otherwise, because
+//! the original may still run. The mark is a global parameter, so nodes that join it later know it too.
+
+use posthouse_storage::meta::{MetaError, MetaOp};
+
+use crate::broker::Broker;
+use crate::definitions::records;
+
+/// The name of the parameter. Its value is the id of the backup.
+pub(crate) const PARAMETER: &str = "restored_from_backup";
+
+/// What bridges, databases and backups report meanwhile.
+pub const PAUSED: &str =
+    "paused, because this broker was restored from a backup: use posthouse ctl resume_external";
+
+/// Returns the definition that marks a restored broker.
+pub(crate) fn mark(backup: &str) -> MetaOp {
+    records::put_global_parameter(PARAMETER, &backup.into())
+}
+
+impl Broker {
+    /// Whether bridges, databases with a URL and backups must wait.
+    pub fn is_external_paused(&self) -> bool {
+        self.parameters().look(PARAMETER, |_| ()).is_some()
+    }
+
+    /// Ends the pause. Returns whether there was one.
+    ///
+    /// # Errors
+    /// That cannot be stored.
+    pub fn resume_external(&self) -> Result<bool, MetaError> {
+        let was_paused = self.parameters().remove(self.store(), self.events(), PARAMETER);
+        self.store().meta().flush().map(|()| was_paused)
+    }
+}

@@ -1,0 +1,223 @@
+//! `posthouse backup` and `posthouse restore`, which need no running broker.
+
+use std::collections::HashSet;
+use std::error::Error;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use posthouse_backup::manifest::Manifest;
+use posthouse_backup::target::Target;
+use posthouse_backup::{Pruned, Repository};
+use posthouse_node::backup::restoring::{self, Restored};
+use posthouse_node::random::Random;
+use posthouse_storage::keys::Keyring;
+use serde_json::{Value, json};
+
+use crate::offline::OfflineArgs;
+use crate::output::meter::{Meter, amount};
+use crate::output::terminal::{STATE, absolute, fail, print, warn};
+
+type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
+
+/// The columns of `list`.
+const COLUMNS: [&str; 7] = ["id", "state", "nodes", "bytes", "written_bytes", "keys", "problem"];
+
+/// Arguments of `posthouse backup`.
+#[derive(clap::Args, Debug)]
+#[command(after_help = "To make a backup, use: posthouse ctl backup TARGET")]
+pub(crate) struct BackupArgs {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    settings: OfflineArgs,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum Command {
+    /// List the backups, oldest first, with the keys that they need
+    List {
+        #[command(flatten)]
+        place: Place,
+        /// Print JSON, which also has the heads of the audit logs
+        #[arg(long)]
+        json: bool,
+    },
+    /// Read every object of the backups, and name those that are missing or damaged
+    Verify {
+        #[command(flatten)]
+        place: Place,
+        /// Only this backup
+        #[arg(long)]
+        id: Option<String>,
+    },
+    /// Delete older backups of any broker, and the objects that no backup needs
+    Prune {
+        #[command(flatten)]
+        place: Place,
+        /// How many whole backups stay
+        #[arg(long, value_name = "N")]
+        keep: NonZeroUsize,
+    },
+}
+
+#[derive(clap::Args, Debug)]
+struct Place {
+    /// A directory or s3://BUCKET/PREFIX; by default backup.to of the configuration
+    #[arg(value_name = "TARGET", value_parser = |text: &str| text.parse::<Target>().map_err(|it| format!("expected {it}")))]
+    target: Option<Target>,
+}
+
+/// Arguments of `posthouse restore`.
+#[derive(clap::Args, Debug)]
+pub(crate) struct RestoreArgs {
+    #[command(flatten)]
+    place: Place,
+    /// The directory to make, which must be empty or missing
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// The backup; by default the newest
+    #[arg(long)]
+    id: Option<String>,
+    /// Accept a backup that was made without some nodes or files
+    #[arg(long)]
+    partial: bool,
+    #[command(flatten)]
+    settings: OfflineArgs,
+}
+
+/// An open target.
+struct Opened {
+    repository: Repository,
+    target: Target,
+    keys: Option<Keyring>,
+}
+
+impl Place {
+    fn open(&self, settings: &OfflineArgs) -> Result<Opened> {
+        let (settings, keys) = settings.load()?;
+        let target = self.target.clone().or(settings.backup.to);
+        let target =
+            target.ok_or("expected a directory or s3://BUCKET/PREFIX, or --config with backup.to")?;
+        Ok(Opened { repository: Repository::open(&target, &settings.s3, keys.clone())?, target, keys })
+    }
+}
+
+impl Opened {
+    /// The ids of all backups, or the one that was named. There is at least one.
+    fn ids(&self, named: Option<&String>) -> Result<Vec<String>> {
+        let mut ids = self.repository.ids()?;
+        ids.retain(|id| named.is_none_or(|named| named == id));
+        match named {
+            _ if !ids.is_empty() => Ok(ids),
+            Some(id) => Err(format!("{} has no backup {id}", self.target).into()),
+            None => Err(format!("{} has no backup", self.target).into()),
+        }
+    }
+}
+
+fn finish(command: &str, result: Result<String>) -> ExitCode {
+    result.map_or_else(|problem| fail(STATE, format_args!("{command}: {problem}")), |text| print(&text))
+}
+
+/// Runs `posthouse backup`.
+pub(crate) fn run(BackupArgs { command, settings }: &BackupArgs) -> ExitCode {
+    let (Command::List { place, .. } | Command::Verify { place, .. } | Command::Prune { place, .. }) =
+        command;
+    let result = place.open(settings).and_then(|opened| match command {
+        Command::List { json, .. } => list(&opened.repository, *json),
+        Command::Verify { id, .. } => verify(&opened, id.as_ref()),
+        Command::Prune { keep, .. } => prune(&opened.repository, *keep),
+    });
+    finish("backup", result)
+}
+
+fn list(repository: &Repository, is_json: bool) -> Result<String> {
+    let row = |id: String| match repository.manifest(&id) {
+        Err(problem) => json!({"id": id, "state": "unreadable", "problem": problem.0}),
+        Ok(manifest) => {
+            let heads = manifest
+                .images
+                .iter()
+                .filter_map(|image| Some((image.node.clone(), json!(image.audit_head.as_ref()?))));
+            json!({
+                "id": id,
+                "state": if manifest.is_whole() { "whole" } else { "partial" },
+                "nodes": manifest.images.len(),
+                "bytes": manifest.bytes(),
+                "written_bytes": manifest.written_bytes,
+                "keys": manifest.keys.join(","),
+                "problem": manifest.missing.join("; "),
+                "broker": manifest.broker,
+                "version": manifest.version,
+                "began_ms": manifest.began_ms,
+                "ended_ms": manifest.ended_ms,
+                "audit_heads": Value::Object(heads.collect()),
+            })
+        }
+    };
+    let rows = Value::Array(repository.ids()?.into_iter().map(row).collect());
+    Ok(if is_json { format!("{rows}\n") } else { crate::ctl::show_table(&COLUMNS, &rows) })
+}
+
+fn verify(opened: &Opened, id: Option<&String>) -> Result<String> {
+    let (ids, mut sound, mut failed) = (opened.ids(id)?, HashSet::new(), 0);
+    for id in &ids {
+        let (problems, state) = match opened.repository.manifest(id) {
+            Ok(manifest) => {
+                let problems = opened.repository.verify(&manifest, &mut sound, &mut metered(&manifest));
+                (problems, if manifest.is_whole() { "ok" } else { "ok, but partial" })
+            }
+            Err(problem) => (vec![problem], ""),
+        };
+        problems.iter().for_each(|problem| warn(format_args!("backup {id}: {problem}")));
+        failed += usize::from(!problems.is_empty());
+        print(&format!("{id}: {}\n", if problems.is_empty() { state } else { "cannot be restored" }));
+    }
+    match failed {
+        0 => Ok(String::new()),
+        _ => Err(format!("{failed} of {} backups cannot be restored", ids.len()).into()),
+    }
+}
+
+/// Returns a function that takes the sizes of a backup's objects, and shows the progress.
+fn metered(manifest: &Manifest) -> impl FnMut(u64) + use<> {
+    let (all, mut done, mut meter) = (manifest.bytes(), 0, Meter::new());
+    move |bytes| {
+        done += bytes;
+        meter.show(done, all);
+    }
+}
+
+fn prune(repository: &Repository, keep: NonZeroUsize) -> Result<String> {
+    let writer = format!("{:016x}", Random::seeded().next_number());
+    let Pruned { backups, bytes, is_deferred } = repository.prune(&writer, keep, &|_| true)?;
+    let later =
+        if is_deferred { " A backup is being written, so the next pruning frees their space." } else { "" };
+    Ok(format!("Deleted {backups} backups and {} of objects.{later}\n", amount(bytes)))
+}
+
+/// Runs `posthouse restore`.
+pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
+    let restore = |opened: Opened| -> Result<String> {
+        let id = opened.ids(args.id.as_ref())?.pop().unwrap_or_default();
+        let (manifest, dir) = (opened.repository.manifest(&id)?, absolute(&args.data_dir));
+        if !manifest.is_whole() && !args.partial {
+            let missing = manifest.missing.join("; ");
+            return Err(format!(
+                "backup {id} is partial ({missing}): add --partial, or choose another with --id"
+            )
+            .into());
+        }
+        let into = (&*dir, opened.keys);
+        let Restored { queues, messages } =
+            restoring::restore(&opened.repository, &manifest, into, &mut metered(&manifest))?;
+        Ok(format!(
+            "Restored {}backup {id} into {}: {queues} queues, {messages} messages.\n\
+             Bridges, databases and backups stay paused until you run posthouse ctl resume_external.\n",
+            if manifest.is_whole() { "" } else { "the partial " },
+            dir.display()
+        ))
+    };
+    finish("restore", args.place.open(&args.settings).and_then(restore))
+}

@@ -1,0 +1,95 @@
+//! `[backup]`, `[s3]` and `[encryption]`.
+
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use posthouse_backup::target::{Credentials, Target};
+use posthouse_storage::keys::KeySource;
+
+use super::units::Given;
+use super::values::{filled, quoted};
+use crate::output::terminal::absolute;
+
+const NONE: &str = "none";
+
+/// `[encryption]`
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Encryption {
+    pub(super) key_file: Option<PathBuf>,
+    pub(super) key_command: Option<String>,
+}
+
+impl Encryption {
+    /// Returns where the keys are; none if encryption is off.
+    ///
+    /// # Errors
+    /// Both settings are given.
+    pub(crate) fn source(&self) -> Result<Option<KeySource>, String> {
+        match (&self.key_file, &self.key_command) {
+            (Some(_), Some(_)) => Err("encryption: expected key_file or key_command, got both".to_owned()),
+            (Some(file), None) => Ok(Some(KeySource::File(absolute(file)))),
+            (None, command) => Ok(command.clone().map(KeySource::Command)),
+        }
+    }
+}
+
+/// Reads a text; none for `"none"`.
+pub(super) fn optional(given: &Given, expected: &str) -> Result<Option<String>, String> {
+    filled(given, &format!("{expected} or \"{NONE}\"")).map(|text| Some(text).filter(|text| text != NONE))
+}
+
+pub(super) fn or_none(text: Option<impl ToString>) -> String {
+    quoted(&text.map_or(NONE.to_owned(), |text| text.to_string()))
+}
+
+pub(super) fn path_or_none(path: Option<&Path>) -> String {
+    or_none(path.map(Path::display))
+}
+
+pub(super) fn target(given: &Given) -> Result<Option<Target>, String> {
+    optional(given, "a directory, s3://BUCKET/PREFIX")?
+        .map(|text| text.parse())
+        .transpose()
+        .map_err(str::to_owned)
+}
+
+pub(super) fn every(given: &Given) -> Result<Option<Duration>, String> {
+    if given.text("a duration or \"none\"")? == NONE {
+        return Ok(None);
+    }
+    let range = Duration::from_secs(1)..=Duration::from_secs(366 * 86_400);
+    given.duration(range).map(Some).map_err(|expected| format!("\"{NONE}\" or {expected}"))
+}
+
+pub(super) fn keep(given: &Given) -> Result<Option<NonZeroUsize>, String> {
+    Ok(NonZeroUsize::new(given.integer(0..=1_000_000)? as usize))
+}
+
+pub(super) fn endpoint(given: &Given) -> Result<Option<String>, String> {
+    const EXPECTED: &str = "a URL like \"https://s3.example:9000\"";
+    let is_url = |text: &String| {
+        let rest = text.strip_prefix("https://").or(text.strip_prefix("http://"));
+        rest.is_some_and(|rest| !rest.is_empty() && !rest.contains(['@', '?', ' ']))
+    };
+    match optional(given, EXPECTED)? {
+        Some(text) if !is_url(&text) => Err(EXPECTED.to_owned()),
+        text => Ok(text),
+    }
+}
+
+pub(super) fn credentials(given: &Given) -> Result<Credentials, String> {
+    Ok(match filled(given, "\"environment\", \"instance\" or a file")? {
+        text if text == "environment" => Credentials::Environment,
+        text if text == "instance" => Credentials::Instance,
+        path => Credentials::File(path.into()),
+    })
+}
+
+pub(super) fn show_credentials(credentials: &Credentials) -> String {
+    match credentials {
+        Credentials::Environment => quoted("environment"),
+        Credentials::Instance => quoted("instance"),
+        Credentials::File(path) => quoted(&path.to_string_lossy()),
+    }
+}

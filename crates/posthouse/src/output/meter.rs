@@ -1,0 +1,40 @@
+//! Shows on a terminal how many of some bytes are done.
+
+use std::io::{IsTerminal, Write};
+
+/// A line on the terminal, which is removed when this is dropped.
+pub(crate) struct Meter {
+    is_shown: bool,
+}
+
+impl Meter {
+    pub(crate) fn new() -> Self {
+        Self { is_shown: false }
+    }
+
+    pub(crate) fn show(&mut self, done: u64, all: u64) {
+        if all > 0 && std::io::stderr().is_terminal() {
+            let percent = 100 * u128::from(done.min(all)) / u128::from(all);
+            let _ = write!(std::io::stderr(), "\r{percent} % of {}\x1b[K", amount(all));
+            self.is_shown = true;
+        }
+    }
+}
+
+impl Drop for Meter {
+    fn drop(&mut self) {
+        if self.is_shown {
+            let _ = write!(std::io::stderr(), "\r\x1b[K");
+        }
+    }
+}
+
+/// Writes bytes for people.
+pub(crate) fn amount(bytes: u64) -> String {
+    match bytes {
+        ..10_000 => format!("{bytes} bytes"),
+        10_000..1_000_000 => format!("{} kB", bytes / 1000),
+        1_000_000..1_000_000_000 => format!("{:.1} MB", bytes as f64 / 1e6),
+        _ => format!("{:.2} GB", bytes as f64 / 1e9),
+    }
+}

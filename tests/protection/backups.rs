@@ -1,0 +1,181 @@
+//! Backups of one broker in a directory.
+
+use std::fs;
+use std::net::TcpListener;
+
+use posthouse_testkit::process::Process;
+use posthouse_testkit::{Broker, Options, Queue, TIMEOUT, program, table, text};
+
+use super::{Vault, alone, contents, files, restored, run, send};
+use crate::management::eventually;
+
+/// A broker with about 20 MB in the queue `q`.
+fn loaded(options: Options) -> Broker {
+    let broker = Broker::start(options);
+    broker.peer().declare(1, &Queue::durable("q"));
+    send(&broker, "q", (0..200).map(|number| vec![number as u8; 100_000]));
+    broker
+}
+
+#[test]
+fn restore_has_definitions_offsets_schedules_and_sessions() {
+    let (brokers, vault) = ([Broker::start(alone())], Vault::new());
+    contents::fill(&brokers);
+    brokers[0].ctl(&["backup", &vault.target()]);
+    let mut copy = vault.restored(alone(), &[]);
+    let mut peer = copy.peer();
+    assert!(peer.get(1, "plaintext-classic", false).unwrap().redelivered);
+    peer.close();
+    assert!(!copy.ctl(&["list_queues"]).contains("transient"));
+    copy.restart();
+    contents::check(&copy);
+    copy.stop();
+    copy.check();
+}
+
+/// `stored/` has the backup of a cluster with the same contents, of format 1.
+#[test]
+fn backup_of_format_1_is_restored() {
+    let target = concat!(env!("CARGO_MANIFEST_DIR"), "/protection/stored");
+    contents::check(&restored(target, alone(), &[]));
+}
+
+#[test]
+fn second_backup_writes_little_and_old_ones_are_pruned() {
+    let (broker, vault) = (loaded(alone()), Vault::new());
+    (0..2).for_each(|_| _ = broker.ctl(&["backup", &vault.target()]));
+    let written: Vec<_> = vault.list().iter().map(|row| row["written_bytes"].as_u64().unwrap()).collect();
+    assert!(written[0] > 20_000_000 && written[1] < 10_000, "{written:?}");
+    broker.ctl(&["purge_queue", "q"]);
+    broker.ctl(&["backup", &vault.target(), "--keep", "1"]);
+    assert_eq!(vault.list().len(), 1);
+    let stored: u64 = files(vault.target()).iter().map(|file| file.metadata().unwrap().len()).sum();
+    assert!(stored < 100_000, "{stored}");
+    run(&["backup", "verify", &vault.target()]).unwrap();
+}
+
+#[test]
+fn damaged_object_is_named_never_restored_and_written_anew() {
+    let (broker, vault) = (loaded(alone()), Vault::new());
+    broker.ctl(&["backup", &vault.target()]);
+    let object = files(vault.path("target/objects"))
+        .into_iter()
+        .max_by_key(|file| file.metadata().unwrap().len())
+        .unwrap();
+    let mut bytes = fs::read(&object).unwrap();
+    bytes[1000] ^= 1;
+    fs::write(&object, bytes).unwrap();
+    let named = format!("{} is damaged", object.display());
+    assert!(run(&["backup", "verify", &vault.target()]).unwrap_err().contains(&named));
+    let restore = ["restore", &vault.target(), "--data-dir", &vault.path("copy")];
+    assert!(run(&restore).unwrap_err().contains(&named));
+    assert!(!fs::exists(vault.path("copy")).unwrap());
+    fs::remove_file(&object).unwrap();
+    broker.ctl(&["backup", &vault.target()]);
+    run(&["backup", "verify", &vault.target()]).unwrap();
+    assert!(run(&restore).unwrap().contains("1 queues, 200 messages"));
+    assert!(run(&restore).unwrap_err().contains("expected an empty directory"));
+}
+
+#[test]
+fn damaged_segment_fails_a_backup_unless_that_may_be_partial() {
+    let (mut broker, vault) = (loaded(alone()), Vault::new());
+    broker.restart();
+    let segment = files(broker.data_dir().join("segments")).pop().unwrap();
+    let mut bytes = fs::read(&segment).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(&segment, bytes).unwrap();
+    assert!(
+        broker
+            .ctl_refused(&["backup", &vault.target()])
+            .contains(&format!("{} is damaged", segment.display()))
+    );
+    assert!(vault.list().is_empty());
+    broker.ctl(&["backup", &vault.target(), "--partial"]);
+    assert!(
+        run(&["restore", &vault.target(), "--data-dir", &vault.path("copy")])
+            .unwrap_err()
+            .contains("is partial")
+    );
+    assert!((100..200).contains(&vault.restored(alone(), &["--partial"]).peer().counts(1, "q").0));
+}
+
+#[test]
+fn interrupted_or_refused_backup_harms_no_earlier_one() {
+    let (mut broker, vault) = (Broker::start(alone()), Vault::new());
+    broker.peer().declare(1, &Queue::durable("q"));
+    send(&broker, "q", ["first"]);
+    broker.ctl(&["backup", &vault.target()]);
+    let (first, objects) = (vault.list()[0]["id"].as_str().unwrap().to_owned(), vault.path("target/objects"));
+    send(&broker, "q", (0..600).map(|number| vec![number as u8; 100_000]));
+    let (before, mut command) = (fs::read_dir(&objects).unwrap().count(), program());
+    let mut backing_up =
+        Process::spawn(command.args(["ctl", "backup", &vault.target(), "--data-dir"]).arg(broker.data_dir()));
+    eventually(|| (fs::read_dir(&objects).unwrap().count() > before).then_some(()));
+    broker.kill();
+    backing_up.wait(TIMEOUT);
+    run(&["backup", "verify", &vault.target()]).unwrap();
+    broker.start_again();
+    broker.ctl(&["backup", &vault.target()]);
+    assert_eq!(vault.restored(alone(), &["--id", &first]).peer().drain(1, "q"), ["first"]);
+    assert_eq!(vault.restored(alone(), &[]).peer().counts(1, "q").0, 601);
+
+    fs::create_dir(vault.path("blocked")).unwrap();
+    fs::write(vault.path("blocked/backups"), "").unwrap();
+    assert!(broker.ctl_refused(&["backup", &vault.path("blocked")]).contains("cannot write"));
+    assert!(broker.metrics().text("/metrics").1.contains("posthouse_backup_failures_total 1"));
+    let inside = broker.data_dir().join("backups");
+    assert!(broker.ctl_refused(&["backup", inside.to_str().unwrap()]).contains("outside the data directory"));
+}
+
+#[test]
+fn restored_broker_stays_away_from_the_target_and_from_bridges_until_it_is_resumed() {
+    let (vault, remote) = (Vault::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let scheduled =
+        alone().set("POSTHOUSE__BACKUP__TO", vault.target()).set("POSTHOUSE__BACKUP__EVERY", "1s");
+    let scheduled = scheduled.set("POSTHOUSE__BACKUP__KEEP", 2);
+    let mut original = Broker::start(scheduled.clone());
+    eventually(|| original.ctl(&["backup_status", "state", "pruned"]).contains("done\t1").then_some(()));
+    assert!(
+        !original.metrics().text("/metrics").1.contains("posthouse_backup_last_success_timestamp_seconds 0")
+    );
+    original.stop();
+    let bridge =
+        format!("[bridge.out]\naddress = \"{}\"\ntopics = [\"# out 1\"]", remote.local_addr().unwrap());
+    fs::write(vault.path("bridge.toml"), bridge).unwrap();
+    let (before, copy) =
+        (vault.list(), vault.restored(scheduled.flag("--config", vault.path("bridge.toml")), &[]));
+    eventually(|| copy.ctl(&["list_mqtt_bridges"]).contains("resume_external").then_some(()));
+    assert!(copy.ctl_refused(&["backup"]).contains("resume_external"));
+    assert!(!copy.http().get("definitions").to_string().contains("restored_from_backup"));
+    remote.set_nonblocking(true).unwrap();
+    assert!(remote.accept().is_err() && vault.list() == before);
+    copy.ctl(&["resume_external"]);
+    eventually(|| remote.accept().ok());
+    eventually(|| copy.ctl(&["backup_status"]).contains("done").then_some(()));
+}
+
+#[test]
+fn default_database_is_in_the_backup_and_others_are_left_alone() {
+    let vault = Vault::new();
+    fs::write(vault.path("own.toml"), format!("[database.own]\nurl = \"sqlite:{}\"", vault.path("own.db")))
+        .unwrap();
+    let options = alone().flag("--config", vault.path("own.toml"));
+    let mut original = Broker::start(options.clone());
+    for database in ["default", "own"] {
+        original.peer().declare(
+            1,
+            &Queue { arguments: table([("x-database", text(database))]), ..Queue::durable(database) },
+        );
+        send(&original, database, ["before"]);
+    }
+    original.ctl(&["backup", &vault.target()]);
+    let copy = vault.restored(options, &[]);
+    assert_eq!(copy.peer().drain(1, "default"), ["before"]);
+    assert!(copy.ctl(&["list_databases"]).contains("resume_external"));
+    send(&original, "own", ["after"]);
+    original.stop();
+    copy.ctl(&["resume_external"]);
+    eventually(|| (copy.ctl(&["list_databases", "state"]) == "running\nrunning\n").then_some(()));
+    assert_eq!(copy.peer().drain(1, "own"), ["before", "after"]);
+}

@@ -39,6 +39,14 @@ groups:
         expr: increase(rabbitmq_global_messages_unroutable_dropped_total{protocol!~"mqtt.*"}[5m]) > 0
         annotations:
           summary: "{{ $labels.instance }} drops messages for which there is no queue"
+      - alert: PosthouseAuditFailing
+        expr: posthouse_audit_up == 0
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log"
+      - alert: PosthouseAuditAbridged
+        expr: increase(posthouse_audit_abridged_total[5m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} has had too many different events to record each in its audit log"
       - alert: PosthouseDatabaseDown
         expr: posthouse_database_up == 0
         for: 1m

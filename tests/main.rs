@@ -6,6 +6,7 @@
 )]
 
 mod access;
+mod audit;
 mod behaviour;
 mod cluster;
 mod databases;

@@ -19,6 +19,7 @@ import { promisify } from 'node:util';
 
 import { chromium } from 'playwright-core';
 
+import { tryAudit } from './audit.mjs';
 import { Broker } from './broker.mjs';
 import { Shop } from './shop.mjs';
 
@@ -38,7 +39,7 @@ const PAGES = [
   ['schemas', 'is a required property'], ['databases', 'default.sqlite'], ['policies', EVIL], ['parameters', EVIL], ['nodes', 'Where clients connect'], ['cluster', 'is in no cluster'], ['definitions', 'Export'], ['events?filter=img', EVIL], ['events/log', 'HTTP login refused'],
   ['settings', 'Version'], ['mqtt', EVIL], [`mqtt/clients/%2F/${EVIL_IN_PATH}`, 'It disconnected by itself'], ['mqtt/topics?matching=rooms/%2B', EVIL],
   [`mqtt/topics?topic=rooms%2F${EVIL_IN_PATH}`, 'Publish again'], ['mqtt/subscriptions?topic=rooms/x', 'rooms/#'], ['mqtt/disconnects', EVIL], ['mqtt/disconnects?unexpected=true', 'No client is like this'],
-  ['mqtt/bridges', 'There are no bridges'],
+  ['mqtt/bridges', 'There are no bridges'], ['audit', 'audit log is off'],
 ];
 
 /** Fills a broker with what a shop has, and with names that no page may take for its own. */
@@ -150,6 +151,10 @@ const scenarios = {
       found.push(...await barriers(page, path));
     }
     assert.deepEqual(found, []);
+  },
+
+  async 'the audit log is searched, and its failure shown'({ page }) {
+    await tryAudit(await newBrowser(page), { barriers, logIn, watch, evil: EVIL });
   },
 
   async 'pages fit a phone, in the dark and in Chinese'({ page, broker }) {

@@ -2,6 +2,7 @@
 
 mod absence;
 mod any_node;
+mod audit;
 mod bridges;
 mod classic;
 mod conflicts;

@@ -25,6 +25,7 @@
 //! `"resolve":true` as well nothing is run, and the answer is `{"node":"rabbit@b"}`. Earlier releases ignore both.
 
 pub mod addressee;
+mod audit;
 pub mod commands;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -171,6 +172,7 @@ async fn accept(listener: UnixListener, shared: Arc<Shared>) {
 }
 
 async fn serve(socket: UnixStream, shared: &Arc<Shared>) -> io::Result<()> {
+    let operator = &audit::Operator::of(&socket, &shared.broker);
     let (input, mut output) = socket.into_split();
     let mut input = BufReader::new(input);
     let (mut line, held) = (Vec::new(), Arc::<Held>::default());
@@ -191,8 +193,18 @@ async fn serve(socket: UnixStream, shared: &Arc<Shared>) -> io::Result<()> {
             Ok(command) => {
                 let payload = read_payload(&mut input, payload_bytes).await?;
                 match other_nodes::destination(&shared.broker, &line) {
-                    Ok(Destination::Here) => answer(command, payload, shared, held.clone()).await,
-                    Ok(Destination::Node(node)) => relay.run(node, &line, payload).await,
+                    Ok(Destination::Here) => {
+                        let request = audit::Request { operator, line: &line, relayed_to: None };
+                        let run = |payload| answer(command, payload, shared, held.clone());
+                        request.record(&shared.broker, payload, run).await
+                    }
+                    Ok(Destination::Node(node)) => {
+                        let request =
+                            audit::Request { operator, line: &line, relayed_to: Some(node.clone()) };
+                        let (relay, line) = (&mut relay, &line);
+                        let run = move |payload| relay.run(node, (operator, line), payload);
+                        request.record(&shared.broker, payload, run).await
+                    }
                     Ok(Destination::Resolved(node)) => Ok(Outcome::Done(serde_json::json!({"node": node}))),
                     Err(failure) => Err(failure),
                 }

@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 use super::addressee::Addressee;
+use super::audit::{Operator, Request};
 use super::commands::{self, Failure, Held, Outcome};
 use super::{PATIENCE, Shared, answer};
 
@@ -55,6 +56,9 @@ struct Run {
     payload: String,
     /// From the answer before.
     held: Option<u64>,
+    /// Earlier releases do not say.
+    #[serde(default)]
+    operator: Operator,
 }
 
 impl Command for Run {
@@ -98,14 +102,15 @@ impl<'a> Relay<'a> {
     pub(super) async fn run(
         &mut self,
         node: String,
-        line: &[u8],
+        (operator, line): (&Operator, &[u8]),
         payload: Vec<u8>,
     ) -> Result<Outcome, Failure> {
         let (line, payload) = (String::from_utf8_lossy(line).into_owned(), STANDARD.encode(payload));
         if !self.held.contains_key(&node) {
             self.broker.probe(&node).await.map_err(|error| error.on(&node))?;
         }
-        let ran = self.broker.call(&node, &Run { line, payload, held: self.held.remove(&node) });
+        let run = Run { line, payload, held: self.held.remove(&node), operator: operator.clone() };
+        let ran = self.broker.call(&node, &run);
         let Ran { answer, held, stops } = ran.await.map_err(|error| error.on(&node))?;
         self.held.extend(held.map(|held| (node.clone(), held)));
         self.stopping = stops.then_some(node);
@@ -150,7 +155,13 @@ impl Run {
     async fn run(self, shared: &Arc<Shared>, holdings: &Holdings) -> Ran {
         let held = self.held.and_then(|number| take(holdings, number)).unwrap_or_default();
         let outcome = match (commands::parse(self.line.as_bytes()), STANDARD.decode(self.payload)) {
-            (Ok(command), Ok(payload)) => answer(command, payload, shared, held.clone()).await,
+            (Ok(command), Ok(payload)) => {
+                let request =
+                    Request { operator: &self.operator, line: self.line.as_bytes(), relayed_to: None };
+                request
+                    .record(&shared.broker, payload, |payload| answer(command, payload, shared, held.clone()))
+                    .await
+            }
             (Err(failure), _) => Err(failure),
             (_, Err(problem)) => Err(Failure::usage(format!("expected a payload in base64: {problem}"))),
         };

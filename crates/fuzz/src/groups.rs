@@ -89,6 +89,7 @@ pub(crate) fn files(input: &[u8]) {
         b'k' => storage::log_headers(input),
         b'l' => storage::segment_headers(input),
         b'm' => storage::checkpoint_file(input),
+        b'u' => posthouse_audit::fuzzing::file(input),
         _ => {}
     }
 }

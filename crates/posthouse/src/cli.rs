@@ -39,6 +39,10 @@ enum Command {
     Config(ServeArgs),
     /// Verify the data directory of a stopped broker
     Check(check::CheckArgs),
+    /// Make the key of an audit log, or verify its records
+    #[cfg(feature = "audit")]
+    #[command(subcommand, arg_required_else_help = false)]
+    Audit(crate::audit::AuditCommand),
     /// Administer a running broker
     Ctl(ctl::CtlArgs),
     /// Run a cluster of three nodes on this machine, to try it
@@ -181,6 +185,8 @@ pub(crate) fn run() -> ExitCode {
         Command::Serve(args) => with_settings(args, |loaded| serve::serve(&loaded)),
         Command::Config(args) => print_settings(args),
         Command::Check(args) => check::run(&args),
+        #[cfg(feature = "audit")]
+        Command::Audit(command) => crate::audit::run(&command),
         Command::Ctl(args) => ctl::run(args.words, ctl::Manner::Own),
         #[cfg(feature = "cluster")]
         Command::TryCluster(args) => try_cluster::run(&args),

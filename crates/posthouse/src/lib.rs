@@ -1,6 +1,8 @@
 //! The `posthouse` binary: the broker, its administration and its load generator in one file.
 
 mod aliases;
+#[cfg(feature = "audit")]
+mod audit;
 #[cfg(feature = "bench")]
 mod bench;
 mod check;

@@ -9,7 +9,13 @@ struct Part {
     section: Option<&'static str>,
 }
 
-const PARTS: [Part; 5] = [
+const PARTS: [Part; 6] = [
+    Part {
+        is_there: cfg!(feature = "audit"),
+        name: "audit log",
+        command: Some("audit"),
+        section: Some("audit"),
+    },
     Part {
         is_there: cfg!(feature = "databases"),
         name: "databases",

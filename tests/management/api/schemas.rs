@@ -8,6 +8,7 @@ use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{Broker, Consume, HttpClient, MqttPeer, Options, Peer, table, text};
 use serde_json::{Value, json};
 
+use crate::audit::Audit;
 use crate::management::eventually;
 
 /// Beginnings of the names of fields that need TLS, a cluster, an alarm or a lasting problem.
@@ -268,8 +269,10 @@ fn answers_have_exactly_the_documented_fields_and_types() {
     // A directory is no database, so that is down too.
     let database = format!("[database.one]\nurl = \"sqlite:{}\"\n", directory.path().display());
     std::fs::write(&config, bridge + &database).unwrap();
+    let audit = Audit::new();
     let broker = Broker::start(
-        Options::log()
+        audit
+            .of(0, Options::log())
             .standalone("its health checks ask one node about its own ports")
             .http()
             .flag("--config", config.display()),

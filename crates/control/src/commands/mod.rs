@@ -248,6 +248,10 @@ pub(crate) fn parse(line: &[u8]) -> Result<Command, Failure> {
     if request.get("v") != Some(&json!(VERSION)) {
         return Err(Failure::usage(format!("expected a request with \"v\":{VERSION}")));
     }
+    // Some commands could be read from a list, whose values have no names for the audit log to go by.
+    if request.get("args").is_some_and(Value::is_array) {
+        return Err(Failure::usage("expected \"args\" to be an object, got a list"));
+    }
     let name = request.get("command").and_then(Value::as_str).unwrap_or_default();
     Command::new(name, request.get("args").unwrap_or(&json!({})))
 }

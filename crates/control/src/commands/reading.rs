@@ -22,6 +22,7 @@ pub(super) enum Command {
         password: String,
     },
     ListUsers {},
+    ListAudit(Box<posthouse_audit::search::Query>),
     ListPermissions {
         #[serde(default = "root")]
         vhost: String,
@@ -159,6 +160,7 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
             admin::authenticate_user(broker.authorities(), &name, password.as_bytes())?;
             Value::Null
         }
+        Command::ListAudit(query) => rows(admin::audit::search(broker, *query)?),
         Command::ListUsers {} => rows(listings::users(broker.authorities())),
         Command::ListPermissions { vhost } => {
             rows(listings::permissions(broker.vhosts(), broker.authorities(), &vhost)?)

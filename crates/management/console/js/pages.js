@@ -38,6 +38,7 @@ export const PAGES = [
   { at: 'nodes', title: () => t('Node'), group: true, needs: 'monitoring', load: async () => (await import('./pages/admin/node.js')).Node },
   { at: 'cluster', title: () => t('Cluster'), group: true, needs: 'monitoring', load: async () => (await import('./pages/admin/cluster.js')).Cluster },
   { at: 'events', title: () => t('Events'), group: true, needs: 'monitoring', load: async () => (await import('./pages/admin/events.js')).Events },
+  { at: 'audit', title: () => t('Audit log'), group: true, needs: 'administrator', load: async () => (await import('./pages/admin/audit.js')).Audit },
   { at: 'settings', title: () => t('Settings'), group: true, load: async () => (await import('./pages/admin/settings.js')).Settings },
 ];
 

@@ -20,7 +20,7 @@ use objects::{
     bindings, definitions, exchanges, members, parameters, policies, previews, queues, replicas, schemas,
     streams, vhosts,
 };
-use status::{databases, events, features, health, nodes, overview, problems};
+use status::{audit, databases, events, features, health, nodes, overview, problems};
 
 use crate::http::request::call::Call;
 use crate::http::response::live::{Live, STREAMS_MAX, Source};
@@ -49,6 +49,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("Streams", streams::ROUTES),
     ("Live tails", tails::ROUTES),
     ("Events", events::ROUTES),
+    ("Audit log", audit::ROUTES),
     ("Exchanges", exchanges::ROUTES),
     ("Bindings", bindings::ROUTES),
     ("Previews", previews::ROUTES),

@@ -11,6 +11,7 @@ use posthouse_node::admin::messages::import_lines::Imported;
 use crate::api;
 use crate::cluster;
 use crate::http::access::{self, Needs};
+use crate::http::audit;
 use crate::http::login::Login;
 use crate::http::request::call::{Call, Request};
 use crate::http::response::reply::{Answer, Refusal};
@@ -41,9 +42,9 @@ pub(crate) fn find(path: &[String]) -> Vec<&'static Route> {
 /// An authorised request, without its body.
 #[derive(Debug)]
 pub(crate) struct Admitted {
-    request: Request,
-    route: &'static Route,
-    caller: Option<Arc<Identity>>,
+    pub(super) request: Request,
+    pub(super) route: &'static Route,
+    pub(super) caller: Option<Arc<Identity>>,
 }
 
 /// The service that a listener provides.
@@ -74,10 +75,14 @@ pub(crate) async fn admit(
     let caller = match needs {
         Needs::Nothing => None,
         _ if service == Service::Metrics => None,
-        _ => Some(access::log_in(shared, &request.headers, peer).await?),
+        _ => {
+            let login = access::log_in(shared, &request.headers, peer).await;
+            Some(login.inspect_err(|_| audit::note_refused_session(shared, &request, peer))?)
+        }
     };
     if let Some(caller) = &caller {
-        needs.check(caller)?;
+        let who = (caller.user.as_str(), peer);
+        needs.check(caller).inspect_err(|why| audit::note_denial(shared, &request, route, who, why))?;
     }
     if !request.is_utf8 {
         return Err(Refusal::bad_request(

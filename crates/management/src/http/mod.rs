@@ -1,6 +1,7 @@
 //! The HTTP layer of the API and the console: server, requests, authentication, routes and responses.
 
 pub(crate) mod access;
+pub(crate) mod audit;
 pub(crate) mod dispatch;
 pub(crate) mod login;
 mod options;

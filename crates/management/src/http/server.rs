@@ -36,6 +36,7 @@ use tracing::{debug, error, info, warn};
 use crate::api;
 use crate::cluster::SILENT_NODES;
 use crate::console;
+use crate::http::audit::Audited;
 use crate::http::dispatch::{self, Admitted, Service};
 use crate::http::options;
 use crate::http::request::call::Request;
@@ -313,20 +314,24 @@ async fn answer_call(
     }
     // Authorise first: an unauthenticated client could send a large body.
     let admitted = match dispatch::admit(shared, request, (client.peer.ip(), client.service)).await {
-        Ok(admitted) => admitted,
+        Ok(admitted) => Arc::new(admitted),
         Err(refusal) => return reply::response(Err(refusal)),
     };
     if admitted.has_login() {
         client.pending.lock().take();
     }
+    let audited = Audited::new(shared, &admitted, client.peer.ip());
     // Handlers give the exact reason, which is worth reading a small body for.
     if body.size_hint().upper().is_none_or(|bytes| bytes > HEAD_BYTES_MAX as u64)
         && let Err(refusal) = admitted.check_vhost(shared)
     {
+        audited.note_if_denied(&refusal);
         return reply::response(Err(refusal));
     }
     if admitted.takes_lines() {
-        return reply::response(lines::answer(body, Arc::new(admitted), shared).await);
+        return reply::response(
+            audited.record(&Bytes::new(), lines::answer(body, admitted.clone(), shared)).await,
+        );
     }
     let body = match admitted.body_bytes_max() {
         Some(most) => shared.bodies.read(body, most).await,
@@ -335,7 +340,9 @@ async fn answer_call(
     let mut silent = Vec::new();
     let mut response = reply::response(match body {
         // The body's capacity stays reserved until the response is ready.
-        Ok((body, _share)) => handle(Arc::new(admitted), body, shared, &mut silent).await,
+        Ok((body, _share)) => {
+            audited.record(&body, handle(admitted.clone(), body.clone(), shared, &mut silent)).await
+        }
         Err(refusal) => Err(refusal),
     });
     let names: Vec<&str> = silent.iter().map(|node| node.name.as_str()).collect();

@@ -19,6 +19,7 @@ use crate::http::route::field::Field;
 use crate::http::route::{Content, Route};
 use crate::shared::Shared;
 
+mod audit;
 mod bridges;
 mod cluster;
 mod databases;
@@ -85,6 +86,7 @@ fn aggregated(call: &Call<'_>) -> Answer {
     queue_details::write_totals(&mut text, &view);
     objects::write_totals(&mut text, &view);
     global::write(&mut text, &view);
+    audit::write(&mut text, &view);
     bridges::write(&mut text, &view);
     validation::write(&mut text, &view);
     databases::write(&mut text, &view);
@@ -98,6 +100,7 @@ fn per_object(call: &Call<'_>) -> Answer {
     let mut text = Text::new("rabbitmq_");
     node::write(&mut text, &view, "per-object");
     global::write(&mut text, &view);
+    audit::write(&mut text, &view);
     bridges::write(&mut text, &view);
     validation::write(&mut text, &view);
     databases::write(&mut text, &view);

@@ -409,6 +409,7 @@ fn persist_auth(store: &Store, changes: &[AuthChange]) -> Result<()> {
 }
 
 pub mod all_nodes;
+pub mod audit;
 pub mod cluster;
 pub mod databases;
 pub mod descriptions;

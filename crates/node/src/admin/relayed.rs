@@ -12,6 +12,7 @@ use crate::admin::all_nodes::SignOfLife;
 use crate::admin::all_nodes::actions::NodeAction;
 use crate::admin::all_nodes::bindings::ListUnsharedBindings;
 use crate::admin::all_nodes::clients::{ListClients, ListDisconnects};
+use crate::admin::audit::SearchAudit;
 use crate::admin::cluster::{self, FindHeir, Lead, ListReplicas, Rebalance};
 use crate::admin::databases::{self, ListDatabases};
 use crate::admin::descriptions::ListQueues;
@@ -74,6 +75,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, ListDatabases {}| Ok(databases::own(broker)));
     broker.serve_command(|broker, ReportVhosts {}| Ok(ReportVhosts::run(broker)));
     broker.serve_command(|broker, command: ListDisconnects| Ok(command.run(broker)));
+    broker.serve_command(|broker, command: SearchAudit| command.run(broker));
     broker.serve_command(|broker, command: ListHolders| command.run(broker));
     broker.serve_command(|broker, command: ListSeats| command.run(broker));
     broker.serve_command(|broker, command: ListSubscribers| command.run(broker));

@@ -53,6 +53,7 @@ use crate::workers::Workers;
 
 pub mod accounts;
 pub mod alarms;
+mod audit;
 mod cluster_nodes;
 pub mod condition;
 pub mod declare;
@@ -134,6 +135,8 @@ pub struct Broker {
     retained: OnceLock<Weak<dyn RetainedTopics>>,
     /// The sink for spans of traced messages; absent unless span export is enabled.
     spans: OnceLock<SpanSink>,
+    /// Absent unless the audit log is on.
+    audit: OnceLock<Arc<posthouse_audit::log::AuditLog>>,
     /// Ends the process; absent until the broker has started.
     on_fatal: OnceLock<fn(&str)>,
     /// The nodes of the cluster; absent in a broker that is in none.
@@ -208,6 +211,7 @@ impl Broker {
             expired_sessions: AtomicU64::new(0),
             retained: OnceLock::new(),
             spans: OnceLock::new(),
+            audit: OnceLock::new(),
             on_fatal: OnceLock::new(),
             nodes: RwLock::default(),
             absences: OfCluster::new(),

@@ -151,6 +151,7 @@ impl Client {
         if let Some(queue) = self.vhost.find_queue(name) {
             self.vhost.check_owner(&queue, self.info.id)?;
             self.broker.remove_queue(&self.vhost, &queue, DeleteIf::default())?;
+            self.audit("delete_queue", name);
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use super::values::{
     path_prefix, paths, quoted, size, small, storage, storage_name, undefined_queues, undefined_queues_name,
     versions, vhost, whole_seconds, word,
 };
-use super::{cluster, oauth2};
+use super::{audit, cluster, oauth2};
 
 /// One setting.
 pub(super) struct Field {
@@ -468,6 +468,21 @@ pub(super) const FIELDS: &[Field] = &[
         "claims that name the user, tried before sub and client_id",
         |g| oauth2::texts(g),
         |v| list(v.iter())
+    ),
+    field!(audit.dir, "directory of this node's audit log, \"none\" for no log", |g| audit::path(g), |v| {
+        audit::show_path(v.as_deref())
+    }),
+    field!(audit.signing_key, "file with the key that signs its records", |g| audit::path(g), |v| {
+        audit::show_path(v.as_deref())
+    }),
+    field!(audit.retention, "how long records are kept, or \"forever\"", |g| audit::retention(g), |v| {
+        audit::show_retention(*v)
+    }),
+    field!(
+        audit.on_failure,
+        "\"refuse\" operators' actions or \"continue\" while the log cannot be written",
+        |g| word(g, audit::ON_FAILURE),
+        |v| quoted(name_of(*v, audit::ON_FAILURE))
     ),
     field!(logging.filter, "log filter", |g| filter(g), |v| quoted(v)),
     field!(logging.format, "\"text\" or \"json\"", |g| word(g, LOG_FORMATS), |v| quoted(name_of(

@@ -6,6 +6,7 @@
 //! The file may be RabbitMQ's ([`rabbitmq`]). All layers use one table of fields ([`fields`]), so every setting exists
 //! in the file and in the environment.
 
+mod audit;
 mod bridges;
 mod cluster;
 pub(crate) mod conf_files;

@@ -13,6 +13,7 @@ use posthouse_server::mqtt::BridgeSettings;
 use posthouse_sockets::Address;
 use posthouse_tls::peer::AlternativeName;
 
+use super::audit::Audit;
 use super::cluster::Cluster;
 use super::oauth2::OAuth2;
 use super::system::Machine;
@@ -45,6 +46,8 @@ pub(crate) struct Settings {
     pub(crate) auth: Auth,
     /// `[auth_oauth2]`
     pub(crate) auth_oauth2: OAuth2,
+    /// `[audit]`
+    pub(crate) audit: Audit,
     /// `[logging]`
     pub(crate) logging: Logging,
     /// `[telemetry]`
@@ -405,6 +408,7 @@ impl Settings {
                 scram: false,
             },
             auth_oauth2: OAuth2::default(),
+            audit: Audit::default(),
             logging: Logging { filter: "info".into(), format: LogFormat::Text },
             telemetry: Telemetry { collector: None },
             cluster: Cluster::default(),

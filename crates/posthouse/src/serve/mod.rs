@@ -1,5 +1,6 @@
 //! Runs the broker from its settings until a signal or `posthouse ctl stop`.
 
+mod audit;
 mod entrypoints;
 pub(super) mod http;
 pub(super) mod mqtt;
@@ -76,6 +77,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     let places = places(loaded, &options.storage_mode, files);
     // Before any file is written, because a port in use is the most frequent reason why a broker cannot start.
     let tls = tls::load(settings)?;
+    let audit = audit::prepare(settings)?;
     runtime.spawn(tls::follow(tls.clone(), hangup));
     let mut cluster = cluster::prepare(settings)?;
     let sockets = Sockets::take(loaded)?;
@@ -86,6 +88,8 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     }
     let first_user = options.default_user.clone();
     let broker = start::start(options.clone()).map_err(|e| e.to_string())?;
+    let _audit =
+        audit.map(|audit| audit.open(&broker)).transpose().inspect_err(|_| start::abandon(&broker))?;
     runtime.spawn(crate::process::memory::give_back());
     // A new node has its data directory only now.
     let control = control.or_else(|| cluster.as_ref()?.answer_operators(runtime, settings));

@@ -2,6 +2,7 @@
 
 use posthouse_amqp::messages::assembler::Assembler;
 use posthouse_amqp::reply::ReplyError;
+use posthouse_model::ids::QueueId;
 
 use super::methods::tx::Transaction;
 use super::session::Failure;
@@ -55,6 +56,8 @@ pub(crate) struct Channel {
     pub prefetch: u16,
     /// The queue that an empty name stands for.
     pub last_queue: Option<String>,
+    /// The queue of the last `basic.get`. The audit log has the first of a row, not each message.
+    pub last_got: Option<QueueId>,
     /// The name of the queue behind `amq.rabbitmq.reply-to`, once consumed from.
     pub reply_queue: Option<String>,
 }
@@ -74,6 +77,7 @@ impl Channel {
             transaction: None,
             prefetch: 0,
             last_queue: None,
+            last_got: None,
             reply_queue: None,
         }
     }

@@ -3,6 +3,7 @@
 //! `handshake.rs` opens a connection, `session.rs` is an open one; [`crate::net`] drives both. The other modules are
 //! parts of a session: one subject each.
 
+mod audit;
 mod channel;
 mod confirms;
 mod deliver;

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use posthouse_node::session::audit::Handshake;
 use posthouse_node::session::connections::TlsTerms;
 use posthouse_node::session::logins;
 use posthouse_node::session::logins::pending::PendingLogin;
@@ -89,6 +90,7 @@ async fn run_handshakes<O: Opening>(
         }
         None => None,
     };
+    let mut audit = Handshake::new(&shared.broker, O::Session::METRICS_NAME, peer.ip());
     loop {
         let (bytes, mut step) = opening.input(&io.input, out(&mut io.out));
         io.consume(bytes);
@@ -101,6 +103,7 @@ async fn run_handshakes<O: Opening>(
             let outcome = logins::verifying::log_in(broker, from, proof).await;
             let connection = (name, O::Session::PROTOCOL, secured.is_some());
             events::login(broker, connection, &mechanism, outcome.as_deref());
+            audit.has_refusal = outcome.is_err();
             step = match outcome {
                 Ok(identity) => {
                     opening.logged_in(identity, out(&mut io.out));
@@ -110,7 +113,8 @@ async fn run_handshakes<O: Opening>(
             };
         }
         if let Step::Admit { vhost, identity } = step {
-            let admitted = logins::admission::admit(&shared.broker, &vhost, identity).await;
+            let admitted = logins::admission::admit(&shared.broker, &vhost, identity.clone()).await;
+            audit.admission(&identity.user, &vhost, admitted.as_ref().err());
             step = opening.admitted(admitted, out(&mut io.out));
         }
         io.write_all().await?;
@@ -128,6 +132,7 @@ async fn run_handshakes<O: Opening>(
             Step::Close { reason, after_error } => {
                 warn!(%peer, %reason, "connection refused");
                 if after_error {
+                    audit.refusal(&reason);
                     wait_for_answer(io, Box::new(|input: &[u8]| (input.len(), false))).await;
                 }
                 return Ok(None);

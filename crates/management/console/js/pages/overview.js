@@ -107,6 +107,12 @@ const LINES = {
     to: link(['queues'], { sort: reason.includes('memory') ? 'memory' : 'messages', sort_reverse: true }),
     action: t('See the largest queues'),
   }),
+  audit: ({ reason, node }) => ({
+    tone: 'bad',
+    text: html`<strong>${t('The audit log cannot be written.')}</strong> ${reason}`,
+    to: link(['events', 'log'], { node, filter: 'audit' }),
+    action: t('See the log'),
+  }),
   blocked: ({ connections }) => ({
     tone: 'bad',
     text: t('{n} connection is blocked because it publishes.|{n} connections are blocked because they publish.', { n: connections }),

@@ -13,8 +13,9 @@ use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};
 
 /// The problems that nodes report, in the order of importance.
-const ORDER: [&str; 14] = [
+const ORDER: [&str; 15] = [
     "alarm",
+    "audit",
     "blocked",
     "throttled",
     "database",
@@ -30,8 +31,16 @@ const ORDER: [&str; 14] = [
     "certificate",
 ];
 /// Those among them that stay the problem of one node. The others are added up.
-const OF_NODES: [&str; 7] =
-    ["alarm", "database", "bridge", "outbox_lag", "outbox_rejected", "invalid_messages", "certificate"];
+const OF_NODES: [&str; 8] = [
+    "alarm",
+    "audit",
+    "database",
+    "bridge",
+    "outbox_lag",
+    "outbox_rejected",
+    "invalid_messages",
+    "certificate",
+];
 
 /// Buffered messages by virtual host and queue.
 type Buffered = BTreeMap<(String, String), u64>;

@@ -46,6 +46,7 @@ const CERTIFICATE_DAYS: i64 = 30;
 fn list(call: &Call<'_>) -> Answer {
     let sample = call.broker().statistics().latest(call.broker());
     let mut problems = alarms(call);
+    problems.extend(super::audit::problem(call));
     problems.extend(publishers(call));
     problems.extend(databases::problems(call));
     problems.extend(bridges(call));

@@ -87,6 +87,13 @@ impl Refusal {
         (self.status.as_u16(), self.body)
     }
 
+    /// Returns whether a permission is lacking, and a reason for the audit log. Other texts may quote the body.
+    pub(crate) fn for_audit(&self) -> (bool, String) {
+        let is_denial = matches!(self.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+        let reason = self.body.as_ref().and_then(|body| body["reason"].as_str()).filter(|_| is_denial);
+        (is_denial, reason.map_or_else(|| self.status.to_string(), str::to_owned))
+    }
+
     /// Repeats the refusal of another node.
     pub(crate) fn from_parts(status: u16, body: Option<Value>) -> Self {
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);

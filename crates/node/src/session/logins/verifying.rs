@@ -28,6 +28,7 @@ pub async fn log_in(broker: &Broker, peer: Peer, proof: Proof) -> Result<Arc<Ide
         Proof::Scram(user, is_right) => authorities.end_scram(&user, is_right, is_loopback),
         Proof::Token(token) => authorities.authenticate_token(&token, is_loopback),
     };
+    crate::session::audit::note_login(broker, peer.protocol, peer.address, login.as_deref());
     let user = match &login {
         Ok(identity) => identity.user.as_str(),
         Err(refusal) => refusal.user(),

@@ -1,6 +1,7 @@
 //! The type of a command: name, arguments, columns and texts. The commands are in tables by subject, in the modules
 //! below.
 
+mod audit;
 mod broker;
 mod checks;
 mod cluster;
@@ -31,6 +32,7 @@ pub(crate) use broker::STATUS;
 /// The tables of commands with their titles, in the order of `help`.
 pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
     ("Users and permissions", users::COMMANDS),
+    ("Audit log", audit::COMMANDS),
     ("Virtual hosts", vhosts::COMMANDS),
     ("Queues and messages", queues::COMMANDS),
     ("Streams", streams::COMMANDS),

@@ -20,6 +20,9 @@ impl Session {
         let name = self.queue_name(number, name)?;
         let queue = self.client.queue_to_consume(&name)?;
         let Some(channel) = channel::find(&mut self.channels, number) else { return Ok(()) };
+        if channel.last_got.replace(queue.id) != Some(queue.id) {
+            self.client.audit("get", &name);
+        }
         let (publishing, deliveries) = (&mut self.publishing, &mut channel.deliveries);
         match self.consuming.get(&self.client, publishing, deliveries, &queue, no_ack)? {
             Got::Nothing => self.send(number, &Method::BasicGetEmpty {}),

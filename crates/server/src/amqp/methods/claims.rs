@@ -55,6 +55,8 @@ impl Session {
             Declaration::Queue(queue) => {
                 if let Some(declared) = self.client.claim_queue(&mut deferred.claim, queue)? {
                     self.own(&declared.queue);
+                    let (name, existed) = (&declared.queue.definition.name, deferred.claim.existed);
+                    self.client.audit_with("declare_queue", name, |event| event.with("existed", existed));
                     let declared = self.client.with_counts_of_leader(&deferred.claim, declared);
                     let declaration = deferred.declaration;
                     return self.finish_with(channel, ids, declared, move |session, declared| {
@@ -68,6 +70,8 @@ impl Session {
             }
             Declaration::Exchange(exchange) => {
                 if self.client.claim_exchange(&mut deferred.claim, exchange)?.is_some() {
+                    let (name, existed) = (&exchange.name, deferred.claim.existed);
+                    self.client.audit_with("declare_exchange", name, |event| event.with("existed", existed));
                     let what = Definition::Exchange(&exchange.name);
                     self.reply_declared(channel, nowait, &Method::ExchangeDeclareOk {}, what);
                     return Ok(());

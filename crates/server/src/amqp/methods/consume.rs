@@ -112,6 +112,9 @@ impl Session {
     /// Begins to serve a consumer that its queue has accepted, after `basic.consume-ok` with the tag in `reply`.
     fn start_consumer(&mut self, number: u16, slot: u32, reply: Option<Arc<str>>) {
         self.consuming.start(&self.client, slot);
+        if let Some(consumer) = self.consuming.consumer(slot) {
+            self.client.audit("consume", &consumer.queue.definition.name);
+        }
         if let Some(tag) = reply {
             self.send(number, &Method::BasicConsumeOk { consumer_tag: &tag });
         }

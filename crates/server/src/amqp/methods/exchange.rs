@@ -33,6 +33,7 @@ impl Session {
             Method::ExchangeDelete { exchange, if_unused, nowait } => {
                 let (name, nowait) = (strip_cr_lf(exchange), *nowait);
                 self.client.delete_exchange(&name, *if_unused)?;
+                self.client.audit("delete_exchange", &name);
                 let verified = self.client.verify_exchange_deletion(&name, *if_unused);
                 self.finish_with(number, method.ids(), verified, move |session, verified| {
                     verified?;
@@ -46,7 +47,8 @@ impl Session {
             }
             Method::ExchangeUnbind { destination, source, routing_key, nowait, arguments } => {
                 let binding = exchange_binding(source, destination, routing_key, arguments);
-                self.client.unbind(binding)?;
+                self.client.unbind(binding.clone())?;
+                self.client.audit_binding(false, &binding);
                 self.reply(number, *nowait, &Method::ExchangeUnbindOk {});
             }
             _ => return Err(errors::unimplemented_method()),
@@ -66,6 +68,7 @@ impl Session {
         let claim = self.client.claim_history(&binding);
         self.finish_with(number, ids, claim, move |session, claim| {
             session.client.bind_claimed(&mut session.publishing, binding.clone(), claim)?;
+            session.client.audit_binding(true, &binding);
             let stands = session.client.verify_binding(&binding, nowait);
             session.finish_with(number, ids, stands, move |session, stands| {
                 if !stands {

@@ -1,6 +1,7 @@
 //! `connection.update-secret`: renews a token, and re-evaluates the user's permissions.
 
 use posthouse_amqp::method::Method;
+use posthouse_audit::event::Outcome;
 use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
 use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
 use tracing::warn;
@@ -18,6 +19,10 @@ impl Session {
             true => self.renew_token(secret),
             false => self.client.renew_access(),
         };
+        self.client.audit_with("renew_login", "", |event| match &renewed {
+            Ok(()) => event,
+            Err(error) => event.ended(Outcome::Denied, &error.to_string()),
+        });
         renewed.map_err(|error| Failure::general(error.into()))?;
         self.publishing.forget_routes();
         for slot in self.consuming.slots() {

@@ -234,6 +234,7 @@ impl Session {
 
     /// Closes the channel, or passes the failure on when it ends the connection.
     pub(crate) fn fail(&mut self, number: u16, failure: Failure) -> Result<(), Failure> {
+        self.audit_failure(&failure);
         if failure.error.scope == Scope::Connection {
             return Err(failure);
         }

@@ -2,6 +2,7 @@
 
 mod admission;
 mod answers;
+pub(super) mod audit;
 mod consumers;
 mod deliver;
 pub(super) mod exactly_once;
@@ -167,7 +168,14 @@ impl Session {
             Packet::Disconnect(disconnect) if disconnect.kind == Kind::Disconnect => {
                 self.on_disconnect(disconnect)
             }
-            Packet::Disconnect(auth) => self.on_auth(&auth),
+            Packet::Disconnect(auth) => {
+                let renewed = self.on_auth(&auth);
+                // A challenge is no outcome yet.
+                if !matches!(self.logged_in, LoggedIn::Again(_)) {
+                    audit::note(&self.client, "renew_login", "", renewed.as_ref().err());
+                }
+                renewed
+            }
             Packet::Connect(_) => Err(PacketError::Unexpected(Kind::Connect).into()),
             Packet::ConnAck(_) => Err(PacketError::Unexpected(Kind::ConnAck).into()),
             Packet::SubAck(ack) => Err(PacketError::Unexpected(ack.kind).into()),

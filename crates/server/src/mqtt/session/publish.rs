@@ -24,6 +24,7 @@ use crate::mqtt::headers::{About, Headers, Retain};
 use crate::mqtt::retained::Retained;
 use crate::mqtt::session::Session;
 use crate::mqtt::session::answers::Logged;
+use crate::mqtt::session::audit;
 use crate::mqtt::session::named_queues;
 use crate::mqtt::shared::Mqtt;
 
@@ -87,6 +88,7 @@ impl Session {
         let (name, delay_ms) = match read_delay(name) {
             Ok(read) => read,
             Err(failure) => {
+                audit::note_refused_publish(&self.client, name, &failure);
                 let reason = self.refuse_publish(failure, qos)?;
                 if qos != Qos::AtMostOnce {
                     self.answers.add(answer_to(qos), id, reason);
@@ -141,7 +143,10 @@ impl Session {
                 Reason::SUCCESS
             }
             Ok(_) => Reason::SUCCESS,
-            Err(failure) => self.refuse_publish(failure, qos)?,
+            Err(failure) => {
+                audit::note_refused_publish(&self.client, name, &failure);
+                self.refuse_publish(failure, qos)?
+            }
         };
         if qos != Qos::AtMostOnce {
             if name.starts_with(BRIDGES) && self.client.broker.is_in_cluster() {

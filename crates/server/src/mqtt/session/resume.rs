@@ -103,6 +103,7 @@ impl Session {
         self.signature = None;
         let what = if is_present { "session resumed" } else { "new session" };
         self.note_sent(format_args!("CONNACK: {what}"));
+        self.client.audit(if is_present { "resume_session" } else { "begin_session" }, &self.key.1);
         self.stage = Stage::Resuming;
         if self.is_replicated {
             self.client.broker.note_mqtt_presence(&self.key.0, &self.key.1, true);

@@ -25,7 +25,7 @@ use crate::mqtt::retained::Retained;
 use crate::mqtt::session::answers::Logged;
 use crate::mqtt::session::named_queues::NamedQueue;
 use crate::mqtt::session::sub_acks::{SubAck, Undecided};
-use crate::mqtt::session::{Session, groups};
+use crate::mqtt::session::{Session, audit, groups};
 use crate::mqtt::trace::ShownResults;
 
 /// The argument with the subscription identifier.
@@ -48,6 +48,7 @@ impl Session {
                 undecided.extend(consumer.map(|consumer| (reasons.len(), consumer)));
                 qos
             });
+            audit::note(&self.client, "subscribe", filter, granted.as_ref().err());
             reasons.push(match granted {
                 Ok(Qos::AtMostOnce) => Reason::SUCCESS,
                 Ok(Qos::AtLeastOnce) => Reason::GRANTED_QOS_1,
@@ -77,7 +78,9 @@ impl Session {
     pub(in crate::mqtt) fn on_unsubscribe(&mut self, unsubscribe: &Unsubscribe<'_>) -> Result<(), Failure> {
         let (mut reasons, before) = (Vec::new(), self.client.broker.store().applied());
         for (filter, _) in unsubscribe.filters.iter() {
-            reasons.push(match self.unsubscribe(filter) {
+            let removed = self.unsubscribe(filter);
+            audit::note(&self.client, "unsubscribe", filter, removed.as_ref().err());
+            reasons.push(match removed {
                 Ok(true) => Reason::SUCCESS,
                 Ok(false) => Reason::NO_SUBSCRIPTION_EXISTED,
                 Err(failure) => self.note_refusal(filter, &failure, Kind::UnsubAck),

@@ -30,6 +30,7 @@ use crate::mqtt::clients::ClientKey;
 use crate::mqtt::failure::Failure;
 use crate::mqtt::headers::{About, Headers, Retain};
 use crate::mqtt::session::Session;
+use crate::mqtt::session::audit;
 use crate::mqtt::session::publish::{Publisher, read_delay};
 use crate::mqtt::shared::Mqtt;
 use crate::mqtt::wills::delayed::DelayedWill;
@@ -197,7 +198,9 @@ impl Session {
 fn publish(will: &Will<'_>, mut publisher: Publisher<'_>) -> Result<(), Failure> {
     let &Will { topic: name, payload, qos, retain, properties } = will;
     let head = PublishHead { topic: name, qos, id: 0, retain, dup: false };
-    publisher.publish(read_delay(name)?, &Publish { head, properties, payload }, None).map(drop)
+    let published =
+        read_delay(name).and_then(|to| publisher.publish(to, &Publish { head, properties, payload }, None));
+    published.map(drop).inspect_err(|failure| audit::note_refused_publish(publisher.client, name, failure))
 }
 
 /// Refuses a will that is too large to be published, while its client can still be told.

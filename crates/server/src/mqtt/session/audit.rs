@@ -1,0 +1,25 @@
+//! Notes what MQTT clients do in the audit log.
+
+use posthouse_audit::event::Outcome;
+use posthouse_mqtt::reason::Reason;
+use posthouse_node::session::client::Client;
+
+use crate::mqtt::failure::Failure;
+
+/// Notes an action, whatever its outcome.
+pub(super) fn note(client: &Client, action: &str, object: &str, failure: Option<&Failure>) {
+    client.audit_with(action, object, |event| match failure {
+        None => event,
+        Some(failure) if failure.reason == Reason::NOT_AUTHORIZED => {
+            event.ended(Outcome::Denied, &failure.text)
+        }
+        Some(failure) => event.ended(Outcome::Failed, &failure.text),
+    });
+}
+
+/// Notes a refused message or will if it lacked a permission. Other reasons may quote its body.
+pub(in crate::mqtt) fn note_refused_publish(client: &Client, topic: &str, failure: &Failure) {
+    if failure.reason == Reason::NOT_AUTHORIZED {
+        note(client, "publish", topic, Some(failure));
+    }
+}

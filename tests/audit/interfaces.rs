@@ -2,7 +2,7 @@
 
 use posthouse_mqtt::packet::{Connect, Login, Qos, Version};
 use posthouse_testkit::mqtt::connect;
-use posthouse_testkit::{Broker, Consume, Exchange, Handshake, HttpClient, Method, MqttPeer, Queue};
+use posthouse_testkit::{Broker, Consume, Exchange, Handshake, HttpClient, Method, MqttPeer, Options, Queue};
 use serde_json::json;
 
 use super::{Audit, lines, search};
@@ -82,6 +82,20 @@ fn commands_name_the_user_of_the_system_and_monitoring_is_left_out() {
     ];
     assert_eq!(lines(&records[7..], "action object outcome"), expected);
     assert_eq!(lines(&records, "user"), [format!("uid={}", rustix::process::geteuid().as_raw())]);
+    broker.ctl(&["add_vhost", "shop"]);
+    broker.ctl(&["declare_queue", "orders"]);
+    broker.ctl(&["close_all_connections", "why"]);
+    let expected = [
+        "add_user",
+        "set_user_tags",
+        "set_permissions /",
+        "set_topic_permissions /",
+        "delete_user",
+        "add_vhost shop",
+        "declare_queue /",
+        "close_all_connections",
+    ];
+    assert_eq!(lines(&search(&broker, "outcome=begun"), "action vhost"), expected);
     let words = ["list_audit", "-s", "--action", "TAGS", "--count", "1", "object", "outcome", "details"];
     let listed = broker.ctl(&words);
     assert!(listed.starts_with("ann\tsucceeded\t") && listed.contains("management"), "{listed}");
@@ -132,7 +146,8 @@ fn amqp_clients_are_recorded_but_not_their_messages() {
 #[test]
 fn mqtt_clients_are_recorded_with_their_identifier() {
     let audit = Audit::new();
-    let broker = audit.start();
+    let broker =
+        Broker::start(audit.of(0, Options::memory().http()).set("POSTHOUSE__MQTT__ALLOW_ANONYMOUS", false));
     add_ann(&broker);
     let with = |password: &'static [u8]| {
         let login = Login { user: Some("ann"), password: Some(password) };

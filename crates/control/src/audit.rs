@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::net::UnixStream;
 
-use crate::commands::{Cause, Failure, Outcome};
+use crate::commands::{Cause, Command, Failure, Outcome};
 
 /// Commands that show only state and figures, and that monitoring repeats. They are not recorded.
 const QUIET: &str = "\
@@ -114,13 +114,29 @@ impl Request<'_> {
         let text = |name: &str| args.get(name).and_then(Value::as_str);
         let user = self.operator.uid.map(|uid| format!("uid={uid}")).unwrap_or_default();
         let object = OBJECTS.into_iter().find(|name| text(name).is_some()).unwrap_or_default();
+        let vhost = match text("vhost") {
+            Some(vhost) => vhost,
+            None if has_default_vhost(command, args) => "/",
+            None => text("name").filter(|_| command.contains("vhost")).unwrap_or_default(),
+        };
         let mut event = Event::new("control", &user, &self.operator.node, command)
-            .on(text("vhost").unwrap_or_default(), text(object).unwrap_or_default());
+            .on(vhost, text(object).unwrap_or_default());
         let others = args.iter().filter(|(name, _)| !["vhost", object].contains(&name.as_str()));
         event.details = details::of_arguments(others.map(|(name, value)| (name.as_str(), value)));
         event.details.extend(self.relayed_to.map(|node| ("relayed_to".to_owned(), node.into())));
         event
     }
+}
+
+/// Returns whether a command is about the virtual host `/` when it names none.
+fn has_default_vhost(command: &str, args: &serde_json::Map<String, Value>) -> bool {
+    let accepts = |vhost: Value| {
+        let mut args = args.clone();
+        args.insert("vhost".to_owned(), vhost);
+        Command::new(command, &args.into()).is_ok()
+    };
+    // One that accepts null is about all virtual hosts then, or ignores the argument.
+    command != "list_audit" && accepts("/".into()) && !accepts(Value::Null)
 }
 
 /// Returns the outcome of a command and its reason. That is never the error's text, which may quote an argument.

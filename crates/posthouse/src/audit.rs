@@ -7,7 +7,7 @@ use posthouse_audit::keys::{self, PublicKey};
 use posthouse_audit::record::Head;
 use posthouse_audit::verify::{self, Report};
 
-use crate::cli;
+use crate::output::terminal::{STATE, absolute, fail, print};
 
 /// Subcommands of `posthouse audit`.
 #[derive(clap::Subcommand, Debug)]
@@ -34,24 +34,22 @@ pub(crate) enum AuditCommand {
 /// Exit code 1 if the log is not intact, or a file cannot be read or written.
 pub(crate) fn run(command: &AuditCommand) -> ExitCode {
     let done = match command {
-        AuditCommand::MakeKey { file } => make_key(&cli::absolute(file)),
-        AuditCommand::Verify { dir, public_key, head } => {
-            check(&cli::absolute(dir), public_key, head.as_ref())
-        }
+        AuditCommand::MakeKey { file } => make_key(&absolute(file)),
+        AuditCommand::Verify { dir, public_key, head } => check(&absolute(dir), public_key, head.as_ref()),
     };
-    done.unwrap_or_else(|problem| cli::fail(cli::STATE, format_args!("audit: {problem}")))
+    done.unwrap_or_else(|problem| fail(STATE, format_args!("audit: {problem}")))
 }
 
 fn make_key(file: &Path) -> Result<ExitCode, String> {
     let public = keys::make_pair(file).map_err(|error| format!("{}: {error}", file.display()))?;
-    Ok(cli::print(&format!("signing key: {}\npublic key: {}\n", file.display(), public.display())))
+    Ok(print(&format!("signing key: {}\npublic key: {}\n", file.display(), public.display())))
 }
 
 fn check(dir: &Path, keys: &[PathBuf], head: Option<&Head>) -> Result<ExitCode, String> {
     let read = |path: &PathBuf| PublicKey::read(path).map_err(|error| format!("{}: {error}", path.display()));
     let keys: Vec<_> = keys.iter().map(read).collect::<Result<_, _>>()?;
     let report = verify::verify(dir, &keys, head).map_err(|error| format!("{}: {error}", dir.display()))?;
-    let printed = cli::print(&describe(&report, head.is_some()));
+    let printed = print(&describe(&report, head.is_some()));
     report.findings.first().map_or(Ok(printed), |first| Err(first.to_string()))
 }
 

@@ -47,6 +47,10 @@ enum Command {
     /// Make a data directory from a backup
     #[cfg(feature = "backups")]
     Restore(backups::RestoreArgs),
+    /// Make the key of an audit log, or verify its records
+    #[cfg(feature = "audit")]
+    #[command(subcommand, arg_required_else_help = false)]
+    Audit(crate::audit::AuditCommand),
     /// Administer a running broker
     Ctl(ctl::CtlArgs),
     /// Run a cluster of three nodes on this machine, to try it
@@ -193,6 +197,8 @@ pub(crate) fn run() -> ExitCode {
         Command::Backup(args) => backups::run(&args),
         #[cfg(feature = "backups")]
         Command::Restore(args) => backups::restore(&args),
+        #[cfg(feature = "audit")]
+        Command::Audit(command) => crate::audit::run(&command),
         Command::Ctl(args) => ctl::run(args.words, ctl::Manner::Own),
         #[cfg(feature = "cluster")]
         Command::TryCluster(args) => try_cluster::run(&args),

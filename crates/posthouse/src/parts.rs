@@ -23,6 +23,12 @@ const PARTS: &[Part] = &[
         section: Some("s3"),
     },
     Part {
+        is_there: cfg!(feature = "audit"),
+        name: "audit log",
+        command: Some("audit"),
+        section: Some("audit"),
+    },
+    Part {
         is_there: cfg!(feature = "databases"),
         name: "databases",
         command: None,

@@ -359,7 +359,7 @@ impl Session {
         files.extend(database.map(|file| (Kind::Database, file.len())));
         self.lengths.get_or_init(|| files.iter().copied().collect());
         let keys = image.keys().iter().map(ToString::to_string).collect();
-        Ok(Ended { files, keys, audit_head: None })
+        Ok(Ended { files, keys, audit_head: broker.audit_head() })
     }
 
     fn read(&self, kind: Kind, piece: u64, out: &mut Vec<u8>) -> Result<()> {

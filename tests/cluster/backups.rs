@@ -17,9 +17,6 @@ fn restored_cluster_runs_beside_the_original_and_grows_again() {
     let (cluster, vault) = (Cluster::start(), Vault::new());
     contents::fill(&cluster.nodes);
     cluster.nodes[1].ctl(&["backup", &vault.target()]);
-    if let Ok(keep) = std::env::var("POSTHOUSE_KEEP_BACKUP") {
-        cluster.nodes[1].ctl(&["backup", &keep]);
-    }
     cluster.nodes[2].ctl(&["backup", &vault.target()]);
     let written: Vec<_> = vault.list().iter().map(|row| row["written_bytes"].as_u64().unwrap()).collect();
     assert!(written[1] < written[0] / 2, "{written:?}");

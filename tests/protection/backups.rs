@@ -141,7 +141,7 @@ fn restored_broker_stays_away_from_the_target_and_from_bridges_until_it_is_resum
     );
     original.stop();
     let bridge =
-        format!("[bridge.out]\naddress = \"{}\"\ntopics = [\"# out 1\"]", remote.local_addr().unwrap());
+        format!("[bridge.out]\naddress = \"mqtt://{}\"\ntopics = [\"# out 1\"]", remote.local_addr().unwrap());
     fs::write(vault.path("bridge.toml"), bridge).unwrap();
     let (before, copy) =
         (vault.list(), vault.restored(scheduled.flag("--config", vault.path("bridge.toml")), &[]));

@@ -45,7 +45,7 @@ pub(crate) fn fill(brokers: &[Broker]) {
     });
     for (number, queue) in ["plaintext-classic", "plaintext-quorum"].into_iter().enumerate() {
         // About 20 years, so that a stored backup has them as long.
-        let headers = Some(table([("x-delay", FieldValue::I64(600_000_000_000))]));
+        let headers = Some(table([("x-delay", FieldValue::I64(315_000_000_000))]));
         let later = Publish {
             body: b"plaintext later",
             properties: Properties { headers, ..persistent() },

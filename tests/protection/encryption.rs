@@ -17,7 +17,7 @@ fn fill(brokers: &[Broker; 1]) {
     peer.declare(1, &Queue::durable("large"));
     send(broker, "large", (0..60).map(|_| MARKER.repeat(30_000)));
     peer.declare(1, &Queue::named("spilled"));
-    (0..40).for_each(|_| peer.publish(1, "", "spilled", &MARKER.repeat(30_000)));
+    (0..80).for_each(|_| peer.publish(1, "", "spilled", &MARKER.repeat(30_000)));
     eventually(|| files(broker.data_dir().join("spill")).pop());
     broker.ctl(&["set_user_tags", "plaintext-user", "management"]);
     let user = posthouse_testkit::HttpClient::new(broker.http_address(), "plaintext-user", "a password");
@@ -26,7 +26,7 @@ fn fill(brokers: &[Broker; 1]) {
 }
 
 fn small() -> Options {
-    alone().set("POSTHOUSE__MEMORY__BUDGET", "4MiB")
+    alone().set("POSTHOUSE__MEMORY__BUDGET", "16MiB")
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn keys_rotate_while_clients_run_and_across_kills() {
                 &Publish { body: body.as_bytes(), properties: persistent(), ..Publish::to("", "busy") },
             );
             sent += 1;
-            peer.confirmed(1, sent - before);
+            peer.confirmed_up_to(1, sent - before);
         };
         if round % 3 == 2 {
             eventually(|| {

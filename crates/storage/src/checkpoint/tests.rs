@@ -315,9 +315,9 @@ fn empty_directory_has_no_checkpoint() {
 fn newer_checkpoint_format_is_refused() {
     let disk = disk(1);
     save(&disk, &sample()).unwrap();
-    disk.corrupt(Path::new("/d/checkpoint-0000000000000005"), 4, 2);
+    disk.corrupt(Path::new("/d/checkpoint-0000000000000005"), 4, 3);
     let error = reload(&disk).unwrap_err().to_string();
-    assert!(error.contains("format version 10, expected at most 9"), "{error}");
+    assert!(error.contains("format version 11, expected at most 10"), "{error}");
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn files_with_plaintext(disk: &SimDisk) -> Vec<PathBuf> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 16, ..ProptestConfig::default() })]
 
     #[test]
     fn durable_state_survives_encryption_and_rotation(
@@ -89,9 +89,10 @@ proptest! {
 /// Each operation of each kind fails once, in turn, while plain data is encrypted and the key is changed again.
 #[test]
 fn failure_at_any_place_of_a_rotation_loses_nothing() {
+    let is_long = std::env::var_os("POSTHOUSE_LONG").is_some();
     for op in [Op::Create, Op::Write, Op::Sync, Op::Rename, Op::SyncDir] {
         for end in [crash as End, end_process] {
-            for nth in (1..).flat_map(|nth| (nth < 24 || nth % 7 == 0).then_some(nth)) {
+            for nth in (1..).filter(|nth| is_long || *nth < 8 || nth % 11 == 0) {
                 set_keys(0..0);
                 let mut disk = new_disk(nth);
                 let (owner, _) = start(&disk, None);

@@ -10,7 +10,7 @@ import { createInterface } from 'node:readline';
 import { setTimeout } from 'node:timers/promises';
 import { promisify } from 'node:util';
 
-async function freePort() {
+export async function freePort() {
   const server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');
   const { port } = server.address();
@@ -31,13 +31,13 @@ export class Broker {
   }
 
   /** Starts the nodes of a cluster. */
-  static async startCluster(binary, count) {
+  static async startCluster(binary, count, settings = {}) {
     const directory = await mkdtemp(join(tmpdir(), 'posthouse-console-'));
     const secret = join(directory, 'secret');
     await writeFile(secret, 'a secret that all nodes have', { mode: 0o600 });
     const addresses = await Promise.all(Array.from({ length: count }, async () => `127.0.0.1:${await freePort()}`));
     const nodes = await Promise.all(addresses.map((address) => Broker.start(binary, {
-      POSTHOUSE__CLUSTER__LISTEN: address, POSTHOUSE__CLUSTER__PEERS: addresses.join(), POSTHOUSE__CLUSTER__SECRET_FILE: secret })));
+      ...settings, POSTHOUSE__CLUSTER__LISTEN: address, POSTHOUSE__CLUSTER__PEERS: addresses.join(), POSTHOUSE__CLUSTER__SECRET_FILE: secret })));
     await rm(directory, { recursive: true });
     return nodes;
   }

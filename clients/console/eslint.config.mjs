@@ -5,7 +5,8 @@ import js from '@eslint/js';
 const browser = [
   'AbortController', 'AbortSignal', 'Blob', 'CompressionStream', 'DOMParser', 'DecompressionStream', 'Event', 'HTMLElement', 'ResizeObserver', 'Response',
   'TextDecoder', 'TextDecoderStream', 'TextEncoder', 'URL', 'URLSearchParams', 'addEventListener', 'atob', 'btoa', 'clearInterval', 'clearTimeout', 'document',
-  'fetch', 'getComputedStyle', 'history', 'localStorage', 'location', 'matchMedia', 'navigator', 'scrollTo', 'setInterval', 'setTimeout',
+  'fetch', 'getComputedStyle', 'history', 'localStorage', 'location', 'matchMedia', 'navigator', 'scrollTo', 'sessionStorage',
+  'setInterval', 'setTimeout',
 ];
 
 export default [

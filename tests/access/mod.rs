@@ -1,5 +1,6 @@
 //! Who may do what, by every protocol.
 
+mod identity;
 mod internal;
 mod logins;
 mod table;

@@ -49,15 +49,15 @@ pub fn password_hash(text: &str) {
 /// Reads a file of keys, and after its first zero a token.
 pub fn keys_and_token(text: &str) {
     let (keys, token) = text.split_once('\0').unwrap_or((text, text));
-    let mut verifier = verifier();
+    let mut verifier = Verifier::new(settings());
     black_box((verifier.add_keys(None, keys.as_bytes()).is_ok(), is_token(token.as_bytes())));
-    black_box(verifier.verify(token.as_bytes()).is_ok());
+    black_box((verifier.verify(token.as_bytes()).is_ok(), verifier.describe(token.as_bytes())));
 }
 
 /// Reads the claims of a token whose signature was right, and asks what its scopes allow.
 pub fn claims(text: &str) {
     let Ok(claims) = serde_json::from_str(text) else { return };
-    let Ok(grant) = verifier().read(&claims) else { return };
+    let Ok(grant) = settings().read(&claims) else { return };
     for permission in [Permission::Configure, Permission::Write, Permission::Read] {
         let is_allowed = grant.scopes.allow(permission, "/", &grant.user, Some("a.b"));
         assert!(!is_allowed || grant.scopes.allow_vhost("/"));
@@ -65,12 +65,13 @@ pub fn claims(text: &str) {
     }
 }
 
-fn verifier() -> Verifier {
-    Verifier::new(TokenSettings {
+fn settings() -> TokenSettings {
+    TokenSettings {
         resource_server_id: "id".to_owned(),
-        additional_scopes_key: Some("roles".to_owned()),
+        additional_scopes_keys: vec!["roles".to_owned(), "a.b.c".to_owned()],
+        scope_aliases: vec![("admin".to_owned(), vec!["tag:administrator".to_owned()])],
         ..TokenSettings::default()
-    })
+    }
 }
 
 /// Reads the stored record of a user or of permissions.

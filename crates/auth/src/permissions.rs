@@ -12,7 +12,9 @@ use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_model::text::pattern;
 
-use crate::tokens::Grant;
+use crate::asking::Asking;
+use crate::grant::Grant;
+use crate::providers::Question;
 use crate::topics::{Names, Topics};
 
 /// Granted checks that a session remembers.
@@ -156,16 +158,18 @@ pub struct Access {
     topics: Option<Arc<Topics>>,
     /// How patterns see an MQTT client; none for others.
     device: Option<Box<Device>>,
-    /// Replaces `permissions` and `topics` after a login by token.
+    /// Replaces `permissions` and `topics` for a user whom the broker does not store.
     token: Option<Box<Token>>,
     /// The oldest first.
     granted: Vec<(Permission, ResourceKind, String)>,
 }
 
-/// The token of a session.
+/// The grant of a session.
 #[derive(Debug)]
 struct Token {
     grant: Arc<Grant>,
+    /// Replaces the grant's scopes if a server decides.
+    asking: Option<Asking>,
     _timer: Option<Box<dyn Any + Send + Sync>>,
 }
 
@@ -183,13 +187,19 @@ impl Access {
         Self { user, vhost, generation, permissions, topics, device: None, token: None, granted: Vec::new() }
     }
 
-    pub(crate) fn of_token(grant: Arc<Grant>, vhost: Name) -> Self {
+    pub(crate) fn of_token(grant: Arc<Grant>, vhost: Name, asking: Option<Asking>) -> Self {
         let without_permissions = Self::new(grant.user.clone(), vhost, 0, Granted::default());
-        Self { token: Some(Box::new(Token { grant, _timer: None })), ..without_permissions }
+        Self { token: Some(Box::new(Token { grant, asking, _timer: None })), ..without_permissions }
     }
 
     pub(crate) fn is_of_token(&self) -> bool {
         self.token.is_some()
+    }
+
+    /// Returns the questions and answers of a user about whom a server decides.
+    #[inline]
+    pub fn asking(&self) -> Option<&Asking> {
+        self.token.as_ref()?.asking.as_ref()
     }
 
     /// Keeps the timer of the token's expiry until this access is dropped. Sessions without a token thus need no field
@@ -224,8 +234,12 @@ impl Access {
             return Ok(());
         }
         let resource = Resource { kind, vhost: &self.vhost, name };
-        let is_allowed = match &self.token {
-            Some(token) => token.grant.scopes.allow(permission, &self.vhost, matched_name(kind, name), None),
+        let matched = matched_name(kind, name);
+        let is_allowed = match self.token.as_deref() {
+            Some(Token { asking: Some(asking), .. }) => {
+                asking.allows(Question::Resource(permission, kind, matched.to_owned()))
+            }
+            Some(token) => token.grant.scopes.allow(permission, &self.vhost, matched, None),
             None => {
                 self.permissions.as_ref().is_some_and(|permissions| permissions.allow(permission, resource))
             }
@@ -237,7 +251,10 @@ impl Access {
                 user: self.user.to_string(),
             });
         }
-        self.remember(permission, kind, name);
+        // The answers of a server expire.
+        if self.asking().is_none() {
+            self.remember(permission, kind, name);
+        }
         Ok(())
     }
 
@@ -255,9 +272,13 @@ impl Access {
     /// Checks a key published (write) or bound (read) in a topic exchange. An exchange for which the user has no
     /// topic permissions is open.
     pub fn check_topic(&self, permission: Permission, exchange: &str, key: &str) -> Result<(), BrokerError> {
-        if let Some(token) = &self.token
-            && !token.grant.scopes.allow(permission, &self.vhost, exchange, Some(key))
-        {
+        let is_granted = self.token.as_ref().is_none_or(|token| match &token.asking {
+            Some(asking) => {
+                asking.allows(Question::Topic { permission, exchange: exchange.into(), key: key.into() })
+            }
+            None => token.grant.scopes.allow(permission, &self.vhost, exchange, Some(key)),
+        });
+        if !is_granted {
             return Err(self.refuse_topic(permission, exchange, key));
         }
         match self.topics.as_ref().and_then(|topics| topics.get(exchange)) {
@@ -270,6 +291,9 @@ impl Access {
 
     /// Refuses a user who may use only some of the keys of an exchange.
     pub fn check_all_topics(&self, permission: Permission, exchange: &str) -> Result<(), BrokerError> {
+        if self.asking().is_some() {
+            return self.check_topic(permission, exchange, "#");
+        }
         let scopes = self.token.as_ref().map(|token| &token.grant.scopes);
         let patterns = self.topics.as_ref().and_then(|topics| topics.get(exchange));
         let is_limited = scopes.is_some_and(|scopes| scopes.limit_keys(permission, &self.vhost, exchange))
@@ -289,6 +313,9 @@ impl Access {
     /// Makes it the access of an MQTT client: `{client_id}` in patterns on keys is its identifier. All names in
     /// patterns are translated like topics.
     pub fn set_client_id(&mut self, client_id: Arc<str>, translate: fn(&str) -> String) {
+        if let Some(asking) = self.token.as_mut().and_then(|token| token.asking.as_mut()) {
+            asking.subject.client_id = Some(client_id.clone());
+        }
         self.device = Some(Box::new(Device { client_id, translate }));
         self.fill_topics();
     }

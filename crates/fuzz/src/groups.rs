@@ -29,6 +29,7 @@ pub(crate) fn clients(input: &[u8]) {
         b'f' => as_text(input, auth::password_hash),
         b'g' => as_text(input, auth::keys_and_token),
         b'h' => as_text(input, auth::claims),
+        b'I' => posthouse_identity::fuzzing::answer(input),
         b'i' => as_text(input, management::target),
         b'j' => as_text(input, management::headers),
         b'k' => as_text(input, node::identifiers),

@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 
 use crate::http::request::capacity::Capacity;
 use crate::http::sessions::Sessions;
+use crate::http::sign_on::ConsoleSignOn;
 use crate::http::site::Site;
 use crate::http::slots::Slots;
 use crate::http::web_socket::WebSockets;
@@ -49,6 +50,8 @@ pub struct Facts {
     pub web_sockets: WebSockets,
     /// The path of the API, and the web pages that may call it.
     pub site: Site,
+    /// Single sign-on of the console, if it is configured.
+    pub sign_on: Option<Arc<ConsoleSignOn>>,
 }
 
 /// Which connections begin with a header of the PROXY protocol.

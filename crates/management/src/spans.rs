@@ -1,4 +1,4 @@
-//! Sends spans of messages to an OpenTelemetry collector: OTLP by HTTP, in JSON.
+//! Sends spans of messages to an OpenTelemetry collector: OTLP by HTTP or HTTPS, in JSON.
 //!
 //! Spans are batched for a second, or until a request is full. If the collector is unreachable or busy, the request is
 //! retried twice, when the collector says; then the spans are dropped. Lost spans are logged once a minute.
@@ -11,14 +11,12 @@ use std::time::{Duration, SystemTime};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
 use hyper::{Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
 use posthouse_node::broker::Broker;
 use posthouse_node::monitoring::spans::{Span, SpanSink};
+use posthouse_outbound::http::{HttpClient, HttpError, Limits};
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -30,8 +28,8 @@ use crate::http::request::call::decode;
 const GATHERING: Duration = Duration::from_secs(1);
 /// Maximum number of spans in a request.
 const REQUEST_MAX: usize = 512;
-/// How long a request may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a request may take, and the bytes of its answer.
+const LIMITS: Limits = Limits { time: Duration::from_secs(10), bytes: 64 << 10 };
 /// Pauses before retries.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
 
@@ -39,8 +37,6 @@ const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Time between two log lines about lost spans.
 const LOG_EVERY: Duration = Duration::from_secs(60);
-/// Bytes of an answer that are read.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// Where a collector listens, and the login that it may need. The login is never shown.
 #[derive(Clone, PartialEq, Eq)]
@@ -50,9 +46,10 @@ impl FromStr for Collector {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let uri = text.parse::<Uri>().ok().filter(|uri| uri.scheme_str() == Some("http"));
+        let uri = text.parse::<Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
         let uri = uri.filter(|uri| uri.host().is_some_and(|host| !host.is_empty()) && uri.query().is_none());
-        uri.map(Self).ok_or_else(|| "http://HOST:PORT of an OpenTelemetry collector".to_owned())
+        uri.map(Self)
+            .ok_or_else(|| "http://HOST:PORT or https://HOST:PORT of an OpenTelemetry collector".to_owned())
     }
 }
 
@@ -67,7 +64,12 @@ impl Collector {
 impl fmt::Display for Collector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ((login, host), path) = (self.authority(), self.0.path().trim_end_matches('/'));
-        write!(f, "http://{}{host}{path}", login.map_or("", |_| "***@"))
+        write!(
+            f,
+            "{}://{}{host}{path}",
+            self.0.scheme_str().unwrap_or_default(),
+            login.map_or("", |_| "***@")
+        )
     }
 }
 
@@ -86,7 +88,7 @@ pub struct Exporter {
 
 impl Exporter {
     /// Starts exporting spans for clients that connect from now on.
-    pub fn start(broker: &Broker, collector: Collector, version: &str) -> Self {
+    pub fn start(broker: &Broker, (collector, client): (Collector, HttpClient), version: &str) -> Self {
         let (sink, spans) = SpanSink::new();
         broker.send_spans_to(sink.clone());
         let stop = watch::Sender::new(false);
@@ -96,7 +98,7 @@ impl Exporter {
             ("service.instance.id", json!(broker.settings().node_name)),
         ];
         let resource = json!({ "attributes": attributes.map(|(key, value)| attribute(key, value)) });
-        let sending = Sending { collector, resource, stop: stop.subscribe(), has_failed: false };
+        let sending = Sending { collector, client, resource, stop: stop.subscribe(), has_failed: false };
         Self { task: tokio::spawn(send_all(sending, sink, spans)), stop }
     }
 
@@ -111,6 +113,7 @@ impl Exporter {
 
 struct Sending {
     collector: Collector,
+    client: HttpClient,
     resource: Value,
     stop: watch::Receiver<bool>,
     /// Whether the last request failed.
@@ -154,19 +157,18 @@ impl Sending {
         let mut pauses = PAUSES.into_iter();
         let problem = loop {
             let (problem, asked): (Box<dyn Error + Send + Sync>, _) =
-                match timeout(PATIENCE, post(&self.collector, body.clone())).await {
-                    Ok(Ok(Answer { status, rejected, .. })) if status.is_success() => {
+                match post(&self.client, &self.collector, body.clone()).await {
+                    Ok(Answer { status, rejected, .. }) if status.is_success() => {
                         if std::mem::take(&mut self.has_failed) {
                             info!(collector = %self.collector, "span export resumed");
                         }
                         return rejected;
                     }
-                    Ok(Ok(Answer { status, .. })) if !is_transient(status) => {
+                    Ok(Answer { status, .. }) if !is_transient(status) => {
                         break format!("HTTP status {status}").into();
                     }
-                    Ok(Ok(Answer { status, pause, .. })) => (format!("HTTP status {status}").into(), pause),
-                    Ok(Err(problem)) => (problem, None),
-                    Err(late) => (late.into(), None),
+                    Ok(Answer { status, pause, .. }) => (format!("HTTP status {status}").into(), pause),
+                    Err(problem) => (problem, None),
                 };
             let Some(pause) = pauses.next() else { break problem };
             tokio::select! {
@@ -195,26 +197,27 @@ struct Answer {
     rejected: u64,
 }
 
-async fn post(collector: &Collector, body: Bytes) -> Result<Answer, Box<dyn Error + Send + Sync>> {
+async fn post(
+    client: &HttpClient,
+    collector: &Collector,
+    body: Bytes,
+) -> Result<Answer, Box<dyn Error + Send + Sync>> {
     let (uri, (login, authority)) = (&collector.0, collector.authority());
-    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    let socket = TcpStream::connect((host, uri.port_u16().unwrap_or(80))).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
-    // The task ends when the sender is dropped.
-    tokio::spawn(connection);
     let base = uri.path().trim_end_matches('/').trim_end_matches("/v1/traces");
-    let mut request = Request::post(format!("{base}/v1/traces"))
-        .header(HOST, authority)
-        .header(USER_AGENT, concat!("posthouse/", env!("CARGO_PKG_VERSION")))
-        .header(CONTENT_TYPE, "application/json");
+    let url = format!("{}://{authority}{base}/v1/traces", uri.scheme_str().unwrap_or_default());
+    let mut request = Request::post(url).header(CONTENT_TYPE, "application/json");
     if let Some(login) = login {
         request = request.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(decode(login))));
     }
-    let (head, body) = sender.send_request(request.body(Full::new(body))?).await?.into_parts();
+    let request = request.body(body)?;
+    let answer = match client.send(request.clone(), LIMITS).await {
+        // The collector may just have closed a connection that was kept.
+        Err(HttpError::Lost(_)) => client.send(request, LIMITS).await,
+        answer => answer,
+    };
+    let (head, body) = answer?.into_parts();
     let pause =
         head.headers.get(RETRY_AFTER).and_then(|given| retry_after(given.to_str().ok()?, SystemTime::now()));
-    let body =
-        Limited::new(body, ANSWER_BYTES_MAX).collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let rejected = &body["partialSuccess"]["rejectedSpans"];
     let rejected = rejected.as_u64().or_else(|| rejected.as_str()?.parse().ok()).unwrap_or_default();
@@ -289,14 +292,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn collectors_are_addresses_without_tls() {
+    fn collectors_are_addresses() {
         let shown = |text: &str| text.parse::<Collector>().map(|collector| collector.to_string());
         assert_eq!(shown("http://127.0.0.1:4318").unwrap(), "http://127.0.0.1:4318");
-        assert_eq!(shown("http://[::1]:4318/otlp/").unwrap(), "http://[::1]:4318/otlp");
-        for wrong in ["", "off", "localhost:4318", "https://collector", "http://", "http://a/?b"] {
+        assert_eq!(shown("https://[::1]:4318/otlp/").unwrap(), "https://[::1]:4318/otlp");
+        for wrong in ["", "off", "localhost:4318", "ftp://collector", "http://", "http://a/?b"] {
             assert_eq!(
                 shown(wrong).unwrap_err(),
-                "http://HOST:PORT of an OpenTelemetry collector",
+                "http://HOST:PORT or https://HOST:PORT of an OpenTelemetry collector",
                 "{wrong}"
             );
         }

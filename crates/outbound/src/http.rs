@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use bytes::Bytes;
+pub use bytes::Bytes;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::header::{HeaderValue, USER_AGENT};
 pub use hyper::{Method, Request, Response, StatusCode, Uri, header};

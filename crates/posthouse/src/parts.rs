@@ -9,7 +9,7 @@ struct Part {
     section: Option<&'static str>,
 }
 
-const PARTS: [Part; 5] = [
+const PARTS: &[Part] = &[
     Part {
         is_there: cfg!(feature = "databases"),
         name: "databases",
@@ -35,6 +35,7 @@ const PARTS: [Part; 5] = [
         command: None,
         section: Some("auth_oauth2"),
     },
+    Part { is_there: cfg!(feature = "ldap"), name: "LDAP", command: None, section: Some("auth_ldap") },
 ];
 
 /// Returns the error for a subcommand that only other builds have.

@@ -2,12 +2,15 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use posthouse_testkit::{
     Broker, Consume, FieldTable, Options, Properties, Publish, Queue, TIMEOUT, table, text,
 };
 use serde_json::Value;
+
+use crate::management::eventually;
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const PARENT: &str = "00f067aa0ba902b7";
@@ -93,6 +96,47 @@ fn a_traced_message_has_a_span_from_publish_to_acknowledgement() {
     assert_ne!(arrival["spanId"], delivery["spanId"]);
     broker.stop();
     assert!(spans.try_recv().is_err(), "only traced messages have spans");
+}
+
+#[test]
+#[allow(deprecated, reason = "this collector needs no post-quantum key exchange")]
+fn spans_reach_a_collector_with_tls_only_if_its_authority_is_trusted() {
+    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
+    let config = rustls::ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let config = Arc::new(config.with_single_cert(vec![own.cert.der().clone()], key).unwrap());
+    let (listener, (sender, spans)) = (TcpListener::bind("127.0.0.1:0").unwrap(), channel());
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for mut socket in listener.incoming().flatten() {
+            let mut tls = rustls::ServerConnection::new(config.clone()).unwrap();
+            if tls.complete_io(&mut socket).is_ok() {
+                let mut stream = rustls::StreamOwned::new(tls, socket);
+                pass_on(&request(&mut stream).1, &sender);
+                stream
+                    .write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 2\r\n\r\n{}")
+                    .unwrap();
+            }
+        }
+    });
+    let trace = |queue: &str, trusted: &rcgen::Certificate| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), trusted.pem()).unwrap();
+        let options = Options::memory().set("POSTHOUSE__TELEMETRY__COLLECTOR", &url);
+        let broker = Broker::start(options.set("POSTHOUSE__TELEMETRY__CACERTFILE", file.path().display()));
+        let properties = Properties { headers: traced("01"), ..Properties::default() };
+        let mut peer = broker.peer();
+        peer.publish_with(1, &Publish { properties, ..Publish::to("", queue) });
+        peer.close();
+        broker
+    };
+    let other = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let doubting = trace("lost", &other.cert);
+    let _trusting = trace("work", &own.cert);
+    assert_eq!(spans.recv_timeout(TIMEOUT).unwrap()["name"], "publish work");
+    eventually(|| doubting.log().contains("span export failed").then_some(()));
+    assert!(spans.try_recv().is_err());
 }
 
 #[test]

@@ -26,6 +26,14 @@ pub enum Refusal {
     /// A token is not accepted, for this reason.
     #[error("invalid token: {0}")]
     InvalidToken(&'static str),
+    /// No backend accepts the user.
+    #[error("user '{user}': {reasons}")]
+    ByBackends {
+        /// The name that the client gave.
+        user: String,
+        /// What each backend has said.
+        reasons: String,
+    },
 }
 
 impl Refusal {
@@ -33,7 +41,7 @@ impl Refusal {
     pub fn user(&self) -> &str {
         match self {
             Self::UnknownMechanism(_) | Self::MalformedResponse(_) | Self::InvalidToken(_) => "",
-            Self::InvalidCredentials(user) | Self::OnlyLoopback(user) => user,
+            Self::InvalidCredentials(user) | Self::OnlyLoopback(user) | Self::ByBackends { user, .. } => user,
         }
     }
 
@@ -41,7 +49,10 @@ impl Refusal {
     pub fn is_for_credentials(&self) -> bool {
         match self {
             Self::UnknownMechanism(_) | Self::MalformedResponse(_) => false,
-            Self::InvalidCredentials(_) | Self::OnlyLoopback(_) | Self::InvalidToken(_) => true,
+            Self::InvalidCredentials(_)
+            | Self::OnlyLoopback(_)
+            | Self::InvalidToken(_)
+            | Self::ByBackends { .. } => true,
         }
     }
 }
@@ -85,6 +96,14 @@ impl Authorities {
                 self.check_password(user, password)?;
                 self.admit(user, peer_is_loopback)
             }
+        }
+    }
+
+    /// Returns the name and the password of a login, if it has them. A token in place of the name is no name.
+    pub fn credentials<'a>(&'a self, mechanism: &str, response: &'a [u8]) -> Option<Credentials<'a>> {
+        match self.login(mechanism, response).ok()? {
+            Login::With(credentials) => Some(credentials).filter(|it| !is_token(it.user.as_bytes())),
+            Login::As(_) => None,
         }
     }
 
@@ -172,7 +191,8 @@ impl Authorities {
 
     /// Accepts a user whose password was verified or is not needed.
     fn admit(&self, user: &str, peer_is_loopback: bool) -> Result<Arc<Identity>, Refusal> {
-        let identity = self.identity(user).ok_or_else(|| Refusal::InvalidCredentials(user.to_owned()))?;
+        let identity = self.identity(user).filter(|_| self.settings.providers.has_internal());
+        let identity = identity.ok_or_else(|| Refusal::InvalidCredentials(user.to_owned()))?;
         self.check_origin(user, peer_is_loopback)?;
         Ok(identity)
     }

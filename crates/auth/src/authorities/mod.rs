@@ -19,9 +19,11 @@ use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, RwLock};
 
+use crate::grant::Grant;
 use crate::password::{HashCost, PasswordError, PasswordHash};
 use crate::permissions::{Access, Granted, InvalidPattern, Permissions};
-use crate::tokens::{Grant, Verifier};
+use crate::providers::Providers;
+use crate::tokens::Verifier;
 use crate::topics::Topics;
 use crate::users::{AuthChange, PermissionRecord, TopicPermissionRecord, User};
 use crate::verified::VerifiedLogins;
@@ -54,6 +56,8 @@ pub struct AuthSettings {
     pub scram: bool,
     /// Verifies tokens; `None` refuses them.
     pub tokens: Option<Arc<Verifier>>,
+    /// Who verifies logins.
+    pub providers: Providers,
 }
 
 impl AuthSettings {
@@ -78,6 +82,7 @@ impl Default for AuthSettings {
             hash_cost: HashCost::default(),
             scram: false,
             tokens: None,
+            providers: Providers::default(),
         }
     }
 }
@@ -91,8 +96,8 @@ pub struct Identity {
     pub tags: Vec<String>,
     /// The user's number in records of messages.
     pub number: UserNumber,
-    /// The contents of the token that the user logged in with; its scopes replace all permissions.
-    pub token: Option<Arc<Grant>>,
+    /// What a token or a server says of a user whom the broker does not store; it replaces all permissions.
+    pub grant: Option<Arc<Grant>>,
 }
 
 impl Identity {
@@ -428,7 +433,7 @@ impl Authorities {
 }
 
 fn identity_of(user: &User) -> Identity {
-    Identity { user: user.name.clone(), tags: user.tags.clone(), number: user.number, token: None }
+    Identity { user: user.name.clone(), tags: user.tags.clone(), number: user.number, grant: None }
 }
 
 fn permission_record(user: &Name, vhost: &Name, permissions: &Permissions) -> PermissionRecord {

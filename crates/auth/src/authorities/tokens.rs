@@ -1,4 +1,4 @@
-//! Logins by token, and the access that they give.
+//! Logins by token and at other backends, and the access that they give.
 
 use std::sync::Arc;
 
@@ -7,8 +7,11 @@ use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 
 use super::{Authorities, Identity, Refusal};
+use crate::asking::Asking;
+use crate::grant::Grant;
 use crate::mechanism::{Credentials, Mechanism};
 use crate::permissions::Access;
+use crate::providers::{Authorizer, Backend, KeySource, Question, Subject};
 use crate::tokens::{TOKEN_METHOD, is_token};
 
 impl Authorities {
@@ -33,25 +36,56 @@ impl Authorities {
         let verifier = self.settings.tokens.as_ref().ok_or_else(turned_off)?;
         let grant = verifier.verify(token).map_err(Refusal::InvalidToken)?;
         self.check_origin(&grant.user, peer_is_loopback)?;
-        // Limits are set by name: those of a user with this name apply.
-        let number = self.identity(&grant.user).map_or(UserNumber::NONE, |known| known.number);
-        let user = grant.user.clone();
-        Ok(Arc::new(Identity { user, tags: Vec::new(), number, token: Some(Arc::new(grant)) }))
+        Ok(self.identity_with(Arc::new(grant)))
     }
 
-    /// Returns a logged-in user's permissions in a virtual host that exists: the scopes of the token, if there was one.
+    /// Returns where to fetch keys, if none of the known ones has signed a token.
+    pub fn source_of_missing_key(&self, token: &[u8]) -> Option<&Arc<dyn KeySource>> {
+        let verifier = self.settings.tokens.as_ref()?;
+        self.settings.providers.keys.as_ref().filter(|_| verifier.lacks_key_of(token))
+    }
+
+    /// Returns the user of a grant as logged in.
+    pub fn identity_with(&self, grant: Arc<Grant>) -> Arc<Identity> {
+        // Limits are set by name: those of a user with this name apply.
+        let number = self.identity(&grant.user).map_or(UserNumber::NONE, |known| known.number);
+        let (user, tags) = (grant.user.clone(), grant.scopes.tags().map(str::to_owned).collect());
+        Arc::new(Identity { user, tags, number, grant: Some(grant) })
+    }
+
+    /// Returns a logged-in user's permissions in a virtual host that exists: those of the grant, if there is one. A
+    /// server that decides is waited for, so tasks call [`Self::ask_about_vhost`] first.
     ///
     /// # Errors
     /// The user has none there.
     pub fn access_of(&self, identity: &Identity, vhost: &str) -> Result<Access, BrokerError> {
-        match &identity.token {
-            None => self.access(&identity.user, vhost),
-            Some(grant) if grant.scopes.allow_vhost(vhost) => {
-                Ok(Access::of_token(grant.clone(), Name::truncated(vhost)))
-            }
-            Some(grant) => {
+        let Some(grant) = &identity.grant else { return self.access(&identity.user, vhost) };
+        let asking = self.authorizer_of(grant, vhost).map(|(server, subject)| Asking::new(server, subject));
+        match asking.as_ref().map_or_else(|| grant.scopes.allow_vhost(vhost), |it| it.allows(Question::Vhost))
+        {
+            true => Ok(Access::of_token(grant.clone(), Name::truncated(vhost), asking)),
+            false => {
                 Err(BrokerError::VhostAccessRefused { vhost: vhost.to_owned(), user: grant.user.to_string() })
             }
         }
+    }
+
+    /// Gets the answer that [`Self::access_of`] needs, if a server decides about the user.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn ask_about_vhost(&self, identity: &Identity, vhost: &str) -> Result<(), BrokerError> {
+        let asked = identity.grant.as_ref().and_then(|grant| self.authorizer_of(grant, vhost));
+        let Some((server, subject)) = asked else { return Ok(()) };
+        let refusal =
+            || BrokerError::VhostAccessRefused { vhost: vhost.into(), user: identity.user.to_string() };
+        server.ask(&subject, &Question::Vhost).await.map(drop).ok_or_else(refusal)
+    }
+
+    fn authorizer_of(&self, grant: &Arc<Grant>, vhost: &str) -> Option<(Arc<dyn Authorizer>, Subject)> {
+        let server =
+            self.settings.providers.authorizer.as_ref().filter(|_| grant.backend == Backend::Http)?;
+        let client_id = grant.origin.device.as_ref().map(|device| device.client_id.as_str().into());
+        Some((server.clone(), Subject { grant: grant.clone(), vhost: Name::truncated(vhost), client_id }))
     }
 }

@@ -1,6 +1,7 @@
 //! Stands in for the verifier in a build without the feature `tokens`.
 
-use super::{Grant, TokenSettings};
+use super::TokenSettings;
+use crate::grant::Grant;
 
 const ABSENT: &str = "this build has no logins by token";
 
@@ -17,6 +18,26 @@ impl Verifier {
     /// Refuses the keys.
     pub fn add_keys(&mut self, _id: Option<&str>, _file: &[u8]) -> Result<(), &'static str> {
         Err(ABSENT)
+    }
+
+    /// Refuses the keys.
+    pub fn replace_fetched_keys(&self, _document: &[u8]) -> Result<(), &'static str> {
+        Err(ABSENT)
+    }
+
+    /// Returns false: no key would help.
+    pub fn lacks_key_of(&self, _token: &[u8]) -> bool {
+        false
+    }
+
+    /// Refuses the ID token.
+    pub fn verify_id_token(&self, _token: &[u8], _client_id: &str, _nonce: &str) -> Result<(), &'static str> {
+        Err(ABSENT)
+    }
+
+    /// Returns no line.
+    pub fn describe(&self, _token: &[u8]) -> Vec<String> {
+        Vec::new()
     }
 
     /// Refuses the token.

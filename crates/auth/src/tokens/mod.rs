@@ -1,4 +1,4 @@
-//! Logins by signed tokens (JWT), as with RabbitMQ's OAuth 2 backend and local keys.
+//! Logins by signed tokens (JWT), as with RabbitMQ's OAuth 2 backend.
 //!
 //! A token names its user, who need not exist in the broker, and carries its permissions as scopes. The token itself
 //! is not kept, and no error quotes a part of it. Verifying needs the cargo feature `tokens`.
@@ -6,8 +6,9 @@
 #[cfg(not(feature = "tokens"))]
 mod absent;
 #[cfg(feature = "tokens")]
+mod claims;
+#[cfg(feature = "tokens")]
 mod keys;
-mod scopes;
 #[cfg(feature = "tokens")]
 mod signatures;
 #[cfg(test)]
@@ -18,8 +19,6 @@ mod verifier;
 
 #[cfg(not(feature = "tokens"))]
 pub use absent::Verifier;
-use posthouse_model::name::Name;
-pub use scopes::Scopes;
 #[cfg(feature = "tokens")]
 pub use verifier::Verifier;
 
@@ -35,21 +34,12 @@ pub struct TokenSettings {
     pub issuer: Option<String>,
     /// The prefix of the scopes that count; none for the audience and a dot.
     pub scope_prefix: Option<String>,
-    /// A claim with more scopes, besides `scope`.
-    pub additional_scopes_key: Option<String>,
+    /// Claims with more scopes, besides `scope`. In names of claims, dots lead into objects.
+    pub additional_scopes_keys: Vec<String>,
+    /// Names that stand for scopes, and these scopes.
+    pub scope_aliases: Vec<(String, Vec<String>)>,
     /// Claims that name the user, tried before `sub` and `client_id`.
     pub preferred_username_claims: Vec<String>,
-}
-
-/// The contents of a verified token.
-#[derive(PartialEq, Eq, Debug)]
-pub struct Grant {
-    /// The user.
-    pub user: Name,
-    /// When the token expires, in milliseconds since 1970.
-    pub expires_at_ms: u64,
-    /// The user's permissions.
-    pub scopes: Scopes,
 }
 
 /// Returns whether the bytes have the form of a token: three parts in Base64, the first a JSON object.

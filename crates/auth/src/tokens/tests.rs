@@ -115,7 +115,7 @@ fn configured_issuer_is_required() {
 fn settings_choose_the_claims_of_user_and_scopes() {
     let (key, verifier) = with_new_key(TokenSettings {
         scope_prefix: Some("api://".to_owned()),
-        additional_scopes_key: Some("roles".to_owned()),
+        additional_scopes_keys: vec!["roles".to_owned()],
         preferred_username_claims: vec!["user_name".to_owned(), "email".to_owned()],
         ..settings()
     });
@@ -123,6 +123,16 @@ fn settings_choose_the_claims_of_user_and_scopes() {
     let grant = verifier.verify(&sign(&key, changes)).unwrap();
     assert_eq!(&*grant.user, "a@b");
     assert_eq!(["a", "b", "c"].map(|vhost| grant.scopes.allow_vhost(vhost)), [true, false, true]);
+}
+
+#[test]
+fn id_token_is_for_one_client_and_one_login() {
+    let (key, verifier) = with_new_key(settings());
+    let accepts = |changes| verifier.verify_id_token(&sign(&key, changes), "console", "n").is_ok();
+    assert!(accepts(json!({"aud": "console", "nonce": "n"})));
+    assert!(!accepts(json!({"aud": "console", "nonce": "other"})) && !accepts(json!({"aud": "console"})));
+    assert!(!accepts(json!({"nonce": "n"})), "the audience of access tokens");
+    assert!(!accepts(json!({"aud": ["console", "other"], "azp": "other", "nonce": "n"})));
 }
 
 #[test]

@@ -1,36 +1,45 @@
-//! Verifies tokens, and reads their claims.
+//! Verifies the signatures, audiences, issuers and times of tokens.
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Validation, decode, decode_header};
-use posthouse_model::name::Name;
+use posthouse_model::sync::RwLock;
 use serde_json::Value;
 
 use super::keys::{self, Key};
-use super::{Grant, Scopes, TokenSettings, signatures};
+use super::{TokenSettings, signatures};
+use crate::grant::Grant;
+use crate::scopes::Scopes;
 
 /// The longest token. It bounds the scopes that a connection keeps.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
+
+/// Keys that are taken from a provider: a token without `kid` is tried with each.
+const FETCHED_KEYS_MAX: usize = 100;
 
 /// Seconds by which the issuer's clock may be ahead, so that a new token is valid at once.
 const CLOCK_SKEW_S: u64 = 5;
 
 const NOT_SIGNED: &str = "expected the signature of a configured key, with that key's algorithm";
+const NO_KEY: &str = "expected a public key (RSA, P-256, P-384 or Ed25519) as PEM or JWKS, got none";
+const OTHER_AUDIENCE: &str = "expected resource_server_id as its audience";
 
 /// The settings and keys with which tokens are verified.
 #[derive(Debug)]
 pub struct Verifier {
     settings: TokenSettings,
-    scope_prefix: String,
+    /// From files.
     keys: Vec<Key>,
+    /// From the provider.
+    fetched: RwLock<Vec<Key>>,
 }
 
 impl Verifier {
     /// Creates a verifier without keys.
     pub fn new(settings: TokenSettings) -> Self {
         signatures::install();
-        let usual = || format!("{}.", settings.resource_server_id);
-        let scope_prefix = settings.scope_prefix.clone().unwrap_or_else(usual);
-        Self { settings, scope_prefix, keys: Vec::new() }
+        Self { settings, keys: Vec::new(), fetched: RwLock::default() }
     }
 
     /// Adds the keys of a PEM or JWKS file. `id` is the `kid` of those that have none.
@@ -40,10 +49,29 @@ impl Verifier {
     pub fn add_keys(&mut self, id: Option<&str>, file: &[u8]) -> Result<(), &'static str> {
         let keys = keys::read(file);
         if keys.is_empty() {
-            return Err("expected a public key (RSA, P-256, P-384 or Ed25519) as PEM or JWKS, got none");
+            return Err(NO_KEY);
         }
         self.keys.extend(keys.into_iter().map(|key| Key { id: key.id.or(id.map(str::to_owned)), ..key }));
         Ok(())
+    }
+
+    /// Replaces the keys that came from the provider with the first 100 of this JWKS.
+    ///
+    /// # Errors
+    /// It has no supported public key. The keys stay as they are.
+    pub fn replace_fetched_keys(&self, document: &[u8]) -> Result<(), &'static str> {
+        let mut keys = keys::read(document);
+        if keys.is_empty() {
+            return Err(NO_KEY);
+        }
+        keys.truncate(FETCHED_KEYS_MAX);
+        *self.fetched.write() = keys;
+        Ok(())
+    }
+
+    /// Returns whether no known key has signed a token, so that newer keys may help.
+    pub fn lacks_key_of(&self, token: &[u8]) -> bool {
+        self.claims(token, &self.settings.resource_server_id) == Err(NOT_SIGNED)
     }
 
     /// Verifies a token's signature, audience, issuer and times. Takes less than a millisecond for each key tried.
@@ -51,6 +79,48 @@ impl Verifier {
     /// # Errors
     /// The reason for the log, without any part of the token.
     pub fn verify(&self, token: &[u8]) -> Result<Grant, &'static str> {
+        self.settings.read(&self.claims(token, &self.settings.resource_server_id)?)
+    }
+
+    /// Verifies an ID token of OpenID Connect, which is for a client and for one login.
+    ///
+    /// # Errors
+    /// As [`Self::verify`].
+    pub fn verify_id_token(&self, token: &[u8], client_id: &str, nonce: &str) -> Result<(), &'static str> {
+        const OTHER_CLIENT: &str = "expected the client as its audience";
+        let claims = self.claims(token, client_id);
+        let claims = claims.map_err(|why| if why == OTHER_AUDIENCE { OTHER_CLIENT } else { why })?;
+        if claims.get("azp").is_some_and(|party| party != client_id) {
+            return Err(OTHER_CLIENT);
+        }
+        if claims["nonce"] == nonce { Ok(()) } else { Err("expected the nonce of this login") }
+    }
+
+    /// Describes what a token claims, whether or not it is valid, and what is expected. The lines are for the
+    /// operator who has given the token.
+    pub fn describe(&self, token: &[u8]) -> Vec<String> {
+        let mut parts = token.split(|byte| *byte == b'.').map(|part| {
+            serde_json::from_slice::<Value>(&URL_SAFE_NO_PAD.decode(part).unwrap_or_default())
+                .unwrap_or_default()
+        });
+        let (header, claims) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+        let (settings, fetched, prefix) = (&self.settings, self.fetched.read(), self.settings.prefix());
+        let known: Vec<_> =
+            self.keys.iter().chain(&*fetched).map(|key| key.id.as_deref().unwrap_or("any")).collect();
+        let issuer = settings.issuer.as_ref().map_or("any".to_owned(), |issuer| format!("{issuer:?}"));
+        let mut ignored = settings.scopes_in(&claims);
+        ignored.retain(|scope| !scope.strip_prefix(&prefix).is_some_and(Scopes::is_scope));
+        let names: Vec<_> = claims.as_object().into_iter().flat_map(|claims| claims.keys()).collect();
+        vec![
+            format!("key: {} with {}, known are {known:?}", header["kid"], header["alg"]),
+            format!("issuer: {}, expected {issuer}", claims["iss"]),
+            format!("audience: {}, expected {:?}", claims["aud"], settings.resource_server_id),
+            format!("claims: {names:?}"),
+            format!("ignored, as neither an alias nor a scope with the prefix {prefix:?}: {ignored:?}"),
+        ]
+    }
+
+    fn claims(&self, token: &[u8], audience: &str) -> Result<Value, &'static str> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err("expected at most 64 KiB");
         }
@@ -59,15 +129,16 @@ impl Verifier {
             return Err("expected no critical extensions");
         }
         let is_named = |key: &&Key| key.id.is_none() || header.kid.is_none() || key.id == header.kid;
-        for key in self.keys.iter().filter(is_named) {
-            match decode::<Value>(token, &key.public, &self.validation(key))
+        let fetched = self.fetched.read();
+        for key in self.keys.iter().chain(&*fetched).filter(is_named) {
+            match decode::<Value>(token, &key.public, &self.validation(key, audience))
                 .map_err(|error| error.into_kind())
             {
-                Ok(verified) => return self.read(&verified.claims),
+                Ok(verified) => return Ok(verified.claims),
                 Err(ErrorKind::InvalidAlgorithm | ErrorKind::InvalidSignature) => {}
                 Err(ErrorKind::ExpiredSignature) => return Err("it has expired"),
                 Err(ErrorKind::ImmatureSignature) => return Err("it is not valid yet"),
-                Err(ErrorKind::InvalidAudience) => return Err("expected resource_server_id as its audience"),
+                Err(ErrorKind::InvalidAudience) => return Err(OTHER_AUDIENCE),
                 Err(ErrorKind::InvalidIssuer) => return Err("expected the configured issuer"),
                 Err(ErrorKind::MissingRequiredClaim(_)) => {
                     return Err("expected the claims exp and aud, and iss if an issuer is configured");
@@ -78,9 +149,9 @@ impl Verifier {
         Err(NOT_SIGNED)
     }
 
-    fn validation(&self, key: &Key) -> Validation {
+    fn validation(&self, key: &Key, audience: &str) -> Validation {
         let mut validation = Validation::new(key.algorithm);
-        validation.set_audience(&[&self.settings.resource_server_id]);
+        validation.set_audience(&[audience]);
         validation.required_spec_claims.insert("aud".to_owned());
         if let Some(issuer) = &self.settings.issuer {
             validation.set_issuer(&[issuer]);
@@ -91,21 +162,5 @@ impl Verifier {
         // Cancels the leeway for the expiry: the connection would be closed at once.
         validation.reject_tokens_expiring_in_less_than = CLOCK_SKEW_S + 1;
         validation
-    }
-
-    pub(crate) fn read(&self, claims: &Value) -> Result<Grant, &'static str> {
-        let preferred = self.settings.preferred_username_claims.iter().map(String::as_str);
-        let mut names = preferred.chain(["sub", "client_id"]).filter_map(|claim| claims[claim].as_str());
-        let user = names.find(|name| !name.is_empty()).and_then(|name| Name::new(name).ok());
-        let user = user.ok_or("expected a user name of 1 to 255 bytes in its claims")?;
-        let expires_at_s = claims["exp"].as_f64().ok_or("it is malformed")?;
-        let scope_claims = ["scope"].into_iter().chain(self.settings.additional_scopes_key.as_deref());
-        let texts = scope_claims.flat_map(|claim| match &claims[claim] {
-            Value::Array(several) => several.as_slice(),
-            one => std::slice::from_ref(one),
-        });
-        let scopes =
-            Scopes::read(&self.scope_prefix, texts.filter_map(Value::as_str).flat_map(str::split_whitespace));
-        Ok(Grant { user, expires_at_ms: (expires_at_s * 1_000.0) as u64, scopes })
     }
 }

@@ -8,8 +8,10 @@ use posthouse_node::admin::messages::filter::MessageFilter;
 use posthouse_node::admin::messages::{browse, scheduled, unacknowledged};
 use posthouse_node::admin::mqtt::sessions;
 use posthouse_node::broker::Broker;
+use posthouse_node::session::logins::explaining;
 use serde::Deserialize;
 use serde_json::Value;
+use tokio::runtime::Handle;
 
 use super::{Failure, root, rows};
 
@@ -18,6 +20,10 @@ use super::{Failure, root, rows};
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum Command {
     AuthenticateUser {
+        name: String,
+        password: String,
+    },
+    ExplainLogin {
         name: String,
         password: String,
     },
@@ -159,6 +165,7 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
             admin::authenticate_user(broker.authorities(), &name, password.as_bytes())?;
             Value::Null
         }
+        Command::ExplainLogin { name, password } => explain_login(broker, &name, &password)?,
         Command::ListUsers {} => rows(listings::users(broker.authorities())),
         Command::ListPermissions { vhost } => {
             rows(listings::permissions(broker.vhosts(), broker.authorities(), &vhost)?)
@@ -227,7 +234,7 @@ pub(super) fn which(
 ) -> Result<scheduled::Which, Failure> {
     let id = id.map(scheduled::parse_id).transpose().map_err(Failure::usage)?;
     let filter = filter.map(MessageFilter::parse).transpose().map_err(Failure::usage)?;
-    Ok(scheduled::Which { id, due_ms, filters: filter.into_iter().collect(), queue: None, reader: None })
+    Ok(scheduled::Which { id, due_ms, filters: filter.into_iter().collect(), ..Default::default() })
 }
 
 /// Refuses to show no messages, or more than one answer can have.
@@ -240,4 +247,9 @@ pub(super) fn check_count(count: usize, most: usize) -> Result<(), Failure> {
 
 fn body_bytes() -> usize {
     browse::BODY_BYTES
+}
+
+fn explain_login(broker: &Broker, user: &str, password: &str) -> Result<Value, Failure> {
+    let runtime = Handle::try_current().map_err(|_| Failure::state("the broker is stopping"))?;
+    Ok(runtime.block_on(explaining::explain(broker, user, password.as_bytes())).join("\n").into())
 }

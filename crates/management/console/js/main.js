@@ -4,6 +4,7 @@ import { Shell } from './shell.js';
 import { get } from './api.js';
 import { html, render, useEffect } from './html.js';
 import { Login } from './login.js';
+import { returnFromSignOn } from './sign_on.js';
 import { choices, session, useStore } from './store.js';
 import { language } from './text.js';
 
@@ -18,6 +19,8 @@ function App() {
   });
   return known ? html`<${Shell} key=${language()} />` : html`<${Login} />`;
 }
+
+returnFromSignOn();
 
 // Until then the page shows what `index.html` has.
 get('session').then(session.set, () => session.set(null)).then(() => {

@@ -13,6 +13,7 @@ use std::time::Instant;
 use hyper::header::HeaderMap;
 use hyper::{Method, StatusCode};
 use posthouse_auth::authorities::Identity;
+use posthouse_auth::grant::Grant;
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 use posthouse_node::admin::AdminError;
@@ -43,8 +44,11 @@ struct RunHandler {
     /// The path and the query.
     target: String,
     reason: Option<String>,
+    /// Empty with a grant, so that an earlier release gives the caller no permissions of a stored user.
     user: String,
     tags: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    grant: Option<Grant>,
     form: Form,
 }
 
@@ -169,7 +173,8 @@ impl RunHandler {
             method: request.method.to_string(),
             target: request.uri.to_string(),
             reason: request.headers.get(REASON).and_then(|reason| reason.to_str().ok()).map(str::to_owned),
-            user: call.user().to_owned(),
+            user: call.stored_user().to_owned(),
+            grant: call.grant().cloned(),
             tags: call.caller.map(|caller| caller.tags.clone()).unwrap_or_default(),
             form: match reach {
                 Reach::Rows => Form::Head,
@@ -195,7 +200,10 @@ impl RunHandler {
         (request.route, request.form, request.is_from_peer) = (Some(route), self.form, is_from_peer);
         // Handlers look up permissions by the user's name, and these routes publish nothing.
         let (user, tags) = (Name::truncated(&self.user), self.tags.clone());
-        let caller = Arc::new(Identity { user, tags, number: UserNumber::NONE, token: None });
+        let caller = match self.grant.clone() {
+            Some(grant) => shared.broker.authorities().identity_with(grant.into()),
+            None => Arc::new(Identity { user, tags, number: UserNumber::NONE, grant: None }),
+        };
         let call = Call {
             shared,
             request: &request,

@@ -58,7 +58,7 @@ impl Needs {
     }
 }
 
-/// Authenticates a request by the user name and password in its headers, or by its web console session.
+/// Authenticates a request by the password or the token in its headers, or by its web console session.
 pub(crate) async fn log_in(
     shared: &Shared,
     headers: &HeaderMap,
@@ -77,18 +77,32 @@ pub(crate) async fn log_in(
             user.filter(|user| shared.broker.authorities().check_origin(&user.user, is_loopback).is_ok());
         return user.ok_or_else(Refusal::no_session);
     };
-    let response = credentials(header.as_bytes()).ok_or_else(Refusal::wrong_login)?;
+    let password =
+        || credentials(header.as_bytes()).map(|response| Proof::Response("PLAIN".to_owned(), response));
+    let proof = bearer(header.as_bytes()).map(|token| Proof::Token(token.to_vec())).or_else(password);
+    verify(shared, proof.ok_or_else(Refusal::wrong_login)?, address).await
+}
+
+/// Authenticates a client by a password or a token.
+pub(crate) async fn verify(shared: &Shared, proof: Proof, address: IpAddr) -> Result<Arc<Identity>, Refusal> {
     let peer = logins::Peer { protocol: "http", address, is_unlisted_page: false };
     let broker = &shared.broker;
-    let proof = Proof::Response("PLAIN".to_owned(), response);
-    logins::verifying::log_in(broker, peer, proof).await.map_err(|refusal| {
+    let proof = proof.or_token(broker.authorities());
+    let mechanism = proof.mechanism().to_owned();
+    logins::verifying::log_in(broker, peer, proof, None).await.map_err(|refusal| {
         tracing::warn!(peer = %address, %refusal, "HTTP login refused");
         broker.events().emit("user.authentication.failure", |fields| {
             let fields = fields.text("error", &refusal.to_string()).text("peer_host", &address.to_string());
-            fields.text("auth_mechanism", "PLAIN").text("protocol", "http")
+            fields.text("auth_mechanism", &mechanism).text("protocol", "http")
         });
         Refusal::wrong_login()
     })
+}
+
+/// Returns the token of a `Bearer` header.
+fn bearer(header: &[u8]) -> Option<&[u8]> {
+    let (scheme, token) = header.split_at_checked("Bearer ".len())?;
+    scheme.eq_ignore_ascii_case(b"Bearer ").then(|| token.trim_ascii())
 }
 
 /// Converts a `Basic` header to a SASL PLAIN response.

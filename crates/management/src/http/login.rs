@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use posthouse_auth::authorities::{Authorities, Identity};
 use posthouse_auth::password::PasswordHash;
+use posthouse_node::session::logins::renewing;
 
 /// Says why a login no longer holds.
 pub(crate) type LoginCheck = Box<dyn Fn() -> Result<(), &'static str> + Send>;
@@ -24,8 +25,11 @@ impl Login {
         Self { identity, password, generation }
     }
 
-    /// Refuses a user who was deleted, has another password, or has lost a tag.
+    /// Refuses a user who was deleted, has another password, or has lost a tag, and a grant that has ended.
     pub(crate) fn check(&self, authorities: &Authorities) -> Result<(), &'static str> {
+        if let Some(grant) = &self.identity.grant {
+            return renewing::check(authorities, grant);
+        }
         if authorities.generation() == self.generation {
             return Ok(());
         }

@@ -9,6 +9,7 @@ pub(crate) mod response;
 pub(crate) mod route;
 pub mod server;
 pub(crate) mod sessions;
+pub mod sign_on;
 pub mod site;
 pub(crate) mod slots;
 pub mod web_socket;

@@ -45,13 +45,14 @@ use crate::http::response::body::ResponseBody;
 use crate::http::response::live::STREAMS_MAX;
 use crate::http::response::reply::{self, Answer, Refusal, Reply};
 use crate::http::sessions::Sessions;
+use crate::http::sign_on;
 use crate::http::slots::Slots;
 use crate::leases::Leases;
 use crate::shared::{Facts, PATIENCE, SCRAPES_MAX, Shared, blocking};
 
 /// Pause before a waiting call is retried.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
-/// Maximum size of a request's head.
+/// Maximum size of a request's head, and so of a token in it.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Listeners of the server.
@@ -309,6 +310,11 @@ async fn answer_call(
     }
     let request = Request::new(head.method, &head.uri, head.headers);
     if let Some(response) = options::answer(&request).filter(|_| client.service == Service::Api) {
+        return response;
+    }
+    if client.service == Service::Api
+        && let Some(response) = sign_on::answer(shared, &request, client.peer.ip()).await
+    {
         return response;
     }
     // Authorise first: an unauthenticated client could send a large body.

@@ -16,6 +16,7 @@ mod own_messages;
 pub mod publishing;
 pub mod quotas;
 pub(crate) mod refusing;
+mod rehearsing;
 mod routing;
 pub mod throttling;
 

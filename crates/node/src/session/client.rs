@@ -1,9 +1,11 @@
 //! The client of a session: the user, the virtual host, and the user's permissions there.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use posthouse_auth::asking::Answers;
 use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_auth::permissions::Access;
+use posthouse_auth::providers::Backend;
 use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::message::chunk::shares::UserNumber;
@@ -24,6 +26,9 @@ use crate::vhost::activity::Counted;
 /// The tag of users who may publish with the `user-id` of others.
 pub(crate) const IMPERSONATOR: &str = "impersonator";
 
+/// The answers of a server, once it has given them; none if it has not answered.
+pub(super) type Hold = Arc<OnceLock<Option<Answers>>>;
+
 /// The client of a session.
 #[derive(Debug)]
 pub struct Client {
@@ -37,6 +42,8 @@ pub struct Client {
     pub info: Arc<ConnectionInfo>,
     /// None for an operator, who may do everything.
     pub(super) access: Option<Access>,
+    /// What the next frame waits for, if anything.
+    pub(super) hold: Option<Hold>,
     awaited: Awaited,
 }
 
@@ -46,7 +53,7 @@ pub(super) fn operator() -> Identity {
         user: Name::truncated(OPERATOR),
         tags: vec![IMPERSONATOR.to_owned()],
         number: UserNumber::NONE,
-        token: None,
+        grant: None,
     }
 }
 
@@ -72,7 +79,7 @@ impl Client {
         access: impl Into<Option<Access>>,
         info: Arc<ConnectionInfo>,
     ) -> Self {
-        Self { broker, identity, vhost, info, access: access.into(), awaited: Awaited::default() }
+        Self { broker, identity, vhost, info, access: access.into(), hold: None, awaited: Awaited::default() }
     }
 
     /// An operator of the broker, who has not logged in, may do everything, and is in no list of connections.
@@ -80,7 +87,7 @@ impl Client {
         let (identity, id) = (Arc::new(operator()), broker.connections().next_id());
         let info = ConnectionInfo::new(id, OPERATOR.to_owned(), Protocol::default(), OPERATOR, vhost.name());
         let info = Arc::new(info);
-        Self { broker, identity, vhost, info, access: None, awaited: Awaited::default() }
+        Self { broker, identity, vhost, info, access: None, hold: None, awaited: Awaited::default() }
     }
 
     /// The publisher of an outbox: a user, or without one an operator. It is in no list of connections.
@@ -117,6 +124,9 @@ impl Client {
             self.check_role_of_queue(permission, name)?;
         }
         let Some(access) = &mut self.access else { return Ok(()) };
+        // A server gets one question, with the name that a session's queue has in RabbitMQ.
+        let is_asked = kind == ResourceKind::Queue && access.asking().is_some();
+        let name = is_asked.then(|| mqtt_names::without_cluster(name)).flatten().unwrap_or(name);
         access.check(permission, kind, name).or_else(|refusal| {
             // Patterns that were written for a session's usual name also hold in a cluster.
             let usual = mqtt_names::without_cluster(name).filter(|_| kind == ResourceKind::Queue);
@@ -177,11 +187,19 @@ impl Client {
         Ok(())
     }
 
-    /// Has the connection closed when its token expires, if it logged in with one.
+    /// Has the connection closed when its token expires, or its backend withdraws the login.
     pub fn watch_expiry(&mut self) {
-        if let (Some(token), Some(access)) = (&self.identity.token, &mut self.access) {
-            access.keep_timer(ExpiryTimer::start(self.info.waker.clone(), token.expires_at_ms));
+        if let (Some(grant), Some(access)) = (&self.identity.grant, &mut self.access)
+            && access.asking().is_none()
+        {
+            let authorities = self.broker.authorities().clone();
+            access.keep_timer(ExpiryTimer::start(self.info.waker.clone(), authorities, grant.clone()));
         }
+    }
+
+    /// Whether the client has logged in with a token.
+    pub fn has_token(&self) -> bool {
+        self.identity.grant.as_ref().is_some_and(|grant| grant.backend == Backend::OAuth2)
     }
 
     /// Replaces the connection's token: the new one's scopes and expiry apply. The session must then forget its routes

@@ -21,6 +21,9 @@ use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 use crate::session::reply::Reply;
 
+/// Stands for the random end of a generated name.
+const SAMPLE: &str = "AAAAAAAAAAAAAAAAAAAAAA";
+
 impl Client {
     /// The queue of that name, to read its messages.
     pub fn queue_to_read(&mut self, name: &str) -> Result<Arc<QueueHandle>, BrokerError> {
@@ -81,7 +84,11 @@ impl Client {
     ) -> Result<(), BrokerError> {
         let QueueDeclaration { name, arguments, .. } = declaration;
         // A generated name is checked by a sample: the real one is made when the queue is created.
-        let sample = name.is_empty().then(|| generate_name(&self.vhost, arguments)).transpose()?;
+        let mut sample = name.is_empty().then(|| generate_name(&self.vhost, arguments)).transpose()?;
+        if let Some(sample) = sample.as_mut().filter(|_| self.is_asked_about()) {
+            // A server's answer must hold for the next sample too.
+            sample.replace_range(sample.len() - SAMPLE.len().., SAMPLE);
+        }
         let name = sample.as_ref().unwrap_or(name);
         self.check_access(Permission::Configure, ResourceKind::Queue, name)?;
         self.check_dead_letters(name, arguments)

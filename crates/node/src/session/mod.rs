@@ -14,6 +14,7 @@ pub mod logins;
 pub mod positions;
 pub mod protocol;
 mod queue_access;
+mod rehearsing;
 pub mod reply;
 pub mod survey;
 pub mod waker;

@@ -8,12 +8,12 @@ use std::path::Path;
 use posthouse_model::text::files;
 use posthouse_model::text::nearest::nearest;
 use toml::Spanned;
-use toml::de::{DeTable, DeValue};
+use toml::de::{DeString, DeTable, DeValue};
 
 use super::error::{ConfigError, Origin};
 use super::fields::FIELDS;
 use super::units::Given;
-use super::{bridges, databases};
+use super::{bridges, databases, identity};
 use crate::output::one_line::escaped;
 
 /// The largest configuration file in bytes; anything larger was given by mistake.
@@ -75,7 +75,7 @@ pub(super) fn from_text(path: &Path, text: &str) -> Result<Vec<One>, ConfigError
             let origin = at(key.span().start);
             let field = find(name, key.get_ref())
                 .ok_or_else(|| unknown(origin.clone(), name, key.get_ref(), dotted))?;
-            let value = given(value, text, &origin, || FIELDS[field].name())?;
+            let value = given(value, text, &origin, &|| FIELDS[field].name())?;
             found.push(One { field, value, origin });
         }
     }
@@ -171,7 +171,7 @@ pub(super) fn given(
     value: &Spanned<DeValue<'_>>,
     text: &str,
     origin: &Origin,
-    name: impl Fn() -> String,
+    name: &dyn Fn() -> String,
 ) -> Result<Given, ConfigError> {
     let refused = |expected: &str, got: &str| ConfigError::Value {
         origin: origin.clone(),
@@ -179,6 +179,16 @@ pub(super) fn given(
         expected: expected.to_owned(),
         got: got.to_owned(),
     };
+    if let Some(rows) = value.get_ref().as_table().filter(|_| identity::TABLES.contains(&&*name())) {
+        let row = |(key, value): (&Spanned<DeString<'_>>, _)| {
+            let scopes = match given(value, text, origin, &|| format!("{}.{:?}", name(), key.get_ref()))? {
+                Given::One(scopes) | Given::Unquoted(scopes) => scopes,
+                Given::Many(scopes) => scopes.join(" "),
+            };
+            Ok(format!("{} {} {scopes}", key.get_ref(), identity::ARROW))
+        };
+        return rows.iter().map(row).collect::<Result<_, _>>().map(Given::Many);
+    }
     let Some(items) = value.get_ref().as_array() else {
         return scalar(value, text)
             .ok_or_else(|| refused("a string, an integer or a list of strings", value.get_ref().type_str()));

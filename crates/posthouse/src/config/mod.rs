@@ -14,6 +14,7 @@ mod error;
 mod fields;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
+pub(crate) mod identity;
 mod layers;
 mod named;
 mod oauth2;

@@ -108,7 +108,7 @@ impl<T> Section<T> {
             let Some((_, origin, value)) = pairs.iter().find(|(name, ..)| *name == key.name) else {
                 continue;
             };
-            let given = layers::given(value, text, origin, || full(key.name))?;
+            let given = layers::given(value, text, origin, &|| full(key.name))?;
             (key.set)(&mut settings, &given).map_err(|expected| ConfigError::Value {
                 origin: origin.clone(),
                 setting: full(key.name),

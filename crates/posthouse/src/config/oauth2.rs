@@ -2,10 +2,11 @@
 
 use std::fs::File;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use posthouse_auth::tokens::{TokenSettings, Verifier};
 
+use super::identity::{Table, check_scopes, words};
 use super::units::Given;
 use super::values::filled;
 use crate::cli::absolute;
@@ -17,12 +18,15 @@ const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct OAuth2 {
     /// `None` turns tokens off.
-    pub(super) resource_server_id: Option<String>,
+    pub(crate) resource_server_id: Option<String>,
     /// `FILE` or `KID=FILE`.
-    pub(super) signing_keys: Vec<String>,
-    pub(super) issuer: Option<String>,
+    pub(crate) signing_keys: Vec<String>,
+    pub(crate) issuer: Option<String>,
+    pub(crate) jwks_uri: Option<String>,
+    pub(crate) cacertfile: Option<PathBuf>,
+    pub(super) scope_aliases: Table,
     pub(super) scope_prefix: Option<String>,
-    pub(super) additional_scopes_key: Option<String>,
+    pub(super) additional_scopes_key: Vec<String>,
     pub(super) preferred_username_claims: Vec<String>,
 }
 
@@ -32,20 +36,24 @@ impl OAuth2 {
     /// # Errors
     /// The audience or the keys are missing, or a file has no key.
     pub(crate) fn verifier(&self) -> Result<Option<Verifier>, String> {
-        let resource_server_id = match (&self.resource_server_id, self.signing_keys.is_empty()) {
-            (None, true) => return Ok(None),
-            (Some(id), false) => id.clone(),
+        let fetches = self.jwks_uri.is_some() || self.issuer.is_some();
+        let resource_server_id = match (&self.resource_server_id, !self.signing_keys.is_empty()) {
+            (None, false) if self.jwks_uri.is_none() => return Ok(None),
+            (Some(id), has_files) if has_files || fetches => id.clone(),
             _ => {
-                return Err(
-                    "auth_oauth2: expected both resource_server_id and signing_keys, got one".to_owned()
-                );
+                let keys = "issuer, jwks_uri or signing_keys";
+                return Err(format!("auth_oauth2: expected both resource_server_id and {keys}, got one"));
             }
         };
+        let prefix = self.scope_prefix.clone().unwrap_or_else(|| format!("{resource_server_id}."));
+        check_scopes(&self.scope_aliases, &prefix)
+            .map_err(|expected| format!("auth_oauth2.scope_aliases: expected {expected}"))?;
         let mut verifier = Verifier::new(TokenSettings {
             resource_server_id,
             issuer: self.issuer.clone(),
             scope_prefix: self.scope_prefix.clone(),
-            additional_scopes_key: self.additional_scopes_key.clone(),
+            additional_scopes_keys: self.additional_scopes_key.clone(),
+            scope_aliases: self.scope_aliases.clone(),
             preferred_username_claims: self.preferred_username_claims.clone(),
         });
         for entry in &self.signing_keys {
@@ -65,6 +73,11 @@ impl OAuth2 {
 /// Reads a text; none if it is the keyword.
 pub(super) fn text_or(given: &Given, keyword: &str) -> Result<Option<String>, String> {
     filled(given, &format!("a name or \"{keyword}\"")).map(|text| Some(text).filter(|text| text != keyword))
+}
+
+/// Reads names of claims; none for the keyword.
+pub(super) fn claims(given: &Given) -> Result<Vec<String>, String> {
+    Ok(words(given)?.into_iter().filter(|claim| claim != "none").collect())
 }
 
 pub(super) fn texts(given: &Given) -> Result<Vec<String>, String> {

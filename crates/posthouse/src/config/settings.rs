@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use posthouse_auth::providers::Backend;
 use posthouse_management::spans::Collector;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
@@ -14,6 +15,7 @@ use posthouse_sockets::Address;
 use posthouse_tls::peer::AlternativeName;
 
 use super::cluster::Cluster;
+use super::identity::{AuthHttp, Ldap};
 use super::oauth2::OAuth2;
 use super::system::Machine;
 use super::units::Share;
@@ -45,6 +47,10 @@ pub(crate) struct Settings {
     pub(crate) auth: Auth,
     /// `[auth_oauth2]`
     pub(crate) auth_oauth2: OAuth2,
+    /// `[auth_ldap]`
+    pub(crate) auth_ldap: Ldap,
+    /// `[auth_http]`
+    pub(crate) auth_http: AuthHttp,
     /// `[logging]`
     pub(crate) logging: Logging,
     /// `[telemetry]`
@@ -210,6 +216,13 @@ pub(crate) struct Http {
     pub(crate) cors_allow_origins: Vec<String>,
     /// What the paths of the API and the console begin with.
     pub(crate) path_prefix: String,
+    /// The address of the console in browsers.
+    pub(crate) public_url: Option<String>,
+    /// This and the following: see [`posthouse_identity::oidc::SignOnSettings`].
+    pub(crate) oauth_client_id: Option<String>,
+    pub(crate) oauth_client_secret: Option<String>,
+    pub(crate) oauth_scopes: Vec<String>,
+    pub(crate) oauth_authorization_endpoint_params: Vec<(String, String)>,
 }
 
 /// `[metrics]`
@@ -324,6 +337,8 @@ pub(crate) struct Auth {
     pub(crate) default_pass: String,
     /// Whether clients may log in by SCRAM-SHA-256.
     pub(crate) scram: bool,
+    /// Who verifies logins, in this order.
+    pub(crate) backends: Vec<Backend>,
 }
 
 /// `[logging]`
@@ -340,6 +355,8 @@ pub(crate) struct Logging {
 pub(crate) struct Telemetry {
     /// Receives spans of messages; `None` disables them.
     pub(crate) collector: Option<Collector>,
+    /// The authorities of its certificate; `None` for the system's.
+    pub(crate) cacertfile: Option<PathBuf>,
 }
 
 /// How log lines are written.
@@ -382,6 +399,11 @@ impl Settings {
                 allowed_origins: Vec::new(),
                 cors_allow_origins: Vec::new(),
                 path_prefix: String::new(),
+                public_url: None,
+                oauth_client_id: None,
+                oauth_client_secret: None,
+                oauth_scopes: vec!["openid".into(), "profile".into()],
+                oauth_authorization_endpoint_params: Vec::new(),
             },
             metrics: Metrics {
                 listeners: vec![loopback(15_692)],
@@ -403,10 +425,13 @@ impl Settings {
                 default_user: "guest".into(),
                 default_pass: "guest".into(),
                 scram: false,
+                backends: vec![Backend::Internal],
             },
             auth_oauth2: OAuth2::default(),
+            auth_ldap: Ldap::default(),
+            auth_http: AuthHttp::default(),
             logging: Logging { filter: "info".into(), format: LogFormat::Text },
-            telemetry: Telemetry { collector: None },
+            telemetry: Telemetry { collector: None, cacertfile: None },
             cluster: Cluster::default(),
             bridges: Vec::new(),
             databases: Vec::new(),

@@ -70,7 +70,7 @@ pub(super) fn name_of<T: PartialEq>(value: T, words: Words<T>) -> &'static str {
 }
 
 pub(super) fn collector(given: &Given) -> Result<Option<Collector>, String> {
-    match given.text("http://HOST:PORT or \"off\"")? {
+    match given.text("http[s]://HOST:PORT or \"off\"")? {
         "off" => Ok(None),
         address => address.parse().map(Some),
     }

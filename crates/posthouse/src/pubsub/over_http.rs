@@ -3,16 +3,11 @@
 use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use http_body_util::{BodyExt, Full};
-use hyper::body::Bytes;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use hyper::{Method, Request};
-use hyper_util::rt::TokioIo;
+use posthouse_outbound::http::header::{AUTHORIZATION, CONTENT_TYPE};
+use posthouse_outbound::http::{HttpClient, Limits, Request};
+use posthouse_tls::outgoing::OutgoingTls;
 use serde_json::{Map, Value, json};
-use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
-use tokio::time::timeout;
 
 use super::destination::{Route, topic_of};
 use super::format::Arrived;
@@ -31,57 +26,32 @@ const WAIT_S: u64 = 1;
 struct Api {
     uri: Uri,
     runtime: Runtime,
-    connection: Option<SendRequest<Full<Bytes>>>,
+    client: HttpClient,
 }
 
 impl Api {
     fn new(uri: &Uri) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { uri: uri.clone(), runtime, connection: None })
+        Ok(Self { uri: uri.clone(), runtime, client: HttpClient::new(&OutgoingTls::default())? })
     }
 
     /// Posts a request to a path below `/api/`, and returns the response.
-    fn post(&mut self, path: &str, body: &Value) -> Result<Value> {
-        let Self { uri, runtime, connection } = self;
-        let answer = runtime.block_on(async { timeout(PATIENCE, post(uri, connection, path, body)).await });
-        let in_time = answer.with_context(|| format!("no answer within {} s", PATIENCE.as_secs()));
-        in_time.and_then(|answer| answer).with_context(|| uri.address())
+    fn post(&self, path: &str, body: &Value) -> Result<Value> {
+        self.runtime.block_on(post(&self.uri, &self.client, path, body)).with_context(|| self.uri.address())
     }
 }
 
-async fn post(
-    uri: &Uri,
-    connection: &mut Option<SendRequest<Full<Bytes>>>,
-    path: &str,
-    body: &Value,
-) -> Result<Value> {
-    let open = match connection.take() {
-        Some(mut sender) => sender.ready().await.is_ok().then_some(sender),
-        None => None,
-    };
-    let mut sender = match open {
-        Some(sender) => sender,
-        None => {
-            let socket = TcpStream::connect((uri.host.as_str(), uri.port)).await?;
-            let (sender, driver) = handshake(TokioIo::new(socket)).await?;
-            // The task ends when the sender is dropped.
-            tokio::spawn(driver);
-            sender
-        }
-    };
+async fn post(uri: &Uri, client: &HttpClient, path: &str, body: &Value) -> Result<Value> {
     let login = STANDARD.encode(format!("{}:{}", uri.user, uri.password));
-    let request = Request::builder()
-        .method(Method::POST)
-        .uri(format!("/api/{path}"))
-        .header(HOST, uri.address())
+    let host = if uri.host.contains(':') { format!("[{}]", uri.host) } else { uri.host.clone() };
+    let request = Request::post(format!("http://{host}:{}/api/{path}", uri.port))
         .header(AUTHORIZATION, format!("Basic {login}"))
         .header(CONTENT_TYPE, "application/json")
-        .body(Full::new(Bytes::from(body.to_string())))?;
-    let answer = sender.send_request(request).await?;
-    let status = answer.status();
-    let body = answer.into_body().collect().await?.to_bytes();
-    *connection = Some(sender);
-    let value: Value = serde_json::from_slice(&body).unwrap_or_default();
+        .body(body.to_string().into())?;
+    // The broker bounds the messages of a lease.
+    let answer = client.send(request, Limits { time: PATIENCE, bytes: usize::MAX }).await?;
+    let (status, value) =
+        (answer.status(), serde_json::from_slice::<Value>(answer.body()).unwrap_or_default());
     if !status.is_success() {
         let reason = value["reason"].as_str().or(value["error"].as_str()).unwrap_or_default();
         bail!("the broker answered {status}: {reason}");
@@ -137,7 +107,7 @@ impl Sender for Publisher {
 
 /// Prints messages of a queue until there are enough.
 pub(super) fn subscribe(args: &SubArgs, queue: &str, printer: &mut Printer) -> Result<()> {
-    let mut api = Api::new(&args.access.uri)?;
+    let api = Api::new(&args.access.uri)?;
     let leases = format!("queues/{}/{}/leases", encode(&args.access.uri.vhost), encode(queue));
     while !printer.is_done() {
         let leased = api.post(&leases, &json!({"count": printer.left().min(LEASED), "wait": WAIT_S}))?;

@@ -149,7 +149,8 @@ pub(super) fn start_servers(
         origins: settings.http.allowed_origins.clone(),
     };
     let http = http::serve(broker, loaded, (http_listeners, tls), (&endpoints, web_sockets), places)?;
-    let collector = settings.telemetry.collector.clone();
+    let client = super::identity::client("telemetry", settings.telemetry.cacertfile.as_deref())?;
+    let collector = settings.telemetry.collector.clone().zip(Some(client));
     let spans = collector.map(|collector| Exporter::start(broker, collector, env!("CARGO_PKG_VERSION")));
     let mut greeting = String::new();
     listeners.into_iter().for_each(|listener| server.accept_amqp(listener, amqp_settings.clone()));

@@ -15,6 +15,7 @@ use crate::cli::absolute;
 use crate::config::{Loaded, Settings, Storage};
 use crate::output::logging;
 use crate::process::files::Places;
+use crate::serve::identity;
 use crate::serve::optional::Optional;
 
 /// Connections that wait to be accepted.
@@ -156,6 +157,7 @@ pub(crate) fn serve(
             path_prefix: loaded.settings.http.path_prefix.clone(),
             cors_origins: loaded.settings.http.cors_allow_origins.clone(),
         },
+        sign_on: identity::sign_on(&loaded.settings)?,
     };
     let listeners = Listeners { api, secure, metrics, secure_metrics, web_sockets: web_mqtt };
     let started = HttpServer::start(broker.clone(), facts, listeners);

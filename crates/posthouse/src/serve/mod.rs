@@ -2,6 +2,7 @@
 
 mod entrypoints;
 pub(super) mod http;
+mod identity;
 pub(super) mod mqtt;
 pub(super) mod optional;
 mod options;
@@ -73,6 +74,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     let hangup = hangup.map_err(|e| format!("cannot watch for signals: {e}"))?;
     let settings = &loaded.settings;
     let mut options = start_options(settings)?;
+    options.auth.providers = identity::providers(loaded, &options.auth, runtime.handle())?;
     let places = places(loaded, &options.storage_mode, files);
     // Before any file is written, because a port in use is the most frequent reason why a broker cannot start.
     let tls = tls::load(settings)?;

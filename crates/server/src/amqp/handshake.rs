@@ -34,6 +34,9 @@ use super::AmqpSettings;
 use super::session::{Failure, Session};
 use crate::net::protocol::{self, Opened, Opening};
 
+/// The largest frame with a login: the longest token, and as much as any other frame of the handshake.
+const LOGIN_FRAME_MAX: u32 = (64 << 10) + INITIAL_FRAME_MAX;
+
 /// The terms that were agreed on.
 pub(crate) struct Agreed {
     /// Limits.
@@ -183,8 +186,15 @@ impl Handshake {
     }
 
     fn frame(&mut self, input: &[u8], out: &mut Vec<u8>) -> (usize, Step) {
-        let frame_max =
-            if matches!(self.state, State::Open) { self.tune.frame_max } else { INITIAL_FRAME_MAX };
+        let settings = self.broker.authorities().settings();
+        let frame_max = match self.state {
+            State::Open => self.tune.frame_max,
+            // The HTTP backend is often given tokens, too.
+            State::StartOk if settings.tokens.is_some() || settings.providers.has_servers() => {
+                LOGIN_FRAME_MAX
+            }
+            _ => INITIAL_FRAME_MAX,
+        };
         let max_payload = frame_max as usize - frame::OVERHEAD_BYTES;
         let (frame, bytes) = match frame::next_frame(input, max_payload) {
             Ok(None) => return (0, Step::More),

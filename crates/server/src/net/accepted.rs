@@ -98,7 +98,7 @@ async fn run_handshakes<O: Opening>(
                 logins::Peer { protocol: O::Session::METRICS_NAME, address: peer.ip(), is_unlisted_page };
             let broker = &shared.broker;
             let proof = proof.or_token(broker.authorities());
-            let outcome = logins::verifying::log_in(broker, from, proof).await;
+            let outcome = logins::verifying::log_in(broker, from, proof, opening.device()).await;
             let connection = (name, O::Session::PROTOCOL, secured.is_some());
             events::login(broker, connection, &mechanism, outcome.as_deref());
             step = match outcome {

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use posthouse_auth::authorities::{Identity, Refusal};
+use posthouse_auth::providers::Device;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldTable;
 use posthouse_node::publish::lazy::LazyPublishing;
@@ -31,6 +32,11 @@ pub(crate) trait Opening: Send {
 
     /// Processes input. Returns the bytes consumed and the next step. Replies are appended to `out`.
     fn input(&mut self, input: &[u8], out: &mut Vec<u8>) -> (usize, Step<Agreed<Self>>);
+
+    /// Returns what an MQTT client has said of itself with its login.
+    fn device(&self) -> Option<Device> {
+        None
+    }
 
     /// Called after a successful login. The protocol must then name a virtual host with [`Step::Admit`].
     fn logged_in(&mut self, identity: Arc<Identity>, out: &mut Vec<u8>);

@@ -35,7 +35,8 @@ fn about(call: &Call<'_>) -> Value {
 
 /// Starts a session. Requires a user name and password, which cross-site pages cannot make a browser send.
 fn begin(call: &Call<'_>) -> Answer {
-    let cookie = call.shared.sessions.begin(call.broker(), call.user(), &call.request.headers);
+    let caller = call.caller.ok_or_else(Refusal::no_login)?;
+    let cookie = call.shared.sessions.begin(call.broker(), caller, &call.request.headers);
     Ok(Reply::WithCookie(about(call), cookie.ok_or_else(Refusal::no_session)?))
 }
 

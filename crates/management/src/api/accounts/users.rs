@@ -56,7 +56,7 @@ pub(crate) const ROUTES: &[Route] = &[
 
 fn whoami(call: &Call<'_>) -> Answer {
     let tags = call.caller.map(|caller| &caller.tags[..]).unwrap_or_default();
-    Ok(Reply::Json(json!({"name": call.user(), "tags": tags, "is_internal_user": true})))
+    Ok(Reply::Json(json!({"name": call.user(), "tags": tags, "is_internal_user": call.grant().is_none()})))
 }
 
 fn list(call: &Call<'_>) -> Answer {

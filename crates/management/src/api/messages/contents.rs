@@ -376,6 +376,7 @@ fn which(call: &Call<'_>, id: Option<&str>) -> Result<scheduled::Which, Refusal>
         filters: filters(call.request.queries("filter"))?,
         queue: queue.map(|queue| queue.id.0),
         reader: None,
+        grant: None,
     })
 }
 
@@ -387,7 +388,8 @@ fn list_scheduled(call: &Call<'_>) -> Answer {
         return Err(Refusal::not_allowed("Not monitor user"));
     }
     call.access(&vhost)?;
-    let which = scheduled::Which { reader: Some(call.user().to_owned()), ..which(call, None)? };
+    let (reader, grant) = (Some(call.stored_user().to_owned()), call.grant().cloned());
+    let which = scheduled::Which { reader, grant, ..which(call, None)? };
     let rows = scheduled::list(call.broker(), vhost.name(), &which, count)?;
     Ok(Reply::Json(serde_json::to_value(rows).unwrap_or_default()))
 }

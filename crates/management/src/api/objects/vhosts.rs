@@ -140,7 +140,9 @@ fn put(call: &Call<'_>) -> Answer {
     if is_new {
         admin::add_vhost(broker, name, &metadata)?;
         // As in RabbitMQ, the creator gets full permissions.
-        admin::set_permissions(broker, call.user(), name, [".*"; 3])?;
+        if call.grant().is_none() {
+            admin::set_permissions(broker, call.user(), name, [".*"; 3])?;
+        }
     } else {
         admin::update_vhost_metadata(broker.vhosts(), broker.store(), name, &metadata)?;
     }

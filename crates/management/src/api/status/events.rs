@@ -51,8 +51,11 @@ fn watch(call: &Call<'_>) -> Answer {
     let invalid = || Refusal::bad_request("expected after to be the id of an event");
     let pattern = call.request.query("name").unwrap_or("#");
     let (authorities, user) = (call.broker().authorities().clone(), call.user().to_owned());
-    let check =
-        move || authorities.identity(&user).is_some_and(|user| Needs::Monitoring.check(&user).is_ok());
+    // The tags of a grant stay as long as it holds.
+    let has_grant = call.grant().is_some();
+    let check = move || {
+        has_grant || authorities.identity(&user).is_some_and(|user| Needs::Monitoring.check(&user).is_ok())
+    };
     if call.broker().is_in_cluster() {
         let mut all =
             ClusterEvents::begin(call.broker(), ReadEvents::after(after, pattern).ok_or_else(invalid)?);

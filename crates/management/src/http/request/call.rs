@@ -6,6 +6,7 @@ use std::time::Instant;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, ORIGIN};
 use hyper::{Method, Uri};
 use posthouse_auth::authorities::Identity;
+use posthouse_auth::grant::Grant;
 use posthouse_auth::permissions::Access;
 use posthouse_model::text::json::{self, JsonError};
 use posthouse_model::text::nearest;
@@ -137,6 +138,17 @@ impl<'a> Call<'a> {
         self.caller.map_or("", |caller| caller.user.as_str())
     }
 
+    /// Returns the login of a user whom the broker does not store.
+    pub(crate) fn grant(&self) -> Option<&'a Grant> {
+        self.caller?.grant.as_deref()
+    }
+
+    /// Returns the name of the user, if the broker stores it; an empty one otherwise. Another backend's user has
+    /// nothing of a stored one with the same name.
+    pub(crate) fn stored_user(&self) -> &'a str {
+        if self.grant().is_some() { "" } else { self.user() }
+    }
+
     /// Returns a variable part of the path.
     pub(crate) fn part(&self, place: usize) -> &'a str {
         self.parts.get(place).copied().unwrap_or_default()
@@ -207,12 +219,13 @@ impl<'a> Call<'a> {
 
     /// Returns whether the user may see the objects of a virtual host.
     pub(crate) fn sees(&self, vhost: &str) -> bool {
-        self.sees_all() || self.broker().authorities().access(self.user(), vhost).is_ok()
+        self.sees_all()
+            || self.caller.is_some_and(|caller| self.broker().authorities().access_of(caller, vhost).is_ok())
     }
 
     /// Returns the user's permissions in a virtual host.
     pub(crate) fn access(&self, vhost: &VirtualHost) -> Result<Access, Refusal> {
-        Ok(self.broker().authorities().access(self.user(), vhost.name())?)
+        Ok(self.broker().authorities().access_of(self.caller.ok_or_else(Refusal::no_login)?, vhost.name())?)
     }
 
     /// Returns the user as a client of a virtual host.

@@ -11,6 +11,7 @@
 //! ```
 //!
 //! `key` and `password` are SHA-256 of the token and of the hash of the user's password, in base64 for URLs.
+//! The session of a user whom the broker does not store has that user's `"grant"`, and zeros as `password`.
 //! In a cluster, `"ended"` lists the keys of the latest sessions that were ended.
 
 mod sharing;
@@ -27,11 +28,15 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hyper::header::{COOKIE, HOST, HeaderMap, HeaderValue, ORIGIN};
 use posthouse_auth::authorities::Identity;
+use posthouse_auth::grant::Grant;
 use posthouse_auth::password::PasswordHash;
+use posthouse_auth::providers::Backend;
 use posthouse_auth::users::User;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
 use posthouse_node::clock::now_ms;
+use posthouse_node::session::logins::renewing;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -46,6 +51,9 @@ const OF_ONE_USER_MAX: usize = 20;
 const IDLE_MAX: Duration = Duration::from_secs(8 * 3600);
 /// A session expires this long after the login.
 const AGE_MAX: Duration = Duration::from_secs(7 * 86_400);
+/// The same for the user of a directory, and for one whose backend cannot be asked again without the password.
+const RENEWED_AGE_MAX: Duration = Duration::from_secs(8 * 3600);
+const UNRENEWED_AGE_MAX: Duration = Duration::from_secs(3600);
 
 /// The file in the data directory, and its version.
 const FILE: &str = "console-sessions.json";
@@ -68,6 +76,8 @@ struct Session {
     user: String,
     /// Fingerprint of the password at login. A password change, or a new user of the same name, ends the session.
     password: Key,
+    /// The login of a user whom the broker does not store.
+    grant: Option<Arc<Grant>>,
     began_ms: u64,
     /// Time of the last use, or of the restart for a restored session.
     used: Instant,
@@ -79,21 +89,27 @@ impl Session {
     fn is_over(&self, now: Instant) -> bool {
         now.duration_since(self.used) > IDLE_MAX
             || now_ms().saturating_sub(self.began_ms) > AGE_MAX.as_millis() as u64
+            || self.grant.as_ref().is_some_and(|grant| grant.expires_at_ms <= now_ms())
     }
 
     /// Serialises the session for the file.
     fn to_json(&self, key: &Key) -> Value {
         let [key, password] = [key, &self.password].map(|hash| URL_SAFE_NO_PAD.encode(hash));
-        json!({"key": key, "user": self.user, "password": password, "began_ms": self.began_ms})
+        let mut row = json!({"key": key, "user": self.user, "password": password, "began_ms": self.began_ms});
+        if let Some(grant) = &self.grant {
+            row["grant"] = json!(**grant);
+        }
+        row
     }
 
     fn from_json(value: &Value) -> Option<(Key, Self)> {
         let hash = |name| read_key(&value[name]);
         let user = value["user"].as_str()?.to_owned();
         let began_ms = value["began_ms"].as_u64()?;
+        let grant = value.get("grant").map(Grant::deserialize).transpose().ok()?.map(Arc::new);
         Some((
             hash("key")?,
-            Self { user, password: hash("password")?, began_ms, used: Instant::now(), checked: None },
+            Self { user, password: hash("password")?, grant, began_ms, used: Instant::now(), checked: None },
         ))
     }
 }
@@ -127,13 +143,17 @@ impl Sessions {
     }
 
     /// Begins a session. Returns the cookie for the sender of these headers; none when the user was deleted meanwhile.
-    pub(crate) fn begin(&self, broker: &Broker, user: &str, headers: &HeaderMap) -> Option<HeaderValue> {
+    pub(crate) fn begin(&self, broker: &Broker, user: &Identity, headers: &HeaderMap) -> Option<HeaderValue> {
         let mut token = [0; 32];
         getrandom::fill(&mut token).ok()?;
-        let (user, now) = (broker.authorities().user(user)?, Instant::now());
+        let (grant, now) = (user.grant.as_deref().map(for_session), Instant::now());
         let session = Session {
-            password: fingerprint(&user),
-            user: user.name.as_str().to_owned(),
+            password: match grant {
+                Some(_) => Key::default(),
+                None => fingerprint(&broker.authorities().user(&user.user)?),
+            },
+            grant,
+            user: user.user.to_string(),
             began_ms: now_ms(),
             used: now,
             checked: Some(now),
@@ -162,15 +182,27 @@ impl Sessions {
             self.refresh(broker, key).await;
         }
         let (authorities, now) = (broker.authorities(), Instant::now());
+        let grant = self.known.lock().get(&key)?.grant.clone();
+        if let Some(grant) = &grant {
+            renewing::renew(authorities, grant).await;
+        }
         let mut sessions = self.known.lock();
         let session = sessions.get_mut(&key)?;
         let is_same = |user: User| fingerprint(&user) == session.password;
-        if session.is_over(now) || !authorities.user(&session.user).is_some_and(is_same) {
+        let settings = authorities.settings();
+        let holds = match &grant {
+            Some(grant) if grant.backend == Backend::OAuth2 => settings.tokens.is_some(),
+            Some(grant) => {
+                settings.providers.server(grant.backend).is_some() && !grant.standing.is_withdrawn()
+            }
+            None => settings.providers.has_internal() && authorities.user(&session.user).is_some_and(is_same),
+        };
+        if session.is_over(now) || !holds {
             sessions.remove(&key);
             return None;
         }
         session.used = now;
-        authorities.identity(&session.user)
+        grant.map(|grant| authorities.identity_with(grant)).or_else(|| authorities.identity(&session.user))
     }
 
     /// Ends the session whose cookie the headers have. Returns a cookie that makes the browser forget it.
@@ -189,6 +221,17 @@ fn replace(file: &Path, text: &[u8]) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600).open(&next)?.write_all(text)?;
     std::fs::rename(next, file)
+}
+
+/// Returns a grant as a session keeps it: without the password, and with an end.
+fn for_session(grant: &Grant) -> Arc<Grant> {
+    let age = match grant.backend {
+        Backend::OAuth2 => AGE_MAX,
+        Backend::Ldap if grant.password.is_none() => RENEWED_AGE_MAX,
+        _ => UNRENEWED_AGE_MAX,
+    };
+    let expires_at_ms = grant.expires_at_ms.min(now_ms() + age.as_millis() as u64);
+    Arc::new(Grant { expires_at_ms, password: None, ..grant.clone() })
 }
 
 /// Returns a value that distinguishes passwords without revealing them.
@@ -212,7 +255,10 @@ fn name(headers: &HeaderMap) -> String {
 }
 
 pub(crate) fn token(headers: &HeaderMap) -> Option<&str> {
-    let name = name(headers);
+    cookie_named(headers, &name(headers))
+}
+
+pub(crate) fn cookie_named<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let cookies = headers.get_all(COOKIE).into_iter().filter_map(|cookies| cookies.to_str().ok());
     let mut pairs =
         cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
@@ -254,6 +300,7 @@ mod tests {
         let session = Session {
             user: "bob".into(),
             password: [7; 32],
+            grant: None,
             began_ms: 5,
             used: Instant::now(),
             checked: None,

@@ -109,7 +109,9 @@ impl Sessions {
         if let Some((key, session)) = news.open.as_ref().and_then(Session::from_json)
             && !ended.contains(&key)
         {
-            self.insert(key, Session { checked: Some(session.used), ..session });
+            // This node's copy knows when it was last renewed here.
+            let grant = self.known.lock().get(&key).and_then(|known| known.grant.clone()).or(session.grant);
+            self.insert(key, Session { checked: Some(session.used), grant, ..session });
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use posthouse_auth::grant::Grant;
 use posthouse_auth::permissions::Access;
 use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_model::ids::{QueueId, Seq};
@@ -50,6 +51,9 @@ pub struct Which {
     /// A user who may read them. None for an operator.
     #[serde(default)]
     pub reader: Option<String>,
+    /// The login of a reader whom the broker does not store. The name is then empty, which earlier releases refuse.
+    #[serde(default)]
+    pub grant: Option<Grant>,
 }
 
 impl Which {
@@ -175,7 +179,11 @@ fn list_in(
     which: &Which,
     count: usize,
 ) -> Result<Vec<ScheduledRow>, AdminError> {
-    let access = which.reader.as_ref().map(|user| broker.authorities().access(user, vhost.name()));
+    let authorities = broker.authorities();
+    let access = which.reader.as_ref().map(|user| match which.grant.clone() {
+        Some(grant) => authorities.access_of(&authorities.identity_with(grant.into()), vhost.name()),
+        None => authorities.access(user, vhost.name()),
+    });
     let mut access = access.transpose()?;
     let mut first = BTreeMap::new();
     let is_of_interest = |first: &BTreeMap<Waiting, ScheduledRow>, due_ms: u64| {

@@ -41,6 +41,9 @@ pub async fn admit(
         return Err(BrokerError::ConnectionLimit(limit));
     }
     let (vhost, authorities) = (broker.vhost(vhost)?, broker.authorities());
+    if identity.grant.is_some() {
+        Box::pin(authorities.ask_about_vhost(&identity, vhost.name())).await?;
+    }
     let limits = authorities.user_limits(&identity.user).unwrap_or_default();
     let (name, user) = (vhost.name(), &identity.user);
     let (vhost_max, user_max) = (vhost.max_connections(), limits::bound(limits.max_connections));

@@ -3,7 +3,11 @@
 //! out a user.
 
 pub mod admission;
+mod backends;
+pub mod explaining;
+mod passwords;
 pub mod pending;
+pub mod renewing;
 pub(crate) mod sharing;
 pub(super) mod token_expiry;
 pub mod verifying;
@@ -69,7 +73,7 @@ pub struct LoginSource {
 
 /// Counts of logins since the start, or the last [`Self::reset`].
 #[derive(Debug, Default)]
-pub struct Logins(Mutex<Inner>);
+pub struct Logins(Mutex<Inner>, backends::Silences);
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -222,8 +226,7 @@ impl Proof {
         Self::Response("PLAIN".to_owned(), [b"\0", user.as_bytes(), b"\0", password].concat())
     }
 
-    /// Takes a password that has the form of a token as one, if tokens are configured. Only for connections, which end
-    /// when the token expires: the HTTP API looks up permissions by the user's name.
+    /// Takes a password that has the form of a token as one, if tokens are configured.
     pub fn or_token(self, authorities: &Authorities) -> Self {
         let Self::Response(mechanism, response) = &self else { return self };
         let token = authorities.find_token(mechanism, response).map(<[u8]>::to_vec);

@@ -1,11 +1,14 @@
-//! Closes a connection when its token expires.
+//! Closes a connection when its token expires, or its backend withdraws the login.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_auth::authorities::Authorities;
+use posthouse_auth::grant::Grant;
 use posthouse_model::errors::BrokerError;
 use tokio::task::JoinHandle;
 
+use super::renewing;
 use crate::clock::now_ms;
 use crate::session::waker::SessionWaker;
 
@@ -17,10 +20,21 @@ const SLEEP_MAX_MS: u64 = 60_000;
 pub(in crate::session) struct ExpiryTimer(JoinHandle<()>);
 
 impl ExpiryTimer {
-    pub(in crate::session) fn start(session: Arc<SessionWaker>, expires_at_ms: u64) -> Self {
+    pub(in crate::session) fn start(
+        session: Arc<SessionWaker>,
+        authorities: Arc<Authorities>,
+        grant: Arc<Grant>,
+    ) -> Self {
+        let interval_ms =
+            renewing::interval(&authorities, &grant).map(|interval| interval.as_millis() as u64);
+        let sleep_max_ms = interval_ms.map_or(SLEEP_MAX_MS, |interval_ms| interval_ms.min(SLEEP_MAX_MS));
         Self(tokio::spawn(async move {
-            while let left_ms @ 1.. = expires_at_ms.saturating_sub(now_ms()) {
-                tokio::time::sleep(Duration::from_millis(left_ms.min(SLEEP_MAX_MS))).await;
+            while let left_ms @ 1.. = grant.expires_at_ms.saturating_sub(now_ms()) {
+                tokio::time::sleep(Duration::from_millis(left_ms.min(sleep_max_ms))).await;
+                renewing::renew(&authorities, &grant).await;
+                if grant.standing.is_withdrawn() {
+                    return session.close(BrokerError::ClosedByOperator(renewing::WITHDRAWN.to_owned()));
+                }
             }
             session.close(BrokerError::TokenExpired);
         }))

@@ -3,30 +3,36 @@
 use std::sync::Arc;
 
 use posthouse_auth::authorities::{Authorities, Identity, Refusal};
-use tokio::sync::Semaphore;
+use posthouse_auth::providers::{self, Attempt, Device, Password};
+use posthouse_model::name::Name;
 
 use super::sharing::LoginReport;
-use super::{Origin, Peer, Proof};
+use super::{Origin, Peer, Proof, backends, passwords};
 use crate::broker::Broker;
 use crate::clock::monotonic_us;
-
-/// Passwords verified at a time: each takes 19 MiB and a core, and an attempt costs an attacker nothing.
-static VERIFYING: Semaphore = Semaphore::const_new(8);
 
 /// Authenticates a client. A refusal may take seconds.
 ///
 /// # Errors
 /// The mechanism is unknown, the response malformed, or the user or password wrong.
-pub async fn log_in(broker: &Broker, peer: Peer, proof: Proof) -> Result<Arc<Identity>, Refusal> {
+pub async fn log_in(
+    broker: &Broker,
+    peer: Peer,
+    proof: Proof,
+    device: Option<Device>,
+) -> Result<Arc<Identity>, Refusal> {
     let (authorities, is_loopback) =
         (broker.authorities(), peer.address.is_loopback() && !peer.is_unlisted_page);
-    let login = match proof {
-        Proof::Response(mechanism, response) => {
-            authenticate(authorities.clone(), is_loopback, mechanism, response).await
+    let login = match (attempt_of(authorities, &proof, peer, device), proof) {
+        (Some(attempt), _) => {
+            Box::pin(backends::log_in(authorities, &broker.logins().1, attempt, is_loopback)).await
         }
-        Proof::Certificate(user) => authorities.authenticate_certified(&user, is_loopback),
-        Proof::Scram(user, is_right) => authorities.end_scram(&user, is_right, is_loopback),
-        Proof::Token(token) => authorities.authenticate_token(&token, is_loopback),
+        (_, Proof::Response(mechanism, response)) => {
+            passwords::authenticate(authorities.clone(), is_loopback, mechanism, response).await
+        }
+        (_, Proof::Certificate(user)) => authorities.authenticate_certified(&user, is_loopback),
+        (_, Proof::Scram(user, is_right)) => authorities.end_scram(&user, is_right, is_loopback),
+        (_, Proof::Token(token)) => verify_token(authorities, &token, is_loopback).await,
     };
     let user = match &login {
         Ok(identity) => identity.user.as_str(),
@@ -44,23 +50,38 @@ pub async fn log_in(broker: &Broker, peer: Peer, proof: Proof) -> Result<Arc<Ide
     login
 }
 
-async fn authenticate(
-    authorities: Arc<Authorities>,
+/// Returns the login that servers are to be asked about; none if there are none, or the proof is not for them.
+fn attempt_of(
+    authorities: &Authorities,
+    proof: &Proof,
+    peer: Peer,
+    device: Option<Device>,
+) -> Option<Attempt> {
+    let (user, password) = match proof {
+        _ if !authorities.settings().providers.has_servers() => return None,
+        Proof::Response(mechanism, response) => {
+            let credentials = authorities.credentials(mechanism, response)?;
+            (credentials.user, Some(Password(credentials.password.to_vec())))
+        }
+        Proof::Certificate(user) => (user.as_str(), None),
+        Proof::Scram(..) | Proof::Token(_) => return None,
+    };
+    let origin = providers::Origin { address: Some(peer.address.to_canonical()), device };
+    Name::new(user).is_ok().then(|| Attempt { user: user.to_owned(), password, origin })
+}
+
+/// Verifies a token, with the provider's newest keys if need be.
+async fn verify_token(
+    authorities: &Authorities,
+    token: &[u8],
     is_loopback: bool,
-    mechanism: String,
-    response: Vec<u8>,
 ) -> Result<Arc<Identity>, Refusal> {
-    if let Some(known) = authorities.authenticate_cached(&mechanism, &response, is_loopback) {
-        return known;
+    let login = authorities.authenticate_token(token, is_loopback);
+    let Some(keys) = login.as_ref().err().and_then(|_| authorities.source_of_missing_key(token)) else {
+        return login;
+    };
+    match keys.refresh().await {
+        Ok(()) => authorities.authenticate_token(token, is_loopback),
+        Err(_) => Err(Refusal::InvalidToken("its key is unknown, and the provider's keys cannot be fetched")),
     }
-    let name = mechanism.clone();
-    // Never closed, so never an error. The permit is held until the check ends, even if the client disconnects.
-    let turn = VERIFYING.acquire().await;
-    let checked = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
-        authorities.authenticate(&mechanism, &response, is_loopback)
-    })
-    .await;
-    // The check does not panic; if it did, the login would be refused.
-    checked.unwrap_or(Err(Refusal::UnknownMechanism(name)))
 }

@@ -8,7 +8,6 @@ const GUEST: &str = "guest";
 
 pub(super) fn translate(to: &mut Translation<'_>) -> Result<(), ConfigError> {
     loopback_users(to)?;
-    backends(to)?;
     let entries = to.entries;
     let mechanisms = entries.below("auth_mechanisms");
     let offers = |name: &str| mechanisms.is_empty() || mechanisms.iter().any(|entry| entry.value == name);
@@ -66,44 +65,5 @@ fn loopback_users(to: &mut Translation<'_>) -> Result<(), ConfigError> {
         }
     }
     whole.or(named.first().copied()).inspect(|entry| to.set_list("auth.loopback_users", users, Some(entry)));
-    Ok(())
-}
-
-fn backends(to: &mut Translation<'_>) -> Result<(), ConfigError> {
-    let (entries, backends) = (to.entries, to.entries.below("auth_backends"));
-    let kind = |value: &'_ str| value.trim_start_matches("rabbit_auth_backend_").to_owned();
-    let has = |wanted: &str| backends.iter().any(|entry| kind(&entry.value) == wanted);
-    let is_foreign = |value: &str| !matches!(&*kind(value), "internal" | "oauth2" | "oauth");
-    if let Some(other) =
-        backends.iter().find(|entry| is_foreign(&entry.value) || entry.key.matches('.').count() > 1)
-    {
-        return Err(other
-            .refusal("only the backends internal and oauth2 exist, each for logins and permissions alike"));
-    }
-    if let Some(first) = backends.first().filter(|_| !has("internal")) {
-        return Err(first.refusal("the broker's own users can always log in; add the backend internal"));
-    }
-    if !has("oauth2") && !has("oauth") {
-        entries
-            .below("auth_oauth2")
-            .into_iter()
-            .for_each(|entry| to.warn(entry, "auth_backends lacks oauth2"));
-        return Ok(());
-    }
-    for name in ["resource_server_id", "issuer", "scope_prefix", "additional_scopes_key"] {
-        let key = format!("auth_oauth2.{name}");
-        entries.get(&key).inspect(|entry| to.set(&key, &entry.value, Some(entry)));
-    }
-    to.set_all("auth_oauth2.preferred_username_claims", "auth_oauth2.preferred_username_claims");
-    let keys = entries.below("auth_oauth2.signing_keys");
-    let Some(first) = keys.first() else {
-        return Err(
-            backends[0].refusal("keys are not fetched from the provider; add auth_oauth2.signing_keys")
-        );
-    };
-    let with_id = keys
-        .iter()
-        .map(|key| format!("{}={}", key.key.trim_start_matches("auth_oauth2.signing_keys."), key.value));
-    to.set_list("auth_oauth2.signing_keys", with_id.collect(), Some(first));
     Ok(())
 }

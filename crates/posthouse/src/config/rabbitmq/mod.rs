@@ -3,6 +3,7 @@
 //! One table (`keys.rs`) says what each key means here, and is also the page of the manual. A key that means nothing is
 //! named in a warning. One without which the broker would be less safe than its operator wanted refuses the start.
 
+mod backends;
 mod keys;
 mod lines;
 mod listeners;
@@ -101,6 +102,7 @@ impl Translation<'_> {
         entries.all().try_for_each(|entry| self.translate(entry))?;
         listeners::translate(self, plugins, variables)?;
         tls::translate(self)?;
+        backends::translate(self)?;
         logins::translate(self)?;
         resources::translate(self, memory_bytes)
     }

@@ -10,6 +10,9 @@ pub(crate) const VARIABLE: &str = "RABBITMQ_ENABLED_PLUGINS_FILE";
 
 /// The plugins whose work is built in, each with the setting that enabling it changes, if any.
 pub(crate) const BUILT_IN: &[(&str, Option<&str>)] = &[
+    ("rabbitmq_auth_backend_cache", None),
+    ("rabbitmq_auth_backend_http", None),
+    ("rabbitmq_auth_backend_ldap", None),
     ("rabbitmq_auth_backend_oauth2", None),
     ("rabbitmq_auth_mechanism_ssl", None),
     ("rabbitmq_consistent_hash_exchange", None),

@@ -92,11 +92,43 @@ fn keys_become_settings() {
 }
 
 #[test]
+#[cfg(all(feature = "ldap", feature = "tokens"))]
+fn keys_of_listed_backends_become_settings() {
+    let text = "auth_backends.1 = ldap\nauth_backends.2 = cache\nauth_backends.3 = rabbit_auth_backend_oauth2
+        auth_cache.cached_backend = http\nauth_cache.cache_ttl = 5000\nauth_http.user_path = http://localhost/user
+        auth_ldap.servers.1 = a\nauth_ldap.servers.2 = b\nauth_ldap.user_dn_pattern = cn=${username},dc=x
+        auth_ldap.dn_lookup_bind.user_dn = cn=mq,dc=x\nauth_ldap.dn_lookup_bind.password = secret
+        auth_oauth2.additional_scopes_key = realm_access.roles groups\nauth_oauth2.scope_aliases.admin = tag:a
+        auth_oauth2.scope_aliases.1.alias = api://a.b\nauth_oauth2.scope_aliases.1.scope = tag:b tag:c
+        management.oauth_enabled = true\nmanagement.oauth_client_id = console";
+    let loaded = load_text(text).unwrap();
+    for (setting, expected) in [
+        ("auth.backends", "[ldap, http, oauth2]"),
+        ("auth_http.cache_ttl", "5s"),
+        ("auth_http.http_method", "get"),
+        ("auth_http.user_path", "http://localhost/user"),
+        ("auth_ldap.servers", "[a, b]"),
+        ("auth_ldap.user_dn_pattern", "cn=${username},dc=x"),
+        ("auth_ldap.dn_lookup_bind", "cn=mq,dc=x"),
+        ("auth_ldap.dn_lookup_password", "secret"),
+        ("auth_oauth2.additional_scopes_key", "[realm_access.roles, groups]"),
+        ("auth_oauth2.scope_aliases", "{admin = tag:a, api://a.b = tag:b tag:c}"),
+        ("http.oauth_client_id", "console"),
+    ] {
+        assert_eq!(shown(&loaded, setting), expected);
+    }
+    assert!(!loaded.to_toml().contains("\"secret\""));
+    let unlisted = load_text("auth_ldap.servers.1 = a").unwrap();
+    assert_eq!(shown(&unlisted, "auth_ldap.servers"), "[]");
+    assert!(unlisted.warnings[0].ends_with("has no effect: auth_backends lacks ldap"));
+}
+
+#[test]
 fn key_that_would_leave_the_broker_less_safe_refuses_the_start() {
     for text in [
-        "auth_backends.1 = ldap",
+        "auth_backends.1 = kerberos",
         "auth_backends.1.authn = internal",
-        "auth_backends.1 = oauth2",
+        "auth_ldap.queries.tags = [{administrator, {constant, true}}]",
         "anonymous_login_user = ann\nauth_mechanisms.1 = PLAIN",
         "auth_mechanisms.1 = EXTERNAL",
         "listener.tcp.default = 127.0.0.1:5672",

@@ -46,6 +46,15 @@ pub(super) const COMMANDS: &[Command] = &[
         ..DONE
     },
     Command {
+        name: "explain_login",
+        positional: &["name", "password"],
+        rest: Rest::Password,
+        answer: Answer::Text,
+        about: "show which backend accepts a login, and what it allows",
+        details: "The password may be a token; the name is then ignored. Shows why each backend refuses.",
+        ..DONE
+    },
+    Command {
         name: "hash_password",
         positional: &["password"],
         rest: Rest::NewPassword,

@@ -127,7 +127,7 @@ impl Session {
     }
 }
 
-pub(super) fn exchange_binding(
+pub(crate) fn exchange_binding(
     source: &str,
     destination: &str,
     routing_key: &str,

@@ -114,7 +114,7 @@ impl Session {
         })
     }
 
-    pub(super) fn queue_binding(
+    pub(crate) fn queue_binding(
         &mut self,
         number: u16,
         queue: &str,

@@ -14,7 +14,7 @@ impl Session {
     /// # Errors
     /// When the user has no access to the virtual host any more, or the new token is refused.
     pub(crate) fn update_secret(&mut self, secret: &[u8]) -> Result<(), Failure> {
-        let renewed = match self.client.identity.token.is_some() {
+        let renewed = match self.client.has_token() {
             true => self.renew_token(secret),
             false => self.client.renew_access(),
         };

@@ -60,6 +60,11 @@ impl Transaction {
         self.is_refused = true;
     }
 
+    /// The method and the content header of each publish.
+    pub(crate) fn heads(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.publishes.iter().map(|Publish { publish, header, .. }| (&**publish, &**header))
+    }
+
     /// How many publishes it holds.
     pub(crate) fn publishes(&self) -> u64 {
         self.publishes.len() as u64

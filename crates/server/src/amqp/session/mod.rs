@@ -4,6 +4,7 @@
 //! confirms recorded, and consumers served, each once.
 
 mod blocked;
+mod rehearsing;
 pub(super) mod report;
 #[cfg(test)]
 mod tests;
@@ -325,11 +326,12 @@ impl protocol::Session for Session {
             || self.publishing.is_holding()
             || self.out.pending() >= STOP_READING_BYTES
             || self.deferred.is_some()
+            || self.client.is_held()
     }
 
     fn input(&mut self, input: &[u8], now_ms: u64) -> Result<usize, Failure> {
         self.publishing.begin_batch(&self.client, now_ms);
-        let max_payload = self.max_payload();
+        let (max_payload, has_grant) = (self.max_payload(), self.client.identity.grant.is_some());
         let mut at = 0;
         loop {
             // A few bytes can ask for much output.
@@ -342,6 +344,9 @@ impl protocol::Session for Session {
                 Ok(None) => return Ok(at),
                 Err(error) => return Err(Failure::general(error.reply())),
             };
+            if has_grant && !self.is_prepared_for(&input[at..])? {
+                return Ok(at);
+            }
             at += bytes;
             at += match frame.kind {
                 FrameKind::Method if self.publishing.is_holding() && sees_publishes(frame.payload) => {

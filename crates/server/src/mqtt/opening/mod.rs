@@ -8,6 +8,7 @@ mod virtual_host;
 use std::sync::Arc;
 
 use posthouse_auth::authorities::{Identity, Refusal};
+use posthouse_auth::providers::Device;
 use posthouse_auth::scram::{Exchange, SCRAM};
 use posthouse_auth::tokens::{TOKEN_METHOD, is_token};
 use posthouse_model::errors::BrokerError;
@@ -264,6 +265,12 @@ impl Opening for Login {
             }
             Err(failure) => (input.len(), self.fail(&failure, out)),
         }
+    }
+
+    fn device(&self) -> Option<Device> {
+        let is_wanted = self.mqtt.broker.authorities().settings().providers.has_servers();
+        let connect = self.connect.as_ref().filter(|_| is_wanted)?.read().ok()?;
+        Some(Device { vhost: self.vhost.clone(), client_id: connect.client_id.to_owned() })
     }
 
     fn logged_in(&mut self, identity: Arc<Identity>, _out: &mut Vec<u8>) {

@@ -126,6 +126,11 @@ impl ExactlyOnce {
         marks.expected += u64::from(has_mark);
     }
 
+    /// Whether the queue of marks is declared.
+    pub(in crate::mqtt) fn has_queue(&self) -> bool {
+        self.0.as_ref().is_some_and(|marks| marks.queue.is_some())
+    }
+
     /// Takes the queue of marks out of the state.
     pub(in crate::mqtt) fn take_queue(&mut self) -> Option<Arc<QueueHandle>> {
         self.0.as_mut()?.queue.take().map(|(queue, _)| queue)

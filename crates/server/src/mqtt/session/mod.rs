@@ -8,6 +8,7 @@ pub(super) mod exactly_once;
 mod groups;
 pub(super) mod named_queues;
 pub(super) mod publish;
+mod rehearsing;
 mod resume;
 mod sub_acks;
 mod subscribe;
@@ -322,6 +323,7 @@ impl protocol::Session for Session {
             || self.answers.are_too_many()
             || self.sub_ack.is_some()
             || self.awaits_admission()
+            || self.client.is_held()
             || self.exactly_once.is_behind()
             || self.exactly_once.is_defining()
     }
@@ -340,6 +342,9 @@ impl protocol::Session for Session {
             if self.publishing.is_holding() && matches!(packet, Packet::Subscribe(_) | Packet::Unsubscribe(_))
             {
                 break;
+            }
+            if self.client.identity.grant.is_some() && !self.is_prepared_for(&packet)? {
+                return Ok(at);
             }
             let is_marked =
                 matches!(&packet, Packet::Publish(publish) if publish.head.qos == Qos::ExactlyOnce);

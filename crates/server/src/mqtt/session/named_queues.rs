@@ -28,7 +28,7 @@ const OFFSET: &str = "?offset=";
 /// A queue that a topic filter names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::mqtt) struct NamedQueue<'a> {
-    name: &'a str,
+    pub(super) name: &'a str,
     is_stream: bool,
     /// Where a subscription to a stream begins.
     offset: Option<&'a str>,

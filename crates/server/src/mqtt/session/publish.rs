@@ -361,6 +361,15 @@ impl Publisher<'_> {
     }
 }
 
+/// Rehearses the checks of a message with this topic; see [`Client::begin_rehearsal`].
+pub(in crate::mqtt) fn rehearse_topic(client: &mut Client, mqtt: &Mqtt, name: &str) {
+    let Ok((name, _)) = read_delay(name) else { return };
+    let _ = match named_queues::target(name) {
+        Some(queue) => client.check_route(Permission::Write, "", queue),
+        None => client.check_route(Permission::Write, &mqtt.settings.exchange, &topic_keys::translate(name)),
+    };
+}
+
 /// The packet that answers a message.
 fn answer_to(qos: Qos) -> Kind {
     if qos == Qos::ExactlyOnce { Kind::PubRec } else { Kind::PubAck }

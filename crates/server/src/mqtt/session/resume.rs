@@ -65,7 +65,7 @@ impl Session {
         if greeting_bytes > connect.packet_bytes_max() {
             return Err(Failure::too_large(greeting_bytes));
         }
-        if !self.introduce(connect) {
+        if !self.introduce(connect) || !self.is_prepared_to_start(connect.clean)? {
             return Ok(());
         }
         let before = self.client.broker.store().applied();
@@ -213,7 +213,7 @@ impl Session {
     }
 
     /// The name of one of the session's queues.
-    fn queue_name(&self, index: usize) -> String {
+    pub(super) fn queue_name(&self, index: usize) -> String {
         let name = mqtt_names::queue_name(&self.key.1, index);
         if self.is_replicated { mqtt_names::of_cluster(name) } else { name }
     }

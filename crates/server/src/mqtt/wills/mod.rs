@@ -30,7 +30,7 @@ use crate::mqtt::clients::ClientKey;
 use crate::mqtt::failure::Failure;
 use crate::mqtt::headers::{About, Headers, Retain};
 use crate::mqtt::session::Session;
-use crate::mqtt::session::publish::{Publisher, read_delay};
+use crate::mqtt::session::publish::{Publisher, read_delay, rehearse_topic};
 use crate::mqtt::shared::Mqtt;
 use crate::mqtt::wills::delayed::DelayedWill;
 use crate::mqtt::wills::stored::{FoundWill, StoredWill};
@@ -77,20 +77,36 @@ impl DelayedWill {
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_secs(delay_s.into())).await;
             if let Some(will) = mqtt.wills.take_due(&key, connection) {
+                if will.identity.grant.is_some() {
+                    // Publishing it reports the error.
+                    let _ = Box::pin(will.ask_ahead(&mqtt)).await;
+                }
                 will.publish(&mqtt);
             }
         });
     }
 
-    /// Returns the client that has published it, and the positions at which it is safe.
-    fn try_to_publish(&self, mqtt: &Mqtt) -> Result<(Client, Positions), Failure> {
+    /// Gets the answers that publishing it needs, if a server decides about its user.
+    async fn ask_ahead(&self, mqtt: &Mqtt) -> Result<(), Failure> {
+        mqtt.broker.authorities().ask_about_vhost(&self.identity, &self.key.0).await?;
+        let topic = self.connect.read()?.will.map(|will| will.topic).unwrap_or_default();
+        self.client(mqtt)?.ask_ahead(|client| rehearse_topic(client, mqtt, topic)).await;
+        Ok(())
+    }
+
+    fn client(&self, mqtt: &Mqtt) -> Result<Client, Failure> {
         let broker = &mqtt.broker;
         let vhost = broker.vhost(&self.key.0)?;
         let mut access = broker.authorities().access_of(&self.identity, vhost.name())?;
         access.set_client_id(self.key.1.clone(), topic_keys::translate);
         let (id, name) = (broker.connections().next_id(), format!("will of {}", self.key.1));
         let info = ConnectionInfo::new(id, name, Protocol::Mqtt50, &self.identity.user, vhost.name());
-        let mut client = Client::new(broker.clone(), self.identity.clone(), vhost, access, Arc::new(info));
+        Ok(Client::new(broker.clone(), self.identity.clone(), vhost, access, Arc::new(info)))
+    }
+
+    /// Returns the client that has published it, and the positions at which it is safe.
+    fn try_to_publish(&self, mqtt: &Mqtt) -> Result<(Client, Positions), Failure> {
+        let mut client = self.client(mqtt)?;
         let mut publishing = Publishing::new(&client);
         publishing.begin_batch(&client, now_ms());
         let connect = self.connect.read()?;
@@ -163,12 +179,14 @@ impl Session {
     /// Returns whether a will was due at once.
     fn publish_will(&mut self) -> bool {
         let Some(bytes) = self.connect.take() else { return false };
-        let mut delay_s = 0;
+        let (mut delay_s, mut waits) = (0, false);
         if let Ok(connect) = bytes.read()
             && let Some(will) = &connect.will
         {
             delay_s = will.properties.number(Property::WillDelay).unwrap_or(0).min(self.expiry_s);
-            if delay_s == 0 {
+            // An ending session cannot wait for a server that decides on permissions.
+            waits = delay_s > 0 || self.client.is_asked_about();
+            if !waits {
                 let publishing = self.publishing.get(&self.client);
                 publishing.begin_batch(&self.client, now_ms());
                 let publisher = Publisher {
@@ -183,14 +201,14 @@ impl Session {
                 }
             }
         }
-        if delay_s > 0 {
+        if waits {
             let (key, connection) = (self.key.clone(), self.client.info.id);
             let (identity, stored) = (self.client.identity.clone(), self.stored_will.take());
-            let (is_owed, is_lost) = (false, false);
+            let (is_owed, is_lost) = (delay_s == 0, false);
             let will = DelayedWill { key, connection, connect: bytes, identity, stored, is_owed, is_lost };
             will.wait(&self.mqtt, delay_s);
         }
-        delay_s == 0
+        !waits
     }
 }
 

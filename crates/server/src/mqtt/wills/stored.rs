@@ -65,7 +65,7 @@ impl StoredWill {
         all: &ClusterWills,
     ) -> Result<Option<(Self, Positions)>, Failure> {
         // Scopes are not stored: after a crash the will of a token would get the permissions of a user with its name.
-        if connect.will.is_none() || client.broker.wal().is_none() || client.identity.token.is_some() {
+        if connect.will.is_none() || client.broker.wal().is_none() || client.identity.grant.is_some() {
             return Ok(None);
         }
         let mut body = Vec::new();

@@ -1,15 +1,35 @@
-//! Permissions in a token, as RabbitMQ's scopes: `configure|write|read:VHOST/NAME[/ROUTING_KEY]`.
+//! Permissions and tags as RabbitMQ's scopes: `configure|write|read:VHOST/NAME[/ROUTING_KEY]` and `tag:TAG`.
 //!
 //! Each pattern must match a whole name. `*` stands for any text, and `%2F`, `%2A` and `%25` for `/`, `*` and `%`.
 
 use posthouse_model::errors::Permission;
 use posthouse_model::text::percent;
+use serde::{Deserialize, Serialize};
 
-/// The permissions of one token.
-#[derive(PartialEq, Eq, Debug)]
-pub struct Scopes(Vec<Scope>);
+const TAG: &str = "tag:";
 
-#[derive(PartialEq, Eq, Debug)]
+/// The permissions and tags of one login.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(from = "Vec<String>", into = "Vec<String>")]
+pub struct Scopes {
+    /// Without their prefix, sorted.
+    texts: Vec<String>,
+    permissions: Vec<Scope>,
+}
+
+impl From<Vec<String>> for Scopes {
+    fn from(texts: Vec<String>) -> Self {
+        Self::read("", texts.iter().map(String::as_str))
+    }
+}
+
+impl From<Scopes> for Vec<String> {
+    fn from(scopes: Scopes) -> Self {
+        scopes.texts
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
 struct Scope {
     permission: Permission,
     vhost: Wildcard,
@@ -19,18 +39,43 @@ struct Scope {
 }
 
 /// The literal pieces of a pattern, between its stars; at least one.
-#[derive(PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 struct Wildcard(Vec<String>);
 
 impl Scopes {
     /// Reads the scopes that begin with `prefix`. Others, and malformed ones, grant nothing.
     pub fn read<'a>(prefix: &str, scopes: impl Iterator<Item = &'a str>) -> Self {
-        Self(scopes.filter_map(|scope| Scope::read(scope.strip_prefix(prefix)?)).collect())
+        let own = scopes.filter_map(|scope| scope.strip_prefix(prefix));
+        let mut texts: Vec<_> = own.filter(|text| Self::is_scope(text)).map(str::to_owned).collect();
+        texts.sort_unstable();
+        texts.dedup();
+        Self { permissions: texts.iter().filter_map(|text| Scope::read(text)).collect(), texts }
+    }
+
+    /// Returns whether a text without a prefix grants something.
+    pub fn is_scope(text: &str) -> bool {
+        text.strip_prefix(TAG).map_or_else(|| Scope::read(text).is_some(), |tag| !tag.is_empty())
+    }
+
+    /// Returns all of them without their prefix.
+    pub fn texts(&self) -> &[String] {
+        &self.texts
+    }
+
+    /// Returns the tags.
+    pub fn tags(&self) -> impl Iterator<Item = &str> {
+        self.texts.iter().filter_map(|text| text.strip_prefix(TAG))
+    }
+
+    /// Returns whether they allow less than `earlier` may have. A new scope with a key restricts those without one.
+    pub fn are_narrower_than(&self, earlier: &Self) -> bool {
+        let restricts = |scope: &Scope| scope.key.is_some() && !earlier.permissions.contains(scope);
+        earlier.texts.iter().any(|text| !self.texts.contains(text)) || self.permissions.iter().any(restricts)
     }
 
     /// Returns whether any scope is for this virtual host.
     pub(crate) fn allow_vhost(&self, vhost: &str) -> bool {
-        self.0.iter().any(|scope| scope.vhost.matches(vhost))
+        self.permissions.iter().any(|scope| scope.vhost.matches(vhost))
     }
 
     /// Returns whether a scope covers the queue or exchange, and the routing key if there is one. As in RabbitMQ,
@@ -56,7 +101,7 @@ impl Scopes {
         vhost: &str,
         name: &str,
     ) -> impl Iterator<Item = &Scope> + Clone {
-        self.0.iter().filter(move |scope| {
+        self.permissions.iter().filter(move |scope| {
             scope.permission == permission && scope.vhost.matches(vhost) && scope.name.matches(name)
         })
     }
@@ -142,8 +187,7 @@ mod tests {
 
     #[test]
     fn foreign_and_malformed_scopes_grant_nothing() {
-        let scopes =
-            ["q.read:*/*", "read:*/*", "p.read:*", "p.read:*/*/*/*", "p.read:*/*/%", "p.tag:management"];
-        assert_eq!(Scopes::read("p.", scopes.into_iter()), Scopes(Vec::new()));
+        let scopes = ["q.read:*/*", "read:*/*", "p.read:*", "p.read:*/*/*/*", "p.read:*/*/%", "p.tag:"];
+        assert_eq!(Scopes::read("p.", scopes.into_iter()), Scopes::default());
     }
 }

@@ -1,5 +1,6 @@
 //! The table of settings: name, description, reader and printer of each.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use super::settings::Settings;
@@ -73,8 +74,21 @@ macro_rules! field {
     };
 }
 
+mod identity;
+
 /// All settings, in the order they are printed; fields of one section stand together.
-pub(super) const FIELDS: &[Field] = &[
+pub(super) static FIELDS: LazyLock<Vec<&Field>> = LazyLock::new(|| {
+    let mut all: Vec<_> = GENERAL.iter().collect();
+    for field in identity::FIELDS {
+        let last_of = |is_it: &dyn Fn(&str) -> bool| all.iter().rposition(|known| is_it(known.section));
+        let last =
+            last_of(&|section| section == field.section).or_else(|| last_of(&|it| it.starts_with("auth")));
+        all.insert(last.map_or(0, |last| last + 1), field);
+    }
+    all
+});
+
+const GENERAL: &[Field] = &[
     field!(
         server.profile,
         "\"default\", \"edge\" for small devices, or \"hardened\" for untrusted networks",
@@ -459,9 +473,9 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     field!(
         auth_oauth2.additional_scopes_key,
-        "claim with more scopes, or \"none\"",
-        |g| oauth2::text_or(g, "none"),
-        |v| quoted(v.as_deref().unwrap_or("none"))
+        "claims with more scopes, such as \"realm_access.roles\", or \"none\"",
+        |g| oauth2::claims(g),
+        |v| if v.is_empty() { quoted("none") } else { list(v.iter()) }
     ),
     field!(
         auth_oauth2.preferred_username_claims,
@@ -476,7 +490,7 @@ pub(super) const FIELDS: &[Field] = &[
     ))),
     field!(
         telemetry.collector,
-        "http://HOST:PORT of the OpenTelemetry collector that gets spans of messages, \"off\" for none",
+        "http[s]://HOST:PORT of the OpenTelemetry collector that gets spans of messages, \"off\" for none",
         |g| collector(g),
         |v| quoted(&v.as_ref().map_or("off".to_owned(), ToString::to_string))
     ),

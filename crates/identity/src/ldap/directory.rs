@@ -1,0 +1,117 @@
+//! Finds a server that answers. Each login has a connection of its own, because a bind changes who is asking.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use ldap3::{LdapConnAsync, LdapConnSettings};
+use posthouse_auth::providers::{Accepted, Attempt, Backend, Denial, Later, Provider};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::login::Login;
+use super::names::Naming;
+use super::{LdapSettings, Searcher};
+use crate::health::Health;
+
+/// Logins at a time. Further ones wait as long as a server may take.
+const LOGINS_MAX: usize = 64;
+
+#[derive(Debug)]
+pub(super) struct Directory {
+    settings: LdapSettings,
+    naming: Naming,
+    /// The server that is tried first: the one after the last that has failed.
+    first: AtomicUsize,
+    logins: Semaphore,
+    health: Health,
+}
+
+impl Directory {
+    pub(super) fn new(settings: LdapSettings) -> Result<Self, String> {
+        let naming = Naming::of(&settings).map_err(|problem| format!("user_dn_pattern: {problem}"))?;
+        Ok(Self {
+            settings,
+            naming,
+            first: 0.into(),
+            logins: Semaphore::new(LOGINS_MAX),
+            health: Health::new("ldap"),
+        })
+    }
+
+    /// Returns the decision of the first server that makes one.
+    async fn ask_any(&self, user: &str, password: Option<&str>) -> Result<Result<Accepted, Denial>, String> {
+        let (LdapSettings { servers, timeout: time, .. }, mut problems) = (&self.settings, Vec::new());
+        let _turn = timeout(*time, self.logins.acquire()).await.map_err(|_| "too many logins wait for it")?;
+        let first = self.first.load(Ordering::Relaxed);
+        for (index, server) in servers.iter().enumerate().cycle().skip(first).take(servers.len()) {
+            let late = |_| Err(Denial::Unavailable(format!("no answer within {time:?}")));
+            match timeout(*time, Box::pin(self.ask(server, user, password))).await.unwrap_or_else(late) {
+                Err(Denial::Unavailable(problem)) => problems.push(format!("{server}: {problem}")),
+                decision => return Ok(decision),
+            }
+            self.first.store((index + 1) % servers.len(), Ordering::Relaxed);
+        }
+        Err(problems.join(", "))
+    }
+
+    async fn ask(&self, server: &str, user: &str, password: Option<&str>) -> Result<Accepted, Denial> {
+        let mut options = LdapConnSettings::new().set_starttls(self.settings.use_starttls);
+        if let Some(tls) = &self.settings.tls {
+            options = options.set_config(tls.clone());
+        }
+        let (connection, ldap) =
+            LdapConnAsync::with_settings(options, server).await.map_err(super::login::failed)?;
+        let mut login = Login { ldap, settings: &self.settings, naming: &self.naming };
+        let asking = async {
+            let decision = login.run(user, password).await;
+            // Only a courtesy: the connection is closed anyway.
+            let _ = login.ldap.unbind().await;
+            decision
+        };
+        // When the connection ends, what is being asked fails.
+        let driving = async {
+            let _ = connection.drive().await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            decision = asking => decision,
+            never = driving => never,
+        }
+    }
+}
+
+impl Provider for Directory {
+    fn backend(&self) -> Backend {
+        Backend::Ldap
+    }
+
+    fn log_in<'a>(&'a self, attempt: &'a Attempt) -> Later<'a, Result<Accepted, Denial>> {
+        Box::pin(async move {
+            let searches_as_user = matches!(self.settings.dn_lookup_bind, Searcher::User);
+            let password = match attempt.password.as_ref().map(|password| str::from_utf8(&password.0)) {
+                // A server may take a bind without a password for an anonymous one, which succeeds.
+                Some(Ok("") | Err(_)) => {
+                    return Err(Denial::Refused("expected a password in UTF-8".to_owned()));
+                }
+                None if searches_as_user => {
+                    return Err(Denial::Unavailable(
+                        "a login without a password needs dn_lookup_bind".to_owned(),
+                    ));
+                }
+                password => password.and_then(Result::ok),
+            };
+            if attempt.user.is_empty() {
+                return Err(Denial::Refused("expected a user name".to_owned()));
+            }
+            let outcome = self.ask_any(&attempt.user, password).await;
+            self.health.note(&outcome);
+            let mut accepted = outcome.map_err(Denial::Unavailable)??;
+            accepted.grant.password = attempt.password.clone().filter(|_| searches_as_user);
+            Ok(accepted)
+        })
+    }
+
+    fn refresh_interval(&self) -> Option<Duration> {
+        Some(self.settings.refresh_interval)
+    }
+}

@@ -1,0 +1,133 @@
+//! Lets a session get what it needs of an identity provider before it acts on a frame: the permissions that a server
+//! decides on ([`posthouse_auth::asking`]), or the key of a new token. The frame stays in the input meanwhile.
+//!
+//! A rehearsal only saves waiting, and grants nothing: the frame's real checks follow, and one that was not rehearsed
+//! waits for the server itself.
+
+use posthouse_auth::asking::{Answers, Asking};
+use posthouse_auth::permissions::Access;
+use posthouse_auth::providers::Question;
+use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
+use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::name::strip_cr_lf;
+use posthouse_queue::topology::BindingRecord;
+
+use crate::broker::declare::QueueDeclaration;
+use crate::session::client::{Client, Hold};
+
+impl Client {
+    /// Whether a server decides what the user may do.
+    #[inline]
+    pub fn is_asked_about(&self) -> bool {
+        self.asking().is_some()
+    }
+
+    /// Whether the next frame waits for a server. The session is woken when that ends.
+    #[inline]
+    pub fn is_held(&self) -> bool {
+        self.hold.as_ref().is_some_and(|answers| answers.get().is_none())
+    }
+
+    /// Begins the rehearsal of a frame that is not [held](Self::is_held). Returns whether earlier answers have expired:
+    /// the session must then forget its routes.
+    ///
+    /// # Errors
+    /// The server has not answered. The connection must be closed: a refusal would discard messages and sessions.
+    pub fn begin_rehearsal(&mut self) -> Result<bool, BrokerError> {
+        let hold = self.hold.take();
+        let Some(asking) = self.asking() else { return Ok(false) };
+        let has_forgotten = match hold.as_deref().and_then(|answers| answers.get()) {
+            Some(Some(answers)) => {
+                asking.learn(answers);
+                false
+            }
+            Some(None) => {
+                let why = "the server that decides on permissions does not answer";
+                return Err(BrokerError::ClosedByOperator(why.to_owned()));
+            }
+            None => asking.forget_old(),
+        };
+        asking.begin_rehearsal();
+        Ok(has_forgotten)
+    }
+
+    /// Ends the rehearsal. Returns whether all answers are there; if not, the frame is held and then rehearsed again.
+    pub fn end_rehearsal(&mut self) -> bool {
+        let Some(inquiry) = self.asking().and_then(Asking::end_rehearsal) else { return true };
+        self.hold_for(inquiry.ask());
+        false
+    }
+
+    /// Rehearses checks and awaits their answers, for a task.
+    pub async fn ask_ahead(&mut self, checks: impl FnOnce(&mut Self)) {
+        self.asking().inspect(|asking| asking.begin_rehearsal());
+        checks(self);
+        if let Some(inquiry) = self.asking().and_then(Asking::end_rehearsal)
+            && let Some((answers, asking)) = inquiry.ask().await.zip(self.asking())
+        {
+            asking.learn(&answers);
+        }
+    }
+
+    /// Returns whether a new token can be verified now. If not, the frame is held while keys are fetched.
+    pub fn has_key_for(&mut self, token: &[u8]) -> bool {
+        if self.is_held() || self.hold.take().is_some() {
+            return !self.is_held();
+        }
+        let Some(keys) = self.broker.authorities().source_of_missing_key(token).cloned() else { return true };
+        self.hold_for(async move {
+            // Without the key the token is refused.
+            let _ = keys.refresh().await;
+            None
+        });
+        false
+    }
+
+    /// Rehearses the check of [`Self::renew_access`].
+    pub fn rehearse_vhost(&self) {
+        self.asking().inspect(|asking| _ = asking.allows(Question::Vhost));
+    }
+
+    /// Rehearses the checks of these permissions.
+    pub fn rehearse(&mut self, permissions: &[Permission], kind: ResourceKind, name: &str) {
+        permissions.iter().for_each(|permission| _ = self.check_access(*permission, kind, name));
+    }
+
+    /// Rehearses the declaration of a queue.
+    pub fn rehearse_queue(&mut self, name: &str, arguments: &FieldTable) {
+        let declaration =
+            QueueDeclaration { name: name.into(), arguments: arguments.clone(), ..Default::default() };
+        let _ = self.check_queue_declaration(&declaration);
+    }
+
+    /// Rehearses the declaration of an exchange.
+    pub fn rehearse_exchange(&mut self, name: &str, arguments: &FieldTable) {
+        self.rehearse(&[Permission::Configure], ResourceKind::Exchange, name);
+        if let Some(FieldValue::LongStr(alternate)) = arguments.get("alternate-exchange") {
+            let alternate = String::from_utf8_lossy(alternate);
+            let alternate = strip_cr_lf(&alternate);
+            self.rehearse(&[Permission::Read], ResourceKind::Exchange, name);
+            self.rehearse(&[Permission::Write], ResourceKind::Exchange, &alternate);
+            let _ = self.check_forwarding(&alternate, None);
+        }
+    }
+
+    /// Rehearses making or removing a binding.
+    pub fn rehearse_binding(&mut self, binding: &BindingRecord) {
+        let _ = self.check_binding_to_be_made(binding);
+    }
+
+    fn asking(&self) -> Option<&Asking> {
+        self.access.as_ref().and_then(Access::asking)
+    }
+
+    fn hold_for(&mut self, answers: impl Future<Output = Option<Answers>> + Send + 'static) {
+        let (hold, session) = (Hold::default(), self.waker().clone());
+        self.hold = Some(hold.clone());
+        tokio::spawn(async move {
+            let answers = answers.await;
+            hold.get_or_init(|| answers);
+            session.position_passed();
+        });
+    }
+}

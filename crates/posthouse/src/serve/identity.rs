@@ -1,0 +1,238 @@
+//! The identity providers that the settings name. Nothing here waits for one: the broker starts while they are down.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use posthouse_auth::authorities::AuthSettings;
+use posthouse_auth::providers::{Backend, KeySource, Password, Providers, Source};
+use posthouse_auth::tokens::Verifier;
+use posthouse_identity::http_backend::{HttpBackend, HttpSettings};
+use posthouse_identity::ldap::{self, LdapSettings, Searcher};
+use posthouse_identity::oidc::{Discovery, Keys, SignOn, SignOnSettings, check_url};
+use posthouse_management::http::sign_on::{CALLBACK, ConsoleSignOn};
+use posthouse_outbound::http::{HttpClient, Uri};
+use posthouse_tls::outgoing::OutgoingTls;
+use tokio::runtime::Handle;
+use tracing::warn;
+
+use crate::config::identity::{AuthHttp, Ldap};
+use crate::config::{Loaded, Profile, Settings};
+
+/// Returns the backends of a broker, and begins to fetch the keys of its tokens.
+pub(super) fn providers(loaded: &Loaded, auth: &AuthSettings, runtime: &Handle) -> Result<Providers, String> {
+    let settings = &loaded.settings;
+    check_backends(loaded, auth)?;
+    // Their mistakes are reported before any file is written.
+    sign_on(settings)?;
+    client("telemetry", settings.telemetry.cacertfile.as_deref())?;
+    let mut providers = Providers { order: Vec::new(), keys: None, authorizer: None };
+    for backend in &settings.auth.backends {
+        match backend {
+            Backend::Internal => providers.order.push(Source::Internal),
+            Backend::OAuth2 => {}
+            Backend::Ldap => {
+                let directory = directory(settings).and_then(ldap::provider);
+                providers
+                    .order
+                    .push(Source::Server(directory.map_err(|problem| format!("auth_ldap.{problem}"))?));
+            }
+            Backend::Http => {
+                let server = Arc::new(http_backend(settings, runtime)?);
+                providers.order.push(Source::Server(server.clone()));
+                providers.authorizer = Some(server);
+            }
+        }
+    }
+    if let Some(keys) = auth.tokens.clone().map(|verifier| keys(settings, verifier)).transpose()?.flatten() {
+        let keys = Arc::new(keys);
+        runtime.spawn(keys.clone().follow());
+        providers.keys = Some(keys as Arc<dyn KeySource>);
+    }
+    Ok(providers)
+}
+
+/// Refuses a backend that is configured and not listed, or the reverse.
+fn check_backends(loaded: &Loaded, auth: &AuthSettings) -> Result<(), String> {
+    let Settings { auth_ldap, auth_http, auth_oauth2, .. } = &loaded.settings;
+    let is_listed = |backend| loaded.settings.auth.backends.contains(&backend);
+    for (backend, setting, is_set) in [
+        (Backend::Ldap, "auth_ldap.servers", !auth_ldap.servers.is_empty()),
+        (Backend::Http, "auth_http.user_path", auth_http.user_path.is_some()),
+        // Tokens are told by their form, and need no place in the order.
+        (
+            Backend::OAuth2,
+            "auth_oauth2.resource_server_id",
+            auth.tokens.is_some() && is_listed(Backend::OAuth2),
+        ),
+    ] {
+        match (is_listed(backend), is_set, backend.name()) {
+            (true, false, name) => {
+                return Err(format!("auth.backends has {name:?}: expected {setting}, got none"));
+            }
+            (false, true, name) => {
+                return Err(format!("{setting} is set: expected {name:?} in auth.backends"));
+            }
+            _ => {}
+        }
+    }
+    if !auth_oauth2.signing_keys.is_empty() && !loaded.is_set("auth", "backends") {
+        warn!(
+            "tokens now open the HTTP API by their tag: scopes, and the scopes in authorization.permissions count; \
+             set auth.backends to end this warning"
+        );
+    }
+    Ok(())
+}
+
+/// Returns a client that trusts the authorities of a section's `cacertfile`.
+pub(super) fn client(section: &str, ca_file: Option<&Path>) -> Result<HttpClient, String> {
+    let tls = OutgoingTls { ca_file: ca_file.map(Path::to_owned), own: None };
+    HttpClient::new(&tls).map_err(|problem| format!("{section}.cacertfile: {problem}"))
+}
+
+fn discovery(settings: &Settings) -> Result<Discovery, String> {
+    let oauth = &settings.auth_oauth2;
+    let client = client("auth_oauth2", oauth.cacertfile.as_deref())?;
+    let issuer = oauth.issuer.as_deref().unwrap_or_default();
+    Discovery::new(issuer, client).map_err(|problem| format!("auth_oauth2.issuer: {problem}"))
+}
+
+fn keys(settings: &Settings, verifier: Arc<Verifier>) -> Result<Option<Keys>, String> {
+    let oauth = &settings.auth_oauth2;
+    match &oauth.jwks_uri {
+        Some(url) => {
+            let keys = Keys::at(url, client("auth_oauth2", oauth.cacertfile.as_deref())?, verifier);
+            keys.map(Some).map_err(|problem| format!("auth_oauth2.jwks_uri: {problem}"))
+        }
+        None if oauth.signing_keys.is_empty() => Ok(Some(Keys::discovered(discovery(settings)?, verifier))),
+        None => Ok(None),
+    }
+}
+
+/// Returns the console's single sign-on, if it is configured.
+pub(super) fn sign_on(settings: &Settings) -> Result<Option<Arc<ConsoleSignOn>>, String> {
+    let http = &settings.http;
+    let Some(client_id) = http.oauth_client_id.clone() else { return Ok(None) };
+    let missing = |setting: &str| format!("http.oauth_client_id is set: expected {setting}, got none");
+    let public_url =
+        http.public_url.as_deref().ok_or_else(|| missing("http.public_url"))?.trim_end_matches('/');
+    if public_url.contains(['?', '@']) {
+        return Err("http.public_url: expected a URL without a login and a query".to_owned());
+    }
+    settings.auth_oauth2.issuer.as_ref().ok_or_else(|| missing("auth_oauth2.issuer"))?;
+    settings
+        .auth_oauth2
+        .resource_server_id
+        .as_ref()
+        .ok_or_else(|| missing("auth_oauth2.resource_server_id"))?;
+    let client = SignOnSettings {
+        client_id,
+        client_secret: http.oauth_client_secret.clone().map(|secret| Password(secret.into())),
+        scopes: http.oauth_scopes.clone(),
+        parameters: http.oauth_authorization_endpoint_params.clone(),
+        redirect_uri: format!("{public_url}/{CALLBACK}"),
+    };
+    Ok(Some(Arc::new(ConsoleSignOn::new(SignOn::new(client, discovery(settings)?), public_url.to_owned()))))
+}
+
+fn http_backend(settings: &Settings, runtime: &Handle) -> Result<HttpBackend, String> {
+    let AuthHttp { user_path, vhost_path, resource_path, topic_path, cacertfile, .. } = &settings.auth_http;
+    let url = |key: &str, url: &Option<String>| {
+        url.clone().ok_or_else(|| format!("auth_http.{key}: expected a URL, got none"))
+    };
+    let http = HttpSettings {
+        user_path: url("user_path", user_path)?,
+        vhost_path: url("vhost_path", vhost_path)?,
+        resource_path: url("resource_path", resource_path)?,
+        topic_path: topic_path.clone(),
+        uses_get: settings.auth_http.http_method,
+        request_timeout: settings.auth_http.request_timeout,
+        cache_ttl: settings.auth_http.cache_ttl,
+    };
+    if check_url(&http.user_path).is_err() {
+        report_plaintext(settings, "auth_http.user_path")
+            .map_err(|why| format!("auth_http.user_path: {why}"))?;
+    }
+    HttpBackend::new(http, client("auth_http", cacertfile.as_deref())?, runtime.clone())
+}
+
+/// Warns that passwords leave this machine without TLS, or refuses that with the hardened profile.
+fn report_plaintext(settings: &Settings, setting: &str) -> Result<(), &'static str> {
+    if settings.server.profile == Profile::Hardened {
+        return Err("expected TLS beyond this machine, because the profile is hardened");
+    }
+    warn!("{setting}: passwords cross the network in the clear");
+    Ok(())
+}
+
+/// An error begins with the key that it is about.
+fn directory(settings: &Settings) -> Result<LdapSettings, String> {
+    let ldap = &settings.auth_ldap;
+    let servers =
+        ldap.servers.iter().map(|server| server_url(ldap, server)).collect::<Result<Vec<_>, _>>()?;
+    let is_plain = |url: &&String| url.starts_with("ldap:") && !ldap.use_starttls;
+    if servers.iter().filter(is_plain).any(|url| check_url(&url.replacen("ldap", "http", 1)).is_err()) {
+        report_plaintext(settings, "auth_ldap.servers").map_err(|why| format!("servers: {why}"))?;
+    }
+    let tls = OutgoingTls { ca_file: ldap.cacertfile.clone(), own: None };
+    let tls = servers.iter().any(|url| !is_plain(&url)).then(|| tls.load()).transpose();
+    if ldap.groups.is_empty() {
+        return Err(
+            "groups: expected groups and their scopes, without which no user may do anything".to_owned()
+        );
+    }
+    let dn_lookup = match (ldap.dn_lookup_attribute.clone(), ldap.dn_lookup_base.clone()) {
+        (Some(_), None) => {
+            return Err("dn_lookup_base: expected a DN, because dn_lookup_attribute is set".into());
+        }
+        (attribute, base) => attribute.zip(base),
+    };
+    let dn_lookup_bind = match (&*ldap.dn_lookup_bind, &ldap.dn_lookup_password) {
+        ("as_user", None) => Searcher::User,
+        ("anon", None) => Searcher::Anonymous,
+        (dn, Some(password)) if !matches!(dn, "as_user" | "anon") => {
+            Searcher::Account(dn.to_owned(), Password(password.clone().into()))
+        }
+        _ => return Err("dn_lookup_bind: expected both a DN and dn_lookup_password, got one".to_owned()),
+    };
+    Ok(LdapSettings {
+        servers,
+        use_starttls: ldap.use_starttls,
+        tls: tls.map_err(|problem| format!("cacertfile: {problem}"))?,
+        timeout: ldap.timeout,
+        user_dn_pattern: ldap.user_dn_pattern.clone(),
+        dn_lookup,
+        dn_lookup_bind,
+        group_lookup_base: ldap.group_lookup_base.clone(),
+        groups: ldap.groups.clone(),
+        refresh_interval: ldap.refresh_interval,
+    })
+}
+
+fn server_url(ldap: &Ldap, server: &str) -> Result<String, String> {
+    let usual = if ldap.use_ssl { "ldaps" } else { "ldap" };
+    let (scheme, host) = server.trim_end_matches('/').split_once("://").unwrap_or((usual, server));
+    let uri = format!("{scheme}://{host}").parse::<Uri>().unwrap_or_default();
+    let is_known = (scheme == usual || scheme == "ldaps") && !host.contains(['/', '@', '?', '#']);
+    let Some(name) = uri.host().filter(|name| is_known && !name.is_empty()) else {
+        return Err(format!("servers: expected HOST, HOST:PORT or {usual}://HOST:PORT"));
+    };
+    let port = uri.port_u16().or(Some(ldap.port).filter(|port| *port != 0));
+    Ok(format!("{scheme}://{name}:{}", port.unwrap_or(if scheme == "ldaps" { 636 } else { 389 })))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn servers_are_hosts_or_urls() {
+        let (plain, secure) = (Ldap::default(), Ldap { use_ssl: true, port: 3269, ..Ldap::default() });
+        assert_eq!(server_url(&plain, "a.example").unwrap(), "ldap://a.example:389");
+        assert_eq!(server_url(&plain, "ldaps://[::1]/").unwrap(), "ldaps://[::1]:636");
+        assert_eq!(server_url(&secure, "a.example").unwrap(), "ldaps://a.example:3269");
+        for wrong in ["", "ldap://a.example", "https://a.example", "ann@a.example", "a.example/dc=x"] {
+            assert!(server_url(&secure, wrong).is_err(), "{wrong}");
+        }
+    }
+}

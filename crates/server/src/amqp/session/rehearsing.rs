@@ -1,0 +1,132 @@
+//! Holds a frame back until the identity provider has said what its checks need to know.
+
+use posthouse_amqp::frame::{self, Frame, FrameKind};
+use posthouse_amqp::messages::publish::{PublishView, is_publish};
+use posthouse_amqp::method::Method;
+use posthouse_model::errors::Permission::{self, Configure, Read, Write};
+use posthouse_model::errors::ResourceKind::{Exchange, Queue};
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::name::strip_cr_lf;
+use posthouse_node::vhost::{REPLY_QUEUE, REPLY_QUEUE_PREFIX};
+
+use super::{Failure, Session};
+use crate::amqp::channel;
+use crate::amqp::methods::exchange::exchange_binding;
+
+/// A passive declaration needs any of them.
+const ANY: [Permission; 3] = [Read, Write, Configure];
+
+impl Session {
+    /// Returns whether the frame at the start of `input` can be handled now. If not, the session is woken when it can.
+    #[inline(never)]
+    pub(super) fn is_prepared_for(&mut self, input: &[u8]) -> Result<bool, Failure> {
+        let Ok(Some((frame, bytes))) = frame::next_frame(input, self.max_payload()) else { return Ok(true) };
+        if !self.client.is_asked_about() {
+            let is_of_token =
+                frame.channel == 0 && frame.kind == FrameKind::Method && self.client.has_token();
+            return Ok(match is_of_token.then(|| Method::decode(frame.payload)) {
+                Some(Ok(Method::ConnectionUpdateSecret { new_secret, .. })) => {
+                    self.client.has_key_for(new_secret)
+                }
+                _ => true,
+            });
+        }
+        if self.client.is_held() {
+            return Ok(false);
+        }
+        if self.client.begin_rehearsal().map_err(|error| Failure::general(error.into()))? {
+            self.publishing.forget_routes();
+        }
+        match frame.kind {
+            FrameKind::Method if !is_publish(frame.payload) => {
+                Method::decode(frame.payload)
+                    .iter()
+                    .for_each(|method| self.rehearse_method(frame.channel, method));
+            }
+            FrameKind::Heartbeat => {}
+            _ => self.rehearse_message(&frame, &input[bytes..]),
+        }
+        Ok(self.client.end_rehearsal())
+    }
+
+    /// Rehearses the message that a frame is a part of.
+    fn rehearse_message(&mut self, frame: &Frame<'_>, rest: &[u8]) {
+        let max_payload = self.max_payload();
+        let Some(channel) = channel::find(&mut self.channels, frame.channel).filter(|it| !it.is_closing)
+        else {
+            return;
+        };
+        let (sent, header) = match (frame.kind, channel.incoming.as_deref()) {
+            (FrameKind::Method, _) => {
+                let next = frame::expect_frame(rest, FrameKind::Header, frame.channel, max_payload);
+                (frame.payload, next.map(|(header, _)| header).unwrap_or_default())
+            }
+            (FrameKind::Header, Some(incoming)) => (&*incoming.publish, frame.payload),
+            (_, Some(incoming)) => (&*incoming.publish, &*incoming.header),
+            (_, None) => return,
+        };
+        let Ok(PublishView { exchange, routing_key, .. }) = PublishView::parse(sent) else { return };
+        let (header, reply_queue) = (HeaderView::parse(header).ok(), channel.reply_queue.as_deref());
+        let publishing = self.publishing.get(&self.client);
+        publishing.rehearse(&mut self.client, (sent, exchange, routing_key), header, reply_queue);
+    }
+
+    fn rehearse_commit(&mut self, number: u16) {
+        let Some(channel) = channel::find(&mut self.channels, number) else { return };
+        for (sent, header) in channel.transaction.iter().flat_map(|transaction| transaction.heads()) {
+            let Ok(PublishView { exchange, routing_key, .. }) = PublishView::parse(sent) else { continue };
+            let (header, reply_queue) = (HeaderView::parse(header).ok(), channel.reply_queue.as_deref());
+            let publishing = self.publishing.get(&self.client);
+            publishing.rehearse(&mut self.client, (sent, exchange, routing_key), header, reply_queue);
+        }
+    }
+
+    fn rehearse_method(&mut self, number: u16, method: &Method<'_>) {
+        match method {
+            Method::QueueDeclare { queue, passive: true, .. } => self.rehearse_use(number, &ANY, queue),
+            Method::QueueDeclare { queue, arguments, .. } => {
+                self.client.rehearse_queue(&strip_cr_lf(queue), arguments)
+            }
+            Method::QueueDelete { queue, .. } => self.rehearse_use(number, &[Configure], queue),
+            Method::QueuePurge { queue, .. }
+            | Method::BasicConsume { queue, .. }
+            | Method::BasicGet { queue, .. } => {
+                self.rehearse_use(number, &[Read], queue);
+            }
+            Method::QueueBind { queue, exchange, routing_key, arguments, .. }
+            | Method::QueueUnbind { queue, exchange, routing_key, arguments } => {
+                let binding = self.queue_binding(number, queue, exchange, routing_key, arguments);
+                binding.iter().for_each(|binding| self.client.rehearse_binding(binding));
+            }
+            Method::ExchangeDeclare { exchange, passive: true, .. } => {
+                self.client.rehearse(&ANY, Exchange, &strip_cr_lf(exchange));
+            }
+            Method::ExchangeDeclare { exchange, arguments, .. } => {
+                self.client.rehearse_exchange(&strip_cr_lf(exchange), arguments);
+            }
+            Method::ExchangeDelete { exchange, .. } => {
+                self.client.rehearse(&[Configure], Exchange, &strip_cr_lf(exchange));
+            }
+            Method::ExchangeBind { destination, source, routing_key, arguments, .. }
+            | Method::ExchangeUnbind { destination, source, routing_key, arguments, .. } => {
+                self.client.rehearse_binding(&exchange_binding(source, destination, routing_key, arguments));
+            }
+            Method::TxCommit {} => self.rehearse_commit(number),
+            Method::ConnectionUpdateSecret { .. } => {
+                self.client.rehearse_vhost();
+                let names: Vec<_> =
+                    self.consuming.consumers().map(|it| it.queue.definition.name.clone()).collect();
+                names.iter().for_each(|name| self.rehearse_use(number, &[Read], name));
+            }
+            _ => {}
+        }
+    }
+
+    fn rehearse_use(&mut self, number: u16, permissions: &[Permission], queue: &str) {
+        // A client needs no permission for the replies to its own requests.
+        let is_checked = |name: &String| name != REPLY_QUEUE && !name.starts_with(REPLY_QUEUE_PREFIX);
+        if let Some(name) = self.queue_name(number, queue).ok().filter(is_checked) {
+            self.client.rehearse(permissions, Queue, &name);
+        }
+    }
+}

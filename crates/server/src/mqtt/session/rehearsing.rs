@@ -1,0 +1,125 @@
+//! Holds a packet back until the identity provider has said what its checks need to know.
+
+use posthouse_model::errors::Permission::{Configure, Read, Write};
+use posthouse_model::errors::ResourceKind::Queue;
+use posthouse_model::text::{long_keys, topic_keys};
+use posthouse_mqtt::packet::{Kind, Packet, Publish, Qos};
+use posthouse_mqtt::property::Property;
+use posthouse_node::queue::mqtt_names::{self, QUEUE_PREFIX, SHARED};
+use posthouse_queue::topology::DestinationName;
+
+use crate::mqtt::failure::Failure;
+use crate::mqtt::session::Session;
+use crate::mqtt::session::consumers::MARKS;
+use crate::mqtt::session::named_queues::NamedQueue;
+use crate::mqtt::session::publish::rehearse_topic;
+use crate::mqtt::session::subscribe::topic_part;
+
+impl Session {
+    /// Returns whether a packet can be handled now. If not, the session is woken when it can.
+    #[inline(never)]
+    pub(super) fn is_prepared_for(&mut self, packet: &Packet<'_>) -> Result<bool, Failure> {
+        if let Packet::Disconnect(auth) = packet
+            && auth.kind == Kind::Auth
+            && self.client.has_token()
+        {
+            return Ok(self
+                .client
+                .has_key_for(auth.properties.binary(Property::AuthData).unwrap_or_default()));
+        }
+        self.rehearse(|session| match packet {
+            Packet::Publish(publish) => session.rehearse_publish(publish),
+            Packet::Ack(ack) if ack.kind == Kind::PubRec => session.rehearse_marks(),
+            Packet::Subscribe(subscribe) => {
+                for (filter, options) in subscribe.filters.iter() {
+                    let index = usize::from(options.qos != Qos::AtMostOnce);
+                    let needed = if session.queues[index].is_none() { &[Configure, Write][..] } else { &[] };
+                    session.client.rehearse(needed, Queue, &session.queue_name(index));
+                    session.rehearse_binding(filter);
+                    session.rehearse_other_queue(filter);
+                }
+            }
+            Packet::Unsubscribe(unsubscribe) => {
+                unsubscribe.filters.iter().for_each(|(filter, _)| session.rehearse_binding(filter));
+            }
+            _ => {}
+        })
+    }
+
+    /// Returns whether the session can begin now. If not, it is woken when it can.
+    pub(super) fn is_prepared_to_start(&mut self, is_clean: bool) -> Result<bool, Failure> {
+        self.rehearse(|session| {
+            if session.expiry_s > 0 {
+                session.client.rehearse(&[Configure], Queue, &session.queue_name(1));
+            }
+            for index in 0..=MARKS {
+                let own = mqtt_names::queue_name(&session.key.1, index);
+                for name in [mqtt_names::of_cluster(own.clone()), own] {
+                    session.rehearse_earlier_queue(&name, is_clean);
+                }
+            }
+        })
+    }
+
+    fn rehearse(&mut self, checks: impl FnOnce(&mut Self)) -> Result<bool, Failure> {
+        if self.client.is_held() || !self.client.is_asked_about() {
+            return Ok(!self.client.is_held());
+        }
+        if self.client.begin_rehearsal()? {
+            self.publishing.forget_routes();
+        }
+        checks(self);
+        Ok(self.client.end_rehearsal())
+    }
+
+    fn rehearse_publish(&mut self, publish: &Publish<'_>) {
+        if publish.head.qos == Qos::ExactlyOnce {
+            self.rehearse_marks();
+        }
+        let alias = publish.properties.number(Property::TopicAlias).filter(|_| publish.head.topic.is_empty());
+        let aliased = alias.and_then(|alias| self.received_aliases.as_mut()?.resolve(alias, "").ok());
+        let name = aliased.unwrap_or(publish.head.topic);
+        if self.publishing.get(&self.client).find_route(name.as_bytes()).is_none() {
+            rehearse_topic(&mut self.client, &self.mqtt, name);
+        }
+    }
+
+    fn rehearse_marks(&mut self) {
+        if self.is_durable && !self.exactly_once.has_queue() {
+            self.client.rehearse(&[Configure], Queue, &self.queue_name(MARKS));
+        }
+    }
+
+    /// Rehearses making or removing the binding of a subscription.
+    fn rehearse_binding(&mut self, filter: &str) {
+        for queue in self.queues.iter().flatten() {
+            self.client.rehearse(&[Write], Queue, &queue.definition.name);
+        }
+        if let Some(topic) = topic_part(&topic_keys::translate(filter)) {
+            let _ = self.client.check_route(Read, &self.mqtt.settings.exchange, topic);
+        }
+    }
+
+    /// Rehearses consuming from the queue of a group, or from one that a filter names.
+    fn rehearse_other_queue(&mut self, filter: &str) {
+        if filter.starts_with(SHARED) {
+            self.client.rehearse(&[Configure, Write, Read], Queue, &format!("{QUEUE_PREFIX}{filter}"));
+        } else if let Ok(Some(named)) = NamedQueue::read(filter) {
+            self.client.rehearse(&[Read], Queue, named.name);
+        }
+    }
+
+    /// Rehearses discarding or resuming a queue of an earlier connection, if it exists.
+    fn rehearse_earlier_queue(&mut self, name: &str, is_clean: bool) {
+        let Some(queue) = self.client.vhost.find_queue(name) else { return };
+        self.client.rehearse(if is_clean { &[Configure][..] } else { &[Configure, Read] }, Queue, name);
+        let destination = DestinationName::Queue(queue.definition.name.clone());
+        let bindings = self.client.vhost.with_topology(|topology| topology.bindings_to(&destination));
+        for binding in bindings.iter().filter(|_| !is_clean) {
+            let filter =
+                topic_keys::translate(long_keys::of_binding(&binding.routing_key, &binding.arguments));
+            self.rehearse_binding(&filter);
+            self.rehearse_other_queue(&filter);
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Users about whom a server decides, as with RabbitMQ's HTTP backend.
+
+use std::sync::Arc;
+
+use posthouse_model::sync::Mutex;
+use posthouse_mqtt::packet::{Connect, Kind, Packet, Qos, Version, Will};
+use posthouse_mqtt::property::Properties as MqttProperties;
+use posthouse_mqtt::reason::Reason;
+use posthouse_testkit::mqtt::connect;
+use posthouse_testkit::{
+    Broker, Consume, Exchange, FieldValue, Method, Options, Properties, Publish, Queue, table, text,
+};
+use serde_json::json;
+
+use super::web::{Fields, WebServer};
+use super::{api, assert_explains, console, device, device_with, names, peer};
+use crate::management::eventually;
+
+const ANN: (&str, &str) = ("ann", "a&b=c d");
+
+#[derive(Clone, Copy, PartialEq)]
+enum Mood {
+    Usual,
+    DeniesWrites,
+    Silent,
+}
+
+struct Setup {
+    server: WebServer,
+    mood: Arc<Mutex<Mood>>,
+    broker: Broker,
+}
+
+/// Allows `ann` everything in `/` that has not the word `secret`. About the word `broken` it fails.
+fn decide(request: &Fields, mood: Mood) -> Option<(u16, String)> {
+    let field = |name: &str| request.get(name).map_or("", String::as_str);
+    let has = |word: &str| field("name").contains(word) || field("routing_key").contains(word);
+    let (status, body) = match field("path") {
+        _ if mood == Mood::Silent => return None,
+        "/user" if (field("username"), field("password")) == ANN => (200, "allow management"),
+        "/user" => (200, "deny"),
+        _ if has("broken") => (500, "allow"),
+        _ if field("vhost") != "/" || has("secret") => (200, "deny"),
+        _ if mood == Mood::DeniesWrites && field("permission") == "write" => (200, "deny"),
+        _ => (200, "allow"),
+    };
+    Some((status, body.to_owned()))
+}
+
+fn start(change: fn(Options) -> Options) -> Setup {
+    let mood = Arc::new(Mutex::new(Mood::Usual));
+    let current = mood.clone();
+    let server = WebServer::start(move |request| decide(request, *current.lock()));
+    let options = Options::log()
+        .http()
+        .set("POSTHOUSE__LOGGING__FILTER", "info,posthouse_identity=debug")
+        .set("POSTHOUSE__MQTT__DISCONNECT_ON_UNAUTHORIZED", false)
+        .set("POSTHOUSE__AUTH__BACKENDS", "internal,http")
+        .set("POSTHOUSE__AUTH_HTTP__CACHE_TTL", "10m")
+        .set("POSTHOUSE__AUTH_HTTP__USER_PATH", format!("{}/user", server.url))
+        .set("POSTHOUSE__AUTH_HTTP__VHOST_PATH", format!("{}/vhost", server.url))
+        .set("POSTHOUSE__AUTH_HTTP__RESOURCE_PATH", format!("{}/resource", server.url))
+        .set("POSTHOUSE__AUTH_HTTP__TOPIC_PATH", format!("{}/topic", server.url));
+    Setup { server, mood, broker: Broker::start(change(options)) }
+}
+
+#[track_caller]
+fn assert_no_thread_has_waited(broker: &Broker) {
+    let log = broker.log();
+    assert!(!log.contains("a thread waits"), "{log}");
+}
+
+#[test]
+fn amqp_session_asks_about_each_use_without_blocking() {
+    let Setup { server, broker, .. } = start(|options| options);
+    let mut ann = peer(&broker, ANN.0, ANN.1);
+    let arguments = table([("x-dead-letter-exchange", text("amq.direct"))]);
+    ann.declare_here(1, &Queue { arguments, ..Queue::durable("work") });
+    let arguments = table([("alternate-exchange", text("amq.topic"))]);
+    ann.declare_exchange(1, &Exchange { arguments, ..Exchange::named("events", "topic") });
+    ann.bind(1, "work", "events", "a.*");
+    ann.bind_exchange(1, "amq.fanout", "events", "b");
+    let own = ann.server_named(1);
+    ann.consume(1, &Consume::no_ack(&own));
+    ann.call(0, &Method::ConnectionUpdateSecret { new_secret: b"", reason: "" });
+    let with_copy = |key: &str| {
+        let headers = Some(table([("CC", FieldValue::Array(vec![text(key)]))]));
+        Publish { properties: Properties { headers, ..Properties::default() }, ..Publish::to("events", "z") }
+    };
+    let large = "x".repeat(300_000);
+    ann.select_confirms(1);
+    (0..50).for_each(|number| ann.publish(1, "events", "a.1", &number.to_string()));
+    ann.publish_with(1, &Publish { body: large.as_bytes(), ..with_copy("a.2") });
+    ann.confirmed_up_to(1, 51);
+    assert_eq!(ann.counts(1, "work"), (51, 0));
+    assert_eq!(ann.drain(1, "work")[..50], (0..50).map(|number| number.to_string()).collect::<Vec<_>>());
+    ann.publish_with(1, &with_copy("a.secret"));
+    assert_eq!(ann.channel_closed(1).reply_code, 403);
+    ann.open_channel(2);
+    let refusal = "ACCESS_REFUSED - configure access to queue 'secret' in vhost '/' refused for user 'ann'";
+    ann.refused(2, &Queue::durable("secret").method(), 403, refusal);
+    assert_no_thread_has_waited(&broker);
+
+    let mut of_key = server.requests("/topic");
+    of_key.retain(|request| request["routing_key"] == "a.1");
+    let expected = json!([{
+        "path": "/topic", "username": "ann", "vhost": "/", "tags": "management", "resource": "topic", "name": "events",
+        "permission": "write", "routing_key": "a.1", "variable_map.username": "ann", "variable_map.vhost": "/",
+    }]);
+    assert_eq!(json!(of_key), expected);
+    assert_eq!(server.requests("/vhost")[0]["ip"], "127.0.0.1");
+    // An answer with another status than 200 is none.
+    ann.open_channel(3);
+    ann.send(3, &Queue::durable("broken").method());
+    assert_eq!(ann.connection_closed().reply_code, 320);
+}
+
+#[test]
+fn mqtt_session_asks_about_each_use_without_blocking() {
+    let Setup { server, broker, .. } =
+        start(|options| options.set("POSTHOUSE__AUTH_HTTP__HTTP_METHOD", "get"));
+    let mut watcher = device(&broker, "guest", "guest").unwrap();
+    watcher.subscribe("gone", Qos::AtMostOnce);
+    let properties = MqttProperties::default();
+    let will = Some(Will { topic: "gone", payload: b"bye", qos: Qos::AtMostOnce, retain: false, properties });
+    let lasting = || connect("sensor", Version::V311, false);
+    let mut ann = device_with(&broker, ANN, Connect { will, ..lasting() }).unwrap();
+    assert_eq!(ann.subscribe("rooms/#", Qos::AtLeastOnce), Reason::GRANTED_QOS_1);
+    assert_eq!(ann.subscribe("$share/g/jobs", Qos::AtMostOnce), Reason::SUCCESS);
+    assert!(ann.subscribe("secret/#", Qos::AtMostOnce).is_error());
+    ann.publish("doors/1", b"open", Qos::ExactlyOnce, 1);
+    ann.acknowledged(Kind::PubRec, 1);
+    drop(ann);
+    crate::mqtt::expect(&mut watcher, "gone", "bye");
+    watcher.publish("rooms/1", b"21", Qos::AtLeastOnce, 1);
+    watcher.acknowledged(Kind::PubAck, 1);
+    crate::mqtt::expect(&mut device_with(&broker, ANN, lasting()).unwrap(), "rooms/1", "21");
+    assert!(device(&broker, "ann", "wrong").is_none());
+    assert_no_thread_has_waited(&broker);
+    assert_eq!(server.requests("/user")[0]["client_id"], "sensor");
+    assert!(server.requests("/topic").iter().all(|request| request["variable_map.client_id"] == "sensor"));
+    assert!(server.requests("/resource").iter().all(|request| !request["name"].ends_with(".cluster")));
+}
+
+#[test]
+fn api_and_console_ask_too() {
+    let Setup { broker, .. } = start(|options| options);
+    broker.ctl(&["add_vhost", "other"]);
+    for http in [api(&broker, ANN.0, ANN.1), console(&broker, &api(&broker, ANN.0, ANN.1))] {
+        assert_eq!(names(&http, "vhosts"), ["/"]);
+        assert!(http.send("PUT", "queues/%2F/work", &json!({"durable": true})).0 < 300);
+        assert_eq!(names(&http, "queues"), ["work"]);
+        assert_eq!(http.send("PUT", "queues/%2F/secret", &json!({"durable": true})).0, 401);
+        assert_eq!(http.ask("GET", "users").0, 401);
+    }
+    assert_explains(&broker, ANN.0, ANN.1, &["backend: http", "tags: management", "virtual hosts: /\n"]);
+    assert_explains(&broker, ANN.0, "wrong", &["http: the server has answered deny", "login: refused"]);
+}
+
+#[test]
+fn expired_answer_is_asked_again_for_a_cached_route() {
+    let Setup { mood, broker, .. } = start(|options| options.set("POSTHOUSE__AUTH_HTTP__CACHE_TTL", "1s"));
+    let mut ann = device(&broker, ANN.0, ANN.1).unwrap();
+    let mut publishes = || {
+        ann.publish("doors/1", b"open", Qos::AtLeastOnce, 1);
+        !ann.acknowledged(Kind::PubAck, 1).is_error()
+    };
+    assert!(publishes());
+    *mood.lock() = Mood::DeniesWrites;
+    eventually(|| (!publishes()).then_some(()));
+    *mood.lock() = Mood::Usual;
+    eventually(|| publishes().then_some(()));
+}
+
+#[test]
+fn silent_server_ends_its_own_users_connections_and_keeps_their_sessions() {
+    let Setup { server, mood, broker } = start(|options| options.set("POSTHOUSE__SERVER__PROFILE", "edge"));
+    let lasting = || connect("sensor", Version::V311, false);
+    let mut ann = device_with(&broker, ANN, lasting()).unwrap();
+    ann.subscribe("rooms/#", Qos::AtLeastOnce);
+    let mut guest = device(&broker, "guest", "guest").unwrap();
+    *mood.lock() = Mood::Silent;
+    ann.publish("doors/1", b"open", Qos::AtLeastOnce, 1);
+    eventually(|| {
+        server
+            .requests("/resource")
+            .into_iter()
+            .find(|it| it["permission"] == "write" && it["resource"] == "exchange")
+    });
+    // The one thread of this profile serves others meanwhile.
+    guest.publish("lobby", b"", Qos::AtLeastOnce, 1);
+    assert!(guest.packet(|packet| matches!(packet, Packet::Ack(_))));
+    assert!(ann.rest().is_empty(), "the message is not acknowledged");
+    assert!(device(&broker, "ann", "unknown").is_none());
+    guest.publish("rooms/1", b"21", Qos::AtLeastOnce, 2);
+    guest.acknowledged(Kind::PubAck, 2);
+    *mood.lock() = Mood::Usual;
+    crate::mqtt::expect(&mut device_with(&broker, ANN, lasting()).unwrap(), "rooms/1", "21");
+    assert!(broker.log().contains("identity provider is unavailable"));
+}

@@ -1,0 +1,127 @@
+//! Users and groups of a directory.
+
+use posthouse_mqtt::packet::Qos;
+use posthouse_mqtt::reason::Reason;
+use posthouse_testkit::{Broker, Options, Queue, free_address};
+use rustix::process::Signal;
+use serde_json::json;
+
+use super::slapd::{ADMIN, Slapd};
+use super::{api, assert_explains, console, device, peer};
+use crate::access::User;
+use crate::management::eventually;
+
+const GROUPS: &str = "* -> read:%2F/news; CN=Staff, dc=example -> tag:management; \
+    cn=shop,dc=example -> configure:%2F/*shop* configure:%2F/mqtt-* write:%2F/* read:%2F/*";
+
+fn options(servers: &str) -> Options {
+    Options::log()
+        .http()
+        .set("POSTHOUSE__AUTH__BACKENDS", "ldap,internal")
+        .set("POSTHOUSE__AUTH_LDAP__SERVERS", servers)
+        .set("POSTHOUSE__AUTH_LDAP__TIMEOUT", "60s")
+        .set("POSTHOUSE__AUTH_LDAP__GROUP_LOOKUP_BASE", "dc=example")
+        .set("POSTHOUSE__AUTH_LDAP__GROUPS", GROUPS)
+}
+
+fn by_pattern(servers: &str) -> Options {
+    options(servers).set("POSTHOUSE__AUTH_LDAP__USER_DN_PATTERN", "uid=${username},dc=example")
+}
+
+fn by_lookup(servers: &str) -> Options {
+    options(servers)
+        .set("POSTHOUSE__AUTH_LDAP__DN_LOOKUP_ATTRIBUTE", "uid")
+        .set("POSTHOUSE__AUTH_LDAP__DN_LOOKUP_BASE", "dc=example")
+        .set("POSTHOUSE__AUTH_LDAP__DN_LOOKUP_BIND", ADMIN.0)
+        .set("POSTHOUSE__AUTH_LDAP__DN_LOOKUP_PASSWORD", ADMIN.1)
+}
+
+#[test]
+fn groups_give_scopes_in_every_protocol() {
+    let server = Slapd::start();
+    // The first server is down.
+    let servers = format!("{},{}", free_address(), server.address);
+    for options in [by_pattern(&servers), by_lookup(&servers)] {
+        let broker = Broker::start(options);
+        peer(&broker, "ann", "ann-secret").declare_here(1, &Queue::durable("shop"));
+        let text = "ACCESS_REFUSED - configure access to queue 'shop' in vhost '/' refused for user 'bob'";
+        peer(&broker, "bob", "bob-secret").refused(1, &Queue::durable("shop").method(), 403, text);
+        let mut mqtt = device(&broker, "ann", "ann-secret").unwrap();
+        assert_eq!(mqtt.subscribe("a", Qos::AtMostOnce), Reason::SUCCESS);
+        let ann = json!({"name": "ann", "tags": ["management"], "is_internal_user": false});
+        assert_eq!(api(&broker, "ANN", "ann-secret").get("whoami"), ann);
+        let session = console(&broker, &api(&broker, "ann", "ann-secret"));
+        (0..3).for_each(|_| assert_eq!(session.get("whoami"), ann));
+        assert_eq!(api(&broker, "bob", "bob-secret").ask("GET", "whoami").0, 401);
+        assert!(
+            device(&broker, "o,k", "o,k-secret").is_some() && device(&broker, "guest", "guest").is_some()
+        );
+        for (user, password) in [("ann", "wrong"), ("ann", ""), ("a*", "ann-secret"), ("ann ", "ann-secret")]
+        {
+            assert!(device(&broker, user, password).is_none(), "{user:?} {password:?}");
+        }
+        let groups = r#"groups: ["cn=shop,dc=example", "cn=staff,dc=example"]"#;
+        assert_explains(&broker, "ann", "ann-secret", &["backend: ldap", groups, "virtual hosts: /"]);
+        assert_explains(&broker, "ann", "wrong", &["invalidCredentials", "internal: there is no such user"]);
+        assert!(!broker.log().contains("-secret"));
+    }
+}
+
+#[test]
+fn certificate_of_the_directory_is_verified() {
+    let (server, other) = (Slapd::start(), Slapd::start());
+    let starttls = by_pattern(&server.address).set("POSTHOUSE__AUTH_LDAP__USE_STARTTLS", true);
+    for options in [by_pattern(&format!("ldaps://{}", server.tls_address)), starttls] {
+        let accepts = |trusted: &Slapd| {
+            let options =
+                options.clone().set("POSTHOUSE__AUTH_LDAP__CACERTFILE", trusted.certificate().display());
+            device(&Broker::start(options.standalone("nodes differ in nothing")), "ann", "ann-secret")
+                .is_some()
+        };
+        assert_eq!([accepts(&server), accepts(&other)], [true, false]);
+    }
+}
+
+#[test]
+fn user_who_leaves_a_group_loses_connections_sessions_and_tails() {
+    let server = Slapd::start();
+    let broker =
+        Broker::start(by_lookup(&server.address).set("POSTHOUSE__AUTH_LDAP__REFRESH_INTERVAL", "1s"));
+    let (mut ann, mut bob) = (peer(&broker, "ann", "ann-secret"), peer(&broker, "bob", "bob-secret"));
+    let http = api(&broker, "ann", "ann-secret");
+    broker.peer().declare(1, &Queue::durable("news"));
+    let (session, mut tail) = (console(&broker, &http), http.stream("queues/%2F/news/tail"));
+    server.change("dn: cn=shop,dc=example\nchangetype: modify\ndelete: member\nmember: uid=ann,dc=example\n");
+    assert_eq!(ann.connection_closed().reply_code, 320);
+    assert_eq!(tail.next_event().unwrap().1["reason"], "the user's account or groups have changed");
+    eventually(|| (session.ask("GET", "whoami").0 == 401).then_some(()));
+    assert!(bob.get(1, "news", true).is_none());
+}
+
+#[test]
+fn first_backend_that_accepts_decides_and_a_silent_one_holds_up_no_other() {
+    let server = Slapd::start();
+    let broker = Broker::start(by_pattern(&server.address));
+    User::add(&broker, "ann", "monitoring", ".*");
+    broker.ctl(&["change_password", "ann", "ann-secret"]);
+    let tags = || api(&broker, "ann", "ann-secret").get("whoami")["tags"].clone();
+    eventually(|| (tags() == json!(["management"])).then_some(()));
+    let mut open = peer(&broker, "bob", "bob-secret");
+    server.process.signal(Signal::STOP);
+    // A login that waited for the directory would not be in time for its handshake.
+    broker.peer().declare(1, &Queue::durable("news"));
+    assert_eq!(tags(), json!(["monitoring"]));
+    assert!(open.get(1, "news", true).is_none());
+    server.process.signal(Signal::KILL);
+    assert!(device(&broker, "bob", "bob-secret").is_none());
+    assert_explains(&broker, "bob", "bob-secret", &["ldap: unavailable: ldap://127.0.0.1", "login: refused"]);
+}
+
+#[test]
+fn stored_users_cannot_log_in_without_their_backend() {
+    let server = Slapd::start();
+    let broker = Broker::start(by_pattern(&server.address).set("POSTHOUSE__AUTH__BACKENDS", "ldap"));
+    assert!(device(&broker, "guest", "guest").is_none() && device(&broker, "", "").is_none());
+    assert_eq!(broker.http().ask("GET", "whoami").0, 401);
+    assert!(device(&broker, "bob", "bob-secret").is_some());
+}

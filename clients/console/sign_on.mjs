@@ -16,7 +16,7 @@ import { chromium } from 'playwright-core';
 
 import { Broker, freePort } from './broker.mjs';
 
-const ROLES = { ann: ['operator'], bob: [] };
+const ROLES = { ann: ['operator'], bob: [], shop: ['mq.read:%2F/*'] };
 const SECRET = 'a secret+of/the:console';
 const issuer = `http://localhost:${await freePort()}`;
 const publicUrl = `http://127.0.0.1:${await freePort()}/mq`;
@@ -31,7 +31,7 @@ async function startProvider(kid) {
       { client_id: 'shop', client_secret: 'secret', grant_types: ['client_credentials'], response_types: [], redirect_uris: [] },
     ],
     pkce: { required: () => true },
-    extraTokenClaims: (_, token) => ({ realm_access: { roles: ROLES[token.accountId] ?? [] } }),
+    extraTokenClaims: (_, token) => ({ realm_access: { roles: ROLES[token.accountId ?? token.clientId] } }),
     features: {
       clientCredentials: { enabled: true },
       resourceIndicators: {
@@ -107,12 +107,23 @@ async function isRefused(page, text) {
   await page.context().close();
 }
 
-/** Returns who a program is that gets a token from the provider. */
-async function asProgram() {
+/** Returns a token for a program. */
+async function newToken() {
   const body = new URLSearchParams({ grant_type: 'client_credentials', scope: 'mq.tag:monitoring' });
   const granted = await fetch(`${issuer}/token`, { method: 'POST', body, headers: { authorization: `Basic ${btoa('shop:secret')}` } });
-  const authorization = `Bearer ${(await granted.json()).access_token}`;
-  return (await fetch(`${publicUrl}/api/whoami`, { headers: { authorization } })).json();
+  return (await granted.json()).access_token;
+}
+
+/** Runs in a page: connects by MQTT 3.1.1 over WebSocket, and returns the code in CONNACK. */
+function connectWith(password) {
+  const text = (value) => [value.length >> 8, value.length & 255, ...new TextEncoder().encode(value)];
+  const rest = [...text('MQTT'), 4, 0xc2, 0, 0, ...text(''), ...text('token'), ...text(password)];
+  const socket = new WebSocket(`ws://${location.host}/mq/mqtt`, 'mqtt');
+  socket.onopen = () => socket.send(new Uint8Array([0x10, rest.length & 127 | 128, rest.length >> 7, ...rest]));
+  return new Promise((resolve, reject) => {
+    socket.onmessage = async ({ data }) => resolve(new Uint8Array(await data.arrayBuffer())[3]);
+    socket.onerror = () => reject(new Error('the WebSocket has failed'));
+  });
 }
 
 async function check(name, run) {
@@ -139,7 +150,14 @@ const browser = await chromium.launch({
 });
 try {
   await check('a program calls the API with a token', async () => {
-    assert.deepEqual(await asProgram(), { name: 'shop', tags: ['monitoring'], is_internal_user: false });
+    const answer = await fetch(`${publicUrl}/api/whoami`, { headers: { authorization: `Bearer ${await newToken()}` } });
+    assert.deepEqual(await answer.json(), { name: 'shop', tags: ['monitoring'], is_internal_user: false });
+  });
+  await check('a page logs in by WebSocket with a token', async () => {
+    const [page, token] = await Promise.all([newPage(), newToken()]);
+    await page.goto(`${nodes[0].url}mq/`);
+    assert.deepEqual([await page.evaluate(connectWith, token), await page.evaluate(connectWith, token.slice(0, -8))], [0, 4]);
+    await page.context().close();
   });
   await check('a user signs on, is back at the same page, and has the scopes of the role', async () => {
     const page = await signOn('ann', '#/exchanges');

@@ -1,13 +1,15 @@
 //! Users and groups of a directory.
 
-use posthouse_mqtt::packet::Qos;
+use posthouse_mqtt::packet::{Connect, Qos, Version, Will};
+use posthouse_mqtt::property::Properties;
 use posthouse_mqtt::reason::Reason;
+use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{Broker, Options, Queue, free_address};
 use rustix::process::Signal;
 use serde_json::json;
 
 use super::slapd::{ADMIN, Slapd};
-use super::{api, assert_explains, console, device, peer};
+use super::{api, assert_explains, console, device, device_with, peer};
 use crate::access::User;
 use crate::management::eventually;
 
@@ -115,6 +117,29 @@ fn first_backend_that_accepts_decides_and_a_silent_one_holds_up_no_other() {
     server.process.signal(Signal::KILL);
     assert!(device(&broker, "bob", "bob-secret").is_none());
     assert_explains(&broker, "bob", "bob-secret", &["ldap: unavailable: ldap://127.0.0.1", "login: refused"]);
+}
+
+#[test]
+fn will_survives_a_crash_with_the_scopes_of_its_user() {
+    let server = Slapd::start();
+    let mut broker = Broker::start(by_pattern(&server.address));
+    User::add(&broker, "bob", "", ".*");
+    let with_will = |(user, password): (&'static str, &str)| {
+        let (payload, properties) = (user.as_bytes(), Properties::default());
+        let will = Some(Will { topic: "gone", payload, qos: Qos::AtMostOnce, retain: false, properties });
+        device_with(&broker, (user, password), Connect { will, ..connect(user, Version::V5, true) }).unwrap()
+    };
+    let users = [("bob", "bob-secret"), ("ann", "ann-secret")];
+    let _devices = users.map(with_will);
+    broker.kill();
+    broker.start_again();
+    let mut watcher = device(&broker, "guest", "guest").unwrap();
+    watcher.subscribe("gone", Qos::AtMostOnce);
+    // A client that returns has its will published at once. That of `bob` lacks the permission.
+    for login in users {
+        device_with(&broker, login, connect(login.0, Version::V5, true)).unwrap();
+    }
+    crate::mqtt::expect(&mut watcher, "gone", "ann");
 }
 
 #[test]

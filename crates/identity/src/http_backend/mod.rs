@@ -221,11 +221,15 @@ impl Authorizer for HttpBackend {
         debug!(user = subject.grant.user.as_str(), ?question, "a thread waits for the HTTP backend");
         let (sender, answer) = mpsc::channel();
         let (backend, subject, question) = (self.clone(), subject.clone(), question.clone());
+        let is_down = self.0.health.is_down();
         // It is asked even while it is down, or nobody might notice that it is back.
         self.0.runtime.spawn(async move { sender.send(backend.ask(&subject, &question).await) });
+        if is_down {
+            return None;
+        }
         let wait = || {
             let longer = || {
-                let _turn = self.0.long_waits.try_acquire().ok().filter(|_| !self.0.health.is_down())?;
+                let _turn = self.0.long_waits.try_acquire().ok()?;
                 answer.recv_timeout(self.0.settings.request_timeout).ok()
             };
             answer.recv_timeout(SHORT_WAIT).ok().or_else(longer).flatten()

@@ -1,7 +1,6 @@
 //! In a cluster, a surviving node publishes the wills of a failed node.
 
 use posthouse_model::ids::Seq;
-use posthouse_model::message::props::HeaderView;
 use posthouse_node::admin::messages::browse::walk;
 use posthouse_node::cluster::remote::mqtt_clients::TakeoverReport;
 use posthouse_node::queue::mqtt_names::{WILLS, of_cluster};
@@ -13,7 +12,7 @@ use crate::mqtt::clients::ClientKey;
 use crate::mqtt::opening::connect_bytes::ConnectBytes;
 use crate::mqtt::shared::Mqtt;
 use crate::mqtt::wills::replicated::Latest;
-use crate::mqtt::wills::stored::{FoundWill, StoredWill};
+use crate::mqtt::wills::stored::{FoundWill, StoredWill, user_of};
 
 impl Mqtt {
     /// Updates the index of all nodes' wills. Reads from disk.
@@ -99,9 +98,7 @@ impl Mqtt {
         let (number, connection) = self.place_of_lost(key)?;
         let mut found = None;
         let read = walk(self.broker.services(), &queue, Which::Ready, number, &mut |first, _, record| {
-            let header = HeaderView::parse(record.header()).ok();
-            let user = header.and_then(|header| str::from_utf8(header.user_id()?).ok());
-            let identity = user.and_then(|user| self.broker.authorities().identity(user));
+            let identity = user_of(&self.broker, record.header());
             found = identity.filter(|_| first == number).zip(Some(ConnectBytes(record.body().into())));
             false
         });

@@ -1,5 +1,6 @@
 //! Wills on disk, so that a crash of the broker loses none: messages of a queue in each virtual host. Each is a CONNECT
-//! packet as MQTT has it, without the login, and its user in the property `user_id`.
+//! packet as MQTT has it, without the login, and its user in the property `user_id`. A user whom the broker does not
+//! store is instead in the header `x-grant`, as the JSON of a [`Grant`]; earlier releases publish no such will.
 //!
 //! A will is stored before its client is accepted, and removed when it was published, or is not to be.
 
@@ -7,6 +8,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use posthouse_auth::authorities::Identity;
+use posthouse_auth::grant::Grant;
+use posthouse_model::field::raw_table::RawValue;
+use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::Seq;
 use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::sync::Mutex;
@@ -28,6 +32,9 @@ use crate::mqtt::failure::Failure;
 use crate::mqtt::opening::connect_bytes::ConnectBytes;
 use crate::mqtt::own_queue;
 use crate::mqtt::wills::replicated::{self, ClusterWills};
+
+/// The header with the login of a user whom the broker does not store.
+const GRANT: &str = "x-grant";
 
 /// Held while a will is stored, so that the queue's last message is that will.
 static STORING: Mutex<()> = Mutex::new(());
@@ -64,15 +71,14 @@ impl StoredWill {
         client: &Client,
         all: &ClusterWills,
     ) -> Result<Option<(Self, Positions)>, Failure> {
-        // Scopes are not stored: after a crash the will of a token would get the permissions of a user with its name.
-        if connect.will.is_none() || client.broker.wal().is_none() || client.identity.grant.is_some() {
+        // A token may be replaced by one with other scopes.
+        if connect.will.is_none() || client.broker.wal().is_none() || client.has_token() {
             return Ok(None);
         }
         let mut body = Vec::new();
         write_connect(&mut body, &Connect { client_id, login: Login::default(), ..connect.clone() });
-        let user_id = Some(client.identity.user.to_string());
         let mut header = Vec::new();
-        Properties { user_id, delivery_mode: Some(2), ..Properties::default() }
+        Properties { delivery_mode: Some(2), ..naming(&client.identity) }
             .encode(body.len() as u64, &mut header);
         let header = HeaderView::parse(&header)
             .map_err(|error| Failure::new(Reason::IMPLEMENTATION_SPECIFIC_ERROR, error.to_string()))?;
@@ -120,6 +126,26 @@ impl StoredWill {
     }
 }
 
+/// Returns the properties that name the user of a will.
+fn naming(identity: &Identity) -> Properties {
+    let Some(grant) = identity.grant.as_deref() else {
+        return Properties { user_id: Some(identity.user.to_string()), ..Properties::default() };
+    };
+    let grant = FieldValue::string(&serde_json::to_string(grant).unwrap_or_default());
+    Properties { headers: Some(FieldTable(vec![(GRANT.to_owned(), grant)])), ..Properties::default() }
+}
+
+/// Returns the user in the content header of a will; none if the user, or the user's backend, is gone.
+pub(super) fn user_of(broker: &Broker, header: &[u8]) -> Option<Arc<Identity>> {
+    let (header, authorities) = (HeaderView::parse(header).ok()?, broker.authorities());
+    if let Some(user) = header.user_id() {
+        return authorities.identity(str::from_utf8(user).ok()?);
+    }
+    let RawValue::LongStr(grant) = header.headers()?.get(GRANT.as_bytes())? else { return None };
+    let grant: Grant = serde_json::from_slice(grant).ok()?;
+    authorities.settings().providers.server(grant.backend).map(|_| authorities.identity_with(grant.into()))
+}
+
 /// Reads the wills left by a crash. A client's latest will wins; wills of deleted users are dropped.
 pub(in crate::mqtt) fn find_all(broker: &Arc<Broker>) -> Vec<FoundWill> {
     let (mut latest, mut unwanted): (HashMap<ClientKey, (Seq, FoundWill)>, Vec<StoredWill>) =
@@ -130,9 +156,7 @@ pub(in crate::mqtt) fn find_all(broker: &Arc<Broker>) -> Vec<FoundWill> {
             let stored = StoredWill { queue: queue.clone(), place: Place::Number(number) };
             let connect = ConnectBytes(record.body().into());
             let client_id = connect.read().ok().map(|connect| Arc::from(connect.client_id));
-            let header = HeaderView::parse(record.header()).ok();
-            let user = header.and_then(|header| str::from_utf8(header.user_id()?).ok());
-            let identity = user.and_then(|user| broker.authorities().identity(user));
+            let identity = user_of(broker, record.header());
             let (Some(client_id), Some(identity)) = (client_id, identity) else {
                 return unwanted.push(stored);
             };

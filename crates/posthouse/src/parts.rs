@@ -53,6 +53,7 @@ const PARTS: &[Part] = &[
         command: None,
         section: Some("auth_oauth2"),
     },
+    Part { is_there: cfg!(feature = "ldap"), name: "LDAP", command: None, section: Some("auth_ldap") },
 ];
 
 /// Returns the error for a subcommand that only other builds have.

@@ -14,8 +14,7 @@ use tokio::sync::Semaphore;
 
 use crate::http::request::capacity::Capacity;
 use crate::http::sessions::Sessions;
-use crate::http::sign_on::ConsoleSignOn;
-use crate::http::site::Site;
+use crate::http::site::{ConsoleSignOn, Site};
 use crate::http::slots::Slots;
 use crate::http::web_socket::WebSockets;
 use crate::leases::Leases;

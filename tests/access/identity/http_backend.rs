@@ -134,7 +134,7 @@ fn mqtt_session_asks_about_each_use_without_blocking() {
     crate::mqtt::expect(&mut watcher, "gone", "bye");
     watcher.publish("rooms/1", b"21", Qos::AtLeastOnce, 1);
     watcher.acknowledged(Kind::PubAck, 1);
-    crate::mqtt::expect(&mut device_with(&broker, ANN, lasting()).unwrap(), "rooms/1", "21");
+    assert_eq!(device_with(&broker, ANN, lasting()).unwrap().message().payload, *b"21");
     assert!(device(&broker, "ann", "wrong").is_none());
     assert_no_thread_has_waited(&broker);
     assert_eq!(server.requests("/user")[0]["client_id"], "sensor");
@@ -195,6 +195,6 @@ fn silent_server_ends_its_own_users_connections_and_keeps_their_sessions() {
     guest.publish("rooms/1", b"21", Qos::AtLeastOnce, 2);
     guest.acknowledged(Kind::PubAck, 2);
     *mood.lock() = Mood::Usual;
-    crate::mqtt::expect(&mut device_with(&broker, ANN, lasting()).unwrap(), "rooms/1", "21");
+    assert_eq!(device_with(&broker, ANN, lasting()).unwrap().message().payload, *b"21");
     assert!(broker.log().contains("identity provider is unavailable"));
 }

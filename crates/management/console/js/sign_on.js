@@ -14,7 +14,8 @@ let failure = new URLSearchParams(location.search).get('sign-on');
 export function returnFromSignOn() {
   const place = sessionStorage.getItem(PLACE);
   sessionStorage.removeItem(PLACE);
-  if (place || failure) history.replaceState(null, '', location.pathname + (place ?? ''));
+  if (failure) history.replaceState(null, '', location.pathname);
+  if (place) location.replace(place);
 }
 
 /** @param {string} word */

@@ -12,9 +12,8 @@ use std::sync::Arc;
 use hyper::header::{CACHE_CONTROL, HeaderValue, LOCATION, ORIGIN, REFERRER_POLICY, SET_COOKIE};
 use hyper::{Method, Response, StatusCode};
 use posthouse_auth::providers::Denial;
-use posthouse_identity::oidc::{Flow, SignOn};
+use posthouse_identity::oidc::Flow;
 use posthouse_node::clock::now_ms;
-use posthouse_node::monitoring::tally::LogRateLimiter;
 use posthouse_node::session::logins::Proof;
 use serde_json::json;
 
@@ -23,6 +22,7 @@ use crate::http::request::call::Request;
 use crate::http::response::body::ResponseBody;
 use crate::http::response::reply::{self, Reply};
 use crate::http::sessions::cookie_named;
+use crate::http::site::ConsoleSignOn;
 use crate::shared::{Shared, blocking};
 
 /// The path below the console's address to which the provider sends a browser back.
@@ -30,15 +30,6 @@ pub const CALLBACK: &str = "oauth/callback";
 
 /// Seconds that a user has at the provider.
 const LOGIN_TIME_S: u32 = 900;
-
-/// Single sign-on of one console.
-#[derive(Debug)]
-pub struct ConsoleSignOn {
-    provider: SignOn,
-    /// The console's address in browsers, without a slash at its end.
-    public_url: String,
-    failures: LogRateLimiter,
-}
 
 /// The word for the console, and the reason for the log.
 struct Failure(&'static str, String);
@@ -79,11 +70,6 @@ pub(crate) async fn answer(
 }
 
 impl ConsoleSignOn {
-    /// `public_url` is the console's address in browsers, without a slash at its end.
-    pub fn new(provider: SignOn, public_url: String) -> Self {
-        Self { provider, public_url, failures: LogRateLimiter::default() }
-    }
-
     async fn begin(&self) -> Result<Response<ResponseBody>, Failure> {
         let flow =
             Flow::begin().ok_or_else(|| Denial::Unavailable("there are no random numbers".to_owned()))?;

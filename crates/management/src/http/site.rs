@@ -5,6 +5,8 @@ use hyper::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, HeaderMap,
     HeaderValue, VARY,
 };
+use posthouse_identity::oidc::SignOn;
+use posthouse_node::monitoring::tally::LogRateLimiter;
 
 /// Settings of the API's listeners.
 #[derive(Clone, Debug, Default)]
@@ -55,5 +57,20 @@ impl Site {
         }
         response.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         response.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("location"));
+    }
+}
+
+/// Single sign-on of the site's console.
+#[derive(Debug)]
+pub struct ConsoleSignOn {
+    pub(super) provider: SignOn,
+    pub(super) public_url: String,
+    pub(super) failures: LogRateLimiter,
+}
+
+impl ConsoleSignOn {
+    /// `public_url` is the console's address in browsers, without a slash at its end.
+    pub fn new(provider: SignOn, public_url: String) -> Self {
+        Self { provider, public_url, failures: LogRateLimiter::default() }
     }
 }

@@ -130,7 +130,8 @@ pub(super) fn near_misses<'a>(names: impl Iterator<Item = &'a str>) -> Vec<Strin
     let may_be_meant =
         |name: &&str| !name.starts_with(ENV_PREFIX) && PARTS.iter().any(|part| letters(name).contains(part));
     let missed = names.filter(may_be_meant).filter_map(|name| {
-        let without_section = |key: &str| letters(name) == letters(&variable("", key));
+        // Kubernetes sets POSTHOUSE_PORT beside a service of that name.
+        let without_section = |key: &str| key != "port" && letters(name) == letters(&variable("", key));
         let (meant, slips) = if let Some(field) = FIELDS.iter().find(|field| without_section(field.key)) {
             (variable(field.section, field.key), 0)
         } else {

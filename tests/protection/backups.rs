@@ -33,7 +33,7 @@ fn restore_has_definitions_offsets_schedules_and_sessions() {
     copy.check();
 }
 
-/// `stored/` has the backup of a cluster with the same contents, of format 1.
+/// `stored/` has the backup of a cluster with the same contents, of format 1. Its scheduled message is due in 2036.
 #[test]
 fn backup_of_format_1_is_restored() {
     let target = concat!(env!("CARGO_MANIFEST_DIR"), "/protection/stored");
@@ -140,8 +140,10 @@ fn restored_broker_stays_away_from_the_target_and_from_bridges_until_it_is_resum
         !original.metrics().text("/metrics").1.contains("posthouse_backup_last_success_timestamp_seconds 0")
     );
     original.stop();
-    let bridge =
-        format!("[bridge.out]\naddress = \"mqtt://{}\"\ntopics = [\"# out 1\"]", remote.local_addr().unwrap());
+    let bridge = format!(
+        "[bridge.out]\naddress = \"mqtt://{}\"\ntopics = [\"# out 1\"]",
+        remote.local_addr().unwrap()
+    );
     fs::write(vault.path("bridge.toml"), bridge).unwrap();
     let (before, copy) =
         (vault.list(), vault.restored(scheduled.flag("--config", vault.path("bridge.toml")), &[]));

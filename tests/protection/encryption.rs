@@ -6,7 +6,7 @@ use posthouse_testkit::calls::persistent;
 use posthouse_testkit::{Broker, Consume, Options, Publish, Queue, table, text};
 
 use super::contents::{self, MARKER};
-use super::{Vault, alone, await_key, confirming, files, files_with, run, run_with, send};
+use super::{Vault, alone, await_confirms, await_key, confirming, files, files_with, run, run_with, send};
 use crate::management::eventually;
 
 /// Leaves the marker in the log, in segments, in `spill/`, in the definitions and in the sessions of the console.
@@ -116,7 +116,7 @@ fn keys_rotate_while_clients_run_and_across_kills() {
                 &Publish { body: body.as_bytes(), properties: persistent(), ..Publish::to("", "busy") },
             );
             sent += 1;
-            peer.confirmed_up_to(1, sent - before);
+            await_confirms(&mut peer, sent - before..=sent - before);
         };
         if round % 3 == 2 {
             eventually(|| {

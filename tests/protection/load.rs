@@ -9,7 +9,7 @@ use posthouse_testkit::calls::persistent;
 use posthouse_testkit::{Broker, Consume, FieldValue, Method, Peer, Publish, table, text};
 
 use super::contents::typed;
-use super::{Vault, alone, confirming, send};
+use super::{Vault, alone, await_confirms, confirming, send};
 use crate::management::eventually;
 
 const QUEUES: [(&str, &str); 4] = [("a", "classic"), ("b", "classic"), ("c", "quorum"), ("log", "stream")];
@@ -88,7 +88,7 @@ fn work(mut peer: Peer, progress: &Progress) {
                 &Publish { body: body.as_bytes(), properties: persistent(), ..Publish::to("amq.fanout", "") },
             );
         }
-        peer.confirmed_up_to(1, first + STEP);
+        await_confirms(&mut peer, first + 1..=first + STEP);
         progress.confirmed.store(first + STEP, SeqCst);
         // Half as many as are published, so that each backup has some that stay.
         for _ in (0..STEP / 2).filter(|_| first >= BACKLOG) {

@@ -6,10 +6,11 @@ mod encryption;
 pub(crate) mod load;
 mod s3;
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use posthouse_testkit::calls::persistent;
-use posthouse_testkit::{Broker, Options, Peer, Publish, program};
+use posthouse_testkit::{Broker, Method, Options, Peer, Publish, program};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -119,4 +120,17 @@ pub(crate) fn files_with(dir: impl AsRef<Path>, text: &str) -> String {
     let grep =
         std::process::Command::new("grep").args(["-rlF", "-D", "skip", text]).arg(dir.as_ref()).output();
     String::from_utf8(grep.unwrap().stdout).unwrap()
+}
+
+/// Waits for the confirms of some tags, when all earlier ones have come.
+pub(crate) fn await_confirms(peer: &mut Peer, tags: RangeInclusive<u64>) {
+    let mut open: Vec<_> = tags.collect();
+    while !open.is_empty() {
+        match peer.method(1).get() {
+            Method::BasicAck { delivery_tag, multiple } => {
+                open.retain(|tag| *tag > delivery_tag || (*tag < delivery_tag && !multiple));
+            }
+            other => panic!("expected a confirm, got {other:?}"),
+        }
+    }
 }

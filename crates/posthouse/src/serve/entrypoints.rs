@@ -131,7 +131,7 @@ pub(super) fn start_servers(
         Backups::start(broker, settings.backup.clone(), settings.s3.clone(), env!("CARGO_PKG_VERSION"));
     let backups = backups.map_err(|problem| format!("cannot start a thread: {problem}"))?;
     let all = [&spoken[..], &http_addresses].concat();
-    let control = start_control(broker, settings, (&all, &endpoints), tls.clone(), backups.clone())?;
+    let control = start_control(broker, settings, &all, &endpoints, tls.clone(), backups.clone())?;
     let amqp_settings = AmqpSettings {
         tune: Tune {
             channel_max: amqp.channel_max,
@@ -202,7 +202,8 @@ fn listen_for_amqp(
 fn start_control(
     broker: &Arc<Broker>,
     settings: &Settings,
-    (listeners, endpoints): (&[(&str, Address)], &[(&'static str, Address)]),
+    listeners: &[(&str, Address)],
+    endpoints: &[(&'static str, Address)],
     tls: Option<Arc<Tls>>,
     backups: Arc<Backups>,
 ) -> Result<Option<Control>, String> {

@@ -64,7 +64,7 @@ pub use groups::{Committed, GroupRecovery};
 pub use image::{Image, Part};
 use posthouse_model::sync::Mutex;
 pub use recovered::{Recovered, RecoveredQueue};
-pub use restoring::{Appended, RestoreError, Restoring, StoredImage};
+pub use restoring::{Appended, BacklogChoice, RestoreError, Restoring, StoredImage};
 pub use rewrite::{Rewritten, TransientSurvey};
 pub use rotation::KeyUsage;
 

@@ -58,9 +58,12 @@ pub struct Appended {
     pub from: QueueId,
     /// Their queue.
     pub to: QueueId,
-    /// Chooses the backlog of a message there, given the one that it has had.
-    pub backlog: Box<dyn Fn(u8, &Record<'_>) -> u8>,
+    /// Where they go there.
+    pub backlog: BacklogChoice,
 }
+
+/// Chooses the backlog of a message, given the one that it has had.
+pub type BacklogChoice = Box<dyn Fn(u8, &Record<'_>) -> u8>;
 
 /// A directory that is being restored. No broker starts on it, and dropping it empties it again.
 pub struct Restoring {

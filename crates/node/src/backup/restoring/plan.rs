@@ -14,11 +14,10 @@ use posthouse_backup::manifest::{Manifest, NodeImage};
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::QueueId;
-use posthouse_model::message::record::Record;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_queue::topology::{DestinationName, TopologyChange};
-use posthouse_storage::engine::Appended;
+use posthouse_storage::engine::{Appended, BacklogChoice};
 use posthouse_storage::meta::{DumpedEntry, MetaOp, MetaTable};
 
 use crate::broker::restored;
@@ -277,7 +276,7 @@ impl Planner<'_> {
 }
 
 /// Chooses backlogs in a queue by priority. In a schedule they are the slots of times, which stay.
-fn backlog_in(queue: Option<&QueueSetup>) -> Box<dyn Fn(u8, &Record<'_>) -> u8> {
+fn backlog_in(queue: Option<&QueueSetup>) -> BacklogChoice {
     match queue {
         None => Box::new(|slot, _| slot),
         Some(setup) if setup.kind() == QueueKind::Stream => Box::new(|_, _| 0),

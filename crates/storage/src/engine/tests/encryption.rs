@@ -51,8 +51,12 @@ fn files_with_plaintext(disk: &SimDisk) -> Vec<PathBuf> {
     disk.contents().into_iter().filter(|(_, bytes)| is_plain(bytes)).map(|(path, _)| path).collect()
 }
 
+fn is_long() -> bool {
+    std::env::var_os("POSTHOUSE_LONG").is_some()
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 16, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: if is_long() { 1_000 } else { 16 }, ..ProptestConfig::default() })]
 
     #[test]
     fn durable_state_survives_encryption_and_rotation(
@@ -89,10 +93,9 @@ proptest! {
 /// Each operation of each kind fails once, in turn, while plain data is encrypted and the key is changed again.
 #[test]
 fn failure_at_any_place_of_a_rotation_loses_nothing() {
-    let is_long = std::env::var_os("POSTHOUSE_LONG").is_some();
     for op in [Op::Create, Op::Write, Op::Sync, Op::Rename, Op::SyncDir] {
         for end in [crash as End, end_process] {
-            for nth in (1..).filter(|nth| is_long || *nth < 8 || nth % 11 == 0) {
+            for nth in (1..).filter(|nth| is_long() || *nth < 8 || nth % 11 == 0) {
                 set_keys(0..0);
                 let mut disk = new_disk(nth);
                 let (owner, _) = start(&disk, None);

@@ -7,6 +7,7 @@ use posthouse_testkit::process::Process;
 use posthouse_testkit::{Broker, Options, Queue, TIMEOUT, program, table, text};
 
 use super::{Vault, alone, contents, files, restored, run, send};
+use crate::audit::{Audit, lines, search};
 use crate::management::eventually;
 
 /// A broker with about 20 MB in the queue `q`.
@@ -70,11 +71,36 @@ fn damaged_object_is_named_never_restored_and_written_anew() {
     let restore = ["restore", &vault.target(), "--data-dir", &vault.path("copy")];
     assert!(run(&restore).unwrap_err().contains(&named));
     assert!(!fs::exists(vault.path("copy")).unwrap());
-    fs::remove_file(&object).unwrap();
     broker.ctl(&["backup", &vault.target()]);
     run(&["backup", "verify", &vault.target()]).unwrap();
     assert!(run(&restore).unwrap().contains("1 queues, 200 messages"));
     assert!(run(&restore).unwrap_err().contains("expected an empty directory"));
+}
+
+#[test]
+fn restore_does_not_guess_among_brokers_or_past_a_damaged_manifest() {
+    let vault = Vault::new();
+    (0..2).for_each(|_| _ = Broker::start(alone()).ctl(&["backup", &vault.target()]));
+    let restore = ["restore", &vault.target(), "--data-dir", &vault.path("copy")];
+    assert!(run(&restore).unwrap_err().contains("has backups of several brokers"));
+    assert!(run(&["backup", "prune", &vault.target(), "--keep", "1"]).unwrap().contains("Deleted 0 backups"));
+    let newest = vault.list()[1]["id"].as_str().unwrap().to_owned();
+    fs::write(vault.path(&format!("target/backups/{newest}.json")), "{").unwrap();
+    assert!(run(&["backup", "list", &vault.target()]).unwrap().contains("unreadable"));
+    assert!(run(&restore).unwrap_err().contains("is damaged"));
+}
+
+#[test]
+fn audit_log_has_the_end_of_each_backup_and_a_backup_has_its_head() {
+    let (vault, audit) = (Vault::new(), Audit::new());
+    let broker = Broker::start(audit.of(0, Options::log().http()));
+    broker.ctl_refused(&["backup", broker.data_dir().to_str().unwrap()]);
+    broker.ctl(&["backup", &vault.target()]);
+    let ends = || lines(&search(&broker, "action=backup&interface=broker"), "outcome");
+    assert_eq!(eventually(|| Some(ends()).filter(|ends| ends.len() > 1)), ["failed", "succeeded"]);
+    let heads = vault.list()[0]["audit_heads"].clone();
+    let head = heads.as_object().unwrap().values().next().unwrap();
+    audit.verify(0, &["--head", head.as_str().unwrap()]).unwrap();
 }
 
 #[test]

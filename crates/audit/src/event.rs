@@ -16,7 +16,7 @@ pub const NOT_RECORDED: &str = "(not recorded)";
 pub const LOGIN: &str = "login";
 
 /// The interface of the log's own records.
-pub(crate) const BROKER: &str = "broker";
+pub const BROKER: &str = "broker";
 
 /// How an action ended.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]

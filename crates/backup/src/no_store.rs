@@ -5,7 +5,7 @@ use crate::{Error, Result};
 
 pub(crate) enum Store {}
 
-pub(crate) enum Writing {}
+pub(crate) struct Writing;
 
 pub(crate) struct Listed {
     pub(crate) name: String,
@@ -22,8 +22,8 @@ impl Store {
         match *self {}
     }
 
-    pub(crate) fn finish(&self, writing: Writing) -> Result<()> {
-        match writing {}
+    pub(crate) fn finish(&self, _: Writing) -> Result<()> {
+        match *self {}
     }
 
     pub(crate) fn put(&self, _: &str, _: Vec<u8>) -> Result<()> {

@@ -1,6 +1,6 @@
 //! Deletes old backups, and then the objects that no backup names.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::num::NonZeroUsize;
 
 use crate::locks::{self, Lock};
@@ -20,8 +20,8 @@ pub struct Pruned {
 }
 
 impl Repository {
-    /// Of the backups that `may_go`, deletes those that have `keep` whole ones after them. `writer` is as for
-    /// [`Self::upload`].
+    /// Of the backups that `may_go`, deletes those that have `keep` whole ones of the same broker after them. One that
+    /// lacks an object does not count. `writer` is as for [`Self::upload`].
     ///
     /// # Errors
     /// The target cannot be written. Or a manifest cannot be read: then nothing is deleted, since it may need any object.
@@ -34,13 +34,18 @@ impl Repository {
         let lock = Lock::take(&self.store, format!("{}{writer}", locks::PRUNING))?;
         // Before the manifests are listed: a backup that ends meanwhile has its manifest among them.
         let mut pruned = Pruned { is_deferred: lock.sees(locks::BACKUP)?, ..Pruned::default() };
-        let (mut newer, mut old, mut needed) = (0, Vec::new(), HashSet::new());
+        let (mut newer, mut old, mut needed) = (HashMap::new(), Vec::new(), HashSet::new());
+        let present = self.objects()?;
         for id in self.ids()?.into_iter().rev() {
-            let manifest = self.manifest(&id)?;
-            if may_go(&manifest) && newer >= keep.get() {
+            let manifest = self.manifest(&id).map_err(|Error(problem)| {
+                Error(format!("{problem}; delete that file if its backup is not needed"))
+            })?;
+            let newer: &mut usize = newer.entry(manifest.broker.clone()).or_default();
+            if may_go(&manifest) && *newer >= keep.get() {
                 old.push(id);
             } else {
-                newer += usize::from(may_go(&manifest) && manifest.is_whole());
+                let is_there = manifest.pieces().all(|piece| present.get(&piece.name) == Some(&piece.bytes));
+                *newer += usize::from(may_go(&manifest) && manifest.is_whole() && is_there);
                 needed.extend(manifest.pieces().map(|piece| piece.name.clone()));
             }
         }
@@ -51,13 +56,14 @@ impl Repository {
         if pruned.is_deferred {
             return Ok(pruned);
         }
-        let all = self.store.list(objects::FOLDER)?.into_iter();
-        for object in all.filter(|object| objects::is_name(&object.name) && !needed.contains(&object.name)) {
+        for (name, bytes) in
+            present.iter().filter(|(name, _)| objects::is_name(name) && !needed.contains(*name))
+        {
             if !lock.is_held() {
                 return Err(Error(format!("{} was out of reach during the pruning", self.target)));
             }
-            self.store.delete(&objects::path(&object.name))?;
-            pruned.bytes += object.bytes;
+            self.store.delete(&objects::path(name))?;
+            pruned.bytes += bytes;
         }
         self.store.delete_unfinished();
         Ok(pruned)

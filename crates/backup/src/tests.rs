@@ -1,5 +1,6 @@
 use std::collections::HashSet;
 use std::num::NonZeroUsize;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use posthouse_storage::keys::{Key, Keyring};
@@ -59,7 +60,7 @@ fn only_new_pieces_are_written_and_only_unneeded_ones_are_pruned() {
     back_up(&repository, "0", &["foreign"], |manifest| manifest.broker = "another".into());
     let (unfinished, other) = (format!("objects/{}#1", Digest::of(b"")), "objects/README");
     [&unfinished, other].iter().for_each(|name| std::fs::write(dir.path().join(name), "").unwrap());
-    let pruned = repository.prune("a", ONE, &|manifest| manifest.broker.is_empty()).unwrap();
+    let pruned = repository.prune("a", ONE, &|_| true).unwrap();
     assert_eq!(pruned, Pruned { backups: 1, bytes: 3, is_deferred: false });
     assert_eq!(repository.ids().unwrap(), ["0", "2", "3"]);
     assert!(["0", "2", "3"].iter().all(|id| problems(&repository, id).is_empty()));
@@ -112,6 +113,38 @@ fn damage_is_named_and_stops_a_pruning() {
         assert!(repository.prune("a", ONE, &|_| true).unwrap_err().0.contains("1.json is damaged"));
         assert!(object.exists());
     }
+}
+
+#[test]
+fn next_backup_mends_a_damaged_object() {
+    let dir = tempfile::tempdir().unwrap();
+    let repository = open(dir.path(), &[]);
+    back_up(&repository, "1", &["piece", "sound"], |_| {});
+    std::fs::write(dir.path().join(format!("objects/{}", Digest::of(b"piece"))), "peace").unwrap();
+    assert_eq!(back_up(&repository, "2", &["piece", "sound", "piece"], |_| {}).written_bytes, 5);
+    assert!(["1", "2"].iter().all(|id| problems(&repository, id).is_empty()));
+}
+
+#[test]
+fn backup_that_lacks_an_object_replaces_no_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let repository = open(dir.path(), &[]);
+    back_up(&repository, "1", &["old"], |_| {});
+    back_up(&repository, "2", &["new"], |_| {});
+    std::fs::remove_file(dir.path().join(format!("objects/{}", Digest::of(b"new")))).unwrap();
+    assert_eq!(repository.prune("a", ONE, &|_| true).unwrap(), Pruned::default());
+}
+
+#[test]
+fn objects_are_private_and_count_once_they_are_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, objects) = (open(dir.path(), &[]), dir.path().join("objects"));
+    assert_eq!(objects.metadata().unwrap().mode() & 0o777, 0o700);
+    let mut upload = repository.upload("a").unwrap();
+    std::fs::remove_dir(&objects).and_then(|()| std::fs::write(&objects, "")).unwrap();
+    let mut manifest = add(&mut upload, "1", &["piece"]);
+    assert_eq!(upload.progress(), (0, 0));
+    assert!(upload.finish(&mut manifest).unwrap_err().0.starts_with("cannot write"));
 }
 
 #[test]

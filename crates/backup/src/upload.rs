@@ -1,6 +1,6 @@
 //! Writes one backup: first the objects that the target lacks, then the manifest.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,7 @@ use crate::manifest::{Manifest, Piece};
 use crate::objects::{self, Digest};
 use crate::repository::{Repository, manifest_path};
 use crate::store::Writing;
+use crate::target::Target;
 use crate::{Error, Result};
 
 /// Pieces that are being written while the next is read.
@@ -25,9 +26,13 @@ pub struct Upload<'a> {
     repository: &'a Repository,
     lock: Lock,
     key: Option<Arc<Key>>,
-    /// The sizes of the objects that the target has, or is getting.
+    /// The sizes of the objects that the target had at the beginning.
     present: HashMap<String, u64>,
-    writing: VecDeque<Writing>,
+    /// The objects that this backup has checked or written, or is writing.
+    added: HashSet<String>,
+    /// With the bytes of each piece, and of its object.
+    writing: VecDeque<(Writing, u64, u64)>,
+    done_bytes: u64,
     written_bytes: u64,
 }
 
@@ -46,10 +51,12 @@ impl Repository {
             std::thread::sleep(PAUSE);
         }
         let (key, present) = (self.keys.as_ref().map(Keyring::newest), self.objects()?);
-        Ok(Upload { repository: self, lock, key, present, writing: VecDeque::new(), written_bytes: 0 })
+        let (added, writing) = Default::default();
+        Ok(Upload { repository: self, lock, key, present, added, writing, done_bytes: 0, written_bytes: 0 })
     }
 
-    fn objects(&self) -> Result<HashMap<String, u64>> {
+    /// The sizes of all objects, by name.
+    pub(crate) fn objects(&self) -> Result<HashMap<String, u64>> {
         Ok(self.store.list(objects::FOLDER)?.into_iter().map(|object| (object.name, object.bytes)).collect())
     }
 }
@@ -63,7 +70,8 @@ impl Upload<'_> {
         self.lock.sees(locks::BACKUP)
     }
 
-    /// Adds a piece of this hash and length. Only if the target lacks it, `read` appends its bytes to a buffer.
+    /// Adds a piece of this hash and length. Only if the target lacks it or has it damaged, `read` appends its
+    /// bytes to a buffer.
     ///
     /// # Errors
     /// `read` fails, or an earlier piece cannot be written.
@@ -74,29 +82,37 @@ impl Upload<'_> {
         read: impl FnOnce(&mut Vec<u8>) -> Result<()>,
     ) -> Result<Piece> {
         let piece = digest.object(bytes, self.key.as_deref());
-        if self.present.get(&piece.name) == Some(&piece.bytes) {
+        if !self.added.insert(piece.name.clone()) || self.is_stored(&piece) {
+            self.done_bytes += bytes;
             return Ok(piece);
         }
         let mut buffer = Vec::with_capacity(bytes as usize + SEAL_BYTES);
         read(&mut buffer)?;
         self.key.iter().for_each(|key| key.seal(piece.name.as_bytes(), &mut buffer, 0));
         self.wait_until(WRITING_MAX - 1)?;
-        self.writing.push_back(self.repository.store.begin_put(&objects::path(&piece.name), buffer));
-        self.present.insert(piece.name.clone(), piece.bytes);
-        self.written_bytes += piece.bytes;
+        let writing = self.repository.store.begin_put(&objects::path(&piece.name), buffer);
+        self.writing.push_back((writing, bytes, piece.bytes));
         Ok(piece)
     }
 
-    /// Returns the bytes of new objects so far.
-    pub fn written_bytes(&self) -> u64 {
-        self.written_bytes
+    /// An object in a directory is read, or one flipped bit would spoil all later backups. S3 checks its own copies.
+    fn is_stored(&self, piece: &Piece) -> bool {
+        self.present.get(&piece.name) == Some(&piece.bytes)
+            && (matches!(self.repository.target, Target::S3 { .. })
+                || self.repository.read(piece, self.key.as_deref()).is_ok())
+    }
+
+    /// Returns the bytes of the added pieces that the target has by now, and those of the new objects among them.
+    pub fn progress(&self) -> (u64, u64) {
+        (self.done_bytes, self.written_bytes)
     }
 
     fn wait_until(&mut self, writing: usize) -> Result<()> {
         while self.writing.len() > writing
-            && let Some(oldest) = self.writing.pop_front()
+            && let Some((oldest, piece, object)) = self.writing.pop_front()
         {
             self.repository.store.finish(oldest)?;
+            (self.done_bytes, self.written_bytes) = (self.done_bytes + piece, self.written_bytes + object);
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use crate::output::terminal::{STATE, absolute, fail, print, warn};
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 /// The columns of `list`.
-const COLUMNS: [&str; 7] = ["id", "state", "nodes", "bytes", "written_bytes", "keys", "problem"];
+const COLUMNS: [&str; 8] = ["id", "state", "broker", "nodes", "bytes", "written_bytes", "keys", "problem"];
 
 /// Arguments of `posthouse backup`.
 #[derive(clap::Args, Debug)]
@@ -51,12 +51,12 @@ enum Command {
         #[arg(long)]
         id: Option<String>,
     },
-    /// Delete older backups of any broker, and the objects that no backup needs
+    /// Delete older backups, and the objects that no backup needs
     Prune {
         #[command(flatten)]
         place: Place,
-        /// How many whole backups stay
-        #[arg(long, value_name = "N")]
+        /// How many whole backups of each broker stay
+        #[arg(long, value_name = "N", value_parser = |text: &str| text.parse::<NonZeroUsize>().or(Err("expected a number from 1")))]
         keep: NonZeroUsize,
     },
 }
@@ -76,7 +76,7 @@ pub(crate) struct RestoreArgs {
     /// The directory to make, which must be empty or missing
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// The backup; by default the newest
+    /// The backup; by default the newest, if all are of one broker
     #[arg(long)]
     id: Option<String>,
     /// Accept a backup that was made without some nodes or files
@@ -114,6 +114,19 @@ impl Opened {
             None => Err(format!("{} has no backup", self.target).into()),
         }
     }
+
+    /// The backup that was named, or else the newest.
+    fn choose(&self, named: Option<&String>) -> Result<Manifest> {
+        const ADVICE: &str = "see posthouse backup list, and choose one with --id";
+        let mut ids = self.ids(named)?;
+        let newest = self.repository.manifest(&ids.pop().unwrap_or_default());
+        let newest = newest.map_err(|problem| format!("{problem}; {ADVICE}"))?;
+        let mut older = ids.iter().filter_map(|id| self.repository.manifest(id).ok());
+        match older.all(|other| other.broker == newest.broker) {
+            true => Ok(newest),
+            false => Err(format!("{} has backups of several brokers: {ADVICE}", self.target).into()),
+        }
+    }
 }
 
 fn finish(command: &str, result: Result<String>) -> ExitCode {
@@ -134,7 +147,11 @@ pub(crate) fn run(BackupArgs { command, settings }: &BackupArgs) -> ExitCode {
 
 fn list(repository: &Repository, is_json: bool) -> Result<String> {
     let row = |id: String| match repository.manifest(&id) {
-        Err(problem) => json!({"id": id, "state": "unreadable", "problem": problem.0}),
+        Err(problem) => {
+            let mut row = Value::from_iter(COLUMNS.map(|column| (column, Value::Null)));
+            (row["id"], row["state"], row["problem"]) = (id.into(), "unreadable".into(), problem.0.into());
+            row
+        }
         Ok(manifest) => {
             let heads = manifest
                 .images
@@ -143,7 +160,7 @@ fn list(repository: &Repository, is_json: bool) -> Result<String> {
             json!({
                 "id": id,
                 "state": if manifest.is_whole() { "whole" } else { "partial" },
-                "nodes": manifest.images.len(),
+                "nodes": manifest.images.iter().map(|image| &*image.node).collect::<Vec<_>>().join(","),
                 "bytes": manifest.bytes(),
                 "written_bytes": manifest.written_bytes,
                 "keys": manifest.keys.join(","),
@@ -165,6 +182,8 @@ fn verify(opened: &Opened, id: Option<&String>) -> Result<String> {
     for id in &ids {
         let (problems, state) = match opened.repository.manifest(id) {
             Ok(manifest) => {
+                // Without its key nothing is known about it.
+                opened.repository.key_of(&manifest)?;
                 let problems = opened.repository.verify(&manifest, &mut sound, &mut metered(&manifest));
                 (problems, if manifest.is_whole() { "ok" } else { "ok, but partial" })
             }
@@ -200,8 +219,8 @@ fn prune(repository: &Repository, keep: NonZeroUsize) -> Result<String> {
 /// Runs `posthouse restore`.
 pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
     let restore = |opened: Opened| -> Result<String> {
-        let id = opened.ids(args.id.as_ref())?.pop().unwrap_or_default();
-        let (manifest, dir) = (opened.repository.manifest(&id)?, absolute(&args.data_dir));
+        let (manifest, dir) = (opened.choose(args.id.as_ref())?, absolute(&args.data_dir));
+        let id = &manifest.id;
         if !manifest.is_whole() && !args.partial {
             let missing = manifest.missing.join("; ");
             return Err(format!(

@@ -198,3 +198,13 @@ fn silent_server_ends_its_own_users_connections_and_keeps_their_sessions() {
     assert_eq!(device_with(&broker, ANN, lasting()).unwrap().message().payload, *b"21");
     assert!(broker.log().contains("identity provider is unavailable"));
 }
+
+#[test]
+fn console_does_not_show_an_empty_broker_while_the_server_is_silent() {
+    let setup = start(|options| options.set("POSTHOUSE__AUTH_HTTP__REQUEST_TIMEOUT", "2s"));
+    let session = console(&setup.broker, &api(&setup.broker, ANN.0, ANN.1));
+    *setup.mood.lock() = Mood::Silent;
+    assert_eq!(["queues", "queues/%2f"].map(|path| session.ask("GET", path).0), [503; 2]);
+    *setup.mood.lock() = Mood::Usual;
+    eventually(|| (session.ask("GET", "queues").0 == 200).then_some(()));
+}

@@ -82,6 +82,12 @@ impl Authorities {
         server.ask(&subject, &Question::Vhost).await.map(drop).ok_or_else(refusal)
     }
 
+    /// Returns whether a server decides about the user, and has not answered whether it may use the virtual host.
+    pub fn is_undecided(&self, identity: &Identity, vhost: &str) -> bool {
+        let asked = identity.grant.as_ref().and_then(|grant| self.authorizer_of(grant, vhost));
+        asked.is_some_and(|(server, subject)| server.recall(&subject, &Question::Vhost).is_none())
+    }
+
     fn authorizer_of(&self, grant: &Arc<Grant>, vhost: &str) -> Option<(Arc<dyn Authorizer>, Subject)> {
         let server =
             self.settings.providers.authorizer.as_ref().filter(|_| grant.backend == Backend::Http)?;

@@ -117,15 +117,16 @@ impl Store {
 }
 
 fn directory(path: &Path, creates: bool) -> std::result::Result<LocalFileSystem, String> {
-    if creates && !path.is_dir() {
-        // It will hold messages and password hashes.
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(path)
+    if path.exists() && !path.is_dir() {
+        return Err("expected a directory, got a file".to_owned());
+    }
+    // The objects are messages and password hashes, and the directory itself may have been made for all to read.
+    let objects = path.join(crate::objects::FOLDER);
+    if creates && !objects.is_dir() {
+        let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(objects);
+        let mut parents = path.ancestors().take(2).filter_map(|parent| std::fs::File::open(parent).ok());
+        made.and_then(|()| parents.try_for_each(|parent| parent.sync_all()))
             .map_err(|error| error.to_string())?;
-        let mut parents = path.ancestors().skip(1).filter_map(|parent| std::fs::File::open(parent).ok());
-        parents.next().map_or(Ok(()), |parent| parent.sync_all()).map_err(|error| error.to_string())?;
     }
     std::fs::read_dir(path).map_err(|error| error.to_string())?;
     Ok(LocalFileSystem::new_with_prefix(path).map_err(|error| error.to_string())?.with_fsync(true))

@@ -14,8 +14,7 @@ use super::{Failure, Shared, rows};
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum Command {
-    /// Only begins it.
-    Backup {
+    BeginBackup {
         to: Option<String>,
         keep: Option<NonZeroUsize>,
         #[serde(default)]
@@ -31,7 +30,7 @@ pub(super) enum Command {
 /// Runs the command.
 pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Result<Value, Failure> {
     Ok(match command {
-        Command::Backup { to, keep, partial } => {
+        Command::BeginBackup { to, keep, partial } => {
             let to = to
                 .map(|to| to.parse())
                 .transpose()
@@ -44,7 +43,7 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
         }
         Command::ResumeExternal {} => {
             let resumed = admin::change(broker, &Name::truncated(OPERATOR), || broker.resume_external());
-            json!({"was_paused": resumed.map_err(AdminError::from)?})
+            json!({"state": if resumed.map_err(AdminError::from)? { "resume" } else { "were not paused" }})
         }
         Command::RotateEncryptionKey {} => rows(facts.encryption.rotate(broker)?),
         Command::EncryptionStatus {} => rows(facts.encryption.status(broker)),

@@ -212,12 +212,13 @@ impl RunHandler {
             since: Instant::now(),
             caller: Some(&caller),
             parts: route.values_in(&request.path),
+            is_undecided: false.into(),
         };
         let answer = match (route.answer)(&call) {
             Ok(Reply::Awaiting(rest)) => rest.wait()(),
             answer => answer,
         };
-        match answer.map_err(Refusal::into_parts) {
+        match call.if_decided(answer).map_err(Refusal::into_parts) {
             Ok(Reply::Json(document)) => Ok(Share::Document(document)),
             Ok(Reply::List(rows)) => Ok(Share::Document(rows.collect())),
             Ok(Reply::Done) => Ok(Share::Done),

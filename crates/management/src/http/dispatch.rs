@@ -125,7 +125,8 @@ impl Admitted {
         let before = Imported::default();
         let call = self.call(shared, &[], Instant::now(), &before);
         let first = self.route.path.split('/').find(|part| part.starts_with(':'));
-        if first == Some(":vhost") && !call.sees(call.part(0)) { Err(Refusal::not_found()) } else { Ok(()) }
+        let is_hidden = first == Some(":vhost") && !call.sees(call.part(0));
+        call.if_decided(if is_hidden { Err(Refusal::not_found()) } else { Ok(()) })
     }
 
     fn call<'a>(
@@ -136,7 +137,16 @@ impl Admitted {
         before: &'a Imported,
     ) -> Call<'a> {
         let parts = self.route.values_in(&self.request.path);
-        Call { shared, request: &self.request, payload, before, since, caller: self.caller.as_ref(), parts }
+        Call {
+            shared,
+            request: &self.request,
+            payload,
+            before,
+            since,
+            caller: self.caller.as_ref(),
+            parts,
+            is_undecided: false.into(),
+        }
     }
 
     /// Returns whether the body is an unbounded sequence of lines.
@@ -169,7 +179,7 @@ impl Admitted {
             "response differs from the API reference: {:?}",
             self.route
         );
-        answer
+        call.if_decided(answer)
     }
 }
 

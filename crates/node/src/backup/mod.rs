@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use posthouse_audit::event::{BROKER, Event, Outcome};
 use posthouse_backup::manifest::Manifest;
 use posthouse_backup::target::{S3Settings, Target};
 use posthouse_backup::{Error, Result};
@@ -205,10 +206,19 @@ impl Backups {
                 (row.state, row.problem) = (FAILED, problem);
             }
         }
+        self.audit(&row);
         if rows.len() == REMEMBERED {
             rows.pop_front();
         }
         rows.push_back(row);
+    }
+
+    /// Notes how a backup has ended. The record of an operator's command says only that it has begun.
+    fn audit(&self, row: &BackupRow) {
+        let Some(log) = self.broker.upgrade().and_then(|broker| broker.audit().cloned()) else { return };
+        let outcome = if row.state == FAILED { Outcome::Failed } else { Outcome::Succeeded };
+        let event = Event::new(BROKER, "", "", "backup").on("", &row.id).with("to", row.to.as_str());
+        log.note(event.ended(outcome, &row.problem));
     }
 
     /// Changes the row of the running backup.

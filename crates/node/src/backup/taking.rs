@@ -70,6 +70,7 @@ impl Job {
         self.holding(|| self.copy(&mut manifest, &mut upload))?;
         manifest.ended_ms = now_ms();
         upload.finish(&mut manifest)?;
+        self.backups.report(|row| (row.done_bytes, row.written_bytes) = (row.bytes, manifest.written_bytes));
         if let Some(keep) = self.keep {
             // Clocks may be wrong, so no backup is trusted to be newer than this one.
             let may_go = |other: &Manifest| other.broker == own && other.id <= manifest.id;
@@ -255,9 +256,7 @@ impl Job {
             }
             let bytes = PIECE_BYTES.min(length - piece * PIECE_BYTES);
             pieces.push(upload.add(*digest, bytes, |out| self.read(node, kind, piece, out))?);
-            self.backups.report(|row| {
-                (row.done_bytes, row.written_bytes) = (row.done_bytes + bytes, upload.written_bytes())
-            });
+            self.backups.report(|row| (row.done_bytes, row.written_bytes) = upload.progress());
         }
         self.ask(node, Step::Forget(kind))?;
         Ok(File { kind, pieces })

@@ -1,6 +1,7 @@
 //! One API call: the request as handlers see it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, ORIGIN};
@@ -125,6 +126,8 @@ pub(crate) struct Call<'a> {
     pub(crate) caller: Option<&'a Arc<Identity>>,
     /// Values of the route's variable parts.
     pub(crate) parts: Vec<&'a str>,
+    /// Set once a virtual host is hidden only because the user's identity provider has not answered.
+    pub(crate) is_undecided: AtomicBool,
 }
 
 impl<'a> Call<'a> {
@@ -219,13 +222,27 @@ impl<'a> Call<'a> {
 
     /// Returns whether the user may see the objects of a virtual host.
     pub(crate) fn sees(&self, vhost: &str) -> bool {
-        self.sees_all()
-            || self.caller.is_some_and(|caller| self.broker().authorities().access_of(caller, vhost).is_ok())
+        self.sees_all() || self.caller.is_some_and(|caller| self.access_of(caller, vhost).is_ok())
+    }
+
+    fn access_of(&self, caller: &Identity, vhost: &str) -> Result<Access, Refusal> {
+        let authorities = self.broker().authorities();
+        Ok(authorities.access_of(caller, vhost).inspect_err(|_| {
+            self.is_undecided.fetch_or(authorities.is_undecided(caller, vhost), Ordering::Relaxed);
+        })?)
+    }
+
+    /// Passes an answer on, unless it may leave out what the user is allowed to see.
+    pub(crate) fn if_decided<T>(&self, answer: Result<T, Refusal>) -> Result<T, Refusal> {
+        match self.is_undecided.load(Ordering::Relaxed) {
+            true => Err(Refusal::unavailable("the identity provider does not answer")),
+            false => answer,
+        }
     }
 
     /// Returns the user's permissions in a virtual host.
     pub(crate) fn access(&self, vhost: &VirtualHost) -> Result<Access, Refusal> {
-        Ok(self.broker().authorities().access_of(self.caller.ok_or_else(Refusal::no_login)?, vhost.name())?)
+        self.access_of(self.caller.ok_or_else(Refusal::no_login)?, vhost.name())
     }
 
     /// Returns the user as a client of a virtual host.

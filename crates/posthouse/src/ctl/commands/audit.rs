@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[Command] = &[Command {
     ],
     answer: Answer::Rows {
         title: "Listing audit records ...",
-        shown: &["time", "user", "address", "action", "vhost", "object", "outcome", "count"],
+        shown: &["time", "node", "user", "address", "action", "vhost", "object", "outcome", "count"],
         columns: &[
             "time",
             "node",

@@ -53,7 +53,7 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "resume_external",
-        answer: Answer::Done("Resuming bridges, databases and backups ..."),
+        answer: Answer::Done("Bridges, databases and backups {state}."),
         about: "let a restored broker use its bridges, databases and backup target",
         details: "Run it only when the broker that the backup is of has stopped for good.",
         ..DONE
@@ -83,7 +83,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "encryption_status",
         rest: Rest::Columns,
         answer: Answer::Rows { title: "Listing encryption keys ...", shown: KEYS, columns: KEYS },
-        about: "the bytes of each node under each key, and those in the clear",
+        about: "the keys of each node, with the bytes under each and those that are still in the clear",
         details: "A key that is not listed is needed only by old backups.",
         ..DONE
     },
@@ -109,7 +109,7 @@ fn back_up(request: &Request, broker: &Target) -> Result<Value, CtlError> {
         (steps::number(request, "keep")?, request.args.get("partial") == Some(&json!(true)));
     let order = json!({"to": to.map(|to| to.to_string()), "keep": keep, "partial": partial});
     let (id, began, mut meter) =
-        (client::ask(broker, "backup", order, &[])?["id"].take(), Instant::now(), Meter::new());
+        (client::ask(broker, "begin_backup", order, &[])?["id"].take(), Instant::now(), Meter::new());
     let name = id.as_str().unwrap_or_default();
     loop {
         let rows = client::ask(broker, "backup_status", json!({}), &[])?;

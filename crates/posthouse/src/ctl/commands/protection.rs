@@ -83,7 +83,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "encryption_status",
         rest: Rest::Columns,
         answer: Answer::Rows { title: "Listing encryption keys ...", shown: KEYS, columns: KEYS },
-        about: "the keys of each node, with the bytes under each and those that are still in the clear",
+        about: "the keys of each node, with their bytes and those that are still in the clear",
         details: "A key that is not listed is needed only by old backups.",
         ..DONE
     },

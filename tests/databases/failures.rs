@@ -108,7 +108,8 @@ fn database_that_is_read_only_or_full_is_named_and_confirms_nothing() {
     peer.select_confirms(1);
     let read_only = |is| {
         format!(
-            "ALTER DATABASE {} SET default_transaction_read_only = {is}; SELECT pg_terminate_backend(pid, 5000) \
+            "BEGIN; ALTER DATABASE {} SET default_transaction_read_only = {is}; COMMIT; \
+             SELECT pg_terminate_backend(pid, 5000) \
              FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'posthouse'",
             shop.name()
         )

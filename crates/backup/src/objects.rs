@@ -1,8 +1,8 @@
 //! Objects are named by their content, so unchanged data is written once. Numbers of segment files would not do: they
 //! recur after a restart, and on other nodes.
 //!
-//! The name is the SHA-256 of a piece, in hexadecimal. In an encrypted backup it is the key's HMAC of that hash, and the
-//! object is the [sealed](posthouse_storage::keys) piece, with the name as the context.
+//! The name is the SHA-256 of a piece, in hexadecimal. In an encrypted backup it is the key's HMAC of that hash, and
+//! the object is the [sealed](posthouse_storage::keys) piece, with the name as the context.
 
 use std::fmt;
 

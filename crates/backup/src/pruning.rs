@@ -24,7 +24,8 @@ impl Repository {
     /// lacks an object does not count. `writer` is as for [`Self::upload`].
     ///
     /// # Errors
-    /// The target cannot be written. Or a manifest cannot be read: then nothing is deleted, since it may need any object.
+    /// The target cannot be written. Or a manifest cannot be read: then nothing is deleted, since it may need any
+    /// object.
     pub fn prune(
         &self,
         writer: &str,

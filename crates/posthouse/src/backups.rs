@@ -56,7 +56,7 @@ enum Command {
         #[command(flatten)]
         place: Place,
         /// How many whole backups of each broker stay
-        #[arg(long, value_name = "N", value_parser = |text: &str| text.parse::<NonZeroUsize>().or(Err("expected a number from 1")))]
+        #[arg(long, value_name = "N", value_parser = count)]
         keep: NonZeroUsize,
     },
 }
@@ -64,8 +64,16 @@ enum Command {
 #[derive(clap::Args, Debug)]
 struct Place {
     /// A directory or s3://BUCKET/PREFIX; by default backup.to of the configuration
-    #[arg(value_name = "TARGET", value_parser = |text: &str| text.parse::<Target>().map_err(|it| format!("expected {it}")))]
+    #[arg(value_name = "TARGET", value_parser = target)]
     target: Option<Target>,
+}
+
+fn count(text: &str) -> Result<NonZeroUsize> {
+    text.parse().map_err(|_| "expected a number from 1".into())
+}
+
+fn target(text: &str) -> Result<Target> {
+    text.parse().map_err(|expected| format!("expected {expected}").into())
 }
 
 /// Arguments of `posthouse restore`.

@@ -23,8 +23,8 @@
 //! 6. Format 8: the log may have delays, and checkpoints are of version 7. Format 9: messages may have delivery times,
 //! and checkpoints are of version 8. Opening a directory of an older format makes it one of format 9. Format 10, which
 //! only a node with replication groups writes: the log may have their records, and checkpoints may be of version 9.
-//! Formats 11 and 12 are 9 and 10 with encryption: batches of the log, segment files, checkpoints and definitions may be
-//! sealed.
+//! Formats 11 and 12 are 9 and 10 with encryption: batches of the log, segment files, checkpoints and definitions may
+//! be sealed.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, Write};

@@ -1,5 +1,5 @@
-//! A broker that was restored from a backup leaves everything outside it alone until an operator says otherwise, because
-//! the original may still run. The mark is a global parameter, so nodes that join it later know it too.
+//! A broker that was restored from a backup leaves everything outside it alone until an operator says otherwise,
+//! because the original may still run. The mark is a global parameter, so nodes that join it later know it too.
 
 use posthouse_storage::meta::{MetaError, MetaOp};
 

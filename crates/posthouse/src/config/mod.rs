@@ -11,6 +11,7 @@ mod bridges;
 mod cluster;
 pub(crate) mod conf_files;
 mod databases;
+mod encryption;
 mod error;
 mod fields;
 #[cfg(feature = "fuzzing")]

@@ -1,38 +1,15 @@
-//! `[backup]`, `[s3]` and `[encryption]`.
+//! The values of `[backup]`, `[s3]` and `[encryption]`.
 
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use posthouse_backup::target::{Credentials, Target};
-use posthouse_storage::keys::KeySource;
 
 use super::units::Given;
 use super::values::{filled, quoted};
-use crate::output::terminal::absolute;
 
 const NONE: &str = "none";
-
-/// `[encryption]`
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Encryption {
-    pub(super) key_file: Option<PathBuf>,
-    pub(super) key_command: Option<String>,
-}
-
-impl Encryption {
-    /// Returns where the keys are; none if encryption is off.
-    ///
-    /// # Errors
-    /// Both settings are given.
-    pub(crate) fn source(&self) -> Result<Option<KeySource>, String> {
-        match (&self.key_file, &self.key_command) {
-            (Some(_), Some(_)) => Err("encryption: expected key_file or key_command, got both".to_owned()),
-            (Some(file), None) => Ok(Some(KeySource::File(absolute(file)))),
-            (None, command) => Ok(command.clone().map(KeySource::Command)),
-        }
-    }
-}
 
 /// Reads a text; none for `"none"`.
 pub(super) fn optional(given: &Given, expected: &str) -> Result<Option<String>, String> {

@@ -18,9 +18,9 @@ use posthouse_tls::peer::AlternativeName;
 
 use super::audit::Audit;
 use super::cluster::Cluster;
+use super::encryption::Encryption;
 use super::identity::{AuthHttp, Ldap};
 use super::oauth2::OAuth2;
-use super::protection::Encryption;
 use super::system::Machine;
 use super::units::Share;
 

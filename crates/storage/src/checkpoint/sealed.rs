@@ -1,7 +1,7 @@
 //! A checkpoint of version 10, which is an ordinary one in [sealed](crate::keys) pieces. Little-endian:
 //!
 //! ```text
-//! file:  magic "PHCK" u32 | version u16 | zero u16 | key id u32 | length of all this u64 | crc32c of these 20 bytes u32 |
+//! file:  magic "PHCK" u32 | version u16 | zero u16 | key id u32 | whole length u64 | crc32c of these 20 bytes u32 |
 //!        header of the ordinary checkpoint | piece | piece | ... | what an earlier checkpoint has left
 //! piece: length u32 | sealed bytes after that header, with the checkpoint's number and the piece's offset as the
 //!        context, each u64

@@ -68,8 +68,8 @@ struct Pinned {
 }
 
 impl MessageStore {
-    /// Takes steps 1 and 2 and sets the mark, for the backlogs that are `wanted`. Those of other replication groups than
-    /// `groups` must not be. There may be only one image at a time.
+    /// Takes steps 1 and 2 and sets the mark, for the backlogs that are `wanted`. Those of other replication groups
+    /// than `groups` must not be. There may be only one image at a time.
     ///
     /// # Errors
     /// The disk is full or has failed.

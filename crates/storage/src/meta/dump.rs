@@ -1,5 +1,5 @@
-//! All definitions of a store as one run of bytes, for backups. Each entry is three fields, the table's name, the key and
-//! the value, and each field is a length u32, little-endian, and so many bytes.
+//! All definitions of a store as one run of bytes, for backups. Each entry is three fields, the table's name, the key
+//! and the value, and each field is a length u32, little-endian, and so many bytes.
 
 use super::{Kind, MetaError, MetaOp, MetaStore, MetaTable};
 

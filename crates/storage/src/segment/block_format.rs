@@ -18,10 +18,10 @@
 //! first seq, so that it names none of them, but its own place. A file is appended to only by the process that made it;
 //! what follows its last whole block was never named by a checkpoint.
 //!
-//! A file of version 1 has the key id zero. In one of version 2, each block has two [sealed](crate::keys) units after its
-//! header: the summary with its checksum, also if that is empty, and the records. Their context is the first 32 bytes of
-//! the header, and its checksum of the records is that of the second unit. Lengths in headers and in checkpoints count
-//! the bytes in the clear.
+//! A file of version 1 has the key id zero. In one of version 2, each block has two [sealed](crate::keys) units after
+//! its header: the summary with its checksum, also if that is empty, and the records. Their context is the first 32
+//! bytes of the header, and its checksum of the records is that of the second unit. Lengths in headers and in
+//! checkpoints count the bytes in the clear.
 
 use std::fmt;
 use std::path::Path;

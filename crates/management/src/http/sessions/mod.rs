@@ -131,7 +131,8 @@ impl Sessions {
         let ended: Vec<String> = self.ended.lock().iter().map(|key| URL_SAFE_NO_PAD.encode(key)).collect();
         let text = json!({"v": VERSION, "sessions": sessions, "ended": ended}).to_string();
         if let Err(error) = file.write(text.into_bytes()) {
-            tracing::warn!(%error, file = %file.path().display(), "cannot persist console sessions; a restart ends them");
+            let path = file.path().display();
+            tracing::warn!(%error, file = %path, "cannot persist console sessions; a restart ends them");
             // A missing file needs no removal.
             let _ = std::fs::remove_file(file.path());
         }

@@ -3,7 +3,8 @@
 //! * A queue gets the state that its home node or its group's contributor has. What other nodes have buffered for it,
 //!   and what is left of a queue that it has replaced, goes behind that.
 //! * All schedules of a virtual host become one.
-//! * MQTT's queues lose the ending of a cluster. Wills are left out: their clients may still be connected to the original.
+//! * MQTT's queues lose the ending of a cluster. Wills are left out: their clients may still be connected to the
+//!   original.
 //! * Ids that name a node are replaced, because the nodes of a later cluster would assign them again.
 //! * Transient queues and exchanges are left out, as after a restart, and so is everything about nodes.
 

@@ -29,8 +29,8 @@ pub(super) const COMMANDS: &[Command] = &[
         answer: Answer::Done("Backup {id} in {to} is {state}: {size}, of which {new} were new."),
         about: "back up the whole broker or cluster to a directory or to s3://BUCKET/PREFIX",
         details: "The default target is backup.to. The broker writes it, so a directory is on its machine and must be \
-                  writable by its user. --keep deletes all but so many whole backups afterwards. --partial does without \
-                  nodes that are down. The backup goes on if this command is interrupted.",
+                  writable by its user. --keep deletes all but so many whole backups afterwards. --partial does \
+                  without nodes that are down. The backup goes on if this command is interrupted.",
         by_ctl: Some(back_up),
         ..DONE
     },

@@ -185,8 +185,8 @@ impl Window {
         Ok(header.filter(|header| header.file_bytes() <= file_bytes.saturating_sub(offset)))
     }
 
-    /// Decrypts the records of the batch at `offset`, if they are sealed, so that [`Self::get`] returns them until it is
-    /// asked for something else. Returns false if they are damaged.
+    /// Decrypts the records of the batch at `offset`, if they are sealed, so that [`Self::get`] returns them until it
+    /// is asked for something else. Returns false if they are damaged.
     pub(in crate::wal) fn open_batch(
         &mut self,
         offset: u64,

@@ -23,9 +23,14 @@ const CIRCLING: u64 = 60;
 const BACKLOG: u64 = 200;
 const STEP: u64 = 10;
 
+/// The most messages during one backup. Otherwise a slow one would make the next larger, and so slower.
+const ROUND: u64 = 600;
+
 #[derive(Default)]
 struct Progress {
     confirmed: AtomicU64,
+    /// How many may be published.
+    allowed: AtomicU64,
     /// No message from this number on was delivered.
     delivered: AtomicU64,
     is_over: AtomicBool,
@@ -65,6 +70,7 @@ pub(crate) fn backups_have_everything(brokers: &[Broker]) {
         scope.spawn(|| reject(rejecter, &progress));
         let take = |round| {
             let before = progress.confirmed.load(SeqCst);
+            progress.allowed.store(before + ROUND, SeqCst);
             let confirmed =
                 eventually(|| Some(progress.confirmed.load(SeqCst)).filter(|now| *now > before.max(BACKLOG)));
             node(round).ctl(&["backup", &vault.target()]);
@@ -81,8 +87,9 @@ pub(crate) fn backups_have_everything(brokers: &[Broker]) {
 fn work(mut peer: Peer, progress: &Progress) {
     while !progress.is_over.load(SeqCst) {
         let first = progress.confirmed.load(SeqCst);
+        eventually(|| (first < progress.allowed.load(SeqCst) || progress.is_over.load(SeqCst)).then_some(()));
         for number in first..first + STEP {
-            let body = format!("{number:<2000}");
+            let body = format!("{number:<500}");
             peer.publish_with(
                 1,
                 &Publish { body: body.as_bytes(), properties: persistent(), ..Publish::to("amq.fanout", "") },

@@ -1,12 +1,12 @@
 //! `[audit]`: the audit log.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use posthouse_audit::log::OnFailure;
 
 use super::units::Given;
-use super::values::{Words, duration, filled, quoted};
+use super::values::{Words, duration, quoted};
 
 const DAY_S: u64 = 86_400;
 
@@ -31,14 +31,6 @@ impl Default for Audit {
         let retention = Some(Duration::from_secs(365 * DAY_S));
         Self { dir: None, signing_key: None, retention, on_failure: OnFailure::Refuse }
     }
-}
-
-pub(super) fn path(given: &Given) -> Result<Option<PathBuf>, String> {
-    filled(given, "a path or \"none\"").map(|path| (path != "none").then(|| path.into()))
-}
-
-pub(super) fn show_path(path: Option<&Path>) -> String {
-    quoted(&path.map_or("none".into(), Path::to_string_lossy))
 }
 
 pub(super) fn retention(given: &Given) -> Result<Option<Duration>, String> {

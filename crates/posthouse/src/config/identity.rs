@@ -102,14 +102,6 @@ pub(super) fn backends(given: &Given) -> Result<Vec<Backend>, String> {
     backends.ok_or_else(|| "some of \"internal\", \"ldap\", \"http\" and \"oauth2\", each once".to_owned())
 }
 
-pub(super) fn optional(given: &Given) -> Result<Option<String>, String> {
-    filled(given, "a text or \"none\"").map(|text| Some(text).filter(|text| text != "none"))
-}
-
-pub(super) fn show_optional(text: Option<&str>) -> String {
-    quoted(text.unwrap_or("none"))
-}
-
 pub(super) fn optional_path(given: &Given) -> Result<Option<PathBuf>, String> {
     filled(given, "a file or \"system\"").map(|path| (path != "system").then(|| path.into()))
 }

@@ -1,28 +1,12 @@
-//! The values of `[backup]`, `[s3]` and `[encryption]`.
+//! The values of `[backup]` and `[s3]`.
 
 use std::num::NonZeroUsize;
-use std::path::Path;
 use std::time::Duration;
 
 use posthouse_backup::target::{Credentials, Target};
 
 use super::units::Given;
-use super::values::{filled, quoted};
-
-const NONE: &str = "none";
-
-/// Reads a text; none for `"none"`.
-pub(super) fn optional(given: &Given, expected: &str) -> Result<Option<String>, String> {
-    filled(given, &format!("{expected} or \"{NONE}\"")).map(|text| Some(text).filter(|text| text != NONE))
-}
-
-pub(super) fn or_none(text: Option<impl ToString>) -> String {
-    quoted(&text.map_or(NONE.to_owned(), |text| text.to_string()))
-}
-
-pub(super) fn path_or_none(path: Option<&Path>) -> String {
-    or_none(path.map(Path::display))
-}
+use super::values::{NONE, filled, optional, quoted};
 
 pub(super) fn target(given: &Given) -> Result<Option<Target>, String> {
     optional(given, "a directory, s3://BUCKET/PREFIX")?

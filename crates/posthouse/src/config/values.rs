@@ -1,7 +1,7 @@
 //! Reads and prints the values of settings.
 
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use posthouse_management::spans::Collector;
@@ -254,4 +254,24 @@ pub(super) fn duration(duration: Duration) -> String {
 pub(super) fn list(items: impl Iterator<Item = impl AsRef<str>>) -> String {
     let items: Vec<String> = items.map(|item| quoted(item.as_ref())).collect();
     format!("[{}]", items.join(", "))
+}
+
+/// Stands for a setting without a value.
+pub(super) const NONE: &str = "none";
+
+/// Reads a text; none for `"none"`.
+pub(super) fn optional(given: &Given, expected: &str) -> Result<Option<String>, String> {
+    filled(given, &format!("{expected} or \"{NONE}\"")).map(|text| Some(text).filter(|text| text != NONE))
+}
+
+pub(super) fn or_none(text: Option<impl ToString>) -> String {
+    quoted(&text.map_or(NONE.to_owned(), |text| text.to_string()))
+}
+
+pub(super) fn path_or_none(given: &Given) -> Result<Option<PathBuf>, String> {
+    optional(given, "a path").map(|path| path.map(Into::into))
+}
+
+pub(super) fn show_path_or_none(path: Option<&Path>) -> String {
+    or_none(path.map(Path::display))
 }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::{Field, Secrecy};
 use crate::config::identity::{
-    self, METHODS, optional, optional_path, scope_table, show_optional, show_path, show_table, show_url, url,
+    self, METHODS, optional_path, scope_table, show_path, show_table, show_url, url,
 };
 use crate::config::oauth2::texts;
-use crate::config::values::{FLAG, duration, filled, list, name_of, quoted, small, word};
+use crate::config::values::{FLAG, duration, filled, list, name_of, optional, or_none, quoted, small, word};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -21,12 +21,16 @@ pub(super) const FIELDS: &[Field] = &[
     field!(
         http.oauth_client_id,
         "the console's name at the identity provider, or \"none\"",
-        |g| optional(g),
-        |v| show_optional(v.as_deref())
+        |g| optional(g, "a text"),
+        |v| or_none(v.as_deref())
     ),
-    field!(http.oauth_client_secret, "its secret, or \"none\"", Secrecy::LeftOut, |g| optional(g), |v| {
-        show_optional(v.as_deref())
-    }),
+    field!(
+        http.oauth_client_secret,
+        "its secret, or \"none\"",
+        Secrecy::LeftOut,
+        |g| optional(g, "a text"),
+        |v| or_none(v.as_deref())
+    ),
     field!(http.oauth_scopes, "scopes that it asks for", |g| identity::words(g), |v| list(v.iter())),
     field!(
         http.oauth_authorization_endpoint_params,
@@ -80,12 +84,15 @@ pub(super) const FIELDS: &[Field] = &[
     field!(
         auth_ldap.dn_lookup_attribute,
         "attribute by which a user is looked up, or \"none\"",
-        |g| optional(g),
-        |v| show_optional(v.as_deref())
+        |g| optional(g, "a text"),
+        |v| or_none(v.as_deref())
     ),
-    field!(auth_ldap.dn_lookup_base, "DN below which users are, or \"none\"", |g| optional(g), |v| {
-        show_optional(v.as_deref())
-    }),
+    field!(
+        auth_ldap.dn_lookup_base,
+        "DN below which users are, or \"none\"",
+        |g| optional(g, "a text"),
+        |v| or_none(v.as_deref())
+    ),
     field!(
         auth_ldap.dn_lookup_bind,
         "who searches: \"as_user\", \"anon\", or the DN of an account",
@@ -96,14 +103,14 @@ pub(super) const FIELDS: &[Field] = &[
         auth_ldap.dn_lookup_password,
         "password of that account, or \"none\"",
         Secrecy::LeftOut,
-        |g| optional(g),
-        |v| show_optional(v.as_deref())
+        |g| optional(g, "a text"),
+        |v| or_none(v.as_deref())
     ),
     field!(
         auth_ldap.group_lookup_base,
         "DN below which groups are, \"none\" to read memberOf alone",
-        |g| optional(g),
-        |v| show_optional(v.as_deref())
+        |g| optional(g, "a text"),
+        |v| or_none(v.as_deref())
     ),
     field!(
         auth_ldap.groups,

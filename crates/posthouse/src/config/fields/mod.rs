@@ -8,9 +8,9 @@ use super::units::{Given, Share};
 use super::values::{
     ALL_QUEUE_TYPES, ALTERNATIVE_NAMES, CLIENT_ID_NAMES, FLAG, LOG_FILES_MAX, LOG_FORMATS, LOGIN_NAMES,
     OVERFLOW, PROFILES, QUEUE_TYPES, VERIFY, VERSIONS, collector, consumer_timeout, duration, filled, filter,
-    heartbeat, list, listeners_or_off, log_file_size, mode, name_of, node_name, optional_listeners, origins,
-    path_prefix, paths, quoted, size, small, storage, storage_name, undefined_queues, undefined_queues_name,
-    versions, vhost, whole_seconds, word,
+    heartbeat, list, listeners_or_off, log_file_size, mode, name_of, node_name, optional, optional_listeners,
+    or_none, origins, path_or_none, path_prefix, paths, quoted, show_path_or_none, size, small, storage,
+    storage_name, undefined_queues, undefined_queues_name, versions, vhost, whole_seconds, word,
 };
 use super::{audit, cluster, oauth2, protection};
 
@@ -410,18 +410,18 @@ const GENERAL: &[Field] = &[
     field!(
         encryption.key_file,
         "file with the keys of encryption at rest, \"none\" for no encryption",
-        |g| protection::optional(g, "a path").map(|path| path.map(Into::into)),
-        |v| protection::path_or_none(v.as_deref())
+        |g| path_or_none(g),
+        |v| show_path_or_none(v.as_deref())
     ),
     field!(
         encryption.key_command,
         "command that prints those keys instead",
         Secrecy::LeftOut,
-        |g| protection::optional(g, "a command"),
-        |v| protection::or_none(v.as_ref())
+        |g| optional(g, "a command"),
+        |v| or_none(v.as_ref())
     ),
     field!(backup.to, "directory or s3://BUCKET/PREFIX for backups", |g| protection::target(g), |v| {
-        protection::or_none(v.as_ref())
+        or_none(v.as_ref())
     }),
     field!(backup.every, "time between scheduled backups", |g| protection::every(g), |v| v
         .map_or(quoted("none"), duration)),
@@ -429,7 +429,7 @@ const GENERAL: &[Field] = &[
         .map_or(0, |keep| keep.get())
         .to_string()),
     field!(s3.endpoint, "URL of a server that is not Amazon's", |g| protection::endpoint(g), |v| {
-        protection::or_none(v.as_ref())
+        or_none(v.as_ref())
     }),
     field!(s3.region, "region of the bucket", |g| filled(g, "a region"), |v| quoted(v)),
     field!(
@@ -441,8 +441,8 @@ const GENERAL: &[Field] = &[
     field!(
         s3.ca_file,
         "authorities of the server's certificate, \"none\" for the system's",
-        |g| protection::optional(g, "a path").map(|path| path.map(Into::into)),
-        |v| protection::path_or_none(v.as_deref())
+        |g| path_or_none(g),
+        |v| show_path_or_none(v.as_deref())
     ),
     field!(
         auth.loopback_users,
@@ -520,11 +520,11 @@ const GENERAL: &[Field] = &[
         |g| oauth2::texts(g),
         |v| list(v.iter())
     ),
-    field!(audit.dir, "directory of this node's audit log, \"none\" for no log", |g| audit::path(g), |v| {
-        audit::show_path(v.as_deref())
+    field!(audit.dir, "directory of this node's audit log, \"none\" for no log", |g| path_or_none(g), |v| {
+        show_path_or_none(v.as_deref())
     }),
-    field!(audit.signing_key, "file with the key that signs its records", |g| audit::path(g), |v| {
-        audit::show_path(v.as_deref())
+    field!(audit.signing_key, "file with the key that signs its records", |g| path_or_none(g), |v| {
+        show_path_or_none(v.as_deref())
     }),
     field!(audit.retention, "how long records are kept, or \"forever\"", |g| audit::retention(g), |v| {
         audit::show_retention(*v)

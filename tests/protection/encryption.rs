@@ -136,6 +136,11 @@ fn keys_rotate_while_clients_run_and_across_kills() {
     broker.restart();
     assert_eq!(broker.peer().counts(1, "large").0, 60);
     contents::check(&broker);
-    let verified = run(&["backup", "verify", &vault.target(), "--key-file", &vault.path("keys")]);
+    broker.ctl(&["backup", &vault.target()]);
+    let verify = ["backup", "verify", &vault.target(), "--key-file", &vault.path("keys")];
+    let shown =
+        String::from_utf8(posthouse_testkit::program().args(verify).output().unwrap().stdout).unwrap();
+    assert!(shown.contains(": not checked\n") && shown.ends_with(": ok\n"), "{shown}");
+    let verified = run(&verify);
     assert!(verified.unwrap_err().contains(&format!("needs the key {first}")));
 }

@@ -187,11 +187,16 @@ fn list(repository: &Repository, is_json: bool) -> Result<String> {
 
 fn verify(opened: &Opened, id: Option<&String>) -> Result<String> {
     let (ids, mut sound, mut failed) = (opened.ids(id)?, HashSet::new(), 0);
+    let mut first_missing = None;
     for id in &ids {
         let (problems, state) = match opened.repository.manifest(id) {
             Ok(manifest) => {
-                // Without its key nothing is known about it.
-                opened.repository.key_of(&manifest)?;
+                // Without its key nothing is known about it, but later backups may need only newer keys.
+                if let Err(missing) = opened.repository.key_of(&manifest) {
+                    print(&format!("{id}: not checked\n"));
+                    first_missing.get_or_insert(missing);
+                    continue;
+                }
                 let problems = opened.repository.verify(&manifest, &mut sound, &mut metered(&manifest));
                 (problems, if manifest.is_whole() { "ok" } else { "ok, but partial" })
             }
@@ -202,7 +207,7 @@ fn verify(opened: &Opened, id: Option<&String>) -> Result<String> {
         print(&format!("{id}: {}\n", if problems.is_empty() { state } else { "cannot be restored" }));
     }
     match failed {
-        0 => Ok(String::new()),
+        0 => first_missing.map_or(Ok(String::new()), |missing| Err(missing.into())),
         _ => Err(format!("{failed} of {} backups cannot be restored", ids.len()).into()),
     }
 }

@@ -23,6 +23,26 @@ on_both!(
     http_and_mqtt_reach_the_same_rows,
 );
 
+#[test]
+fn get_does_not_overtake_a_message_that_waits_for_room_in_the_lane() {
+    let shop = Shop::sqlite();
+    let (broker, sql) = (shop.broker(), shop.sql());
+    let (mut peer, mut other) = (broker.peer(), broker.peer());
+    ["busy", "empty", "orders"].iter().for_each(|name| _ = peer.declare(1, &stored(name, table([]))));
+    sql.run("BEGIN IMMEDIATE");
+    // Each is a batch of its own, and none is answered.
+    for _ in 0..100 {
+        other.publish(1, "", "busy", "x");
+        assert_eq!(other.get(1, "empty", true), None);
+    }
+    peer.publish(1, "", "orders", "a");
+    peer.send(1, &Method::BasicGet { queue: "orders", no_ack: true });
+    (0..10).for_each(|_| assert_eq!(other.get(1, "empty", true), None));
+    sql.run("ROLLBACK");
+    let answer = peer.method(1);
+    assert!(matches!(answer.get(), Method::BasicGetOk { .. }), "{:?}", answer.get());
+}
+
 fn confirmed_messages_are_readable_rows_until_they_are_settled(shop: &Shop) {
     const NAME: &str = "o'; DROP TABLE posthouse_messages; -- $1";
     let (broker, sql) = (shop.broker(), shop.sql());

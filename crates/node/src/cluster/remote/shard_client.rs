@@ -49,7 +49,7 @@ pub(super) struct ShardClient {
     /// Consumers that no leader has accepted or refused yet.
     attaching: HashMap<ConsumerId, oneshot::Sender<acceptance::Answer>>,
     /// Consumers that the leader would refuse because their queues are not yet defined on all nodes, each with the
-    /// metadata store position of the definition.
+    /// metadata store position of the definition. Also those that [would overtake](Self::would_overtake) messages.
     undefined: Vec<(u64, NewConsumer)>,
     /// Sessions waiting for settlements to be confirmed, by settlement number.
     settling: VecDeque<(u64, Ticket)>,
@@ -251,18 +251,39 @@ impl ShardClient {
         self.is_open && self.lane.is_full() || self.coming_bytes >= PENDING_BYTES
     }
 
-    /// Attaches consumers whose queues are defined in the metadata store at `position`. Returns the position that the
-    /// next one waits for.
+    /// Attaches consumers whose queues are defined in the metadata store at `position`, unless they would overtake
+    /// messages. Returns the position that the next one waits for.
     pub(super) fn attach_defined(&mut self, position: u64) -> Option<u64> {
-        for (_, NewConsumer { id, queue, arguments, wanted }) in
-            self.undefined.extract_if(.., |(defined_at, _)| *defined_at <= position)
-        {
+        for (defined_at, new) in std::mem::take(&mut self.undefined) {
+            if defined_at > position || self.would_overtake(&new) {
+                self.undefined.push((defined_at, new));
+                continue;
+            }
+            let NewConsumer { id, queue, arguments, wanted } = new;
             self.consumers.attach(id, queue, arguments);
             self.consumers.want(id, wanted);
             // Later changes of its demand have not been recorded.
             self.wakers.get(&id).into_iter().for_each(ConsumerWaker::wake);
         }
-        self.undefined.iter().map(|(defined_at, _)| *defined_at).min()
+        self.undefined.iter().map(|(defined_at, _)| *defined_at).filter(|at| *at > position).min()
+    }
+
+    /// Whether this is a `basic.get` whose session has unanswered messages for the queue. They may be waiting for room
+    /// in the lane, which requests do not need.
+    fn would_overtake(&mut self, new: &NewConsumer) -> bool {
+        let Some(session) = self.wakers.get(&new.id).map(ConsumerWaker::session) else { return false };
+        let is_get = self.gets.get(&Arc::as_ptr(session).addr()).is_some_and(|(id, _)| *id == new.id);
+        if !is_get || !session.has_open_batches() {
+            return false;
+        }
+        let is_own = |ticket: &Ticket| Arc::ptr_eq(&ticket.session, session);
+        let coming = self.coming.iter().filter(|pending| is_own(&pending.ticket));
+        let mut in_lane = self
+            .lane
+            .parts_mut()
+            .filter(|(_, sent)| matches!(sent, Sent::Published(ticket, _) if is_own(ticket)));
+        coming.flat_map(|pending| &pending.messages.queues).any(|queue| queue.id == new.queue)
+            || in_lane.any(|(messages, _)| messages.queues.contains(&new.queue))
     }
 
     /// Takes out the messages whose queues are defined in the metadata store at `position`. Returns the position that

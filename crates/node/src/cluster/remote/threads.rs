@@ -256,7 +256,7 @@ impl Shard {
         let committed = meta.committed().0;
         let mut awaited = self.lock().wants.attach_defined(committed);
         loop {
-            // Taken first and sent last, so that a `basic.get` follows the messages that were published before it.
+            // Taken first and sent last, so that requests follow the messages that were published before them.
             let mut requests = self.next_for_leader(|wants| wants.consumers.next_requests());
             match buffering {
                 Some(buffering) => buffering.turn(broker, self),

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::TcpListener;
+use std::path::PathBuf;
 
 use posthouse_testkit::process::Process;
 use posthouse_testkit::{Broker, Options, Queue, TIMEOUT, program, table, text};
@@ -16,6 +17,14 @@ fn loaded(options: Options) -> Broker {
     broker.peer().declare(1, &Queue::durable("q"));
     send(&broker, "q", (0..200).map(|number| vec![number as u8; 100_000]));
     broker
+}
+
+fn damage_last_segment(broker: &Broker) -> PathBuf {
+    let segment = files(broker.data_dir().join("segments")).pop().unwrap();
+    let mut bytes = fs::read(&segment).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(&segment, bytes).unwrap();
+    segment
 }
 
 #[test]
@@ -107,10 +116,7 @@ fn audit_log_has_the_end_of_each_backup_and_a_backup_has_its_head() {
 fn damaged_segment_fails_a_backup_unless_that_may_be_partial() {
     let (mut broker, vault) = (loaded(alone()), Vault::new());
     broker.restart();
-    let segment = files(broker.data_dir().join("segments")).pop().unwrap();
-    let mut bytes = fs::read(&segment).unwrap();
-    *bytes.last_mut().unwrap() ^= 1;
-    fs::write(&segment, bytes).unwrap();
+    let segment = damage_last_segment(&broker);
     assert!(
         broker
             .ctl_refused(&["backup", &vault.target()])
@@ -124,6 +130,21 @@ fn damaged_segment_fails_a_backup_unless_that_may_be_partial() {
             .contains("is partial")
     );
     assert!((100..200).contains(&vault.restored(alone(), &["--partial"]).peer().counts(1, "q").0));
+}
+
+#[test]
+fn segment_that_goes_bad_after_a_backup_fails_the_next_one_that_reads_it() {
+    let (mut broker, first, second) = (loaded(alone()), Vault::new(), Vault::new());
+    broker.restart();
+    broker.ctl(&["backup", &first.target()]);
+    damage_last_segment(&broker);
+    // The first target has the file as it was.
+    broker.ctl(&["backup", &first.target()]);
+    assert_eq!(first.restored(alone(), &[]).peer().counts(1, "q").0, 200);
+    assert!(broker.ctl_refused(&["backup", &second.target()]).contains("is damaged"));
+    assert!(second.list().is_empty());
+    broker.ctl(&["backup", &second.target(), "--partial"]);
+    assert!((100..200).contains(&second.restored(alone(), &["--partial"]).peer().counts(1, "q").0));
 }
 
 #[test]

@@ -96,8 +96,8 @@ impl Event {
         Self { outcome, reason: reason.to_owned(), ..self }
     }
 
-    /// Describes an action of the log itself.
-    pub(crate) fn of_broker(action: &str) -> Self {
+    /// Describes an action of the broker itself.
+    pub fn of_broker(action: &str) -> Self {
         Self::new(BROKER, "", "", action)
     }
 

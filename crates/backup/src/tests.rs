@@ -22,7 +22,7 @@ fn add(upload: &mut Upload<'_>, id: &str, pieces: &[&str]) -> Manifest {
             buffer.extend_from_slice(piece.as_bytes());
             Ok(())
         };
-        upload.add(Digest::of(piece.as_bytes()), piece.len() as u64, read).unwrap()
+        upload.add(Digest::of(piece.as_bytes()), piece.len() as u64, read).unwrap().unwrap()
     };
     let files = vec![File { kind: Kind::Segment(1), pieces: pieces.iter().map(add).collect() }];
     Manifest {

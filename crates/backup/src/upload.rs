@@ -71,7 +71,7 @@ impl Upload<'_> {
     }
 
     /// Adds a piece of this hash and length. Only if the target lacks it or has it damaged, `read` appends its
-    /// bytes to a buffer.
+    /// bytes to a buffer. Returns none if those do not have the hash.
     ///
     /// # Errors
     /// `read` fails, or an earlier piece cannot be written.
@@ -80,19 +80,24 @@ impl Upload<'_> {
         digest: Digest,
         bytes: u64,
         read: impl FnOnce(&mut Vec<u8>) -> Result<()>,
-    ) -> Result<Piece> {
+    ) -> Result<Option<Piece>> {
         let piece = digest.object(bytes, self.key.as_deref());
-        if !self.added.insert(piece.name.clone()) || self.is_stored(&piece) {
+        if self.added.contains(&piece.name) || self.is_stored(&piece) {
+            self.added.insert(piece.name.clone());
             self.done_bytes += bytes;
-            return Ok(piece);
+            return Ok(Some(piece));
         }
         let mut buffer = Vec::with_capacity(bytes as usize + SEAL_BYTES);
         read(&mut buffer)?;
+        if Digest::of(&buffer) != digest {
+            return Ok(None);
+        }
         self.key.iter().for_each(|key| key.seal(piece.name.as_bytes(), &mut buffer, 0));
         self.wait_until(WRITING_MAX - 1)?;
         let writing = self.repository.store.begin_put(&objects::path(&piece.name), buffer);
         self.writing.push_back((writing, bytes, piece.bytes));
-        Ok(piece)
+        self.added.insert(piece.name.clone());
+        Ok(Some(piece))
     }
 
     /// An object in a directory is read, or one flipped bit would spoil all later backups. S3 checks its own copies.

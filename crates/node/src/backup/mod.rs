@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use posthouse_audit::event::{BROKER, Event, Outcome};
+use posthouse_audit::event::{Event, Outcome};
 use posthouse_backup::manifest::Manifest;
 use posthouse_backup::target::{S3Settings, Target};
 use posthouse_backup::{Error, Result};
@@ -217,7 +217,7 @@ impl Backups {
     fn audit(&self, row: &BackupRow) {
         let Some(log) = self.broker.upgrade().and_then(|broker| broker.audit().cloned()) else { return };
         let outcome = if row.state == FAILED { Outcome::Failed } else { Outcome::Succeeded };
-        let event = Event::new(BROKER, "", "", "backup").on("", &row.id).with("to", row.to.as_str());
+        let event = Event::of_broker("backup").on("", &row.id).with("to", row.to.as_str());
         log.note(event.ended(outcome, &row.problem));
     }
 

@@ -150,7 +150,7 @@ fn failed(problem: impl ToString) -> Error {
     Error(problem.to_string())
 }
 
-fn storage(broker: &Broker) -> Result<&Storage> {
+pub(super) fn storage(broker: &Broker) -> Result<&Storage> {
     broker.store().storage().ok_or_else(|| failed("a broker without a data directory has nothing to back up"))
 }
 

@@ -14,9 +14,10 @@ use base64::engine::general_purpose::STANDARD;
 use posthouse_backup::manifest::{File, Kind, Manifest, NodeImage};
 use posthouse_backup::target::Target;
 use posthouse_backup::{Digest, Error, PIECE_BYTES, Repository, Result, Upload, yield_to_clients};
+use posthouse_storage::segment::SegmentId;
 use tracing::warn;
 
-use super::source::{Answer, Ask, Offer, Replicas, SILENCE_MAX, Step};
+use super::source::{Answer, Ask, Offer, Replicas, SILENCE_MAX, Step, storage};
 use super::{Backups, identity};
 use crate::admin::relay::{BRIEF_TIME, CallError, Command};
 use crate::broker::Broker;
@@ -47,9 +48,7 @@ struct Share {
 impl Job {
     /// Returns the manifest; none if another node has made the backup, or is making it.
     pub(super) fn run(&self) -> Result<Option<Manifest>> {
-        let storage = self.broker.store().storage();
-        let storage =
-            storage.ok_or(Error("a broker without a data directory has nothing to back up".to_owned()))?;
+        let storage = storage(&self.broker)?;
         if matches!(&self.to, Target::Directory(path) if path.starts_with(storage.path())) {
             return Err(Error(format!("expected a target outside the data directory, got {}", self.to)));
         }
@@ -225,7 +224,10 @@ impl Job {
             for (kind, length) in files {
                 match self.ask(&image.node, Step::Hash(kind)) {
                     Ok(Answer::Hashed(hashes)) => {
-                        image.files.push(self.copy_file(&image.node, (kind, length), &hashes, upload)?)
+                        match self.copy_file(&image.node, (kind, length), &hashes, upload)? {
+                            Some(file) => image.files.push(file),
+                            None => self.do_without_changed(manifest, &image.node, kind)?,
+                        }
                     }
                     Ok(_) => return Err(unexpected()),
                     // The file is damaged if the node still has its image.
@@ -242,24 +244,39 @@ impl Job {
         Ok(())
     }
 
+    /// Handles a file whose bytes are not those that were hashed. The hashes of a segment may be of an earlier backup.
+    fn do_without_changed(&self, manifest: &mut Manifest, node: &str, kind: Kind) -> Result<()> {
+        match kind {
+            Kind::Segment(file) => self.do_without(
+                manifest,
+                Error(format!("node {node}: {}.seg is damaged: its bytes have changed", SegmentId(file))),
+            ),
+            _ => Err(Error(format!("node {node}: a file of its image has changed while it was read"))),
+        }
+    }
+
+    /// Returns none if the file does not have these hashes.
     fn copy_file(
         &self,
         node: &str,
         (kind, length): (Kind, u64),
         hashes: &[Digest],
         upload: &mut Upload<'_>,
-    ) -> Result<File> {
+    ) -> Result<Option<File>> {
         let mut pieces = Vec::new();
         for (piece, digest) in (0..).zip(hashes) {
             if self.backups.is_cancelled.load(Ordering::Relaxed) || self.broker.workers().are_stopping() {
                 return Err(Error("the backup was cancelled".to_owned()));
             }
             let bytes = PIECE_BYTES.min(length - piece * PIECE_BYTES);
-            pieces.push(upload.add(*digest, bytes, |out| self.read(node, kind, piece, out))?);
+            let Some(added) = upload.add(*digest, bytes, |out| self.read(node, kind, piece, out))? else {
+                return Ok(None);
+            };
+            pieces.push(added);
             self.backups.report(|row| (row.done_bytes, row.written_bytes) = upload.progress());
         }
         self.ask(node, Step::Forget(kind))?;
-        Ok(File { kind, pieces })
+        Ok(Some(File { kind, pieces }))
     }
 
     fn read(&self, node: &str, kind: Kind, piece: u64, out: &mut Vec<u8>) -> Result<()> {

@@ -15,7 +15,7 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
 use hyper::{Request, StatusCode, Uri};
 use posthouse_node::broker::Broker;
 use posthouse_node::monitoring::spans::{Span, SpanSink};
-use posthouse_outbound::http::{HttpClient, HttpError, Limits};
+use posthouse_outbound::http::{HttpClient, Limits};
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -209,13 +209,7 @@ async fn post(
     if let Some(login) = login {
         request = request.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(decode(login))));
     }
-    let request = request.body(body)?;
-    let answer = match client.send(request.clone(), LIMITS).await {
-        // The collector may just have closed a connection that was kept.
-        Err(HttpError::Lost(_)) => client.send(request, LIMITS).await,
-        answer => answer,
-    };
-    let (head, body) = answer?.into_parts();
+    let (head, body) = client.send_repeatable(request.body(body)?, LIMITS).await?.into_parts();
     let pause =
         head.headers.get(RETRY_AFTER).and_then(|given| retry_after(given.to_str().ok()?, SystemTime::now()));
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();

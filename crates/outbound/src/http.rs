@@ -87,6 +87,22 @@ impl HttpClient {
         };
         timeout(limits.time, Box::pin(exchange)).await.unwrap_or(Err(HttpError::TimedOut(limits.time)))
     }
+
+    /// Like [`Self::send`], for a request that does no harm twice. It is sent again if its connection fails, because the
+    /// server may just have closed one that was kept.
+    ///
+    /// # Errors
+    /// As for [`Self::send`].
+    pub async fn send_repeatable(
+        &self,
+        request: Request<Bytes>,
+        limits: Limits,
+    ) -> Result<Response<Bytes>, HttpError> {
+        match self.send(request.clone(), limits).await {
+            Err(HttpError::Lost(_)) => self.send(request, limits).await,
+            answer => answer,
+        }
+    }
 }
 
 /// Returns the innermost error. The others only say in which layer it has happened.

@@ -138,15 +138,11 @@ impl Inner {
         // Never closed, so never an error.
         let _turn = self.requests.acquire().await;
         let limits = Limits { time: self.settings.request_timeout, bytes: ANSWER_BYTES_MAX };
-        let request = || match self.settings.uses_get {
+        let request = match self.settings.uses_get {
             true => request(&form.after(url), None, None),
             false => request(url, Some(form), None),
         };
-        Ok(match self.client.send(request()?, limits).await {
-            // The server may just have closed a connection that was kept.
-            Err(HttpError::Lost(_)) => self.client.send(request()?, limits).await,
-            answer => answer,
-        })
+        Ok(self.client.send_repeatable(request?, limits).await)
     }
 
     /// Returns the answer to what the server is not asked.

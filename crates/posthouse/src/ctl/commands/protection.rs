@@ -112,7 +112,12 @@ fn back_up(request: &Request, broker: &Target) -> Result<Value, CtlError> {
         (client::ask(broker, "begin_backup", order, &[])?["id"].take(), Instant::now(), Meter::new());
     let name = id.as_str().unwrap_or_default();
     loop {
-        let rows = client::ask(broker, "backup_status", json!({}), &[])?;
+        let rows = client::ask(broker, "backup_status", json!({}), &[]).map_err(|error| match error {
+            CtlError::State(why) => CtlError::State(format!(
+                "backup {name} may have been interrupted; `posthouse backup list` shows whether it exists: {why}"
+            )),
+            other => other,
+        })?;
         let row = rows.as_array().into_iter().flatten().find(|row| row["id"] == id);
         let mut row = row
             .cloned()

@@ -62,6 +62,7 @@ fn calls_have_intent_and_outcome_and_only_administrators_search() {
         ["http ann", "console"]
     );
     assert_eq!(broker.http().ask("GET", "audit?since=yesterday").0, 400);
+    assert_eq!(broker.http().ask("GET", "audit?usr=ann").0, 400);
 }
 
 #[test]

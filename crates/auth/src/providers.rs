@@ -15,11 +15,12 @@ use crate::grant::Grant;
 /// A result that comes from a server. It is awaited in a task of the runtime, and has a time limit of its own.
 pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A source of users.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// A source of users. Two users of the same name are different people if their backends differ.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Backend {
     /// The broker's own users.
+    #[default]
     Internal,
     /// Signed tokens.
     OAuth2,
@@ -38,6 +39,11 @@ impl Backend {
             Self::Ldap => "ldap",
             Self::Http => "http",
         }
+    }
+
+    /// Returns whether the broker stores its users.
+    pub fn is_internal(&self) -> bool {
+        *self == Self::Internal
     }
 }
 

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use posthouse_auth::providers::Backend;
 use posthouse_model::name::Name;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_model::sync::{Mutex, MutexGuard};
@@ -51,6 +52,7 @@ pub(crate) enum Settled {
 pub(crate) struct Settle {
     pub(crate) id: u64,
     pub(crate) user: String,
+    pub(crate) backend: Backend,
     pub(crate) tags: Option<Vec<u64>>,
     pub(crate) how: Settled,
 }
@@ -79,6 +81,7 @@ pub(crate) struct Leases(Mutex<HashMap<u64, Held>>);
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) user: String,
+    pub(crate) backend: Backend,
     /// The lease ends with the login of its call.
     pub(crate) login: Option<Login>,
     /// `None` while a call is settling some of the messages.
@@ -97,20 +100,23 @@ impl Leases {
     }
 
     /// Settles messages of a lease of this node, and blocks until that is done.
-    pub(crate) fn settle(&self, Settle { id, user, tags, how }: Settle) -> Result<Settlement, AdminError> {
+    pub(crate) fn settle(
+        &self,
+        Settle { id, user, backend, tags, how }: Settle,
+    ) -> Result<Settlement, AdminError> {
         let verdict = match how {
             Settled::Acknowledged => Verdict::Acknowledge,
             Settled::Rejected => Verdict::Reject(Reason::Rejected),
             Settled::Failed => Verdict::Return(Return::Failed),
             Settled::Returned => Verdict::Return(Return::Released),
         };
+        let is_own = |held: &&mut Held| held.user == user && held.backend == backend;
         // Take the lease out of the map: settling waits for the disk and must not block other calls.
-        let mut lease =
-            match self.lock().get_mut(&id).filter(|held| held.user == user).map(|held| held.lease.take()) {
-                Some(Some(lease)) => lease,
-                Some(None) => return Ok(Settlement::InUse),
-                None => return Ok(Settlement::Unknown),
-            };
+        let mut lease = match self.lock().get_mut(&id).filter(is_own).map(|held| held.lease.take()) {
+            Some(Some(lease)) => lease,
+            Some(None) => return Ok(Settlement::InUse),
+            None => return Ok(Settlement::Unknown),
+        };
         let settled = lease.settle(tags.as_deref(), verdict);
         let mut leases = self.lock();
         if lease.is_settled() {

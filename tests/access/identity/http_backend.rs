@@ -8,7 +8,8 @@ use posthouse_mqtt::property::Properties as MqttProperties;
 use posthouse_mqtt::reason::Reason;
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{
-    Broker, Consume, Exchange, FieldValue, Method, Options, Properties, Publish, Queue, table, text,
+    Broker, Consume, Exchange, FieldValue, HttpClient, Method, Options, Properties, Publish, Queue, table,
+    text,
 };
 use serde_json::json;
 
@@ -155,6 +156,54 @@ fn api_and_console_ask_too() {
     }
     assert_explains(&broker, ANN.0, ANN.1, &["backend: http", "tags: management", "virtual hosts: /\n"]);
     assert_explains(&broker, ANN.0, "wrong", &["http: the server has answered deny", "login: refused"]);
+}
+
+/// In a cluster, each connection and call goes to the next node.
+#[test]
+fn stored_user_and_its_namesake_have_nothing_of_each_other() {
+    let Setup { broker, server: _server, .. } = start(|options| options);
+    broker.ctl(&["add_user", "ann", "stored"]);
+    broker.ctl(&["set_user_tags", "ann", "management"]);
+    broker.ctl(&["set_permissions", "ann", ".*", ".*", ".*"]);
+    let operator = broker.http();
+    let count = |http: &HttpClient, path: &str| http.get(path).as_array().unwrap().len();
+    let mut sender = broker.peer();
+    sender.declare(1, &Queue::durable("work"));
+    for (id, owner, other) in [("one", ("ann", "stored"), ANN), ("two", ANN, ("ann", "stored"))] {
+        let (own, namesake) = (api(&broker, owner.0, owner.1), api(&broker, other.0, other.1));
+        let mut connection = peer(&broker, owner.0, owner.1);
+        let _device = device_with(&broker, owner, connect(id, Version::V5, true)).unwrap();
+        eventually(|| (count(&own, "connections") == 2).then_some(()));
+        for path in ["connections", "connections/username/ann", "channels", "mqtt/connections"] {
+            assert!(count(&own, path) > 0, "{path}");
+            assert_eq!(count(&namesake, path), 0, "{path}");
+        }
+        let session = format!("mqtt/sessions/%2F/{id}");
+        assert_eq!([&own, &namesake].map(|http| http.get(&session)["user"].clone()), ["ann", ""]);
+        for name in names(&own, "connections") {
+            let path = format!("connections/{}", name.replace(' ', "%20").replace('>', "%3E"));
+            assert_eq!(["GET", "DELETE"].map(|verb| namesake.ask(verb, &path).0), [401, 401]);
+        }
+        assert_eq!(namesake.ask("DELETE", "connections/username/ann").0, 204);
+        connection.counts(1, "work");
+
+        sender.publish(1, "", "work", "x");
+        let lease = own.send("POST", "queues/%2F/work/leases", &json!({"wait": 30})).1;
+        let settle = format!("leases/{}/acknowledge", lease["lease"].as_str().unwrap());
+        assert_eq!([&namesake, &own].map(|http| http.send("POST", &settle, &json!({})).0), [404, 200]);
+
+        assert_eq!(own.ask("DELETE", "connections/username/ann").0, 204);
+        connection.expect_connection_close(320, "CONNECTION_FORCED - Closed via management API", (0, 0));
+        eventually(|| (count(&operator, "connections/username/ann") == 0).then_some(()));
+        let is_listed = |http: &HttpClient| {
+            http.get("mqtt/disconnects").as_array().unwrap().iter().any(|row| row["client_id"] == id)
+        };
+        eventually(|| is_listed(&own).then_some(()));
+        assert!(!is_listed(&namesake));
+    }
+    let mut connection = peer(&broker, ANN.0, ANN.1);
+    broker.ctl(&["delete_user", "ann"]);
+    connection.counts(1, "work");
 }
 
 #[test]

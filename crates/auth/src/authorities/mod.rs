@@ -22,6 +22,7 @@ use posthouse_model::sync::{Mutex, RwLock};
 use crate::grant::Grant;
 use crate::password::{HashCost, PasswordError, PasswordHash};
 use crate::permissions::{Access, Granted, InvalidPattern, Permissions};
+use crate::providers::Backend;
 use crate::providers::Providers;
 use crate::tokens::Verifier;
 use crate::topics::Topics;
@@ -104,6 +105,11 @@ impl Identity {
     /// Returns whether the user has this tag.
     pub fn has_tag(&self, tag: &str) -> bool {
         self.tags.iter().any(|known| known == tag)
+    }
+
+    /// Returns who has accepted the login.
+    pub fn backend(&self) -> Backend {
+        self.grant.as_ref().map_or(Backend::Internal, |grant| grant.backend)
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use posthouse_auth::authorities::{AuthError, Authorities};
 use posthouse_auth::password::PasswordHash;
+use posthouse_auth::providers::Backend;
 use posthouse_auth::users::{AuthChange, User};
 use posthouse_model::errors::BrokerError;
 use posthouse_model::limits::{InvalidLimits, UserLimits};
@@ -223,7 +224,7 @@ pub fn delete_user(broker: &Broker, name: &str) -> Result<()> {
 
 /// Ends the connections of a deleted user.
 pub(crate) fn close_for_deleted_user(accounts: &Accounts, connections: &Connections, name: &str) {
-    connections.close(|info| info.user == name, &BrokerError::UserDeleted(name.to_owned()));
+    connections.close(|info| info.is_of(name, Backend::Internal), &BrokerError::UserDeleted(name.to_owned()));
     accounts.forget(name);
 }
 

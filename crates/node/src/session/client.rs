@@ -100,7 +100,7 @@ impl Client {
         let (identity, access) = user.unzip();
         let (identity, id) =
             (identity.unwrap_or_else(|| Arc::new(operator())), broker.connections().next_id());
-        let mut info = ConnectionInfo::new(id, name, Protocol::default(), &identity.user, vhost.name());
+        let mut info = ConnectionInfo::of(&identity, id, name, Protocol::default(), vhost.name());
         info.waker = waker;
         Self::new(broker, identity, vhost, access, Arc::new(info))
     }

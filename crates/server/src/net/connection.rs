@@ -57,7 +57,7 @@ fn begin_session<S: Session>(open: Open<S>, shared: &Shared) -> (Box<Io>, S, Hea
         warn!(%name, %problem, "cannot set TCP keepalive: a vanished peer will not be noticed");
     }
     let id = broker.connections().next_id();
-    let info = ConnectionInfo::new(id, name, protocol, &identity.user, vhost.name());
+    let info = ConnectionInfo::of(&identity, id, name, protocol, vhost.name());
     let client_properties = StoredTable::from(client_properties).shared();
     let info = Arc::new(ConnectionInfo { client_properties, client_id, terms, tls, ..info });
     broker.connections().add(info.clone());

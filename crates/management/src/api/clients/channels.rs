@@ -140,7 +140,7 @@ pub(crate) fn consumers(call: &Call<'_>, queues: &[Arc<QueueHandle>]) -> Result<
 }
 
 fn consumer_value(call: &Call<'_>, mut row: ConsumerRow) -> Value {
-    if mqtt_names::is_of_mqtt(&row.queue_name) && !call.sees_user(&row.user) {
+    if mqtt_names::is_of_mqtt(&row.queue_name) && !call.sees_user(&row.user, row.backend) {
         // Its queue has a client identifier in its name, so this would say whose and where each device is.
         (row.user, row.connection) = Default::default();
     }

@@ -134,7 +134,7 @@ fn value(
 
 /// Returns whether the caller may see a connection: users always see their own.
 pub(crate) fn sees(call: &Call<'_>, info: &ConnectionInfo) -> bool {
-    call.sees_user(&info.user)
+    call.sees_user(&info.user, info.backend)
 }
 
 /// Returns the statistics of a connection, which may have been opened after the sample was taken.
@@ -215,7 +215,7 @@ fn reason<'a>(call: &Call<'a>) -> &'a str {
 
 fn close(call: &Call<'_>) -> Answer {
     let info = find(call)?;
-    if !call.is_administrator() && info.user != call.user() {
+    if !call.is_administrator() && !call.is_user(&info.user, info.backend) {
         return Err(Refusal::not_allowed("User not authorised to access object"));
     }
     info.waker.close(BrokerError::ClosedByOperator(reason(call).to_owned()));
@@ -224,6 +224,10 @@ fn close(call: &Call<'_>) -> Answer {
 
 fn close_of_user(call: &Call<'_>) -> Answer {
     call.check_self_or(Administrator, call.part(0))?;
-    admin::close_connections(call.broker(), ConnectionFilter::OfUser(call.part(0).to_owned()), reason(call))?;
+    let which = match call.is_administrator() {
+        true => ConnectionFilter::OfUser(call.part(0).to_owned()),
+        false => ConnectionFilter::OfUserIn(call.part(0).to_owned(), call.backend()),
+    };
+    admin::close_connections(call.broker(), which, reason(call))?;
     Ok(Reply::Done)
 }

@@ -125,14 +125,14 @@ fn which(request: &Request) -> Result<Which, Refusal> {
 fn connections(call: &Call<'_>) -> Answer {
     let broker = call.broker();
     let mut rows = sessions::connections(broker.vhosts(), broker.connections());
-    rows.retain(|row| call.sees_all() || row.user == call.user());
+    rows.retain(|row| call.sees_user(&row.user, row.backend));
     listed(call.request, rows.into_iter().map(|row| with_node(call, json!(row))).collect())
 }
 
 fn list(call: &Call<'_>) -> Answer {
     let vhost = call.vhost()?;
     let mut sessions = sessions::find(call.broker(), vhost.name(), &which(call.request)?)?;
-    sessions.iter_mut().for_each(|session| session.conceal(|user| call.sees_user(user)));
+    sessions.iter_mut().for_each(|session| session.conceal(|user, backend| call.sees_user(user, backend)));
     listed(call.request, sessions)
 }
 
@@ -173,7 +173,7 @@ fn show(call: &Call<'_>) -> Answer {
     let vhost = call.vhost()?;
     let session = sessions::show(call.broker(), vhost.name(), call.part(1))?;
     let mut session = session.ok_or_else(Refusal::not_found)?;
-    session.conceal(|user| call.sees_user(user));
+    session.conceal(|user, backend| call.sees_user(user, backend));
     shown(call.request, json!(session))
 }
 
@@ -193,8 +193,7 @@ fn disconnects(call: &Call<'_>) -> Answer {
     let is_any = !call.request.is_set("unexpected");
     let mut all = mqtt_disconnects(call.broker(), wanted);
     all.retain(|gone| {
-        (is_any || gone.reason != disconnects::CLEAN_DISCONNECT)
-            && (call.sees_all() || gone.user == call.user())
+        (is_any || gone.reason != disconnects::CLEAN_DISCONNECT) && call.sees_user(&gone.user, gone.backend)
     });
     listed(call.request, all.into_iter().map(|row| json!(row)).collect())
 }

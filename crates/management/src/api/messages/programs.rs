@@ -237,9 +237,9 @@ fn lease(call: &Call<'_>) -> Answer {
         message
     });
     let messages: Vec<Value> = messages.collect();
-    let user = call.user().to_owned();
     let held = Held {
-        user,
+        user: call.user().to_owned(),
+        backend: call.backend(),
         login: call.request.login.clone(),
         lease: Some(lease),
         until: Instant::now() + visibility,
@@ -269,7 +269,7 @@ fn settle(call: &Call<'_>, how: Settled) -> Answer {
         ))),
     };
     let Ok(id) = call.part(0).parse() else { return answer(Settlement::Unknown) };
-    let settle = Settle { id, user: call.user().to_owned(), tags, how };
+    let settle = Settle { id, user: call.user().to_owned(), backend: call.backend(), tags, how };
     let Some(node) = leases::granted_elsewhere(call.broker(), id) else {
         return answer(call.shared.leases.settle(settle)?);
     };

@@ -387,7 +387,7 @@ fn show(call: &Call<'_>) -> Answer {
     let series = Wanted::of(call.request)?;
     let mut value = value(call.broker(), &stats, &connections, Detail::Full, series);
     if let Some(owner) = connections.iter().find(|info| Some(info.id) == queue.definition.owner)
-        && call.sees_user(&owner.user)
+        && call.sees_user(&owner.user, owner.backend)
     {
         value["owner_pid_details"] = json!({"name": owner.name});
     }

@@ -36,6 +36,7 @@ fn search(call: &Call<'_>) -> Answer {
     if call.broker().audit().is_none() {
         return Err(Refusal::because_of("audit_off", "the audit log is off; audit.dir turns it on"));
     }
+    call.request.refuse_unknown_query()?;
     let text = |name| call.request.query(name).unwrap_or_default().to_owned();
     let count = call.request.query("count").map(|count| {
         count

@@ -146,7 +146,7 @@ fn longest_delay(delays: &[&History<Delay>], series: Wanted) -> Value {
 
 fn object_totals(call: &Call<'_>, seen: &[&VhostStats]) -> Value {
     let connections = call.broker().connections().list();
-    let own = connections.iter().filter(|info| call.sees_all() || info.user == call.user());
+    let own = connections.iter().filter(|info| call.sees_user(&info.user, info.backend));
     let channels = own.clone().map(|info| u64::from(info.channels.load(Ordering::Relaxed)));
     let exchanges = seen.iter().map(|stats| stats.vhost.with_topology(|topology| topology.exchange_count()));
     let (exchanges, queues): (usize, usize) = match call.request.is_from_peer {

@@ -9,6 +9,7 @@ use hyper::{Method, Uri};
 use posthouse_auth::authorities::Identity;
 use posthouse_auth::grant::Grant;
 use posthouse_auth::permissions::Access;
+use posthouse_auth::providers::Backend;
 use posthouse_model::text::json::{self, JsonError};
 use posthouse_model::text::nearest;
 use posthouse_model::text::percent;
@@ -101,6 +102,13 @@ impl Request {
         let Some(given) = self.query(name) else { return Ok(false) };
         let invalid = |_| Refusal::bad_request(format!("expected {name} to be true or false, got {given:?}"));
         given.to_ascii_lowercase().parse().map_err(invalid)
+    }
+
+    /// Refuses parameters that the route does not take, where a misspelt one would widen the answer unnoticed.
+    pub(crate) fn refuse_unknown_query(&self) -> Result<(), Refusal> {
+        let known: Vec<_> =
+            self.route.iter().flat_map(|route| route.parameters()).map(|field| field.name).collect();
+        refuse_unknown(&self.query.iter().map(|(name, _)| (name.clone(), Value::Null)).collect(), &known)
     }
 
     /// Returns the first of these parameters that the query has, whether or not the route takes it.
@@ -203,12 +211,22 @@ impl<'a> Call<'a> {
         self.is_administrator() || self.caller.is_some_and(|caller| caller.has_tag("monitoring"))
     }
 
-    /// Returns whether the user may see the connections of this user.
-    pub(crate) fn sees_user(&self, user: &str) -> bool {
-        self.sees_all() || user == self.user()
+    /// Returns the backend of the user.
+    pub(crate) fn backend(&self) -> Backend {
+        self.caller.map(|caller| caller.backend()).unwrap_or_default()
     }
 
-    /// Refuses a call about another user, unless the caller has one of these tags.
+    /// Returns whether the caller is this user, and not a namesake of another backend.
+    pub(crate) fn is_user(&self, user: &str, backend: Backend) -> bool {
+        self.caller.is_some_and(|caller| *caller.user == *user && caller.backend() == backend)
+    }
+
+    /// Returns whether the user may see the connections of this user.
+    pub(crate) fn sees_user(&self, user: &str, backend: Backend) -> bool {
+        self.sees_all() || self.is_user(user, backend)
+    }
+
+    /// Refuses a call about another name than the caller's, unless the caller has one of these tags.
     pub(crate) fn check_self_or(&self, needs: Needs, user: &str) -> Result<(), Refusal> {
         let caller = self.caller.ok_or_else(Refusal::no_login)?;
         if *caller.user == *user { Ok(()) } else { needs.check(caller) }
@@ -250,8 +268,7 @@ impl<'a> Call<'a> {
         let caller = self.caller.ok_or_else(Refusal::no_login)?;
         let (broker, access) = (self.broker(), self.access(vhost)?);
         let id = broker.connections().next_id();
-        let info =
-            ConnectionInfo::new(id, "HTTP API".to_owned(), Protocol::default(), &caller.user, vhost.name());
+        let info = ConnectionInfo::of(caller, id, "HTTP API".to_owned(), Protocol::default(), vhost.name());
         Ok(Client::new(broker.clone(), caller.clone(), vhost.clone(), access, Arc::new(info)))
     }
 

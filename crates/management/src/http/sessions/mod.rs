@@ -82,6 +82,11 @@ struct Session {
 }
 
 impl Session {
+    fn is_of_same_user(&self, other: &Self) -> bool {
+        let backend = |session: &Self| session.grant.as_ref().map(|grant| grant.backend);
+        self.user == other.user && backend(self) == backend(other)
+    }
+
     fn is_over(&self, now: Instant) -> bool {
         now.duration_since(self.used) > IDLE_MAX
             || now_ms().saturating_sub(self.began_ms) > AGE_MAX.as_millis() as u64
@@ -164,7 +169,7 @@ impl Sessions {
     fn insert(&self, key: Key, session: Session) -> Option<Key> {
         let mut sessions = self.known.lock();
         sessions.retain(|known, other| *known != key && !other.is_over(session.used));
-        let of_user = || sessions.iter().filter(|(_, other)| other.user == session.user);
+        let of_user = || sessions.iter().filter(|(_, other)| other.is_of_same_user(&session));
         let oldest = of_user().min_by_key(|(_, other)| other.used).map(|(key, _)| *key);
         let evicted = oldest.filter(|_| of_user().count() >= OF_ONE_USER_MAX);
         sessions.insert(key, session);

@@ -1,5 +1,6 @@
 //! Operators' actions on what each node has for itself: its connections, and its switches for tracing.
 
+use posthouse_auth::providers::Backend;
 use posthouse_model::errors::BrokerError;
 use serde::{Deserialize, Serialize};
 
@@ -18,8 +19,10 @@ pub enum ConnectionFilter {
     All,
     /// The one with this name or `pid`.
     Named(String),
-    /// Those of a user.
+    /// Those of all users with this name.
     OfUser(String),
+    /// Those of the user of one backend.
+    OfUserIn(String, Backend),
     /// Those to a virtual host.
     InVhost(String),
 }
@@ -30,6 +33,7 @@ impl ConnectionFilter {
             Self::All => true,
             Self::Named(name) => info.name == *name || name.parse() == Ok(info.id),
             Self::OfUser(user) => info.user == *user,
+            Self::OfUserIn(user, backend) => info.is_of(user, *backend),
             Self::InVhost(vhost) => info.vhost == *vhost,
         }
     }

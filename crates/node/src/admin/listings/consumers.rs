@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
+use posthouse_auth::providers::Backend;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::single_active::Activity;
@@ -60,6 +61,9 @@ pub struct ConsumerRow {
     pub node: String,
     /// The user who logged in.
     pub user: String,
+    /// That user's backend.
+    #[serde(default, skip_serializing_if = "Backend::is_internal")]
+    pub backend: Backend,
     /// The client's own name.
     pub client: Option<String>,
 }
@@ -87,6 +91,7 @@ pub(in crate::admin) struct Subscriber {
     node_name: String,
     connection: String,
     user: String,
+    backend: Backend,
     client: Option<String>,
     channel: u16,
     channel_pid: String,
@@ -183,6 +188,7 @@ fn row(queue: &QueueHandle, seat: &Seat, subscriber: Subscriber) -> ConsumerRow 
         next_offset: seat.next_offset,
         node: subscriber.node_name,
         user: subscriber.user,
+        backend: subscriber.backend,
         client: subscriber.client,
     }
 }
@@ -255,6 +261,7 @@ fn own_subscribers(
                 node_name: broker.settings().node_name.clone(),
                 connection: info.name.clone(),
                 user: info.user.clone(),
+                backend: info.backend,
                 client: info.client_name(),
                 channel: consumer.channel,
                 channel_pid: channel_pid(&info, consumer.channel),

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use posthouse_auth::providers::Backend;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldValue;
 use serde::{Deserialize, Serialize};
@@ -39,6 +40,9 @@ pub struct SessionRow {
     /// The user of that connection, or empty.
     #[serde(default)]
     pub user: String,
+    /// That user's backend.
+    #[serde(default, skip_serializing_if = "Backend::is_internal")]
+    pub backend: Backend,
     /// Whether the session outlives its connection.
     pub durable: bool,
     /// Subscriptions.
@@ -59,9 +63,9 @@ pub struct SessionRow {
 }
 
 impl SessionRow {
-    fn conceal(&mut self, is_shown: impl Fn(&str) -> bool) {
-        if !is_shown(&self.user) {
-            (self.user, self.connection) = Default::default();
+    fn conceal(&mut self, is_shown: impl Fn(&str, Backend) -> bool) {
+        if !is_shown(&self.user, self.backend) {
+            (self.user, self.backend, self.connection) = Default::default();
         }
     }
 }
@@ -108,9 +112,9 @@ pub struct SessionDetails {
 
 impl SessionDetails {
     /// As [`Session::conceal`], also for the last connection.
-    pub fn conceal(&mut self, is_shown: impl Fn(&str) -> bool) {
+    pub fn conceal(&mut self, is_shown: impl Fn(&str, Backend) -> bool) {
         self.row.conceal(&is_shown);
-        self.last_disconnect.take_if(|last| !is_shown(&last.user));
+        self.last_disconnect.take_if(|last| !is_shown(&last.user, last.backend));
     }
 }
 
@@ -129,6 +133,9 @@ pub struct ConnectionRow {
     pub conn_name: String,
     /// The user who logged in.
     pub user: String,
+    /// That user's backend.
+    #[serde(skip_serializing_if = "Backend::is_internal")]
+    pub backend: Backend,
     /// Its virtual host.
     pub vhost: String,
     /// Such as `MQTT 5.0`.
@@ -168,6 +175,7 @@ pub fn connections(vhosts: &VirtualHosts, connections: &Connections) -> Vec<Conn
             client_id: session.client_id,
             conn_name: session.connection,
             user: info.user.clone(),
+            backend: info.backend,
             vhost: session.vhost,
             protocol: info.protocol.name(),
             peer_host: peer_host.to_owned(),
@@ -237,6 +245,7 @@ impl Session {
             connected: self.connection.is_some(),
             connection: self.connection.as_ref().map(|info| info.name.clone()).unwrap_or_default(),
             user: self.connection.as_ref().map(|info| info.user.clone()).unwrap_or_default(),
+            backend: self.connection.as_ref().map(|info| info.backend).unwrap_or_default(),
             ..SessionRow::default()
         };
         self.queues().for_each(|queue| add_queue(&mut row, queue));
@@ -245,8 +254,8 @@ impl Session {
     }
 
     /// Leaves out the user and the address of the connection, unless `is_shown` says yes to the user.
-    pub fn conceal(&mut self, is_shown: impl Fn(&str) -> bool) {
-        if let Some(info) = self.connection.take_if(|info| !is_shown(&info.user)) {
+    pub fn conceal(&mut self, is_shown: impl Fn(&str, Backend) -> bool) {
+        if let Some(info) = self.connection.take_if(|info| !is_shown(&info.user, info.backend)) {
             let (client_id, vhost) = (info.client_id().unwrap_or_default().to_owned(), info.vhost.clone());
             self.reports.push(SessionRow { client_id, vhost, connected: true, ..SessionRow::default() });
         }
@@ -554,6 +563,7 @@ fn add_report(row: &mut SessionRow, report: &SessionRow) {
         row.connected = true;
         row.connection.clone_from(&report.connection);
         row.user.clone_from(&report.user);
+        row.backend = report.backend;
     }
     row.messages_unacknowledged = row.messages_unacknowledged.max(report.messages_unacknowledged);
     // Replicas differ in the room that they take for the same messages.

@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 
+use posthouse_auth::providers::Backend;
 use posthouse_model::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +31,9 @@ pub struct LastDisconnect {
     pub vhost: String,
     /// The user who had logged in.
     pub user: String,
+    /// That user's backend.
+    #[serde(default, skip_serializing_if = "Backend::is_internal")]
+    pub backend: Backend,
     /// The client's address.
     pub peer_host: String,
     /// The client's port.
@@ -99,6 +103,7 @@ impl Disconnects {
             client_id: client_id.to_owned(),
             vhost: info.vhost.clone(),
             user: info.user.clone(),
+            backend: info.backend,
             peer_host: peer_host.to_owned(),
             peer_port,
             protocol: info.protocol.name().into(),

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 
+use posthouse_auth::authorities::Identity;
+use posthouse_auth::providers::Backend;
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::field::{FieldTable, FieldValue, StoredTable};
 
@@ -25,6 +27,8 @@ pub struct ConnectionInfo {
     pub protocol: Protocol,
     /// User name.
     pub user: String,
+    /// The user's backend.
+    pub backend: Backend,
     /// Virtual host.
     pub vhost: String,
     /// The client's description of itself, which many share. [`Self::properties`] has all of it.
@@ -58,7 +62,7 @@ pub struct ConnectionInfo {
 }
 
 impl ConnectionInfo {
-    /// Describes a connection that is opened now.
+    /// Describes a connection that a stored user opens now.
     pub fn new(id: u64, mut name: String, protocol: Protocol, user: &str, vhost: &str) -> Self {
         name.shrink_to_fit();
         Self {
@@ -66,6 +70,7 @@ impl ConnectionInfo {
             name,
             protocol,
             user: user.to_owned(),
+            backend: Backend::Internal,
             vhost: vhost.to_owned(),
             client_properties: StoredTable::default(),
             client_id: None,
@@ -82,6 +87,16 @@ impl ConnectionInfo {
             used_up: 0.into(),
             waker: Arc::default(),
         }
+    }
+
+    /// Describes a connection that a user of any backend opens now.
+    pub fn of(identity: &Identity, id: u64, name: String, protocol: Protocol, vhost: &str) -> Self {
+        Self { backend: identity.backend(), ..Self::new(id, name, protocol, &identity.user, vhost) }
+    }
+
+    /// Whether this user of this backend has opened it.
+    pub fn is_of(&self, user: &str, backend: Backend) -> bool {
+        self.user == user && self.backend == backend
     }
 
     /// The client's own name: the name of the connection, an MQTT client's identifier, or else the program or library.

@@ -101,7 +101,7 @@ impl DelayedWill {
         let mut access = broker.authorities().access_of(&self.identity, vhost.name())?;
         access.set_client_id(self.key.1.clone(), topic_keys::translate);
         let (id, name) = (broker.connections().next_id(), format!("will of {}", self.key.1));
-        let info = ConnectionInfo::new(id, name, Protocol::Mqtt50, &self.identity.user, vhost.name());
+        let info = ConnectionInfo::of(&self.identity, id, name, Protocol::Mqtt50, vhost.name());
         Ok(Client::new(broker.clone(), self.identity.clone(), vhost, access, Arc::new(info)))
     }
 

@@ -85,6 +85,12 @@ fn existing_data_is_encrypted_and_then_needs_its_key() {
     );
     assert!(run_with(&Vault::new().encrypting(alone()), &serve).unwrap_err().contains("No such file"));
     assert!(state().eq(before));
+    fs::remove_file(broker.data_dir().join("ENCRYPTION")).unwrap();
+    let before: Vec<_> = state().collect();
+    assert!(
+        run_with(&other.encrypting(alone()), &serve).unwrap_err().contains(&format!("with the key {key}"))
+    );
+    assert!(state().eq(before));
     broker.start_again_with(
         alone().set("POSTHOUSE__ENCRYPTION__KEY_COMMAND", format!("cat {}", vault.path("keys"))),
     );

@@ -23,6 +23,7 @@ use crate::disk::real::RealDisk;
 use crate::disk::{Access, Disk};
 use crate::error::StorageError;
 use crate::keys::{KeyId, Keyring};
+use crate::meta::{self, MetaError};
 
 const FILE: &str = "ENCRYPTION";
 const TEMPORARY: &str = "ENCRYPTION.new";
@@ -38,7 +39,16 @@ pub fn check_keys(dir: &Path, keys: Option<&Keyring>) -> Result<(), StorageError
         return Ok(());
     }
     let keys = keys.ok_or_else(|| StorageError::NoKeys { dir: dir.to_owned() })?;
-    KeysInUse::read(&RealDisk, dir)?.map_or(Ok(()), |in_use| in_use.check(keys, dir))
+    if let Some(in_use) = KeysInUse::read(&RealDisk, dir)? {
+        return in_use.check(keys, dir);
+    }
+    // A start would write a new list, which would name a wrong key for good. Other faults are the start's to report.
+    match meta::inspect(&dir.join("meta.redb"), Some(keys)) {
+        Err(MetaError::MissingKey { key, .. }) => {
+            KeyId::parse(&key).map_or(Ok(()), |key| find_key(Some(keys), key, dir).map(drop))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The content of the file, oldest first. `None` is data in the clear.

@@ -19,10 +19,12 @@ fn loaded(options: Options) -> Broker {
     broker
 }
 
-fn damage_last_segment(broker: &Broker) -> PathBuf {
+/// Flips a bit of the last segment file, at a place that may depend on its length.
+fn damage_segment(broker: &Broker, at: fn(usize) -> usize) -> PathBuf {
     let segment = files(broker.data_dir().join("segments")).pop().unwrap();
     let mut bytes = fs::read(&segment).unwrap();
-    *bytes.last_mut().unwrap() ^= 1;
+    let at = at(bytes.len());
+    bytes[at] ^= 1;
     fs::write(&segment, bytes).unwrap();
     segment
 }
@@ -43,11 +45,15 @@ fn restore_has_definitions_offsets_schedules_and_sessions() {
     copy.check();
 }
 
-/// `stored/` has the backup of a cluster with the same contents, of format 1. Its scheduled message is due in 2036.
+/// `stored/` has the backup of a cluster with the same contents, of format 1, and `stored_encrypted/` that of one
+/// encrypted broker. Their scheduled message is due in 2036.
 #[test]
 fn backup_of_format_1_is_restored() {
     let target = concat!(env!("CARGO_MANIFEST_DIR"), "/protection/stored");
     contents::check(&restored(target, alone(), &[]));
+    let target = format!("{target}_encrypted");
+    let with_key = alone().set("POSTHOUSE__ENCRYPTION__KEY_FILE", format!("{target}/keys"));
+    contents::check(&restored(&target, with_key, &[]));
 }
 
 #[test]
@@ -116,7 +122,7 @@ fn audit_log_has_the_end_of_each_backup_and_a_backup_has_its_head() {
 fn damaged_segment_fails_a_backup_unless_that_may_be_partial() {
     let (mut broker, vault) = (loaded(alone()), Vault::new());
     broker.restart();
-    let segment = damage_last_segment(&broker);
+    let segment = damage_segment(&broker, |length| length - 1);
     assert!(
         broker
             .ctl_refused(&["backup", &vault.target()])
@@ -133,11 +139,55 @@ fn damaged_segment_fails_a_backup_unless_that_may_be_partial() {
 }
 
 #[test]
+fn damaged_summary_of_an_encrypted_block_fails_a_backup() {
+    let vault = Vault::new();
+    vault.add_key();
+    let mut broker = loaded(vault.encrypting(alone()));
+    broker.restart();
+    // It follows the headers of the file and of its first block.
+    damage_segment(&broker, |_| 69);
+    assert!(broker.ctl_refused(&["backup", &vault.target()]).contains("is damaged"));
+}
+
+#[test]
+fn backup_to_another_target_does_not_count_for_the_schedule() {
+    let (own, other) = (Vault::new(), Vault::new());
+    let broker = Broker::start(alone().set("POSTHOUSE__BACKUP__TO", own.target()));
+    let has_succeeded = || {
+        let metrics = broker.http().page("metrics").2;
+        let mut values =
+            metrics.lines().filter_map(|line| line.strip_prefix("posthouse_backup_last_success"));
+        values.any(|value| !value.ends_with(" 0"))
+    };
+    broker.ctl(&["backup", &other.target()]);
+    assert!(!has_succeeded());
+    broker.ctl(&["backup"]);
+    assert!(has_succeeded());
+    std::os::unix::fs::symlink(broker.data_dir(), other.path("link")).unwrap();
+    assert!(broker.ctl_refused(&["backup", &other.path("link/new")]).contains("outside the data directory"));
+}
+
+#[test]
+fn backup_to_a_silent_server_can_be_cancelled() {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let options = alone()
+        .set("POSTHOUSE__S3__ENDPOINT", format!("http://{}", server.local_addr().unwrap()))
+        .set("AWS_ACCESS_KEY_ID", "a")
+        .set("AWS_SECRET_ACCESS_KEY", "b");
+    let broker = Broker::start(options);
+    broker.ctl_refused(&["backup", "s3://backups/prod", "--timeout", "1"]);
+    let _silent = server.accept().unwrap();
+    broker.ctl(&["cancel_backup"]);
+    eventually(|| broker.ctl(&["backup_status"]).contains("was cancelled").then_some(()));
+    broker.ctl(&["backup", &Vault::new().target()]);
+}
+
+#[test]
 fn segment_that_goes_bad_after_a_backup_fails_the_next_one_that_reads_it() {
     let (mut broker, first, second) = (loaded(alone()), Vault::new(), Vault::new());
     broker.restart();
     broker.ctl(&["backup", &first.target()]);
-    damage_last_segment(&broker);
+    damage_segment(&broker, |length| length - 1);
     // The first target has the file as it was.
     broker.ctl(&["backup", &first.target()]);
     assert_eq!(first.restored(alone(), &[]).peer().counts(1, "q").0, 200);

@@ -44,3 +44,10 @@ pub fn yield_to_clients() {
     #[cfg(target_os = "linux")]
     let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10);
 }
+
+impl Error {
+    /// An operator has ended the backup.
+    pub fn cancelled() -> Self {
+        Self("the backup was cancelled".to_owned())
+    }
+}

@@ -1,5 +1,9 @@
 //! Stands in for `store/` in a build without backups.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
 use crate::target::{S3Settings, Target};
 use crate::{Error, Result};
 
@@ -16,6 +20,14 @@ pub(crate) struct Listed {
 impl Store {
     pub(crate) fn open(_: &Target, _: &S3Settings, _: bool) -> Result<Self> {
         Err(Error("this build has no backups".to_owned()))
+    }
+
+    pub(crate) fn cancel_by(&self, _: Arc<AtomicBool>) {
+        match *self {}
+    }
+
+    pub(crate) fn pause(&self, _: Duration) -> Result<()> {
+        match *self {}
     }
 
     pub(crate) fn begin_put(&self, _: &str, _: Vec<u8>) -> Writing {

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use posthouse_storage::keys::{Key, KeyId, Keyring};
 
@@ -39,6 +40,11 @@ impl Repository {
     /// That fails, or the settings for S3 are incomplete.
     pub fn create(target: &Target, s3: &S3Settings, keys: Option<Keyring>) -> Result<Self> {
         Ok(Self { store: Arc::new(Store::open(target, s3, true)?), target: target.clone(), keys })
+    }
+
+    /// Makes every wait for the target fail soon after this flag is set.
+    pub fn cancel_by(&self, flag: Arc<AtomicBool>) {
+        self.store.cancel_by(flag);
     }
 
     /// Returns the ids of the backups, oldest first.

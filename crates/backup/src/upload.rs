@@ -48,7 +48,7 @@ impl Repository {
             if since.elapsed() > PRUNING_TIME {
                 return Err(Error(format!("{} is being pruned", self.target)));
             }
-            std::thread::sleep(PAUSE);
+            self.store.pause(PAUSE)?;
         }
         let (key, present) = (self.keys.as_ref().map(Keyring::newest), self.objects()?);
         let (added, writing) = Default::default();

@@ -5,7 +5,9 @@ mod s3;
 use std::error::Error as _;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use object_store::local::LocalFileSystem;
@@ -18,11 +20,15 @@ use tokio::task::JoinHandle;
 use crate::target::{S3Settings, Target};
 use crate::{Error, Result, yield_to_clients};
 
+/// How often a wait looks whether it is cancelled. A quicker call still ends, such as the deletion of a lock.
+const CANCEL_PERIOD: Duration = Duration::from_secs(1);
+
 /// An open target.
 pub(crate) struct Store {
     objects: Arc<dyn ObjectStore>,
     runtime: Runtime,
     target: Target,
+    is_cancelled: OnceLock<Arc<AtomicBool>>,
 }
 
 /// A write that is under way.
@@ -49,7 +55,35 @@ impl Store {
         let mut threads = Builder::new_multi_thread();
         threads.worker_threads(1).thread_name("backup").on_thread_start(yield_to_clients).enable_all();
         let runtime = threads.build().map_err(|error| failed(format!("cannot start a thread: {error}")))?;
-        Ok(Self { objects, runtime, target: target.clone() })
+        Ok(Self { objects, runtime, target: target.clone(), is_cancelled: OnceLock::new() })
+    }
+
+    pub(crate) fn cancel_by(&self, flag: Arc<AtomicBool>) {
+        self.is_cancelled.get_or_init(|| flag);
+    }
+
+    fn check_cancelled(&self) -> Result<()> {
+        match self.is_cancelled.get().is_some_and(|flag| flag.load(Ordering::Relaxed)) {
+            true => Err(Error::cancelled()),
+            false => Ok(()),
+        }
+    }
+
+    /// Sleeps, unless it is cancelled.
+    pub(crate) fn pause(&self, time: Duration) -> Result<()> {
+        self.check_cancelled().map(|()| std::thread::sleep(time))
+    }
+
+    fn wait<T>(&self, call: impl Future<Output = T>) -> Result<T> {
+        self.runtime.block_on(async {
+            let mut call = std::pin::pin!(call);
+            loop {
+                match tokio::time::timeout(CANCEL_PERIOD, &mut call).await {
+                    Ok(answer) => return Ok(answer),
+                    Err(_) => self.check_cancelled()?,
+                }
+            }
+        })
     }
 
     pub(crate) fn begin_put(&self, name: &str, bytes: Vec<u8>) -> Writing {
@@ -61,7 +95,7 @@ impl Store {
     }
 
     pub(crate) fn finish(&self, Writing(name, task): Writing) -> Result<()> {
-        let written = self.runtime.block_on(task).unwrap_or_else(|source| Err(source.into()));
+        let written = self.wait(task)?.unwrap_or_else(|source| Err(source.into()));
         written.map_err(|error| self.failed("write", &name, &error))
     }
 
@@ -70,7 +104,7 @@ impl Store {
     }
 
     pub(crate) fn get(&self, name: &str) -> Result<Vec<u8>> {
-        let read = self.runtime.block_on(async { self.objects.get(&name.into()).await?.bytes().await });
+        let read = self.wait(async { self.objects.get(&name.into()).await?.bytes().await })?;
         read.map(Vec::from).map_err(|error| match error {
             object_store::Error::NotFound { .. } => Error(format!("{}/{name} is missing", self.target)),
             error => self.failed("read", name, &error),
@@ -83,15 +117,14 @@ impl Store {
             bytes: object.size,
             modified_ms: object.last_modified.timestamp_millis(),
         };
-        let all = self
-            .runtime
-            .block_on(async { self.objects.list(Some(&folder.into())).map_ok(listed).try_collect().await });
+        let all =
+            self.wait(async { self.objects.list(Some(&folder.into())).map_ok(listed).try_collect().await })?;
         all.map_err(|error| self.failed("list", folder, &error))
     }
 
     /// A missing object is no error.
     pub(crate) fn delete(&self, name: &str) -> Result<()> {
-        match self.runtime.block_on(async { self.objects.delete(&name.into()).await }) {
+        match self.wait(async { self.objects.delete(&name.into()).await })? {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.failed("delete", name, &error)),
         }

@@ -87,7 +87,7 @@ pub struct Backups {
     source: Arc<Source>,
     /// The newest last. Only that may be running.
     rows: Mutex<VecDeque<BackupRow>>,
-    is_cancelled: AtomicBool,
+    is_cancelled: Arc<AtomicBool>,
     last_success_ms: AtomicU64,
     failures: AtomicU64,
 }
@@ -193,7 +193,10 @@ impl Backups {
                     written_bytes = row.written_bytes,
                     "backup done"
                 );
-                self.last_success_ms.fetch_max(manifest.began_ms, Ordering::Relaxed);
+                // A backup elsewhere must not put the scheduled one off.
+                if self.settings.to.as_ref().is_none_or(|to| to.to_string() == row.to) {
+                    self.last_success_ms.fetch_max(manifest.began_ms, Ordering::Relaxed);
+                }
                 row.state = "done";
             }
             Ok(Some(manifest)) => {
@@ -245,7 +248,7 @@ impl Backups {
         self.settings.every
     }
 
-    /// Returns when the last whole backup began that this node has made or has seen in the target of its settings, in
+    /// Returns when the last whole backup began in the target of its settings, or without one in any target, in
     /// milliseconds since the Unix epoch; 0 for none.
     pub fn last_success_ms(&self) -> u64 {
         self.last_success_ms.load(Ordering::Relaxed)

@@ -4,6 +4,7 @@
 //! in the next backup, whose segment files are then in the target already.
 
 use std::num::NonZeroUsize;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -49,10 +50,11 @@ impl Job {
     /// Returns the manifest; none if another node has made the backup, or is making it.
     pub(super) fn run(&self) -> Result<Option<Manifest>> {
         let storage = storage(&self.broker)?;
-        if matches!(&self.to, Target::Directory(path) if path.starts_with(storage.path())) {
+        if matches!(&self.to, Target::Directory(path) if is_within(path, storage.path())) {
             return Err(Error(format!("expected a target outside the data directory, got {}", self.to)));
         }
         let repository = Repository::create(&self.to, &self.backups.s3, storage.messages.keys().cloned())?;
+        repository.cancel_by(self.backups.is_cancelled.clone());
         let (own, node) = (identity(&self.broker), self.broker.nodes().own.0);
         let writer = format!("{own}-{node}");
         let mut upload = repository.upload(&writer)?;
@@ -266,7 +268,7 @@ impl Job {
         let mut pieces = Vec::new();
         for (piece, digest) in (0..).zip(hashes) {
             if self.backups.is_cancelled.load(Ordering::Relaxed) || self.broker.workers().are_stopping() {
-                return Err(Error("the backup was cancelled".to_owned()));
+                return Err(Error::cancelled());
             }
             let bytes = PIECE_BYTES.min(length - piece * PIECE_BYTES);
             let Some(added) = upload.add(*digest, bytes, |out| self.read(node, kind, piece, out))? else {
@@ -291,4 +293,10 @@ impl Job {
 
 fn unexpected() -> Error {
     Error("the nodes do not understand each other".to_owned())
+}
+
+/// Whether a path, which need not exist, leads into a directory.
+fn is_within(path: &Path, dir: &Path) -> bool {
+    let existing = path.ancestors().find_map(|part| part.canonicalize().ok());
+    existing.zip(dir.canonicalize().ok()).is_some_and(|(path, dir)| path.starts_with(dir))
 }

@@ -205,7 +205,7 @@ impl Image {
         let Pinned { bytes, offsets, .. } = self.pinned.lock().get(&file).cloned().unwrap_or_default();
         out.clear();
         self.read(Part::Segment(file), 0..bytes, out)?;
-        segment::check_blocks(out, &self.dir.join(segment::file_name(file)), file, &offsets)
+        segment::check_blocks(out, &self.dir.join(segment::file_name(file)), file, &offsets, self.disk.keys())
     }
 
     /// Lets a segment file be deleted, which is not read again.

@@ -149,7 +149,7 @@ impl SegmentFile {
             return Err(corrupt(path, offset, "block length", length, header.length));
         }
         check_checksum(&header, &bytes, path, offset)?;
-        let length = self.open_unit(&header, &mut bytes, offset)?.len();
+        let length = open_unit(self.key.as_deref(), &header, &mut bytes, path, offset)?.len();
         bytes.truncate(length);
         match Chunk::parse(bytes) {
             Some(chunk) if chunk.count() == header.count => Ok((chunk, summary)),
@@ -184,20 +184,12 @@ impl SegmentFile {
         let Some(between) = bytes.get_mut(BLOCK_HEADER..records_at) else {
             return Err(corrupt(path, offset, "block length", records_at, location.len));
         };
-        let summary = block_format::check_summary(self.open_unit(&header, between, offset)?, path, offset)?;
+        let summary = block_format::check_summary(
+            open_unit(self.key.as_deref(), &header, between, path, offset)?,
+            path,
+            offset,
+        )?;
         Ok(BlockHead { header, summary: summary.to_vec(), records_at })
-    }
-
-    /// Returns a block's summary or its records in the clear.
-    fn open_unit<'a>(
-        &self,
-        header: &BlockHeader,
-        unit: &'a mut [u8],
-        offset: u64,
-    ) -> Result<&'a [u8], StorageError> {
-        let Some(key) = &self.key else { return Ok(unit) };
-        let opened = key.open(&header.encode()[..CONTEXT_BYTES], unit);
-        Ok(opened.ok_or_else(|| altered(&self.path, offset, "block"))?)
     }
 
     fn seal_bytes(&self) -> usize {
@@ -207,6 +199,19 @@ impl SegmentFile {
     fn stored_bytes(&self, location: &Location) -> usize {
         location.len as usize + 2 * self.seal_bytes()
     }
+}
+
+/// Returns a block's summary or its records in the clear.
+fn open_unit<'a>(
+    key: Option<&Key>,
+    header: &BlockHeader,
+    unit: &'a mut [u8],
+    path: &Path,
+    offset: u64,
+) -> Result<&'a [u8], StorageError> {
+    let Some(key) = key else { return Ok(unit) };
+    let opened = key.open(&header.encode()[..CONTEXT_BYTES], unit);
+    Ok(opened.ok_or_else(|| altered(path, offset, "block"))?)
 }
 
 /// Checks a file's header, and returns the key that it names.
@@ -219,12 +224,14 @@ pub(super) fn key_in_header(
     block_format::check_file_header(&read_exact(file, path, 0, FILE_HEADER)?, path, id, class)
 }
 
-/// Checks the checksums of the blocks at these offsets, in the bytes of a durable file. That needs no key.
+/// Checks the blocks at these offsets, in the bytes of a durable file. Only summaries are decrypted, because no
+/// checksum covers their sealed form.
 pub(crate) fn check_blocks(
     file: &[u8],
     path: &Path,
     id: SegmentId,
     offsets: &[u32],
+    keys: Option<&Keyring>,
 ) -> Result<(), StorageError> {
     let get = |at: usize, length: usize| {
         let short =
@@ -232,13 +239,14 @@ pub(crate) fn check_blocks(
         file.get(at..at + length).ok_or_else(short)
     };
     let key = block_format::check_file_header(get(0, FILE_HEADER)?, path, id, Class::Durable)?;
-    let seal_bytes = key.map_or(0, |_| SEAL_BYTES);
+    let key = key.map(|key| find_key(keys, key, path)).transpose()?;
+    let seal_bytes = key.as_ref().map_or(0, |_| SEAL_BYTES);
     for &offset in offsets {
         let header = BlockHeader::decode(get(offset as usize, BLOCK_HEADER)?, path, offset.into())?;
         let summary_at = offset as usize + BLOCK_HEADER;
-        if key.is_none() {
-            block_format::check_summary(get(summary_at, header.summary_bytes())?, path, offset.into())?;
-        }
+        let mut unit = get(summary_at, header.summary_bytes() + seal_bytes)?.to_vec();
+        let summary = open_unit(key.as_deref(), &header, &mut unit, path, offset.into())?;
+        block_format::check_summary(summary, path, offset.into())?;
         let records =
             get(summary_at + header.summary_bytes() + seal_bytes, header.length as usize + seal_bytes)?;
         check_checksum(&header, records, path, offset.into())?;

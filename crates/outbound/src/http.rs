@@ -88,8 +88,8 @@ impl HttpClient {
         timeout(limits.time, Box::pin(exchange)).await.unwrap_or(Err(HttpError::TimedOut(limits.time)))
     }
 
-    /// Like [`Self::send`], for a request that does no harm twice. It is sent again if its connection fails, because the
-    /// server may just have closed one that was kept.
+    /// Like [`Self::send`], for a request that does no harm twice. It is sent again if its connection fails, because
+    /// the server may just have closed one that was kept.
     ///
     /// # Errors
     /// As for [`Self::send`].

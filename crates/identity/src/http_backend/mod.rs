@@ -28,8 +28,7 @@ const REQUESTS_MAX: usize = 64;
 /// Bytes of an answer.
 const ANSWER_BYTES_MAX: usize = 16 << 10;
 
-/// How long any thread waits for an answer, and how many wait longer. They are those of the HTTP API, which other users
-/// need too.
+/// How long any thread waits for an answer, and how many wait longer. Other users may need the same threads.
 const SHORT_WAIT: Duration = Duration::from_millis(250);
 const LONG_WAITS_MAX: usize = 4;
 

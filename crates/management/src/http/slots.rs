@@ -9,6 +9,8 @@ use crate::shared::blocking;
 
 /// Maximum number of calls handled concurrently; further calls wait.
 const CALLS_MAX: usize = 16;
+/// The same for the calls of users whose permissions a server decides on, which may be slow.
+const ASKING_MAX: usize = 8;
 /// The same for metrics, and for health checks without a login.
 const MONITORS_MAX: usize = 4;
 
@@ -16,6 +18,8 @@ const MONITORS_MAX: usize = 4;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pool {
     Calls,
+    /// Any call of a user of the HTTP backend.
+    Asking,
     Metrics,
     /// Health checks without a login.
     Probes,
@@ -25,6 +29,7 @@ pub(crate) enum Pool {
 #[derive(Debug)]
 pub(crate) struct Slots {
     calls: Arc<Semaphore>,
+    asking: Arc<Semaphore>,
     metrics: Arc<Semaphore>,
     probes: Arc<Semaphore>,
 }
@@ -32,7 +37,12 @@ pub(crate) struct Slots {
 impl Default for Slots {
     fn default() -> Self {
         let slots = |count| Arc::new(Semaphore::new(count));
-        Self { calls: slots(CALLS_MAX), metrics: slots(MONITORS_MAX), probes: slots(MONITORS_MAX) }
+        Self {
+            calls: slots(CALLS_MAX),
+            asking: slots(ASKING_MAX),
+            metrics: slots(MONITORS_MAX),
+            probes: slots(MONITORS_MAX),
+        }
     }
 }
 
@@ -45,6 +55,7 @@ impl Slots {
     ) -> T {
         let slots = match pool {
             Pool::Calls => &self.calls,
+            Pool::Asking => &self.asking,
             Pool::Metrics => &self.metrics,
             Pool::Probes => &self.probes,
         };
@@ -60,6 +71,7 @@ impl Slots {
     /// Waits until no call that can change anything is running.
     pub(crate) async fn wait_until_idle(&self) {
         let _ = self.calls.acquire_many(CALLS_MAX as u32).await;
+        let _ = self.asking.acquire_many(ASKING_MAX as u32).await;
     }
 }
 
@@ -72,7 +84,7 @@ mod tests {
     async fn metrics_and_probes_run_while_calls_hold_all_slots() {
         let slots = Slots::default();
         let _all = slots.calls.acquire_many(CALLS_MAX as u32).await.unwrap();
-        for pool in [Pool::Metrics, Pool::Probes] {
+        for pool in [Pool::Asking, Pool::Metrics, Pool::Probes] {
             tokio::time::timeout(PATIENCE, slots.run(pool, || ())).await.unwrap();
         }
     }

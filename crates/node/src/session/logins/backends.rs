@@ -20,6 +20,8 @@ use crate::clock::now_ms;
 /// How long a server has the login to itself.
 const PATIENCE: Duration = Duration::from_millis(500);
 
+const NO_SUCH_USER: &str = "there is no such user";
+
 /// Which servers have let a login wait, and have not answered one since; by [`Backend`].
 #[derive(Debug, Default)]
 pub(super) struct Silences([Arc<AtomicBool>; 4]);
@@ -85,7 +87,13 @@ pub(super) async fn ask(
     }
     if providers.has_internal() && !is_stored {
         // Only now, because it is slow: a refusal takes as long whether or not the broker has such a user.
-        verdicts.push(ask_internal(authorities, &attempt).await);
+        if verdicts.iter().any(|(_, verdict)| matches!(verdict, Err(Denial::Unavailable(_)))) {
+            // All users of that server are trying again, and would keep the stored users waiting.
+            passwords::pretend().await;
+            verdicts.push((Backend::Internal, Err(Denial::Refused(NO_SUCH_USER.to_owned()))));
+        } else {
+            verdicts.push(ask_internal(authorities, &attempt).await);
+        }
     }
     verdicts
 }
@@ -101,7 +109,7 @@ async fn ask_internal(authorities: &Arc<Authorities>, attempt: &Attempt) -> Verd
     };
     let reason = || match authorities.identity(&attempt.user) {
         Some(_) => "invalid credentials",
-        None => "there is no such user",
+        None => NO_SUCH_USER,
     };
     let verdict = login.map(|identity| (identity, Vec::new()));
     (Backend::Internal, verdict.map_err(|_| Denial::Refused(reason().to_owned())))
@@ -128,4 +136,40 @@ fn ask_server(
     });
     let failed = |_| Err(Denial::Unavailable("its answer cannot be read".to_owned()));
     task.map(move |verdict| (backend, verdict.unwrap_or_else(failed))).boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use posthouse_auth::authorities::AuthSettings;
+    use posthouse_auth::providers::{Later, Origin, Password, Providers};
+
+    use super::*;
+
+    #[derive(Debug)]
+    struct Down;
+
+    impl Provider for Down {
+        fn backend(&self) -> Backend {
+            Backend::Ldap
+        }
+
+        fn log_in<'a>(&'a self, _: &'a Attempt) -> Later<'a, Result<Accepted, Denial>> {
+            Box::pin(async { Err(Denial::Unavailable("down".to_owned())) })
+        }
+    }
+
+    #[tokio::test]
+    async fn users_of_a_server_that_is_down_need_no_turn_to_verify_a_password() {
+        let providers = Providers {
+            order: vec![Source::Internal, Source::Server(Arc::new(Down))],
+            ..Providers::default()
+        };
+        let authorities = Arc::new(Authorities::new(AuthSettings { providers, ..AuthSettings::default() }));
+        let _all = passwords::VERIFYING.acquire_many(8).await.unwrap();
+        let attempt =
+            Attempt { user: "ann".to_owned(), password: Some(Password(vec![1])), origin: Origin::default() };
+        let verdicts =
+            timeout(Duration::from_secs(60), ask(&authorities, &Silences::default(), attempt)).await.unwrap();
+        assert!(matches!(&verdicts[..], [(Backend::Ldap, Err(_)), (Backend::Internal, Err(_))]));
+    }
 }

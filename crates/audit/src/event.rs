@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::record;
+
 /// Bytes of a text in a record. Longer ones are cut.
 const TEXT_BYTES_MAX: usize = 512;
 
@@ -103,9 +105,12 @@ impl Event {
 
     /// Bounds the size, and removes credentials that were given in the place of a name.
     pub(crate) fn cleaned(mut self) -> Self {
-        [&mut self.user, &mut self.address, &mut self.vhost, &mut self.object, &mut self.reason]
-            .into_iter()
-            .for_each(clean);
+        [&mut self.address, &mut self.vhost, &mut self.object, &mut self.reason].into_iter().for_each(clean);
+        // An accepted name is no credential, and its owner must not be able to hide behind it.
+        match self.action == LOGIN && self.outcome != Outcome::Succeeded {
+            true => clean(&mut self.user),
+            false => cut(&mut self.user),
+        }
         self.details.values_mut().for_each(clean_value);
         let size = |value: &Value| value.to_string().len();
         // The largest go first, so that one padded argument does not displace the others.
@@ -143,8 +148,14 @@ fn clean(text: &mut String) {
     }
     // The header and the claims of a token are JSON objects in Base64.
     if let Some(token) = text.find("eyJ").filter(|at| text[*at..].contains(".eyJ")) {
-        text.replace_range(token.., "***");
+        // With the start of its hash, a name that only looks like a token can still be recognised.
+        let hash = record::hash(text[token..].as_bytes());
+        text.replace_range(token.., &format!("***{hash:.8}"));
     }
+    cut(text);
+}
+
+fn cut(text: &mut String) {
     if text.len() > TEXT_BYTES_MAX {
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
         text.push_str("...");
@@ -161,11 +172,16 @@ mod tests {
         for (given, expected) in [
             ("amqp://ann:p@ss/w?rd@host/v", "amqp://***@host/v"),
             ("postgres://host/db?password=x", "postgres://host/db?***"),
-            ("Bearer eyJhbGciOiJ9.eyJzdWIiOiJ9.c2ln", "Bearer ***"),
+            (
+                "Bearer eyJhbGciOiJ9.eyJzdWIiOiJ9.c2ln",
+                &format!("Bearer ***{:.8}", record::hash(b"eyJhbGciOiJ9.eyJzdWIiOiJ9.c2ln")),
+            ),
             ("ann@example.org", "ann@example.org"),
             ("keyJar", "keyJar"),
         ] {
-            let event = Event::new("http", given, "", "a").with("to", vec![given]).cleaned();
+            assert_eq!(Event::new("http", given, "", "a").cleaned().user, given);
+            let refused = Event::new("http", given, "", LOGIN).ended(Outcome::Denied, "");
+            let event = refused.with("to", vec![given]).cleaned();
             assert_eq!((&*event.user, &event.details["to"][0]), (expected, &Value::from(expected)));
         }
     }

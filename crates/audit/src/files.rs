@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use tracing::{error, warn};
 
-use crate::keys::SigningKey;
+use crate::keys::{PublicKey, SigningKey};
 use crate::record::{self, Head, LINE_BYTES_MAX, Record};
 
 /// The size from which a new file is begun. A search reads a file at once.
@@ -188,23 +188,26 @@ impl Appender {
 
     /// Returns the number of the first record to keep, if files have only records before the time `expiry`. If all
     /// have, the next record begins a new file.
-    pub(crate) fn find_expired(&mut self, expiry: &str) -> io::Result<Option<u64>> {
-        let (files, mut expired) = (list(&self.dir)?, 0);
-        for (index, file) in files.iter().enumerate() {
+    ///
+    /// Only a record that the present key or one of the `earlier` has signed is believed. Otherwise anyone who can
+    /// write the directory could have the broker announce that recent records have expired.
+    pub(crate) fn find_expired(&mut self, expiry: &str, earlier: &[PublicKey]) -> io::Result<Option<u64>> {
+        let (files, keys, mut first_kept) =
+            (list(&self.dir)?, [earlier, &[self.key.public()]].concat(), None);
+        for file in &files {
             match file.last_record(LINE_BYTES_MAX)? {
-                Some((last, _)) if *last.time < *expiry => expired = index + 1,
-                Some(_) => break,
+                Some((last, _)) if *last.time >= *expiry => break,
+                Some((last, line)) if record::is_signed(&line, &keys) => {
+                    first_kept = first_kept.max(Some(last.number + 1));
+                }
                 // A damaged file goes with the one after it.
-                None => {}
+                _ => {}
             }
         }
-        if expired == 0 {
-            return Ok(None);
-        }
-        if expired == files.len() {
+        if files.last().is_some_and(|last| Some(last.first) < first_kept) {
             self.current = None;
         }
-        Ok(Some(files.get(expired).map_or(self.head.number + 1, |kept| kept.first)))
+        Ok(first_kept)
     }
 
     /// Removes the files before a record, the oldest first, so that a kill leaves no gap.

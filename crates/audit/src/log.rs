@@ -13,7 +13,7 @@ use tracing::error;
 
 use crate::event::{BROKER, Event, Outcome};
 use crate::files::Appender;
-use crate::keys::SigningKey;
+use crate::keys::{PublicKey, SigningKey};
 use crate::record::{FORMAT, Head};
 use crate::writer::{self, PATIENCE, Shared, State, Writer};
 
@@ -38,6 +38,8 @@ pub struct Options {
     pub node: String,
     /// How long records are kept at least; `None` for ever.
     pub retention: Option<Duration>,
+    /// The keys that have signed older records, which can then expire on time.
+    pub earlier_keys: Vec<PublicKey>,
     /// What a failure of the disk does.
     pub on_failure: OnFailure,
 }
@@ -84,7 +86,7 @@ impl AuditLog {
             (options.node.clone(), files.head.number, files.head.clone());
         let number = state.queue(start.with("last_stop", last_stop).with("torn_bytes", found.torn_bytes));
         drop(state);
-        let writer = Writer::new(shared.clone(), files, options.retention);
+        let writer = Writer::new(shared.clone(), files, options.retention, options.earlier_keys.clone());
         std::thread::Builder::new().name("audit".to_owned()).spawn(move || writer.run())?;
         let log = Self { shared, options };
         // The broker starts even so: its disk may be full, and the failure is reported like a later one.

@@ -22,7 +22,13 @@ fn key(seed: u8) -> SigningKey {
 }
 
 fn options(dir: &Path) -> Options {
-    Options { dir: dir.to_owned(), node: "a".to_owned(), retention: None, on_failure: OnFailure::Refuse }
+    Options {
+        dir: dir.to_owned(),
+        node: "a".to_owned(),
+        retention: None,
+        earlier_keys: Vec::new(),
+        on_failure: OnFailure::Refuse,
+    }
 }
 
 fn open(options: Options) -> Arc<AuditLog> {
@@ -251,6 +257,20 @@ fn retention_accounts_for_its_files_only() {
     assert_eq!(faults_in(dir.path(), None), []);
     fs::remove_file(&files::list(dir.path()).unwrap()[0].path).unwrap();
     assert_eq!(faults_in(dir.path(), None), [(3, Fault::Missing(3))]);
+}
+
+#[test]
+fn only_records_of_known_keys_count_as_expired() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut forger, _) = Appender::open(dir.path(), key(2)).unwrap();
+    forger.append(&[Record { time: "2001-01-01".to_owned(), ..record(45, "q") }], "9").unwrap();
+    drop(forger);
+    let (mut files, _) = Appender::open(dir.path(), key(1)).unwrap();
+    assert_eq!(files.find_expired("2002", &[]).unwrap(), None);
+    assert_eq!(files.find_expired("2002", &[key(2).public()]).unwrap(), Some(46));
+    // The name of a file is not signed either.
+    fs::write(dir.path().join("audit-00000000000000000099.jsonl"), "").unwrap();
+    assert_eq!(files.find_expired("2002", &[key(2).public()]).unwrap(), Some(46));
 }
 
 #[test]

@@ -10,6 +10,7 @@ use tracing::{error, info, warn};
 use crate::backlog::Backlog;
 use crate::event::Event;
 use crate::files::Appender;
+use crate::keys::PublicKey;
 use crate::record::{self, Head, Record};
 
 /// How long events are gathered, and how long a failed write waits for the next attempt.
@@ -104,6 +105,7 @@ pub(crate) struct Writer {
     shared: Arc<Shared>,
     files: Appender,
     retention: Option<Duration>,
+    earlier_keys: Vec<PublicKey>,
     next_expiry: Instant,
     /// The record that announces a removal, and the first record that it keeps.
     announced: Option<(u64, u64)>,
@@ -112,9 +114,14 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(crate) fn new(shared: Arc<Shared>, files: Appender, retention: Option<Duration>) -> Self {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        files: Appender,
+        retention: Option<Duration>,
+        earlier_keys: Vec<PublicKey>,
+    ) -> Self {
         let now = Instant::now();
-        Self { shared, files, retention, next_expiry: now, announced: None, reported: (0, now) }
+        Self { shared, files, retention, earlier_keys, next_expiry: now, announced: None, reported: (0, now) }
     }
 
     /// Writes until the log is closed.
@@ -188,7 +195,9 @@ impl Writer {
         }
         if self.announced.is_none() && Instant::now() >= self.next_expiry {
             self.next_expiry = Instant::now() + retention.min(RETENTION_PERIOD);
-            if let Some(first_kept) = self.files.find_expired(&record::time_before(retention))? {
+            if let Some(first_kept) =
+                self.files.find_expired(&record::time_before(retention), &self.earlier_keys)?
+            {
                 let event = Event::of_broker(EXPIRE).with(FIRST_KEPT, first_kept);
                 self.announced = Some((self.shared.state.lock().queue(event), first_kept));
             }

@@ -15,6 +15,7 @@ use serde_json::json;
 
 use super::web::{Fields, WebServer};
 use super::{api, assert_explains, console, device, device_with, names, peer};
+use crate::audit::{Audit, search};
 use crate::management::eventually;
 
 const ANN: (&str, &str) = ("ann", "a&b=c d");
@@ -48,7 +49,7 @@ fn decide(request: &Fields, mood: Mood) -> Option<(u16, String)> {
     Some((status, body.to_owned()))
 }
 
-fn start(change: fn(Options) -> Options) -> Setup {
+fn start(change: impl FnOnce(Options) -> Options) -> Setup {
     let mood = Arc::new(Mutex::new(Mood::Usual));
     let current = mood.clone();
     let server = WebServer::start(move |request| decide(request, *current.lock()));
@@ -204,6 +205,23 @@ fn stored_user_and_its_namesake_have_nothing_of_each_other() {
     let mut connection = peer(&broker, ANN.0, ANN.1);
     broker.ctl(&["delete_user", "ann"]);
     connection.counts(1, "work");
+}
+
+#[test]
+fn audit_log_names_the_backend_of_a_user() {
+    let audit = Audit::new();
+    let Setup { broker, server: _server, .. } = start(|options| audit.of(0, options));
+    peer(&broker, ANN.0, ANN.1).declare(1, &Queue::durable("work"));
+    let http = api(&broker, ANN.0, ANN.1);
+    assert_eq!(["queues/%2F/work", "users/guest"].map(|path| http.ask("DELETE", path).0), [204, 401]);
+    let records = eventually(|| {
+        Some(search(&broker, "user=ann")).filter(|all| all.iter().any(|record| record["outcome"] == "denied"))
+    });
+    assert!(
+        records.len() > 5 && records.iter().all(|record| record["details"]["backend"] == "http"),
+        "{records:?}"
+    );
+    assert!(search(&broker, "user=guest").iter().all(|record| record["details"]["backend"].is_null()));
 }
 
 #[test]

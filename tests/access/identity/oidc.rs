@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use super::web::WebServer;
 use super::{api, assert_explains, console, device, names, peer};
 use crate::access::User;
+use crate::audit::{Audit, search};
 use crate::management::eventually;
 
 const ALL: &str = "mq.configure:*/* mq.write:*/* mq.read:*/*";
@@ -192,6 +193,18 @@ fn token_has_nothing_of_a_stored_user_with_its_name() {
             assert_eq!([http.ask("GET", "queues/%2F/a").0, http.ask("GET", "users").0], [404, 401]);
         }
     }
+}
+
+#[test]
+fn refused_single_sign_on_is_in_the_audit_log() {
+    let audit = Audit::new();
+    let options = options("http://127.0.0.1:1")
+        .set("POSTHOUSE__HTTP__PUBLIC_URL", "http://127.0.0.1:1")
+        .set("POSTHOUSE__HTTP__OAUTH_CLIENT_ID", "console");
+    let broker = Broker::start(audit.of(0, options));
+    assert_eq!(HttpClient::stranger(broker.http_address()).page("oauth/callback?state=wrong").0, 303);
+    let record = eventually(|| search(&broker, "interface=console&outcome=denied").pop());
+    assert_eq!(record["reason"], "expected the state of a login that this browser has begun");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use posthouse_auth::authorities::Identity;
+use posthouse_auth::providers::Backend;
 use posthouse_node::admin;
 use posthouse_node::admin::messages::import_lines::Imported;
 
@@ -81,7 +82,7 @@ pub(crate) async fn admit(
         }
     };
     if let Some(caller) = &caller {
-        let who = (caller.user.as_str(), peer);
+        let who = (&**caller, peer);
         needs.check(caller).inspect_err(|why| audit::note_denial(shared, &request, route, who, why))?;
     }
     if !request.is_utf8 {
@@ -104,6 +105,7 @@ impl Admitted {
     /// Returns the slots that the handler runs in.
     pub(crate) fn pool(&self) -> Pool {
         match self.route.path.split('/').next() {
+            _ if self.caller.as_ref().is_some_and(|caller| caller.backend() == Backend::Http) => Pool::Asking,
             Some(metrics::PATH) => Pool::Metrics,
             Some("health") if self.route.needs == Needs::Nothing => Pool::Probes,
             _ => Pool::Calls,

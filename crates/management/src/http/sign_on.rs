@@ -18,6 +18,7 @@ use posthouse_node::session::logins::Proof;
 use serde_json::json;
 
 use crate::http::access::{self, Needs};
+use crate::http::audit;
 use crate::http::request::call::Request;
 use crate::http::response::body::ResponseBody;
 use crate::http::response::reply::{self, Reply};
@@ -62,6 +63,9 @@ pub(crate) async fn answer(
         _ => return None,
     };
     Some(outcome.unwrap_or_else(|Failure(word, reason)| {
+        if step == "callback" {
+            audit::note_refused_sign_on(shared, peer, &reason);
+        }
         if let Some(times) = sign_on.failures.count(now_ms()) {
             tracing::warn!(%peer, reason, times, "single sign-on failed");
         }

@@ -17,13 +17,18 @@ fn interface(protocol: &str) -> &str {
     protocol.trim_end_matches(|letter: char| letter.is_ascii_digit())
 }
 
+/// Adds the backend of a user whom the broker does not store, because a stored one may have the same name.
+pub fn with_backend(event: Event, user: &Identity) -> Event {
+    if user.backend().is_internal() { event } else { event.with("backend", user.backend().name()) }
+}
+
 /// Notes a login by a protocol, as metrics name it.
 pub fn note_login(broker: &Broker, protocol: &str, address: IpAddr, login: Result<&Identity, &Refusal>) {
     let Some(log) = broker.audit() else { return };
     let event =
         |user: &str| Event::new(interface(protocol), user, &address.to_canonical().to_string(), LOGIN);
     log.note(match login {
-        Ok(identity) => event(&identity.user),
+        Ok(identity) => with_backend(event(&identity.user), identity),
         // Its name is whatever the client has sent.
         Err(Refusal::UnknownMechanism(_)) => event("").ended(Outcome::Denied, "unknown login mechanism"),
         Err(refusal) => event(refusal.user()).ended(Outcome::Denied, &refusal.to_string()),
@@ -47,9 +52,9 @@ impl<'a> Handshake<'a> {
     }
 
     /// Notes that a user has opened a virtual host, or why not.
-    pub fn admission(&mut self, user: &str, vhost: &str, refusal: Option<&BrokerError>) {
+    pub fn admission(&mut self, user: &Identity, vhost: &str, refusal: Option<&BrokerError>) {
         let Some(log) = self.broker.audit() else { return };
-        let event = self.event(user, "open_vhost").on(vhost, "");
+        let event = with_backend(self.event(&user.user, "open_vhost").on(vhost, ""), user);
         self.has_refusal = refusal.is_some();
         log.note(match refusal {
             None => event,
@@ -119,7 +124,7 @@ impl Client {
         let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
         let address = address.map_or_else(|_| host.to_owned(), |address| address.to_canonical().to_string());
         let event = Event::new(interface(self.info.protocol.label()), &self.identity.user, &address, action);
-        let event = event.on(self.vhost.name(), object);
+        let event = with_backend(event.on(self.vhost.name(), object), &self.identity);
         match self.info.client_id() {
             Some(id) => event.with("client_id", id),
             None => event,

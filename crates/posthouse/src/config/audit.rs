@@ -20,6 +20,8 @@ pub(crate) struct Audit {
     pub(crate) dir: Option<PathBuf>,
     /// The file with the private key.
     pub(crate) signing_key: Option<PathBuf>,
+    /// The files with the public keys of older records.
+    pub(crate) earlier_public_keys: Vec<PathBuf>,
     /// `None` keeps records for ever.
     pub(crate) retention: Option<Duration>,
     /// What happens to operators' actions while the log cannot be written.
@@ -29,7 +31,13 @@ pub(crate) struct Audit {
 impl Default for Audit {
     fn default() -> Self {
         let retention = Some(Duration::from_secs(365 * DAY_S));
-        Self { dir: None, signing_key: None, retention, on_failure: OnFailure::Refuse }
+        Self {
+            dir: None,
+            signing_key: None,
+            earlier_public_keys: Vec::new(),
+            retention,
+            on_failure: OnFailure::Refuse,
+        }
     }
 }
 

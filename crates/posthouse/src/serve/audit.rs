@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use posthouse_audit::keys::SigningKey;
+use posthouse_audit::keys::{PublicKey, SigningKey};
 use posthouse_audit::log::{AuditLog, Options};
 use posthouse_node::broker::Broker;
 
@@ -33,8 +33,18 @@ pub(super) fn prepare(settings: &Settings) -> Result<Option<Prepared>, String> {
     };
     let key =
         SigningKey::read(&key).map_err(|error| format!("audit.signing_key: {}: {error}", key.display()))?;
-    let options =
-        Options { dir, node: settings.node_name(), retention: audit.retention, on_failure: audit.on_failure };
+    let earlier = audit.earlier_public_keys.iter().map(|file| {
+        PublicKey::read(file)
+            .map_err(|error| format!("audit.earlier_public_keys: {}: {error}", file.display()))
+    });
+    let earlier_keys = earlier.collect::<Result<_, _>>()?;
+    let options = Options {
+        dir,
+        node: settings.node_name(),
+        retention: audit.retention,
+        earlier_keys,
+        on_failure: audit.on_failure,
+    };
     Ok(Some(Prepared(options, key)))
 }
 

@@ -186,6 +186,9 @@ fn directory(settings: &Settings) -> Result<LdapSettings, String> {
         (Some(_), None) => {
             return Err("dn_lookup_base: expected a DN, because dn_lookup_attribute is set".into());
         }
+        (None, Some(_)) => {
+            return Err("dn_lookup_attribute: expected an attribute, because dn_lookup_base is set".into());
+        }
         (attribute, base) => attribute.zip(base),
     };
     let dn_lookup_bind = match (&*ldap.dn_lookup_bind, &ldap.dn_lookup_password) {

@@ -114,7 +114,7 @@ async fn run_handshakes<O: Opening>(
         }
         if let Step::Admit { vhost, identity } = step {
             let admitted = logins::admission::admit(&shared.broker, &vhost, identity.clone()).await;
-            audit.admission(&identity.user, &vhost, admitted.as_ref().err());
+            audit.admission(&identity, &vhost, admitted.as_ref().err());
             step = opening.admitted(admitted, out(&mut io.out));
         }
         io.write_all().await?;

@@ -9,7 +9,9 @@ use hyper::header::{AUTHORIZATION, COOKIE};
 use posthouse_audit::details;
 use posthouse_audit::event::{Event, LOGIN, Outcome};
 use posthouse_audit::log::Action;
+use posthouse_auth::authorities::Identity;
 use posthouse_model::text::json;
+use posthouse_node::session::audit::with_backend;
 use serde_json::Value;
 
 use crate::http::dispatch::Admitted;
@@ -103,15 +105,17 @@ pub(super) fn note_denial(
     shared: &Shared,
     request: &Request,
     route: Option<&Route>,
-    who: (&str, IpAddr),
+    who: (&Identity, IpAddr),
     why: &Refusal,
 ) {
     let (Some(log), (user, address)) = (shared.broker.audit(), who) else { return };
     let event = match route {
-        Some(route) => describe(request, route, user, address),
-        None => Event::new(interface(request), user, &address.to_canonical().to_string(), "unknown route"),
+        Some(route) => describe(request, route, &user.user, address),
+        None => {
+            Event::new(interface(request), &user.user, &address.to_canonical().to_string(), "unknown route")
+        }
     };
-    log.note(event.ended(Outcome::Denied, &why.for_audit().1));
+    log.note(with_backend(event, user).ended(Outcome::Denied, &why.for_audit().1));
 }
 
 /// Notes a refused cookie. Other credentials are noted where they are verified.
@@ -124,6 +128,14 @@ pub(super) fn note_refused_session(shared: &Shared, request: &Request, address: 
     {
         let event = Event::new(interface(request), "", &address.to_canonical().to_string(), LOGIN);
         log.note(event.ended(Outcome::Denied, "the session is unknown or has ended"));
+    }
+}
+
+/// Notes a single sign-on that has not led to a session.
+pub(super) fn note_refused_sign_on(shared: &Shared, address: IpAddr, reason: &str) {
+    if let Some(log) = shared.broker.audit() {
+        let event = Event::new("console", "", &address.to_canonical().to_string(), LOGIN);
+        log.note(event.ended(Outcome::Denied, reason));
     }
 }
 
@@ -201,7 +213,11 @@ impl<'a> Audited<'a> {
 
     fn event(&self) -> Event {
         let user = self.call.caller.as_ref().map_or("", |caller| caller.user.as_str());
-        describe(&self.call.request, self.call.route, user, self.address)
+        let event = describe(&self.call.request, self.call.route, user, self.address);
+        match &self.call.caller {
+            Some(caller) => with_backend(event, caller),
+            None => event,
+        }
     }
 }
 

@@ -526,6 +526,9 @@ const GENERAL: &[Field] = &[
     field!(audit.signing_key, "file with the key that signs its records", |g| path_or_none(g), |v| {
         show_path_or_none(v.as_deref())
     }),
+    field!(audit.earlier_public_keys, "files with the keys of older records", |g| paths(g), |v| list(
+        v.iter().map(|path| path.to_string_lossy())
+    )),
     field!(audit.retention, "how long records are kept, or \"forever\"", |g| audit::retention(g), |v| {
         audit::show_retention(*v)
     }),

@@ -47,6 +47,11 @@ groups:
         expr: increase(posthouse_audit_abridged_total[5m]) > 0
         annotations:
           summary: "{{ $labels.instance }} has had too many different events to record each in its audit log"
+      - alert: PosthouseLinkBroken
+        expr: posthouse_links_broken > 0
+        for: 2m
+        annotations:
+          summary: "{{ $labels.component }} {{ $labels.name }} in {{ $labels.vhost }} has links that move no messages"
       - alert: PosthouseDatabaseDown
         expr: posthouse_database_up == 0
         for: 1m

@@ -11,6 +11,7 @@ mod behaviour;
 mod cluster;
 mod databases;
 mod durability;
+mod links;
 mod management;
 mod misbehaviour;
 mod mqtt;

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use posthouse_amqp::frame::{FrameKind, next_frame};
+use posthouse_amqp::handshake::client::{Login, PROTOCOL_HEADER};
+use posthouse_amqp::handshake::tune::Tune;
 use posthouse_amqp::method::{Method, write_method};
-use posthouse_model::field::{FieldTable, FieldValue};
 
 use super::input::Input;
 use super::socket::Socket;
@@ -50,26 +51,19 @@ impl Client {
     /// Logs in. With `heartbeat_s` both sides are to send something at least twice in that time; 0 is for none.
     pub fn log_in(stream: Socket, uri: &Uri, heartbeat_s: u16) -> Result<Self> {
         let mut client = Self { stream, input: Input::new(), max_payload: FRAME_MAX as usize - 8 };
-        client.write_all(b"AMQP\0\0\x09\x01")?;
-        client.receive(0, |m| matches!(m, Method::ConnectionStart { .. }).then_some(()))?;
-        let login = format!("\0{}\0{}", uri.user, uri.password);
-        let start_ok = Method::ConnectionStartOk {
-            client_properties: properties(),
-            mechanism: "PLAIN",
-            response: login.as_bytes(),
-            locale: "en_US",
+        let mut login = Login {
+            credentials: Some((&uri.user, &uri.password)),
+            vhost: &uri.vhost,
+            name: None,
+            tune: Tune { frame_max: FRAME_MAX, heartbeat: heartbeat_s, ..Tune::default() },
+            cluster_name: None,
         };
-        client.send(0, &[start_ok])?;
-        let (channel_max, frame_max) = client.receive(0, |m| match m {
-            Method::ConnectionTune { channel_max, frame_max, .. } => Some((*channel_max, *frame_max)),
-            _ => None,
-        })?;
-        let frame_max = if frame_max == 0 { FRAME_MAX } else { frame_max.min(FRAME_MAX) };
-        let channel_max = if channel_max == 0 { 2_047 } else { channel_max };
-        client.max_payload = frame_max as usize - 8;
-        let tune_ok = Method::ConnectionTuneOk { channel_max, frame_max, heartbeat: heartbeat_s };
-        client.send(0, &[tune_ok, Method::ConnectionOpen { vhost: &uri.vhost }])?;
-        client.receive(0, |m| matches!(m, Method::ConnectionOpenOk {}).then_some(()))?;
+        let (mut out, mut is_open) = (PROTOCOL_HEADER.to_vec(), false);
+        while !is_open {
+            client.write_all(&std::mem::take(&mut out))?;
+            is_open = client.receive(0, |method| Some(login.answer(method, &mut out)))?;
+        }
+        client.max_payload = login.tune.frame_max as usize - 8;
         Ok(client)
     }
 
@@ -156,16 +150,4 @@ pub fn refuse_close(method: &Method<'_>) -> Result<()> {
         Method::BasicCancel { consumer_tag, .. } => bail!("the broker cancelled consumer {consumer_tag}"),
         _ => Ok(()),
     }
-}
-
-fn properties() -> FieldTable {
-    let capabilities = ["publisher_confirms", "basic.nack", "consumer_cancel_notify", "connection.blocked"];
-    let yes = |name: &&str| ((*name).to_owned(), FieldValue::Bool(true));
-    let mut capabilities: Vec<_> = capabilities.iter().map(yes).collect();
-    capabilities.push(("authentication_failure_close".to_owned(), FieldValue::Bool(true)));
-    FieldTable(vec![
-        ("product".to_owned(), FieldValue::string("posthouse")),
-        ("version".to_owned(), FieldValue::string(env!("CARGO_PKG_VERSION"))),
-        ("capabilities".to_owned(), FieldValue::Table(FieldTable(capabilities))),
-    ])
 }

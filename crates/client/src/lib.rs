@@ -4,9 +4,10 @@ pub mod amqp_client;
 pub mod input;
 pub mod mqtt_client;
 pub mod socket;
-pub mod uri;
 
 use std::time::Duration;
+
+pub use posthouse_model::uri;
 
 /// How long a socket call may block before stop conditions are checked.
 pub const TICK: Duration = Duration::from_millis(100);

@@ -91,6 +91,7 @@ pub(crate) fn files(input: &[u8]) {
         b'l' => storage::segment_headers(input),
         b'm' => storage::checkpoint_file(input),
         b'u' => posthouse_audit::fuzzing::file(input),
+        b'L' => as_text(input, node::link_parameter),
         _ => {}
     }
 }

@@ -22,3 +22,4 @@ pub mod queue_settings;
 pub mod support;
 pub mod sync;
 pub mod text;
+pub mod uri;

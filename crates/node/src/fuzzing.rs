@@ -20,6 +20,7 @@ use crate::cluster::requests::format::{self, Request};
 pub use crate::cluster::shared::fuzzing::{operations, system_record};
 pub use crate::definitions::fuzz as definitions;
 use crate::definitions::records;
+use crate::links;
 use crate::monitoring::spans;
 use crate::publish::route_bytes;
 use crate::vhost::recent_history::Publication;
@@ -108,4 +109,12 @@ pub fn request(input: &[u8]) {
 /// Reads a batch of messages in protocol 8.
 pub fn forwarded_batch(input: &[u8]) {
     black_box(protocol_8::forwarding::decode(Bytes::copy_from_slice(input)));
+}
+
+/// Reads JSON as the parameter of a shovel, an upstream, a set of upstreams and a migration.
+pub fn link_parameter(text: &str) {
+    let value = serde_json::from_str(text).unwrap_or_default();
+    for component in links::COMPONENTS.into_iter().chain([links::UPSTREAM_SET]) {
+        black_box(links::check(component, &value).is_ok());
+    }
 }

@@ -13,6 +13,7 @@ pub mod definitions;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod lifecycle;
+pub mod links;
 pub mod monitoring;
 pub mod publish;
 pub mod queue;

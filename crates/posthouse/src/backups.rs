@@ -246,7 +246,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
             restoring::restore(&opened.repository, &manifest, into, &mut metered(&manifest))?;
         Ok(format!(
             "Restored {}backup {id} into {}: {queues} queues, {messages} messages.\n\
-             Bridges, databases and backups stay paused until you run posthouse ctl resume_external.\n",
+             Bridges, links, databases and backups are paused until posthouse ctl resume_external.\n",
             if manifest.is_whole() { "" } else { "the partial " },
             dir.display()
         ))

@@ -53,6 +53,12 @@ const PARTS: &[Part] = &[
         command: None,
         section: Some("auth_oauth2"),
     },
+    Part {
+        is_there: cfg!(feature = "links"),
+        name: "shovels or federation",
+        command: None,
+        section: Some("links"),
+    },
     Part { is_there: cfg!(feature = "ldap"), name: "LDAP", command: None, section: Some("auth_ldap") },
 ];
 

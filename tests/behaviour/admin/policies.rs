@@ -135,8 +135,8 @@ fn invalid_policies_are_refused() {
              (operator policies cannot have alternate-exchange)",
         ),
         (
-            &["set_policy", "p", "^a", r#"{"federation-upstream":"x"}"#],
-            "Validation failed: policy key 'federation-upstream' is not supported yet",
+            &["set_policy", "p", "^a", r#"{"shards-per-node":2}"#],
+            "Validation failed: policy key 'shards-per-node' is not supported yet",
         ),
         (
             &["set_policy", "p", "^a", "no-json"],

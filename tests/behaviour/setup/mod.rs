@@ -4,6 +4,5 @@ mod certificates;
 mod defaults;
 mod hardened;
 mod identity;
-mod refusals;
 mod small_devices;
 mod terminal;

@@ -279,6 +279,9 @@ fn answers_have_exactly_the_documented_fields_and_types() {
     );
     let http = broker.http();
     fill(&http);
+    let uri = format!("amqp://{address}");
+    let shovel = json!({"value": {"src-uri": uri, "src-queue": "a", "dest-uri": uri}});
+    assert_eq!(http.send("PUT", "parameters/shovel/%2F/one", &shovel).0, 201);
     let _clients = connect_clients(&broker);
     for (path, text) in [
         ("dead-letters", "expired"),
@@ -286,6 +289,7 @@ fn answers_have_exactly_the_documented_fields_and_types() {
         ("mqtt/disconnects", "device"),
         (&format!("overview?{SERIES}"), "timestamp"),
         ("problems", "dead_letters"),
+        ("links", "one"),
     ] {
         eventually(|| http.get(path).to_string().contains(text).then_some(()));
     }

@@ -24,6 +24,7 @@ struct State {
     /// After how many bytes to the target the next connections are cut.
     limits: VecDeque<usize>,
     open: Vec<TcpStream>,
+    stalls: usize,
 }
 
 impl Relay {
@@ -52,18 +53,23 @@ impl Relay {
         }
     }
 
+    /// Makes the open connections silent, without closing them. Later ones work.
+    pub(crate) fn stall(&self) {
+        self.state.lock().stalls += 1;
+    }
+
     /// Cuts the next connections after these byte counts, one each.
-    pub(super) fn cut_after(&self, bytes: &[usize]) {
+    pub(crate) fn cut_after(&self, bytes: &[usize]) {
         self.state.lock().limits.extend(bytes);
     }
 
     /// Waits until a connection was cut by its limit.
-    pub(super) fn await_cut(&self) {
-        self.cuts.recv_timeout(TIMEOUT).expect("the bridge goes on");
+    pub(crate) fn await_cut(&self) {
+        self.cuts.recv_timeout(TIMEOUT).expect("the client goes on");
     }
 }
 
-fn serve(client: TcpStream, state: &Mutex<State>, cut: &Sender<()>) {
+fn serve(client: TcpStream, state: &Arc<Mutex<State>>, cut: &Sender<()>) {
     let (target, limit) = {
         let mut state = state.lock();
         let Some(target) = state.target else { return };
@@ -73,8 +79,14 @@ fn serve(client: TcpStream, state: &Mutex<State>, cut: &Sender<()>) {
     let all = || [client.try_clone().unwrap(), server.try_clone().unwrap()];
     state.lock().open.extend(all());
     let [mut to_client, mut from_server] = all();
+    let (of_thread, stalls) = (state.clone(), state.lock().stalls);
     std::thread::spawn(move || {
-        let _ = std::io::copy(&mut from_server, &mut to_client);
+        let mut buffer = [0; 16_384];
+        while let Ok(bytes @ 1..) = from_server.read(&mut buffer) {
+            if of_thread.lock().stalls == stalls && to_client.write_all(&buffer[..bytes]).is_err() {
+                break;
+            }
+        }
         let _ = to_client.shutdown(Shutdown::Both);
     });
     let (mut left, mut buffer) = (limit.unwrap_or(usize::MAX), [0; 4_096]);
@@ -82,6 +94,7 @@ fn serve(client: TcpStream, state: &Mutex<State>, cut: &Sender<()>) {
     while left > 0 {
         let wanted = buffer.len().min(left);
         match from_client.read(&mut buffer[..wanted]) {
+            Ok(1..) if state.lock().stalls != stalls => {}
             Ok(bytes) if bytes > 0 && to_server.write_all(&buffer[..bytes]).is_ok() => left -= bytes,
             _ => break,
         }

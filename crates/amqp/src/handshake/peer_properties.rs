@@ -74,7 +74,7 @@ impl ClientTraits {
     }
 }
 
-fn capabilities(names: &[&str]) -> FieldValue {
+pub(super) fn capabilities(names: &[&str]) -> FieldValue {
     FieldValue::Table(FieldTable(
         names.iter().map(|name| ((*name).to_owned(), FieldValue::Bool(true))).collect(),
     ))

@@ -18,6 +18,11 @@ pub(super) enum Command {
         bytes: usize,
         /// The target virtual host of all definitions; none to use the ones in the document.
         vhost: Option<String>,
+        /// See [`ImportOptions`].
+        #[serde(default)]
+        holds_links: bool,
+        #[serde(default)]
+        is_trial: bool,
     },
 }
 
@@ -38,11 +43,12 @@ pub(super) fn export(shared: &Shared) -> Value {
 
 /// Runs an import.
 pub(super) fn import(broker: &Broker, command: &Command, document: &[u8]) -> Result<Value, AdminError> {
-    let vhost = match command {
-        Command::ImportDefinitions { vhost, .. } => vhost.as_deref(),
-        Command::ExportDefinitions {} => None,
+    let options = match *command {
+        Command::ImportDefinitions { ref vhost, holds_links, is_trial, .. } => {
+            ImportOptions { vhost: vhost.as_deref(), leaves_out_conflicts: false, holds_links, is_trial }
+        }
+        Command::ExportDefinitions {} => ImportOptions::default(),
     };
-    let options = ImportOptions { vhost, leaves_out_conflicts: false };
     let imported = definitions::import(broker, document, options)?;
     let counts = imported.counts.into_iter().map(|(section, count)| (section.to_owned(), Value::from(count)));
     Ok(json!({"imported": Value::Object(counts.collect()), "left_out": imported.left_out}))

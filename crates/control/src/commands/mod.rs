@@ -6,6 +6,7 @@ mod checks;
 mod cluster;
 mod connections;
 mod definitions;
+mod links;
 mod messages;
 mod parameters;
 mod policies;
@@ -61,6 +62,7 @@ enum Subject {
     Schemas(schemas::Command),
     Definitions(definitions::Command),
     Protection(protection::Command),
+    Links(links::Command),
 }
 
 type Reader = fn(&Value) -> serde_json::Result<Subject>;
@@ -83,6 +85,7 @@ const READERS: &[Reader] = &[
     |request| schemas::Command::deserialize(request).map(Subject::Schemas),
     |request| definitions::Command::deserialize(request).map(Subject::Definitions),
     |request| protection::Command::deserialize(request).map(Subject::Protection),
+    |request| links::Command::deserialize(request).map(Subject::Links),
 ];
 
 /// The subjects that a build without clusters lacks.
@@ -293,6 +296,7 @@ fn dispatch(shared: &Shared, command: Command, payload: &[u8], held: &Held) -> R
         Subject::Broker(command) => broker::run(shared, &command),
         Subject::Checks(command) => checks::run(shared, command).map(Outcome::Done),
         Subject::Protection(command) => protection::run(shared, command).map(Outcome::Done),
+        Subject::Links(command) => Ok(Outcome::Done(links::run(&shared.broker, command)?)),
         Subject::Cluster(command) => cluster::run(shared, &command).map(Outcome::Done),
         Subject::Replicas(command) => replicas::run(shared, &command).map(Outcome::Done),
         Subject::Definitions(definitions::Command::ExportDefinitions {}) => {
@@ -330,6 +334,7 @@ fn change(broker: &Arc<Broker>, subject: Subject, payload: &[u8]) -> Result<Valu
         Subject::Broker(_)
         | Subject::Checks(_)
         | Subject::Protection(_)
+        | Subject::Links(_)
         | Subject::Cluster(_)
         | Subject::Replicas(_)
         | Subject::Reading(_)

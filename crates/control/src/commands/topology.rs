@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use posthouse_model::errors::Resource;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
@@ -65,7 +64,7 @@ pub(super) fn run(broker: &Arc<Broker>, command: Command) -> Result<Value, Admin
     let operator = |vhost: &str| admin::operator(broker, vhost);
     match command {
         Command::DeclareExchange { vhost, name, kind, arguments, transient, auto_delete, internal } => {
-            let kind = ExchangeKind::parse(&kind, Resource::exchange(&vhost, &name))?;
+            let kind = ExchangeKind::parse(&kind)?;
             let (name, arguments) = (short(&name)?, table(arguments.as_deref())?);
             let exchange =
                 ExchangeRecord { name, kind, durable: !transient, auto_delete, internal, arguments };

@@ -17,8 +17,8 @@ use accounts::{logins, permissions, sessions, users};
 use clients::{channels, connections, mqtt, retained};
 use messages::{contents, files, programs, publishing, tails};
 use objects::{
-    bindings, definitions, exchanges, members, parameters, policies, previews, queues, replicas, schemas,
-    streams, vhosts,
+    bindings, definitions, exchanges, links, members, parameters, policies, previews, queues, replicas,
+    schemas, streams, vhosts,
 };
 use status::{audit, databases, events, features, health, nodes, overview, problems};
 
@@ -65,6 +65,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("Policies", policies::ROUTES),
     ("Schemas", schemas::ROUTES),
     ("Databases", databases::ROUTES),
+    ("Shovels and federation", links::ROUTES),
     ("Parameters", parameters::ROUTES),
     ("Definitions", definitions::ROUTES),
     ("Features", features::ROUTES),

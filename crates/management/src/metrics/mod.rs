@@ -24,6 +24,7 @@ mod bridges;
 mod cluster;
 mod databases;
 mod global;
+mod links;
 mod node;
 mod objects;
 mod protection;
@@ -89,6 +90,7 @@ fn aggregated(call: &Call<'_>) -> Answer {
     global::write(&mut text, &view);
     audit::write(&mut text, &view);
     bridges::write(&mut text, &view);
+    links::write(&mut text, &view);
     validation::write(&mut text, &view);
     databases::write(&mut text, &view);
     protection::write(&mut text, &view);
@@ -104,6 +106,7 @@ fn per_object(call: &Call<'_>) -> Answer {
     global::write(&mut text, &view);
     audit::write(&mut text, &view);
     bridges::write(&mut text, &view);
+    links::write(&mut text, &view);
     validation::write(&mut text, &view);
     databases::write(&mut text, &view);
     protection::write(&mut text, &view);

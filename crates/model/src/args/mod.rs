@@ -8,6 +8,7 @@ pub mod streams;
 
 use crate::errors::{BrokerError, Resource};
 use crate::field::{FieldTable, FieldValue};
+use crate::message::headers::hops::INTERNAL_PURPOSE;
 use crate::policy::PolicySettings;
 use crate::queue_kind::QueueKind;
 use crate::queue_settings::{MAX_TTL_MS, QueueSettings, SETTINGS, Setting, Type};
@@ -31,7 +32,7 @@ pub fn database_of(arguments: &FieldTable) -> Option<&str> {
 pub fn is_understood(name: &str, arguments: &FieldTable) -> bool {
     let value = arguments.get(name);
     let readable = |row: &Setting| value.is_none_or(|value| row.values.read(value).is_ok());
-    SETTINGS.iter().any(|row| row.argument == Some(name) && readable(row))
+    name == INTERNAL_PURPOSE || SETTINGS.iter().any(|row| row.argument == Some(name) && readable(row))
 }
 
 /// Returns the arguments that have a meaning for queues of some type.

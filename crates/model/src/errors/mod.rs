@@ -110,7 +110,7 @@ pub enum BrokerError {
     /// No such exchange type.
     #[error("unknown exchange type '{0}'")]
     UnknownExchangeType(String),
-    /// An exchange type that RabbitMQ or its plugins have and this broker does not have yet.
+    /// An exchange type that a node of the cluster does not have, because it runs an earlier release.
     #[error("type '{kind}' of {exchange} is not supported yet")]
     UnsupportedExchangeType { kind: String, exchange: OwnedResource },
     /// An argument has an invalid value; `reason` is an Erlang term such as `{value_zero,0}`, which `expected` explains

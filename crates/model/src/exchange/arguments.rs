@@ -113,7 +113,7 @@ impl ExchangeArguments {
         let alternate_exchange = read_name(&table, ALTERNATE_EXCHANGE, exchange)?;
         let alternate_exchange = alternate_exchange.map(|name| strip_cr_lf(&name).into_owned());
         let routes_as = match kind {
-            ExchangeKind::DelayedMessage => delayed_type(&table, exchange)?,
+            ExchangeKind::DelayedMessage => delayed_type(&table)?,
             kind => kind,
         };
         let hash_on = match routes_as {
@@ -203,11 +203,11 @@ impl HashOn {
 }
 
 /// Returns the type that a delayed message exchange routes as, with the plugin's texts.
-fn delayed_type(table: &FieldTable, exchange: Resource<'_>) -> Result<ExchangeKind, BrokerError> {
+fn delayed_type(table: &FieldTable) -> Result<ExchangeKind, BrokerError> {
     let Some(FieldValue::LongStr(name)) = table.get(DELAYED_TYPE) else {
         return Err(BrokerError::MissingDelayedType);
     };
-    match ExchangeKind::parse(&String::from_utf8_lossy(name), exchange)? {
+    match ExchangeKind::parse(&String::from_utf8_lossy(name))? {
         ExchangeKind::DelayedMessage => Err(BrokerError::DelayedTypeIsItself),
         kind => Ok(kind),
     }

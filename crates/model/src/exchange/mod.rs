@@ -4,7 +4,7 @@ pub mod arguments;
 
 use std::fmt;
 
-use crate::errors::{BrokerError, Resource};
+use crate::errors::BrokerError;
 
 /// How an exchange routes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -36,14 +36,13 @@ pub enum ExchangeKind {
     MqttTopic,
     /// As the type that the argument `x-delayed-type` names.
     DelayedMessage,
+    /// To all bound destinations, unless federation has carried the message far enough, or from there.
+    FederationUpstream,
 }
-
-/// Types that RabbitMQ or its common plugins have and this broker does not have yet.
-const NOT_SUPPORTED: [&str; 1] = ["x-federation-upstream"];
 
 impl ExchangeKind {
     /// All of them.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Direct,
         Self::Fanout,
         Self::Topic,
@@ -57,17 +56,13 @@ impl ExchangeKind {
         Self::JmsTopic,
         Self::MqttTopic,
         Self::DelayedMessage,
+        Self::FederationUpstream,
     ];
 
-    /// Reads the type a client declares `exchange` with, and refuses unknown ones.
-    pub fn parse(kind: &str, exchange: Resource<'_>) -> Result<Self, BrokerError> {
-        match Self::ALL.into_iter().find(|known| known.name() == kind) {
-            Some(known) => Ok(known),
-            None if NOT_SUPPORTED.contains(&kind) => {
-                Err(BrokerError::UnsupportedExchangeType { kind: kind.to_owned(), exchange: exchange.into() })
-            }
-            None => Err(BrokerError::UnknownExchangeType(kind.to_owned())),
-        }
+    /// Reads the type that a client declares an exchange with, and refuses unknown ones.
+    pub fn parse(kind: &str) -> Result<Self, BrokerError> {
+        let known = Self::ALL.into_iter().find(|known| known.name() == kind);
+        known.ok_or_else(|| BrokerError::UnknownExchangeType(kind.to_owned()))
     }
 
     /// Returns the type's name in declarations and listings.
@@ -86,6 +81,7 @@ impl ExchangeKind {
             Self::JmsTopic => "x-jms-topic",
             Self::MqttTopic => "x-mqtt-topic",
             Self::DelayedMessage => "x-delayed-message",
+            Self::FederationUpstream => "x-federation-upstream",
         }
     }
 }
@@ -102,20 +98,9 @@ mod tests {
 
     #[test]
     fn names_are_read_back() {
-        let e = Resource::exchange("/", "e");
         for kind in ExchangeKind::ALL {
-            assert_eq!(ExchangeKind::parse(kind.name(), e), Ok(kind));
+            assert_eq!(ExchangeKind::parse(kind.name()), Ok(kind));
         }
-        assert_eq!(
-            ExchangeKind::parse("Direct", e),
-            Err(BrokerError::UnknownExchangeType("Direct".to_owned()))
-        );
-        assert_eq!(
-            ExchangeKind::parse("x-federation-upstream", e),
-            Err(BrokerError::UnsupportedExchangeType {
-                kind: "x-federation-upstream".to_owned(),
-                exchange: e.into()
-            })
-        );
+        assert_eq!(ExchangeKind::parse("Direct"), Err(BrokerError::UnknownExchangeType("Direct".to_owned())));
     }
 }

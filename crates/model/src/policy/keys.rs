@@ -11,15 +11,15 @@ use crate::name::Name;
 use crate::queue_kind::QueueKind;
 use crate::queue_settings::{Given, Key, SETTINGS, Setting};
 use crate::text::nearest::meant;
+use crate::text::pattern::Pattern;
 
-/// Keys of RabbitMQ's plugins for federation and sharding. Operator policies cannot have them.
-const OF_ABSENT_PLUGINS: [&str; 5] = [
-    "federation-upstream",
-    "federation-upstream-pattern",
-    "federation-upstream-set",
-    "routing-key",
-    "shards-per-node",
-];
+/// Keys of RabbitMQ's plugin for sharding. Operator policies cannot have them.
+const OF_ABSENT_PLUGINS: [&str; 2] = ["routing-key", "shards-per-node"];
+
+/// The keys that choose the upstreams of federation: one by name, those of a set, or those that a pattern matches.
+/// Operator policies cannot have them.
+pub const FEDERATION_KEYS: [&str; 3] =
+    ["federation-upstream", "federation-upstream-set", "federation-upstream-pattern"];
 
 /// The typed settings of a definition.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -113,7 +113,9 @@ pub(super) fn is_foreign(name: &str, apply_to: ApplyTo, kind: QueueKind) -> bool
 fn check_known(definition: &Definition, kind: PolicyKind) -> Result<(), InvalidPolicy> {
     let known = |name: &str| match find(name) {
         Some((_, key)) => key.operator.is_some() || kind == PolicyKind::User,
-        None => kind == PolicyKind::User && OF_ABSENT_PLUGINS.contains(&name),
+        None => {
+            kind == PolicyKind::User && (OF_ABSENT_PLUGINS.contains(&name) || FEDERATION_KEYS.contains(&name))
+        }
     };
     let unknown: Vec<_> = definition.iter().filter(|(name, _)| !known(name)).collect();
     if unknown.is_empty() {
@@ -149,6 +151,20 @@ pub(super) fn merged<'a>(key: &str, said: &'a Value, bound: &'a Value) -> &'a Va
 
 /// Refuses a definition with a key that has no effect here.
 pub(super) fn check_supported(definition: &Definition) -> Result<(), InvalidPolicy> {
+    let given: Vec<_> =
+        FEDERATION_KEYS.into_iter().filter_map(|key| Some((key, definition.get(key)?))).collect();
+    match given[..] {
+        [(first, _), (second, _), ..] => {
+            return Err(InvalidPolicy(format!("cannot specify {first} and {second} together")));
+        }
+        [(key, value)] => {
+            let text = value.as_str().ok_or_else(|| InvalidPolicy(format!("expected {key} to be a text")))?;
+            if key == FEDERATION_KEYS[2] {
+                Pattern::new(text).map_err(|problem| InvalidPolicy(format!("{key}: {problem}")))?;
+            }
+        }
+        [] => {}
+    }
     match definition.keys().find(|key| OF_ABSENT_PLUGINS.contains(&key.as_str())) {
         Some(key) => Err(InvalidPolicy(format!("policy key '{key}' is not supported yet"))),
         None => Ok(()),

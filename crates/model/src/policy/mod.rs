@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use crate::name::Name;
 use crate::queue_kind::QueueKind;
 
-pub use keys::PolicySettings;
+pub use keys::{FEDERATION_KEYS, PolicySettings};
 pub use terms::ErlangTerm;
 
 /// The keys and values of a policy, as they were given.

@@ -100,9 +100,7 @@ fn terms_are_followed_by_words() {
 
 #[test]
 fn keys_of_absent_plugins_can_be_imported_and_not_set() {
-    for key in
-        ["federation-upstream", "federation-upstream-set", "federation-upstream-pattern", "shards-per-node"]
-    {
+    for key in ["routing-key", "shards-per-node"] {
         let value = json!({"pattern": "", "definition": {key: "x", "max-length": 5}});
         let policy = Policy::from_value("p", &value, PolicyKind::User).unwrap();
         let expected = format!("policy key '{key}' is not supported yet");

@@ -128,6 +128,9 @@ pub enum AdminError {
     /// The policy, parameter or limit does not exist.
     #[error("Parameter does not exist")]
     NoSuchParameter,
+    /// The shovel, upstream or federation link does not exist.
+    #[error("there is no such shovel, upstream or link")]
+    NoSuchLink,
     /// A parameter's value is not JSON.
     #[error("JSON decoding error. Reason: {0}")]
     NotJson(String),
@@ -415,6 +418,7 @@ pub mod cluster;
 pub mod databases;
 pub mod descriptions;
 pub mod health;
+pub mod links;
 pub mod listings;
 pub mod messages;
 pub mod mqtt;

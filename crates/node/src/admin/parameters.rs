@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use super::{AdminError, Result, clear_policy, clear_vhost_limits, find_vhost, set_policy, set_vhost_limits};
 use crate::broker::Broker;
-use crate::definitions::records::{self, LIMITS, VHOST_LIMITS};
+use crate::definitions::records::{LIMITS, VHOST_LIMITS};
+use crate::links::{self, SWITCH, UPSTREAM_SET};
 use crate::vhost::validation::{Change, SCHEMA, VALIDATION};
 
 /// Sets a parameter of a virtual host.
@@ -23,6 +24,14 @@ pub fn set_parameter(broker: &Broker, vhost: &str, component: &str, name: &str, 
     }
     if matches!(component, SCHEMA | VALIDATION) {
         check_name(component, name)?;
+        return change_checked(broker, vhost, Change { component, name, value: Some(value) });
+    }
+    if links::IS_BUILT && (links::COMPONENTS.contains(&component) || component == UPSTREAM_SET) {
+        check_name(component, name)?;
+        let checked = links::check(component, value)
+            .and_then(|plan| plan.map_or(Ok(()), |plan| broker.links().check_hosts(&plan)));
+        checked.map_err(|problem| AdminError::Invalid(format!("{component} '{name}': {problem}")))?;
+        broker.keep_cluster_name();
         return change_checked(broker, vhost, Change { component, name, value: Some(value) });
     }
     if component != VHOST_LIMITS {
@@ -73,11 +82,9 @@ fn change_checked(broker: &Broker, vhost: &str, change: Change<'_>) -> Result<()
             None => format!("{component} '{name}' is in use; without it, {mistake}"),
         }));
     }
-    let (event, record) = match value {
-        Some(value) => ("parameter.set", records::put_parameter(vhost, component, name, value)),
-        None => ("parameter.cleared", records::delete_parameter(vhost, component, name)),
-    };
-    let existed = found.change_parameter((component, name), value, || broker.store().persist(vec![record]));
+    let event = if value.is_some() { "parameter.set" } else { "parameter.cleared" };
+    let existed =
+        component != SWITCH && found.store_parameter(broker.store(), (component, name), value, false);
     if value.is_none() && !existed {
         return Err(AdminError::NoSuchParameter);
     }

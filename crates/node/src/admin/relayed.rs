@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::to_raw_value;
 use tokio::runtime::Handle;
 
+use super::links::{ListLinks, RestartLink};
 use crate::admin::all_nodes::SignOfLife;
 use crate::admin::all_nodes::actions::NodeAction;
 use crate::admin::all_nodes::bindings::ListUnsharedBindings;
@@ -76,6 +77,11 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, ReportVhosts {}| Ok(ReportVhosts::run(broker)));
     broker.serve_command(|broker, command: ListDisconnects| Ok(command.run(broker)));
     broker.serve_command(|broker, command: SearchAudit| command.run(broker));
+    broker.serve_command(|broker, ListLinks {}| Ok(broker.links().list()));
+    broker.serve_command(|broker, command: RestartLink| {
+        command.run(broker);
+        Ok(())
+    });
     broker.serve_command(|broker, command: ListHolders| command.run(broker));
     broker.serve_command(|broker, command: ListSeats| command.run(broker));
     broker.serve_command(|broker, command: ListSubscribers| command.run(broker));

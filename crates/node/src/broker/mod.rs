@@ -30,6 +30,7 @@ use crate::cluster::replicated::groups::Groups;
 use crate::cluster::requests::Requests;
 use crate::cluster::shared::Definitions;
 use crate::database::Databases;
+use crate::links::status::Links;
 use crate::monitoring::events::Events;
 use crate::monitoring::spans::SpanSink;
 use crate::monitoring::statistics::Statistics;
@@ -136,6 +137,7 @@ pub struct Broker {
     retained: OnceLock<Weak<dyn RetainedTopics>>,
     /// The sink for spans of traced messages; absent unless span export is enabled.
     spans: OnceLock<SpanSink>,
+    links: Links,
     /// Absent unless the audit log is on.
     audit: OnceLock<Arc<posthouse_audit::log::AuditLog>>,
     /// Ends the process; absent until the broker has started.
@@ -212,6 +214,7 @@ impl Broker {
             expired_sessions: AtomicU64::new(0),
             retained: OnceLock::new(),
             spans: OnceLock::new(),
+            links: Links::default(),
             audit: OnceLock::new(),
             on_fatal: OnceLock::new(),
             nodes: RwLock::default(),
@@ -316,6 +319,25 @@ impl Broker {
         let set = self.parameters.look(Self::CLUSTER_NAME, |name| name.as_str().map(str::to_owned));
         let first_node = self.membership().map(|membership| &membership.identity().default_name);
         set.flatten().unwrap_or_else(|| first_node.unwrap_or(&self.settings.node_name).clone())
+    }
+
+    /// Stores the name of a standalone broker, which may otherwise change with that of its machine. The queues of links
+    /// have it in theirs.
+    pub(crate) fn keep_cluster_name(&self) {
+        if !self.is_in_cluster() && self.parameters.look(Self::CLUSTER_NAME, |_| ()).is_none() {
+            self.parameters.put(self.store(), self.events(), Self::CLUSTER_NAME, self.cluster_name().into());
+        }
+    }
+
+    /// Another node that runs an earlier release, if there is one.
+    pub(crate) fn older_node(&self) -> Option<Name> {
+        let requests = self.requests.get()?;
+        self.other_names().iter().find(|node| !requests.is_current(node)).cloned()
+    }
+
+    /// The shovels and federation links that this node runs.
+    pub fn links(&self) -> &Links {
+        &self.links
     }
 
     /// The cluster's permanent id; a standalone broker has none.

@@ -9,7 +9,7 @@ use crate::definitions::records;
 /// The name of the parameter. Its value is the id of the backup.
 pub(crate) const PARAMETER: &str = "restored_from_backup";
 
-/// What bridges, databases and backups report meanwhile.
+/// What bridges, links, databases and backups report meanwhile.
 pub const PAUSED: &str =
     "paused, because this broker was restored from a backup: use posthouse ctl resume_external";
 
@@ -19,7 +19,7 @@ pub(crate) fn mark(backup: &str) -> MetaOp {
 }
 
 impl Broker {
-    /// Whether bridges, databases with a URL and backups must wait.
+    /// Whether bridges, links, databases with a URL and backups must wait.
     pub fn is_external_paused(&self) -> bool {
         self.parameters().look(PARAMETER, |_| ()).is_some()
     }

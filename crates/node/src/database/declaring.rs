@@ -78,8 +78,7 @@ impl Broker {
         if queue.name.contains('\0') || queue.vhost.contains('\0') {
             return refuse("expected names without a zero byte");
         }
-        let is_old = |node: &&_| self.requests.get().is_some_and(|requests| !requests.is_current(node));
-        match self.other_names().iter().map(|node| node.as_str()).find(is_old) {
+        match self.older_node() {
             Some(node) => refuse(&format!("node {node} has an older version: upgrade it first")),
             None => Ok(()),
         }

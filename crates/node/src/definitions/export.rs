@@ -16,6 +16,7 @@ use crate::admin::listings::table_value;
 use crate::broker::Broker;
 use crate::broker::restored;
 use crate::definitions::records::{LIMITS, VHOST_LIMITS};
+use crate::links::SWITCH;
 use crate::queue::handle::QueueDefinition;
 use crate::queue::mqtt_names::LISTENING_PREFIX;
 use crate::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
@@ -194,7 +195,11 @@ pub fn parameters(vhost: &VirtualHost) -> Vec<Value> {
             .map(|policy| value(kind.component(), &policy.name, policy.to_value()))
             .chain(limits)
             .chain(
-                inner.parameters.iter().map(|((component, name), json)| value(component, name, json.clone())),
+                inner
+                    .parameters
+                    .iter()
+                    .filter(|((component, _), _)| component != SWITCH)
+                    .map(|((component, name), json)| value(component, name, json.clone())),
             )
             .collect()
     })

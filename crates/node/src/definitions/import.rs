@@ -19,7 +19,8 @@ use super::{
 use crate::admin::listings::table_value;
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
-use crate::definitions::records::{self, VHOST_LIMITS};
+use crate::definitions::records::VHOST_LIMITS;
+use crate::links;
 use crate::monitoring::events::Events;
 use crate::store::Store;
 use crate::vhost::VirtualHost;
@@ -31,7 +32,7 @@ use crate::vhost::validation::VALIDATION;
 type Result<T> = std::result::Result<T, DefinitionsError>;
 
 /// Applies the definitions. Returns the skipped objects.
-pub(super) fn apply(broker: &Broker, definitions: Definitions) -> Result<Notes> {
+pub(super) fn apply(broker: &Broker, definitions: Definitions, holds_links: bool) -> Result<Notes> {
     let Definitions { users, vhosts, mut parameters, global_parameters, exchanges, queues, .. } = definitions;
     let mut left_out = definitions.left_out;
     for vhost in vhosts {
@@ -61,13 +62,17 @@ pub(super) fn apply(broker: &Broker, definitions: Definitions) -> Result<Notes> 
     }
     // A rule without its schemas would fail every message.
     parameters.sort_by_key(|parameter| parameter.component == VALIDATION);
+    let has_links = parameters.iter().any(|parameter| links::COMPONENTS.contains(&&*parameter.component));
     for parameter in parameters {
         let label = format!("{} '{}' in vhost '{}'", parameter.component, parameter.name, parameter.vhost);
-        put_parameter(broker.vhosts(), broker.store(), broker.events(), parameter)
+        put_parameter(broker.vhosts(), broker.store(), broker.events(), parameter, holds_links)
             .map_err(|problem| stopped(&label, problem))?;
     }
     for (name, value) in global_parameters {
         broker.parameters().put(broker.store(), broker.events(), &name, value);
+    }
+    if has_links {
+        broker.keep_cluster_name();
     }
     put_policies(broker, definitions.policies)?;
     for (vhost, exchange) in exchanges {
@@ -156,14 +161,14 @@ fn put_parameter(
     store: &Store,
     events: &Events,
     parameter: ParameterDefinition,
+    holds_links: bool,
 ) -> std::result::Result<(), AdminError> {
     let ParameterDefinition { vhost, component, name, value } = parameter;
     let vhost = admin::find_vhost(vhosts, &vhost)?;
     if component == VHOST_LIMITS {
         admin::put_vhost_limits(store, events, &vhost, VhostLimits::from_value(&value)?);
-    } else {
-        let persist = || store.persist(vec![records::put_parameter(vhost.name(), &component, &name, &value)]);
-        vhost.change_parameter((&component, &name), Some(&value), persist);
+    } else if component != links::SWITCH {
+        vhost.store_parameter(store, (&component, &name), Some(&value), holds_links);
     }
     Ok(())
 }

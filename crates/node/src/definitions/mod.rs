@@ -122,6 +122,10 @@ pub struct ImportOptions<'a> {
     /// Leaves out objects that conflict with the existing users and virtual hosts, instead of refusing the document: a
     /// broker that started with it once must start with it again, whatever was changed since.
     pub leaves_out_conflicts: bool,
+    /// Leaves new shovels and upstreams paused, because the broker that they are of still runs them.
+    pub holds_links: bool,
+    /// Only checks the document.
+    pub is_trial: bool,
 }
 
 /// Result of an import.
@@ -240,8 +244,11 @@ pub fn import(
     let definitions = read::read(document, into.as_ref().map(|vhost| vhost.name()))?;
     let counts = definitions.counts();
     let checked = check::check(broker, definitions, options.leaves_out_conflicts)?;
+    if options.is_trial {
+        return Ok(Imported { counts, left_out: checked.left_out.into_lines() });
+    }
     let contested = broker.shares_definitions().then(|| checked.topology());
-    let imported = import::apply(broker, checked);
+    let imported = import::apply(broker, checked, options.holds_links);
     let settled = broker.until_settled();
     // Also after a failure: the objects imported before it are in effect.
     let kept = broker.store().meta().flush();

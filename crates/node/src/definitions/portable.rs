@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::OWN;
 use crate::definitions::records::VHOST_LIMITS;
+use crate::links::MIGRATION;
 use crate::vhost::validation::{SCHEMA, VALIDATION};
 
 const USER_LIMITS: [&str; 2] = ["max-connections", "max-channels"];
@@ -36,8 +37,8 @@ pub(super) fn queue(mut queue: Value, kind: QueueKind) -> Value {
     with_own(queue, nested(&["arguments"], arguments))
 }
 
-/// Moves quotas and keys of operator policies. Schemas, validation rules, and operator policies that RabbitMQ cannot
-/// have at all are in the second list.
+/// Moves quotas and keys of operator policies. Schemas, validation rules, migrations, and operator policies that
+/// RabbitMQ cannot have at all are in the second list.
 pub(super) fn parameters(all: Vec<Value>) -> (Vec<Value>, Vec<Value>) {
     split(all, |parameter| {
         if parameter["component"] == VHOST_LIMITS {
@@ -48,7 +49,7 @@ pub(super) fn parameters(all: Vec<Value>) -> (Vec<Value>, Vec<Value>) {
             let is_left = parameter["value"]["definition"] != json!({});
             (nested(&["value", "definition"], keys), is_left)
         } else {
-            (Map::new(), parameter["component"] != SCHEMA && parameter["component"] != VALIDATION)
+            (Map::new(), ![SCHEMA, VALIDATION, MIGRATION].iter().any(|own| parameter["component"] == *own))
         }
     })
 }

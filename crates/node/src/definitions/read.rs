@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashMap};
 
 use posthouse_auth::password::PasswordHash;
 use posthouse_model::args::QUEUE_TYPE;
-use posthouse_model::errors::Resource;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldValue;
 use posthouse_model::limits::{UserLimits, VhostLimits};
@@ -416,8 +415,7 @@ fn exchange(entry: &mut Entry) -> Result<(Name, ExchangeRecord)> {
     entry.label(format!("exchange '{name}' in vhost '{vhost}'"));
     let kind = entry.text("type")?;
     let record = ExchangeRecord {
-        kind: ExchangeKind::parse(&kind, Resource::exchange(&vhost, &name))
-            .map_err(|e| entry.bad(e.to_string()))?,
+        kind: ExchangeKind::parse(&kind).map_err(|e| entry.bad(e.to_string()))?,
         durable: entry.flag("durable", true)?,
         auto_delete: entry.flag("auto_delete", false)?,
         internal: entry.flag("internal", false)?,

@@ -24,7 +24,7 @@ pub fn warn_of_stored_settings(broker: &Broker) -> Result<(), MetaError> {
         skipped_policies::log(&vhost, &vhost.skipped_by_policies());
     }
     if broker.is_external_paused() {
-        tracing::warn!("bridges, databases and backups are {PAUSED}");
+        tracing::warn!("bridges, links, databases and backups are {PAUSED}");
     }
     warn_once(broker, b"databases_checked", || vec![broker.queues_outside_their_databases()])?;
     warn_once(broker, b"permissions_checked", || stricter_permissions(broker))

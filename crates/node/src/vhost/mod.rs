@@ -59,6 +59,8 @@ pub const REPLY_QUEUE_PREFIX: &str = "amq.rabbitmq.reply-to.";
 pub struct VirtualHost {
     name: Name,
     epoch: AtomicU64,
+    /// See [`Self::revision`].
+    revision: AtomicU64,
     is_traced: AtomicBool,
     account: Arc<Account>,
     activity: Activity,
@@ -170,6 +172,7 @@ impl VirtualHost {
         Self {
             name,
             epoch: AtomicU64::new(0),
+            revision: AtomicU64::new(0),
             is_traced: AtomicBool::new(false),
             account: Arc::default(),
             activity: Activity::default(),
@@ -191,6 +194,11 @@ impl VirtualHost {
     /// Rises with every change; a route found under an older epoch may be wrong.
     pub fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Acquire)
+    }
+
+    /// Counts all changes, also those that leave the routes as they are.
+    pub fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Acquire)
     }
 
     /// Makes deduplication exchanges forget a message that entered no queue.
@@ -368,6 +376,7 @@ impl VirtualHost {
             self.retain_exchange_states(|exchange| inner.topology.exchange(exchange).is_some());
         }
         self.epoch.store(inner.topology.epoch(), Ordering::Release);
+        self.revision.fetch_add(1, Ordering::Release);
         outcome
     }
 

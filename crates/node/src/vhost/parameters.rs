@@ -1,4 +1,4 @@
-//! Runtime parameters other than policies and limits: schemas, validation rules, and those that are only stored.
+//! Runtime parameters other than policies and limits: schemas, validation rules, links, and those that are only stored.
 
 use posthouse_schema::rule::Rule;
 use serde_json::Value;
@@ -6,6 +6,9 @@ use tracing::warn;
 
 use super::VirtualHost;
 use super::validation::{SCHEMA, VALIDATION, Validation};
+use crate::definitions::records;
+use crate::links::{self, SWITCH, Switch};
+use crate::store::Store;
 
 impl VirtualHost {
     /// Its schemas and validation rules.
@@ -16,6 +19,39 @@ impl VirtualHost {
     /// Whether it has this parameter.
     pub fn has_parameter(&self, component: &str, name: &str) -> bool {
         self.look(|inner| inner.parameters.contains_key(&(component.to_owned(), name.to_owned())))
+    }
+
+    /// Whether it has a shovel, an upstream or a migration.
+    pub fn has_links(&self) -> bool {
+        self.look(|inner| {
+            inner.parameters.keys().any(|(component, _)| links::COMPONENTS.contains(&&**component))
+        })
+    }
+
+    /// Sets or removes a parameter, unchecked, and stores that. A new link is switched on unless it is `held`, and one
+    /// that exists keeps its switch. Returns whether the parameter existed.
+    pub(crate) fn store_parameter(
+        &self,
+        store: &Store,
+        (component, name): (&str, &str),
+        value: Option<&Value>,
+        is_held: bool,
+    ) -> bool {
+        let is_link = links::COMPONENTS.contains(&component);
+        let switch = (SWITCH, &*Switch::name_for(component, name));
+        // The switch comes first and goes last, so that no kill leaves a link that seems to be of an earlier release.
+        if is_link && value.is_some() && !self.has_parameter(component, name) {
+            self.store_parameter(store, switch, (!is_held).then_some(&Value::Bool(true)), false);
+        }
+        let record = match value {
+            Some(value) => records::put_parameter(&self.name, component, name, value),
+            None => records::delete_parameter(&self.name, component, name),
+        };
+        let existed = self.change_parameter((component, name), value, || store.persist(vec![record]));
+        if is_link && value.is_none() {
+            self.store_parameter(store, switch, None, false);
+        }
+        existed
     }
 
     /// Sets or removes a parameter, unchecked. `persist` is called under the lock, unless there is nothing to remove.

@@ -65,6 +65,8 @@ pub(crate) struct Settings {
     pub(crate) auth_http: AuthHttp,
     /// `[logging]`
     pub(crate) logging: Logging,
+    /// `[links]`
+    pub(crate) links: Links,
     /// `[telemetry]`
     pub(crate) telemetry: Telemetry,
     /// `[bridge.NAME]`
@@ -362,6 +364,13 @@ pub(crate) struct Logging {
     pub(crate) format: LogFormat,
 }
 
+/// `[links]`
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Links {
+    /// The hosts that shovels and federation may connect to; all if there are none.
+    pub(crate) allowed_hosts: Vec<String>,
+}
+
 /// `[telemetry]`
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Telemetry {
@@ -447,6 +456,7 @@ impl Settings {
             auth_ldap: Ldap::default(),
             auth_http: AuthHttp::default(),
             logging: Logging { filter: "info".into(), format: LogFormat::Text },
+            links: Links::default(),
             telemetry: Telemetry { collector: None, cacertfile: None },
             cluster: Cluster::default(),
             bridges: Vec::new(),

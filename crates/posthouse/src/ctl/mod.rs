@@ -15,6 +15,8 @@ pub(crate) mod fuzzing;
 mod get;
 mod help;
 mod message_files;
+#[cfg(feature = "links")]
+mod migrate;
 pub(crate) mod mosquitto;
 mod password;
 mod procedures;

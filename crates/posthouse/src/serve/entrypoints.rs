@@ -36,6 +36,8 @@ pub(super) struct Entrypoints {
     pub(super) http: Option<HttpServer>,
     control: Option<Control>,
     spans: Option<Exporter>,
+    #[cfg(feature = "links")]
+    links: posthouse_links::RunningLinks,
 }
 
 impl Entrypoints {
@@ -49,7 +51,9 @@ impl Entrypoints {
 
     /// Closes all connections, and publishes the wills of MQTT clients.
     pub(super) async fn close(self) {
-        let Self { server, mqtt, http, control, spans } = self;
+        #[cfg(feature = "links")]
+        self.links.stop().await;
+        let Self { server, mqtt, http, control, spans, .. } = self;
         if let Some(mqtt) = &mqtt {
             mqtt.begin_stop();
         }
@@ -111,6 +115,7 @@ pub(super) fn start_servers(
     places: Places,
 ) -> Result<Entrypoints, String> {
     let settings = &loaded.settings;
+    broker.links().allowed_hosts.get_or_init(|| settings.links.allowed_hosts.clone());
     let amqp = &settings.amqp;
     let listeners = listen_for_amqp(amqp, (sockets.amqp, sockets.amqps), tls.as_ref())?;
     let http_listeners = http::listen(loaded, sockets.http)?;
@@ -158,13 +163,38 @@ pub(super) fn start_servers(
     let client = super::identity::client("telemetry", settings.telemetry.cacertfile.as_deref())?;
     let collector = settings.telemetry.collector.clone().zip(Some(client));
     let spans = collector.map(|collector| Exporter::start(broker, collector, env!("CARGO_PKG_VERSION")));
-    let mut greeting = String::new();
     listeners.into_iter().for_each(|listener| server.accept_amqp(listener, amqp_settings.clone()));
     if let Some(mqtt) = &mqtt {
         mqtt_listeners.into_iter().for_each(|listener| server.accept_mqtt(listener, mqtt));
         mqtt::bridge(&mut server, mqtt, settings)?;
     }
-    for (name, address) in spoken.into_iter().chain(http_addresses) {
+    greet(settings, all, control.is_some());
+    Ok(Entrypoints {
+        #[cfg(feature = "links")]
+        links: start_links(broker, server.amqp_inside(amqp_settings)),
+        server,
+        mqtt,
+        http,
+        control,
+        spans,
+    })
+}
+
+#[cfg(feature = "links")]
+fn start_links(
+    broker: &Arc<Broker>,
+    inside: posthouse_server::amqp::AmqpInside,
+) -> posthouse_links::RunningLinks {
+    posthouse_links::RunningLinks::start(
+        broker,
+        Arc::new(move |name, is_trusted| inside.connect(name, is_trusted)),
+    )
+}
+
+/// Prints where the broker listens and keeps its data.
+fn greet(settings: &Settings, listeners: Vec<(&str, Address)>, has_control: bool) {
+    let mut greeting = String::new();
+    for (name, address) in listeners {
         // Writing to a string cannot fail.
         let _ = writeln!(greeting, "listening for {name} on {address}");
     }
@@ -174,12 +204,11 @@ pub(super) fn start_servers(
             writeln!(greeting, "keeping data in {}", absolute(&settings.server.data_dir).display())
         }
     };
-    if control.is_none() {
+    if !has_control {
         let _ =
             writeln!(greeting, "posthouse ctl is off: there is no data directory and no --control-socket");
     }
     cli::print(&greeting);
-    Ok(Entrypoints { server, mqtt, http, control, spans })
 }
 
 /// Listens on the addresses for AMQP, the second ones with TLS.

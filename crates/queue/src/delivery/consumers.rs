@@ -203,6 +203,12 @@ impl<W: Clone> Consumers<W> {
         self.levels.iter().any(|level| level.running > 0 || !level.parked.is_empty())
     }
 
+    /// Returns whether a consumer of at least this priority could.
+    pub fn any_active_from(&self, priority: i64) -> bool {
+        let mut levels = self.levels.iter().take_while(|level| level.priority >= priority);
+        levels.any(|level| level.running > 0 || !level.parked.is_empty())
+    }
+
     /// Wakes up to `messages` parked consumers of the highest priority that has an active one.
     pub fn wake(&mut self, messages: u64, wakes: &mut Vec<W>) {
         let Some(level) = self.levels.iter_mut().find(|l| l.running > 0 || !l.parked.is_empty()) else {

@@ -306,6 +306,7 @@ fn validate(
     match kind {
         ExchangeKind::Direct
         | ExchangeKind::Fanout
+        | ExchangeKind::FederationUpstream
         | ExchangeKind::ModulusHash
         | ExchangeKind::Random
         | ExchangeKind::RecentHistory

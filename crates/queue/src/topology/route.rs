@@ -308,6 +308,12 @@ impl Topology {
                     result.targets.push(destination);
                 }
             }
+            Router::FederationUpstream(everything, filter) => {
+                result.is_per_message = true;
+                if filter.passes(message.header) {
+                    result.targets.extend(everything.as_slice());
+                }
+            }
             Router::JmsTopic(table) => {
                 result.is_per_message = true;
                 let steps = std::mem::take(&mut result.steps);

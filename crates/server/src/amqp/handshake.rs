@@ -26,7 +26,7 @@ use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_node::broker::Broker;
 use posthouse_node::session::connections::Terms;
 use posthouse_node::session::logins::Proof;
-use posthouse_node::session::logins::admission::Admitted;
+use posthouse_node::session::logins::admission::{self, Admitted};
 use posthouse_node::session::protocol::Protocol;
 use posthouse_tls::peer::PeerNames;
 
@@ -69,6 +69,8 @@ pub(crate) struct Handshake {
     /// The user whom the client's certificate names.
     certified: Option<String>,
     identity: Option<Arc<Identity>>,
+    /// Whether the client is a part of the broker.
+    pub(super) is_trusted: bool,
 }
 
 impl Handshake {
@@ -85,6 +87,7 @@ impl Handshake {
             mechanism: String::new(),
             certified: None,
             identity: None,
+            is_trusted: false,
         }
     }
 }
@@ -106,8 +109,7 @@ impl Opening for Handshake {
 
     fn logged_in(&mut self, identity: Arc<Identity>, out: &mut Vec<u8>) {
         self.identity = Some(identity);
-        self.state = State::TuneOk;
-        write_method(out, 0, &self.proposal.proposal());
+        self.propose(out);
     }
 
     fn admitted(&mut self, admitted: Result<Admitted, BrokerError>, out: &mut Vec<u8>) -> Step {
@@ -220,6 +222,10 @@ impl Handshake {
                 self.traits = ClientTraits::read(client_properties);
                 self.client_properties = client_properties.clone();
                 self.mechanism = (*mechanism).to_owned();
+                if self.is_trusted {
+                    self.propose(out);
+                    return Step::More;
+                }
                 self.state = State::LoggingIn;
                 Step::Login(match &self.certified {
                     Some(user) if *mechanism == mechanism::EXTERNAL => Proof::Certificate(user.clone()),
@@ -240,7 +246,7 @@ impl Handshake {
                     }
                 }
             }
-            (State::Open, Method::ConnectionOpen { vhost }) => self.open(vhost),
+            (State::Open, Method::ConnectionOpen { vhost }) => self.open(vhost, out),
             (_, Method::ConnectionClose { .. }) => {
                 write_method(out, 0, &Method::ConnectionCloseOk {});
                 self.state = State::Done;
@@ -257,7 +263,16 @@ impl Handshake {
         }
     }
 
-    fn open(&self, vhost: &str) -> Step {
+    fn propose(&mut self, out: &mut Vec<u8>) {
+        self.state = State::TuneOk;
+        write_method(out, 0, &self.proposal.proposal());
+    }
+
+    fn open(&mut self, vhost: &str, out: &mut Vec<u8>) -> Step {
+        if self.is_trusted {
+            let admitted = admission::admit_itself(self.broker.vhosts(), self.broker.connections(), vhost);
+            return self.admitted(admitted, out);
+        }
         let Some(identity) = self.identity.clone() else { return Step::More };
         Step::Admit { vhost: vhost.to_owned(), identity }
     }

@@ -13,10 +13,13 @@ mod methods;
 mod publish;
 mod session;
 
+use std::io;
+
 use posthouse_amqp::handshake::tune::Tune;
 use posthouse_tls::handed_over::Entrance;
+use tokio::net::UnixStream;
 
-use crate::net::listen::{Listener, ListenerSettings, Server};
+use crate::net::listen::{Inside, Listener, ListenerSettings, Server};
 
 /// The AMQP settings.
 #[derive(Clone, Debug)]
@@ -27,7 +30,29 @@ pub struct AmqpSettings {
     pub product: String,
 }
 
+/// Opens AMQP sessions for clients inside the broker, such as shovels.
+#[derive(Clone, Debug)]
+pub struct AmqpInside(Inside, AmqpSettings);
+
+impl AmqpInside {
+    /// Connects. `name` stands for the server's end where connections are listed. A trusted client needs no login, and
+    /// may do everything.
+    ///
+    /// # Errors
+    /// Too many sockets are open.
+    pub fn connect(&self, name: String, is_trusted: bool) -> io::Result<UnixStream> {
+        let mut handshake = handshake::Handshake::new(self.0.broker().clone(), &self.1);
+        handshake.is_trusted = is_trusted;
+        self.0.connect(name, handshake)
+    }
+}
+
 impl Server {
+    /// Returns the entry point for AMQP 0-9-1 clients inside the broker.
+    pub fn amqp_inside(&self, settings: AmqpSettings) -> AmqpInside {
+        AmqpInside(self.inside(), settings)
+    }
+
     /// Starts accepting AMQP 0-9-1 clients on a listener.
     pub fn accept_amqp(&mut self, listener: Listener, settings: AmqpSettings) {
         self.accept(listener, move |broker| handshake::Handshake::new(broker, &settings));

@@ -207,6 +207,10 @@ impl Server {
 pub(crate) struct Inside(Arc<Shared>);
 
 impl Inside {
+    pub(crate) fn broker(&self) -> &Arc<Broker> {
+        &self.0.broker
+    }
+
     /// Connects. `name` stands for the server's end where connections are listed.
     pub(crate) fn connect<O: Opening + 'static>(&self, name: String, opening: O) -> io::Result<UnixStream> {
         let (ours, theirs) = UnixStream::pair()?;

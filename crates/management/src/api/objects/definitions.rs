@@ -68,7 +68,7 @@ fn import(call: &Call<'_>) -> Answer {
     if let Some(vhost) = vhost {
         call.broker().vhost(vhost).map_err(|_| Refusal::missing("vhost_not_found"))?;
     }
-    let options = ImportOptions { vhost, leaves_out_conflicts: false };
+    let options = ImportOptions { vhost, ..ImportOptions::default() };
     let imported = definitions::import(call.broker(), document(call)?, options)?;
     // The response has no body, like RabbitMQ's.
     imported.log_left_out();

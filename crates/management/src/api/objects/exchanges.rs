@@ -2,7 +2,6 @@
 
 use std::iter::once;
 
-use posthouse_model::errors::Resource;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_node::admin::listings::{self, ExchangeRow};
 use posthouse_node::admin::topology;
@@ -116,7 +115,7 @@ fn declare(call: &Call<'_>) -> Answer {
     let name = name(call.exchange(1))?;
     let kind = match text(&body, "type")? {
         "" => ExchangeKind::Direct,
-        kind => ExchangeKind::parse(kind, Resource::exchange(vhost.name(), &name))?,
+        kind => ExchangeKind::parse(kind)?,
     };
     let exchange = ExchangeRecord {
         name,

@@ -4,6 +4,7 @@ pub(super) mod bindings;
 pub(super) mod cluster_queues;
 pub(super) mod definitions;
 pub(super) mod exchanges;
+pub(super) mod links;
 pub(super) mod members;
 pub(super) mod parameters;
 pub(super) mod policies;

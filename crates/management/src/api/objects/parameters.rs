@@ -77,6 +77,7 @@ fn check_component(call: &Call<'_>) -> Result<(), Refusal> {
 fn put(call: &Call<'_>) -> Answer {
     check_component(call)?;
     let (vhost, body) = (own_vhost(call, call.part(1))?, call.body()?);
+    super::links::check_author(call, vhost.name(), call.part(0), &body["value"])?;
     let existed = find(call)?.is_some();
     admin::set_parameter(call.broker(), vhost.name(), call.part(0), call.part(2), &body["value"])?;
     Ok(if existed { Reply::Done } else { Reply::Created(None) })

@@ -13,13 +13,14 @@ use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};
 
 /// The problems that nodes report, in the order of importance.
-const ORDER: [&str; 15] = [
+const ORDER: [&str; 16] = [
     "alarm",
     "audit",
     "blocked",
     "throttled",
     "database",
     "bridge",
+    "link",
     "outbox_lag",
     "outbox_rejected",
     "growing",
@@ -31,11 +32,12 @@ const ORDER: [&str; 15] = [
     "certificate",
 ];
 /// Those among them that stay the problem of one node. The others are added up.
-const OF_NODES: [&str; 8] = [
+const OF_NODES: [&str; 9] = [
     "alarm",
     "audit",
     "database",
     "bridge",
+    "link",
     "outbox_lag",
     "outbox_rejected",
     "invalid_messages",

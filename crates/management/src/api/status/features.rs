@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::http::access::Needs::{Administrator, Management, Monitoring};
+use crate::http::access::Needs::{Administrator, Management};
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::List;
@@ -21,14 +21,6 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Lists deprecated features in use: none")
         .gives(List),
     // Tools request these routes without checking whether the plugin is enabled.
-    Route::new(Get, "shovels", Monitoring, none).about("Lists shovels: none").gives(List),
-    Route::new(Get, "shovels/:vhost", Monitoring, none_in_vhost).about("The same").gives(List),
-    Route::new(Get, "federation-links", Monitoring, none).about("Lists federation links: none").gives(List),
-    Route::new(Get, "federation-links/:vhost", Monitoring, none_in_vhost).about("The same").gives(List),
-    Route::new(Get, "federation-links/state/down", Monitoring, none).about("The same").gives(List),
-    Route::new(Get, "federation-links/:vhost/state/down", Monitoring, none_in_vhost)
-        .about("The same")
-        .gives(List),
     Route::new(Get, "stream/connections", Management, none)
         .about("Lists connections of the stream protocol: none")
         .gives(List),

@@ -50,6 +50,7 @@ fn list(call: &Call<'_>) -> Answer {
     problems.extend(publishers(call));
     problems.extend(databases::problems(call));
     problems.extend(bridges(call));
+    problems.extend(crate::api::objects::links::problems(call));
     problems.extend(queues(call, &sample));
     problems.extend(skipped_policies(call, &sample));
     problems.extend(invalid_messages(call));

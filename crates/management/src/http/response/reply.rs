@@ -219,6 +219,7 @@ impl From<AdminError> for Refusal {
             AdminError::NoSuchVhost(_)
             | AdminError::NoSuchConnection(_)
             | AdminError::NoSuchParameter
+            | AdminError::NoSuchLink
             | AdminError::Auth(AuthError::NoSuchUser(_)) => Self::not_found(),
             AdminError::NoAnswer(_)
             | AdminError::OnNode { .. }

@@ -9,17 +9,22 @@ use crate::message::props::HeaderView;
 /// A copy of a content header whose headers table begins with these entries, 64-bit integers, which replace any of the
 /// same names. All other bytes are unchanged. `None` for an invalid content header or table.
 pub fn with_integers(header: &[u8], entries: &[(&str, u64)]) -> Option<Vec<u8>> {
-    let view = HeaderView::parse(header).ok()?;
     let added = entries.iter().map(|&(name, value)| (name.to_owned(), FieldValue::I64(value as i64)));
+    with_entries(header, &FieldTable(added.collect()))
+}
+
+/// Like [`with_integers`], for entries of any type.
+pub fn with_entries(header: &[u8], entries: &FieldTable) -> Option<Vec<u8>> {
+    let view = HeaderView::parse(header).ok()?;
     let mut table = Vec::new();
-    FieldTable(added.collect()).encode(&mut table);
+    entries.encode(&mut table);
     if let Some(raw) = view.headers_bytes() {
         let (publishers, _) = RawTable::parse(raw).ok()?;
         let mut rest = publishers.iter();
         let mut before = rest.remainder();
         while let Some((name, _)) = rest.next_entry().ok()? {
             let after = rest.remainder();
-            if !entries.iter().any(|(added, _)| added.as_bytes() == name) {
+            if !entries.0.iter().any(|(added, _)| added.as_bytes() == name) {
                 table.extend_from_slice(&before[..before.len() - after.len()]);
             }
             before = after;

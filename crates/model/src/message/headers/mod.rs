@@ -4,3 +4,4 @@ pub mod deaths;
 pub mod delay;
 pub mod delivery_time;
 pub mod entries;
+pub mod hops;

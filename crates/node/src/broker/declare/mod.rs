@@ -6,8 +6,10 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use posthouse_model::args::{QUEUE_TYPE, QueueArguments, database_of, is_understood, queue_arguments};
 use posthouse_model::errors::{BrokerError, Resource};
+use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::exchange::arguments::EXCHANGE_ARGUMENTS;
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::message::headers::hops;
 use posthouse_model::name::{Name, strip_cr_lf};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::QueueSettings;
@@ -195,6 +197,11 @@ impl Broker {
 
     /// Declares an exchange, or checks that the existing one is equivalent.
     pub fn declare_exchange(&self, vhost: &VirtualHost, exchange: ExchangeRecord) -> Result<(), BrokerError> {
+        if exchange.kind == ExchangeKind::FederationUpstream && self.older_node().is_some() {
+            let (kind, exchange) =
+                (exchange.kind.to_string(), Resource::exchange(vhost.name(), &exchange.name));
+            return Err(BrokerError::UnsupportedExchangeType { kind, exchange: exchange.into() });
+        }
         vhost.change_topology(self.store(), |inner| {
             inner.check_not_deleted(vhost.name())?;
             let ExchangeRecord { name, arguments, .. } = exchange.clone();
@@ -206,7 +213,7 @@ impl Broker {
     }
 
     fn warn_of_exchange_arguments(&self, vhost: &VirtualHost, name: &str, arguments: &FieldTable) {
-        let known = EXCHANGE_ARGUMENTS.into_iter().chain([SUPER_STREAM]);
+        let known = EXCHANGE_ARGUMENTS.into_iter().chain([SUPER_STREAM]).chain(hops::ARGUMENTS);
         let has_effect = |name: &str| known.clone().any(|known| known == name);
         self.unknown_arguments.warn(
             Resource::exchange(vhost.name(), name),

@@ -28,7 +28,6 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use posthouse_model::errors::Resource;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
 use posthouse_model::ids::QueueId;
@@ -283,8 +282,7 @@ pub fn read_exchange(raw_key: &[u8], value: &[u8]) -> Result<(Name, TopologyChan
     let table = MetaTable::Exchanges.name();
     let value: ExchangeValue = read_value(table, value)?;
     let [vhost, name] = read_key(table, raw_key)?;
-    let kind = ExchangeKind::parse(&value.kind, Resource::exchange(&vhost, &name))
-        .map_err(|e| RecordError { table, problem: e.to_string() })?;
+    let kind = ExchangeKind::parse(&value.kind).map_err(|e| RecordError { table, problem: e.to_string() })?;
     let exchange = ExchangeRecord {
         name: read_name(table, &name)?,
         kind,

@@ -544,6 +544,12 @@ const GENERAL: &[Field] = &[
         LOG_FORMATS
     ))),
     field!(
+        links.allowed_hosts,
+        "hosts that shovels and federation may connect to, [] for all",
+        |g| super::identity::words(g),
+        |v| list(v.iter())
+    ),
+    field!(
         telemetry.collector,
         "http[s]://HOST:PORT of the OpenTelemetry collector that gets spans of messages, \"off\" for none",
         |g| collector(g),

@@ -8,6 +8,8 @@ mod cluster;
 mod connections;
 mod databases;
 mod definitions;
+#[cfg(feature = "links")]
+mod links;
 mod mqtt;
 mod policies;
 mod protection;
@@ -43,6 +45,8 @@ pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
     ("Policies and parameters", policies::COMMANDS),
     ("Schemas", schemas::COMMANDS),
     ("Databases", databases::COMMANDS),
+    #[cfg(feature = "links")]
+    ("Shovels, federation and migration", links::COMMANDS),
     ("Definitions", definitions::COMMANDS),
     ("Backups and encryption", protection::COMMANDS),
     ("Clusters", cluster::COMMANDS),

@@ -53,8 +53,8 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "resume_external",
-        answer: Answer::Done("Bridges, databases and backups {state}."),
-        about: "let a restored broker use its bridges, databases and backup target",
+        answer: Answer::Done("Bridges, links, databases and backups {state}."),
+        about: "let a restored broker use its bridges, links, databases and backup target",
         details: "Run it only when the broker that the backup is of has stopped for good.",
         ..DONE
     },

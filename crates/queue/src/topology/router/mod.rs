@@ -11,6 +11,7 @@ use hashbrown::HashMap;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::exchange::arguments::{ExchangeArguments, WindowLimits};
 use posthouse_model::field::FieldTable;
+use posthouse_model::message::headers::hops::HopFilter;
 use posthouse_model::name::Name;
 use posthouse_model::text::{long_keys, topic_keys};
 
@@ -49,6 +50,8 @@ pub(super) enum Router {
     RecentHistory(Everything, u64),
     /// All of them, but for messages that were seen before.
     Deduplication(Everything, WindowLimits),
+    /// All of them, for messages that pass the filter.
+    FederationUpstream(Everything, Box<HopFilter>),
 }
 
 /// Topic filters of MQTT, as patterns on keys.
@@ -102,6 +105,10 @@ impl Router {
             // No exchange routes as a delayed message exchange.
             ExchangeKind::Direct | ExchangeKind::DelayedMessage => Self::Direct(HashMap::default()),
             ExchangeKind::Fanout => Self::Fanout(Everything::default()),
+            ExchangeKind::FederationUpstream => Self::FederationUpstream(
+                Everything::default(),
+                Box::new(HopFilter::of_arguments(&arguments.table)),
+            ),
             ExchangeKind::Topic => Self::Topic(Trie::default()),
             ExchangeKind::MqttTopic => Self::MqttTopic(MqttFilters::default()),
             ExchangeKind::Headers => Self::Headers(HeadersTable::default()),
@@ -141,6 +148,7 @@ impl Router {
             Self::Fanout(everything)
             | Self::Random(everything)
             | Self::RecentHistory(everything, _)
+            | Self::FederationUpstream(everything, _)
             | Self::Deduplication(everything, _) => {
                 everything.insert(to);
             }
@@ -174,6 +182,7 @@ impl Router {
             Self::Fanout(everything)
             | Self::Random(everything)
             | Self::RecentHistory(everything, _)
+            | Self::FederationUpstream(everything, _)
             | Self::Deduplication(everything, _) => {
                 everything.remove(to);
             }

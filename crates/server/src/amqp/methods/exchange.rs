@@ -3,7 +3,6 @@
 use posthouse_amqp::errors;
 use posthouse_amqp::method::Method;
 use posthouse_amqp::reply::ReplyError;
-use posthouse_model::errors::Resource;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::{Name, strip_cr_lf};
@@ -95,7 +94,7 @@ impl Session {
         else {
             return Ok(());
         };
-        let kind = ExchangeKind::parse(kind, Resource::exchange(self.client.vhost.name(), name))?;
+        let kind = ExchangeKind::parse(kind)?;
         let exchange = ExchangeRecord {
             name: Name::truncated(name),
             kind,

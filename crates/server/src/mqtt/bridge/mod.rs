@@ -9,7 +9,6 @@ mod link;
 mod local_session;
 mod remote;
 
-use std::hash::{BuildHasher, RandomState};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,6 +20,7 @@ use posthouse_mqtt::packet::{Qos, RetainHandling, SubscribeOptions, Version};
 use posthouse_mqtt::reason::Reason;
 use posthouse_node::broker::restored::PAUSED;
 use posthouse_node::session::connections::bridges::BridgeInfo;
+use posthouse_outbound::backoff::Backoff;
 use posthouse_tls::outgoing::OutgoingTls;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, error, info, warn};
@@ -138,7 +138,7 @@ impl Server {
 
 impl Bridge {
     async fn run(mut self) {
-        let mut wait = None;
+        let mut backoff = Backoff::new(self.settings.retry.clone());
         loop {
             let began = Instant::now();
             // Boxed, so that a disconnected bridge uses little memory.
@@ -147,9 +147,7 @@ impl Bridge {
                 return self.yield_to_other_node();
             }
             let lasted = if self.info.link().is_up { began.elapsed() } else { Duration::ZERO };
-            let next = back_off(&self.settings.retry, wait, lasted);
-            wait = Some(next);
-            let retry_in = spread(next);
+            let retry_in = backoff.after(lasted);
             let bridge = &*self.settings.name;
             match self.info.set_down(&problem) {
                 true => warn!(bridge, address = self.info.address, problem, ?retry_in, "bridge link down"),
@@ -190,42 +188,5 @@ impl Bridge {
         self.info.set_up();
         self.mqtt.show_bridge(&self.settings.name, true);
         self.pass(local, remote, is_new).await
-    }
-}
-
-/// Returns the delay after a link that `lasted` so long. It doubles, unless the link outlasted the longest delay.
-fn back_off(retry: &RangeInclusive<Duration>, before: Option<Duration>, lasted: Duration) -> Duration {
-    match before {
-        Some(before) if lasted <= *retry.end() => (before * 2).min(*retry.end()),
-        _ => *retry.start(),
-    }
-}
-
-/// Adds jitter: returns a random time from half of `wait` to `wait`, so that bridges do not all reconnect at once.
-fn spread(wait: Duration) -> Duration {
-    let part = RandomState::new().hash_one(0) % 512;
-    wait / 1024 * (512 + part as u32)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn delay_doubles_and_starts_over_after_a_lasting_link() {
-        let seconds = Duration::from_secs;
-        let retry = seconds(1)..=seconds(60);
-        let after =
-            |before: Option<u64>, lasted| back_off(&retry, before.map(seconds), seconds(lasted)).as_secs();
-        assert_eq!([after(None, 0), after(Some(1), 0), after(Some(40), 5)], [1, 2, 60]);
-        assert_eq!(after(Some(60), 61), 1);
-    }
-
-    #[test]
-    fn waits_are_spread_over_their_second_half() {
-        let wait = Duration::from_secs(1024);
-        let waits: Vec<_> = (0..100).map(|_| spread(wait)).collect();
-        assert!(waits.iter().all(|some| (wait / 2..wait).contains(some)));
-        assert!(waits.iter().any(|some| *some != waits[0]));
     }
 }

@@ -11,9 +11,10 @@ use posthouse_mqtt::packet::{
 };
 use posthouse_mqtt::property::{Properties, Property, PropertyWriter};
 use posthouse_mqtt::reason::Reason;
+use posthouse_outbound::socket::{self, Socket};
+use posthouse_tls::client::ClientSettings;
 use posthouse_tls::outgoing;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::{Bridge, subscribe_options};
@@ -23,11 +24,6 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The identifier of SUBSCRIBE. Messages get it only when tens of thousands are in flight.
 const SUBSCRIBE_ID: u16 = u16::MAX;
-
-/// A socket, with TLS or without it.
-pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 /// An open connection to the other broker.
 pub(super) struct Remote {
@@ -67,19 +63,9 @@ impl Bridge {
     async fn try_to_connect(&mut self) -> Result<Remote, String> {
         let settings = &self.settings;
         let cannot = |problem: io::Error| format!("cannot connect: {problem}");
-        let socket = TcpStream::connect((&*settings.host, settings.port)).await.map_err(cannot)?;
-        socket.set_nodelay(true).map_err(cannot)?;
-        let mut socket: Box<dyn Socket> = match settings.tls.clone() {
-            None => Box::new(socket),
-            Some(files) => {
-                // Read for each link, so that renewed certificates need no restart.
-                let loaded = tokio::task::spawn_blocking(move || files.load()).await;
-                let config =
-                    loaded.map_err(|problem| problem.to_string())?.map_err(|problem| problem.to_string())?;
-                let secured = outgoing::connect(config, &settings.host, socket).await;
-                Box::new(secured.map_err(|problem| format!("TLS handshake failed: {problem}"))?)
-            }
-        };
+        let tls =
+            settings.tls.clone().map(|files| (ClientSettings { files, accepts_any: false }, &*settings.host));
+        let mut socket = socket::connect(&settings.host, settings.port, tls).await?;
         let connect = self.connect_packet().await?;
         // An unanswered CONNECT may create an empty session, which the next CONNACK would report as present.
         let was_subscribed = std::mem::take(&mut self.is_subscribed);

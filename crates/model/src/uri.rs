@@ -1,7 +1,7 @@
 //! Brokers' addresses: `amqp://user:password@host:port/vhost`, parts percent-encoded and optional. An `s` more, as in
 //! `amqps://`, is for TLS.
 
-use posthouse_model::text::percent;
+use crate::text::percent;
 
 /// The protocol of a broker address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,6 +40,19 @@ pub struct Uri {
     pub password: String,
     /// `/` by default. MQTT has the virtual host in the user name.
     pub vhost: String,
+    /// Which parts the text has.
+    pub given: Given,
+}
+
+/// The parts of an address that are not defaults.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Given {
+    /// The user.
+    pub login: bool,
+    /// The host or the port.
+    pub host: bool,
+    /// The virtual host.
+    pub vhost: bool,
 }
 
 impl Uri {
@@ -94,6 +107,7 @@ fn read(text: &str, wanted: Option<Protocol>, expected: &str) -> Result<Uri, Str
     };
     let or = |text: String, default: &str| if text.is_empty() { default.to_owned() } else { text };
     Ok(Uri {
+        given: Given { login: !login.is_empty(), host: !address.is_empty(), vhost: !path.is_empty() },
         protocol,
         host: or(decode(host)?, "127.0.0.1"),
         is_secure,
@@ -104,7 +118,8 @@ fn read(text: &str, wanted: Option<Protocol>, expected: &str) -> Result<Uri, Str
     })
 }
 
-fn decode(text: &str) -> Result<String, String> {
+/// Decodes a part of an address.
+pub fn decode(text: &str) -> Result<String, String> {
     let percent::Decoded { bytes, is_well_formed } = percent::decode(text);
     if !is_well_formed {
         return Err("expected two hexadecimal digits after %".to_owned());

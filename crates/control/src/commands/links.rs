@@ -1,0 +1,70 @@
+//! Shovels and federation links.
+
+use posthouse_model::name::Name;
+use posthouse_node::admin::{self, AdminError, links};
+use posthouse_node::broker::Broker;
+use posthouse_node::links::SHOVEL;
+use posthouse_node::links::status::LinkRow;
+use posthouse_node::monitoring::events::OPERATOR;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{root, rows};
+
+/// A shovel or an upstream.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Named {
+    #[serde(default = "root")]
+    vhost: String,
+    name: String,
+    component: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(super) enum Command {
+    ListLinks {},
+    ShovelStatus {},
+    FederationStatus {
+        #[serde(default)]
+        only_down: bool,
+    },
+    PauseLink(Named),
+    ResumeLink(Named),
+    DeleteShovel(Named),
+    RestartShovel(Named),
+    RestartFederationLink {
+        id: String,
+    },
+}
+
+/// Runs the command.
+pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError> {
+    let list = |is_shown: &dyn Fn(&LinkRow) -> bool| {
+        Ok(rows(links::list(broker).into_iter().filter(is_shown).collect::<Vec<_>>()))
+    };
+    let operator = Name::truncated(OPERATOR);
+    let switch = |Named { vhost, name, component }, is_on| {
+        admin::change(broker, &operator, || links::switch(broker, &vhost, component.as_deref(), &name, is_on))
+    };
+    match command {
+        Command::ListLinks {} => return list(&|_| true),
+        Command::ShovelStatus {} => return list(&|row| row.link.kind == SHOVEL),
+        Command::FederationStatus { only_down } => {
+            return list(&|row| row.link.kind != SHOVEL && (!only_down || row.is_broken()));
+        }
+        Command::PauseLink(named) => switch(named, false)?,
+        Command::ResumeLink(named) => switch(named, true)?,
+        Command::DeleteShovel(Named { vhost, name, .. }) => {
+            admin::change(broker, &operator, || admin::clear_parameter(broker, &vhost, SHOVEL, &name))?;
+        }
+        Command::RestartShovel(Named { vhost, name, .. }) => {
+            links::restart(broker, |row| {
+                row.link.kind == SHOVEL && row.link.vhost == vhost && row.link.name == name
+            })?;
+        }
+        Command::RestartFederationLink { id } => links::restart(broker, |row| row.id == id)?,
+    }
+    Ok(Value::Null)
+}

@@ -1,0 +1,346 @@
+//! The loop of one link.
+//!
+//! Each end is opened again by itself. While the destination is away, the deliveries stay unacknowledged here; the
+//! source is consumed only while the destination is open.
+
+mod consumer;
+mod reporting;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use bytes::Bytes;
+use posthouse_amqp::messages::ack::Ack;
+use posthouse_amqp::method::Method;
+use posthouse_model::field::raw_table::RawValue;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::sync::Mutex;
+use posthouse_node::links::plan::{Feed, Limit, Plan, Target};
+use posthouse_node::links::status::{LinkId, LinkRow};
+use posthouse_node::links::wanted::Binding;
+use posthouse_node::queue::handle::QueueHandle;
+use posthouse_outbound::backoff::Backoff;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep_until};
+
+use crate::bindings::Copies;
+use crate::channel::{Event, Message};
+use crate::connection::Failure;
+use crate::dialer::Dialer;
+use crate::ends::{End, FIRST_PAUSE, News, Opened};
+use crate::preparing;
+use crate::pump::Pump;
+use crate::stamping::{Delivery, Stamped, Stamper};
+use consumer::{Consumer, STREAM_OFFSET};
+use reporting::Reporter;
+
+/// How long a link that is stopped waits for the confirms of what it holds.
+pub(crate) const STOP_TIME: Duration = Duration::from_secs(2);
+
+/// How long a federated queue may be without demand before its consumer is cancelled. Meanwhile it is only left without
+/// acknowledgements, and so without credit, which is quicker to undo.
+const DEMAND_TIME: Duration = Duration::from_millis(200);
+
+/// How often the demand is looked at meanwhile, and at other times.
+const DEMAND_PERIODS: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(100)];
+
+/// The most bytes that are reserved for a write.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// All that a link needs.
+pub(crate) struct Setup {
+    pub(crate) id: LinkId,
+    pub(crate) cluster_name: String,
+    pub(crate) plan: Arc<Plan>,
+    /// The queue here, if the link is for one.
+    pub(crate) queue: Option<Arc<QueueHandle>>,
+    pub(crate) bindings: watch::Receiver<Arc<[Binding]>>,
+    pub(crate) source: Arc<Dialer>,
+    pub(crate) destination: Arc<Dialer>,
+    pub(crate) row: Arc<Mutex<LinkRow>>,
+}
+
+struct Link {
+    setup: Arc<Setup>,
+    pump: Pump<Message>,
+    source: End,
+    destination: End,
+    /// Present while the source is open.
+    consumer: Option<Consumer>,
+    reporter: Reporter,
+    /// When refused messages are sent again.
+    retry_at: Option<Instant>,
+    retries: Backoff,
+    /// The messages that are left to move, beside those that the present consumer has acknowledged; none for no limit.
+    left: Option<u64>,
+    /// For a stream: the tags and offsets of the unacknowledged deliveries, and where a new consumer begins.
+    offsets: VecDeque<(u64, i64)>,
+    next_offset: Option<i64>,
+    /// Since when a federated queue has had no demand.
+    sated_since: Option<Instant>,
+    /// When it stops at the latest, once it is to stop.
+    stop_at: Option<Instant>,
+    /// When its lifetime is over.
+    done_at: Option<Instant>,
+    is_done: bool,
+}
+
+/// Runs a link until `stop` is dropped. Returns true if it has done all that its plan asks for instead.
+pub(crate) async fn run(setup: Setup, mut stop: oneshot::Receiver<()>) -> bool {
+    let mut link = Box::new(Link::new(Arc::new(setup)));
+    let timer = sleep_until(Instant::now());
+    tokio::pin!(timer);
+    while let Some(wake_at) = link.act(Instant::now()) {
+        // Moving a timer is costly, and waking too early is not.
+        if wake_at < timer.deadline() || timer.is_elapsed() {
+            timer.as_mut().reset(wake_at);
+        }
+        tokio::select! {
+            news = link.source.next() => {
+                if let Err(failure) = news.and_then(|news| link.on_source(news)) {
+                    link.lose_source(&failure);
+                }
+            }
+            news = link.destination.next() => {
+                if let Err(failure) = news.and_then(|news| link.on_destination(news)) {
+                    link.lose_destination(&failure);
+                }
+            }
+            _ = &mut stop, if link.stop_at.is_none() => link.stop_at = Some(Instant::now() + STOP_TIME),
+            () = &mut timer => {}
+        }
+    }
+    if let Some(channel) = link.source.channel() {
+        // So that a successor does not get what was just acknowledged.
+        let _ = tokio::time::timeout(STOP_TIME, channel.sync()).await;
+    }
+    link.is_done
+}
+
+async fn open_source(setup: Arc<Setup>, lacks_type: Arc<AtomicBool>) -> Result<Opened, Failure> {
+    let (connection, plan) = (setup.source.connection().await?, &setup.plan);
+    let (channel, ready) = preparing::open_source(&connection, plan).await?;
+    let Feed::Federated { downstream, upstream, filter } = &plan.feed else {
+        return Ok(Opened { channel, ready, upkeep: None });
+    };
+    let (exchanges, wanted) = ((downstream, &**upstream, filter), setup.bindings.clone());
+    let copies = Copies::build(connection, &plan.queue.name, exchanges, wanted, &lacks_type).await?;
+    Ok(Opened { channel, ready, upkeep: Some(Box::pin(copies.follow())) })
+}
+
+async fn open_destination(setup: Arc<Setup>) -> Result<Opened, Failure> {
+    let channel = preparing::open_destination(&setup.destination.connection().await?, &setup.plan).await?;
+    Ok(Opened { channel, ready: 0, upkeep: None })
+}
+
+impl Link {
+    fn new(setup: Arc<Setup>) -> Self {
+        let (plan, lacks_type) = (&setup.plan, Arc::<AtomicBool>::default());
+        let (of_source, of_destination) = (setup.clone(), setup.clone());
+        Self {
+            pump: Pump::new(plan.prefetch, plan.acks_early),
+            source: End::new(plan.reconnect_delay, move || {
+                Box::pin(open_source(of_source.clone(), lacks_type.clone()))
+            }),
+            destination: End::new(plan.reconnect_delay, move || {
+                Box::pin(open_destination(of_destination.clone()))
+            }),
+            consumer: None,
+            reporter: Reporter::new(setup.row.clone()),
+            retry_at: None,
+            retries: Backoff::new(FIRST_PAUSE..=plan.reconnect_delay.max(Duration::from_secs(1))),
+            left: if let Limit::Messages(count) = plan.limit { Some(count) } else { None },
+            offsets: VecDeque::new(),
+            next_offset: None,
+            sated_since: None,
+            stop_at: None,
+            done_at: plan.lifetime.map(|lifetime| Instant::now() + lifetime),
+            is_done: false,
+            setup,
+        }
+    }
+
+    fn on_source(&mut self, news: News) -> Result<(), Failure> {
+        let (Some(channel), Setup { id, cluster_name, plan, .. }) = (self.source.channel(), &*self.setup)
+        else {
+            return Ok(());
+        };
+        let mut next = match news {
+            News::Event(event) => Some(event),
+            News::Opened(ready) => {
+                self.left = self.left.or((plan.limit == Limit::QueueLength).then_some(ready));
+                let prefetch =
+                    self.left.map_or(plan.prefetch, |left| left.clamp(1, plan.prefetch.into()) as u16);
+                let stamper = Stamper::new(plan, channel.connection(), [cluster_name, &id.vhost, &id.name]);
+                self.consumer = Some(Consumer::new(stamper, prefetch, ready));
+                self.reporter.note_source(&channel.connection().endpoint);
+                None
+            }
+        };
+        let reads_stream = plan.consumer_arguments.get(STREAM_OFFSET).is_some();
+        while let Some((event, consumer)) = next.zip(self.consumer.as_mut()) {
+            match event {
+                Event::Blocked => {}
+                Event::Method(payload) => consumer.handle(channel, &payload, plan, self.next_offset)?,
+                Event::Message(mut message) => {
+                    let delivery = Delivery::parse(&message.method)
+                        .ok_or_else(|| Failure::of("expected basic.deliver"))?;
+                    let (tag, stamped) =
+                        (delivery.tag, consumer.stamper.stamp(plan, delivery, &message.header));
+                    if let Some(offset) = reads_stream.then(|| offset_of(&message.header)).flatten() {
+                        self.next_offset.get_or_insert(offset);
+                        self.offsets.push_back((tag, offset));
+                    }
+                    let is_dropped = matches!(stamped, Stamped::Dropped);
+                    if let Stamped::Header(header) = stamped {
+                        message.header = Bytes::from(header);
+                    }
+                    consumer.ready = consumer.ready.saturating_sub(1);
+                    self.pump.take(tag, (!is_dropped).then_some(message));
+                }
+            }
+            next = channel.next_read()?;
+        }
+        Ok(())
+    }
+
+    fn on_destination(&mut self, news: News) -> Result<(), Failure> {
+        let Some(channel) = self.destination.channel() else { return Ok(()) };
+        let (before, mut next) =
+            (self.pump.forwarded(), if let News::Event(event) = news { Some(event) } else { None });
+        if next.is_none() {
+            self.reporter.note_destination(&channel.connection().endpoint);
+        }
+        while let Some(event) = next {
+            match (event, &self.setup.plan.target) {
+                (Event::Blocked, _) => {}
+                // Its confirm follows, and must not count.
+                (Event::Message(_), Target::Queue(queue)) => {
+                    return Err(Failure::of(format_args!("the queue '{}' is missing", queue.name)));
+                }
+                (Event::Message(_), Target::Exchange(..)) => self.reporter.unroutable += 1,
+                (Event::Method(payload), _) => {
+                    if let Some(Ack { delivery_tag, multiple }) = Ack::parse(&payload) {
+                        self.pump.answer(delivery_tag, multiple, true);
+                    } else if let Ok(Method::BasicNack { delivery_tag, multiple, .. }) =
+                        Method::decode(&payload)
+                    {
+                        self.pump.answer(delivery_tag, multiple, false);
+                        self.reporter.refusal =
+                            Some("the destination refuses messages; its queue may be full".to_owned());
+                    }
+                }
+            }
+            next = channel.next_read()?;
+        }
+        if self.pump.forwarded() > before && !self.pump.is_troubled() {
+            self.retries.reset();
+            self.source.note_success();
+            self.destination.note_success();
+        }
+        Ok(())
+    }
+
+    fn lose_source(&mut self, failure: &Failure) {
+        let acked = self.consumer.take().map_or(0, |consumer| consumer.acked);
+        self.left = self.left.map(|left| left.saturating_sub(acked));
+        self.offsets.clear();
+        self.pump.lose_source();
+        self.source.fail(format!("source: {}", failure.text));
+    }
+
+    fn lose_destination(&mut self, failure: &Failure) {
+        self.pump.lose_destination();
+        let problem = format!("destination: {}", failure.text);
+        (self.retry_at, self.reporter.refusal) = (None, Some(problem.clone()));
+        self.destination.fail(problem);
+    }
+
+    /// Does what is due. Returns when to do that again; none if the link has ended.
+    fn act(&mut self, now: Instant) -> Option<Instant> {
+        if self.retry_at.take_if(|at| *at <= now).is_some() {
+            self.pump.retry();
+        } else if self.pump.awaits_retry() && self.retry_at.is_none() {
+            self.retry_at = Some(now + self.retries.after(Duration::ZERO));
+        }
+        self.publish();
+        let has_moved_all = self.left.is_some_and(|left| self.pump.settled() >= left);
+        if self.stop_at.is_none() && (has_moved_all || self.done_at.is_some_and(|at| at <= now)) {
+            (self.is_done, self.stop_at) = (true, Some(now + STOP_TIME));
+        }
+        let consume_at = self.consume(now);
+        let (ends, ready) =
+            ([&mut self.source, &mut self.destination], self.consumer.as_ref().map(|source| source.ready));
+        let report_at = self.reporter.report(ends, &mut self.pump, ready, now);
+        let is_quiet = self.consumer.as_ref().is_none_or(Consumer::is_absent)
+            && (self.pump.pending() == 0 || self.destination.channel().is_none() || self.pump.awaits_retry());
+        if self.stop_at.is_some_and(|at| is_quiet || at <= now) {
+            return None;
+        }
+        let done_at = self.done_at.filter(|_| self.stop_at.is_none());
+        [self.retry_at, self.stop_at, done_at, consume_at, Some(report_at)].into_iter().flatten().min()
+    }
+
+    fn publish(&mut self) {
+        let (Some(channel), plan) = (self.destination.channel(), &self.setup.plan) else { return };
+        // Bindings that are on their way make some messages of a federated exchange unroutable, which is no news.
+        let mandatory = !matches!(plan.feed, Feed::Federated { .. });
+        let (exchange, key) = match &plan.target {
+            Target::Queue(queue) => (Some(""), Some(&*queue.name)),
+            Target::Exchange(exchange, key) => (exchange.as_deref(), key.as_deref()),
+        };
+        let mut room = self.pump.bytes().min(WRITE_BYTES);
+        self.pump.send(|message| {
+            channel.reserve(std::mem::take(&mut room));
+            let own =
+                || Delivery::parse(&message.method).map(|own| (own.exchange, own.key)).unwrap_or_default();
+            let route =
+                (exchange.map_or_else(|| own().0, str::as_bytes), key.map_or_else(|| own().1, str::as_bytes));
+            channel.publish(route, mandatory, message);
+        });
+        channel.flush();
+    }
+
+    /// Starts, acknowledges or cancels the consumer. Returns when to look at it again.
+    fn consume(&mut self, now: Instant) -> Option<Instant> {
+        let (channel, consumer, plan) = (self.source.channel()?, self.consumer.as_mut()?, &self.setup.plan);
+        let demand = self.setup.queue.as_ref().filter(|_| plan.is_on_demand).map(|queue| queue.has_demand());
+        self.sated_since = (demand == Some(false)).then(|| self.sated_since.unwrap_or(now));
+        let is_waiting =
+            self.sated_since.is_some_and(|since| now < since + DEMAND_TIME) && !consumer.is_absent();
+        if self.stop_at.is_some() || self.sated_since.is_some() && !is_waiting {
+            consumer.cancel(channel);
+        } else if self.pump.pending() == 0
+            && self.sated_since.is_none()
+            && self.destination.channel().is_some()
+        {
+            consumer.start(channel);
+        }
+        // An acknowledgement is also credit, and a message that is delivered in vain counts as failed.
+        let allowed = match self.left {
+            _ if consumer.is_absent() => u64::MAX,
+            _ if self.stop_at.is_some() || self.sated_since.is_some() => 0,
+            Some(left) => left.saturating_sub(consumer.prefetch()),
+            None => u64::MAX,
+        };
+        consumer.ack(channel, self.pump.settled().min(allowed));
+        while let Some((_, offset)) = self.offsets.pop_front_if(|(tag, _)| *tag <= consumer.acked) {
+            self.next_offset = Some(offset + 1);
+        }
+        let is_busy = self.reporter.is_busy();
+        let look_at = self.stop_at.is_none().then(|| consumer.look(channel, &plan.queue.name, is_busy, now));
+        channel.hold(self.pump.bytes());
+        channel.flush();
+        let demand_at = demand.map(|_| now + DEMAND_PERIODS[usize::from(!is_waiting)]);
+        look_at.into_iter().chain(demand_at).min()
+    }
+}
+
+fn offset_of(header: &[u8]) -> Option<i64> {
+    match HeaderView::parse(header).ok()?.headers()?.get(STREAM_OFFSET.as_bytes())? {
+        RawValue::I64(offset) if offset < i64::MAX => Some(offset),
+        _ => None,
+    }
+}

@@ -1,0 +1,135 @@
+//! Keeps the row of a link up to date, and logs its changes of state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use posthouse_model::sync::Mutex;
+use posthouse_node::clock::now_ms;
+use posthouse_node::links::endpoint::Endpoint;
+use posthouse_node::links::status::{LinkRow, LinkState};
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use crate::channel::Message;
+use crate::ends::End;
+use crate::pump::Pump;
+
+/// The time over which the rate is measured, and how often a quiet link looks at itself.
+const PERIODS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+
+/// How long messages may wait for any confirm before the link counts as blocked.
+const CONFIRM_TIME: Duration = Duration::from_secs(10);
+
+/// The least time between two warnings of one link.
+const LOG_PERIOD: Duration = Duration::from_secs(60);
+
+pub(super) struct Reporter {
+    row: Arc<Mutex<LinkRow>>,
+    pub(super) unroutable: u64,
+    /// How the destination has last failed to take a message.
+    pub(super) refusal: Option<String>,
+    /// The confirms when the present period began.
+    counted: (Instant, u64),
+    /// When the link last had a confirm, or nothing to wait for.
+    moved_at: Instant,
+    is_busy: bool,
+    warned_at: Option<Instant>,
+    /// Whether the log says that the link does not run.
+    is_warned: bool,
+}
+
+impl Reporter {
+    pub(super) fn new(row: Arc<Mutex<LinkRow>>) -> Self {
+        let (now, (unroutable, refusal, is_busy, warned_at, is_warned)) =
+            (Instant::now(), Default::default());
+        Self { row, unroutable, refusal, counted: (now, 0), moved_at: now, is_busy, warned_at, is_warned }
+    }
+
+    pub(super) fn note_source(&self, endpoint: &Endpoint) {
+        self.row.lock().src_uri = endpoint.to_string();
+    }
+
+    pub(super) fn note_destination(&self, endpoint: &Endpoint) {
+        self.row.lock().dest_uri = endpoint.to_string();
+    }
+
+    /// Whether messages have moved lately, or are held.
+    pub(super) fn is_busy(&self) -> bool {
+        self.is_busy
+    }
+
+    /// Updates the row. `ready` are the messages at the source. Returns when to do that again at the latest.
+    pub(super) fn report(
+        &mut self,
+        ends: [&mut End; 2],
+        pump: &mut Pump<Message>,
+        ready: Option<u64>,
+        now: Instant,
+    ) -> Instant {
+        let row = self.row.clone();
+        let row = &mut *row.lock();
+        if pump.forwarded() != row.forwarded || row.pending == 0 {
+            self.moved_at = now;
+        }
+        if !self.is_busy {
+            self.counted.0 = now;
+        }
+        (row.forwarded, row.unroutable, row.pending) = (pump.forwarded(), self.unroutable, pump.pending());
+        row.lag = ready.map(|ready| ready + row.pending);
+        if now >= self.counted.0 + PERIODS[0] {
+            let (since, before) = std::mem::replace(&mut self.counted, (now, row.forwarded));
+            row.rate = ((row.forwarded - before) as f64 / (now - since).as_secs_f64() * 10.0).round() / 10.0;
+            if row.rate == 0.0 {
+                pump.shrink();
+            }
+        }
+        self.is_busy = row.pending > 0 || row.rate > 0.0 || row.forwarded > self.counted.1;
+        let (state, problem) = self.state(ends, pump, now);
+        self.note(row, state, problem, now);
+        self.counted.0 + PERIODS[usize::from(!self.is_busy)]
+    }
+
+    fn state(
+        &self,
+        [source, destination]: [&mut End; 2],
+        pump: &Pump<Message>,
+        now: Instant,
+    ) -> (LinkState, Option<String>) {
+        if let Some(problem) = destination.problem.as_ref().or(source.problem.as_ref()) {
+            return (LinkState::Down, Some(problem.clone()));
+        }
+        let Some((_, destination)) = source.channel().zip(destination.channel()) else {
+            return (LinkState::Starting, None);
+        };
+        let problem = match &destination.blocked {
+            Some(reason) => Some(format!("the destination blocks publishers: {reason}")),
+            None if pump.is_troubled() => self.refusal.clone(),
+            None if now > self.moved_at + CONFIRM_TIME => {
+                Some("the destination confirms no messages".to_owned())
+            }
+            None => None,
+        };
+        (if problem.is_some() { LinkState::Blocked } else { LinkState::Running }, problem)
+    }
+
+    fn note(&mut self, row: &mut LinkRow, state: LinkState, problem: Option<String>, now: Instant) {
+        if (row.state == LinkState::Running) != (state == LinkState::Running) {
+            row.since = now_ms();
+        }
+        let (vhost, name, object) = (&*row.link.vhost, &*row.link.name, &*row.link.object);
+        match &problem {
+            Some(problem) if self.warned_at.is_none_or(|at| now > at + LOG_PERIOD) => {
+                if !self.is_warned || row.error.as_ref() != Some(problem) {
+                    warn!(vhost, name, object, problem, "link does not run; it will try again");
+                    (self.warned_at, self.is_warned) = (Some(now), true);
+                }
+            }
+            None if state == LinkState::Running && (self.is_warned || row.state == LinkState::Starting) => {
+                info!(vhost, name, object, "link runs");
+                self.is_warned = false;
+            }
+            _ => {}
+        }
+        (row.state, row.error) = (state, problem.or(row.error.take()));
+    }
+}

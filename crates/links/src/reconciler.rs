@@ -1,0 +1,330 @@
+//! Compares the links that the definitions ask for with those that this node runs, and starts and stops them.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use posthouse_model::name::Name;
+use posthouse_model::sync::Mutex;
+use posthouse_node::admin;
+use posthouse_node::broker::Broker;
+use posthouse_node::broker::restored::PAUSED;
+use posthouse_node::clock::now_ms;
+use posthouse_node::links::Switch;
+use posthouse_node::links::endpoint::Endpoint;
+use posthouse_node::links::plan::Plan;
+use posthouse_node::links::status::{LinkId, LinkRow, LinkState};
+use posthouse_node::links::wanted::{self, Binding, WantedLink};
+use posthouse_node::monitoring::events::OPERATOR;
+use posthouse_node::vhost::VirtualHost;
+use tokio::sync::{oneshot, watch};
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+use crate::dialer::{Dialer, Inside};
+use crate::link::{self, STOP_TIME, Setup};
+use crate::preparing;
+
+/// How often the definitions and the leaders are looked at. Work that takes long makes it rarer.
+const PERIOD: Duration = Duration::from_millis(100);
+
+/// The pauses before the attempts to delete the queue of a link that is gone.
+const CLEANUP_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(5)];
+
+const NEVER_USED: &str =
+    "paused, because an earlier release or a migration has stored it: use posthouse ctl resume_link";
+
+/// The links of a node.
+pub struct RunningLinks {
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<()>,
+}
+
+impl RunningLinks {
+    /// Runs them from now on, on the present runtime.
+    pub fn start(broker: &Arc<Broker>, inside: Inside) -> Self {
+        let (stop, stopped) = oneshot::channel();
+        let (vhosts, running, ending, dialers) = Default::default();
+        let reconciler = Reconciler { broker: broker.clone(), inside, vhosts, running, ending, dialers };
+        Self { stop, task: tokio::spawn(reconciler.run(stopped)) }
+    }
+
+    /// Stops them, after a moment for the messages that are under way.
+    pub async fn stop(self) {
+        drop(self.stop);
+        // What is not acknowledged by then is sent again.
+        let _ = timeout(2 * STOP_TIME, self.task).await;
+    }
+}
+
+/// The links of a virtual host, and what they were computed from.
+struct Wanted {
+    vhost: Arc<VirtualHost>,
+    revision: u64,
+    cluster_name: String,
+    links: BTreeMap<LinkId, WantedLink>,
+}
+
+/// A link of this node.
+struct Running {
+    link: WantedLink,
+    /// Why it has no task, and whether that is a pause.
+    hindrance: Option<(String, LinkState)>,
+    bindings: watch::Sender<Arc<[Binding]>>,
+    /// Dropping the sender stops the task.
+    task: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
+}
+
+struct Reconciler {
+    broker: Arc<Broker>,
+    inside: Inside,
+    vhosts: HashMap<String, Wanted>,
+    running: BTreeMap<LinkId, Running>,
+    /// The tasks of links that were stopped. A successor waits for them.
+    ending: HashMap<LinkId, JoinHandle<()>>,
+    /// By the names of their connections. The links of an upstream share theirs.
+    dialers: HashMap<String, Vec<Weak<Dialer>>>,
+}
+
+impl Reconciler {
+    async fn run(mut self, mut stopped: oneshot::Receiver<()>) {
+        loop {
+            let began = Instant::now();
+            self.read_definitions().await;
+            self.reconcile();
+            if timeout(PERIOD.max(began.elapsed() * 10), &mut stopped).await.is_ok() {
+                break;
+            }
+        }
+        let tasks: Vec<_> = self.running.into_values().filter_map(|running| Some(running.task?.1)).collect();
+        for task in tasks.into_iter().chain(self.ending.into_values()) {
+            // The panic hook has reported a panic.
+            let _ = task.await;
+        }
+    }
+
+    async fn read_definitions(&mut self) {
+        let (mut known, cluster_name) = (std::mem::take(&mut self.vhosts), self.broker.cluster_name());
+        for vhost in self.broker.vhosts().list() {
+            let revision = vhost.revision();
+            let is_current = |(_, known): &(String, Wanted)| {
+                Arc::ptr_eq(&known.vhost, &vhost)
+                    && known.revision == revision
+                    && known.cluster_name == cluster_name
+            };
+            if let Some((name, wanted)) = known.remove_entry(vhost.name().as_str()).filter(is_current) {
+                self.vhosts.insert(name, wanted);
+                continue;
+            }
+            let (broker, of) = (self.broker.clone(), vhost.clone());
+            let links = match vhost.has_links() {
+                true => spawn_blocking(move || wanted::links_of(&broker, &of)).await,
+                false => Ok(BTreeMap::new()),
+            };
+            // Without an answer the links must not seem to be removed.
+            let Ok(links) = links else { return std::future::pending().await };
+            self.vhosts.insert(
+                vhost.name().to_string(),
+                Wanted { vhost, revision, cluster_name: cluster_name.clone(), links },
+            );
+        }
+    }
+
+    fn reconcile(&mut self) {
+        let (vhosts, is_restored) = (std::mem::take(&mut self.vhosts), self.broker.is_external_paused());
+        let restarts = std::mem::take(&mut *self.broker.links().restarts.lock());
+        let (broker, none) = (self.broker.clone(), BTreeMap::new());
+        let links_beside = |id: &LinkId| vhosts.get(&id.vhost).map_or(&none, |wanted| &wanted.links);
+        let is_over = |id: &LinkId, running: &mut Running| {
+            links_beside(id).get(id).is_none_or(|link| {
+                !link.is_here(&broker, id) || !running.is_as(link, is_restored) || restarts.contains(id)
+            })
+        };
+        for (id, running) in self.running.extract_if(.., is_over).collect::<Vec<_>>() {
+            let cleanup = cleanup_of(&id, &running.link, links_beside(&id)).filter(|_| !is_restored);
+            self.stop(id, running, cleanup);
+        }
+        for (id, link) in vhosts.values().flat_map(|wanted| &wanted.links) {
+            match self.running.get_mut(id) {
+                Some(running) => running.follow(link),
+                None if link.is_here(&broker, id) => self.start(id, link, is_restored),
+                None => {}
+            }
+        }
+        self.ending.retain(|_, task| !task.is_finished());
+        self.vhosts = vhosts;
+    }
+
+    fn dialer(&mut self, id: &LinkId, end: &str, endpoints: &[Endpoint]) -> Arc<Dialer> {
+        let name = format!("{} '{}' in '{}' ({end})", id.component, id.name, id.vhost);
+        let known = self.dialers.entry(name.clone()).or_default();
+        known.retain(|dialer| dialer.strong_count() > 0);
+        known.iter().filter_map(Weak::upgrade).find(|dialer| dialer.endpoints == endpoints).unwrap_or_else(
+            || {
+                let dialer = Arc::new(Dialer::new(endpoints.to_vec(), name, self.inside.clone()));
+                known.push(Arc::downgrade(&dialer));
+                dialer
+            },
+        )
+    }
+
+    fn start(&mut self, id: &LinkId, link: &WantedLink, is_restored: bool) {
+        let node = self.broker.settings().node_name.clone();
+        let mut row =
+            LinkRow { link: id.clone(), id: id.digest(), node, since: now_ms(), ..LinkRow::default() };
+        link.plan.iter().for_each(|plan| row.describe(plan));
+        let plan = link.plan.clone().and_then(|plan| self.broker.links().check_hosts(&plan).map(|()| plan));
+        let hindrance = match (link.switch, &plan) {
+            (Switch::Unused, _) => Some((NEVER_USED.to_owned(), LinkState::Paused)),
+            (Switch::Paused, _) => Some((String::new(), LinkState::Paused)),
+            _ if is_restored => Some((PAUSED.to_owned(), LinkState::Paused)),
+            (_, Err(problem)) => Some((problem.clone(), LinkState::Down)),
+            (_, Ok(_)) => None,
+        };
+        if let Some((problem, state)) = &hindrance {
+            (row.state, row.error) = (*state, Some(problem.clone()).filter(|problem| !problem.is_empty()));
+            if !problem.is_empty() {
+                warn!(vhost = id.vhost, name = id.name, object = id.object, problem, "link does not run");
+            }
+        }
+        let (row, (bindings, followed)) = (Arc::new(Mutex::new(row)), watch::channel(link.bindings.clone()));
+        self.broker.links().rows.lock().insert(id.clone(), row.clone());
+        let task = plan.ok().filter(|_| hindrance.is_none()).map(|plan| {
+            let setup = Setup {
+                id: id.clone(),
+                cluster_name: self.broker.cluster_name(),
+                source: self.dialer(id, "source", &plan.sources),
+                destination: self.dialer(id, "destination", &plan.destinations),
+                plan,
+                queue: link.queue.clone(),
+                bindings: followed,
+                row,
+            };
+            let (stop, stopped) = oneshot::channel();
+            (stop, tokio::spawn(run(self.broker.clone(), setup, self.ending.remove(id), stopped)))
+        });
+        self.running.insert(id.clone(), Running { link: link.clone(), hindrance, bindings, task });
+    }
+
+    fn stop(&mut self, id: LinkId, running: Running, cleanup: Option<Cleanup>) {
+        self.broker.links().rows.lock().remove(&id);
+        let tasks = [self.ending.remove(&id), running.task.map(|(_, task)| task)];
+        let cleanup = cleanup.filter(|cleanup| self.broker.links().check_hosts(&cleanup.plan).is_ok());
+        let cleanup = cleanup.map(|cleanup| (self.dialer(&id, "source", &cleanup.plan.sources), cleanup));
+        self.dialers.retain(|_, known| known.iter().any(|dialer| dialer.strong_count() > 0));
+        let end = async move {
+            for task in tasks.into_iter().flatten() {
+                // The panic hook has reported a panic.
+                let _ = task.await;
+            }
+            if let Some((dialer, cleanup)) = cleanup {
+                Box::pin(cleanup.run(&dialer)).await;
+            }
+        };
+        self.ending.insert(id, tokio::spawn(end));
+    }
+}
+
+impl Running {
+    /// Whether it is still what the definitions ask for.
+    fn is_as(&self, link: &WantedLink, is_restored: bool) -> bool {
+        let was_restored = self.hindrance.as_ref().is_some_and(|(problem, _)| problem == PAUSED);
+        let is_same_plan = match (&self.link.plan, &link.plan) {
+            (Ok(own), Ok(wanted)) => Arc::ptr_eq(own, wanted) || own == wanted,
+            (own, wanted) => own == wanted,
+        };
+        is_same_plan
+            && self.link.switch == link.switch
+            && self.link.queue.as_ref().map(Arc::as_ptr) == link.queue.as_ref().map(Arc::as_ptr)
+            && (link.switch != Switch::On || was_restored == is_restored)
+    }
+
+    /// Passes new bindings on, and takes the new plan, so that the next comparison is one of pointers.
+    fn follow(&mut self, link: &WantedLink) {
+        if !Arc::ptr_eq(&self.link.bindings, &link.bindings) && self.link.bindings != link.bindings {
+            self.bindings.send_replace(link.bindings.clone());
+        }
+        self.link = link.clone();
+    }
+}
+
+/// Runs a link after its predecessor, and deletes the parameter of a shovel that is done.
+async fn run(
+    broker: Arc<Broker>,
+    setup: Setup,
+    predecessor: Option<JoinHandle<()>>,
+    stop: oneshot::Receiver<()>,
+) {
+    if let Some(task) = predecessor {
+        // The panic hook has reported a panic.
+        let _ = task.await;
+    }
+    let LinkId { vhost, component, name, .. } = setup.id.clone();
+    if !Box::pin(link::run(setup, stop)).await {
+        return;
+    }
+    let clear = move || {
+        let clear = || admin::clear_parameter(&broker, &vhost, &component, &name);
+        match admin::change(&broker, &Name::truncated(OPERATOR), clear) {
+            Ok(()) => info!(vhost, name, "shovel is done, and was deleted"),
+            Err(problem) => warn!(vhost, name, %problem, "shovel is done, but was not deleted"),
+        }
+    };
+    let _ = spawn_blocking(clear).await;
+}
+
+/// The deletion of a queue that a link has made at its source.
+struct Cleanup {
+    plan: Arc<Plan>,
+    /// Whether the link goes on with another queue, so that nobody has given its messages up.
+    is_replaced: bool,
+}
+
+/// Returns what to delete for a link that is stopped: nothing if it is paused, moves, or changes its password.
+fn cleanup_of(id: &LinkId, link: &WantedLink, wanted: &BTreeMap<LinkId, WantedLink>) -> Option<Cleanup> {
+    let plan = link.plan.clone().ok().filter(|plan| plan.owns_queue && link.switch != Switch::Unused)?;
+    let is_same = |other: &LinkId| {
+        (&other.component, &other.name, &other.object) == (&id.component, &id.name, &id.object)
+    };
+    let mut is_replaced = false;
+    for (other, link) in wanted {
+        match &link.plan {
+            Ok(wanted) if wanted.queue.name != plan.queue.name => is_replaced |= is_same(other),
+            Ok(wanted) if !is_same(other) && !shares_source(wanted, &plan) => {}
+            Err(_) if !is_same(other) => {}
+            _ => return None,
+        }
+    }
+    Some(Cleanup { plan, is_replaced })
+}
+
+fn shares_source(one: &Plan, other: &Plan) -> bool {
+    one.sources.iter().any(|one| other.sources.iter().any(|other| one.to_string() == other.to_string()))
+}
+
+impl Cleanup {
+    async fn run(self, dialer: &Dialer) {
+        let (queue, mut problem) = (&*self.plan.queue.name, String::new());
+        for pause in CLEANUP_PAUSES {
+            sleep(pause).await;
+            let attempt = async {
+                preparing::clean_up(&dialer.connection().await?, &self.plan, self.is_replaced).await
+            };
+            match attempt.await {
+                Ok(true) => return,
+                Ok(false) => {
+                    return warn!(
+                        queue,
+                        "the former queue of a link stays at its source, because it has messages"
+                    );
+                }
+                Err(failure) => problem = failure.text,
+            }
+        }
+        warn!(
+            queue,
+            problem, "the queue of a link that is gone stays at its source, and may grow: delete it there"
+        );
+    }
+}

@@ -21,6 +21,7 @@ import { chromium } from 'playwright-core';
 
 import { tryAudit } from './audit.mjs';
 import { Broker } from './broker.mjs';
+import { tryLinks } from './links.mjs';
 import { Shop } from './shop.mjs';
 
 const EVIL = '<img src=x onerror=alert(1)>';
@@ -36,7 +37,7 @@ const PAGES = [
   ['queues/%2F/log/readers', 'Next message'], ['dead-letters', 'rejected'],
   ['scheduled', 'Nothing is scheduled'], ['streams', 'log'], ['exchanges', EVIL], [`exchanges/%2F/${EVIL_IN_PATH}`, 'Where would this go?'],
   ['connections', 'There are no connections'], ['channels', 'no open channels'], ['vhosts', EVIL], ['users', EVIL], [`users/${EVIL_IN_PATH}`, 'may do nothing'],
-  ['schemas', 'is a required property'], ['databases', 'default.sqlite'], ['policies', EVIL], ['parameters', EVIL], ['nodes', 'Where clients connect'], ['cluster', 'is in no cluster'], ['definitions', 'Export'], ['events?filter=img', EVIL], ['events/log', 'HTTP login refused'],
+  ['schemas', 'is a required property'], ['links', 'There are none yet'], ['databases', 'default.sqlite'], ['policies', EVIL], ['parameters', EVIL], ['nodes', 'Where clients connect'], ['cluster', 'is in no cluster'], ['definitions', 'Export'], ['events?filter=img', EVIL], ['events/log', 'HTTP login refused'],
   ['settings', 'Version'], ['mqtt', EVIL], [`mqtt/clients/%2F/${EVIL_IN_PATH}`, 'It disconnected by itself'], ['mqtt/topics?matching=rooms/%2B', EVIL],
   [`mqtt/topics?topic=rooms%2F${EVIL_IN_PATH}`, 'Publish again'], ['mqtt/subscriptions?topic=rooms/x', 'rooms/#'], ['mqtt/disconnects', EVIL], ['mqtt/disconnects?unexpected=true', 'No client is like this'],
   ['mqtt/bridges', 'There are no bridges'], ['audit', 'audit log is off'],
@@ -155,6 +156,10 @@ const scenarios = {
 
   async 'the audit log is searched, and its failure shown'({ page }) {
     await tryAudit(await newBrowser(page), { barriers, logIn, watch, evil: EVIL });
+  },
+
+  async 'links are added, changed and watched'({ page }) {
+    await tryLinks(await newBrowser(page), { barriers, logIn, logOut, watch, evil: EVIL });
   },
 
   async 'pages fit a phone, in the dark and in Chinese'({ page, broker }) {

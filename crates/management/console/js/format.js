@@ -72,3 +72,8 @@ export function time(ms) {
   const options = /** @type {const} */ ({ dateStyle: 'medium', timeStyle: 'medium', hourCycle: 'h23' });
   return timeText(ms, options);
 }
+
+/** A text with stars for the password, if it is a URI with one. @param {string} text */
+export function withoutPassword(text) {
+  return text.replace(/(:\/\/[^:/]*:).*@/s, '$1***@').replace(/([?&]password=)[^&]*/g, '$1***');
+}

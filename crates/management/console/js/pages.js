@@ -13,7 +13,7 @@ import { t } from './text.js';
  * @property {string} at
  * @property {() => string} title
  * @property {() => Promise<(props: PageProps) => any>} load
- * @property {string} [needs] A tag that the user needs.
+ * @property {string | string[]} [needs] A tag that the user needs, or several of which one is enough.
  * @property {boolean} [group] Whether it is for administration.
  */
 
@@ -32,6 +32,7 @@ export const PAGES = [
   { at: 'users', title: () => t('Users'), group: true, needs: 'administrator', load: async () => (await import('./pages/admin/users.js')).Users },
   { at: 'policies', title: () => t('Policies'), group: true, load: async () => (await import('./pages/admin/policies.js')).Policies },
   { at: 'schemas', title: () => t('Schemas'), group: true, load: async () => (await import('./pages/admin/schemas.js')).Schemas },
+  { at: 'links', title: () => t('Links'), group: true, needs: ['monitoring', 'policymaker'], load: async () => (await import('./pages/links/links.js')).Links },
   { at: 'databases', title: () => t('Databases'), group: true, needs: 'monitoring', load: async () => (await import('./pages/admin/databases.js')).Databases },
   { at: 'parameters', title: () => t('Parameters'), group: true, needs: 'policymaker', load: async () => (await import('./pages/admin/parameters.js')).Parameters },
   { at: 'definitions', title: () => t('Definitions'), group: true, needs: 'administrator', load: async () => (await import('./pages/admin/definitions.js')).Definitions },

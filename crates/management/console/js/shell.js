@@ -35,7 +35,7 @@ function Side() {
       ${groups.map(({ title, pages }) => html`
         ${title && html`<h2>${title}</h2>`}
         <ul>
-          ${pages.filter(({ needs }) => !needs || has(needs)).map((page) => html`
+          ${pages.filter(({ needs }) => !needs || [needs].flat().some(has)).map((page) => html`
             <li><a href=${link(page.at ? [page.at] : [])} aria-current=${page === current ? 'page' : null}>${page.title()}</a></li>`)}
         </ul>`)}
     </nav>`;

@@ -5,6 +5,8 @@ export const words = {
   // States of queues, connections and consumers.
   running: 'running', paused: 'paused', converting: 'converting', flow: 'slowed', blocked: 'blocked', blocking: 'would be blocked',
   throttled: 'throttled', down: 'down', up: 'active', single_active: 'active', waiting: 'waits for its turn',
+  // A state that only links have.
+  starting: 'starting',
   // Types of queues, and objects of policies.
   classic: 'classic', quorum: 'quorum', stream: 'stream',
   queues: 'all queues', classic_queues: 'classic queues', quorum_queues: 'quorum queues', streams: 'streams',

@@ -136,6 +136,14 @@ const LINES = {
     text: html`${rich('Messages wait for the database {name}.', { name: html`<strong>${name}</strong>` })} ${reason}`,
     ...toDatabases(),
   }),
+  link: ({ vhost, name, state, reason, count: n }) => ({
+    tone: state === 'down' ? 'bad' : 'warn',
+    text: html`${state === 'blocked'
+      ? rich('The link {name} is blocked by its destination.|{n} links of {name} are blocked by their destinations.', { n, name: html`<strong>${name}</strong>` })
+      : rich('The link {name} does not run.|{n} links of {name} do not run.', { n, name: html`<strong>${name}</strong>` })} ${reason}`,
+    to: link(['links'], { vhost, name }),
+    action: t('See the links'),
+  }),
   outbox_lag: ({ name, outbox_lag_ms: ms }) => ({
     tone: 'warn',
     text: rich('The outbox of {name} is {n} seconds behind.', { name: html`<strong>${name}</strong>`, n: Math.round(ms / 1000) }),
@@ -175,9 +183,16 @@ function lines(problem, node) {
   return [{ ...ofNode, text: html`${problem.node}: ${ofNode.text}` }];
 }
 
+/** Shovels and upstreams that are named. One outage can break a thousand. */
+const LINKS_NAMED = 5;
+
 /** @param {{of: any[], node: any}} props */
 function Problems({ of, node }) {
-  const all = of.flatMap((problem) => lines(problem, node)).sort((a, b) => Number(b.tone === 'bad') - Number(a.tone === 'bad'));
+  const unnamed = new Set(of.filter(({ problem }) => problem === 'link').slice(LINKS_NAMED));
+  const more = [...unnamed].reduce((sum, problem) => sum + problem.count, 0);
+  const rest = more ? [{ tone: 'warn', text: t('{n} more link like this|{n} more links like this', { n: more }), to: link(['links']), action: t('See all') }] : [];
+  const named = of.filter((problem) => !unnamed.has(problem)).flatMap((problem) => lines(problem, node));
+  const all = [...named, ...rest].sort((a, b) => Number(b.tone === 'bad') - Number(a.tone === 'bad'));
   if (!all.length) return html`<div class="state"><p>${t('Nothing needs your attention.')}</p></div>`;
   return html`
     <ul class="problems" aria-label=${t('Problems')}>

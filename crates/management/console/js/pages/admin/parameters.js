@@ -1,6 +1,7 @@
 /** Parameters: values that the broker keeps for tools, for everyone or for one virtual host. */
 
 import { call, get, path } from '../../api.js';
+import { withoutPassword } from '../../format.js';
 import { html, useState } from '../../html.js';
 import { useLive } from '../../live.js';
 import { has } from '../../store.js';
@@ -11,6 +12,9 @@ import { Table, columns } from '../../ui/widgets/table.js';
 
 /** The API's path of a parameter. @param {any} row */
 const pathOf = ({ component, vhost, name }) => (component ? path('parameters', component, vhost, name) : path('global-parameters', name));
+
+/** A value as JSON, without the passwords of links. @param {unknown} value */
+const listed = (value) => JSON.stringify(value, (_, part) => (typeof part === 'string' ? withoutPassword(part) : part));
 
 /** Sets a parameter for everyone, or changes any. @param {{parameter: any, onClose: () => void}} props */
 function Edit({ parameter, onClose }) {
@@ -53,7 +57,7 @@ export function Parameters() {
         { name: t('Name'), kind: 'name', cell: (row) => row.name },
         { name: t('Component'), kind: 'wide', cell: (row) => row.component ?? html`<span class="soft">${t('for everyone')}</span>` },
         { name: t('Virtual host'), kind: 'wide', cell: (row) => row.vhost ?? '' },
-        { name: t('Value'), cell: (row) => html`<code>${JSON.stringify(row.value)}</code>` },
+        { name: t('Value'), cell: (row) => html`<code>${listed(row.value)}</code>` },
         { name: '', kind: 'tight', cell: (row) => mayChange(row) && html`
             <div class="row">
               <${Act} kind="plain" label=${t('Change {name}', { name: row.name })} onClick=${() => setEdited(row)}>${t('Change')}<//>

@@ -22,6 +22,13 @@ const EXAMPLES = () => [
   [t('Try again later'), { 'delivery-limit': 5, 'delayed-retry-type': 'failed', 'delayed-retry-min': 1000 }],
 ];
 
+/** Those that an operator policy cannot have. @type {typeof EXAMPLES} */
+const FEDERATION = () => [
+  [t('Federate from all upstreams'), { 'federation-upstream-set': 'all' }],
+  [t('Federate from one upstream'), { 'federation-upstream': 'east' }],
+  [t('Federate from matching upstreams'), { 'federation-upstream-pattern': '^east' }],
+];
+
 /** Stands for settings that are not written yet: the names say already what the policy matches. */
 const ANY = { 'max-length-bytes': 1 };
 
@@ -78,7 +85,7 @@ function Edit({ policy, isOperator, first, onClose }) {
       </div>
       <${Field} label=${t('Names that match')} value=${pattern} onInput=${setPattern} required placeholder="^orders\\." hint=${t('A regular expression. ^ is the beginning and $ the end.')} />
       <${Field} label=${t('Definition')} value=${definition} onInput=${setDefinition} rows=${5} required placeholder='{"max-length": 100000}' />
-      <p class="row small">${EXAMPLES().map(([text, example]) => html`<button type="button" class="plain" onClick=${() => setDefinition(JSON.stringify(example, null, 2))}>${text}</button>`)}</p>
+      <p class="row small">${[...EXAMPLES(), ...(isOperator ? [] : FEDERATION())].map(([text, example]) => html`<button type="button" class="plain" onClick=${() => setDefinition(JSON.stringify(example, null, 2))}>${text}</button>`)}</p>
       <${Preview} vhost=${host} policy=${{ ...given, name, operator: isOperator, definition }} />
     <//>`;
 }

@@ -14,9 +14,10 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import checks
+from api import Api
 from install import Problem
 
 LISTENING = re.compile(r"listening for AMQP 0-9-1 on (\S+:\d+)")
@@ -132,18 +133,34 @@ def _tail(log):
 
 
 @contextlib.contextmanager
-def rabbitmq(root=pathlib.Path("/"), settings=""):
+def rabbitmq(root=pathlib.Path("/"), settings="", plugins=RABBITMQ_PLUGINS):
     """A RabbitMQ on free ports, with its own epmd and all of its files in a temporary directory.
 
     `root` is the folder into which its packages are unpacked: this machine's root when they are installed.
-    `settings` are lines for its rabbitmq.conf. The plugins that bring further exchange types are on.
+    `settings` are lines for its rabbitmq.conf. The usual `plugins` bring further exchange types and the shovel.
     """
-    with rabbitmq_cluster(1, root, settings) as uri:
+    with rabbitmq_cluster(1, root, settings, plugins) as uri:
         yield uri
 
 
 @contextlib.contextmanager
-def rabbitmq_cluster(count: int, root: pathlib.Path = pathlib.Path("/"), settings: str = "") -> Iterator[str]:
+def rabbitmq_with_api(root: pathlib.Path = pathlib.Path("/")) -> Iterator[tuple[str, str]]:
+    """A RabbitMQ with the shovel and management as its only plugins; yields its URI and the address of its HTTP API."""
+    [port] = free_ports(1)
+    settings = f"management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {port}\ncollect_statistics_interval = 500\n"
+    with rabbitmq(root, settings, ("rabbitmq_management", "rabbitmq_shovel")) as uri:
+        api = Api(f"127.0.0.1:{port}")
+        # RabbitMQ 4 answers 500 at first.
+        checks.until(
+            lambda: listens(port) and api.call("GET", "overview")[0] == 200, "the API answers", RABBITMQ_START_SECONDS
+        )
+        yield uri, api.address
+
+
+@contextlib.contextmanager
+def rabbitmq_cluster(
+    count: int, root: pathlib.Path = pathlib.Path("/"), settings: str = "", plugins: Sequence[str] = RABBITMQ_PLUGINS
+) -> Iterator[str]:
     """Like `rabbitmq`, with several nodes; yields the URI of the first."""
     with tempfile.TemporaryDirectory(prefix="rabbitmq-compare-") as directory, contextlib.ExitStack() as stack:
         epmd, *ports = free_ports(1 + 2 * count)
@@ -151,7 +168,7 @@ def rabbitmq_cluster(count: int, root: pathlib.Path = pathlib.Path("/"), setting
             settings += "\ncluster_formation.peer_discovery_backend = classic_config\n"
             settings += f"cluster_formation.classic_config.nodes.1 = compare{ports[0]}@localhost\n"
         pathlib.Path(f"{directory}/rabbitmq.conf").write_text(settings)
-        pathlib.Path(f"{directory}/plugins").write_text(f"[{','.join(RABBITMQ_PLUGINS)}].")
+        pathlib.Path(f"{directory}/plugins").write_text(f"[{','.join(plugins)}].")
         log = stack.enter_context(open(f"{directory}/output", "w+"))
         nodes = [_rabbitmq_node(root, directory, epmd, *ports[at : at + 2]) for at in range(0, len(ports), 2)]
         _rabbitmq_environment.update(nodes[0])
@@ -201,10 +218,10 @@ def mosquitto(settings: str) -> Iterator[int]:
             process.wait()
 
 
-def rabbitmqctl(*words):
+def rabbitmqctl(*words, program="rabbitmqctl"):
     """What a command to the RabbitMQ that was started here says."""
     done = subprocess.run(
-        ["rabbitmqctl", *words],
+        [program, *words],
         env=_rabbitmq_environment,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
@@ -212,7 +229,7 @@ def rabbitmqctl(*words):
         text=True,
     )
     if done.returncode != 0:
-        raise Problem(f"rabbitmqctl {words[0]} failed with exit code {done.returncode}: {done.stdout}")
+        raise Problem(f"{program} {words[0]} failed with exit code {done.returncode}: {done.stdout}")
     return done.stdout
 
 

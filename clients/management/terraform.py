@@ -23,6 +23,30 @@ ARGUMENTS = {
 }
 POLICY = {"pattern": "^or", "definition": {"max-length": 50, "overflow": "reject-publish"}, "priority": 3, "apply-to": "queues"}
 OPERATOR_POLICY = {"pattern": ".*", "definition": {"max-length": 900}, "priority": 0, "apply-to": "queues"}
+# With the provider's defaults. The shovel stays within the broker, and no policy uses the upstream.
+SHOVEL = {
+    "ack-mode": "on-confirm",
+    "reconnect-delay": 1,
+    "src-protocol": "amqp091",
+    "src-uri": f"amqp:///{V}",
+    "src-queue": "arrivals",
+    "src-prefetch-count": 1000,
+    "src-delete-after": "never",
+    "dest-protocol": "amqp091",
+    "dest-uri": f"amqp:///{V}",
+    "dest-queue": "departures",
+    "dest-add-forward-headers": False,
+}
+UPSTREAM = {
+    "uri": "amqp://ann:s%40cret@127.0.0.1/east?heartbeat=10",
+    "prefetch-count": 1000,
+    "reconnect-delay": 5,
+    "ack-mode": "on-confirm",
+    "trust-user-id": False,
+    "max-hops": 1,
+    "expires": 3600000,
+    "message-ttl": 60000,
+}
 
 # Resources in the order in which they are made: their path, what is written, and what must be read.
 RESOURCES = {
@@ -56,6 +80,16 @@ RESOURCES = {
         f"operator-policies/{V}/bound",
         OPERATOR_POLICY,
         {"name": "bound", "vhost": VHOST, **OPERATOR_POLICY},
+    ),
+    "shovel": (
+        f"parameters/shovel/{V}/move",
+        {"value": SHOVEL},
+        {"name": "move", "vhost": VHOST, "component": "shovel", "value": SHOVEL},
+    ),
+    "upstream": (
+        f"parameters/federation-upstream/{V}/east",
+        {"value": UPSTREAM},
+        {"name": "east", "vhost": VHOST, "component": "federation-upstream", "value": UPSTREAM},
     ),
     "global parameter": ("global-parameters/our%20own", {"name": "our own", "value": {"a": [1]}}, {"value": {"a": [1]}}),
 }
@@ -97,7 +131,7 @@ def scenarios(api):
             write("DELETE", one, None, 204)
             checks.equal(api.call("GET", one)[0], 404, f"status of the binding {key!r} after it was deleted")
 
-    def parameters_of_what_is_not_here_are_refused():
+    def links_without_their_ends_are_refused():
         for component in "shovel", "federation-upstream":
             status, _, document = api.call("PUT", f"parameters/{component}/{V}/one", {"value": {}})
             checks.equal((status, document["error"]), (400, "bad_request"), component)
@@ -143,7 +177,7 @@ def scenarios(api):
         what_was_set_comes_back,
         second_run_changes_nothing,
         bindings_are_found_by_the_key_of_their_location,
-        parameters_of_what_is_not_here_are_refused,
+        links_without_their_ends_are_refused,
         limits_are_listed,
         topic_permissions_are_listed,
         operator_deletes_only_what_is_unused,

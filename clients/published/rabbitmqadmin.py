@@ -26,6 +26,8 @@ def main():
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as loopback:
             fcntl.ioctl(loopback, SIOCSIFFLAGS, struct.pack("16sh", b"lo", IFF_UP))
     binary = os.environ["POSTHOUSE"]
+    # Their shovels and upstreams run, and not every machine lets them have a network of their own.
+    os.environ["POSTHOUSE__LINKS__ALLOWED_HOSTS"] = "localhost"
     with tempfile.TemporaryDirectory() as directory, open(f"{directory}/log", "w+") as log:
         environment = {**rust.quick_environment(binary, f"{directory}/tls"), "TEST_STATS_DELAY": "0"}
         process, _ = brokers.start_posthouse(

@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::{await_links, declare, links, numbers, queue_names, set, site, take, uri};
 use crate::management::eventually;
+use crate::mqtt::bridges::relay::Relay;
 use crate::protection::send;
 
 fn federate(broker: &Broker, upstream: &Broker, pattern: &str, more: &serde_json::Value) {
@@ -62,6 +63,29 @@ fn bindings_go_upstream_and_stale_ones_vanish_while_the_queue_stays() {
     down.ctl(&["clear_policy", "p"]);
     await_copies(&up, &[]);
     eventually(|| queue_names(&up).is_empty().then_some(()));
+}
+
+#[test]
+fn queue_stays_when_another_upstream_is_the_same_broker() {
+    let (down, up, relay) = (with_exchange("down"), site("up"), Relay::start());
+    relay.lead_to(Some(up.address()));
+    down.peer().bind(1, "q", "events", "a");
+    federate(&down, &up, "^events$", &json!({}));
+    await_links(&down, 1, "running");
+    set(
+        &down,
+        "federation-upstream",
+        "relayed",
+        json!({"uri": format!("amqp://{}", relay.address)}),
+        &json!({}),
+    );
+    ["up", "relayed"].iter().for_each(|name| _ = down.ctl(&["pause_link", name]));
+    await_links(&down, 2, "paused");
+    up.peer().publish(1, "events", "a", "waiting");
+    down.ctl(&["clear_parameter", "federation-upstream", "up"]);
+    eventually(|| down.log().contains("at a broker of the same name").then_some(()));
+    down.ctl(&["resume_link", "relayed"]);
+    assert_eq!(take(&down, "q", 1), ["waiting"]);
 }
 
 #[test]

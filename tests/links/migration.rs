@@ -1,6 +1,6 @@
 //! `ctl migrate`, from a broker that answers as RabbitMQ does. `clients/links/` has the real one.
 
-use posthouse_testkit::{Broker, Consume};
+use posthouse_testkit::{Broker, Consume, FieldValue, Properties, Publish, Queue, table, text};
 use serde_json::json;
 
 use super::{await_links, declare, links, numbers, set, start, take};
@@ -36,8 +36,15 @@ fn consumers_move_first_and_the_rest_comes_at_the_finish() {
     set(&old, "federation-upstream", "theirs", json!({"uri": "amqp:///none"}), &json!({}));
     old.ctl(&["set_policy", "theirs", "^amq.fanout$", r#"{"federation-upstream": "theirs"}"#]);
     ["work", "rest"].iter().for_each(|queue| send(&old, queue, numbers(0..20)));
+    let mut peer = old.peer();
+    peer.declare(1, &Queue::durable("keyed"));
+    peer.bind(1, "keyed", "amq.direct", "key");
+    let headers = Some(table([("CC", FieldValue::Array(vec![text("rest")]))]));
+    let properties = Properties { headers, ..Properties::default() };
+    peer.publish_with(1, &Publish { properties, ..Publish::to("amq.direct", "key") });
+    peer.close();
     let plan = migrate(&new, "plan", &old);
-    assert!(plan.contains("2 queues move") && plan.contains("imported paused"), "{plan}");
+    assert!(plan.contains("3 queues move") && plan.contains("imported paused"), "{plan}");
     assert!(refused(&new, "finish", &old).contains("no migration"));
     migrate(&new, "start", &old);
     assert_eq!(new.http().get("queues/%2F/work")["policy"], "own");
@@ -58,6 +65,8 @@ fn consumers_move_first_and_the_rest_comes_at_the_finish() {
     await_clients(&old, 0);
     migrate(&new, "finish", &old);
     assert_eq!((take(&new, "rest", 20), take(&new, "late", 1)), (numbers(0..20), vec!["a".to_owned()]));
+    let keyed = new.peer().get(1, "keyed", true).unwrap();
+    assert_eq!([&keyed.exchange, &keyed.routing_key], ["amq.direct", "key"]);
     await_links(&new, 1, "paused");
 }
 
@@ -69,6 +78,9 @@ fn abort_brings_the_messages_back() {
     declare(&new, &["only here"]);
     ["work", "only here"].iter().for_each(|queue| send(&new, queue, numbers(0..20)));
     await_clients(&new, 0);
+    new.ctl(&["set_policy", "p", "^work$", r#"{"dead-letter-exchange": "amq.direct"}"#]);
+    assert!(refused(&new, "abort", &old).contains("by their own keys"));
+    new.ctl(&["clear_policy", "p"]);
     migrate(&new, "abort", &old);
     assert!(["work", "only here"].iter().all(|queue| old.peer().drain(1, queue) == numbers(0..20)));
     await_links(&new, 0, "");

@@ -51,6 +51,15 @@ fn limited_shovel_moves_exactly_its_share_and_deletes_itself() {
         assert_eq!(got, numbers(moved));
     }
     assert_eq!(broker.peer().counts(1, "from"), (0, 0));
+    shovel(&broker, "amqp://", "amqp://", &json!({"src-delete-after": 10}));
+    send(&broker, "from", numbers(0..6));
+    eventually(|| links(&broker).pop().filter(|row| row["forwarded"] == 6));
+    broker.ctl(&["pause_link", "s"]);
+    await_links(&broker, 1, "paused");
+    send(&broker, "from", numbers(6..20));
+    broker.ctl(&["resume_link", "s"]);
+    await_links(&broker, 0, "");
+    assert_eq!(take(&broker, "to", 10), numbers(0..10));
 }
 
 #[test]
@@ -134,6 +143,14 @@ fn author_of_a_link_gets_no_more_than_its_own_permissions() {
             .0,
         401
     );
+    assert_eq!(put("dest-publish-properties", json!({"user_id": "guest"})), 401);
+    assert_eq!(put("src-uri", json!(uri(&broker))), 401);
+    assert_eq!(put("src-queue-args", json!({"x-dead-letter-exchange": ""})), 401);
+    let migration = json!({"uri": uri(&broker), "phase": "aborting"});
+    assert_eq!(ann.send("PUT", "parameters/migration/%2F/m", &json!({"value": migration})).0, 401);
+    broker.ctl(&["set_parameter", "migration", "m", &migration.to_string()]);
+    assert_eq!(ann.get("parameters"), json!([]));
+    broker.ctl(&["clear_parameter", "migration", "m"]);
     assert_eq!(put("ack-mode", json!("on-publish")), 201);
     await_links(&broker, 1, "running");
     assert_eq!((ann.get("links").as_array().unwrap().len(), bob.ask("GET", "links").0), (1, 401));
@@ -150,7 +167,7 @@ fn author_of_a_link_gets_no_more_than_its_own_permissions() {
 
 #[test]
 fn stream_is_read_on_from_the_last_confirmed_message() {
-    let (near, far, relay) = (start(), start(), Relay::start());
+    let (mut near, far, relay) = (start(), start(), Relay::start());
     relay.lead_to(Some(far.address()));
     far.peer().declare(
         1,
@@ -166,4 +183,10 @@ fn stream_is_read_on_from_the_last_confirmed_message() {
     send(&far, "from", ["b"]);
     relay.lead_to(Some(far.address()));
     assert_eq!(take(&near, "to", 2), ["a", "b"]);
+    near.ctl(&["pause_link", "s"]);
+    await_links(&near, 1, "paused");
+    send(&far, "from", ["c"]);
+    near.restart();
+    near.ctl(&["resume_link", "s"]);
+    assert_eq!(take(&near, "to", 1), ["c"]);
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use posthouse_node::links::endpoint::Endpoint;
+use posthouse_node::links::endpoint::{Endpoint, Standing};
 use posthouse_node::random::Random;
 use posthouse_outbound::socket::{self, Socket};
 use posthouse_tls::client::ClientSettings;
@@ -21,11 +21,13 @@ const FAILURE_TIME: Duration = Duration::from_millis(200);
 /// The channels that a link may have on one connection at a time.
 const CHANNELS_OF_LINK: usize = 3;
 
-/// Connects to this broker under a name, as a client that is trusted or must log in.
-pub type Inside = Arc<dyn Fn(String, bool) -> io::Result<UnixStream> + Send + Sync>;
+/// Connects to this broker under a name.
+pub type Inside = Arc<dyn Fn(String, Standing) -> io::Result<UnixStream> + Send + Sync>;
 
 pub(crate) struct Dialer {
     pub(crate) endpoints: Vec<Endpoint>,
+    /// That of an endpoint without a host and a login.
+    pub(crate) standing: Standing,
     /// The name of its connections.
     name: String,
     inside: Inside,
@@ -40,8 +42,8 @@ struct State {
 }
 
 impl Dialer {
-    pub(crate) fn new(endpoints: Vec<Endpoint>, name: String, inside: Inside) -> Self {
-        Self { endpoints, name, inside, state: Mutex::default() }
+    pub(crate) fn new(endpoints: Vec<Endpoint>, standing: Standing, name: String, inside: Inside) -> Self {
+        Self { endpoints, standing, name, inside, state: Mutex::default() }
     }
 
     /// Returns a connection with room for a link. It tries all endpoints, beginning at a random one.
@@ -77,7 +79,8 @@ impl Dialer {
 
     async fn dial(&self, endpoint: &Endpoint) -> Result<Connection, Failure> {
         let socket: Box<dyn Socket> = if endpoint.is_local() {
-            Box::new((self.inside)(self.name.clone(), endpoint.is_trusted()).map_err(Failure::of)?)
+            let standing = if endpoint.is_trusted() { self.standing } else { Standing::Client };
+            Box::new((self.inside)(self.name.clone(), standing).map_err(Failure::of)?)
         } else {
             let Endpoint { uri, ca_file, own, verifies, server_name, .. } = endpoint;
             let files = OutgoingTls { ca_file: ca_file.clone(), own: own.clone() };

@@ -7,6 +7,7 @@
 
 mod bindings;
 mod channel;
+mod cleanup;
 mod connection;
 mod dialer;
 mod ends;

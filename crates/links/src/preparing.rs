@@ -1,5 +1,5 @@
-//! Declares what a link needs at its ends, and deletes what it owns. Nothing that exists is declared again, so the
-//! user of a link needs no permission to configure it.
+//! Declares what a link needs at its ends. Nothing that exists is declared again, so the user of a link needs no
+//! permission to configure it.
 
 use std::sync::Arc;
 
@@ -8,7 +8,6 @@ use posthouse_model::field::FieldTable;
 use posthouse_node::links::plan::{Declaration, Feed, LinkQueue, Plan, Target};
 use posthouse_queue::topology::ExchangeRecord;
 
-use crate::bindings;
 use crate::channel::Channel;
 use crate::connection::{Connection, Failure};
 
@@ -100,36 +99,6 @@ pub(crate) async fn open_source(
         channel.call(&bind(&plan.queue.name, exchange, key)).await?;
     }
     Ok((channel, ready))
-}
-
-/// Unbinds the queue of a link that is gone, and deletes it. With `keeps_messages` one that has any stays; then this
-/// returns false.
-pub(crate) async fn clean_up(
-    connection: &Arc<Connection>,
-    plan: &Plan,
-    keeps_messages: bool,
-) -> Result<bool, Failure> {
-    let queue = &*plan.queue.name;
-    match &plan.feed {
-        Feed::AsItIs => {}
-        Feed::Binding { exchange, key } => {
-            let unbind =
-                Method::QueueUnbind { queue, exchange, routing_key: key, arguments: FieldTable::default() };
-            finds(connection, &unbind).await?;
-        }
-        Feed::Federated { .. } => bindings::delete_all(connection, queue).await?,
-    }
-    // Quorum queues refuse `if_empty`, and nothing feeds the queue any more.
-    let looked = Channel::open(connection).await?.call(&look_at(queue)).await;
-    match looked.map(|answer| ready_messages(&answer)) {
-        Err(Failure { code: NOT_FOUND, .. }) => Ok(true),
-        Err(failure) => Err(failure),
-        Ok(Some(1..)) if keeps_messages => Ok(false),
-        Ok(_) => {
-            let delete = Method::QueueDelete { queue, if_unused: false, if_empty: false, nowait: false };
-            finds(connection, &delete).await.map(|_| true)
-        }
-    }
 }
 
 /// Whether a server has refused a declaration for its exchange type. RabbitMQ closes the channel for an unknown one,

@@ -11,26 +11,22 @@ use posthouse_node::broker::Broker;
 use posthouse_node::broker::restored::PAUSED;
 use posthouse_node::clock::now_ms;
 use posthouse_node::links::Switch;
-use posthouse_node::links::endpoint::Endpoint;
-use posthouse_node::links::plan::Plan;
+use posthouse_node::links::endpoint::{Endpoint, Standing};
 use posthouse_node::links::status::{LinkId, LinkRow, LinkState};
 use posthouse_node::links::wanted::{self, Binding, WantedLink};
 use posthouse_node::monitoring::events::OPERATOR;
 use posthouse_node::vhost::VirtualHost;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
+use crate::cleanup::Cleanup;
 use crate::dialer::{Dialer, Inside};
 use crate::link::{self, STOP_TIME, Setup};
-use crate::preparing;
 
 /// How often the definitions and the leaders are looked at. Work that takes long makes it rarer.
 const PERIOD: Duration = Duration::from_millis(100);
-
-/// The pauses before the attempts to delete the queue of a link that is gone.
-const CLEANUP_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(5)];
 
 const NEVER_USED: &str =
     "paused, because an earlier release or a migration has stored it: use posthouse ctl resume_link";
@@ -142,7 +138,10 @@ impl Reconciler {
             })
         };
         for (id, running) in self.running.extract_if(.., is_over).collect::<Vec<_>>() {
-            let cleanup = cleanup_of(&id, &running.link, links_beside(&id)).filter(|_| !is_restored);
+            let dial = |endpoints: &[Endpoint]| self.dialer(&id, "source", endpoints, Standing::Trusted);
+            let cleanup = (!is_restored)
+                .then(|| Cleanup::of(&broker, &id, &running.link, links_beside(&id), dial))
+                .flatten();
             self.stop(id, running, cleanup);
         }
         for (id, link) in vhosts.values().flat_map(|wanted| &wanted.links) {
@@ -156,17 +155,19 @@ impl Reconciler {
         self.vhosts = vhosts;
     }
 
-    fn dialer(&mut self, id: &LinkId, end: &str, endpoints: &[Endpoint]) -> Arc<Dialer> {
+    fn dialer(&mut self, id: &LinkId, end: &str, endpoints: &[Endpoint], standing: Standing) -> Arc<Dialer> {
         let name = format!("{} '{}' in '{}' ({end})", id.component, id.name, id.vhost);
         let known = self.dialers.entry(name.clone()).or_default();
         known.retain(|dialer| dialer.strong_count() > 0);
-        known.iter().filter_map(Weak::upgrade).find(|dialer| dialer.endpoints == endpoints).unwrap_or_else(
-            || {
-                let dialer = Arc::new(Dialer::new(endpoints.to_vec(), name, self.inside.clone()));
+        known
+            .iter()
+            .filter_map(Weak::upgrade)
+            .find(|dialer| dialer.endpoints == endpoints && dialer.standing == standing)
+            .unwrap_or_else(|| {
+                let dialer = Arc::new(Dialer::new(endpoints.to_vec(), standing, name, self.inside.clone()));
                 known.push(Arc::downgrade(&dialer));
                 dialer
-            },
-        )
+            })
     }
 
     fn start(&mut self, id: &LinkId, link: &WantedLink, is_restored: bool) {
@@ -193,16 +194,21 @@ impl Reconciler {
         let task = plan.ok().filter(|_| hindrance.is_none()).map(|plan| {
             let setup = Setup {
                 id: id.clone(),
-                cluster_name: self.broker.cluster_name(),
-                source: self.dialer(id, "source", &plan.sources),
-                destination: self.dialer(id, "destination", &plan.destinations),
+                broker: self.broker.clone(),
+                source: self.dialer(id, "source", &plan.sources, Standing::Trusted),
+                destination: self.dialer(
+                    id,
+                    "destination",
+                    &plan.destinations,
+                    if plan.keeps_routes { Standing::Enqueuing } else { Standing::Trusted },
+                ),
                 plan,
                 queue: link.queue.clone(),
                 bindings: followed,
                 row,
             };
             let (stop, stopped) = oneshot::channel();
-            (stop, tokio::spawn(run(self.broker.clone(), setup, self.ending.remove(id), stopped)))
+            (stop, tokio::spawn(run(setup, self.ending.remove(id), stopped)))
         });
         self.running.insert(id.clone(), Running { link: link.clone(), hindrance, bindings, task });
     }
@@ -210,16 +216,14 @@ impl Reconciler {
     fn stop(&mut self, id: LinkId, running: Running, cleanup: Option<Cleanup>) {
         self.broker.links().rows.lock().remove(&id);
         let tasks = [self.ending.remove(&id), running.task.map(|(_, task)| task)];
-        let cleanup = cleanup.filter(|cleanup| self.broker.links().check_hosts(&cleanup.plan).is_ok());
-        let cleanup = cleanup.map(|cleanup| (self.dialer(&id, "source", &cleanup.plan.sources), cleanup));
         self.dialers.retain(|_, known| known.iter().any(|dialer| dialer.strong_count() > 0));
         let end = async move {
             for task in tasks.into_iter().flatten() {
                 // The panic hook has reported a panic.
                 let _ = task.await;
             }
-            if let Some((dialer, cleanup)) = cleanup {
-                Box::pin(cleanup.run(&dialer)).await;
+            if let Some(cleanup) = cleanup {
+                Box::pin(cleanup.run()).await;
             }
         };
         self.ending.insert(id, tokio::spawn(end));
@@ -250,17 +254,12 @@ impl Running {
 }
 
 /// Runs a link after its predecessor, and deletes the parameter of a shovel that is done.
-async fn run(
-    broker: Arc<Broker>,
-    setup: Setup,
-    predecessor: Option<JoinHandle<()>>,
-    stop: oneshot::Receiver<()>,
-) {
+async fn run(setup: Setup, predecessor: Option<JoinHandle<()>>, stop: oneshot::Receiver<()>) {
     if let Some(task) = predecessor {
         // The panic hook has reported a panic.
         let _ = task.await;
     }
-    let LinkId { vhost, component, name, .. } = setup.id.clone();
+    let (broker, LinkId { vhost, component, name, .. }) = (setup.broker.clone(), setup.id.clone());
     if !Box::pin(link::run(setup, stop)).await {
         return;
     }
@@ -272,59 +271,4 @@ async fn run(
         }
     };
     let _ = spawn_blocking(clear).await;
-}
-
-/// The deletion of a queue that a link has made at its source.
-struct Cleanup {
-    plan: Arc<Plan>,
-    /// Whether the link goes on with another queue, so that nobody has given its messages up.
-    is_replaced: bool,
-}
-
-/// Returns what to delete for a link that is stopped: nothing if it is paused, moves, or changes its password.
-fn cleanup_of(id: &LinkId, link: &WantedLink, wanted: &BTreeMap<LinkId, WantedLink>) -> Option<Cleanup> {
-    let plan = link.plan.clone().ok().filter(|plan| plan.owns_queue && link.switch != Switch::Unused)?;
-    let is_same = |other: &LinkId| {
-        (&other.component, &other.name, &other.object) == (&id.component, &id.name, &id.object)
-    };
-    let mut is_replaced = false;
-    for (other, link) in wanted {
-        match &link.plan {
-            Ok(wanted) if wanted.queue.name != plan.queue.name => is_replaced |= is_same(other),
-            Ok(wanted) if !is_same(other) && !shares_source(wanted, &plan) => {}
-            Err(_) if !is_same(other) => {}
-            _ => return None,
-        }
-    }
-    Some(Cleanup { plan, is_replaced })
-}
-
-fn shares_source(one: &Plan, other: &Plan) -> bool {
-    one.sources.iter().any(|one| other.sources.iter().any(|other| one.to_string() == other.to_string()))
-}
-
-impl Cleanup {
-    async fn run(self, dialer: &Dialer) {
-        let (queue, mut problem) = (&*self.plan.queue.name, String::new());
-        for pause in CLEANUP_PAUSES {
-            sleep(pause).await;
-            let attempt = async {
-                preparing::clean_up(&dialer.connection().await?, &self.plan, self.is_replaced).await
-            };
-            match attempt.await {
-                Ok(true) => return,
-                Ok(false) => {
-                    return warn!(
-                        queue,
-                        "the former queue of a link stays at its source, because it has messages"
-                    );
-                }
-                Err(failure) => problem = failure.text,
-            }
-        }
-        warn!(
-            queue,
-            problem, "the queue of a link that is gone stays at its source, and may grow: delete it there"
-        );
-    }
 }

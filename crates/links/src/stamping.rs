@@ -1,11 +1,11 @@
-//! Changes the properties of a message as a plan says. Those of a plain shovel are not even read.
+//! Changes the properties of a message as a plan says. Others keep their bytes.
 
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::headers::entries::with_entries;
 use posthouse_model::message::headers::hops::{CLUSTER, RECEIVED_FROM, VHOST};
 use posthouse_model::message::props::{HeaderView, Properties, Property};
 use posthouse_node::clock::now_ms;
-use posthouse_node::links::plan::{Feed, Plan, Stamp};
+use posthouse_node::links::plan::{Feed, Plan, Stamp, Target};
 
 use crate::connection::Connection;
 
@@ -93,9 +93,6 @@ impl Stamper {
 
     /// A header that cannot be changed stays as it is: the message must not be lost for that.
     pub(crate) fn stamp(&self, plan: &Plan, delivery: Delivery<'_>, header: &[u8]) -> Stamped {
-        if plan.stamp == Stamp::None {
-            return Stamped::Unchanged;
-        }
         let Ok(view) = HeaderView::parse(header) else { return Stamped::Unchanged };
         let changed = match (&plan.stamp, &plan.feed) {
             (_, Feed::Federated { filter, .. }) if !filter.passes(Some(view)) => return Stamped::Dropped,
@@ -111,7 +108,13 @@ impl Stamper {
                 })
             }
         };
-        changed.map_or(Stamped::Unchanged, Stamped::Header)
+        // The default exchange would take the keys in `CC` for further queues.
+        let has_copies = view.headers().is_some_and(|headers| headers.get(b"CC").is_some());
+        let without_copies = (has_copies && matches!(plan.target, Target::Queue(_)) && !plan.keeps_routes)
+            .then(|| {
+                HeaderView::parse(changed.as_deref().unwrap_or(header)).ok()?.without_header(b"CC").ok()?
+            });
+        without_copies.flatten().or(changed).map_or(Stamped::Unchanged, Stamped::Header)
     }
 
     fn shovelled(

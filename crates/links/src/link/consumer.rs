@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use posthouse_amqp::method::Method;
 use posthouse_model::field::FieldValue;
+use posthouse_node::clock::now_ms;
 use posthouse_node::links::plan::Plan;
+use posthouse_node::links::progress::Progress;
 use tokio::time::Instant;
 
 use crate::channel::Channel;
@@ -110,19 +112,24 @@ impl Consumer {
         self.looked_at + period
     }
 
-    /// Takes a method of the source. A stream is read from `offset`, if there is one.
+    /// Takes a method of the source. A stream is read on from `progress`.
     pub(super) fn handle(
         &mut self,
         channel: &mut Channel,
         payload: &[u8],
         plan: &Plan,
-        offset: Option<i64>,
+        progress: &mut Progress,
     ) -> Result<(), Failure> {
         match Method::decode(payload).map_err(Failure::of)? {
             Method::BasicQosOk {} => {
                 let mut arguments = plan.consumer_arguments.clone();
                 for (_, value) in arguments.0.iter_mut().filter(|(name, _)| name == STREAM_OFFSET) {
-                    offset.into_iter().for_each(|offset| *value = FieldValue::I64(offset));
+                    match (progress.offset, progress.began_s) {
+                        (Some(offset), _) => *value = FieldValue::I64(offset),
+                        (None, Some(began_s)) => *value = FieldValue::Timestamp(began_s),
+                        _ if value.as_str() == Some("next") => progress.began_s = Some(now_ms() / 1000),
+                        _ => {}
+                    }
                 }
                 let (queue, consumer_tag) = (&*plan.queue.name, &*plan.consumer_tag);
                 let (no_local, no_ack, exclusive, nowait) = Default::default();

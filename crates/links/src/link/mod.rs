@@ -17,7 +17,9 @@ use posthouse_amqp::method::Method;
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::sync::Mutex;
+use posthouse_node::broker::Broker;
 use posthouse_node::links::plan::{Feed, Limit, Plan, Target};
+use posthouse_node::links::progress::Progress;
 use posthouse_node::links::status::{LinkId, LinkRow};
 use posthouse_node::links::wanted::Binding;
 use posthouse_node::queue::handle::QueueHandle;
@@ -46,13 +48,16 @@ const DEMAND_TIME: Duration = Duration::from_millis(200);
 /// How often the demand is looked at meanwhile, and at other times.
 const DEMAND_PERIODS: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(100)];
 
+/// How often a changed progress is stored.
+const STORE_PERIOD: Duration = Duration::from_secs(1);
+
 /// The most bytes that are reserved for a write.
 const WRITE_BYTES: usize = 256 << 10;
 
 /// All that a link needs.
 pub(crate) struct Setup {
     pub(crate) id: LinkId,
-    pub(crate) cluster_name: String,
+    pub(crate) broker: Arc<Broker>,
     pub(crate) plan: Arc<Plan>,
     /// The queue here, if the link is for one.
     pub(crate) queue: Option<Arc<QueueHandle>>,
@@ -73,11 +78,12 @@ struct Link {
     /// When refused messages are sent again.
     retry_at: Option<Instant>,
     retries: Backoff,
-    /// The messages that are left to move, beside those that the present consumer has acknowledged; none for no limit.
-    left: Option<u64>,
-    /// For a stream: the tags and offsets of the unacknowledged deliveries, and where a new consumer begins.
+    /// Its count leaves out what the present consumer has acknowledged.
+    progress: Progress,
+    /// What was last stored of that, and when it may be again.
+    stored: (Progress, Instant),
+    /// For a stream: the tags and offsets of the unacknowledged deliveries.
     offsets: VecDeque<(u64, i64)>,
-    next_offset: Option<i64>,
     /// Since when a federated queue has had no demand.
     sated_since: Option<Instant>,
     /// When it stops at the latest, once it is to stop.
@@ -116,6 +122,9 @@ pub(crate) async fn run(setup: Setup, mut stop: oneshot::Receiver<()>) -> bool {
         // So that a successor does not get what was just acknowledged.
         let _ = tokio::time::timeout(STOP_TIME, channel.sync()).await;
     }
+    if !link.is_done {
+        link.store_progress(Instant::now() + STORE_PERIOD);
+    }
     link.is_done
 }
 
@@ -138,6 +147,10 @@ async fn open_destination(setup: Arc<Setup>) -> Result<Opened, Failure> {
 impl Link {
     fn new(setup: Arc<Setup>) -> Self {
         let (plan, lacks_type) = (&setup.plan, Arc::<AtomicBool>::default());
+        let mut progress = Progress::stored(&setup.broker, &setup.id, plan);
+        if let Limit::Messages(count) = plan.limit {
+            progress.left.get_or_insert(count);
+        }
         let (of_source, of_destination) = (setup.clone(), setup.clone());
         Self {
             pump: Pump::new(plan.prefetch, plan.acks_early),
@@ -151,9 +164,9 @@ impl Link {
             reporter: Reporter::new(setup.row.clone()),
             retry_at: None,
             retries: Backoff::new(FIRST_PAUSE..=plan.reconnect_delay.max(Duration::from_secs(1))),
-            left: if let Limit::Messages(count) = plan.limit { Some(count) } else { None },
+            progress,
+            stored: (progress, Instant::now()),
             offsets: VecDeque::new(),
-            next_offset: None,
             sated_since: None,
             stop_at: None,
             done_at: plan.lifetime.map(|lifetime| Instant::now() + lifetime),
@@ -163,17 +176,20 @@ impl Link {
     }
 
     fn on_source(&mut self, news: News) -> Result<(), Failure> {
-        let (Some(channel), Setup { id, cluster_name, plan, .. }) = (self.source.channel(), &*self.setup)
-        else {
+        let (Some(channel), Setup { id, broker, plan, .. }) = (self.source.channel(), &*self.setup) else {
             return Ok(());
         };
         let mut next = match news {
             News::Event(event) => Some(event),
             News::Opened(ready) => {
-                self.left = self.left.or((plan.limit == Limit::QueueLength).then_some(ready));
-                let prefetch =
-                    self.left.map_or(plan.prefetch, |left| left.clamp(1, plan.prefetch.into()) as u16);
-                let stamper = Stamper::new(plan, channel.connection(), [cluster_name, &id.vhost, &id.name]);
+                self.progress.left =
+                    self.progress.left.or((plan.limit == Limit::QueueLength).then_some(ready));
+                let prefetch = self
+                    .progress
+                    .left
+                    .map_or(plan.prefetch, |left| left.clamp(1, plan.prefetch.into()) as u16);
+                let stamper =
+                    Stamper::new(plan, channel.connection(), [&broker.cluster_name(), &id.vhost, &id.name]);
                 self.consumer = Some(Consumer::new(stamper, prefetch, ready));
                 self.reporter.note_source(&channel.connection().endpoint);
                 None
@@ -183,14 +199,14 @@ impl Link {
         while let Some((event, consumer)) = next.zip(self.consumer.as_mut()) {
             match event {
                 Event::Blocked => {}
-                Event::Method(payload) => consumer.handle(channel, &payload, plan, self.next_offset)?,
+                Event::Method(payload) => consumer.handle(channel, &payload, plan, &mut self.progress)?,
                 Event::Message(mut message) => {
                     let delivery = Delivery::parse(&message.method)
                         .ok_or_else(|| Failure::of("expected basic.deliver"))?;
                     let (tag, stamped) =
                         (delivery.tag, consumer.stamper.stamp(plan, delivery, &message.header));
                     if let Some(offset) = reads_stream.then(|| offset_of(&message.header)).flatten() {
-                        self.next_offset.get_or_insert(offset);
+                        self.progress.offset.get_or_insert(offset);
                         self.offsets.push_back((tag, offset));
                     }
                     let is_dropped = matches!(stamped, Stamped::Dropped);
@@ -245,7 +261,7 @@ impl Link {
 
     fn lose_source(&mut self, failure: &Failure) {
         let acked = self.consumer.take().map_or(0, |consumer| consumer.acked);
-        self.left = self.left.map(|left| left.saturating_sub(acked));
+        self.progress.left = self.progress.left.map(|left| left.saturating_sub(acked));
         self.offsets.clear();
         self.pump.lose_source();
         self.source.fail(format!("source: {}", failure.text));
@@ -266,13 +282,12 @@ impl Link {
             self.retry_at = Some(now + self.retries.after(Duration::ZERO));
         }
         self.publish();
-        let has_moved_all = self.left.is_some_and(|left| self.pump.settled() >= left);
+        let has_moved_all = self.progress.left.is_some_and(|left| self.pump.settled() >= left);
         if self.stop_at.is_none() && (has_moved_all || self.done_at.is_some_and(|at| at <= now)) {
             (self.is_done, self.stop_at) = (true, Some(now + STOP_TIME));
         }
-        let consume_at = self.consume(now);
-        let (ends, ready) =
-            ([&mut self.source, &mut self.destination], self.consumer.as_ref().map(|source| source.ready));
+        let (consume_at, store_at) = (self.consume(now), self.store_progress(now));
+        let (ready, ends) = (self.waiting_at_source(), [&mut self.source, &mut self.destination]);
         let report_at = self.reporter.report(ends, &mut self.pump, ready, now);
         let is_quiet = self.consumer.as_ref().is_none_or(Consumer::is_absent)
             && (self.pump.pending() == 0 || self.destination.channel().is_none() || self.pump.awaits_retry());
@@ -280,7 +295,30 @@ impl Link {
             return None;
         }
         let done_at = self.done_at.filter(|_| self.stop_at.is_none());
-        [self.retry_at, self.stop_at, done_at, consume_at, Some(report_at)].into_iter().flatten().min()
+        [self.retry_at, self.stop_at, done_at, consume_at, store_at, Some(report_at)]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// The length of a stream says nothing of what is left to read.
+    fn waiting_at_source(&self) -> Option<u64> {
+        let reads_stream = self.setup.plan.consumer_arguments.get(STREAM_OFFSET).is_some();
+        self.consumer.as_ref().filter(|_| !reads_stream).map(|consumer| consumer.ready)
+    }
+
+    /// Stores the progress if it has changed. Returns when that is due, if it is not yet.
+    fn store_progress(&mut self, now: Instant) -> Option<Instant> {
+        let acked = self.consumer.as_ref().map_or(0, |consumer| consumer.acked);
+        let progress =
+            Progress { left: self.progress.left.map(|left| left.saturating_sub(acked)), ..self.progress };
+        let due_at = (progress != self.stored.0 && !self.is_done).then_some(self.stored.1)?;
+        if now < due_at {
+            return Some(due_at);
+        }
+        progress.store(&self.setup.broker, &self.setup.id, &self.setup.plan);
+        self.stored = (progress, now + STORE_PERIOD);
+        None
     }
 
     fn publish(&mut self) {
@@ -288,6 +326,7 @@ impl Link {
         // Bindings that are on their way make some messages of a federated exchange unroutable, which is no news.
         let mandatory = !matches!(plan.feed, Feed::Federated { .. });
         let (exchange, key) = match &plan.target {
+            _ if plan.keeps_routes => (None, None),
             Target::Queue(queue) => (Some(""), Some(&*queue.name)),
             Target::Exchange(exchange, key) => (exchange.as_deref(), key.as_deref()),
         };
@@ -319,7 +358,7 @@ impl Link {
             consumer.start(channel);
         }
         // An acknowledgement is also credit, and a message that is delivered in vain counts as failed.
-        let allowed = match self.left {
+        let allowed = match self.progress.left {
             _ if consumer.is_absent() => u64::MAX,
             _ if self.stop_at.is_some() || self.sated_since.is_some() => 0,
             Some(left) => left.saturating_sub(consumer.prefetch()),
@@ -327,7 +366,7 @@ impl Link {
         };
         consumer.ack(channel, self.pump.settled().min(allowed));
         while let Some((_, offset)) = self.offsets.pop_front_if(|(tag, _)| *tag <= consumer.acked) {
-            self.next_offset = Some(offset + 1);
+            self.progress.offset = Some(offset + 1);
         }
         let is_busy = self.reporter.is_busy();
         let look_at = self.stop_at.is_none().then(|| consumer.look(channel, &plan.queue.name, is_busy, now));

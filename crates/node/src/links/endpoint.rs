@@ -6,6 +6,18 @@ use std::time::Duration;
 
 use posthouse_model::uri::{self, Uri};
 
+/// How this broker treats a connection of one of its own links.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Standing {
+    /// As that of any client.
+    Client,
+    /// It needs no login, and may do everything.
+    Trusted,
+    /// The same, and its messages are not routed: they enter the queue that their channel has last declared, with the
+    /// exchange and key that they were published with.
+    Enqueuing,
+}
+
 /// A broker that a link connects to. It is shown without its login and its query.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Endpoint {

@@ -40,8 +40,9 @@ pub(super) fn plan(
 ) -> Plan {
     let plan = upstream.of_queue(name, declaration, vhost);
     match phase {
-        Phase::Moving => plan,
-        Phase::Finishing => Plan { is_on_demand: false, ..plan },
+        Phase::Moving | Phase::Finishing => {
+            Plan { is_on_demand: *phase == Phase::Moving, keeps_routes: true, stamp: Stamp::None, ..plan }
+        }
         Phase::Aborting => Plan {
             sources: plan.destinations,
             destinations: plan.sources,
@@ -49,7 +50,6 @@ pub(super) fn plan(
             consumer_arguments: FieldTable::default(),
             is_on_demand: false,
             target: Target::Queue(plan.queue),
-            stamp: Stamp::None,
             ..plan
         },
     }

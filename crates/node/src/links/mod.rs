@@ -8,6 +8,7 @@ mod federation;
 mod fields;
 mod migration;
 pub mod plan;
+pub mod progress;
 mod shovel;
 pub mod status;
 pub mod wanted;
@@ -31,7 +32,7 @@ pub const MIGRATION: &str = "migration";
 /// The components that make links, and have a switch.
 pub const COMPONENTS: [&str; 3] = [SHOVEL, UPSTREAM, MIGRATION];
 
-/// The component of switches, which is neither listed nor exported.
+/// The component of switches and of progress, which is neither listed nor exported.
 pub(crate) const SWITCH: &str = "link-switch";
 
 /// Whether the links of a parameter run.

@@ -34,6 +34,8 @@ pub struct Plan {
     pub is_on_demand: bool,
     /// Where messages go.
     pub target: Target,
+    /// Whether they enter a queue of this broker with their own exchange and key, which its dead letters may need.
+    pub keeps_routes: bool,
     /// How they are changed.
     pub stamp: Stamp,
     /// The longest pause between attempts; zero to make only one.

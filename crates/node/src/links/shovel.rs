@@ -37,6 +37,7 @@ pub(super) fn plan(id: &str, value: &Value) -> Result<Plan, String> {
         prefetch: fields.prefetch("src-prefetch-count")?,
         acks_early: fields.acks_early()?,
         is_on_demand: false,
+        keeps_routes: false,
         target: target(&mut fields)?,
         stamp: stamp(&mut fields, value)?,
         reconnect_delay: fields.reconnect_delay()?,

@@ -98,6 +98,23 @@ impl Publishing {
         Ok(())
     }
 
+    /// Like [`Self::publish_into`], for a message that `origin` identifies among refused ones.
+    ///
+    /// # Errors
+    /// As [`Self::publish_into`].
+    pub fn publish_refusable_into(
+        &mut self,
+        client: &Client,
+        queue: &QueueHandle,
+        named: Destination<'_>,
+        message: Message<'_>,
+        origin: Origin,
+    ) -> Result<(), BrokerError> {
+        self.put_into(client, &[queue.id], named, message, (origin, 0))?;
+        self.sizes.count(message.body.len() as u64);
+        Ok(())
+    }
+
     /// Like [`Self::publish_into`], for several queues, by their ids in ascending order.
     ///
     /// # Errors

@@ -39,6 +39,9 @@ impl VirtualHost {
     ) -> bool {
         let is_link = links::COMPONENTS.contains(&component);
         let switch = (SWITCH, &*Switch::name_for(component, name));
+        if is_link && !(value.is_some() && self.has_parameter(component, name)) {
+            self.store_parameter(store, (SWITCH, &links::progress::name_for(component, name)), None, false);
+        }
         // The switch comes first and goes last, so that no kill leaves a link that seems to be of an earlier release.
         if is_link && value.is_some() && !self.has_parameter(component, name) {
             self.store_parameter(store, switch, (!is_held).then_some(&Value::Bool(true)), false);

@@ -187,7 +187,7 @@ fn start_links(
 ) -> posthouse_links::RunningLinks {
     posthouse_links::RunningLinks::start(
         broker,
-        Arc::new(move |name, is_trusted| inside.connect(name, is_trusted)),
+        Arc::new(move |name, standing| inside.connect(name, standing)),
     )
 }
 

@@ -24,6 +24,7 @@ use posthouse_auth::mechanism;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_node::broker::Broker;
+use posthouse_node::links::endpoint::Standing;
 use posthouse_node::session::connections::Terms;
 use posthouse_node::session::logins::Proof;
 use posthouse_node::session::logins::admission::{self, Admitted};
@@ -43,6 +44,8 @@ pub(crate) struct Agreed {
     pub tune: Tune,
     /// The client's capabilities.
     pub traits: ClientTraits,
+    /// See [`Standing::Enqueuing`].
+    pub enqueues: bool,
 }
 
 type Step = protocol::Step<Agreed>;
@@ -70,7 +73,7 @@ pub(crate) struct Handshake {
     certified: Option<String>,
     identity: Option<Arc<Identity>>,
     /// Whether the client is a part of the broker.
-    pub(super) is_trusted: bool,
+    pub(super) standing: Standing,
 }
 
 impl Handshake {
@@ -87,7 +90,7 @@ impl Handshake {
             mechanism: String::new(),
             certified: None,
             identity: None,
-            is_trusted: false,
+            standing: Standing::Client,
         }
     }
 }
@@ -118,7 +121,11 @@ impl Opening for Handshake {
             Ok(admitted) => {
                 self.state = State::Done;
                 write_method(out, 0, &Method::ConnectionOpenOk {});
-                let agreed = Agreed { tune: self.tune, traits: std::mem::take(&mut self.traits) };
+                let agreed = Agreed {
+                    tune: self.tune,
+                    traits: std::mem::take(&mut self.traits),
+                    enqueues: self.standing == Standing::Enqueuing,
+                };
                 let client_properties = std::mem::take(&mut self.client_properties);
                 let terms = Terms {
                     mechanism: std::mem::take(&mut self.mechanism),
@@ -222,7 +229,7 @@ impl Handshake {
                 self.traits = ClientTraits::read(client_properties);
                 self.client_properties = client_properties.clone();
                 self.mechanism = (*mechanism).to_owned();
-                if self.is_trusted {
+                if self.standing != Standing::Client {
                     self.propose(out);
                     return Step::More;
                 }
@@ -269,7 +276,7 @@ impl Handshake {
     }
 
     fn open(&mut self, vhost: &str, out: &mut Vec<u8>) -> Step {
-        if self.is_trusted {
+        if self.standing != Standing::Client {
             let admitted = admission::admit_itself(self.broker.vhosts(), self.broker.connections(), vhost);
             return self.admitted(admitted, out);
         }

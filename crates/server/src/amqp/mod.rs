@@ -16,6 +16,7 @@ mod session;
 use std::io;
 
 use posthouse_amqp::handshake::tune::Tune;
+use posthouse_node::links::endpoint::Standing;
 use posthouse_tls::handed_over::Entrance;
 use tokio::net::UnixStream;
 
@@ -35,14 +36,13 @@ pub struct AmqpSettings {
 pub struct AmqpInside(Inside, AmqpSettings);
 
 impl AmqpInside {
-    /// Connects. `name` stands for the server's end where connections are listed. A trusted client needs no login, and
-    /// may do everything.
+    /// Connects. `name` stands for the server's end where connections are listed.
     ///
     /// # Errors
     /// Too many sockets are open.
-    pub fn connect(&self, name: String, is_trusted: bool) -> io::Result<UnixStream> {
+    pub fn connect(&self, name: String, standing: Standing) -> io::Result<UnixStream> {
         let mut handshake = handshake::Handshake::new(self.0.broker().clone(), &self.1);
-        handshake.is_trusted = is_trusted;
+        handshake.standing = standing;
         self.0.connect(name, handshake)
     }
 }

@@ -150,9 +150,9 @@ impl Session {
         if let Some(alarm) = self.publishing.get(&self.client).note_publish(&self.client) {
             self.notify_alarm(alarm);
         }
-        let route = self.route_of(publish)?;
+        let route = if self.enqueues { None } else { Some(self.route_of(publish)?) };
         let Some(channel) = channel::find(&mut self.channels, number) else { return Ok(()) };
-        if let Some(transaction) = &mut channel.transaction {
+        if let Some((transaction, route)) = channel.transaction.as_mut().zip(route) {
             let publishing = self.publishing.get(&self.client);
             publishing.check(
                 &self.client,
@@ -170,13 +170,37 @@ impl Session {
                 self.confirming.push(number);
             }
         }
-        let outcome = self.publish(number, route, header, body);
+        let outcome = match route {
+            Some(route) => self.publish(number, route, header, body),
+            None => self.enqueue(number, publish, Message { header, body }),
+        };
         if outcome.is_err()
             && let Some(confirms) = self.channel(number).and_then(|channel| channel.confirms.as_mut())
         {
             confirms.retract();
         }
         outcome
+    }
+
+    /// Puts a message into the queue that its channel has last declared, and keeps its exchange and key.
+    #[cold]
+    fn enqueue(&mut self, number: u16, publish: &[u8], message: Message<'_>) -> Result<(), ReplyError> {
+        let PublishView { exchange, routing_key, .. } = PublishView::parse(publish).map_err(|e| e.reply())?;
+        let Some(channel) = channel::find(&mut self.channels, number) else { return Ok(()) };
+        let name = channel.last_queue.as_deref().unwrap_or_default();
+        let queue = self.client.vhost.find_queue(name);
+        let queue = queue.ok_or_else(|| BrokerError::no_queue(self.client.vhost.name(), name))?;
+        let (named, origin) =
+            (Destination { exchange, routing_key, mandatory: false }, channel.source().origin);
+        self.publishing.get(&self.client).publish_refusable_into(
+            &self.client,
+            &queue,
+            named,
+            message,
+            origin,
+        )?;
+        channel.published.publish += 1;
+        Ok(())
     }
 
     /// Publishes a message by its route, and returns it to the client if it is mandatory and unroutable.

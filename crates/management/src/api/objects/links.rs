@@ -7,7 +7,7 @@ use posthouse_node::admin::{self, links};
 use posthouse_node::clock::now_ms;
 use posthouse_node::definitions::export;
 use posthouse_node::links::endpoint::Endpoint;
-use posthouse_node::links::plan::{Feed, LinkQueue, Plan, Target};
+use posthouse_node::links::plan::{Feed, LinkQueue, Plan, Stamp, Target};
 use posthouse_node::links::status::{LinkRow, LinkState};
 use posthouse_node::links::{COMPONENTS, SHOVEL, check};
 use posthouse_node::session::client::Client;
@@ -157,6 +157,7 @@ fn restart_shovel(call: &Call<'_>) -> Answer {
 
 fn switch(call: &Call<'_>, is_on: bool) -> Answer {
     let (vhost, component, name) = (own_vhost(call, call.part(0))?, call.part(1), call.part(2));
+    super::parameters::check_component(call, component)?;
     let parameters = export::parameters(&vhost);
     let stored = parameters.iter().find(|row| row["component"] == component && row["name"] == name);
     stored
@@ -185,6 +186,17 @@ pub(super) fn check_author(
     if plan.endpoints().any(Endpoint::names_files) {
         return only_administrators("name files of certificates");
     }
+    let may_forge = match &plan.stamp {
+        Stamp::Hop { trusts_user_id } => *trusts_user_id,
+        Stamp::Shovel { properties: Some(properties), .. } if properties.user_id.is_some() => true,
+        _ => !plan.sources.iter().all(Endpoint::is_local),
+    };
+    let is_impersonator = call.caller.is_some_and(|caller| caller.has_tag("impersonator"));
+    if may_forge && !is_impersonator && plan.destinations.iter().any(Endpoint::is_trusted) {
+        return only_administrators(
+            "bring in any user-id; give the destination a login, as in amqp://USER:PASSWORD@",
+        );
+    }
     let client = |end: &Endpoint| call.client(&call.visible_vhost(&end.uri.vhost)?);
     for end in plan.sources.iter().filter(|end| end.is_trusted()) {
         match component {
@@ -196,7 +208,7 @@ pub(super) fn check_author(
         let mut client = client(end)?;
         match &plan.target {
             Target::Queue(queue) => {
-                check_declaration(&mut client, queue)?;
+                check_declaration(&mut client, queue, false)?;
                 client.check_route(Permission::Write, "", &queue.name)?;
             }
             Target::Exchange(Some(exchange), Some(key)) => {
@@ -212,25 +224,25 @@ pub(super) fn check_author(
     Ok(())
 }
 
-fn check_declaration(client: &mut Client, queue: &LinkQueue) -> Result<(), Refusal> {
+fn check_declaration(client: &mut Client, queue: &LinkQueue, is_own: bool) -> Result<(), Refusal> {
     let Some(declaration) = &queue.declaration else { return Ok(()) };
-    // Arguments can name further exchanges.
     if declaration.arguments.get("x-dead-letter-exchange").is_some() {
         return Err(Refusal::not_allowed(
             "only administrators may give a link's queue here a dead-letter exchange",
         ));
     }
-    Ok(client.check_access(Permission::Configure, ResourceKind::Queue, &queue.name)?)
+    if !is_own {
+        client.check_access(Permission::Configure, ResourceKind::Queue, &queue.name)?;
+    }
+    Ok(())
 }
 
 fn check_source(client: &mut Client, plan: &Plan) -> Result<(), Refusal> {
-    match &plan.feed {
-        Feed::Binding { exchange, key } => Ok(client.check_route(Permission::Read, exchange, key)?),
-        _ => {
-            check_declaration(client, &plan.queue)?;
-            Ok(client.check_access(Permission::Read, ResourceKind::Queue, &plan.queue.name)?)
-        }
-    }
+    check_declaration(client, &plan.queue, plan.owns_queue)?;
+    Ok(match &plan.feed {
+        Feed::Binding { exchange, key } => client.check_route(Permission::Read, exchange, key),
+        _ => client.check_access(Permission::Read, ResourceKind::Queue, &plan.queue.name),
+    }?)
 }
 
 /// Reports the shovels and upstreams with links on this node that do not run. Brief interruptions are ignored.

@@ -2,6 +2,7 @@
 
 use posthouse_node::admin;
 use posthouse_node::definitions::export;
+use posthouse_node::links::MIGRATION;
 use serde_json::{Value, json};
 
 use super::policies::own_vhost;
@@ -48,6 +49,8 @@ const VALUE: Field = Field::any("value", "Any JSON").required();
 fn rows(call: &Call<'_>) -> Result<Vec<Value>, Refusal> {
     let vhosts = call.vhosts_at(1)?;
     let rows = vhosts.iter().flat_map(|vhost| export::parameters(vhost));
+    // It has the login of an administrator.
+    let rows = rows.filter(|row| row["component"] != MIGRATION || call.is_administrator());
     let component = call.parts.first();
     Ok(rows.filter(|row| component.is_none_or(|component| row["component"] == **component)).collect())
 }
@@ -64,10 +67,10 @@ fn show(call: &Call<'_>) -> Answer {
     shown(call.request, find(call)?.ok_or_else(Refusal::not_found)?)
 }
 
-/// Refuses non-administrators access to components that have their own administrator-only routes.
-fn check_component(call: &Call<'_>) -> Result<(), Refusal> {
-    match call.part(0) {
-        "operator_policy" | "vhost-limits" => {
+/// Refuses non-administrators access to components that are for administrators.
+pub(super) fn check_component(call: &Call<'_>, component: &str) -> Result<(), Refusal> {
+    match component {
+        "operator_policy" | "vhost-limits" | MIGRATION => {
             call.caller.map_or(Ok(()), |caller| Administrator.check(caller))
         }
         _ => Ok(()),
@@ -75,7 +78,7 @@ fn check_component(call: &Call<'_>) -> Result<(), Refusal> {
 }
 
 fn put(call: &Call<'_>) -> Answer {
-    check_component(call)?;
+    check_component(call, call.part(0))?;
     let (vhost, body) = (own_vhost(call, call.part(1))?, call.body()?);
     super::links::check_author(call, vhost.name(), call.part(0), &body["value"])?;
     let existed = find(call)?.is_some();
@@ -84,7 +87,7 @@ fn put(call: &Call<'_>) -> Answer {
 }
 
 fn clear(call: &Call<'_>) -> Answer {
-    check_component(call)?;
+    check_component(call, call.part(0))?;
     let vhost = own_vhost(call, call.part(1))?;
     admin::clear_parameter(call.broker(), vhost.name(), call.part(0), call.part(2))?;
     Ok(Reply::Done)

@@ -45,7 +45,8 @@ impl HopFilter {
     /// Returns the arguments of an exchange with this filter.
     pub fn to_arguments(&self) -> FieldTable {
         let values = [
-            FieldValue::I32(i32::try_from(self.max_hops).unwrap_or(i32::MAX)),
+            // RabbitMQ refuses a shorter type.
+            FieldValue::I64(i64::try_from(self.max_hops).unwrap_or(i64::MAX)),
             FieldValue::string(&self.cluster),
             FieldValue::string(&self.vhost),
             FieldValue::string("federation"),

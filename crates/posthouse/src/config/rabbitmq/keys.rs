@@ -94,9 +94,10 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
     ("distribution.listener.interface", Joins("cluster.listen")),
     ("web_mqtt.ssl.*", Nothing("WebSocket with TLS is served by the HTTPS listener, at /mqtt")),
     (
-        "amqp_client.* amqp10_client.* federation.* shovel.* stomp.* web_stomp.* stream.* tracing.* aws.*",
-        Nothing("Posthouse lacks this plugin"),
+        "amqp_client.* federation.* shovel.*",
+        Nothing("links have their settings in their parameters and URIs"),
     ),
+    ("amqp10_client.* stomp.* web_stomp.* stream.* tracing.* aws.*", Nothing("Posthouse lacks this plugin")),
     (
         "auth_ldap.queries.*",
         Refused("queries are not evaluated; give groups their scopes in auth_ldap.groups"),

@@ -224,6 +224,7 @@ impl Migration<'_> {
             parameters.iter().any(|(vhost, _)| client["vhost"] == **vhost) && client["user"] != OPERATOR
         };
         refuse_clients("Posthouse", &rows(&clients).iter().filter(is_of_old).cloned().collect::<Vec<_>>())?;
+        parameters.iter().try_for_each(|(vhost, _)| self.refuse_keyed_dead_letters(vhost))?;
         let expected = self.links()?.len();
         parameters
             .iter()
@@ -234,6 +235,24 @@ impl Migration<'_> {
             "The messages are back at RabbitMQ, and the links are removed. The definitions stay here."
                 .to_owned(),
         ])
+    }
+
+    /// A message reaches RabbitMQ's queue with the queue's name as its key. As a dead letter it might then find no queue.
+    fn refuse_keyed_dead_letters(&self, vhost: &str) -> Result<(), CtlError> {
+        let queues = self.ask("list_queues", json!({"vhost": vhost}))?;
+        let needs_keys = |queue: &&Value| {
+            let has = |key: &str| {
+                !queue["arguments"][format!("x-{key}")].is_null()
+                    || !queue["effective_policy_definition"][key].is_null()
+            };
+            queue["messages"] != 0 && has("dead-letter-exchange") && !has("dead-letter-routing-key")
+        };
+        rows(&queues).iter().find(needs_keys).map_or(Ok(()), |queue| {
+            Err(CtlError::State(format!(
+                "{} in {vhost:?} routes dead letters by their own keys, which do not move back: empty it first",
+                queue["name"]
+            )))
+        })
     }
 
     fn remove_links(&self) -> Result<(), CtlError> {

@@ -105,7 +105,7 @@ impl Survey {
             .filter(|(_, names)| !names.is_empty())
             .map(|(what, names)| format!("{what}: {names}."));
         let always = [
-            "A message that moves starts its time to live anew. Its exchange and key are then in x-original- headers.",
+            "A message that moves starts its time to live anew.",
             "Direct reply-to and replies to exclusive queues do not cross between the brokers.",
         ];
         self.staying().into_iter().chain(found).chain(always.map(str::to_owned)).collect()

@@ -131,6 +131,8 @@ pub(crate) struct Session {
     pub(crate) acked: Vec<Outstanding>,
     /// The broker initiated the close, so requeued messages do not count as failed deliveries.
     pub(crate) forced: bool,
+    /// A migration's connection: its messages go to the queue that they name, without routing.
+    pub(crate) enqueues: bool,
     /// The client was told that a queue which it reads has no majority.
     awaits_majority: bool,
     /// The client has closed the connection normally.
@@ -157,6 +159,7 @@ impl Session {
             transaction_bytes: 0,
             acked: Vec::new(),
             forced: false,
+            enqueues: false,
             awaits_majority: false,
             is_closed: false,
         }
@@ -298,7 +301,7 @@ impl protocol::Session for Session {
     type Failure = Failure;
 
     fn begin(client: Client, place: Place, agreed: Agreed) -> Self {
-        let Agreed { tune, traits } = agreed;
+        let Agreed { tune, traits, enqueues } = agreed;
         let peer = Peer {
             channel_max: tune.channel_max,
             frame_max: tune.frame_max,
@@ -307,7 +310,9 @@ impl protocol::Session for Session {
             qos_of_specification: traits.qos_of_specification,
             place,
         };
-        Self::new(client, peer)
+        let mut session = Self::new(client, peer);
+        session.enqueues = enqueues;
+        session
     }
 
     fn client(&self) -> &Client {

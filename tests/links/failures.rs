@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use posthouse_testkit::{Consume, FieldValue, Properties, Publish, Queue, table, text};
+use posthouse_testkit::{Broker, Consume, FieldValue, Properties, Publish, Queue, table, text};
 use serde_json::json;
 
 use super::{await_error, await_links, declare, links, numbers, set, shovel, site, start, take, uri};
@@ -58,17 +58,12 @@ fn wrong_password_and_foreign_user_id_are_named_while_messages_wait() {
     assert!(!shown.contains("SECRET"));
 }
 
-/// A shovel, a federated exchange and a federated queue bring messages through one relay. Its connections are cut or
-/// fall silent, and either broker is killed, while messages are under way.
-#[test]
-fn cuts_stalls_and_kills_lose_nothing() {
-    const PREFETCH: u32 = 20;
-    const OF_ROUND: u32 = 60;
-    let rounds = if std::env::var_os("POSTHOUSE_LONG").is_some() { 240 } else { 16 };
-    let (mut near, mut far, relay) = (site("near"), site("far"), Relay::start());
-    relay.lead_to(Some(far.address()));
+const PREFETCH: u32 = 20;
+
+/// Starts a shovel in each direction, a federated exchange and a federated queue.
+fn link_through(near: &Broker, relay: &Relay) {
     let through = format!("amqp://{}?heartbeat=1&connection_timeout=2000", relay.address);
-    declare(&near, &["pulled", "out", "events", "work"]);
+    declare(near, &["pulled", "out", "events", "work"]);
     near.peer().bind(1, "events", "amq.direct", "key");
     for (name, ends) in [
         (
@@ -80,11 +75,22 @@ fn cuts_stalls_and_kills_lose_nothing() {
             json!({"src-uri": "amqp://", "src-queue": "out", "dest-uri": through, "dest-queue": "pushed"}),
         ),
     ] {
-        set(&near, "shovel", name, ends, &json!({"src-prefetch-count": PREFETCH}));
+        set(near, "shovel", name, ends, &json!({"src-prefetch-count": PREFETCH}));
     }
-    set(&near, "federation-upstream", "far", json!({"uri": through}), &json!({"prefetch-count": PREFETCH}));
+    set(near, "federation-upstream", "far", json!({"uri": through}), &json!({"prefetch-count": PREFETCH}));
     near.ctl(&["set_policy", "p", "^(amq.direct|work)$", r#"{"federation-upstream": "far"}"#]);
-    await_links(&near, 4, "running");
+    await_links(near, 4, "running");
+}
+
+/// A shovel, a federated exchange and a federated queue bring messages through one relay. Its connections are cut or
+/// fall silent, and either broker is killed, while messages are under way.
+#[test]
+fn cuts_stalls_and_kills_lose_nothing() {
+    const OF_ROUND: u32 = 60;
+    let rounds = if std::env::var_os("POSTHOUSE_LONG").is_some() { 240 } else { 16 };
+    let (mut near, mut far, relay) = (site("near"), site("far"), Relay::start());
+    relay.lead_to(Some(far.address()));
+    link_through(&near, &relay);
     let (mut worker, mut worked) = (near.peer(), BTreeSet::new());
     for round in 0..rounds {
         let bodies = numbers(round * OF_ROUND..(round + 1) * OF_ROUND);

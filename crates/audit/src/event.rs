@@ -149,7 +149,7 @@ fn clean(text: &mut String) {
     // The header and the claims of a token are JSON objects in Base64.
     if let Some(token) = text.find("eyJ").filter(|at| text[*at..].contains(".eyJ")) {
         // With the start of its hash, a name that only looks like a token can still be recognised.
-        let hash = record::hash(text[token..].as_bytes());
+        let hash = record::hash(&text.as_bytes()[token..]);
         text.replace_range(token.., &format!("***{hash:.8}"));
     }
     cut(text);

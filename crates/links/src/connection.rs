@@ -189,7 +189,10 @@ impl Task {
             }
             let step = tokio::select! {
                 command = commands.recv() => match command {
-                    Some(command) => Ok(self.carry_out(command)),
+                    Some(command) => {
+                        self.carry_out(command);
+                        Ok(())
+                    }
                     None => break None,
                 },
                 read = reader.read_buf(&mut self.input), if has_room => {

@@ -117,12 +117,11 @@ impl Reporter {
             row.since = now_ms();
         }
         let (vhost, name, object) = (&*row.link.vhost, &*row.link.name, &*row.link.object);
+        let is_news = !self.is_warned || row.error != problem;
         match &problem {
-            Some(problem) if self.warned_at.is_none_or(|at| now > at + LOG_PERIOD) => {
-                if !self.is_warned || row.error.as_ref() != Some(problem) {
-                    warn!(vhost, name, object, problem, "link does not run; it will try again");
-                    (self.warned_at, self.is_warned) = (Some(now), true);
-                }
+            Some(problem) if is_news && self.warned_at.is_none_or(|at| now > at + LOG_PERIOD) => {
+                warn!(vhost, name, object, problem, "link does not run; it will try again");
+                (self.warned_at, self.is_warned) = (Some(now), true);
             }
             None if state == LinkState::Running && (self.is_warned || row.state == LinkState::Starting) => {
                 info!(vhost, name, object, "link runs");

@@ -1,5 +1,5 @@
-//! The parameter by which `ctl migrate` links all queues of a virtual host to those of a RabbitMQ. A policy could not do
-//! that: only one applies to a queue, so it would displace the queue's own.
+//! The parameter by which `ctl migrate` links all queues of a virtual host to those of a RabbitMQ. A policy could not
+//! do that: only one applies to a queue, so it would displace the queue's own.
 
 use posthouse_model::field::FieldTable;
 use serde::{Deserialize, Serialize};

@@ -132,7 +132,9 @@ fn list_federation(call: &Call<'_>, only_down: bool) -> Answer {
             LinkState::Paused => "shutdown",
         };
         let (kind, upstream) = (&row.link.kind, row.src_exchange.as_ref().or(row.src_queue.as_ref()));
-        let mut more = json!({"type": kind, "status": status, "error": row.reason(), "upstream": row.link.name, "uri": row.src_uri});
+        let mut more = json!({
+            "type": kind, "status": status, "error": row.reason(), "upstream": row.link.name, "uri": row.src_uri,
+        });
         (more[kind], more[format!("upstream_{kind}")]) = (json!(row.link.object), json!(upstream));
         extended(row, more)
     };

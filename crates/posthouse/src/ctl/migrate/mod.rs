@@ -237,7 +237,8 @@ impl Migration<'_> {
         ])
     }
 
-    /// A message reaches RabbitMQ's queue with the queue's name as its key. As a dead letter it might then find no queue.
+    /// A message reaches RabbitMQ's queue with the queue's name as its key. As a dead letter it might then
+    /// find no queue.
     fn refuse_keyed_dead_letters(&self, vhost: &str) -> Result<(), CtlError> {
         let queues = self.ask("list_queues", json!({"vhost": vhost}))?;
         let needs_keys = |queue: &&Value| {

@@ -72,6 +72,8 @@ pub struct LinkRow {
     pub src_queue: Option<String>,
     /// The exchange that feeds that queue, if the link binds it.
     pub src_exchange: Option<String>,
+    /// The tag of its consumer, unless the source chooses one.
+    pub consumer_tag: Option<String>,
     /// The broker that it publishes to.
     pub dest_uri: String,
     /// The queue there.
@@ -96,6 +98,7 @@ impl LinkRow {
         let first = |all: &[Endpoint]| all.first().map(ToString::to_string).unwrap_or_default();
         (self.src_uri, self.dest_uri) = (first(&plan.sources), first(&plan.destinations));
         self.src_queue = Some(plan.queue.name.clone());
+        self.consumer_tag = Some(plan.consumer_tag.clone()).filter(|tag| !tag.is_empty());
         self.src_exchange = match &plan.feed {
             Feed::AsItIs => None,
             Feed::Binding { exchange, .. } | Feed::Federated { upstream: exchange, .. } => {

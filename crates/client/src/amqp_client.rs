@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use posthouse_amqp::frame::{FrameKind, next_frame};
-use posthouse_amqp::handshake::client::{Login, PROTOCOL_HEADER};
+use posthouse_amqp::handshake::client::Login;
+use posthouse_amqp::handshake::protocol_header::AMQP_0_9_1;
 use posthouse_amqp::handshake::tune::Tune;
 use posthouse_amqp::method::{Method, write_method};
 
@@ -58,7 +59,7 @@ impl Client {
             tune: Tune { frame_max: FRAME_MAX, heartbeat: heartbeat_s, ..Tune::default() },
             cluster_name: None,
         };
-        let (mut out, mut is_open) = (PROTOCOL_HEADER.to_vec(), false);
+        let (mut out, mut is_open) = (AMQP_0_9_1.to_vec(), false);
         while !is_open {
             client.write_all(&std::mem::take(&mut out))?;
             is_open = client.receive(0, |method| Some(login.answer(method, &mut out)))?;

@@ -42,10 +42,8 @@ impl Cleanup {
         wanted: &BTreeMap<LinkId, WantedLink>,
         mut dial: impl FnMut(&[Endpoint]) -> Arc<Dialer>,
     ) -> Option<Self> {
-        let usable = |link: &WantedLink| {
-            link.plan.clone().ok().filter(|plan| broker.links().check_hosts(plan).is_ok())
-        };
-        let plan = usable(link).filter(|plan| plan.owns_queue && link.switch != Switch::Unused)?;
+        let plan =
+            link.allowed_plan(broker).ok().filter(|plan| plan.owns_queue && link.switch != Switch::Unused)?;
         let addresses = |plan: &Plan| plan.sources.iter().map(ToString::to_string).collect::<Vec<_>>();
         let (mut namesakes, mut is_replaced) = (Vec::new(), false);
         for (other, link) in wanted {
@@ -56,7 +54,7 @@ impl Cleanup {
                 Err(_) if is_same => return None,
                 Ok(other) if other.queue.name == plan.queue.name => {
                     let is_elsewhere = addresses(other).iter().all(|other| !addresses(&plan).contains(other));
-                    namesakes.push(dial(&usable(link).filter(|_| is_elsewhere)?.sources));
+                    namesakes.push(dial(&link.allowed_plan(broker).ok().filter(|_| is_elsewhere)?.sources));
                 }
                 _ => {}
             }

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use posthouse_amqp::frame::{self, FrameKind, HEARTBEAT};
-use posthouse_amqp::handshake::client::{Login, PROTOCOL_HEADER};
+use posthouse_amqp::handshake::client::Login;
+use posthouse_amqp::handshake::protocol_header::AMQP_0_9_1;
 use posthouse_amqp::handshake::tune::Tune;
 use posthouse_amqp::messages::content::max_payload;
 use posthouse_amqp::method::{Method, write_method};
@@ -123,7 +124,7 @@ impl Connection {
             tune: Tune { channel_max: *channel_max, frame_max: *frame_max, heartbeat },
             cluster_name: None,
         };
-        let (mut input, mut out, mut is_open) = (BytesMut::new(), PROTOCOL_HEADER.to_vec(), false);
+        let (mut input, mut out, mut is_open) = (BytesMut::new(), AMQP_0_9_1.to_vec(), false);
         while !is_open {
             socket.write_all(&std::mem::take(&mut out)).await.map_err(Failure::lost)?;
             socket.flush().await.map_err(Failure::lost)?;

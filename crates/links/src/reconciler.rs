@@ -175,7 +175,7 @@ impl Reconciler {
         let mut row =
             LinkRow { link: id.clone(), id: id.digest(), node, since: now_ms(), ..LinkRow::default() };
         link.plan.iter().for_each(|plan| row.describe(plan));
-        let plan = link.plan.clone().and_then(|plan| self.broker.links().check_hosts(&plan).map(|()| plan));
+        let plan = link.allowed_plan(&self.broker);
         let hindrance = match (link.switch, &plan) {
             (Switch::Unused, _) => Some((NEVER_USED.to_owned(), LinkState::Paused)),
             (Switch::Paused, _) => Some((String::new(), LinkState::Paused)),

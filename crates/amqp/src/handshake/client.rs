@@ -6,9 +6,6 @@ use super::peer_properties::capabilities;
 use super::tune::{FRAME_MIN, Tune};
 use crate::method::{Method, write_method};
 
-/// What a client sends first.
-pub const PROTOCOL_HEADER: &[u8] = b"AMQP\0\0\x09\x01";
-
 /// The product that this broker's own clients give.
 pub const PRODUCT: &str = "posthouse";
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use posthouse_amqp::method::Method;
+use posthouse_model::args::streams;
 use posthouse_model::field::FieldValue;
 use posthouse_node::clock::now_ms;
 use posthouse_node::links::plan::Plan;
@@ -16,9 +17,6 @@ use crate::stamping::Stamper;
 
 /// How often the length of the queue is asked for while messages move, and otherwise.
 const LOOK_PERIODS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
-
-/// The consumer's argument, and the header of a stream's messages.
-pub(super) const STREAM_OFFSET: &str = "x-stream-offset";
 
 #[derive(PartialEq, Eq)]
 enum State {
@@ -123,7 +121,7 @@ impl Consumer {
         match Method::decode(payload).map_err(Failure::of)? {
             Method::BasicQosOk {} => {
                 let mut arguments = plan.consumer_arguments.clone();
-                for (_, value) in arguments.0.iter_mut().filter(|(name, _)| name == STREAM_OFFSET) {
+                for (_, value) in arguments.0.iter_mut().filter(|(name, _)| name == streams::OFFSET) {
                     match (progress.offset, progress.began_s) {
                         (Some(offset), _) => *value = FieldValue::I64(offset),
                         (None, Some(began_s)) => *value = FieldValue::Timestamp(began_s),

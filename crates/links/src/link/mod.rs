@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use posthouse_amqp::messages::ack::Ack;
 use posthouse_amqp::method::Method;
+use posthouse_model::args::streams;
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::sync::Mutex;
@@ -35,7 +36,7 @@ use crate::ends::{End, FIRST_PAUSE, News, Opened};
 use crate::preparing;
 use crate::pump::Pump;
 use crate::stamping::{Delivery, Stamped, Stamper};
-use consumer::{Consumer, STREAM_OFFSET};
+use consumer::Consumer;
 use reporting::Reporter;
 
 /// How long a link that is stopped waits for the confirms of what it holds.
@@ -195,7 +196,7 @@ impl Link {
                 None
             }
         };
-        let reads_stream = plan.consumer_arguments.get(STREAM_OFFSET).is_some();
+        let reads_stream = plan.reads_stream();
         while let Some((event, consumer)) = next.zip(self.consumer.as_mut()) {
             match event {
                 Event::Blocked => {}
@@ -260,8 +261,8 @@ impl Link {
     }
 
     fn lose_source(&mut self, failure: &Failure) {
-        let acked = self.consumer.take().map_or(0, |consumer| consumer.acked);
-        self.progress.left = self.progress.left.map(|left| left.saturating_sub(acked));
+        self.progress = self.present_progress();
+        self.consumer = None;
         self.offsets.clear();
         self.pump.lose_source();
         self.source.fail(format!("source: {}", failure.text));
@@ -303,15 +304,18 @@ impl Link {
 
     /// The length of a stream says nothing of what is left to read.
     fn waiting_at_source(&self) -> Option<u64> {
-        let reads_stream = self.setup.plan.consumer_arguments.get(STREAM_OFFSET).is_some();
-        self.consumer.as_ref().filter(|_| !reads_stream).map(|consumer| consumer.ready)
+        self.consumer.as_ref().filter(|_| !self.setup.plan.reads_stream()).map(|consumer| consumer.ready)
+    }
+
+    /// The progress with what the present consumer has acknowledged.
+    fn present_progress(&self) -> Progress {
+        let acked = self.consumer.as_ref().map_or(0, |consumer| consumer.acked);
+        Progress { left: self.progress.left.map(|left| left.saturating_sub(acked)), ..self.progress }
     }
 
     /// Stores the progress if it has changed. Returns when that is due, if it is not yet.
     fn store_progress(&mut self, now: Instant) -> Option<Instant> {
-        let acked = self.consumer.as_ref().map_or(0, |consumer| consumer.acked);
-        let progress =
-            Progress { left: self.progress.left.map(|left| left.saturating_sub(acked)), ..self.progress };
+        let progress = self.present_progress();
         let due_at = (progress != self.stored.0 && !self.is_done).then_some(self.stored.1)?;
         if now < due_at {
             return Some(due_at);
@@ -378,7 +382,7 @@ impl Link {
 }
 
 fn offset_of(header: &[u8]) -> Option<i64> {
-    match HeaderView::parse(header).ok()?.headers()?.get(STREAM_OFFSET.as_bytes())? {
+    match HeaderView::parse(header).ok()?.headers()?.get(streams::OFFSET.as_bytes())? {
         RawValue::I64(offset) if offset < i64::MAX => Some(offset),
         _ => None,
     }

@@ -7,7 +7,8 @@ use crate::queue_kind::QueueKind;
 /// Arguments of consumers that RabbitMQ knows for other queue types only.
 const OF_OTHER_QUEUE_TYPES_CONSUMERS: [&str; 2] = ["x-priority", "x-consumer-timeout"];
 
-const OFFSET: &str = "x-stream-offset";
+/// Where a consumer begins. The header with a delivered message's offset has the same name.
+pub const OFFSET: &str = "x-stream-offset";
 const FILTER: &str = "x-stream-filter";
 const MATCH_UNFILTERED: &str = "x-stream-match-unfiltered";
 const TRACKING: &str = "x-stream-automatic-offset-tracking";

@@ -1,7 +1,10 @@
 //! What a link does. Shovels, federated exchanges and federated queues differ only in these values.
 
+use std::hash::Hasher;
 use std::time::Duration;
 
+use fnv::FnvHasher;
+use posthouse_model::args::streams;
 use posthouse_model::field::FieldTable;
 use posthouse_model::message::headers::hops::HopFilter;
 use posthouse_model::message::props::Properties;
@@ -152,6 +155,11 @@ impl Plan {
         self.sources.iter().chain(&self.destinations)
     }
 
+    /// Whether its consumer begins at an offset of a stream.
+    pub fn reads_stream(&self) -> bool {
+        self.consumer_arguments.get(streams::OFFSET).is_some()
+    }
+
     /// Makes URIs without a host and a virtual host mean this one.
     #[must_use]
     pub fn placed_in(mut self, vhost: &str) -> Self {
@@ -171,6 +179,7 @@ pub(super) fn queue_name(name: String) -> String {
 
 /// Returns 16 digits that are the same on all nodes and in all releases (FNV-1a).
 pub(super) fn hash(text: &str) -> String {
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    format!("{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step))
+    let mut hasher = FnvHasher::default();
+    hasher.write(text.as_bytes());
+    format!("{:016x}", hasher.finish())
 }

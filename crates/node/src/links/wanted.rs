@@ -42,6 +42,14 @@ pub struct WantedLink {
 }
 
 impl WantedLink {
+    /// Returns its plan, if this node may follow it.
+    ///
+    /// # Errors
+    /// Its parameter is of no use, or names a host that is not allowed.
+    pub fn allowed_plan(&self, broker: &Broker) -> Result<Arc<Plan>, String> {
+        self.plan.clone().and_then(|plan| broker.links().check_hosts(&plan).map(|()| plan))
+    }
+
     /// Whether this node runs it: the one that leads its queue, or else the replication group of its name.
     pub fn is_here(&self, broker: &Broker, id: &LinkId) -> bool {
         if let Some(queue) = &self.queue {

@@ -14,9 +14,11 @@ mod spreading;
 mod state;
 
 use std::collections::BTreeSet;
+use std::hash::Hasher;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use fnv::FnvHasher;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_queue::admission::deduplication_window::shared::Through;
@@ -130,10 +132,9 @@ impl Claims for Arc<SharedExchanges> {
 fn keys_of(broker: &Broker, vhost: &Name, uses: &Uses) -> Keys {
     // FNV-1a, which is the same in all builds.
     let key_of = |exchange: &Name| {
-        let bytes = vhost.bytes().chain([0]).chain(exchange.bytes());
-        bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
-        })
+        let mut hasher = FnvHasher::default();
+        [vhost.as_bytes(), &[0], exchange.as_bytes()].into_iter().for_each(|bytes| hasher.write(bytes));
+        hasher.finish()
     };
     let mut exclusive: Vec<_> = uses.replayed.iter().map(key_of).collect();
     if let Ok(vhost) = broker.vhost(vhost) {

@@ -3,13 +3,9 @@
 use posthouse_audit::search::{COUNT_DEFAULT, COUNT_MAX};
 use serde_json::{Map, Value};
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
+use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest, text};
 use crate::ctl::client::{self, CtlError, Target};
 use crate::ctl::command_line::Request;
-
-const fn text(name: &'static str) -> CtlOption {
-    CtlOption { name, kind: OptionKind::Text, default: None }
-}
 
 /// In the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[Command {

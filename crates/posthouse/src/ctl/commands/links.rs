@@ -1,6 +1,6 @@
 //! Shovels, federation and the migration from RabbitMQ.
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
+use super::{Answer, Command, DONE, Rest, text};
 use crate::ctl::migrate;
 
 const COLUMNS: &[&str] = &[
@@ -26,10 +26,6 @@ const COLUMNS: &[&str] = &[
     "pending",
     "lag",
 ];
-
-const fn text(name: &'static str) -> CtlOption {
-    CtlOption { name, kind: OptionKind::Text, default: None }
-}
 
 const OF_ONE: Command = Command { positional: &["name"], vhost: true, ..DONE };
 

@@ -99,6 +99,11 @@ pub(crate) struct CtlOption {
     pub(crate) default: Option<&'static str>,
 }
 
+/// An option with a text and no default.
+const fn text(name: &'static str) -> CtlOption {
+    CtlOption { name, kind: OptionKind::Text, default: None }
+}
+
 /// The type of an option's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum OptionKind {

@@ -6,7 +6,7 @@ use posthouse_schema::definition::SOURCE_BYTES_MAX;
 use posthouse_schema::rule::{MAX_BYTES_DEFAULT, MAX_BYTES_MAX};
 use serde_json::Value;
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
+use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest, text};
 use crate::config::parse_size;
 use crate::ctl::client::{self, CtlError, Target};
 use crate::ctl::command_line::Request;
@@ -17,7 +17,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "set_schema",
         positional: &["name", "file"],
         vhost: true,
-        options: &[text("type", None), text("message", None)],
+        options: &[text("type"), text("message")],
         required: &["type"],
         flags: &["strict"],
         answer: Answer::Done("Setting schema \"{name}\" in vhost \"{vhost}\" ..."),
@@ -61,11 +61,11 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["name"],
         vhost: true,
         options: &[
-            text("exchange", None),
-            text("key", Some("#")),
+            text("exchange"),
+            CtlOption { default: Some("#"), ..text("key") },
             CtlOption { name: "schema", kind: OptionKind::Texts, default: None },
-            text("on_failure", Some("reject")),
-            text("max_bytes", None),
+            CtlOption { default: Some("reject"), ..text("on_failure") },
+            text("max_bytes"),
         ],
         required: &["exchange", "schema"],
         answer: Answer::Done("Setting validation \"{name}\" in vhost \"{vhost}\" ..."),
@@ -119,10 +119,6 @@ pub(super) const COMMANDS: &[Command] = &[
         ..DONE
     },
 ];
-
-const fn text(name: &'static str, default: Option<&'static str>) -> CtlOption {
-    CtlOption { name, kind: OptionKind::Text, default }
-}
 
 /// Sends a request with the contents of its file, which the operator's directory and permissions apply to.
 fn send_file(request: &Request, broker: &Target, max_bytes: u64) -> Result<Value, CtlError> {

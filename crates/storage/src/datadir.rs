@@ -14,6 +14,8 @@
 //!   wal/quarantine/ damaged parts of the log, set aside for inspection
 //! ```
 //!
+//! A standby's `FORMAT` says so, and it has no `meta.redb`. Its promotion leaves the empty file `PROMOTED`.
+//!
 //! The web console has a file of its own there, `console-sessions.json`, and the database `default` is in `databases/`.
 //!
 //! Opening never removes anything but what lies in `spill/`. Format 2: segments may have blocks of version 2. Format 3:
@@ -51,6 +53,12 @@ const NEWEST_FORMAT: u32 = GROUP_FORMAT + ENCRYPTED;
 
 /// The content of `FORMAT` during a restore. Every version refuses it and prints it.
 const RESTORING: &str = "restore was interrupted: empty this directory and restore again";
+
+/// The content of a standby's `FORMAT`. Earlier versions refuse it and print it.
+const STANDBY: &str = "posthouse data directory of a standby, format 1";
+
+/// The file that a promotion leaves.
+pub(crate) const PROMOTED: &str = "PROMOTED";
 
 const FORMAT_PREFIX: &str = "posthouse data directory, format ";
 const SUB_DIRECTORIES: [&str; 3] = ["wal", "segments", "spill"];
@@ -99,6 +107,23 @@ pub enum DataDirError {
         path: String,
         /// Its format.
         format: u32,
+    },
+    /// It belongs to a standby, and is opened for something else.
+    #[error(
+        "data directory {path} is a standby's: start it with --standby-of, and use posthouse ctl promote_standby"
+    )]
+    Standby {
+        /// The directory.
+        path: String,
+    },
+    /// It is opened for a standby, and belongs to a broker.
+    #[error(
+        "data directory {path} is a broker's, and a standby needs an empty one: move it away, or delete its messages \
+         with posthouse ctl reset"
+    )]
+    NoStandby {
+        /// The directory.
+        path: String,
     },
     /// The FORMAT file is invalid.
     #[error("data directory {path}: FORMAT is damaged: expected \"{FORMAT_PREFIX}N\", got {got:?}")]
@@ -179,6 +204,24 @@ impl DataDir {
         };
         path.exists().then(check).transpose()?;
         Self::lock_and(path, || check().map(|()| Some(RESTORING.to_owned())))
+    }
+
+    /// Locks a standby's directory, or makes an empty or missing one that.
+    pub(crate) fn open_for_standby(path: &Path) -> Result<Self, DataDirError> {
+        Self::lock_and(path, || match read_format(path) {
+            Err(DataDirError::Standby { .. }) => Ok(None),
+            Ok(Some(_)) => Err(DataDirError::NoStandby { path: shown(path) }),
+            read => read.and_then(|_| refuse_foreign(path)).map(|()| Some(STANDBY.to_owned())),
+        })
+    }
+
+    /// Makes a standby's directory that of a standalone broker.
+    pub(crate) fn set_promoted(&self, is_encrypted: bool) -> Result<(), DataDirError> {
+        let unusable =
+            |source| DataDirError::Unusable { path: shown(&self.path), action: "writing PROMOTED", source };
+        let made = private().create(true).truncate(true).open(self.path.join(PROMOTED));
+        made.and_then(|_| sync_directory(&self.path)).map_err(unusable)?;
+        self.set_format(is_encrypted)
     }
 
     /// Makes a restored directory that of a standalone broker.
@@ -339,7 +382,15 @@ pub fn format_of(path: &Path) -> Result<Option<u32>, DataDirError> {
 
 /// Returns whether a directory has ever been opened with keys.
 pub(crate) fn is_encrypted(path: &Path) -> bool {
-    matches!(read_format(path), Ok(Some(format)) if format > GROUP_FORMAT)
+    match read_format(path) {
+        Err(DataDirError::Standby { .. }) => path.join("ENCRYPTION").exists(),
+        read => matches!(read, Ok(Some(format)) if format > GROUP_FORMAT),
+    }
+}
+
+/// Returns whether a directory was a standby's, and is a broker's now.
+pub fn is_promoted(path: &Path) -> bool {
+    matches!(read_format(path), Ok(Some(_))) && path.join(PROMOTED).exists()
 }
 
 fn without_encryption(format: u32) -> u32 {
@@ -362,6 +413,7 @@ fn read_format(path: &Path) -> Result<Option<u32>, DataDirError> {
         Some(got) if got > NEWEST_FORMAT => {
             Err(DataDirError::Newer { path: shown(path), expected: NEWEST_FORMAT, got })
         }
+        _ if text.trim_end() == STANDBY => Err(DataDirError::Standby { path: shown(path) }),
         _ => Err(DataDirError::BadFormat { path: shown(path), got: text.chars().take(80).collect() }),
     }
 }

@@ -1,149 +1,278 @@
-//! The changes of queues while an image is taken: records as the log has them, end to end, without valid checksums.
+//! The changes of queues since an image was begun: records as the log has them, end to end, without valid checksums.
 //!
-//! They are in a file of `spill/` that has no name, in units of a fixed size, which are labelled if there are keys.
+//! They are cut into units of a fixed size. The newest are in memory, and older ones in a file of `spill/` that has no
+//! name, where they are labelled if there are keys. A backup's journal ends after a moment. A standby's *lasts*: its
+//! reader releases what it has stored, so the file is needed only while the reader is behind.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
+use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
 
 use crate::corrupt::{altered, io, read_exact};
 use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
-use crate::keys::{Keyring, LABELLED_BYTES};
+use crate::keys::LABELLED_BYTES;
+use crate::wal::{EntryBuffer, Stage};
 
 const UNIT_BYTES: usize = 1 << 20;
 
+/// Units that stay in memory.
+const RECENT_UNITS: usize = 16;
+
+/// An id that no queue has. In a lasting journal, its notes are the definitions.
+pub(crate) const DEFINITIONS: QueueId = QueueId(0);
+
+/// The journals that get the changes of a log or of the definitions. One ends when it is dropped.
+#[derive(Default)]
+pub struct Journals(Mutex<Vec<Weak<Journal>>>);
+
+impl Journals {
+    pub(crate) fn add(&self, journal: &Arc<Journal>) {
+        self.0.lock().push(Arc::downgrade(journal));
+    }
+
+    pub(crate) fn remove(&self, journal: &Arc<Journal>) {
+        self.0.lock().retain(|known| known.as_ptr() != Arc::as_ptr(journal));
+    }
+
+    pub(crate) fn each(&self, mut visit: impl FnMut(&Journal)) {
+        self.0.lock().retain(|journal| journal.upgrade().map(|journal| visit(&journal)).is_some());
+    }
+
+    /// Adds the changes of an entry that a replication group has applied, to those that have that group.
+    pub fn append_entry(&self, group: u16, changes: &[u8]) {
+        self.each(|journal| {
+            if journal.groups.contains(&group) {
+                journal.append(std::iter::once(changes));
+            }
+        });
+    }
+
+    /// Ends the lasting ones, because queues have changed in a way that they cannot show.
+    pub fn fail_lasting(&self, problem: &str) {
+        self.each(|journal| {
+            if journal.units_max.is_some() {
+                journal.fail(problem);
+            }
+        });
+    }
+}
+
 /// A journal. Threads that append never fail: the first problem is kept for those that read.
-pub struct Journal {
+pub(crate) struct Journal {
     path: PathBuf,
-    file: Arc<dyn DiskFile>,
-    keys: Option<Keyring>,
+    disk: Arc<dyn Disk>,
     groups: BTreeSet<u16>,
-    tail: Mutex<Tail>,
+    /// How many units a lasting journal may hold. Its file is a ring of so many.
+    units_max: Option<u64>,
+    units: Mutex<Units>,
 }
 
 #[derive(Default)]
-struct Tail {
-    /// Units in the file.
-    units: u64,
-    /// The unit after them.
-    bytes: Vec<u8>,
+struct Units {
+    /// Those below are released.
+    first: u64,
+    /// The number of the first in memory.
+    first_recent: u64,
+    /// All but the last are full.
+    recent: VecDeque<Vec<u8>>,
+    /// It has those from `first` to `first_recent`, and begins with the unit of this number.
+    file: Option<(Arc<dyn DiskFile>, u64)>,
     problem: Option<String>,
 }
 
-impl Journal {
-    /// Creates an empty journal in a data directory, which takes the changes of these replication groups too.
-    pub(crate) fn create(disk: &dyn Disk, dir: &Path, groups: BTreeSet<u16>) -> Result<Self, StorageError> {
-        let path = dir.join("spill/journal");
-        let file = disk.create(&path).map_err(io("create", &path))?;
-        disk.remove(&path).map_err(io("remove", &path))?;
-        Ok(Self { path, file, keys: disk.keys().cloned(), groups, tail: Mutex::default() })
+impl Units {
+    fn end(&self) -> u64 {
+        let full = self.first_recent + self.recent.len().saturating_sub(1) as u64;
+        full * UNIT_BYTES as u64 + self.recent.back().map_or(0, Vec::len) as u64
     }
 
-    /// Adds the changes of an entry that a replication group has applied, if the image has that group.
-    pub fn append_entry(&self, group: u16, changes: &[u8]) {
-        if self.groups.contains(&group) {
-            self.append(std::iter::once(changes));
+    fn fail(&mut self, problem: String) {
+        if self.problem.is_none() {
+            *self = Self { problem: Some(problem), ..Self::default() };
         }
+    }
+
+    fn check(&self) -> Result<(), StorageError> {
+        self.problem.clone().map_or(Ok(()), |problem| Err(StorageError::Image(problem)))
+    }
+}
+
+impl Journal {
+    /// Creates an empty journal in a data directory, which takes the changes of these replication groups too. With a
+    /// limit of bytes it is a lasting one.
+    pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path, groups: BTreeSet<u16>, limit: Option<u64>) -> Self {
+        static CREATED: AtomicU64 = AtomicU64::new(0);
+        let path = dir.join(format!("spill/journal-{}", CREATED.fetch_add(1, Ordering::Relaxed)));
+        let units_max = limit.map(|bytes| bytes.div_ceil(UNIT_BYTES as u64) + 1);
+        Self { path, disk, groups, units_max, units: Mutex::default() }
+    }
+
+    /// Adds the records that `put` stages.
+    pub(crate) fn append_staged(&self, put: impl FnOnce(&mut Stage<'_>)) {
+        let buffer = EntryBuffer::default();
+        put(&mut buffer.stage());
+        self.append(buffer.take().iter().map(|(records, _)| &records[..]));
     }
 
     /// Adds whole records.
     pub(crate) fn append<'a>(&self, pieces: impl Iterator<Item = &'a [u8]>) {
-        let mut tail = self.tail.lock();
+        let mut units = self.units.lock();
         for mut piece in pieces {
-            while !piece.is_empty() && tail.problem.is_none() {
-                let (now, later) = piece.split_at(piece.len().min(UNIT_BYTES - tail.bytes.len()));
-                tail.bytes.extend_from_slice(now);
-                piece = later;
-                if tail.bytes.len() == UNIT_BYTES {
-                    tail.problem = self.flush(&mut tail).err().map(|error| error.to_string());
+            while !piece.is_empty() && units.problem.is_none() {
+                match units.recent.back_mut().filter(|last| last.len() < UNIT_BYTES) {
+                    Some(last) => {
+                        let (now, later) = piece.split_at(piece.len().min(UNIT_BYTES - last.len()));
+                        last.extend_from_slice(now);
+                        piece = later;
+                    }
+                    None => self.begin_unit(&mut units).unwrap_or_else(|problem| units.fail(problem)),
                 }
             }
         }
     }
 
-    fn flush(&self, tail: &mut Tail) -> Result<(), StorageError> {
-        if let Some(keys) = &self.keys {
-            keys.newest().seal_labelled(&tail.units.to_le_bytes(), &mut tail.bytes);
+    fn begin_unit(&self, units: &mut Units) -> Result<(), String> {
+        let held = units.first_recent + units.recent.len() as u64 - units.first;
+        if self.units_max.is_some_and(|max| held >= max) {
+            return Err("the standby has fallen behind by more than standby.log_keep".to_owned());
         }
-        let written = self.file.write_all_at(&tail.bytes, tail.units * self.stored_bytes() as u64);
-        tail.units += 1;
-        tail.bytes.clear();
-        written.map_err(io("write", &self.path))
+        let mut unit = units.recent.len().ge(&RECENT_UNITS).then(|| units.recent.pop_front()).flatten();
+        if let Some(oldest) = &mut unit {
+            self.write(units, oldest).map_err(|error| error.to_string())?;
+            units.first_recent += 1;
+            oldest.clear();
+        }
+        units.recent.push_back(unit.unwrap_or_else(|| Vec::with_capacity(self.stored_bytes())));
+        Ok(())
+    }
+
+    fn write(&self, units: &mut Units, unit: &mut Vec<u8>) -> Result<(), StorageError> {
+        let (number, path) = (units.first_recent, &self.path);
+        let (file, begin) = match &mut units.file {
+            Some(file) => file,
+            none => {
+                let file = self.disk.create(path).map_err(io("create", path))?;
+                self.disk.remove(path).map_err(io("remove", path))?;
+                none.insert((file, number))
+            }
+        };
+        if let Some(keys) = self.disk.keys() {
+            keys.newest().seal_labelled(&number.to_le_bytes(), unit);
+        }
+        file.write_all_at(unit, self.offset(number - *begin)).map_err(io("write", path))
+    }
+
+    fn offset(&self, place: u64) -> u64 {
+        place % self.units_max.unwrap_or(u64::MAX) * self.stored_bytes() as u64
     }
 
     fn stored_bytes(&self) -> usize {
-        UNIT_BYTES + self.keys.as_ref().map_or(0, |_| LABELLED_BYTES)
+        UNIT_BYTES + self.disk.keys().map_or(0, |_| LABELLED_BYTES)
     }
 
-    /// Records that queues have changed in a way that it cannot show.
+    /// Records that queues have changed in a way that it cannot show, and frees what it holds.
     pub(crate) fn fail(&self, problem: &str) {
-        self.tail.lock().problem.get_or_insert_with(|| problem.to_owned());
+        self.units.lock().fail(problem.to_owned());
     }
 
     /// Returns the bytes so far, which end with a whole record.
     pub(crate) fn end(&self) -> Result<u64, StorageError> {
-        let tail = self.tail.lock();
-        match &tail.problem {
-            Some(problem) => Err(StorageError::Image(problem.clone())),
-            None => Ok(tail.units * UNIT_BYTES as u64 + tail.bytes.len() as u64),
+        let units = self.units.lock();
+        units.check().map(|()| units.end())
+    }
+
+    /// Frees the bytes below a position, which are not read again.
+    pub(crate) fn release(&self, below: u64) {
+        let mut units = self.units.lock();
+        units.first = units.first.max(below.min(units.end().saturating_sub(1)) / UNIT_BYTES as u64);
+        if let Some(released) = units.first.checked_sub(units.first_recent) {
+            units.recent.drain(..released as usize);
+            (units.first_recent, units.file) = (units.first, None);
         }
+    }
+
+    /// Whether it takes space on the disk.
+    pub(crate) fn has_file(&self) -> bool {
+        self.units.lock().file.is_some()
     }
 
     /// Appends bytes below an [end](Self::end) to `out`.
     pub(crate) fn read(&self, range: Range<u64>, out: &mut Vec<u8>) -> Result<(), StorageError> {
         let mut at = range.start;
         while at < range.end {
-            let (unit, from) = (self.unit(at / UNIT_BYTES as u64)?, at as usize % UNIT_BYTES);
-            let length = (UNIT_BYTES - from).min((range.end - at) as usize);
-            let bytes = unit.get(from..from + length).ok_or_else(|| altered(&self.path, at, "journal"))?;
-            out.extend_from_slice(bytes);
-            at += length as u64;
+            let from = (at % UNIT_BYTES as u64) as usize;
+            let length = (range.end - at).min((UNIT_BYTES - from) as u64);
+            self.read_unit(at / UNIT_BYTES as u64, from..from + length as usize, out)?;
+            at += length;
         }
         Ok(())
     }
 
-    fn unit(&self, number: u64) -> Result<Vec<u8>, StorageError> {
-        let tail = self.tail.lock();
-        if number == tail.units {
-            return Ok(tail.bytes.clone());
+    fn read_unit(&self, number: u64, range: Range<usize>, out: &mut Vec<u8>) -> Result<(), StorageError> {
+        let (units, missing) = (self.units.lock(), || StorageError::Image("no such changes".to_owned()));
+        units.check()?;
+        if let Some(place) = number.checked_sub(units.first_recent) {
+            let unit = units.recent.get(place as usize);
+            out.extend_from_slice(unit.and_then(|unit| unit.get(range)).ok_or_else(missing)?);
+            return Ok(());
         }
-        drop(tail);
-        let at = number * self.stored_bytes() as u64;
-        let mut unit = read_exact(&*self.file, &self.path, at, self.stored_bytes())?;
-        match self.keys.as_ref().is_none_or(|keys| keys.open_labelled(&number.to_le_bytes(), &mut unit)) {
-            true => Ok(unit),
-            false => Err(altered(&self.path, at, "journal")),
+        let (file, begin) = units.file.clone().filter(|_| number >= units.first).ok_or_else(missing)?;
+        drop(units);
+        let at = self.offset(number - begin);
+        let mut unit = read_exact(&*file, &self.path, at, self.stored_bytes())?;
+        if self.disk.keys().is_some_and(|keys| !keys.open_labelled(&number.to_le_bytes(), &mut unit)) {
+            return Err(altered(&self.path, at, "journal"));
         }
+        out.extend_from_slice(&unit[range]);
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::sim::SimDisk;
-    use crate::disk::with_keys;
-    use crate::keys::ring_of;
+    use crate::disk::real::RealDisk;
+
+    fn journal(dir: &Path, limit: u64) -> Journal {
+        std::fs::create_dir(dir.join("spill")).unwrap();
+        Journal::new(Arc::new(RealDisk), dir, BTreeSet::new(), Some(limit))
+    }
 
     #[test]
-    fn any_range_is_read_as_it_was_appended() {
-        for keys in [None, Some(ring_of([1]))] {
-            let disk = with_keys(SimDisk::new(1), keys);
-            disk.create_dir_all(Path::new("/data/spill")).unwrap();
-            let journal = Journal::create(&*disk, Path::new("/data"), [3].into()).unwrap();
-            let all: Vec<u8> = (0..2 * UNIT_BYTES + 9).map(|at| (at % 251) as u8).collect();
-            journal.append(all[..5].chunks(2));
-            journal.append_entry(4, b"of another node");
-            journal.append_entry(3, &all[5..]);
-            assert_eq!(journal.end().unwrap(), all.len() as u64);
-            for range in [0..all.len(), 7..7, UNIT_BYTES - 1..2 * UNIT_BYTES + 1] {
+    fn lasting_journal_goes_round_its_file_and_gives_it_up_when_the_reader_is_near() {
+        const PIECE: u64 = 700_001;
+        let dir = tempfile::tempdir().unwrap();
+        let journal = journal(dir.path(), 24 << 20);
+        let piece = |number: u64| vec![number as u8; PIECE as usize];
+        for number in 0..150 {
+            journal.append(std::iter::once(&piece(number)[..]));
+            if let Some(old) = number.checked_sub(30) {
                 let mut read = Vec::new();
-                journal.read(range.start as u64..range.end as u64, &mut read).unwrap();
-                assert!(read == all[range]);
+                journal.read(old * PIECE..(old + 1) * PIECE, &mut read).unwrap();
+                assert!(read == piece(old) && journal.has_file(), "{old}");
+                journal.release((old + 1) * PIECE);
             }
         }
+        assert!(journal.read(0..1, &mut Vec::new()).is_err());
+        journal.release(u64::MAX);
+        assert!(!journal.has_file());
+        assert_eq!(journal.end().unwrap(), 150 * PIECE);
+    }
+
+    #[test]
+    fn journal_beyond_its_limit_fails_and_holds_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let journal = journal(dir.path(), 20 << 20);
+        journal.append(std::iter::repeat_n(&[0; 4096][..], 20 << 8));
+        assert!(journal.end().is_ok() && journal.has_file());
+        journal.append(std::iter::repeat_n(&[0; 4096][..], 2 << 8));
+        assert!(journal.end().unwrap_err().to_string().contains("standby.log_keep"));
+        assert!(!journal.has_file());
     }
 }

@@ -7,13 +7,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::checkpoint;
-use crate::datadir::{DataDirError, shown, sync_directory, take_lock};
+use crate::datadir::{DataDirError, PROMOTED, shown, sync_directory, take_lock};
 
 /// The content of `FORMAT` meanwhile. Every version refuses it and prints it, so none starts with a part of its data.
 const UNFINISHED: &str = "reset was interrupted: run posthouse ctl reset again\n";
 
 /// The names of a broker's files, besides its checkpoints. An operator's copies of them have other names.
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
+    PROMOTED,
     "ENCRYPTION",
     "ENCRYPTION.new",
     "meta.redb.new",

@@ -50,6 +50,21 @@ pub enum Payload<'a> {
     Shared(Arc<Chunk>),
 }
 
+impl QueueRecord<'_> {
+    /// Returns a record that owns its data, unless it adds messages.
+    pub fn into_owned(self) -> Option<QueueRecord<'static>> {
+        Some(match self {
+            Self::Enqueued { .. } => return None,
+            Self::Removed(ranges) => QueueRecord::Removed(ranges.into_owned().into()),
+            Self::Attempts(ranges) => QueueRecord::Attempts(ranges.into_owned().into()),
+            Self::Delays(ranges) => QueueRecord::Delays(ranges.into_owned().into()),
+            Self::Note { key, value } => {
+                QueueRecord::Note { key: key.into_owned().into(), value: value.into_owned().into() }
+            }
+        })
+    }
+}
+
 impl Payload<'_> {
     /// Returns the records' bytes.
     pub fn bytes(&self) -> &[u8] {

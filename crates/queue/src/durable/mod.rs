@@ -12,6 +12,7 @@ pub(crate) mod apply;
 mod checkpoint;
 mod chunk;
 pub(crate) mod restore;
+mod summary;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -114,7 +114,7 @@ fn check_messages(
         report.damages.push(incomplete.to_string());
     }
     // Opening only lists the files; nothing is written or deleted below.
-    let segments = SegmentStore::open(Arc::clone(&disk), dir, 0, SEGMENT_BYTES)?;
+    let segments = Arc::new(SegmentStore::open(Arc::clone(&disk), dir, 0, SEGMENT_BYTES)?);
     check_blocks(&segments, &states, report)?;
     let mut replay = Replay::counting(&segments, states);
     let mut is_clean = stopped_at.is_some();

@@ -157,9 +157,14 @@ impl MessageStore {
     /// not. When [`StorageError::is_transient`], it can be tried again without a change.
     pub fn replace(&self, owner: &dyn QueueOwner, change: impl FnOnce()) -> Result<(), StorageError> {
         let mut progress = self.between_cycles()?;
-        self.wal.journal().inspect(|journal| journal.fail("a replica was replaced meanwhile"));
+        self.wal.journals().each(|journal| journal.fail("a replica was replaced meanwhile"));
         change();
         self.delete_dead_segments(owner, &mut progress).map(drop)
+    }
+
+    /// Whether a cycle, or something that must happen between two, is running.
+    pub(super) fn is_busy(&self) -> bool {
+        self.progress.try_lock().is_none()
     }
 
     /// Waits for a running cycle, and keeps the next one from beginning.

@@ -59,7 +59,7 @@ impl GroupRecovery for NoGroups {
     fn end(&mut self, _: &[Damage]) {}
 }
 
-impl Replay<'_> {
+impl Replay {
     /// Applies a record at `lsn`, or gives it to the groups if it is theirs.
     pub(crate) fn apply_or_pass_on(
         &mut self,

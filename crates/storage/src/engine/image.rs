@@ -9,6 +9,8 @@
 //! removed from one place only after it has entered the next. So images that are all marked before any of them ends
 //! have every message between them, also one that has moved from node to node.
 //!
+//! The journal of a standby's image does not end: see `feed.rs`.
+//!
 //! ```text
 //! states: | length u32, little-endian | state, as `checkpoint::encode_state` has it | ...
 //! ```
@@ -52,7 +54,7 @@ pub struct Image {
     segments: Arc<SegmentStore>,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    journal: Arc<Journal>,
+    pub(super) journal: Arc<Journal>,
     /// The journal after the mark.
     late: Mutex<Range<u64>>,
     states: Vec<u8>,
@@ -69,7 +71,7 @@ struct Pinned {
 
 impl MessageStore {
     /// Takes steps 1 and 2 and sets the mark, for the backlogs that are `wanted`. Those of other replication groups
-    /// than `groups` must not be. There may be only one image at a time.
+    /// than `groups` must not be.
     ///
     /// # Errors
     /// The disk is full or has failed.
@@ -79,18 +81,27 @@ impl MessageStore {
         groups: BTreeSet<u16>,
         wanted: &dyn Fn(QueueId) -> bool,
     ) -> Result<Image, StorageError> {
+        self.begin_image_with(Journal::new(self.disk.clone(), &self.dir, groups, None), owner, wanted)
+    }
+
+    pub(super) fn begin_image_with(
+        &self,
+        journal: Journal,
+        owner: &dyn QueueOwner,
+        wanted: &dyn Fn(QueueId) -> bool,
+    ) -> Result<Image, StorageError> {
         let _between = self.between_cycles()?;
         let mut image = Image {
             wal: self.wal.clone(),
             segments: self.segments.clone(),
             disk: self.disk.clone(),
             dir: self.dir.join("segments"),
-            journal: Arc::new(Journal::create(&*self.disk, &self.dir, groups)?),
+            journal: Arc::new(journal),
             late: Mutex::default(),
             states: Vec::new(),
             pinned: Mutex::default(),
         };
-        self.wal.set_journal(Some(image.journal.clone()));
+        self.wal.journals().add(&image.journal);
         let target = image.sync()?;
         let mut mover = Mover::new(self, owner, Class::Durable);
         owner.collect(target, &mut |chunk| mover.add(chunk))?;
@@ -122,7 +133,7 @@ impl Image {
     }
 
     /// Waits until the log and the journal have everything staged so far, and returns the position after that.
-    fn sync(&self) -> Result<u64, StorageError> {
+    pub(super) fn sync(&self) -> Result<u64, StorageError> {
         // Taken with the staging lock: a queue has a message a moment before its record is staged.
         let position = self.wal.stage().position();
         self.wal.sync_unless_stuck(position)?;
@@ -147,14 +158,8 @@ impl Image {
         self.sync()?;
         let (end, mut late) = (self.journal.end()?, self.late.lock());
         *late = if is_alone { end } else { late.start }..end;
-        self.end_journal();
+        self.wal.journals().remove(&self.journal);
         Ok(())
-    }
-
-    fn end_journal(&self) {
-        if self.wal.journal().is_some_and(|journal| Arc::ptr_eq(&journal, &self.journal)) {
-            self.wal.set_journal(None);
-        }
     }
 
     /// Returns its parts with their lengths, after its [end](Self::end).
@@ -208,6 +213,11 @@ impl Image {
         segment::check_blocks(out, &self.dir.join(segment::file_name(file)), file, &offsets, self.disk.keys())
     }
 
+    /// Returns the segment files that are not released yet.
+    pub(super) fn pinned(&self) -> Vec<SegmentId> {
+        self.pinned.lock().keys().copied().collect()
+    }
+
     /// Lets a segment file be deleted, which is not read again.
     pub fn release(&self, file: SegmentId) {
         if self.pinned.lock().remove(&file).is_some() {
@@ -218,7 +228,6 @@ impl Image {
 
 impl Drop for Image {
     fn drop(&mut self) {
-        self.end_journal();
         self.pinned.get_mut().keys().for_each(|&file| _ = self.segments.pin(file, false));
     }
 }

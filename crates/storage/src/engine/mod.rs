@@ -44,8 +44,10 @@
 //! checkpoint, which syncs them.
 
 mod cycle;
+mod feed;
 mod groups;
 mod image;
+mod mirror;
 mod presence;
 mod recovered;
 mod replay;
@@ -59,9 +61,11 @@ use std::sync::atomic::AtomicBool;
 
 use cycle::Progress;
 pub use cycle::{CheckpointReport, ChunkSink, LiveChunk, QueueOwner};
+pub use feed::Feed;
 pub(crate) use groups::NoGroups;
 pub use groups::{Committed, GroupRecovery};
 pub use image::{Image, Part};
+pub use mirror::{ImageParts, Mirror, Promotion, Slot, SourceDefinitions};
 use posthouse_model::sync::Mutex;
 pub use recovered::{Recovered, RecoveredQueue};
 pub use restoring::{Appended, BacklogChoice, RestoreError, Restoring, StoredImage};

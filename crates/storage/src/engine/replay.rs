@@ -26,8 +26,8 @@ use crate::wal::{Enqueue, LogRecord};
 /// Bytes handed to one segment write.
 const WRITE_BYTES: usize = 8 << 20;
 
-pub(crate) struct Replay<'a> {
-    segments: &'a SegmentStore,
+pub(crate) struct Replay {
+    segments: Arc<SegmentStore>,
     /// Bytes of records that may be in memory.
     budget: usize,
     /// Minimum size in bytes at which a record's queues share one chunk.
@@ -41,10 +41,10 @@ pub(crate) struct Replay<'a> {
     pub(super) records: u64,
 }
 
-impl<'a> Replay<'a> {
+impl Replay {
     /// Starts from a checkpoint's states. Blocks that are missing are reported, and left out unless `keeps_missing`.
     pub(super) fn new(
-        segments: &'a SegmentStore,
+        segments: &Arc<SegmentStore>,
         budget: usize,
         shared_bytes: usize,
         states: Vec<QueueState>,
@@ -55,13 +55,13 @@ impl<'a> Replay<'a> {
             .into_iter()
             .map(|state| (state.id, adopt(segments, state, keeps_missing, &mut damages)))
             .collect();
-        let deleted = HashSet::new();
+        let (segments, deleted) = (segments.clone(), HashSet::new());
         let (counting, in_memory, records) = (false, 0, 0);
         Self { segments, budget, shared_bytes, counting, in_memory, queues, deleted, damages, records }
     }
 
     /// As [`Self::new`], for a read-only check: the resulting chunks may have no records.
-    pub(crate) fn counting(segments: &'a SegmentStore, states: Vec<QueueState>) -> Self {
+    pub(crate) fn counting(segments: &Arc<SegmentStore>, states: Vec<QueueState>) -> Self {
         Self { counting: true, ..Self::new(segments, 64 << 20, usize::MAX, states, false) }
     }
 
@@ -85,7 +85,7 @@ impl<'a> Replay<'a> {
                 self.deleted.insert(queue);
                 if let Some(queue) = self.queues.remove(&queue) {
                     self.in_memory -= queue.state.memory_bytes();
-                    queue.release(self.segments);
+                    queue.release(&self.segments);
                 }
             }
         }
@@ -120,6 +120,26 @@ impl<'a> Replay<'a> {
         self.try_page_out()
     }
 
+    /// Takes over a backlog whose blocks count as live already.
+    pub(super) fn insert(&mut self, queue: RecoveredQueue) {
+        self.in_memory += queue.state.memory_bytes();
+        self.queues.insert(queue.id, queue);
+    }
+
+    /// Returns all backlogs. Their messages in memory must stay as they are.
+    pub(super) fn queues_mut(&mut self) -> &mut BTreeMap<QueueId, RecoveredQueue> {
+        &mut self.queues
+    }
+
+    pub(super) fn queues(&self) -> &BTreeMap<QueueId, RecoveredQueue> {
+        &self.queues
+    }
+
+    /// Forgets which queues were deleted: no later record names them.
+    pub(super) fn forget_deleted(&mut self) {
+        self.deleted = HashSet::new();
+    }
+
     /// Returns an id above that of every queue seen so far.
     pub(super) fn next_queue_id(&self) -> u64 {
         let named = self.queues.keys().chain(&self.deleted).filter(|&&id| id != NO_QUEUE);
@@ -152,7 +172,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Applies a record that adds no messages.
-    fn change(&mut self, id: QueueId, record: QueueRecord<'_>) {
+    pub(super) fn change(&mut self, id: QueueId, record: QueueRecord<'_>) {
         if let Some(queue) = self.known(id) {
             queue.apply(record);
         }
@@ -211,9 +231,14 @@ impl<'a> Replay<'a> {
     }
 
     fn drop_settled(&mut self) {
+        self.queues.values_mut().for_each(|queue| queue.state.close());
+        self.drop_settled_chunks();
+    }
+
+    /// Frees the complete chunks that have no message left.
+    pub(super) fn drop_settled_chunks(&mut self) {
         self.in_memory = 0;
         for queue in self.queues.values_mut() {
-            queue.state.close();
             queue.state.retain(|chunk| {
                 if let (0, Source::Block(location)) = (chunk.live(), &chunk.source) {
                     self.segments.release(location);

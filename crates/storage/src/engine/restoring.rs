@@ -28,14 +28,14 @@ use crate::encryption::KeysInUse;
 use crate::error::StorageError;
 use crate::keys::Keyring;
 use crate::meta::{MetaOp, MetaStore};
-use crate::segment::{BlockIn, Class, SEGMENT_BYTES, SegmentFile, SegmentId, SegmentStore};
+use crate::segment::{BlockIn, Class, Location, SEGMENT_BYTES, SegmentFile, SegmentId, SegmentStore};
 use crate::wal::log_format::each_record;
 use crate::wal::{Enqueue, LogRecord, Shortage, Wal, WalEvents, WalOptions};
 
 /// Why a restore has failed, in one line.
 pub type RestoreError = Box<dyn Error + Send + Sync>;
 
-type Result<T> = std::result::Result<T, RestoreError>;
+pub(super) type Result<T> = std::result::Result<T, RestoreError>;
 
 /// An image in a backup.
 pub trait StoredImage {
@@ -104,12 +104,7 @@ impl Restoring {
         name: &str,
         read: impl FnOnce(&mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()>,
     ) -> Result<()> {
-        let path = self.dir.path().join(name);
-        let dir = path.parent().unwrap_or(&path);
-        make_sub_directory(dir).map_err(io("make", dir))?;
-        let mut file = private().create_new(true).open(&path).map_err(io("create", &path))?;
-        read(&mut |piece| Ok(file.write_all(piece).map_err(io("write", &path))?))?;
-        Ok(file.sync_all().and_then(|()| sync_directory(dir)).map_err(io("sync", &path))?)
+        write_file(&self.dir.path().join(name), read)
     }
 
     /// Writes the definitions, and lets brokers start on the directory.
@@ -117,14 +112,32 @@ impl Restoring {
     /// # Errors
     /// It cannot be written.
     pub fn finish(mut self, definitions: Vec<MetaOp>) -> Result<()> {
-        let meta = MetaStore::open_with_keys(&self.dir.meta_file(), self.disk.keys(), Arc::new(|_| {}))?;
-        meta.store(definitions);
-        meta.close()?;
-        drop(meta);
+        write_definitions(&self.dir, self.disk.keys(), definitions)?;
         self.dir.set_format(self.disk.keys().is_some())?;
         self.is_finished = true;
         Ok(())
     }
+}
+
+pub(super) fn write_file(
+    path: &Path,
+    read: impl FnOnce(&mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()>,
+) -> Result<()> {
+    let dir = path.parent().unwrap_or(path);
+    make_sub_directory(dir).map_err(io("make", dir))?;
+    let mut file = private().create(true).truncate(true).open(path).map_err(io("create", path))?;
+    read(&mut |piece| Ok(file.write_all(piece).map_err(io("write", path))?))?;
+    Ok(file.sync_all().and_then(|()| sync_directory(dir)).map_err(io("sync", path))?)
+}
+
+pub(super) fn write_definitions(
+    dir: &DataDir,
+    keys: Option<&Keyring>,
+    definitions: Vec<MetaOp>,
+) -> Result<()> {
+    let meta = MetaStore::open_with_keys(&dir.meta_file(), keys, Arc::new(|_| {}))?;
+    meta.store(definitions);
+    Ok(meta.close()?)
 }
 
 impl Drop for Restoring {
@@ -148,7 +161,7 @@ pub(super) fn restore_messages(
     images: &[&dyn StoredImage],
     appended: &[Appended],
 ) -> Result<u64> {
-    let segments = SegmentStore::open(disk.clone(), dir, 0, SEGMENT_BYTES)?;
+    let segments = Arc::new(SegmentStore::open(disk.clone(), dir, 0, SEGMENT_BYTES)?);
     let mut states = Vec::new();
     for image in images {
         states.append(&mut copy_blocks(&**disk, &segments, *image)?);
@@ -177,7 +190,22 @@ pub(super) fn restore_messages(
 }
 
 /// Copies the blocks of an image, and returns its states with their new ids and locations.
-fn copy_blocks(disk: &dyn Disk, to: &SegmentStore, image: &dyn StoredImage) -> Result<Vec<QueueState>> {
+pub(super) fn copy_blocks(
+    disk: &dyn Disk,
+    to: &SegmentStore,
+    image: &dyn StoredImage,
+) -> Result<Vec<QueueState>> {
+    let mut written = Vec::new();
+    copy_blocks_noting(disk, to, image, &mut written)
+        .inspect_err(|_| written.iter().for_each(|at| to.release(at)))
+}
+
+fn copy_blocks_noting(
+    disk: &dyn Disk,
+    to: &SegmentStore,
+    image: &dyn StoredImage,
+    written: &mut Vec<Location>,
+) -> Result<Vec<QueueState>> {
     let mut bytes = Vec::new();
     image.read(Part::States, &mut |piece| {
         bytes.extend_from_slice(piece);
@@ -210,6 +238,7 @@ fn copy_blocks(disk: &dyn Disk, to: &SegmentStore, image: &dyn StoredImage) -> R
                 }
             };
             let locations = to.write(Class::Durable, &references.iter().map(copy).collect::<Vec<_>>())?;
+            written.extend(&locations);
             for ((queue, place), location) in references.into_iter().zip(locations) {
                 states[queue].1.blocks[place].location = location;
             }
@@ -218,7 +247,7 @@ fn copy_blocks(disk: &dyn Disk, to: &SegmentStore, image: &dyn StoredImage) -> R
     Ok(states.into_iter().map(|(id, state)| QueueState { id, ..state }).collect())
 }
 
-const UNREADABLE: &str = "the backup has messages in a form that this version cannot read";
+pub(super) const UNREADABLE: &str = "the backup has messages in a form that this version cannot read";
 
 /// Opens a segment file of an image. It stays in memory: an encrypted backup may hold files from before the encryption.
 fn fetch(disk: &dyn Disk, image: &dyn StoredImage, id: SegmentId) -> Result<SegmentFile> {
@@ -234,7 +263,7 @@ fn backlog_id(image: &dyn StoredImage, backlog: QueueId) -> Option<QueueId> {
     Some(image.new_id(backlog.without_backlog())?.with_backlog_of(backlog.0))
 }
 
-fn apply_journal(replay: &mut Replay<'_>, image: &dyn StoredImage, part: Part) -> Result<()> {
+fn apply_journal(replay: &mut Replay, image: &dyn StoredImage, part: Part) -> Result<()> {
     let mut pending = Vec::new();
     image.read(part, &mut |piece| {
         pending.extend_from_slice(piece);
@@ -246,7 +275,7 @@ fn apply_journal(replay: &mut Replay<'_>, image: &dyn StoredImage, part: Part) -
 }
 
 /// Applies a record, or if it is not `whole` only what adds messages.
-fn apply(replay: &mut Replay<'_>, image: &dyn StoredImage, record: LogRecord<'_>, whole: bool) -> Result<()> {
+fn apply(replay: &mut Replay, image: &dyn StoredImage, record: LogRecord<'_>, whole: bool) -> Result<()> {
     let mut change = |queue, record: QueueRecord<'_>| match backlog_id(image, queue) {
         Some(queue) if whole || matches!(record, QueueRecord::Enqueued { .. }) => {
             replay.apply_to(queue, record)
@@ -274,8 +303,8 @@ fn apply(replay: &mut Replay<'_>, image: &dyn StoredImage, record: LogRecord<'_>
     Ok(())
 }
 
-fn append(
-    replay: &mut Replay<'_>,
+pub(super) fn append(
+    replay: &mut Replay,
     segments: &SegmentStore,
     Appended { from, to, backlog }: &Appended,
 ) -> Result<()> {
@@ -309,7 +338,7 @@ fn append(
 
 /// Returns the state of a queue whose messages are all in segments. What it covers stays as it was, so that a start
 /// finds the publishers' numbers of the later messages as it does for those in the log.
-fn state_of(RecoveredQueue { id, state, .. }: &RecoveredQueue) -> QueueState {
+pub(super) fn state_of(RecoveredQueue { id, state, .. }: &RecoveredQueue) -> QueueState {
     let blocks = state.chunks().filter_map(|chunk| {
         let Source::Block(location) = chunk.source else { return None };
         Some(BlockRef {
@@ -340,8 +369,8 @@ fn state_of(RecoveredQueue { id, state, .. }: &RecoveredQueue) -> QueueState {
     }
 }
 
-/// The owner of a log that gets no record.
-struct Unheard;
+/// The owner of a log that gets no record, or that is asked for its state.
+pub(super) struct Unheard;
 
 impl WalEvents for Unheard {
     fn fatal(&self, _: &StorageError) {}

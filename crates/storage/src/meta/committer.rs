@@ -9,6 +9,7 @@ use posthouse_model::sync::{Condvar, Mutex};
 
 use super::redb_store::RedbStore;
 use super::{MetaError, MetaFatal, MetaOp, MetaPos, MetaWaiter};
+use crate::journal::Journals;
 
 /// Commits a batch; tests replace it to make commits slow or fail.
 pub(super) trait Commit: Send + Sync {
@@ -54,6 +55,7 @@ struct Shared {
     done: Condvar,
     queued_bytes: AtomicUsize,
     committed: AtomicU64,
+    journals: Journals,
 }
 
 pub(super) struct Writer {
@@ -89,6 +91,11 @@ impl Writer {
             self.shared.work.notify_one();
         }
         position
+    }
+
+    /// Those that get each commit, before it counts as committed.
+    pub(super) fn journals(&self) -> &Journals {
+        &self.shared.journals
     }
 
     pub(super) fn queued_bytes(&self) -> usize {
@@ -175,6 +182,7 @@ fn run(shared: &Shared, store: &dyn Commit, fatal: &MetaFatal) {
             }
             return;
         }
+        shared.journals.each(|journal| super::dump::append_as_notes(journal, &ops));
         let bytes = ops.iter().map(MetaOp::memory_bytes).sum();
         shared.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         publish(shared, position);

@@ -31,6 +31,7 @@ use std::sync::{Arc, OnceLock};
 
 use committer::Writer;
 pub use dump::{DumpedEntry, read_dump};
+pub(crate) use dump::{entry_of, note_of};
 use posthouse_model::sync::Mutex;
 use redb_store::RedbStore;
 pub(crate) use redb_store::exists;

@@ -19,7 +19,7 @@ struct Account {
     /// A block in it is damaged, so it is not compacted.
     set_aside: bool,
     /// An image needs it, so it is not deleted.
-    is_pinned: bool,
+    pins: u32,
     key: Option<KeyId>,
     total_bytes: u64,
     live_bytes: u64,
@@ -28,8 +28,8 @@ struct Account {
 
 impl Account {
     fn new(class: Class, total_bytes: u64, key: Option<KeyId>) -> Self {
-        let (open, set_aside, is_pinned) = (false, false, false);
-        Self { class, open, set_aside, is_pinned, key, total_bytes, live_bytes: 0, live_blocks: 0 }
+        let (open, set_aside, pins) = (false, false, 0);
+        Self { class, open, set_aside, pins, key, total_bytes, live_bytes: 0, live_blocks: 0 }
     }
 
     /// The bytes of the file, less those that only seal its live blocks. A copy of them would have these again.
@@ -62,10 +62,10 @@ impl Files {
         u64::from(location.offset) + u64::from(location.len) + u64::from(sealing_bytes(key))
     }
 
-    /// Sets whether a file must stay. Returns its size and its key.
+    /// Adds or takes away a reason for a file to stay. Returns its size and its key.
     pub(super) fn pin(&mut self, id: SegmentId, is_pinned: bool) -> Option<(u64, Option<KeyId>)> {
         let account = self.accounts.get_mut(&id)?;
-        account.is_pinned = is_pinned;
+        account.pins = if is_pinned { account.pins + 1 } else { account.pins.saturating_sub(1) };
         Some((account.total_bytes, account.key))
     }
 
@@ -149,7 +149,7 @@ impl Files {
     }
 
     pub(super) fn retired(&self) -> Vec<SegmentId> {
-        let dead = |a: &Account| a.class == Class::Durable && !a.open && !a.is_pinned && a.live_blocks == 0;
+        let dead = |a: &Account| a.class == Class::Durable && !a.open && a.pins == 0 && a.live_blocks == 0;
         self.accounts.iter().filter(|(_, a)| dead(a)).map(|(id, _)| *id).collect()
     }
 

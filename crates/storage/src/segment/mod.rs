@@ -342,8 +342,8 @@ impl SegmentStore {
         self.files.lock().usage(class)
     }
 
-    /// Sets whether a durable file stays although it is dead. Returns its present size, below which it never changes,
-    /// and its key.
+    /// Adds or takes away a reason for a durable file to stay although it is dead. Returns its present size, below
+    /// which it never changes, and its key.
     pub(crate) fn pin(&self, file: SegmentId, is_pinned: bool) -> Option<(u64, Option<KeyId>)> {
         self.files.lock().pin(file, is_pinned)
     }

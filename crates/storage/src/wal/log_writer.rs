@@ -203,9 +203,7 @@ impl LogWriter {
             self.sealed = Vec::new();
         }
         // Before the positions advance: whoever waits for them then finds the records in the journal.
-        if let Some(journal) = self.inner.journal() {
-            journal.append(self.buffer.of_queues());
-        }
+        self.inner.journals.each(|journal| journal.append(self.buffer.of_queues()));
         self.inner.written.raise(self.written, &mut self.due);
         Ok(())
     }

@@ -43,7 +43,7 @@ pub use waiters::LogWaiter;
 
 use crate::disk::Disk;
 use crate::error::StorageError;
-use crate::journal::Journal;
+use crate::journal::Journals;
 use files::log_file::LogFileFactory;
 use files::ring::Ring;
 use log_writer::LogWriter;
@@ -95,8 +95,7 @@ struct Inner {
     over_limit: AtomicBool,
     /// See [`Wal::retire_files`].
     retired_below: AtomicU64,
-    /// See [`Wal::journal`].
-    journal: Mutex<Option<Arc<Journal>>>,
+    journals: Journals,
     /// A caller saw the log congested and is to be notified of the end.
     congested: AtomicBool,
     /// See [`Ring::is_stuck`].
@@ -188,15 +187,10 @@ impl Wal {
         Stage::new(self)
     }
 
-    /// Returns the journal of the image that is being taken, if any. It gets the records of queues as they are written;
-    /// the owner adds the changes of replication groups when it has applied them.
-    pub fn journal(&self) -> Option<Arc<Journal>> {
-        self.inner.journal()
-    }
-
-    /// Begins or ends the journal.
-    pub(crate) fn set_journal(&self, journal: Option<Arc<Journal>>) {
-        *self.inner.journal.lock() = journal;
+    /// Returns the journals of images. They get the records of queues as they are written; the owner adds the changes
+    /// of replication groups when it has applied them.
+    pub fn journals(&self) -> &Journals {
+        &self.inner.journals
     }
 
     /// Returns the position after everything staged.
@@ -384,17 +378,13 @@ impl Inner {
             ring_changed: Condvar::new(),
             over_limit: AtomicBool::new(false),
             retired_below: AtomicU64::new(0),
-            journal: Mutex::default(),
+            journals: Journals::default(),
             congested: AtomicBool::new(false),
             stuck: AtomicBool::new(false),
             counter: counts::Counter::default(),
             stopped: AtomicBool::new(false),
             stop_reason: OnceLock::new(),
         }
-    }
-
-    fn journal(&self) -> Option<Arc<Journal>> {
-        self.journal.lock().clone()
     }
 
     fn note_appended(&self, position: Lsn, lazy: bool) {

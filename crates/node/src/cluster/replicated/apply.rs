@@ -147,7 +147,7 @@ impl Apply for Applier {
             }
         }
         // Afterwards: an image that begins meanwhile has these changes in its states or in its journal.
-        services.wal().and_then(|wal| wal.journal()).inspect(|journal| journal.append_entry(group, entry));
+        services.wal().inspect(|wal| wal.journals().append_entry(group, entry));
         if !changes.deleted.is_empty() {
             let mut queues = self.queues.lock();
             changes.deleted.iter().for_each(|id| _ = queues.remove(id));

@@ -92,5 +92,6 @@ fn replaced_replica_spoils_the_image_and_a_dropped_one_pins_nothing() {
     assert!(matches!(image.end(true), Err(StorageError::Image(_))));
     assert!(owner.store.segments().retired().is_empty());
     drop(image);
-    assert!(!owner.store.segments().retired().is_empty() && owner.store.wal().journal().is_none());
+    assert!(!owner.store.segments().retired().is_empty());
+    owner.store.wal().journals().each(|_| panic!("the journal has not ended"));
 }

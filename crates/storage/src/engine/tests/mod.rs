@@ -1,6 +1,7 @@
 mod encryption;
 mod full_disk;
 mod images;
+mod mirrors;
 mod owner;
 mod presence;
 mod rewriting;

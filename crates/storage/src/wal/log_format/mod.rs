@@ -404,6 +404,13 @@ impl<'a> Enqueue<'a> {
     pub fn records(&self) -> &'a [u8] {
         self.records
     }
+
+    /// Returns the same messages for other queues. `buffer` holds those.
+    pub(crate) fn with_targets(self, targets: &[(QueueId, Seq)], buffer: &'a mut Vec<u8>) -> Self {
+        buffer.clear();
+        buffer.extend(targets.iter().flat_map(|&(queue, first)| [queue.0, first]).flat_map(u64::to_le_bytes));
+        Self { targets: buffer, ..self }
+    }
 }
 
 /// Ranges of numbers, in the order staged.

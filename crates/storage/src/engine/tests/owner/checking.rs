@@ -117,6 +117,12 @@ impl Owner {
         }
     }
 
+    /// Gives the queues other ids. Their blocks cannot be read afterwards.
+    pub(in super::super) fn rename(&self, id_of: impl Fn(QueueId) -> QueueId) {
+        let mut queues = self.queues.lock();
+        *queues = std::mem::take(&mut *queues).into_iter().map(|(id, queue)| (id_of(id), queue)).collect();
+    }
+
     pub(in super::super) fn unsettled(&self) -> usize {
         let queues = self.queues.lock();
         queues

@@ -1,0 +1,120 @@
+//! Keeps a copy of a queue's durable state from outgrowing the original, if the copy gets records and no checkpoints.
+//!
+//! Checkpoints alone have the publishers of a stream's older messages, and they alone drop the values that a queue has
+//! forgotten. A *summary* is that part of a checkpoint.
+
+use posthouse_model::ids::Seq;
+
+use super::{DurableQueue, QueueState};
+use crate::notes::{self, Note, Remembered};
+
+fn is_of_publisher(note: &Note) -> bool {
+    matches!(notes::read(&note.key, &note.value), Some(Remembered::Publisher(..)))
+}
+
+impl<L> QueueState<L> {
+    /// Returns the numbers of the state, its publishers, and the oldest value that it remembers.
+    pub fn summary(mut self) -> Self {
+        let values = self.notes.iter().filter_map(|note| Note::read_values(&note.key, &note.value)?.1.next());
+        let oldest = values.min_by_key(|value| value.stamp).map(|value| Note::kept_values(&[value]));
+        self.notes.retain(is_of_publisher);
+        self.notes.extend(oldest);
+        let (blocks, attempts, delays, delivery_times) = Default::default();
+        Self { blocks, attempts, delays, delivery_times, ..self }
+    }
+
+    /// Gives the state of a copy the publishers of its last summary. A start finds later ones in the messages.
+    pub fn take_publishers(&mut self, summary: Option<Self>) {
+        self.covered = summary.as_ref().map_or(0, |summary| summary.covered.min(self.next_seq));
+        self.notes.retain(|note| !is_of_publisher(note));
+        self.notes.extend(summary.into_iter().flat_map(|summary| summary.notes).filter(is_of_publisher));
+    }
+}
+
+impl<L: Copy> DurableQueue<L> {
+    /// Drops the notes whose values have all expired, or are older than those of a summary.
+    pub fn forget_values(&mut self, summary: &QueueState<L>, now_ms: u64) {
+        let oldest =
+            summary.notes.iter().find_map(|note| Note::read_values(&note.key, &note.value)?.1.next());
+        let oldest = oldest.map_or(0, |value| value.stamp);
+        self.notes.retain(|key, value| {
+            Note::read_values(key, value)
+                .is_none_or(|(_, mut all)| all.any(|value| value.stamp >= oldest && value.until_ms > now_ms))
+        });
+    }
+
+    /// Returns the value of a note.
+    pub fn note(&self, key: &[u8]) -> Option<&[u8]> {
+        self.notes.get(key).map(Vec::as_slice)
+    }
+
+    /// Returns the number below which records add no messages any more.
+    pub fn entered_below(&self) -> Seq {
+        self.entered_below
+    }
+
+    /// Gives the chunk that begins at `first_seq` another place. Returns the place that is no longer needed.
+    pub fn relocate(&mut self, first_seq: Seq, to: L) -> L {
+        let at = self.chunks.binary_search_by_key(&first_seq, |chunk| chunk.first_seq);
+        match at.map(|at| &mut self.chunks[at].source) {
+            Ok(super::Source::Block(place)) => std::mem::replace(place, to),
+            _ => to,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use posthouse_model::queue_record::QueueRecord;
+
+    use super::*;
+    use crate::notes::KeptValue;
+
+    fn value(stamp: u64, until_ms: u64) -> KeptValue {
+        KeptValue { stamp, value: stamp.into(), until_ms }
+    }
+
+    fn state(covered: Seq, notes: Vec<Note>) -> QueueState<()> {
+        let (blocks, attempts, delays, delivery_times) = Default::default();
+        let (id, next_seq, floor, delivered_below) = (posthouse_model::ids::QueueId(1), 9, 0, 0);
+        QueueState {
+            id,
+            next_seq,
+            floor,
+            covered,
+            delivered_below,
+            blocks,
+            notes,
+            attempts,
+            delays,
+            delivery_times,
+        }
+    }
+
+    #[test]
+    fn copy_forgets_the_values_that_the_original_has_forgotten() {
+        let notes = [
+            Note::new_values(&[value(1, 900), value(2, 900)]),
+            Note::new_values(&[value(3, 900), value(4, 900)]),
+            Note::new_values(&[value(5, 100)]),
+            Note::offset(b"app", Some(3)),
+        ];
+        let mut copy = DurableQueue::<()>::default();
+        for Note { key, value } in notes.clone() {
+            copy.apply(QueueRecord::Note { key: key.into(), value: value.into() });
+        }
+        copy.forget_values(
+            &state(0, vec![Note::kept_values(&[value(4, 900), value(6, 900)])]).summary(),
+            500,
+        );
+        assert_eq!(notes.map(|note| copy.note(&note.key).is_some()), [false, true, false, true]);
+    }
+
+    #[test]
+    fn copy_gets_the_publishers_of_its_summary_alone() {
+        let (offset, newer) = (Note::offset(b"app", Some(3)), Note::publisher(b"new", 7, 4));
+        let mut copy = state(9, vec![Note::publisher(b"old", 1, 1), offset.clone()]);
+        copy.take_publishers(Some(state(5, vec![Note::offset(b"app", Some(1)), newer.clone()]).summary()));
+        assert_eq!(copy, state(5, vec![offset, newer]));
+    }
+}

@@ -1,0 +1,166 @@
+//! What a running store gives a standby: an [image](Image) whose journal lasts, and has two more kinds of notes.
+//!
+//! * Changes of definitions are notes of [`DEFINITIONS`], so they keep their place among the messages.
+//! * The log does not show everything: streams drop old messages, and queues forget values. A checkpoint takes that
+//!   from the queues themselves. So does a *summary*, which is a queue's state without its blocks, as a note of that
+//!   queue.
+//!
+//! A standby reads the journal up to a *cut*, which is the mark and the end of an image at once. [`Mirror`] stores it.
+//!
+//! [`Mirror`]: super::Mirror
+
+use std::collections::{BTreeSet, HashMap};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
+
+use posthouse_model::ids::QueueId;
+use posthouse_model::sync::Mutex;
+
+use super::image::{Image, Part};
+use super::{MessageStore, QueueOwner, Storage};
+use crate::checkpoint::{self, QueueState};
+use crate::error::StorageError;
+use crate::journal::{DEFINITIONS, Journal};
+use crate::segment::SegmentId;
+
+/// The key of a summary. No kind of a queue's own notes has this number.
+pub(super) const SUMMARY: &[u8] = &[u8::MAX];
+
+/// An image with a lasting journal.
+pub struct Feed {
+    image: Image,
+    /// The hash of each backlog's last summary.
+    summaries: Mutex<HashMap<QueueId, u64>>,
+}
+
+impl Storage {
+    /// Begins a feed, as [`MessageStore::begin_image`] does. It fails when more than `limit` bytes of its journal are
+    /// not released. Definitions that are dumped afterwards are its base.
+    ///
+    /// # Errors
+    /// The disk is full or has failed.
+    pub fn begin_feed(
+        &self,
+        owner: &dyn QueueOwner,
+        (groups, limit): (BTreeSet<u16>, u64),
+        wanted: &dyn Fn(QueueId) -> bool,
+    ) -> Result<Feed, StorageError> {
+        let feed = self.messages.begin_feed(owner, (groups, limit), wanted)?;
+        self.meta.tell(&feed.image.journal);
+        Ok(feed)
+    }
+}
+
+impl MessageStore {
+    pub(super) fn begin_feed(
+        &self,
+        owner: &dyn QueueOwner,
+        (groups, limit): (BTreeSet<u16>, u64),
+        wanted: &dyn Fn(QueueId) -> bool,
+    ) -> Result<Feed, StorageError> {
+        let journal = Journal::new(self.disk.clone(), &self.dir, groups, Some(limit));
+        Ok(Feed { image: self.begin_image_with(journal, owner, wanted)?, summaries: Mutex::default() })
+    }
+
+    /// Adds the summaries that have changed to a feed, and the deletion of those queues of a `copy` that no longer
+    /// exist: the log of a cluster does not show every deletion. That costs about what a checkpoint of idle queues
+    /// does. Unless it `waits`, it does nothing during a checkpoint.
+    ///
+    /// # Errors
+    /// The store is closed.
+    pub fn summarize(
+        &self,
+        feed: &Feed,
+        (owner, wanted): (&dyn QueueOwner, &dyn Fn(QueueId) -> bool),
+        mut copy: BTreeSet<QueueId>,
+        waits: bool,
+    ) -> Result<(), StorageError> {
+        if !waits && self.is_busy() {
+            return Ok(());
+        }
+        let (_between, mut known) = (self.between_cycles()?, feed.summaries.lock());
+        let (before, mut changed) = (std::mem::take(&mut *known), Vec::new());
+        copy.remove(&DEFINITIONS);
+        owner.states(&mut |state| {
+            let id = state.id;
+            copy.remove(&id.without_backlog());
+            if wanted(id) {
+                let (summary, mut hasher) = (summary_of(state), DefaultHasher::new());
+                summary.hash(&mut hasher);
+                known.insert(id, hasher.finish());
+                changed.extend((before.get(&id) != known.get(&id)).then_some((id, summary)));
+            }
+        });
+        feed.image.journal.append_staged(|stage| {
+            changed.iter().for_each(|(id, summary)| _ = stage.note(*id, SUMMARY, summary));
+            copy.into_iter().for_each(|id| _ = stage.queue_deleted(id));
+        });
+        Ok(())
+    }
+}
+
+/// Returns the value of a summary.
+pub(super) fn summary_of(state: QueueState) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    checkpoint::encode_state(&state.summary(), &mut bytes);
+    bytes
+}
+
+impl Feed {
+    /// Returns the image. Its parts are final, apart from the journal.
+    pub fn image(&self) -> &Image {
+        &self.image
+    }
+
+    /// Returns a position of the journal below which it has everything that was staged before the call.
+    ///
+    /// # Errors
+    /// The journal lacks changes, or the disk is full.
+    pub fn cut(&self) -> Result<u64, StorageError> {
+        self.image.sync()?;
+        self.end()
+    }
+
+    /// Returns the end of the journal.
+    ///
+    /// # Errors
+    /// It lacks changes.
+    pub fn end(&self) -> Result<u64, StorageError> {
+        self.image.journal.end()
+    }
+
+    /// Appends a range of a part to `out`. Segment files are read in ascending order and before the journal, so earlier
+    /// ones are released.
+    ///
+    /// # Errors
+    /// The part is shorter, is released, or cannot be read.
+    pub fn read(&self, part: Part, range: Range<u64>, out: &mut Vec<u8>) -> Result<(), StorageError> {
+        let is_read = |file: &SegmentId| match part {
+            Part::Segment(next) => *file < next,
+            _ => part == Part::Journal,
+        };
+        self.image.pinned().into_iter().filter(is_read).for_each(|file| self.image.release(file));
+        self.image.read(part, range, out)
+    }
+
+    /// Frees the journal below a position.
+    pub fn release(&self, below: u64) {
+        self.image.journal.release(below);
+    }
+
+    /// Whether it keeps segment files from being deleted.
+    pub fn pins_files(&self) -> bool {
+        !self.image.pinned().is_empty()
+    }
+
+    /// Whether its journal grows on the disk.
+    pub fn grows_on_disk(&self) -> bool {
+        self.image.journal.has_file()
+    }
+
+    /// Gives it up, and frees all that it holds.
+    pub fn fail(&self, problem: &str) {
+        self.image.journal.fail(problem);
+        self.image.pinned().into_iter().for_each(|file| self.image.release(file));
+    }
+}

@@ -1,0 +1,160 @@
+//! A mirror follows a feed while queues change, crashes, and is promoted.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use super::*;
+use crate::journal::DEFINITIONS;
+
+const SLOT: Slot = 3;
+
+struct Standby {
+    disk: SimDisk,
+    mirror: Mirror,
+    /// How far the journal was read, and the last cut.
+    read: u64,
+    cut: u64,
+}
+
+fn open_mirror(disk: &SimDisk) -> Mirror {
+    Mirror::open_on(with_keys(disk.clone(), encryption::keys()), Path::new(DIR), options()).unwrap()
+}
+
+fn begin(owner: &Owner) -> Feed {
+    owner.store.begin_feed(owner, (BTreeSet::new(), 64 << 20), &|_| true).unwrap()
+}
+
+impl Standby {
+    fn of(feed: &Feed, seed: u64) -> Self {
+        let (disk, parts) = (new_disk(seed), feed.image().parts());
+        let mut mirror = open_mirror(&disk);
+        let read = |part: Part, sink: &mut dyn FnMut(&[u8]) -> Result<(), RestoreError>| {
+            let mut bytes = Vec::new();
+            feed.read(part, 0..parts.iter().find(|(known, _)| *known == part).unwrap().1, &mut bytes)?;
+            sink(&bytes)
+        };
+        mirror.add_image(SLOT, &read, &[]).unwrap();
+        mirror.commit(&0_u64.to_le_bytes(), &HashSet::from([SLOT])).unwrap();
+        Self { disk, mirror, read: 0, cut: 0 }
+    }
+
+    fn receive(&mut self, feed: &Feed, end: u64) {
+        let mut bytes = Vec::new();
+        feed.read(Part::Journal, self.read..end, &mut bytes).unwrap();
+        bytes.chunks(1500).for_each(|piece| self.mirror.receive(SLOT, piece).unwrap());
+        self.read = end;
+    }
+
+    fn round(&mut self, feed: &Feed) {
+        self.receive(feed, feed.cut().unwrap());
+        self.mirror.commit(&self.cut.to_le_bytes(), &HashSet::from([SLOT])).unwrap();
+        feed.release(std::mem::replace(&mut self.cut, self.read));
+    }
+
+    fn crash(&mut self) {
+        self.disk = self.disk.crash();
+        self.mirror = open_mirror(&self.disk);
+        self.read = u64::from_le_bytes(self.mirror.committed().unwrap().try_into().unwrap());
+        self.cut = self.read;
+    }
+
+    /// Returns a broker's store whose queues have their ids at the source.
+    fn promote(self, before: &Owner) -> Owner {
+        let ids = self.mirror.ids(SLOT).filter(|(there, _)| *there != DEFINITIONS);
+        let old: HashMap<_, _> = ids.map(|(there, here)| (here, there)).collect();
+        let kept = old.keys().copied().collect();
+        self.mirror.promote(Promotion { definitions: Vec::new(), kept, appended: Vec::new() }).unwrap();
+        let (promoted, recovered) = start(&self.disk.crash(), Some(before));
+        assert!(!recovered.clean);
+        promoted.accounts_agree();
+        promoted.rename(|id| old[&id.without_backlog()].with_backlog_of(id.0));
+        promoted
+    }
+}
+
+/// What the standby does.
+#[derive(Clone, Copy, Debug)]
+enum Deed {
+    Round,
+    /// It reads a part of a round, which may end within a record.
+    Begin,
+    Summarize,
+    Checkpoint,
+    Crash,
+}
+
+fn deed() -> impl Strategy<Value = Deed> {
+    prop::sample::select(
+        &[Deed::Round, Deed::Round, Deed::Begin, Deed::Summarize, Deed::Checkpoint, Deed::Crash][..],
+    )
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 80, ..ProptestConfig::default() })]
+
+    #[test]
+    fn promoted_mirror_is_the_state_at_its_last_cut(
+        seed: u64,
+        keys in 0u8..2,
+        before in prop::collection::vec(command(), 0..30),
+        during in prop::collection::vec((command(), prop::option::of(deed())), 0..60),
+    ) {
+        encryption::set_keys(0..keys);
+        let (owner, _) = start(&new_disk(seed), None);
+        // No queue of a broker has the id 0.
+        owner.enqueue(&[0], 1, 1, 0);
+        owner.delete(0);
+        before.iter().for_each(|command| act(&owner, command).unwrap());
+        let feed = begin(&owner);
+        let mut standby = Standby::of(&feed, seed);
+        for (command, deed) in during.iter().filter(|(command, _)| !matches!(command, Command::Replace)) {
+            act(&owner, command).unwrap();
+            match deed {
+                Some(Deed::Round) => standby.round(&feed),
+                Some(Deed::Begin) => standby.receive(&feed, standby.read.midpoint(feed.cut().unwrap())),
+                Some(Deed::Summarize) => {
+                    let copy = standby.mirror.ids(SLOT).map(|(there, _)| there).collect();
+                    owner.store.summarize(&feed, (&owner, &|_| true), copy, true).unwrap();
+                }
+                Some(Deed::Checkpoint) => standby.mirror.checkpoint().unwrap(),
+                Some(Deed::Crash) => standby.crash(),
+                None => {}
+            }
+        }
+        (0..2).for_each(|_| standby.round(&feed));
+        let promoted = standby.promote(&owner);
+        owner.check(owner.store.wal().durable(), &promoted);
+        prop_assert_eq!(owner.unsettled(), promoted.unsettled());
+    }
+}
+
+#[test]
+fn removals_wait_for_the_next_cut() {
+    for (rounds, unsettled) in [(1, 10 + 4), (2, 10 - 3)] {
+        let (owner, _) = start(&new_disk(1), None);
+        owner.enqueue(&[1], 10, 100, 0);
+        let feed = begin(&owner);
+        let mut standby = Standby::of(&feed, 2);
+        owner.settle(1, 0, 3);
+        owner.transfer(1, 2, 0, 4);
+        (0..rounds).for_each(|_| standby.round(&feed));
+        assert_eq!(standby.promote(&owner).unsettled(), unsettled);
+    }
+}
+
+#[test]
+fn mirror_frees_what_is_settled_and_sources_that_are_not_kept() {
+    let (owner, _) = start(&new_disk(1), None);
+    (0..18).for_each(|number| owner.enqueue(&[1 + number / 9], 10, 500, 0));
+    let feed = begin(&owner);
+    let mut standby = Standby::of(&feed, 2);
+    let files = |standby: &mut Standby| {
+        standby.mirror.tidy(true, 0).unwrap();
+        standby.disk.list(&Path::new(DIR).join("segments")).unwrap().len()
+    };
+    let full = files(&mut standby);
+    owner.purge(1);
+    (0..2).for_each(|_| standby.round(&feed));
+    assert!((2..full).contains(&files(&mut standby)), "{full}");
+    standby.mirror.commit(b"none", &HashSet::new()).unwrap();
+    assert!(files(&mut standby) <= 1 && standby.mirror.ids(SLOT).count() == 0);
+}

@@ -22,6 +22,14 @@ pub(super) struct Named {
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Shovel {
+    #[serde(default = "root")]
+    vhost: String,
+    name: String,
+}
+
+#[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum Command {
     ListLinks {},
@@ -32,8 +40,8 @@ pub(super) enum Command {
     },
     PauseLink(Named),
     ResumeLink(Named),
-    DeleteShovel(Named),
-    RestartShovel(Named),
+    DeleteShovel(Shovel),
+    RestartShovel(Shovel),
     RestartFederationLink {
         id: String,
     },
@@ -56,10 +64,10 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
         }
         Command::PauseLink(named) => switch(named, false)?,
         Command::ResumeLink(named) => switch(named, true)?,
-        Command::DeleteShovel(Named { vhost, name, .. }) => {
+        Command::DeleteShovel(Shovel { vhost, name }) => {
             admin::change(broker, &operator, || admin::clear_parameter(broker, &vhost, SHOVEL, &name))?;
         }
-        Command::RestartShovel(Named { vhost, name, .. }) => {
+        Command::RestartShovel(Shovel { vhost, name }) => {
             links::restart(broker, |row| {
                 row.link.kind == SHOVEL && row.link.vhost == vhost && row.link.name == name
             })?;

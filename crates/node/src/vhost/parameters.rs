@@ -87,8 +87,10 @@ impl VirtualHost {
             if value.is_some() || former.is_some() {
                 persist();
             }
-            // Routes carry their rules.
-            inner.topology.forget_routes();
+            // Routes carry their rules. A shovel stores its progress every second.
+            if component != SWITCH {
+                inner.topology.forget_routes();
+            }
             former.is_some()
         })
     }

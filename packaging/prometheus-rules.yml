@@ -52,6 +52,14 @@ groups:
         for: 2m
         annotations:
           summary: "{{ $labels.component }} {{ $labels.name }} in {{ $labels.vhost }} has links that move no messages"
+      - alert: PosthouseStandbyBehind
+        # A restarted node knows a standby only when that has come back.
+        expr: >-
+          posthouse_standby_lag_seconds > 30
+          or (max_over_time(posthouse_standby_lag_seconds[1h]) unless posthouse_standby_lag_seconds)
+        for: 5m
+        annotations:
+          summary: "The standby {{ $labels.standby }} does not keep up with {{ $labels.instance }}"
       - alert: PosthouseDatabaseDown
         expr: posthouse_database_up == 0
         for: 1m

@@ -34,6 +34,7 @@ mod replicated;
 mod requests;
 mod schedules;
 mod silence;
+mod standbys;
 mod starting;
 mod streams;
 mod survivor;

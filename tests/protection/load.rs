@@ -1,4 +1,4 @@
-//! Backups while messages are published, acknowledged, and dead-lettered in a circle.
+//! Backups and standbys while messages are published, acknowledged, and dead-lettered in a circle.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
@@ -9,8 +9,10 @@ use posthouse_testkit::calls::persistent;
 use posthouse_testkit::{Broker, Consume, FieldValue, Method, Peer, Publish, table, text};
 
 use super::contents::typed;
+use super::standbys::{NAME, Site, await_caught_up};
 use super::{Vault, alone, await_confirms, confirming, send};
 use crate::management::eventually;
+use crate::mqtt::bridges::relay::Relay;
 
 const QUEUES: [(&str, &str); 4] = [("a", "classic"), ("b", "classic"), ("c", "quorum"), ("log", "stream")];
 
@@ -45,10 +47,8 @@ impl Drop for Ending<'_> {
     }
 }
 
-pub(crate) fn backups_have_everything(brokers: &[Broker]) {
-    let rounds = if std::env::var_os("POSTHOUSE_LONG").is_some() { 50 } else { 8 };
-    let (node, vault, progress) =
-        (|number: usize| &brokers[number % brokers.len()], Vault::new(), Progress::default());
+fn declare(brokers: &[Broker]) {
+    let node = |number: usize| &brokers[number % brokers.len()];
     for (number, (name, kind)) in QUEUES.into_iter().enumerate() {
         let mut peer = node(number + 1).peer();
         peer.declare(1, &typed(name, kind));
@@ -63,9 +63,16 @@ pub(crate) fn backups_have_everything(brokers: &[Broker]) {
         node(number).peer().declare(1, &queue);
     }
     send(node(0), "hop3", (0..CIRCLING).map(|number| number.to_string()));
+}
+
+/// Calls `act` so many times under load. Returns for each call below which number no message may have been delivered
+/// after it, and below which all were confirmed before it.
+fn under_load(brokers: &[Broker], rounds: usize, mut act: impl FnMut(usize)) -> Vec<(u64, u64)> {
+    let progress = Progress::default();
+    declare(brokers);
     let taken: Vec<_> = thread::scope(|scope| {
         let _ending = Ending(&progress);
-        let (worker, rejecter) = (confirming(node(0)), node(2).peer());
+        let (worker, rejecter) = (confirming(&brokers[0]), brokers[2 % brokers.len()].peer());
         scope.spawn(|| work(worker, &progress));
         scope.spawn(|| reject(rejecter, &progress));
         let take = |round| {
@@ -73,14 +80,53 @@ pub(crate) fn backups_have_everything(brokers: &[Broker]) {
             progress.allowed.store(before + ROUND, SeqCst);
             let confirmed =
                 eventually(|| Some(progress.confirmed.load(SeqCst)).filter(|now| *now > before.max(BACKLOG)));
-            node(round).ctl(&["backup", &vault.target()]);
+            act(round);
             (progress.delivered.load(SeqCst), confirmed)
         };
         (0..rounds).map(take).collect()
     });
     assert!(taken.iter().any(|(delivered, confirmed)| delivered < confirmed), "{taken:?}");
+    taken
+}
+
+pub(crate) fn backups_have_everything(brokers: &[Broker]) {
+    let (rounds, vault) = (if std::env::var_os("POSTHOUSE_LONG").is_some() { 50 } else { 8 }, Vault::new());
+    let taken = under_load(brokers, rounds, |round| {
+        _ = brokers[round % brokers.len()].ctl(&["backup", &vault.target()])
+    });
     for (backup, (delivered, confirmed)) in vault.list().iter().zip(taken) {
         check(&vault.restored(alone(), &["--id", backup["id"].as_str().unwrap()]), delivered, confirmed);
+    }
+}
+
+/// Each standby is cut off, killed and resumed, and is then killed for good and promoted by force.
+pub(crate) fn standbys_have_all_but_their_lag(brokers: &[Broker]) {
+    let (rounds, site, mut promoted) = (
+        if std::env::var_os("POSTHOUSE_LONG").is_some() { 40 } else { 3 },
+        Site::of(&brokers[0]),
+        Vec::new(),
+    );
+    let taken = under_load(brokers, rounds, |round| {
+        let (relay, api) = (Relay::start(), brokers[round % brokers.len()].http_address());
+        relay.cut_after(&[700 + 311 * round % 5000; 2]);
+        relay.lead_to(Some(api));
+        let mut standby = Broker::start(site.options([relay.address]));
+        await_caught_up(&standby);
+        relay.lead_to(Some(api));
+        standby.kill();
+        standby.start_again();
+        await_caught_up(&standby);
+        standby.kill();
+        relay.lead_to(None);
+        standby.start_again();
+        standby.promote(&["--force"]);
+        standby.stop();
+        brokers[0].ctl(&["forget_standby", NAME]);
+        promoted.push(standby);
+    });
+    for (mut broker, (delivered, confirmed)) in promoted.into_iter().zip(taken) {
+        broker.start_again();
+        check(&broker, delivered, confirmed);
     }
 }
 
@@ -143,4 +189,9 @@ fn check(broker: &Broker, delivered: u64, confirmed: u64) {
 #[test]
 fn backups_of_one_broker_under_load_have_everything() {
     backups_have_everything(&[Broker::start(alone())]);
+}
+
+#[test]
+fn standbys_of_one_broker_under_load_have_all_but_their_lag() {
+    standbys_have_all_but_their_lag(&[Broker::start(alone())]);
 }

@@ -1,10 +1,12 @@
-//! Backups and encryption at rest. `cluster/backups.rs` uses the same steps on three nodes.
+//! Backups, standbys and encryption at rest. `cluster/backups.rs` and `cluster/standbys.rs` use the same steps on
+//! three nodes.
 
 mod backups;
 pub(crate) mod contents;
 mod encryption;
 pub(crate) mod load;
 mod s3;
+pub(crate) mod standbys;
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};

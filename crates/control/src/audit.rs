@@ -22,7 +22,8 @@ const QUIET: &str = "\
     is_running list_bindings list_channels list_connections list_consumers list_databases list_exchanges \
     list_mqtt_bridges list_mqtt_connections list_mqtt_disconnects list_mqtt_sessions list_operator_policies \
     list_policies list_queues list_replicas list_schemas list_stream_tracking list_user_limits \
-    list_vhost_limits list_vhosts listeners ping quorum_status status list_links shovel_status federation_status";
+    list_vhost_limits list_vhosts listeners ping quorum_status status list_links shovel_status federation_status \
+    standby_status";
 
 /// Commands that are recorded within a second, and never refused: they read neither messages nor secrets. A signal
 /// could do what `stop` does.

@@ -1,5 +1,6 @@
-//! The control socket of a node that waits for its cluster. It answers `ping`, `status` and `stop`, and refuses other
-//! commands with the reason. The answers to the first two have `waiting_for`. A connection has one request.
+//! The control socket of a node that waits for its cluster, or of a standby. It answers `ping`, `status` and `stop`,
+//! and refuses the commands of a broker with the reason. The answers to the first two have `waiting_for`. A connection
+//! has one request.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use super::addressee::Addressee;
@@ -31,6 +32,20 @@ pub struct StartingNode {
     pub waiting_for: Box<dyn Fn() -> String + Send + Sync>,
     /// Ends the process.
     pub stop: fn(),
+    /// Set if it is a standby.
+    pub standby: Option<Box<dyn Standby>>,
+}
+
+/// The commands of a standby.
+pub trait Standby: Send + Sync {
+    /// Returns its row.
+    fn status(&self) -> Value;
+
+    /// Promotes it. Blocks.
+    ///
+    /// # Errors
+    /// It stays a standby, for this reason.
+    fn promote(&self, is_forced: bool) -> Result<Value, String>;
 }
 
 /// The socket of a [`StartingNode`]; dropping it makes way for [`Control`](super::Control).
@@ -72,7 +87,7 @@ impl Responder {
                 connections.join_next().await;
             }
             match listener.accept().await {
-                Ok((socket, _)) => _ = connections.spawn(timeout(PATIENCE, self.clone().serve(socket))),
+                Ok((socket, _)) => _ = connections.spawn(self.clone().serve(socket)),
                 // Out of file descriptors or memory: open connections may end and free some.
                 Err(_) => sleep(Duration::from_millis(100)).await,
             }
@@ -81,9 +96,13 @@ impl Responder {
 
     async fn serve(self: Arc<Self>, socket: UnixStream) -> io::Result<()> {
         let (mut socket, mut line) = (BufReader::new(socket), Vec::new());
-        (&mut socket).take(MAX_REQUEST_BYTES).read_until(b'\n', &mut line).await?;
-        let outcome = commands::parse(&line)
-            .and_then(|_| self.answer(&serde_json::from_slice(&line).unwrap_or_default()));
+        timeout(PATIENCE, (&mut socket).take(MAX_REQUEST_BYTES).read_until(b'\n', &mut line)).await??;
+        let own = self.clone();
+        let answer = move || {
+            commands::parse(&line)
+                .and_then(|_| own.answer(&serde_json::from_slice(&line).unwrap_or_default()))
+        };
+        let outcome = spawn_blocking(answer).await?;
         socket.write_all(format!("{}\n", commands::encode(&outcome)).as_bytes()).await?;
         if matches!(outcome, Ok(Outcome::Stop)) {
             tracing::info!("asked to stop over the control socket");
@@ -92,26 +111,34 @@ impl Responder {
         }
         // The client reads the answer only after it has sent its payload.
         socket.shutdown().await?;
-        tokio::io::copy(&mut socket, &mut tokio::io::sink()).await.map(drop)
+        timeout(PATIENCE, tokio::io::copy(&mut socket, &mut tokio::io::sink())).await?.map(drop)
     }
 
     fn answer(&self, request: &Value) -> Result<Outcome, Failure> {
-        let StartingNode { version, name, nodes, data_dir, waiting_for, .. } = &self.node;
+        let StartingNode { version, name, nodes, data_dir, waiting_for, standby, .. } = &self.node;
         let nodes: Vec<&str> = nodes.iter().chain([name]).map(String::as_str).collect();
         let is_meant = |node: Addressee| node.find(name, &nodes) == Ok(name.as_str());
         let is_for_this_node =
             request["node"].is_null() || Addressee::deserialize(&request["node"]).is_ok_and(is_meant);
-        match request["command"].as_str().filter(|_| is_for_this_node) {
-            Some(_) if request["resolve"] == true => Ok(Outcome::Done(json!({"node": name}))),
-            Some("ping") => Ok(Outcome::Done(json!({"waiting_for": waiting_for()}))),
-            Some("status") => Ok(Outcome::Done(json!({
+        let command = request["command"].as_str().filter(|_| is_for_this_node);
+        match (command, standby) {
+            (Some(_), _) if request["resolve"] == true => Ok(Outcome::Done(json!({"node": name}))),
+            (Some("ping"), _) => Ok(Outcome::Done(json!({"waiting_for": waiting_for()}))),
+            (Some("standby_status"), Some(standby)) => Ok(Outcome::Done(json!([standby.status()]))),
+            (Some("promote_standby"), Some(standby)) => {
+                standby.promote(request["args"]["force"] == true).map(Outcome::Done).map_err(Failure::state)
+            }
+            (Some("status"), _) => Ok(Outcome::Done(json!({
                 "version": version,
                 "pid": std::process::id(),
                 "uptime_seconds": self.started.elapsed().as_secs(),
                 "data_dir": data_dir.display().to_string(),
                 "waiting_for": waiting_for(),
             }))),
-            Some("stop") => Ok(Outcome::Stop),
+            (Some("stop"), _) => Ok(Outcome::Stop),
+            (_, Some(_)) => {
+                Err(Failure::state(format!("node {name} is a standby, and waits for {}", waiting_for())))
+            }
             _ => Err(Failure::state(format!("node {name} is starting, and waits for {}", waiting_for()))),
         }
     }

@@ -8,7 +8,6 @@ use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_node::admin;
 use posthouse_node::broker::Broker;
-use posthouse_node::broker::restored::PAUSED;
 use posthouse_node::clock::now_ms;
 use posthouse_node::links::Switch;
 use posthouse_node::links::endpoint::{Endpoint, Standing};
@@ -128,18 +127,19 @@ impl Reconciler {
     }
 
     fn reconcile(&mut self) {
-        let (vhosts, is_restored) = (std::mem::take(&mut self.vhosts), self.broker.is_external_paused());
+        let (vhosts, pause) = (std::mem::take(&mut self.vhosts), self.broker.external_pause());
         let restarts = std::mem::take(&mut *self.broker.links().restarts.lock());
         let (broker, none) = (self.broker.clone(), BTreeMap::new());
         let links_beside = |id: &LinkId| vhosts.get(&id.vhost).map_or(&none, |wanted| &wanted.links);
         let is_over = |id: &LinkId, running: &mut Running| {
             links_beside(id).get(id).is_none_or(|link| {
-                !link.is_here(&broker, id) || !running.is_as(link, is_restored) || restarts.contains(id)
+                !link.is_here(&broker, id) || !running.is_as(link, pause) || restarts.contains(id)
             })
         };
         for (id, running) in self.running.extract_if(.., is_over).collect::<Vec<_>>() {
             let dial = |endpoints: &[Endpoint]| self.dialer(&id, "source", endpoints, Standing::Trusted);
-            let cleanup = (!is_restored)
+            let cleanup = pause
+                .is_none()
                 .then(|| Cleanup::of(&broker, &id, &running.link, links_beside(&id), dial))
                 .flatten();
             self.stop(id, running, cleanup);
@@ -147,7 +147,7 @@ impl Reconciler {
         for (id, link) in vhosts.values().flat_map(|wanted| &wanted.links) {
             match self.running.get_mut(id) {
                 Some(running) => running.follow(link),
-                None if link.is_here(&broker, id) => self.start(id, link, is_restored),
+                None if link.is_here(&broker, id) => self.start(id, link, pause),
                 None => {}
             }
         }
@@ -170,7 +170,7 @@ impl Reconciler {
             })
     }
 
-    fn start(&mut self, id: &LinkId, link: &WantedLink, is_restored: bool) {
+    fn start(&mut self, id: &LinkId, link: &WantedLink, pause: Option<&str>) {
         let node = self.broker.settings().node_name.clone();
         let mut row =
             LinkRow { link: id.clone(), id: id.digest(), node, since: now_ms(), ..LinkRow::default() };
@@ -179,7 +179,7 @@ impl Reconciler {
         let hindrance = match (link.switch, &plan) {
             (Switch::Unused, _) => Some((NEVER_USED.to_owned(), LinkState::Paused)),
             (Switch::Paused, _) => Some((String::new(), LinkState::Paused)),
-            _ if is_restored => Some((PAUSED.to_owned(), LinkState::Paused)),
+            _ if pause.is_some() => pause.map(|pause| (pause.to_owned(), LinkState::Paused)),
             (_, Err(problem)) => Some((problem.clone(), LinkState::Down)),
             (_, Ok(_)) => None,
         };
@@ -232,8 +232,8 @@ impl Reconciler {
 
 impl Running {
     /// Whether it is still what the definitions ask for.
-    fn is_as(&self, link: &WantedLink, is_restored: bool) -> bool {
-        let was_restored = self.hindrance.as_ref().is_some_and(|(problem, _)| problem == PAUSED);
+    fn is_as(&self, link: &WantedLink, pause: Option<&str>) -> bool {
+        let paused = self.hindrance.as_ref().filter(|(_, state)| *state == LinkState::Paused);
         let is_same_plan = match (&self.link.plan, &link.plan) {
             (Ok(own), Ok(wanted)) => Arc::ptr_eq(own, wanted) || own == wanted,
             (own, wanted) => own == wanted,
@@ -241,7 +241,7 @@ impl Running {
         is_same_plan
             && self.link.switch == link.switch
             && self.link.queue.as_ref().map(Arc::as_ptr) == link.queue.as_ref().map(Arc::as_ptr)
-            && (link.switch != Switch::On || was_restored == is_restored)
+            && (link.switch != Switch::On || paused.map(|(why, _)| &**why) == pause)
     }
 
     /// Passes new bindings on, and takes the new plan, so that the next comparison is one of pointers.

@@ -127,6 +127,9 @@ pub(crate) struct ServeArgs {
     /// File with the secret shared by all cluster nodes
     #[arg(long, value_name = "FILE")]
     cluster_secret_file: Option<String>,
+    /// Be the warm standby of the broker with this HTTP API; may be repeated for its nodes
+    #[arg(long, value_name = "URL")]
+    standby_of: Vec<String>,
     /// Name of this node, such as rabbit@HOST; unique within a cluster
     #[arg(long, value_name = "NAME")]
     node_name: Option<String>,
@@ -168,6 +171,7 @@ impl ServeArgs {
             ("--metrics", "metrics", "listeners", self.metrics),
             ("--metrics-tls", "metrics", "tls_listeners", self.metrics_tls),
             ("--cluster-peers", "cluster", "peers", self.cluster_peers),
+            ("--standby-of", "standby", "of", self.standby_of),
         ] {
             if !values.is_empty() {
                 flags.push(Flag { flag, section, key, values });

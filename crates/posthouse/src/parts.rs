@@ -22,6 +22,7 @@ const PARTS: &[Part] = &[
         command: Some("restore"),
         section: Some("s3"),
     },
+    Part { is_there: cfg!(feature = "backups"), name: "standbys", command: None, section: Some("standby") },
     Part {
         is_there: cfg!(feature = "audit"),
         name: "audit log",

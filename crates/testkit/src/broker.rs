@@ -55,6 +55,8 @@ pub struct Options {
     pub http: bool,
     /// Whether it stays a single broker where tests run against clusters.
     pub standalone: bool,
+    /// Whether it starts as a standby, and so has no addresses.
+    pub is_standby: bool,
 }
 
 impl Options {
@@ -67,6 +69,7 @@ impl Options {
             open_files: None,
             http: false,
             standalone: false,
+            is_standby: false,
         }
     }
 
@@ -110,6 +113,13 @@ impl Options {
     #[must_use]
     pub fn flag(self, flag: &'static str, value: impl ToString) -> Self {
         self.listen(flag, value)
+    }
+
+    /// Makes it the standby of the brokers with these HTTP APIs, until [`Broker::promote`].
+    #[must_use]
+    pub fn standby_of(self, apis: impl IntoIterator<Item = SocketAddr>) -> Self {
+        let own = Self { is_standby: true, ..self }.standalone("a standby is one node");
+        apis.into_iter().fold(own, |options, api| options.flag("--standby-of", format!("http://{api}")))
     }
 
     /// Adds a setting.
@@ -336,6 +346,17 @@ impl Broker {
         self.start_again();
     }
 
+    /// Promotes a standby with these arguments of `promote_standby`. Returns the warnings.
+    #[track_caller]
+    pub fn promote(&mut self, words: &[&str]) -> String {
+        let output = self.run_ctl(&[&["promote_standby"], words].concat());
+        let complaint = String::from_utf8(output.stderr).expect("UTF-8");
+        assert!(output.status.success(), "{complaint}");
+        self.options.is_standby = false;
+        self.addresses = vec![addresses(&self.processes[0], &self.options)];
+        complaint
+    }
+
     /// Stops it and starts it again.
     pub fn restart(&mut self) {
         self.stop();
@@ -421,6 +442,15 @@ fn launch_all(
         launch(&options, data_dir)
     };
     let processes: Vec<_> = data_dirs.iter().enumerate().map(launch_node).collect();
+    if options.is_standby {
+        let greeting = processes[0].line(TIMEOUT).unwrap_or_default();
+        assert!(
+            greeting.starts_with("standby of "),
+            "the standby has not started:\n{}",
+            processes[0].stderr()
+        );
+        return (processes, Vec::new(), None);
+    }
     let nodes: Vec<_> = processes.iter().map(|process| addresses(process, options)).collect();
     let balancer = membership.map(|_| {
         Balancer::start(

@@ -10,9 +10,11 @@ use serde_json::{Value, json};
 
 use crate::audit::Audit;
 use crate::management::eventually;
+use crate::protection::standbys::Site;
 
 /// Beginnings of the names of fields that need TLS, a cluster, an alarm or a lasting problem.
-const NOT_PROVOKED: &str = "Alarm. Connection.ssl_ Connection.peer_cert_ Health.alarms Health.expired Health.queues \
+const NOT_PROVOKED: &str = "Problem.component Problem.lag_seconds \
+    Alarm. Connection.ssl_ Connection.peer_cert_ Health.alarms Health.expired Health.queues \
     Problem.reason Problem.connections Problem.name Problem.address Problem.messages Problem.expires_in_seconds \
     Problem.file QuorumStatus.Last QuorumStatus.Commit QuorumStatus.Snapshot Replica. Problem.node \
     ProblemQueue.messages_buffered";
@@ -282,6 +284,7 @@ fn answers_have_exactly_the_documented_fields_and_types() {
     let uri = format!("amqp://{address}");
     let shovel = json!({"value": {"src-uri": uri, "src-queue": "a", "dest-uri": uri}});
     assert_eq!(http.send("PUT", "parameters/shovel/%2F/one", &shovel).0, 201);
+    let _standby = Broker::start(Site::of(&broker).options([broker.http_address()]));
     let _clients = connect_clients(&broker);
     for (path, text) in [
         ("dead-letters", "expired"),
@@ -290,6 +293,7 @@ fn answers_have_exactly_the_documented_fields_and_types() {
         (&format!("overview?{SERIES}"), "timestamp"),
         ("problems", "dead_letters"),
         ("links", "one"),
+        ("standby", "following"),
     ] {
         eventually(|| http.get(path).to_string().contains(text).then_some(()));
     }

@@ -1,4 +1,4 @@
-//! Backups and encryption at rest.
+//! Backups, standbys and encryption at rest.
 
 use std::num::NonZeroUsize;
 
@@ -23,6 +23,15 @@ pub(super) enum Command {
     BackupStatus {},
     CancelBackup {},
     ResumeExternal {},
+    StandbyStatus {},
+    PromoteStandby {
+        #[serde(default)]
+        force: bool,
+    },
+    ForgetStandby {
+        name: String,
+    },
+    CancelDemotion {},
     RotateEncryptionKey {},
     EncryptionStatus {},
 }
@@ -44,6 +53,20 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
         Command::ResumeExternal {} => {
             let resumed = admin::change(broker, &Name::truncated(OPERATOR), || broker.resume_external());
             json!({"state": if resumed.map_err(AdminError::from)? { "resume" } else { "were not paused" }})
+        }
+        Command::StandbyStatus {} => rows(facts.backups.feeds().list()),
+        Command::PromoteStandby { force } => {
+            let command = if force { "promote_standby --force" } else { "promote_standby" };
+            return Err(Failure::state(format!("{command}: expected a standby, got a broker")));
+        }
+        Command::ForgetStandby { name } if facts.backups.feeds().forget(broker, &name) => Value::Null,
+        Command::ForgetStandby { name } => {
+            return Err(Failure::state(format!("there is no standby '{name}'")));
+        }
+        Command::CancelDemotion {} => {
+            let changed = admin::change(broker, &Name::truncated(OPERATOR), || broker.set_demoted(None));
+            let changed = changed.map_err(|error| Failure::state(error.to_string()))?;
+            json!({"state": if changed { "serves clients again" } else { "was not demoted" }})
         }
         Command::RotateEncryptionKey {} => rows(facts.encryption.rotate(broker)?),
         Command::EncryptionStatus {} => rows(facts.encryption.status(broker)),

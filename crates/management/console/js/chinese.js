@@ -919,5 +919,10 @@ export const chinese = {
   'The link {name} is blocked by its destination.|{n} links of {name} are blocked by their destinations.': '{name} 的 {n} 条链路被目标端阻塞。',
   'The link {name} does not run.|{n} links of {name} do not run.': '{name} 的 {n} 条链路未在运行。',
   'See the links': '查看链路',
+  'The standby {name} has no copy of this broker.': '备用节点 {name} 还没有此代理的副本。',
+  'The standby {name} is {time} behind.': '备用节点 {name} 落后 {time}。',
+  'This broker was demoted, and refuses clients.': '此代理已被降级，拒绝客户端连接。',
+  'Its standby has taken its place.': '其备用节点已接替它。',
+  'standby: copies all data, and can demote the broker': 'standby：复制所有数据，并可将代理降级',
   '{n} more link like this|{n} more links like this': '还有 {n} 条类似的链路',
 };

@@ -20,7 +20,7 @@ use objects::{
     bindings, definitions, exchanges, links, members, parameters, policies, previews, queues, replicas,
     schemas, streams, vhosts,
 };
-use status::{audit, databases, events, features, health, nodes, overview, problems};
+use status::{audit, databases, events, features, health, nodes, overview, problems, standbys};
 
 use crate::http::request::call::Call;
 use crate::http::response::live::{Live, STREAMS_MAX, Source};
@@ -66,6 +66,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("Schemas", schemas::ROUTES),
     ("Databases", databases::ROUTES),
     ("Shovels and federation", links::ROUTES),
+    ("Standbys", standbys::ROUTES),
     ("Parameters", parameters::ROUTES),
     ("Definitions", definitions::ROUTES),
     ("Features", features::ROUTES),

@@ -1,6 +1,6 @@
 //! Authentication, and authorisation by RabbitMQ's user tags: `administrator` for everything, `monitoring` to see
 //! everything, `policymaker` for policies and parameters of the user's own virtual hosts, `management` for the
-//! operations of a client there.
+//! operations of a client there. Our own tag `standby` allows only what a standby needs.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -26,6 +26,8 @@ pub(crate) enum Needs {
     Monitoring,
     /// Setting policies and parameters.
     Policymaker,
+    /// Reading all messages and definitions, and demoting the broker.
+    Standby,
     /// Full access.
     Administrator,
 }
@@ -38,6 +40,7 @@ impl Needs {
             Self::Management => &["management", "policymaker", "monitoring", "administrator"],
             Self::Monitoring => &["monitoring", "administrator"],
             Self::Policymaker => &["policymaker", "administrator"],
+            Self::Standby => &["standby", "administrator"],
             Self::Administrator => &["administrator"],
         }
     }
@@ -49,6 +52,7 @@ impl Needs {
             Self::Management => "Not management user",
             Self::Monitoring => "Not monitor user",
             Self::Policymaker => "Not policymaker user",
+            Self::Standby => "Not standby user",
             Self::Administrator => "Not administrator user",
         };
         match self.tags().iter().any(|tag| user.has_tag(tag)) {

@@ -8,6 +8,7 @@ use posthouse_auth::authorities::Identity;
 use posthouse_auth::providers::Backend;
 use posthouse_node::admin;
 use posthouse_node::admin::messages::import_lines::Imported;
+use posthouse_node::broker::demoted::DEMOTED;
 
 use crate::api;
 use crate::cluster;
@@ -151,6 +152,12 @@ impl Admitted {
         }
     }
 
+    /// Returns whether the call may change messages or definitions, which a standby that has taken over would miss.
+    fn is_for_clients(&self) -> bool {
+        self.route.verb != Verb::Get
+            && !matches!(self.route.path.split('/').next(), Some("standby" | "session"))
+    }
+
     /// Returns whether the body is an unbounded sequence of lines.
     pub(crate) fn takes_lines(&self) -> bool {
         self.route.verb == Verb::Import
@@ -167,6 +174,9 @@ impl Admitted {
         let call = self.call(shared, payload, since, before);
         // A call that waits, or gets its body piece by piece, comes here again and again.
         call.login_check()().map_err(Refusal::not_allowed)?;
+        if self.is_for_clients() && shared.broker.is_demoted() {
+            return Err(Refusal::unavailable(DEMOTED));
+        }
         let answer = match (self.route.reach, &self.caller) {
             (Some(reach), _) if shared.broker.is_in_cluster() && reach.applies_to(&call) => {
                 cluster::answer(&call, self.route, reach)

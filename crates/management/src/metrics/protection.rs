@@ -1,4 +1,4 @@
-//! Metrics of backups and of encryption at rest, if the node has any.
+//! Metrics of backups, of standbys and of encryption at rest, if the node has any.
 
 use posthouse_node::lifecycle::encryption;
 
@@ -14,6 +14,11 @@ const INTERVAL: Family =
     Family { name: "backup_interval_seconds", kind: Kind::Gauge, help: "Time between scheduled backups" };
 const FAILURES: Family =
     Family { name: "backup_failures_total", kind: Kind::Counter, help: "Backups that failed" };
+const STANDBY_LAG: Family = Family {
+    name: "standby_lag_seconds",
+    kind: Kind::Gauge,
+    help: "Age of what a standby has, at most; +Inf before its first copy is complete",
+};
 const KEY_BYTES: Family = Family {
     name: "encryption_bytes",
     kind: Kind::Gauge,
@@ -31,6 +36,13 @@ pub(super) fn write(text: &mut Text, view: &View) {
         for (family, value) in all.into_iter().chain(every) {
             text.family(family);
             text.value(family.name, &[], value);
+        }
+    }
+    let standbys = backups.feeds().list();
+    if !standbys.is_empty() {
+        text.family(STANDBY_LAG);
+        for row in standbys {
+            text.value(STANDBY_LAG.name, &[("standby", &row.name)], row.lag_seconds.unwrap_or(f64::INFINITY));
         }
     }
     if view.shared.broker.is_encrypted() {

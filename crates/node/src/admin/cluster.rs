@@ -18,6 +18,7 @@ use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::placement::ReplicaNodes;
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
+use crate::session::connections::Absence;
 
 /// How long clients may take to close, and other nodes to take over the groups of a drained node.
 const DRAIN_TIME: Duration = Duration::from_secs(30);
@@ -359,7 +360,7 @@ fn set_drained(broker: &Broker, is_drained: bool) -> bool {
     // A drain and a revive at the same moment must not leave listeners and replicas in different states.
     let _turn = broker.lock_changes();
     shared_replicas(broker.services()).inspect(|replicas| replicas.set_drained(is_drained));
-    let has_changed = broker.connections().set_drained(is_drained);
+    let has_changed = broker.connections().set_absent(Absence::Maintenance, is_drained);
     match (has_changed, is_drained) {
         (true, true) => info!("node drained: clients are refused until it is revived"),
         (true, false) => info!("node revived: clients are accepted"),

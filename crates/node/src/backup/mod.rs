@@ -2,8 +2,10 @@
 //!
 //! The node that is asked *coordinates*: it has every node take an [image](posthouse_storage::engine::Image)
 //! (`source`), fetches the pieces that the target lacks, and alone writes to the target (`taking`). A restore makes one
-//! standalone broker of all images (`restoring`).
+//! standalone broker of all images (`restoring`). A standby is a restore that continues: `feeds` has the primary's
+//! side.
 
+pub mod feeds;
 pub mod restoring;
 mod schedule;
 mod source;
@@ -25,8 +27,8 @@ use serde::Serialize;
 use tracing::{error, info, warn};
 
 use crate::broker::Broker;
-use crate::broker::restored::PAUSED;
 use crate::clock::now_ms;
+use feeds::Feeds;
 use source::Source;
 
 /// Backups that are remembered for [`Backups::list`].
@@ -85,6 +87,7 @@ pub struct Backups {
     s3: S3Settings,
     version: &'static str,
     source: Arc<Source>,
+    feeds: Arc<Feeds>,
     /// The newest last. Only that may be running.
     rows: Mutex<VecDeque<BackupRow>>,
     is_cancelled: Arc<AtomicBool>,
@@ -99,25 +102,27 @@ impl std::fmt::Debug for Backups {
 }
 
 impl Backups {
-    /// Lets other nodes back this one up, and starts the schedule if the settings have a target. A node must have
-    /// joined its cluster.
+    /// Lets other nodes back this one up and standbys follow it, by at most `log_keep` bytes. Starts the schedule if
+    /// the settings have a target. A node must have joined its cluster.
     ///
     /// # Errors
     /// A thread cannot be started.
     pub fn start(
         broker: &Arc<Broker>,
         settings: BackupSettings,
-        s3: S3Settings,
+        (s3, log_keep): (S3Settings, u64),
         version: &'static str,
     ) -> io::Result<Arc<Self>> {
         let (rows, is_cancelled, last_success_ms, failures) = Default::default();
-        let (source, broker) = (Source::serve(broker), Arc::downgrade(broker));
+        let (source, feeds, broker) =
+            (Source::serve(broker), Feeds::serve(broker, log_keep), Arc::downgrade(broker));
         let backups = Arc::new(Self {
             broker,
             settings,
             s3,
             version,
             source,
+            feeds,
             rows,
             is_cancelled,
             last_success_ms,
@@ -128,6 +133,11 @@ impl Backups {
             std::thread::Builder::new().name("backup".to_owned()).spawn(move || own.follow_schedule())?;
         }
         Ok(backups)
+    }
+
+    /// Returns what this node keeps for standbys.
+    pub fn feeds(&self) -> &Feeds {
+        &self.feeds
     }
 
     /// Begins a backup, and returns its id.
@@ -151,8 +161,8 @@ impl Backups {
         let to =
             to.ok_or_else(|| refuse("expected a directory or s3://BUCKET/PREFIX, or the setting backup.to"))?;
         let keep = order.keep.or(self.settings.keep.filter(|_| self.settings.to.as_ref() == Some(&to)));
-        if broker.is_external_paused() {
-            return Err(refuse(PAUSED));
+        if let Some(pause) = broker.external_pause() {
+            return Err(refuse(pause));
         }
         let began_ms = now_ms();
         let (id, mut rows) = (Manifest::id_at(began_ms), self.rows.lock());

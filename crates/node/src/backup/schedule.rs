@@ -24,7 +24,7 @@ impl Backups {
     pub(super) fn follow_schedule(self: &Arc<Self>) {
         let (mut random, mut next_ms, mut has_looked) = (Random::seeded(), 0, false);
         while let Some(broker) = self.broker.upgrade().filter(|broker| !broker.workers().are_stopping()) {
-            if !broker.is_external_paused() {
+            if broker.external_pause().is_none() {
                 if !std::mem::replace(&mut has_looked, true) {
                     self.look_at_target(&broker);
                 }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::File;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -23,6 +24,7 @@ use crate::admin::relay::Command;
 use crate::broker::Broker;
 use crate::cluster::replicated::{GroupId, lanes};
 use crate::database::{DEFAULT, DEFAULT_FILE, group_of};
+use crate::random::Random;
 
 /// How long a coordinator may be silent, and how often that is checked.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -84,14 +86,17 @@ pub(super) enum Answer {
     Read(String),
 }
 
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Offer {
+/// What a node has.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Offer {
     /// See `NodeImage::homes`.
-    pub(super) homes: Option<Vec<u16>>,
+    pub homes: Option<Vec<u16>>,
     /// The groups of which it has a complete replica.
-    pub(super) replicas: BTreeSet<u16>,
-    pub(super) has_database: bool,
-    pub(super) is_encrypted: bool,
+    pub replicas: BTreeSet<u16>,
+    /// Whether it has the database `default`.
+    pub has_database: bool,
+    /// Whether its data is encrypted.
+    pub is_encrypted: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -113,7 +118,8 @@ pub(super) fn part_of(kind: Kind) -> Option<Part> {
     }
 }
 
-pub(super) fn kind_of(part: Part) -> Kind {
+/// The file that a part of an image is.
+pub fn kind_of(part: Part) -> Kind {
     match part {
         Part::States => Kind::States,
         Part::Journal => Kind::Journal,
@@ -126,8 +132,6 @@ pub(super) fn kind_of(part: Part) -> Kind {
 #[derive(Default)]
 pub(super) struct Source {
     session: Mutex<Option<Arc<Session>>>,
-    /// The same, for as long as a step uses it.
-    last: Mutex<Weak<Session>>,
     /// Why the last image was dropped early.
     dropped_for: Mutex<Option<&'static str>>,
     /// The hashes of segment files by kind and length, so that the next backup need not read them. Their numbers do not
@@ -146,7 +150,7 @@ struct Session {
     lengths: OnceLock<HashMap<Kind, u64>>,
 }
 
-fn failed(problem: impl ToString) -> Error {
+pub(super) fn failed(problem: impl ToString) -> Error {
     Error(problem.to_string())
 }
 
@@ -179,7 +183,10 @@ impl Source {
         match step {
             Step::Offer => return offer(broker).map(Answer::Offered),
             Step::Begin(groups) => session.begin(broker, groups)?,
-            Step::CopyDatabase => session.copy_database(storage(broker)?)?,
+            Step::CopyDatabase => {
+                let copy = copy_database(storage(broker)?)?;
+                session.database.set(copy).map_err(|_| failed("the database was copied before"))?;
+            }
             Step::End { is_alone } => {
                 let ended = session.end(broker, is_alone)?;
                 let present: HashSet<_> = ended.files.iter().collect();
@@ -217,10 +224,6 @@ impl Source {
         if let Some((node, id)) = known.as_ref().map(|session| &session.backup) {
             return Err(Error(format!("backup {id} of node {node} is running")));
         }
-        // An image that is still in use would end the journal of the next, and unpin its files.
-        if self.last.lock().strong_count() > 0 {
-            return Err(failed("the last backup is still being ended"));
-        }
         let (image, database, definitions, lengths) = Default::default();
         let session = Arc::new(Session {
             backup,
@@ -233,7 +236,7 @@ impl Source {
         let (source, broker, watched) = (self.clone(), Arc::downgrade(broker), Arc::downgrade(&session));
         let watch = move || source.watch(&broker, &watched);
         std::thread::Builder::new().name("backup".to_owned()).spawn(watch).map_err(failed)?;
-        (*self.dropped_for.lock(), *self.last.lock()) = (None, Arc::downgrade(&session));
+        *self.dropped_for.lock() = None;
         Ok(known.insert(session).clone())
     }
 
@@ -283,7 +286,7 @@ impl Source {
     }
 }
 
-fn offer(broker: &Broker) -> Result<Offer> {
+pub(super) fn offer(broker: &Broker) -> Result<Offer> {
     let (storage, nodes, groups) = (storage(broker)?, broker.nodes(), broker.services().groups());
     let inherited = nodes.former.iter().filter(|(_, heir)| *heir == nodes.own).map(|(former, _)| former.0);
     let has_replica =
@@ -299,13 +302,50 @@ fn offer(broker: &Broker) -> Result<Offer> {
 }
 
 /// Waits until this node has applied everything that these groups have committed.
-fn catch_up(broker: &Broker, wanted: &BTreeSet<u16>) -> Result<()> {
+pub(super) fn catch_up(broker: &Broker, wanted: &BTreeSet<u16>) -> Result<()> {
     let Some(groups) = broker.services().groups().filter(|groups| groups.are_shared()) else { return Ok(()) };
     let is_current = |group| groups.catch_up(group) && groups.has_replica(group);
     match wanted.iter().filter_map(|&group| GroupId::new(group)).find(|&group| !is_current(group)) {
         Some(group) => Err(Error(format!("replication group {group} has no leader"))),
         None => Ok(()),
     }
+}
+
+/// Waits until this node has stored the definitions that the cluster has. Without a majority they cannot have changed.
+pub(super) fn store_definitions(broker: &Broker) -> Result<()> {
+    let shared = broker.shared_definitions().filter(|_| broker.minority().is_none());
+    shared
+        .map_or(Ok(()), |shared| shared.catch_up())
+        .and_then(|()| broker.store().meta().flush_stored())
+        .map_err(failed)
+}
+
+/// Returns which backlogs belong in the image of a node that contributes these groups.
+pub(super) fn backlogs_with(broker: &Broker, groups: &BTreeSet<u16>) -> impl Fn(QueueId) -> bool + use<> {
+    let is_of_others = |group: GroupId| !groups.contains(&group.get());
+    let of_others =
+        broker.vhosts().all_queues().filter(|queue| queue.definition.group.is_some_and(is_of_others));
+    let of_others: HashSet<QueueId> = of_others.map(|queue| queue.id).collect();
+    move |id| !of_others.contains(&id.without_backlog()) && lanes::group_of(id).is_none()
+}
+
+/// Returns a copy of the database `default`, in a file without a name.
+pub(super) fn copy_database(storage: &Storage) -> Result<File> {
+    let name = format!("spill/{:x}.sqlite", Random::seeded().next_number());
+    let (from, to) = (storage.path().join(DEFAULT_FILE), storage.path().join(name));
+    let copied =
+        posthouse_database::copy_sqlite(&from, &to).map_err(|error| format!("database {DEFAULT}: {error}"));
+    let file = copied.map_err(Error).and_then(|()| File::open(&to).map_err(failed));
+    // The next start deletes it otherwise.
+    let _ = std::fs::remove_file(&to);
+    file
+}
+
+/// Appends a range of a file to `out`.
+pub(super) fn read_file(file: &File, range: Range<u64>, out: &mut Vec<u8>) -> Result<()> {
+    let at = out.len();
+    out.resize(at + (range.end - range.start) as usize, 0);
+    file.read_exact_at(&mut out[at..], range.start).map_err(failed)
 }
 
 impl Session {
@@ -322,36 +362,17 @@ impl Session {
 
     fn begin(&self, broker: &Broker, Replicas { all: groups, current }: Replicas) -> Result<()> {
         catch_up(broker, &current)?;
-        let is_of_others = |group: GroupId| !groups.contains(&group.get());
-        let of_others =
-            broker.vhosts().all_queues().filter(|queue| queue.definition.group.is_some_and(is_of_others));
-        let of_others: HashSet<QueueId> = of_others.map(|queue| queue.id).collect();
-        let wanted =
-            |id: QueueId| !of_others.contains(&id.without_backlog()) && lanes::group_of(id).is_none();
+        let wanted = backlogs_with(broker, &groups);
         let image = storage(broker)?.messages.begin_image(broker, groups.clone(), &wanted).map_err(failed)?;
         self.image.set((image, current)).map_err(|_| failed("the backup has begun before"))
-    }
-
-    fn copy_database(&self, storage: &Storage) -> Result<()> {
-        let (from, to) = (storage.path().join(DEFAULT_FILE), storage.path().join("spill/default.sqlite"));
-        let copied = posthouse_database::copy_sqlite(&from, &to)
-            .map_err(|error| format!("database {DEFAULT}: {error}"));
-        let file = copied.map_err(Error).and_then(|()| File::open(&to).map_err(failed));
-        // The next start deletes it otherwise.
-        let _ = std::fs::remove_file(&to);
-        self.database.set(file?).map_err(|_| failed("the database was copied before"))
     }
 
     fn end(&self, broker: &Broker, is_alone: bool) -> Result<Ended> {
         let ((image, groups), meta) = (self.image()?, broker.store().meta());
         catch_up(broker, groups)?;
         image.end(is_alone).map_err(failed)?;
-        // After the end, so that they have the queue of every message. Without a majority they cannot have changed.
-        let shared = broker.shared_definitions().filter(|_| broker.minority().is_none());
-        shared
-            .map_or(Ok(()), |shared| shared.catch_up())
-            .and_then(|()| meta.flush_stored())
-            .map_err(failed)?;
+        // After the end, so that they have the queue of every message.
+        store_definitions(broker)?;
         let definitions = meta.dump().map_err(failed)?;
         let mut files = vec![(Kind::Definitions, self.definitions.get_or_init(|| definitions).len() as u64)];
         files.extend(image.parts().into_iter().map(|(part, length)| (kind_of(part), length)));
@@ -363,15 +384,12 @@ impl Session {
     }
 
     fn read(&self, kind: Kind, piece: u64, out: &mut Vec<u8>) -> Result<()> {
-        let (length, at) = (self.length(kind)?, out.len());
+        let length = self.length(kind)?;
         let start = piece.saturating_mul(PIECE_BYTES).min(length);
         let range = start..length.min(start + PIECE_BYTES);
         match (part_of(kind), self.database.get().filter(|_| kind == Kind::Database)) {
             (Some(part), _) => self.image()?.0.read(part, range, out).map_err(failed),
-            (None, Some(database)) => {
-                out.resize(at + (range.end - start) as usize, 0);
-                database.read_exact_at(&mut out[at..], start).map_err(failed)
-            }
+            (None, Some(database)) => read_file(database, range, out),
             (None, None) => {
                 let definitions = self.definitions.get().into_iter();
                 definitions.for_each(|all| out.extend_from_slice(&all[start as usize..range.end as usize]));

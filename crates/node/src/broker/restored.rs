@@ -1,17 +1,18 @@
-//! A broker that was restored from a backup leaves everything outside it alone until an operator says otherwise,
-//! because the original may still run. The mark is a global parameter, so nodes that join it later know it too.
+//! A broker that was restored from a backup, or promoted by force, leaves everything outside it alone until an operator
+//! says otherwise, because the original may still run. The mark is a global parameter, so nodes that join it later know
+//! it too.
 
 use posthouse_storage::meta::{MetaError, MetaOp};
 
 use crate::broker::Broker;
 use crate::definitions::records;
 
-/// The name of the parameter. Its value is the id of the backup.
+/// The name of the parameter. Its value is the id of the backup, or `standby`.
 pub(crate) const PARAMETER: &str = "restored_from_backup";
 
 /// What bridges, links, databases and backups report meanwhile.
-pub const PAUSED: &str =
-    "paused, because this broker was restored from a backup: use posthouse ctl resume_external";
+const PAUSED: &str = "paused, because this broker was restored from a backup or promoted by force: use posthouse ctl \
+                      resume_external";
 
 /// Returns the definition that marks a restored broker.
 pub(crate) fn mark(backup: &str) -> MetaOp {
@@ -19,9 +20,10 @@ pub(crate) fn mark(backup: &str) -> MetaOp {
 }
 
 impl Broker {
-    /// Whether bridges, links, databases with a URL and backups must wait.
-    pub fn is_external_paused(&self) -> bool {
-        self.parameters().look(PARAMETER, |_| ()).is_some()
+    /// Why bridges, links, databases with a URL and backups must wait, if they must.
+    pub fn external_pause(&self) -> Option<&'static str> {
+        let demoted = self.is_demoted().then_some("paused, because this broker was demoted for its standby");
+        demoted.or_else(|| self.parameters().look(PARAMETER, |_| PAUSED))
     }
 
     /// Ends the pause. Returns whether there was one.

@@ -40,7 +40,7 @@ use status::Status;
 pub const DEFAULT: &str = "default";
 
 /// Its file, in the data directory.
-pub(crate) const DEFAULT_FILE: &str = "databases/default.sqlite";
+pub const DEFAULT_FILE: &str = "databases/default.sqlite";
 
 /// Why a broker with encryption at rest does without it.
 const NOT_ENCRYPTED: &str = "the database default cannot be encrypted, and this broker encrypts its data";

@@ -6,7 +6,6 @@ use super::{DEFAULT, Database, NOT_ENCRYPTED};
 use crate::broker::Broker;
 use crate::broker::condition::Minority;
 use crate::broker::declare::DeleteIf;
-use crate::broker::restored::PAUSED;
 use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::queue::handle::QueueHandle;
 
@@ -31,10 +30,12 @@ impl Database {
 
     /// PostgreSQL belongs to the leader of the definitions, and an SQLite file to the node that has it.
     pub(super) fn owner(&self, broker: &Broker) -> Owner {
-        match self.name == DEFAULT {
-            true if broker.is_encrypted() => return Owner::Nobody(NOT_ENCRYPTED.to_owned()),
-            false if broker.is_external_paused() => return Owner::Nobody(PAUSED.to_owned()),
-            _ => {}
+        let hindrance = match self.name == DEFAULT {
+            true => broker.is_encrypted().then_some(NOT_ENCRYPTED),
+            false => broker.external_pause(),
+        };
+        if let Some(hindrance) = hindrance {
+            return Owner::Nobody(hindrance.to_owned());
         }
         let Some(membership) = broker.membership() else { return Owner::Own };
         let nodes = broker.nodes();

@@ -14,6 +14,7 @@ use serde_json::{Map, Value, json};
 use super::{OWN, RESERVED_PREFIX, portable};
 use crate::admin::listings::table_value;
 use crate::broker::Broker;
+use crate::broker::demoted;
 use crate::broker::restored;
 use crate::definitions::records::{LIMITS, VHOST_LIMITS};
 use crate::links::SWITCH;
@@ -28,7 +29,11 @@ const SHA256: &str = "rabbit_password_hashing_sha256";
 /// predeclared objects. `rabbitmq_version` is the version whose form this is, `version` the broker's.
 pub fn export(broker: &Broker, rabbitmq_version: &str, version: &str) -> Value {
     let vhosts = broker.vhosts().list();
-    let global = broker.parameters().all().into_iter().filter(|(name, _)| name != restored::PARAMETER);
+    let global = broker
+        .parameters()
+        .all()
+        .into_iter()
+        .filter(|(name, _)| ![restored::PARAMETER, demoted::PARAMETER].contains(&name.as_str()));
     let global: Vec<Value> = global.map(|(name, value)| json!({"name": name, "value": value})).collect();
     let mut document = origin("cluster", rabbitmq_version, version);
     document.extend(objects(broker, &vhosts));

@@ -121,6 +121,9 @@ impl Broker {
                 }
             }
         }
+        if let Some(wal) = self.wal().filter(|_| !keeping.is_empty()) {
+            wal.journals().fail_lasting("a queue was converted, and has kept its transient messages");
+        }
         let logged = writes.into_iter().map(|write| {
             let page_state = PageState::Memory(write.chunk);
             ToPersist { first_seq: write.first_seq, page_state, settled: write.settled }

@@ -6,7 +6,6 @@ use posthouse_storage::meta::{MetaError, MetaOp, MetaTable};
 
 use crate::broker::Broker;
 use crate::broker::declare::unique_name;
-use crate::broker::restored::PAUSED;
 use crate::vhost::skipped_policies;
 
 /// How many objects of each kind are named.
@@ -23,8 +22,8 @@ pub fn warn_of_stored_settings(broker: &Broker) -> Result<(), MetaError> {
     for vhost in broker.vhosts().list() {
         skipped_policies::log(&vhost, &vhost.skipped_by_policies());
     }
-    if broker.is_external_paused() {
-        tracing::warn!("bridges, links, databases and backups are {PAUSED}");
+    if let Some(pause) = broker.external_pause() {
+        tracing::warn!("bridges, links, databases and backups are {pause}");
     }
     warn_once(broker, b"databases_checked", || vec![broker.queues_outside_their_databases()])?;
     warn_once(broker, b"permissions_checked", || stricter_permissions(broker))

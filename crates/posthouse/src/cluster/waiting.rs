@@ -72,6 +72,7 @@ impl Prepared {
             waiting_for: Box::new(move || waiting.describe()),
             // As for a signal: every step of the start can be interrupted.
             stop: || std::process::exit(0),
+            standby: None,
         };
         let _entered = runtime.enter();
         StartingControl::listen(&settings.server.control_path()?, node).ok()

@@ -1,12 +1,25 @@
-//! The values of `[backup]` and `[s3]`.
+//! The values of `[backup]`, `[standby]` and `[s3]`.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use posthouse_backup::target::{Credentials, Target};
+use posthouse_outbound::http::Uri;
 
 use super::units::Given;
 use super::values::{NONE, filled, optional, quoted};
+
+pub(super) fn primaries(given: &Given) -> Result<Vec<String>, String> {
+    let read = |text: &str| {
+        let url: Uri = text.trim().parse().ok()?;
+        let (scheme, address) = (url.scheme_str()?, url.authority()?.as_str());
+        let path = url.path().trim_end_matches('/').trim_end_matches("/api");
+        (matches!(scheme, "http" | "https") && !address.contains('@') && url.query().is_none())
+            .then(|| format!("{scheme}://{address}{path}"))
+    };
+    let urls = given.list()?.into_iter().flat_map(|urls| urls.split(',')).map(read).collect::<Option<_>>();
+    urls.ok_or_else(|| "URLs like \"https://east.example:15671\", without a login".to_owned())
+}
 
 pub(super) fn target(given: &Given) -> Result<Option<Target>, String> {
     optional(given, "a directory, s3://BUCKET/PREFIX")?

@@ -51,6 +51,8 @@ pub(crate) struct Settings {
     pub(crate) encryption: Encryption,
     /// `[backup]`
     pub(crate) backup: BackupSettings,
+    /// `[standby]`
+    pub(crate) standby: Standby,
     /// `[s3]`
     pub(crate) s3: S3Settings,
     /// `[auth]`
@@ -371,6 +373,33 @@ pub(crate) struct Links {
     pub(crate) allowed_hosts: Vec<String>,
 }
 
+/// `[standby]`
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Standby {
+    /// The HTTP APIs of the primary's nodes; none unless this is a standby.
+    pub(crate) of: Vec<String>,
+    /// The user there.
+    pub(crate) user: String,
+    /// The file with its password.
+    pub(crate) password_file: Option<PathBuf>,
+    /// The authorities of the primary's certificates, unless they are the system's.
+    pub(crate) cacertfile: Option<PathBuf>,
+    /// Bytes of changes that a node of a primary keeps for each standby.
+    pub(crate) log_keep: u64,
+}
+
+impl Default for Standby {
+    fn default() -> Self {
+        Self {
+            of: Vec::new(),
+            user: "standby".to_owned(),
+            password_file: None,
+            cacertfile: None,
+            log_keep: 4 << 30,
+        }
+    }
+}
+
 /// `[telemetry]`
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Telemetry {
@@ -441,6 +470,7 @@ impl Settings {
             log: Log { file_size: 64 << 20, files: 8 },
             encryption: Encryption::default(),
             backup: BackupSettings::default(),
+            standby: Standby::default(),
             s3: S3Settings::default(),
             auth: Auth {
                 loopback_users: vec!["guest".into()],

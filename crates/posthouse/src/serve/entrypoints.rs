@@ -116,6 +116,7 @@ pub(super) fn start_servers(
 ) -> Result<Entrypoints, String> {
     let settings = &loaded.settings;
     broker.links().allowed_hosts.get_or_init(|| settings.links.allowed_hosts.clone());
+    broker.follow_demotion();
     let amqp = &settings.amqp;
     let listeners = listen_for_amqp(amqp, (sockets.amqp, sockets.amqps), tls.as_ref())?;
     let http_listeners = http::listen(loaded, sockets.http)?;
@@ -132,8 +133,12 @@ pub(super) fn start_servers(
     let mut endpoints = named(["amqp", "amqp/ssl"], ["mqtt", "mqtt/ssl"]);
     endpoints.extend(http_listeners.endpoints());
     let http_addresses = http_listeners.addresses();
-    let backups =
-        Backups::start(broker, settings.backup.clone(), settings.s3.clone(), env!("CARGO_PKG_VERSION"));
+    let backups = Backups::start(
+        broker,
+        settings.backup.clone(),
+        (settings.s3.clone(), settings.standby.log_keep),
+        env!("CARGO_PKG_VERSION"),
+    );
     let backups = backups.map_err(|problem| format!("cannot start a thread: {problem}"))?;
     let all = [&spoken[..], &http_addresses].concat();
     let control = start_control(broker, settings, &all, &endpoints, tls.clone(), backups.clone())?;

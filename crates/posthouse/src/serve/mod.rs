@@ -8,6 +8,8 @@ pub(super) mod mqtt;
 pub(super) mod optional;
 mod options;
 mod protection;
+#[cfg(feature = "backups")]
+mod standby;
 pub(super) mod tls;
 
 use std::process::ExitCode;
@@ -82,9 +84,13 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     let tls = tls::load(settings)?;
     let audit = audit::prepare(settings)?;
     runtime.spawn(tls::follow(tls.clone(), hangup));
+    #[cfg(feature = "backups")]
+    let standby = standby::prepare(settings, &options.storage_mode)?;
     let mut cluster = cluster::prepare(settings)?;
     let sockets = Sockets::take(loaded)?;
     let control = cluster.as_ref().and_then(|cluster| cluster.answer_operators(runtime, settings));
+    #[cfg(feature = "backups")]
+    let control = standby.map_or(Ok(control), |standby| standby::follow(runtime, settings, standby))?;
     if let Some(cluster) = &mut cluster {
         cluster.convert(&settings.node_name(), tls.clone(), options.storage_mode.keys())?;
         options.nodes = Some(cluster.nodes.clone());

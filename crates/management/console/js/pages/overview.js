@@ -144,6 +144,20 @@ const LINES = {
     to: link(['links'], { vhost, name }),
     action: t('See the links'),
   }),
+  standby: ({ name, lag_seconds: seconds, reason }) => ({
+    tone: 'warn',
+    text: html`${seconds === null
+      ? rich('The standby {name} has no copy of this broker.', { name: html`<strong>${name}</strong>` })
+      : rich('The standby {name} is {time} behind.', { name: html`<strong>${name}</strong>`, time: duration(seconds) })} ${reason}`,
+    to: link(['events', 'log'], { filter: 'standby' }),
+    action: t('See the log'),
+  }),
+  demoted: () => ({
+    tone: 'bad',
+    text: html`<strong>${t('This broker was demoted, and refuses clients.')}</strong> ${t('Its standby has taken its place.')}`,
+    to: link(['events', 'log'], { filter: 'demoted' }),
+    action: t('See the log'),
+  }),
   outbox_lag: ({ name, outbox_lag_ms: ms }) => ({
     tone: 'warn',
     text: rich('The outbox of {name} is {n} seconds behind.', { name: html`<strong>${name}</strong>`, n: Math.round(ms / 1000) }),

@@ -262,9 +262,12 @@ pub(crate) fn problems(call: &Call<'_>) -> Vec<Value> {
             .or_default()
             .push(row);
     }
-    let problem = |((vhost, _, name), rows): ((String, String, String), Vec<LinkRow>)| {
+    let problem = |((vhost, component, name), rows): ((String, String, String), Vec<LinkRow>)| {
         let (state, reason) = (rows[0].state, rows[0].reason());
-        json!({"problem": "link", "vhost": vhost, "name": name, "state": state, "reason": reason, "count": rows.len()})
+        json!({
+            "problem": "link", "vhost": vhost, "component": component, "name": name, "state": state, "reason": reason,
+            "count": rows.len(),
+        })
     };
     broken.into_iter().map(problem).collect()
 }

@@ -13,7 +13,8 @@ use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};
 
 /// The problems that nodes report, in the order of importance.
-const ORDER: [&str; 16] = [
+const ORDER: [&str; 18] = [
+    "demoted",
     "alarm",
     "audit",
     "blocked",
@@ -21,6 +22,7 @@ const ORDER: [&str; 16] = [
     "database",
     "bridge",
     "link",
+    "standby",
     "outbox_lag",
     "outbox_rejected",
     "growing",
@@ -32,12 +34,13 @@ const ORDER: [&str; 16] = [
     "certificate",
 ];
 /// Those among them that stay the problem of one node. The others are added up.
-const OF_NODES: [&str; 9] = [
+const OF_NODES: [&str; 10] = [
     "alarm",
     "audit",
     "database",
     "bridge",
     "link",
+    "standby",
     "outbox_lag",
     "outbox_rejected",
     "invalid_messages",
@@ -82,10 +85,11 @@ pub(super) fn merge(call: &Call<'_>, own: Value, others: Vec<Value>) -> Answer {
         }
         is_same
     });
-    // Each node reports a database that has no owner.
-    let mut databases = BTreeSet::new();
+    // Each node reports a database that has no owner, and a standby that is behind.
+    let mut seen = BTreeSet::new();
     reported.retain(|row| {
-        row["problem"] != "database" || databases.insert((row["name"].to_string(), row["reason"].to_string()))
+        let identity = ["problem", "name", "reason"].map(|field| row[field].to_string());
+        !matches!(row["problem"].as_str(), Some("database" | "standby")) || seen.insert(identity)
     });
     reported.iter_mut().for_each(keep_worst);
     reported.sort_by_key(|row| ORDER.iter().position(|kind| row["problem"] == *kind));

@@ -10,3 +10,4 @@ pub(super) mod health;
 pub(super) mod nodes;
 pub(super) mod overview;
 pub(super) mod problems;
+pub(super) mod standbys;

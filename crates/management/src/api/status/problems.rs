@@ -47,6 +47,7 @@ fn list(call: &Call<'_>) -> Answer {
     let sample = call.broker().statistics().latest(call.broker());
     let mut problems = alarms(call);
     problems.extend(super::audit::problem(call));
+    problems.extend(super::standbys::problems(call));
     problems.extend(publishers(call));
     problems.extend(databases::problems(call));
     problems.extend(bridges(call));

@@ -33,6 +33,8 @@ pub(crate) enum Reply {
     WithCookie(Value, HeaderValue),
     /// Metrics in Prometheus' text format.
     Metrics(Parts),
+    /// Bytes for a standby.
+    Bytes(Vec<u8>),
     /// A page for browsers.
     Page {
         html: String,
@@ -250,6 +252,10 @@ pub(crate) fn response(answer: Answer) -> Response<ResponseBody> {
         Ok(Reply::Metrics(parts)) => {
             kind = "text/plain; version=0.0.4; charset=utf-8";
             (StatusCode::OK, Some(ResponseBody::Text(parts)))
+        }
+        Ok(Reply::Bytes(bytes)) => {
+            kind = "application/octet-stream";
+            (StatusCode::OK, Some(ResponseBody::Whole(bytes.into())))
         }
         Ok(Reply::Page { html, policy }) => {
             kind = "text/html; charset=utf-8";

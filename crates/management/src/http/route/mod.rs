@@ -94,6 +94,9 @@ pub(crate) const EVENTS: Content = Content::Text("text/event-stream");
 /// Lines of JSON.
 pub(crate) const LINES: Content = Content::Text("application/x-ndjson");
 
+/// Bytes without a published form.
+pub(crate) const BYTES: Content = Content::Text("application/octet-stream");
+
 /// An API endpoint.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Route {
@@ -212,6 +215,7 @@ impl Route {
             Ok(Reply::List(_)) => self.gives == Content::List,
             Ok(Reply::Metrics(_) | Reply::Page { .. }) => matches!(self.gives, Content::Text(_)),
             Ok(Reply::Live(_)) => self.gives == EVENTS,
+            Ok(Reply::Bytes(_)) => self.gives == BYTES,
             Ok(Reply::Lines(_)) => self.gives == LINES,
             Ok(Reply::Imported(_)) => self.gives == Content::Document,
             Ok(Reply::Created(_) | Reply::Done) => self.gives == Content::Nothing,

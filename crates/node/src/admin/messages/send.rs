@@ -11,6 +11,7 @@ use crate::admin::AdminError;
 use crate::admin::messages::properties::check_short;
 use crate::admin::messages::take::MAJORITY_CHECK;
 use crate::broker::condition::Minority;
+use crate::broker::demoted::DEMOTED;
 use crate::clock::now_ms;
 use crate::publish::publishing::{Answers, Destination, Message, Outcome, Publishing, Source};
 use crate::publish::throttling::{Alarm, Pause};
@@ -131,7 +132,7 @@ impl Sender {
     pub(crate) fn alarm(&mut self) -> Option<String> {
         match self.publishing.note_publish(&self.client) {
             Some(Alarm::Raised(reason)) => Some(format!("publishers are blocked: the broker is {reason}")),
-            _ => None,
+            _ => self.client.broker.is_demoted().then(|| DEMOTED.to_owned()),
         }
     }
 
@@ -213,6 +214,13 @@ impl Sender {
                 }
             }
             self.client.waker().take(&mut inbox);
+        }
+        // These publishers have no connection that a demotion would close.
+        if self.sent > 0 && self.client.broker.is_demoted() {
+            let sent = std::mem::take(&mut self.sent);
+            *refused =
+                Some(Refused::TakesNoMore(format!("{DEMOTED}: it may have {sent} more of the messages")));
+            return 0;
         }
         refusals.extend(self.client.waker().take_refused());
         // Several queues may have refused the same message.

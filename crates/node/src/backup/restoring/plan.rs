@@ -11,7 +11,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use posthouse_backup::manifest::{Manifest, NodeImage};
+use posthouse_backup::manifest::NodeImage;
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::QueueId;
@@ -21,7 +21,7 @@ use posthouse_queue::topology::{DestinationName, TopologyChange};
 use posthouse_storage::engine::{Appended, BacklogChoice};
 use posthouse_storage::meta::{DumpedEntry, MetaOp, MetaTable};
 
-use crate::broker::restored;
+use crate::broker::demoted;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::shared::conversions::{Conversion, Stored};
 use crate::database::is_deletion;
@@ -64,13 +64,21 @@ struct Planner<'a> {
     windows: Vec<(Name, Name, Origin)>,
     definitions: Vec<MetaOp>,
     next_id: u64,
+    /// See [`Plan::of`].
+    given: Option<&'a [HashMap<QueueId, QueueId>]>,
 }
 
 impl Plan {
-    /// `entries` has the definitions of each image.
-    pub(super) fn of(manifest: &Manifest, entries: &[Vec<DumpedEntry<'_>>]) -> Result<Self, RecordError> {
-        let (queues, windows, definitions) = Default::default();
-        let mut planner = Planner { images: &manifest.images, queues, windows, definitions, next_id: 1 };
+    /// `entries` has the definitions of each image. If the queues are stored already, `given` has their new ids by
+    /// image, and an id above those.
+    pub(super) fn of(
+        images: &[NodeImage],
+        entries: &[Vec<DumpedEntry<'_>>],
+        given: Option<(&[HashMap<QueueId, QueueId>], u64)>,
+    ) -> Result<Self, RecordError> {
+        let ((given, next_id), (queues, windows, definitions)) = (given.unzip(), Default::default());
+        let mut planner =
+            Planner { images, queues, windows, definitions, next_id: next_id.unwrap_or(1), given };
         // Queues of single nodes first: the retained messages of a cluster are newer than theirs.
         for of_nodes in [true, false] {
             for (image, entries) in entries.iter().enumerate().filter(|(image, _)| of_nodes || *image == 0) {
@@ -86,7 +94,6 @@ impl Plan {
             entries.iter().try_for_each(|entry| planner.add_entry(image, *entry))?;
         }
         planner.add_topology(entries)?;
-        planner.definitions.push(restored::mark(&manifest.id));
         Ok(planner.finish())
     }
 }
@@ -153,6 +160,7 @@ impl Planner<'_> {
         let is_kept = match table {
             MetaTable::Queues | MetaTable::Exchanges | MetaTable::Bindings | MetaTable::SharedLog => false,
             MetaTable::System => self.add_system(image, key, value)?,
+            MetaTable::GlobalParameters if demoted::is_mark(key, value) => false,
             _ => image == 0,
         };
         self.definitions.extend(is_kept.then(|| MetaOp::Put {
@@ -236,9 +244,13 @@ impl Planner<'_> {
         is_kept.then_some(id)
     }
 
-    fn new_id(&mut self) -> QueueId {
-        self.next_id += 1;
-        QueueId(self.next_id - 1)
+    /// Returns the id that a queue of an image was given, or else a new one.
+    fn new_id(&mut self, origin: Option<Origin>) -> QueueId {
+        let given = self.given.zip(origin).and_then(|(all, (image, id))| all[image].get(&id));
+        given.copied().unwrap_or_else(|| {
+            self.next_id += 1;
+            QueueId(self.next_id - 1)
+        })
     }
 
     fn finish(mut self) -> Plan {
@@ -246,14 +258,17 @@ impl Planner<'_> {
         let (mut all, mut kept) = (std::mem::take(&mut self.queues), HashSet::new());
         // Nodes that have been standalone brokers may have used the same ids.
         for queue in all.values_mut() {
-            queue.id = queue.id.and_then(|id| self.reserve(id)).filter(|id| kept.insert(*id));
+            queue.id = queue
+                .id
+                .and_then(|id| self.reserve(id))
+                .filter(|id| self.given.is_none() && kept.insert(*id));
         }
         let queues = all.values().filter(|queue| queue.defined.is_some()).count() as u64;
         for ((vhost, _), Gathered { defined, id, base, behind }) in all {
-            let id = id.unwrap_or_else(|| self.new_id());
+            let id = id.unwrap_or_else(|| self.new_id(base));
             base.into_iter().for_each(|(image, old)| _ = ids[image].insert(old, id));
             for (image, old) in behind {
-                let from = self.new_id();
+                let from = self.new_id(Some((image, old)));
                 ids[image].insert(old, from);
                 appended.push(Appended {
                     from,
@@ -267,7 +282,7 @@ impl Planner<'_> {
             });
         }
         for (vhost, exchange, (image, old)) in std::mem::take(&mut self.windows) {
-            let id = self.new_id();
+            let id = self.new_id(Some((image, old)));
             ids[image].insert(old, id);
             self.definitions.push(records::put_window(&vhost, &exchange, id));
         }

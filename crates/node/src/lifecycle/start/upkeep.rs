@@ -125,6 +125,7 @@ pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
         while let Some(broker) = weak.upgrade() {
             broker.watch(broker.store().free_space());
             paging::page_out_all(broker.services(), broker.vhosts().all_queues());
+            broker.follow_demotion();
             broker.deadlines().look();
             stored.look(&broker, WATCH_PERIOD);
             QuotaReport::send(&broker);

@@ -34,8 +34,10 @@ pub struct Connections {
     /// Connections opened since the start.
     opened: AtomicU64,
     turned_away: AtomicU64,
-    /// Whether an operator has drained the node.
+    /// Whether there is any of the `absences`.
     drained: watch::Sender<bool>,
+    /// By [`Absence`].
+    absences: Mutex<[bool; 2]>,
     open: Mutex<BTreeMap<u64, Arc<ConnectionInfo>>>,
     counts: Arc<Mutex<Counts>>,
     /// Held by the client that competes with other nodes for the last places below a limit.
@@ -48,6 +50,15 @@ pub struct Connections {
     traced: Mutex<HashMap<String, u64, foldhash::quality::RandomState>>,
     /// Holders of unacknowledged messages that have no connection, such as HTTP leases.
     lenders: Mutex<Vec<Weak<dyn LeaseHolder>>>,
+}
+
+/// A reason for which a node serves no clients.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Absence {
+    /// An operator has drained it.
+    Maintenance,
+    /// A standby takes its place.
+    Demoted,
 }
 
 /// How many connections and channels were opened and closed since the start.
@@ -64,7 +75,7 @@ pub struct Churn {
 }
 
 impl Connections {
-    /// Whether an operator has drained the node: it serves no clients.
+    /// Whether the node is drained, for maintenance or by a demotion: it serves no clients.
     pub fn is_drained(&self) -> bool {
         *self.drained.borrow()
     }
@@ -74,9 +85,14 @@ impl Connections {
         self.drained.subscribe()
     }
 
-    /// Sets whether the node is drained. Returns whether that is a change.
-    pub(crate) fn set_drained(&self, is_drained: bool) -> bool {
-        self.drained.send_replace(is_drained) != is_drained
+    /// Sets whether the node is drained for a reason. Returns whether that is a change.
+    pub(crate) fn set_absent(&self, reason: Absence, is_absent: bool) -> bool {
+        let mut absences = self.absences.lock();
+        let has_changed = std::mem::replace(&mut absences[reason as usize], is_absent) != is_absent;
+        if has_changed {
+            self.drained.send_replace(absences.contains(&true));
+        }
+        has_changed
     }
 
     /// Returns an id for a new connection.

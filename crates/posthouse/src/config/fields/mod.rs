@@ -428,6 +428,28 @@ const GENERAL: &[Field] = &[
     field!(backup.keep, "whole backups that stay there, 0 for all", |g| protection::keep(g), |v| v
         .map_or(0, |keep| keep.get())
         .to_string()),
+    field!(
+        standby.of,
+        "URLs of the HTTP API of the broker whose standby this is, [] for none",
+        |g| protection::primaries(g),
+        |v| list(v.iter())
+    ),
+    field!(standby.user, "user there, who has the tag standby", |g| filled(g, "a user"), |v| quoted(v)),
+    field!(standby.password_file, "file with that user's password", |g| path_or_none(g), |v| {
+        show_path_or_none(v.as_deref())
+    }),
+    field!(
+        standby.cacertfile,
+        "authorities of the primary's certificate, \"none\" for the system's",
+        |g| path_or_none(g),
+        |v| show_path_or_none(v.as_deref())
+    ),
+    field!(
+        standby.log_keep,
+        "changes that a node keeps for a standby that is behind",
+        |g| g.size(1 << 20..=1 << 44),
+        |v| size(*v)
+    ),
     field!(s3.endpoint, "URL of a server that is not Amazon's", |g| protection::endpoint(g), |v| {
         or_none(v.as_ref())
     }),

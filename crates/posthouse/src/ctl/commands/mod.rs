@@ -17,6 +17,8 @@ mod queues;
 #[cfg(feature = "cluster")]
 mod replicas;
 mod schemas;
+#[cfg(feature = "backups")]
+mod standby;
 #[cfg(feature = "cluster")]
 mod stopped;
 mod streams;
@@ -49,6 +51,8 @@ pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
     ("Shovels, federation and migration", links::COMMANDS),
     ("Definitions", definitions::COMMANDS),
     ("Backups and encryption", protection::COMMANDS),
+    #[cfg(feature = "backups")]
+    ("Standbys", standby::COMMANDS),
     ("Clusters", cluster::COMMANDS),
     #[cfg(feature = "cluster")]
     ("Replicas and leaders", replicas::COMMANDS),

@@ -18,7 +18,6 @@ use posthouse_mqtt::bridge::forwarding::LinkError;
 use posthouse_mqtt::bridge::topics::Topics;
 use posthouse_mqtt::packet::{Qos, RetainHandling, SubscribeOptions, Version};
 use posthouse_mqtt::reason::Reason;
-use posthouse_node::broker::restored::PAUSED;
 use posthouse_node::session::connections::bridges::BridgeInfo;
 use posthouse_outbound::backoff::Backoff;
 use posthouse_tls::outgoing::OutgoingTls;
@@ -177,8 +176,8 @@ impl Bridge {
             self.is_new |= !self.prepare().await?;
             self.is_prepared = true;
         }
-        while self.mqtt.broker.is_external_paused() {
-            self.info.set_down(PAUSED);
+        while let Some(pause) = self.mqtt.broker.external_pause() {
+            self.info.set_down(pause);
             sleep(*self.settings.retry.start()).await;
         }
         let remote = self.connect().await?;

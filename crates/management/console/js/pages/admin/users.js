@@ -17,7 +17,7 @@ import { useVhosts } from '../../ui/vhosts.js';
 const TAGS = () => [
   ['', t('none: only programs log in with it')], ['management', t('management: sees its own virtual hosts')],
   ['policymaker', t('policymaker: also changes policies there')], ['monitoring', t('monitoring: sees everything')],
-  ['administrator', t('administrator: may do everything')],
+  ['administrator', t('administrator: may do everything')], ['standby', t('standby: copies all data, and can demote the broker')],
 ];
 
 /** Creates a user, or changes one. @param {{user: any, onClose: () => void}} props */

@@ -5,6 +5,7 @@ mod quorum;
 use posthouse_node::admin::cluster::failed_groups;
 use posthouse_node::admin::health::{self, Alarm};
 use posthouse_node::broker::condition::Minority;
+use posthouse_node::broker::demoted::DEMOTED;
 use serde_json::{Value, json};
 
 use super::nodes;
@@ -98,6 +99,7 @@ fn in_service(call: &Call<'_>) -> Answer {
         );
     }
     match (call.broker().connections().is_drained(), call.broker().minority()) {
+        (true, _) if call.broker().is_demoted() => failed(DEMOTED, json!({})),
         (true, _) => failed("this node is drained for maintenance", json!({})),
         (false, Some(minority @ Minority::InCluster)) => failed(minority.reason(), json!({})),
         // Another node would serve that group no better.

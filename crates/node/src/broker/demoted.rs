@@ -1,0 +1,83 @@
+//! A broker whose standby is promoted is *demoted* first: its nodes refuse clients as drained ones do, and leave
+//! everything outside them alone. The mark is a global parameter, so it survives restarts, and reaches all nodes.
+//!
+//! Messages that move by themselves, such as dead letters, may go on: a standby has each of them at every cut.
+
+use posthouse_model::errors::BrokerError;
+use posthouse_storage::meta::MetaError;
+use tracing::{info, warn};
+
+use crate::broker::Broker;
+use crate::definitions::records;
+use crate::session::connections::Absence;
+
+/// The name of the parameter. Its value is the name of the standby.
+pub(crate) const PARAMETER: &str = "demoted_for_standby";
+
+/// Why a demoted broker refuses a request.
+pub const DEMOTED: &str = "this broker was demoted, and its standby has taken its place";
+
+/// Whether an entry of the global parameters is the mark.
+pub(crate) fn is_mark(key: &[u8], value: &[u8]) -> bool {
+    records::read_global_parameter(key, value).is_ok_and(|(name, _)| name == PARAMETER)
+}
+
+impl Broker {
+    /// Whether the broker is demoted.
+    pub fn is_demoted(&self) -> bool {
+        self.parameters().look(PARAMETER, |_| ()).is_some()
+    }
+
+    /// Whether this node is demoted and has no clients left, so that it confirms nothing any more.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.follow_demotion() && self.connections().count() == 0
+    }
+
+    /// Demotes the broker for a standby, or without one undoes that. Returns whether that is a change.
+    ///
+    /// # Errors
+    /// It cannot be stored, or the broker is demoted for another standby.
+    pub fn set_demoted(&self, standby: Option<&str>) -> Result<bool, DemotionError> {
+        let known = self.parameters().look(PARAMETER, |name| name.as_str().unwrap_or_default().to_owned());
+        match (standby, &known) {
+            (Some(standby), Some(other)) if standby != other => {
+                return Err(DemotionError::Other(other.clone()));
+            }
+            (Some(standby), _) => {
+                self.parameters().put(self.store(), self.events(), PARAMETER, standby.into())
+            }
+            (None, _) => _ = self.parameters().remove(self.store(), self.events(), PARAMETER),
+        }
+        self.store().meta().flush()?;
+        self.follow_demotion();
+        Ok(known.is_some() != standby.is_some())
+    }
+
+    /// Makes this node refuse clients if the broker is demoted, and else accept them. Returns whether it is.
+    pub fn follow_demotion(&self) -> bool {
+        let (is_demoted, connections) = (self.is_demoted(), self.connections());
+        match (connections.set_absent(Absence::Demoted, is_demoted), is_demoted) {
+            (true, true) => {
+                warn!(
+                    "{DEMOTED}: clients are refused; to make it the new standby, stop it, run posthouse ctl reset, and \
+                     start it with --standby-of"
+                );
+                connections.close(|_| true, &BrokerError::Drained);
+            }
+            (true, false) => info!("the demotion is cancelled: clients are accepted"),
+            (false, _) => {}
+        }
+        is_demoted
+    }
+}
+
+/// Why a demotion has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum DemotionError {
+    /// Two standbys must not both take its place.
+    #[error("the broker is demoted for the standby {0}")]
+    Other(String),
+    /// The mark may not be stored.
+    #[error(transparent)]
+    Meta(#[from] MetaError),
+}

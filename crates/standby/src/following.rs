@@ -1,0 +1,219 @@
+//! Reads the journals of a copy's nodes in *rounds*. A round cuts all journals, and reads each up to its cut. The next
+//! round begins after that, so its cuts are later on every node. It then applies the removals and the definitions of
+//! the round before: see [`Mirror`](posthouse_storage::engine::Mirror).
+
+use std::time::{Duration, Instant};
+
+use posthouse_backup::manifest::Kind;
+use posthouse_node::backup::feeds::protocol::{Answer, Cut, Description, Step};
+use posthouse_node::backup::restoring::DEFAULT_FILE;
+use posthouse_node::clock::now_ms;
+
+use crate::primary::unexpected;
+use crate::standing::{Copy, Source};
+use crate::{Site, Trouble, no_space};
+
+/// From the beginning of one round to that of the next. The lag is between one and two of these.
+const ROUND_PERIOD: Duration = Duration::from_millis(100);
+
+/// The same after a round that has copied the database `default`.
+const DATABASE_PERIOD: Duration = Duration::from_millis(400);
+
+/// How often summaries are fetched.
+const SUMMARY_PERIOD: Duration = Duration::from_secs(30);
+
+/// How often the time of a copy is stored while nothing else changes, and absent nodes are asked.
+const IDLE_PERIOD: Duration = Duration::from_secs(5);
+
+pub(crate) struct Following {
+    copy: Copy,
+    /// How far the journal of each present source was read.
+    read: Vec<u64>,
+    last: Option<Round>,
+    /// Whether the last two rounds were quiet.
+    is_at_the_end: bool,
+    /// Whether a round has succeeded since the last failure.
+    has_progressed: bool,
+    /// The number of the last copy of the database, and whether it still waits to take the place of the one before.
+    database: Option<(u64, bool)>,
+    summarized_at: Option<Instant>,
+    stored_at: Instant,
+    looked_at: Instant,
+}
+
+/// A complete round.
+struct Round {
+    began_ms: u64,
+    cuts: Vec<u64>,
+    /// Whether no node could confirm anything after it, and it has their summaries.
+    is_quiet: bool,
+}
+
+impl Following {
+    pub(crate) fn new(copy: Copy) -> Self {
+        let read = present(&copy).map(|source| source.position).collect();
+        let (last, is_at_the_end, has_progressed, database, summarized_at) = Default::default();
+        let (stored_at, looked_at) = (Instant::now(), Instant::now());
+        Self {
+            copy,
+            read,
+            last,
+            is_at_the_end,
+            has_progressed,
+            database,
+            summarized_at,
+            stored_at,
+            looked_at,
+        }
+    }
+
+    /// Goes on after a round that has failed.
+    pub(crate) fn interrupted(self) -> Self {
+        Self { has_progressed: false, ..self }
+    }
+
+    /// Goes on from what is applied.
+    pub(crate) fn rewound(self) -> Self {
+        Self::new(self.copy)
+    }
+
+    pub(crate) fn has_progressed(&self) -> bool {
+        self.has_progressed
+    }
+
+    /// Whether the standby has everything that a demoted primary has confirmed.
+    pub(crate) fn is_at_the_end(&self) -> bool {
+        self.is_at_the_end && self.copy.sources.iter().all(|source| !source.is_absent)
+    }
+
+    /// Reads a round. Returns the pause before the next.
+    pub(crate) fn round(&mut self, site: &mut Site, is_handover: bool) -> Result<Duration, Trouble> {
+        let (began, began_ms) = (Instant::now(), now_ms());
+        self.is_at_the_end = false;
+        self.look_for_absent(site)?;
+        // The primary spends at most a quarter of its time on that.
+        let period = match self.fetch_database(site)? {
+            true if !is_handover => DATABASE_PERIOD.max(4 * began.elapsed()),
+            _ => ROUND_PERIOD,
+        };
+        let summarizes = is_handover || self.summarized_at.is_none_or(|at| at.elapsed() >= SUMMARY_PERIOD);
+        let is_quiet = self.read_journals(site, summarizes)? && is_handover;
+        self.summarized_at = if summarizes { Some(began) } else { self.summarized_at };
+        self.commit(site, Round { began_ms, cuts: self.read.clone(), is_quiet })?;
+        Ok(period.saturating_sub(began.elapsed()))
+    }
+
+    /// Fails if an absent node is back.
+    fn look_for_absent(&mut self, site: &Site) -> Result<(), Trouble> {
+        if self.looked_at.elapsed() < IDLE_PERIOD {
+            return Ok(());
+        }
+        self.looked_at = Instant::now();
+        let absent =
+            self.copy.sources.iter().filter(|source| source.is_absent).map(|source| &*source.image.node);
+        let answers =
+            site.primary.ask_all(self.copy.session, absent.clone().map(|node| (node, Step::Describe)));
+        match absent.zip(answers).find(|(_, answer)| answer.is_ok()) {
+            Some((node, _)) => Err(Trouble::Gone(format!("node {node} is back"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether there was a new copy. It comes between the cuts of two rounds, as in a backup.
+    fn fetch_database(&mut self, site: &Site) -> Result<bool, Trouble> {
+        let Some(source) = present(&self.copy).find(|source| source.has_database) else { return Ok(false) };
+        let (session, node, known) = (self.copy.session, &*source.image.node, self.database.map(|it| it.0));
+        let Answer::Copied(number, length) =
+            site.primary.ask(session, Some(node), Step::CopyDatabase(known))?.0
+        else {
+            return Ok(false);
+        };
+        self.database = None;
+        let read = |sink: &mut dyn FnMut(&[u8]) -> _| {
+            site.primary.read((session, node), (Kind::Database, 0..length), sink)
+        };
+        site.mirror.write_new_file(DEFAULT_FILE, read)?;
+        self.database = Some((number, true));
+        Ok(true)
+    }
+
+    /// Returns whether all nodes were quiet.
+    fn read_journals(&mut self, site: &mut Site, summarizes: bool) -> Result<bool, Trouble> {
+        let (session, lag_ms) = (self.copy.session, site.standing.lag_ms());
+        let cuts = present(&self.copy).zip(&self.read).map(|(source, &from)| {
+            let queues = summarizes.then(|| site.mirror.ids(source.slot).map(|(there, _)| there.0).collect());
+            (&*source.image.node, Step::Cut(Cut { stored: source.position, from, lag_ms, queues }))
+        });
+        let (answers, mut ends, mut are_quiet) = (site.primary.ask_all(session, cuts), Vec::new(), true);
+        for ((source, read), answer) in present(&self.copy).zip(&mut self.read).zip(answers) {
+            let (Answer::Cut { end, is_quiet, description }, bytes) = answer? else {
+                return Err(unexpected());
+            };
+            check(&self.copy, source, &description)?;
+            if !bytes.is_empty() {
+                site.mirror.receive(source.slot, &bytes)?;
+                *read += bytes.len() as u64;
+            }
+            ends.push(end);
+            are_quiet &= is_quiet;
+        }
+        let behind = present(&self.copy).zip(&ends).map(|(source, end)| end.saturating_sub(source.position));
+        site.operator.report_bytes(behind.sum());
+        let Site { primary, mirror, disk_free_bytes, .. } = site;
+        for ((source, read), end) in present(&self.copy).zip(&mut self.read).zip(ends) {
+            primary.read((session, &source.image.node), (Kind::Journal, *read..end), &mut |bytes| {
+                if !crate::has_space(mirror, *disk_free_bytes) {
+                    return Err(no_space().into());
+                }
+                mirror.receive(source.slot, bytes).map(|()| *read += bytes.len() as u64)
+            })?;
+        }
+        Ok(are_quiet)
+    }
+
+    /// Applies the round before this one. With that, new images take the place of the last copy.
+    fn commit(&mut self, site: &mut Site, round: Round) -> Result<(), Trouble> {
+        let mut is_idle = site.standing.copy.as_ref().is_some_and(|copy| copy.session == self.copy.session)
+            && present(&self.copy).map(|source| source.position).eq(round.cuts.iter().copied());
+        let mut next = self.copy.clone();
+        if let Some(last) = &self.last {
+            for (source, cut) in next.sources.iter_mut().zip(&last.cuts) {
+                (source.position, source.as_of_ms) = (*cut, last.began_ms);
+            }
+            if let Some((_, is_waiting @ true)) = &mut self.database {
+                site.mirror.take_new_file(DEFAULT_FILE)?;
+                (*is_waiting, is_idle) = (false, false);
+            }
+            site.standing.copy = Some(next.clone());
+        }
+        if !is_idle || self.stored_at.elapsed() >= IDLE_PERIOD {
+            site.standing.commit(&mut site.mirror, Some(&next))?;
+            self.stored_at = Instant::now();
+        }
+        if let Some(last) = &self.last {
+            self.is_at_the_end = last.is_quiet && round.is_quiet;
+            let absent =
+                next.sources.iter().filter(|source| source.is_absent).map(|source| &*source.image.node);
+            site.operator.report_round(site.standing.as_of_ms(), &absent.collect::<Vec<_>>());
+        }
+        (self.copy, self.last, self.has_progressed) = (next, Some(round), true);
+        Ok(())
+    }
+}
+
+fn present(copy: &Copy) -> impl Iterator<Item = &Source> {
+    copy.sources.iter().filter(|source| !source.is_absent)
+}
+
+/// Checks that the images still cover the whole primary.
+fn check(copy: &Copy, source: &Source, now: &Description) -> Result<(), Trouble> {
+    let has_node = |node: &String| copy.sources.iter().any(|source| source.image.node == *node);
+    let is_as_it_was = now.nodes.len() == copy.sources.len()
+        && now.nodes.iter().all(has_node)
+        && now.groups.keys().eq(&copy.groups)
+        && (&now.offer.homes, now.offer.has_database) == (&source.image.homes, source.has_database);
+    match is_as_it_was {
+        true => Ok(()),
+        false => Err(Trouble::Gone("the primary has other nodes or databases than before".to_owned())),
+    }
+}

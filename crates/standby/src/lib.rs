@@ -1,0 +1,274 @@
+//! A warm standby: a restore that continues. It fetches an image of each node of its *primary* (`copying`), then reads
+//! their journals in rounds (`following`), and stores both in a [`Mirror`]. It runs no broker. A promotion makes its
+//! directory that of one.
+//!
+//! All calls block, and must come from outside the runtime that carries the requests.
+
+mod copying;
+mod following;
+mod operator;
+mod primary;
+mod standing;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
+
+use posthouse_node::backup::feeds::protocol::{StandbyId, Step};
+use posthouse_node::backup::restoring::{self, DEFAULT_FILE};
+use posthouse_node::clock::now_ms;
+use posthouse_outbound::backoff::Backoff;
+use posthouse_outbound::http::HttpClient;
+use posthouse_storage::StorageError;
+use posthouse_storage::engine::{Mirror, RestoreError, StorageOptions};
+use tokio::runtime::Handle;
+use tracing::{info, warn};
+
+use following::Following;
+use operator::Wish;
+pub use operator::{Operator, Promoted};
+use primary::Primary;
+use standing::Standing;
+
+/// The pauses after failures.
+const RETRY: std::ops::RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(5);
+
+/// How long a node of the primary may fail before the standby takes new images without it.
+const NODE_PATIENCE: Duration = Duration::from_secs(15);
+
+/// How long a planned promotion tries to read the demoted primary to its end.
+const HANDOVER_TIME: Duration = Duration::from_secs(60);
+
+/// How often settled messages are freed.
+const TIDY_PERIOD: Duration = Duration::from_secs(5);
+
+/// The space that a round and a checkpoint may need.
+const WORKING_BYTES: u64 = 128 << 20;
+
+/// The settings of a standby.
+pub struct Settings {
+    /// Its node name.
+    pub name: String,
+    /// The HTTP APIs of the primary's nodes, without a slash at the end. At least one.
+    pub urls: Vec<String>,
+    /// The user there, and the password.
+    pub login: (String, Vec<u8>),
+    /// The client for those URLs.
+    pub client: HttpClient,
+    /// Its data directory.
+    pub dir: PathBuf,
+    /// The options of that.
+    pub storage: StorageOptions,
+    /// Bytes of the disk that stay free.
+    pub disk_free_bytes: u64,
+}
+
+/// Why the standby cannot go on for now.
+#[derive(Debug, thiserror::Error)]
+enum Trouble {
+    /// The next try may succeed.
+    #[error("{0}")]
+    Passing(String),
+    /// The same, but if it lasts, the standby must do without a node.
+    #[error("{0}")]
+    OfNode(String),
+    /// It needs new images.
+    #[error("{0}")]
+    Gone(String),
+    /// Its own directory has not taken something.
+    #[error("{0}")]
+    Storage(RestoreError),
+}
+
+impl From<RestoreError> for Trouble {
+    fn from(error: RestoreError) -> Self {
+        error.downcast().map_or_else(Self::Storage, |trouble| *trouble)
+    }
+}
+
+/// What `copying` and `following` work with.
+struct Site {
+    primary: Primary,
+    mirror: Mirror,
+    standing: Standing,
+    operator: Arc<Operator>,
+    is_encrypted: bool,
+    disk_free_bytes: u64,
+}
+
+fn has_space(mirror: &Mirror, disk_free_bytes: u64) -> bool {
+    mirror.free_space().is_none_or(|free| free > disk_free_bytes + WORKING_BYTES)
+}
+
+fn no_space() -> Trouble {
+    Trouble::Passing("the standby's disk is nearly full".to_owned())
+}
+
+/// A standby with its open directory.
+pub struct Standby {
+    site: Site,
+    following: Option<Following>,
+    wishes: Receiver<Wish>,
+    backoff: Backoff,
+    /// Since when a node fails.
+    failing_since: Option<Instant>,
+    tidied_at: Instant,
+}
+
+impl Standby {
+    /// Opens a standby's directory, or makes an empty one that. Returns `None` if it turns out to be promoted.
+    ///
+    /// # Errors
+    /// The directory cannot be used.
+    pub fn open(settings: Settings, runtime: Handle) -> Result<Option<Self>, RestoreError> {
+        let Settings { name, urls, login, client, dir, storage, disk_free_bytes } = settings;
+        let is_encrypted = storage.keys.is_some();
+        let Some(mut mirror) = Mirror::open(&dir, storage)? else { return Ok(None) };
+        let standing = Standing::of(&mirror)?;
+        standing.commit(&mut mirror, None)?;
+        let id = StandbyId { name: name.clone(), number: standing.number };
+        let (operator, wishes) = Operator::new(name, &urls[0], standing.as_of_ms());
+        let primary = Primary::new((urls, login, client), id, runtime, operator.watch_force())?;
+        let following = standing.copy.clone().map(Following::new);
+        Ok(Some(Self {
+            site: Site { primary, mirror, standing, operator, is_encrypted, disk_free_bytes },
+            following,
+            wishes,
+            backoff: Backoff::new(RETRY),
+            failing_since: None,
+            tidied_at: Instant::now(),
+        }))
+    }
+
+    /// Returns what answers operators.
+    pub fn operator(&self) -> Arc<Operator> {
+        self.site.operator.clone()
+    }
+
+    /// Follows the primary until an operator promotes the standby. The directory is a broker's then, and is closed.
+    ///
+    /// # Errors
+    /// The disk has failed.
+    pub fn run(mut self) -> Result<(), RestoreError> {
+        loop {
+            let pause = self.step(false)?;
+            let Ok(Wish { is_forced, answer }) = self.wishes.recv_timeout(pause) else { continue };
+            let refusal = if is_forced { None } else { self.take_over()?.err() };
+            if let Some(refusal) = refusal {
+                warn!(refusal, "the standby is not promoted");
+                self.site.operator.end_promotion();
+                // The operator may have left.
+                let _ = answer.send(Err(refusal));
+                continue;
+            }
+            let promoted = self.promote(is_forced);
+            let _ = answer.send(promoted.as_ref().copied().map_err(ToString::to_string));
+            return promoted.map(drop);
+        }
+    }
+
+    /// Fetches images or reads one round, and reports the result. Returns the pause before the next step.
+    fn step(&mut self, is_handover: bool) -> Result<Duration, RestoreError> {
+        let began = Instant::now();
+        let stepped = self.tidy().and_then(|()| match &mut self.following {
+            Some(following) => following.round(&mut self.site, is_handover),
+            None => copying::fetch(&mut self.site).map(|copy| {
+                self.following = Some(Following::new(copy));
+                Duration::ZERO
+            }),
+        });
+        let trouble = match stepped {
+            Ok(pause) => {
+                self.failing_since = None;
+                return Ok(pause);
+            }
+            Err(trouble) => trouble,
+        };
+        if self.following.as_ref().is_some_and(Following::has_progressed) {
+            self.backoff.reset();
+        }
+        self.site.primary.try_next_url();
+        self.site.operator.report_problem(&trouble.to_string(), self.site.primary.url());
+        self.recover(trouble)?;
+        Ok(self.backoff.after(began.elapsed()))
+    }
+
+    fn recover(&mut self, trouble: Trouble) -> Result<(), RestoreError> {
+        let is_transient =
+            |error: &RestoreError| error.downcast_ref().is_some_and(StorageError::is_transient);
+        self.following = match trouble {
+            Trouble::Passing(_) if self.following.is_some() => {
+                self.following.take().map(Following::interrupted)
+            }
+            Trouble::OfNode(_)
+                if self.failing_since.get_or_insert_with(Instant::now).elapsed() < NODE_PATIENCE =>
+            {
+                self.following.take().map(Following::interrupted)
+            }
+            Trouble::Storage(error) if self.following.is_some() && !is_transient(&error) => {
+                return Err(error);
+            }
+            Trouble::Storage(_) if self.following.is_some() => {
+                self.site.mirror.rewind();
+                self.following.take().map(Following::rewound)
+            }
+            _ => None,
+        };
+        if self.following.is_none() {
+            // Frees images that have not become the copy.
+            self.site.mirror.rewind();
+            self.site.standing.commit(&mut self.site.mirror, None)?;
+        }
+        Ok(())
+    }
+
+    fn tidy(&mut self) -> Result<(), Trouble> {
+        let Site { mirror, disk_free_bytes, .. } = &mut self.site;
+        let wants_space = self.following.is_none() || !has_space(mirror, *disk_free_bytes);
+        if self.tidied_at.elapsed() >= TIDY_PERIOD || wants_space {
+            self.tidied_at = Instant::now();
+            mirror.tidy(wants_space, now_ms())?;
+        }
+        if has_space(mirror, *disk_free_bytes) { Ok(()) } else { Err(no_space()) }
+    }
+
+    /// Demotes the primary, and reads it to its end. The inner error is for the operator.
+    fn take_over(&mut self) -> Result<Result<(), String>, RestoreError> {
+        const WAYS_OUT: &str = "the primary may be demoted, and serve no clients: repeat the command, add --force, or \
+                                run posthouse ctl cancel_demotion there";
+        // So that the clients wait for as little as possible.
+        self.step(false)?;
+        if let Some(obstacle) = self.site.operator.obstacle() {
+            return Ok(Err(obstacle));
+        }
+        if let Err(trouble) = self.site.primary.demote() {
+            return Ok(Err(format!("{trouble}; {WAYS_OUT}")));
+        }
+        let began = Instant::now();
+        while !self.following.as_ref().is_some_and(Following::is_at_the_end) {
+            if began.elapsed() > HANDOVER_TIME || self.site.operator.is_forced() {
+                let obstacle =
+                    self.site.operator.obstacle().unwrap_or_else(|| "clients are still connected".to_owned());
+                return Ok(Err(format!("{obstacle}; {WAYS_OUT}")));
+            }
+            std::thread::sleep(self.step(true)?);
+        }
+        Ok(Ok(()))
+    }
+
+    fn promote(self, is_forced: bool) -> Result<Promoted, RestoreError> {
+        let Site { primary, mirror, standing, .. } = self.site;
+        let lag_ms = standing.lag_ms().filter(|_| is_forced).unwrap_or(0);
+        let copy = standing.copy.ok_or("the standby has no complete copy")?;
+        let sources: Vec<_> = copy.sources.iter().map(|source| (source.slot, source.image.clone())).collect();
+        mirror.discard_new_file(DEFAULT_FILE)?;
+        let restoring::Restored { queues, messages } = restoring::promote(mirror, &sources, is_forced)?;
+        if !is_forced {
+            // A node that misses it keeps a feed that no longer grows.
+            primary.ask_all(copy.session, sources.iter().map(|(_, image)| (&*image.node, Step::Leave)));
+        }
+        info!(queues, messages, is_forced, lag_ms, "the standby is promoted");
+        Ok(Promoted { queues, messages, lag_ms })
+    }
+}

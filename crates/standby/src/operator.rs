@@ -1,0 +1,165 @@
+//! What operators see of a standby, and what they ask of it.
+
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, Sender};
+
+use posthouse_model::sync::Mutex;
+use posthouse_node::backup::feeds::StandbyRow;
+use posthouse_node::clock::now_ms;
+use serde::Serialize;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+/// The result of a promotion.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+pub struct Promoted {
+    /// Durable queues.
+    pub queues: u64,
+    /// Messages, without those in databases.
+    pub messages: u64,
+    /// What the primary has done in so many milliseconds before may be missing.
+    pub lag_ms: u64,
+}
+
+/// A request to promote the standby.
+pub(crate) struct Wish {
+    pub(crate) is_forced: bool,
+    pub(crate) answer: Sender<Result<Promoted, String>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Connecting,
+    Copying,
+    Following,
+}
+
+struct Status {
+    state: State,
+    is_promoting: bool,
+    url: String,
+    as_of_ms: Option<u64>,
+    bytes: Option<u64>,
+    problem: String,
+}
+
+/// The standby's side of the control socket.
+pub struct Operator {
+    name: String,
+    status: Mutex<Status>,
+    wishes: Sender<Wish>,
+    is_forced: watch::Sender<bool>,
+}
+
+impl Operator {
+    pub(crate) fn new(name: String, url: &str, as_of_ms: Option<u64>) -> (Arc<Self>, Receiver<Wish>) {
+        let (state, url, problem) = (State::Connecting, url.to_owned(), String::new());
+        let status = Mutex::new(Status { state, is_promoting: false, url, as_of_ms, bytes: None, problem });
+        let (wishes, receiver) = mpsc::channel();
+        (Arc::new(Self { name, status, wishes, is_forced: watch::Sender::new(false) }), receiver)
+    }
+
+    /// Returns the standby's state.
+    pub fn status(&self) -> StandbyRow {
+        let status = self.status.lock();
+        StandbyRow {
+            name: self.name.clone(),
+            primary: status.url.clone(),
+            state: match status.state {
+                _ if status.is_promoting => "promoting",
+                State::Connecting => "connecting",
+                State::Copying => "copying",
+                State::Following => "following",
+            },
+            lag_seconds: status.as_of_ms.map(|at| now_ms().saturating_sub(at) as f64 / 1000.0),
+            lag_bytes: status.bytes,
+            problem: status.problem.clone(),
+        }
+    }
+
+    /// Promotes the standby, and returns when its directory is a broker's.
+    ///
+    /// # Errors
+    /// It has no copy; or the promotion is not forced, and might lose something.
+    pub fn promote(&self, is_forced: bool) -> Result<Promoted, String> {
+        let (answer, answered) = mpsc::channel();
+        let obstacle = self.obstacle().filter(|_| !is_forced);
+        let mut status = self.status.lock();
+        match (status.as_of_ms, obstacle) {
+            (None, _) => return Err("the standby has no complete copy yet: see standby_status".to_owned()),
+            (_, Some(obstacle)) => {
+                return Err(format!(
+                    "{obstacle}; --force promotes it as it is, and loses what standby_status reports"
+                ));
+            }
+            _ if self.is_forced() || (status.is_promoting && !is_forced) => {
+                return Err("the standby is being promoted".to_owned());
+            }
+            _ => status.is_promoting = true,
+        }
+        self.is_forced.send_replace(is_forced);
+        let sent = self.wishes.send(Wish { is_forced, answer });
+        drop(status);
+        sent.ok()
+            .and_then(|()| answered.recv().ok())
+            .unwrap_or_else(|| Err("the standby has ended".to_owned()))
+    }
+
+    /// Returns why the standby cannot get everything that the primary has, if it cannot.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        let status = self.status.lock();
+        match status.state {
+            _ if !status.problem.is_empty() => Some(format!("the standby is behind: {}", status.problem)),
+            State::Connecting | State::Copying => {
+                Some("the standby has not caught up with the primary".to_owned())
+            }
+            State::Following => None,
+        }
+    }
+
+    pub(crate) fn is_forced(&self) -> bool {
+        *self.is_forced.borrow()
+    }
+
+    pub(crate) fn watch_force(&self) -> watch::Receiver<bool> {
+        self.is_forced.subscribe()
+    }
+
+    /// Reports that a planned promotion has failed.
+    pub(crate) fn end_promotion(&self) {
+        self.status.lock().is_promoting = self.is_forced();
+    }
+
+    pub(crate) fn report_problem(&self, problem: &str, next_url: &str) {
+        let mut status = self.status.lock();
+        if status.problem != problem {
+            warn!(problem, "the standby is interrupted, and will retry");
+        }
+        (status.state, status.bytes) = (State::Connecting, None);
+        (status.problem, status.url) = (problem.to_owned(), next_url.to_owned());
+    }
+
+    /// The problem stays: it says why there are new images.
+    pub(crate) fn report_copying(&self, bytes_left: u64) {
+        let mut status = self.status.lock();
+        (status.state, status.bytes) = (State::Copying, Some(bytes_left));
+    }
+
+    pub(crate) fn report_bytes(&self, behind: u64) {
+        self.status.lock().bytes = Some(behind);
+    }
+
+    pub(crate) fn report_round(&self, as_of_ms: Option<u64>, absent: &[&str]) {
+        let mut status = self.status.lock();
+        if std::mem::replace(&mut status.state, State::Following) != State::Following {
+            info!(primary = status.url, "the standby follows its primary");
+        }
+        status.as_of_ms = as_of_ms;
+        status.problem = match absent {
+            [] => String::new(),
+            nodes => {
+                format!("only the other nodes are followed while these do not answer: {}", nodes.join(", "))
+            }
+        };
+    }
+}

@@ -1,0 +1,68 @@
+//! What a standby stores beside the queues, as JSON: whose copy it has, and up to where.
+
+use std::collections::BTreeSet;
+
+use posthouse_backup::manifest::NodeImage;
+use posthouse_storage::engine::{Mirror, RestoreError, Slot};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Standing {
+    /// Identifies the directory to the primary.
+    pub(crate) number: u64,
+    /// What a promotion would start with.
+    pub(crate) copy: Option<Copy>,
+}
+
+/// Images that were taken together, and what has followed them.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Copy {
+    /// The id of the primary. A standby never follows another, which might be the same machine with an empty disk.
+    pub(crate) broker: String,
+    pub(crate) session: u64,
+    /// The primary's replication groups.
+    pub(crate) groups: BTreeSet<u16>,
+    /// One for each node. Those that are absent come last.
+    pub(crate) sources: Vec<Source>,
+}
+
+/// The share of one node.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Source {
+    pub(crate) slot: Slot,
+    /// It lists no files.
+    pub(crate) image: NodeImage,
+    pub(crate) has_database: bool,
+    /// Everything of the journal below is applied.
+    pub(crate) position: u64,
+    /// That is all that the node had done at this time, in milliseconds since the Unix epoch by the standby's clock.
+    pub(crate) as_of_ms: u64,
+    /// The node did not answer when the images were taken, so this is from an earlier copy, and is not followed.
+    pub(crate) is_absent: bool,
+}
+
+impl Standing {
+    /// Reads that of a directory, or makes one.
+    pub(crate) fn of(mirror: &Mirror) -> Result<Self, RestoreError> {
+        match mirror.committed() {
+            Some(stored) => Ok(serde_json::from_slice(stored)?),
+            None => Ok(Self { number: getrandom::u64().map_err(|error| error.to_string())?, copy: None }),
+        }
+    }
+
+    /// Commits it. Sources that are neither in its copy nor in the `next` are deleted.
+    pub(crate) fn commit(&self, mirror: &mut Mirror, next: Option<&Copy>) -> Result<(), RestoreError> {
+        let sources = self.copy.iter().chain(next).flat_map(|copy| &copy.sources);
+        mirror.commit(&serde_json::to_vec(self)?, &sources.map(|source| source.slot).collect())
+    }
+
+    /// Returns the time up to which the copy has everything.
+    pub(crate) fn as_of_ms(&self) -> Option<u64> {
+        self.copy.as_ref()?.sources.iter().map(|source| source.as_of_ms).min()
+    }
+
+    /// Returns how long ago that is.
+    pub(crate) fn lag_ms(&self) -> Option<u64> {
+        self.as_of_ms().map(|at| posthouse_node::clock::now_ms().saturating_sub(at))
+    }
+}

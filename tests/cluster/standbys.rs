@@ -1,0 +1,66 @@
+//! Warm standbys of three nodes.
+
+use posthouse_testkit::{Broker, Queue};
+
+use super::{Cluster, name};
+use crate::management::eventually;
+use crate::protection::contents::{self, typed};
+use crate::protection::standbys::{Site, assert_demoted, await_caught_up, await_problem};
+use crate::protection::{load, send};
+
+#[test]
+fn standbys_under_load_have_all_but_their_lag() {
+    load::standbys_have_all_but_their_lag(&Cluster::start().nodes);
+}
+
+#[test]
+fn planned_promotion_demotes_all_nodes_and_has_everything() {
+    let mut cluster = Cluster::start();
+    let site = Site::of(&cluster.nodes[0]);
+    let mut standby = Broker::start(site.options([cluster.nodes[1].http_address()]));
+    await_caught_up(&standby);
+    contents::fill(&cluster.nodes);
+    cluster.nodes[2].peer().declare(1, &typed("deleted", "quorum"));
+    send(&cluster.nodes[2], "deleted", ["gone"]);
+    cluster.nodes[0].peer().delete(1, "deleted");
+    standby.promote(&[]);
+    cluster.nodes[2].kill();
+    cluster.nodes[2].start_again();
+    cluster.nodes.iter().for_each(assert_demoted);
+    assert!(!standby.ctl(&["list_queues"]).contains("deleted"));
+    contents::check(&standby);
+    cluster.nodes[0].ctl(&["cancel_demotion"]);
+    eventually(|| std::net::TcpStream::connect(cluster.nodes[2].address()).ok());
+}
+
+#[test]
+fn standby_follows_the_other_nodes_while_one_is_down_and_keeps_what_it_has_of_that() {
+    let mut cluster = Cluster::start();
+    let site = Site::of(&cluster.nodes[0]);
+    // The first node contributes the replicated queues.
+    cluster.nodes[0].peer().declare(1, &Queue::durable("orders"));
+    cluster.nodes[1].peer().declare(1, &typed("replicated", "quorum"));
+    let options = site.options(cluster.nodes.iter().map(Broker::http_address));
+    let [mut forced, mut planned] = [(); 2].map(|()| Broker::start(options.clone()));
+    for queue in ["orders", "replicated"] {
+        send(&cluster.nodes[2], queue, ["before"]);
+    }
+    [&forced, &planned].into_iter().for_each(await_caught_up);
+    cluster.nodes[0].kill();
+    for queue in ["orders", "replicated"] {
+        send(&cluster.nodes[2], queue, ["meanwhile"]);
+    }
+    let row = await_problem(&forced, &format!("do not answer: {}", name(0)));
+    assert!(row["lag_seconds"].as_f64().unwrap() > 10.0, "{row}");
+    assert!(forced.ctl_refused(&["promote_standby"]).contains(&name(0)));
+    forced.promote(&["--force"]);
+    cluster.nodes[0].start_again();
+    await_caught_up(&planned);
+    planned.promote(&[]);
+    for queue in ["orders", "replicated"] {
+        assert_eq!(forced.peer().drain(1, queue), ["before", "meanwhile"]);
+        let mut found = planned.peer().drain(1, queue);
+        found.dedup();
+        assert_eq!(found, ["before", "meanwhile"]);
+    }
+}

@@ -9,8 +9,8 @@ import brokers
 import rust
 
 binary = os.environ["POSTHOUSE"]
-with brokers.posthouse_with_api(binary) as (_, api), tempfile.TemporaryDirectory() as directory:
-    environment = {**rust.quick_environment(binary, f"{directory}/tls"), "API": api}
+with brokers.posthouse_with_api(binary) as (uri, api), tempfile.TemporaryDirectory() as directory:
+    environment = {**rust.quick_environment(binary, f"{directory}/tls"), "API": api, "AMQP": uri}
     # One at a time, because they change the same objects.
     command = [*rust.published_tests("rabbitmq_http_client"), "--", "--test-threads=1"]
     code = subprocess.run([*command, *rust.skips("rabbitmq_http_client")], env=environment).returncode

@@ -1,7 +1,8 @@
 //! The tests that `rabbitmq_http_client` was published with: those of its blocking client, of everything that the
 //! broker has.
 //!
-//! `published` leads to their sources, which `clients/lib/install.py` finds. The address of the API is in `API`.
+//! `published` leads to their sources, which `clients/lib/install.py` finds. The address of the API is in `API`,
+//! and the URI of AMQP in `AMQP`.
 
 #[rustfmt::skip]
 #[path = "../published/blocking_auth_attempts_tests.rs"]
@@ -34,6 +35,9 @@ mod exchanges;
 #[path = "../published/blocking_feature_flag_tests.rs"]
 mod feature_flags;
 #[rustfmt::skip]
+#[path = "../published/blocking_queue_federation_tests.rs"]
+mod federation;
+#[rustfmt::skip]
 #[path = "../published/blocking_health_checks_tests.rs"]
 mod health_checks;
 #[rustfmt::skip]
@@ -60,6 +64,9 @@ mod rebalancing;
 #[rustfmt::skip]
 #[path = "../published/blocking_runtime_parameter_tests.rs"]
 mod runtime_parameters;
+#[rustfmt::skip]
+#[path = "../published/blocking_dynamic_shovel_tests.rs"]
+mod shovels;
 #[rustfmt::skip]
 #[path = "../published/blocking_stream_consumer_tests.rs"]
 mod stream_consumers;
@@ -97,6 +104,14 @@ mod test_helpers {
         format!("http://{address}/api")
     }
 
+    pub fn amqp_endpoint_with_vhost(name: &str) -> String {
+        std::env::var("AMQP").expect("AMQP has the broker's URI") + name
+    }
+
+    pub fn amqp10_endpoint_with_vhost(name: &str) -> String {
+        amqp_endpoint_with_vhost(&format!("?hostname=vhost:{name}"))
+    }
+
     fn version() -> String {
         Client::new(&endpoint(), USERNAME, PASSWORD).server_version().expect("the broker says its version")
     }
@@ -115,8 +130,16 @@ mod test_helpers {
         Some("rabbitmq_4.3.0")
     }
 
-    // RabbitMQ shows new objects after some time. Posthouse does at once.
-    pub fn await_metric_emission(_ms: u64) {}
+    /// RabbitMQ shows new objects after some time. Posthouse does at once, but for the state of links.
+    pub fn await_metric_emission(_ms: u64) {
+        let (endpoint, began) = (endpoint(), std::time::Instant::now());
+        let client = Client::new(&endpoint, USERNAME, PASSWORD);
+        let defined = || client.list_runtime_parameters_of_component("shovel").expect("parameters").len();
+        while client.list_shovels().expect("shovels").len() < defined() {
+            assert!(began.elapsed().as_secs() < 60, "the shovels are not listed");
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
+    }
 
     pub fn await_queue_metric_emission() {}
 }

@@ -1,4 +1,4 @@
-"""Shovels, federation and a migration between Posthouse and a real RabbitMQ.
+"""Shovels, federation and a migration between Posthouse and a real RabbitMQ, and then a standby.
 
     links/check.py [--newer]        with posthouse's binary in POSTHOUSE
 
@@ -23,6 +23,7 @@ import celery
 import checks
 import newer
 import pika
+import standby
 from api import Api
 
 PATIENCE = 60
@@ -219,10 +220,10 @@ def exchange_both_ways_has_no_loop(ours: Site, theirs: Site) -> None:
 
 
 @contextlib.contextmanager
-def worker(broker: Broker, notes: pathlib.Path) -> Iterator[None]:
+def worker(notes: pathlib.Path, *among: Broker) -> Iterator[None]:
     """A worker of tasks.py, which finishes its running tasks when the block is left."""
     notes.touch()
-    command = [sys.executable, "-m", "celery", "-A", "tasks", "-b", f"{broker.uri}%2f", "--quiet", "worker"]
+    command = [sys.executable, "-m", "celery", "-A", "tasks", "-b", failing_over(among), "--quiet", "worker"]
     process = subprocess.Popen(
         [*command, "-n", f"{notes.name}@check", "--pool", "solo", "--without-mingle"],
         cwd=pathlib.Path(__file__).parent,
@@ -240,18 +241,26 @@ def worker(broker: Broker, notes: pathlib.Path) -> Iterator[None]:
         process.wait()
 
 
-def application(broker: Broker) -> celery.Celery:
-    options = {"confirm_publish": True}
-    return celery.Celery(broker=f"{broker.uri}%2f", broker_transport_options=options, set_as_current=False)
+def failing_over(among: tuple[Broker, ...]) -> str:
+    """Celery tries these brokers in turn."""
+    return ";".join(f"{broker.uri}%2f" for broker in among)
+
+
+def application(*among: Broker) -> celery.Celery:
+    retries = {"max_retries": None, "interval_start": 0.1, "interval_step": 0.1, "interval_max": 0.5}
+    options = {"confirm_publish": True, **retries}
+    app = celery.Celery(broker=failing_over(among), broker_transport_options=options, set_as_current=False)
+    app.conf.task_publish_retry_policy = retries
+    return app
 
 
 @contextlib.contextmanager
-def caller(broker: Broker, sent: list[int]) -> Iterator[None]:
+def caller(sent: list[int], *among: Broker) -> Iterator[None]:
     """Calls tasks until the block is left, and notes their numbers. Each tenth goes to the queue `reports`."""
     stop = threading.Event()
 
     def call() -> None:
-        app = application(broker)
+        app = application(*among)
         with app.connection_for_write() as connection:
             while not stop.wait(0.01):
                 queue = "celery" if len(sent) % 10 else "reports"
@@ -267,13 +276,28 @@ def caller(broker: Broker, sent: list[int]) -> Iterator[None]:
             calling.result()
 
 
-def celery_is_migrated(new: Broker, old: Broker, directory: pathlib.Path) -> None:
-    """Nobody consumes `reports` until the end, so its tasks are what `finish` has to bring."""
+def promote_and_return(east: standby.Site, west: standby.Site, running: contextlib.ExitStack) -> Iterator[None]:
+    """Yields after each promotion. `running` has the broker in the east, before and afterwards."""
+    east.allow_standby()
+    with west.following(east.api.address):
+        west.ctl("promote_standby")
+        yield
+        running.close()
+        east.ctl("reset")
+        running.enter_context(east.following(west.api.address))
+        east.ctl("promote_standby")
+        yield
+
+
+def celery_is_migrated_and_promoted(old: Broker, directory: pathlib.Path) -> None:
+    """Nobody consumes `reports` until the end, so its tasks are what `finish` and the standbys have to bring."""
     old_notes, new_notes = directory / "old", directory / "new"
+    east, west = (standby.Site(os.environ["POSTHOUSE"], directory / name) for name in ("east", "west"))
+    new, far = Broker(east.uri, east.api), Broker(west.uri, west.api)
     sent: list[int] = []
 
     def migrate(step: str, succeeds: bool = True) -> str:
-        command = [os.environ["POSTHOUSE"], "ctl", "--data-dir", str(directory / "data"), "migrate", step]
+        command = [os.environ["POSTHOUSE"], "ctl", "--data-dir", str(east.data), "migrate", step]
         command += ["--from", f"http://guest:guest@{old.api.address}"]
         ended = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)
         said = ended.stdout + ended.stderr
@@ -290,26 +314,30 @@ def celery_is_migrated(new: Broker, old: Broker, directory: pathlib.Path) -> Non
         wanted = len(sent) + 50
         until(lambda: max(done(notes), default=0) >= wanted, f"the {notes.name} worker does new tasks")
 
-    with contextlib.ExitStack() as at_new, contextlib.ExitStack() as old_caller, contextlib.ExitStack() as old_worker:
-        old_worker.enter_context(worker(old, old_notes))
-        old_caller.enter_context(caller(old, sent))
+    with contextlib.ExitStack() as stack:
+        running, at_new, old_caller, old_worker = (stack.enter_context(contextlib.ExitStack()) for _ in range(4))
+        running.enter_context(east.running())
+        old_worker.enter_context(worker(old_notes, old))
+        old_caller.enter_context(caller(sent, old))
         await_work(old_notes)
         says(migrate("plan"), "2 queues move")
         checks.equal(new.api.get("queues"), [], "queues after the plan")
         migrate("start")
-        at_new.enter_context(worker(new, new_notes))
+        at_new.enter_context(worker(new_notes, new, far))
         until(lambda: new.api.get("queues/%2F/celery")["consumers"], "the new worker consumes")
         old_worker.close()
         await_work(new_notes)
         until(lambda: "Clients at RabbitMQ: 1\n" in migrate("status"), "only the caller is at RabbitMQ")
         says(migrate("finish", succeeds=False), "still has clients")
         old_caller.close()
-        with caller(new, sent):
+        with caller(sent, new, far):
             await_work(new_notes)
             until(lambda: "Clients at RabbitMQ: 0\n" in migrate("status"), "nobody is at RabbitMQ")
             says(migrate("finish"), "The migration is finished")
             until(lambda: not new.api.get("links"), "the links are gone")
             await_work(new_notes)
+            for _ in promote_and_return(east, west, running):
+                await_work(new_notes)
         with application(new) as app:
             app.control.add_consumer("reports")
         until(lambda: {*done(old_notes), *done(new_notes)} == {*sent}, "every task is done")
@@ -355,8 +383,8 @@ def main() -> None:
         brokers.rabbitmqctl("enable", "rabbitmq_federation_management", program="rabbitmq-plugins")
         play(ours, theirs, exchange_from_rabbitmq, queue_from_rabbitmq)
         play(ours, theirs, rabbitmq_federates_an_exchange, rabbitmq_federates_a_queue, exchange_both_ways_has_no_loop)
-        with step(celery_is_migrated.__name__):
-            celery_is_migrated(ours, theirs, pathlib.Path(directory))
+        with step(celery_is_migrated_and_promoted.__name__):
+            celery_is_migrated_and_promoted(theirs, pathlib.Path(directory))
 
 
 if __name__ == "__main__":

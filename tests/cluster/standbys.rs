@@ -1,12 +1,13 @@
 //! Warm standbys of three nodes.
 
-use posthouse_testkit::{Broker, Queue};
+use posthouse_testkit::{Broker, Queue, free_address};
 
-use super::{Cluster, name};
+use super::{Cluster, name, start_all};
 use crate::management::eventually;
+use crate::mqtt::bridges::relay::Relay;
 use crate::protection::contents::{self, typed};
-use crate::protection::standbys::{Site, assert_demoted, await_caught_up, await_problem};
-use crate::protection::{load, send};
+use crate::protection::standbys::{Site, assert_demoted, await_caught_up, await_problem, copies};
+use crate::protection::{alone, load, send};
 
 #[test]
 fn standbys_under_load_have_all_but_their_lag() {
@@ -63,4 +64,49 @@ fn standby_follows_the_other_nodes_while_one_is_down_and_keeps_what_it_has_of_th
         found.dedup();
         assert_eq!(found, ["before", "meanwhile"]);
     }
+}
+
+#[test]
+fn only_a_restarted_node_is_copied_again() {
+    let mut cluster = Cluster::start();
+    let site = Site::of(&cluster.nodes[0]);
+    let mut standby = Broker::start(site.options([cluster.nodes[1].http_address()]));
+    await_caught_up(&standby);
+    contents::fill(&cluster.nodes);
+    for node in [2, 0] {
+        cluster.nodes[node].restart();
+        await_caught_up(&standby);
+    }
+    // A slow restart may make it copy the replicated queues from the second node.
+    assert!(copies(&standby)[1..].iter().all(|nodes| !nodes.contains(',')), "{:?}", copies(&standby));
+    standby.promote(&[]);
+    contents::check(&standby);
+}
+
+#[test]
+fn standby_goes_on_when_its_primary_becomes_a_cluster() {
+    let (mut first, relay) = (Broker::start(alone()), Relay::start());
+    let site = Site::of(&first);
+    first.peer().declare(1, &Queue::durable("q"));
+    relay.lead_to(Some(first.http_address()));
+    let mut standby = Broker::start(site.options([relay.address]));
+    await_caught_up(&standby);
+    first.stop();
+    std::fs::write(site.0.path("secret"), "a secret that all nodes have").unwrap();
+    let addresses = [(); 3].map(|()| free_address());
+    let options = |node: usize| {
+        let options =
+            alone().flag("--cluster", &addresses[node]).flag("--cluster-peers", addresses.join(","));
+        options.flag("--cluster-secret-file", site.0.path("secret")).flag("--node-name", name(node))
+    };
+    let others = std::thread::scope(|scope| {
+        let others = scope.spawn(|| start_all(&[options(1), options(2)]));
+        first.start_again_with(options(0));
+        others.join().unwrap()
+    });
+    relay.lead_to(Some(others[0].http_address()));
+    send(&others[1], "q", ["in the cluster"]);
+    await_caught_up(&standby);
+    standby.promote(&[]);
+    assert_eq!(standby.peer().drain(1, "q"), ["in the cluster"]);
 }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use posthouse_testkit::calls::persistent;
 use posthouse_testkit::http::HttpClient;
 use posthouse_testkit::{
-    Broker, Consume, FieldValue, Options, Properties, Publish, Queue, free_address, table, text,
+    Broker, Consume, FieldValue, Options, Properties, Publish, Queue, free_address, program, table, text,
 };
 use serde_json::{Value, json};
 
@@ -64,8 +64,11 @@ pub(crate) fn await_problem(standby: &Broker, expected: &str) -> Value {
     eventually(|| Some(status(standby)).filter(|row| row["problem"].as_str().unwrap().contains(expected)))
 }
 
-fn copies(standby: &Broker) -> usize {
-    standby.log().matches("fetches new images").count()
+/// The nodes of which a standby has fetched images since its start.
+pub(crate) fn copies(standby: &Broker) -> Vec<String> {
+    let nodes =
+        |line: &str| Some(line.split_once("fetches new images nodes=\"")?.1.split_once('"')?.0.to_owned());
+    standby.log().lines().filter_map(nodes).collect()
 }
 
 fn problems(broker: &Broker) -> Vec<Value> {
@@ -81,6 +84,7 @@ pub(crate) fn assert_demoted(node: &Broker) {
     assert_eq!(node.http().send("POST", "exchanges/%2F/amq.default/publish", &message).0, 503);
     assert_eq!(node.http().send("PUT", "queues/%2F/new", &json!({})).0, 503);
     assert!(node.ctl_refused(&["publish", "plaintext-classic", "x"]).contains("demoted"));
+    assert_eq!(node.http().ask("GET", "aliveness-test/%2F").0, 503);
     assert!(problems(node).contains(&json!("demoted")));
 }
 
@@ -101,7 +105,7 @@ fn planned_promotion_has_everything_and_there_is_a_way_back() {
     );
     contents::fill(&east);
     assert_eq!(west.promote(&[]), "");
-    assert_eq!((copies(&west), east[0].ctl(&["standby_status"])), (1, String::new()));
+    assert_eq!((copies(&west).len(), east[0].ctl(&["standby_status"])), (1, String::new()));
     east[0].restart();
     assert_demoted(&east[0]);
     assert!(!east[0].http().get("definitions").to_string().contains("demoted"));
@@ -161,13 +165,13 @@ fn standby_resumes_after_cuts_and_kills_and_copies_anew_after_a_restart_of_its_p
     relay.lead_to(Some(east.http_address()));
     west.start_again();
     await_caught_up(&west);
-    assert_eq!(copies(&west), 0);
+    assert_eq!(copies(&west).len(), 0);
     assert!(east.peer().get(1, "q", true).is_some());
     east.restart();
     relay.lead_to(Some(east.http_address()));
     send(&east, "q", ["last"]);
     await_caught_up(&west);
-    assert_eq!(copies(&west), 1);
+    assert_eq!(copies(&west).len(), 1);
     let stored = |west: &Broker| files(west.data_dir().join("segments")).len();
     east.ctl(&["purge_queue", "q"]);
     send(&east, "q", ["after"]);
@@ -192,7 +196,7 @@ fn standby_that_falls_too_far_behind_keeps_its_copy_until_the_next_is_complete()
     await_caught_up(&west);
 
     assert!(behind.ctl_refused(&["promote_standby"]).contains("--force"));
-    assert!(behind.promote(&["--force"]).contains("It is not demoted"));
+    assert!(behind.promote(&["--force"]).contains("This has not stopped it"));
     assert_eq!(behind.peer().drain(1, "q"), ["first"]);
     assert!(behind.ctl_refused(&["backup", &site.0.target()]).contains("resume_external"));
     send(&east, "q", ["still served"]);
@@ -221,7 +225,10 @@ fn demotion_without_a_promotion_can_be_cancelled() {
     assert_eq!(standby.send("POST", "standby/demote", &json!({"standby": "another"})).0, 400);
     east.peer().declare(1, &Queue::durable("plaintext-classic"));
     assert_eq!(standby.send("POST", "standby/demote", &json!({"standby": NAME})).0, 204);
-    east.ctl(&["revive"]);
+    await_problem(&west, "demoted for this standby");
+    let dir = east.data_dir().to_str().unwrap();
+    let warning = program().args(["ctl", "revive", "--data-dir", dir]).output().unwrap().stderr;
+    assert!(String::from_utf8(warning).unwrap().contains("until cancel_demotion"));
     assert_demoted(&east);
     east.ctl(&["cancel_demotion"]);
     eventually(|| TcpStream::connect(east.address()).ok());
@@ -374,4 +381,38 @@ fn standby_has_transient_messages_that_a_conversion_has_persisted() {
     await_caught_up(&west);
     west.promote(&[]);
     assert_eq!(west.peer().drain(1, "q"), ["transient"]);
+}
+
+#[test]
+fn second_standby_reports_that_its_primary_is_demoted_for_another() {
+    let east = Broker::start(alone());
+    let site = Site::of(&east);
+    let (mut west, _relay) = site.behind_relay(&east);
+    let mut options = site.options([east.http_address()]);
+    options.listeners.retain(|(flag, _)| *flag != "--node-name");
+    let mut north = Broker::start(options.flag("--node-name", "rabbit@north"));
+    await_caught_up(&north);
+    west.promote(&[]);
+    await_problem(&north, &format!("demoted for the standby {NAME}"));
+    assert!(!north.ctl_refused(&["promote_standby"]).contains("--force"));
+    assert!(north.promote(&["--force"]).contains(NAME));
+}
+
+#[test]
+fn standby_takes_no_space_that_either_disk_lacks() {
+    let east = Broker::start(alone());
+    east.peer()
+        .declare(1, &Queue { arguments: table([("x-database", text("default"))]), ..Queue::durable("q") });
+    let site = Site::of(&east);
+    let small =
+        Broker::start(site.options([east.http_address()]).set("POSTHOUSE__DISK__FREE_LIMIT", "1024GiB"));
+    await_problem(&small, "the standby's disk is nearly full");
+    let (west, _relay) = site.behind_relay(&east);
+    east.ctl(&["set_disk_free_limit", "1024GiB"]);
+    // The database changes without a publish.
+    east.peer()
+        .declare(1, &Queue { arguments: table([("x-database", text("default"))]), ..Queue::durable("r") });
+    await_problem(&west, "no room for a copy of the database");
+    east.ctl(&["set_disk_free_limit", "1MiB"]);
+    await_caught_up(&west);
 }

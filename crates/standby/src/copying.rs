@@ -1,24 +1,32 @@
-//! Fetches new images of all nodes. The last copy stays as it is until they have caught up.
+//! Fetches new images of the nodes that have no feed any more, or must give other replication groups. The last copy
+//! stays whole until they have caught up.
 
 use std::cell::Cell;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::time::{Duration, Instant};
 
 use posthouse_backup::manifest::{Kind, NodeImage};
 use posthouse_node::backup::feeds::protocol::{Answer, Description, Step, kind_of};
 use posthouse_node::clock::now_ms;
-use posthouse_storage::engine::{Part, RestoreError};
+use posthouse_storage::engine::{Part, RestoreError, Slot};
 
 use crate::primary::{Answered, unexpected};
-use crate::standing::{Copy, Source};
-use crate::{Site, Trouble, no_space};
+use crate::standing::{Copy, Source, present};
+use crate::{Site, Trouble, check_room};
 
-/// Returns a copy that has images and nothing of their journals.
-pub(crate) fn fetch(site: &mut Site) -> Result<Copy, Trouble> {
-    let copy = plan(site)?;
-    let (present, lag_ms) = (copy.sources.iter().filter(|source| !source.is_absent), site.standing.lag_ms());
+/// How often nodes that are not being read get a sign of life.
+const HOLD_PERIOD: Duration = Duration::from_secs(3);
+
+/// Fetches the images that are new in a copy.
+pub(crate) fn fetch(site: &mut Site, copy: &Copy) -> Result<(), Trouble> {
+    let lag_ms = site.standing.lag_ms();
+    let new = copy.sources.iter().filter(|source| source.session == copy.number);
+    if new.clone().next().is_none() {
+        return Ok(());
+    }
     let begin =
         |source: &Source| Step::Begin { groups: source.image.groups.iter().copied().collect(), lag_ms };
-    let begun = site.primary.ask_all(copy.session, present.clone().map(|it| (&*it.image.node, begin(it))));
+    let begun = site.primary.ask_all(new.clone().map(|source| (source.feed(), begin(source))));
     let files = begun.into_iter().map(|answer| match answer?.0 {
         Answer::Begun(files) => Ok(files.into_iter().collect()),
         _ => Err(unexpected()),
@@ -26,18 +34,24 @@ pub(crate) fn fetch(site: &mut Site) -> Result<Copy, Trouble> {
     let files: Vec<HashMap<Kind, u64>> = files.collect::<Result<_, _>>()?;
     let left =
         Cell::new(files.iter().flat_map(HashMap::values).fold(0, |sum: u64, it| sum.saturating_add(*it)));
-    tracing::info!(primary = site.primary.url(), bytes = left.get(), "the standby fetches new images");
-    let room = Cell::new(site.mirror.free_space().map(|free| free.saturating_sub(site.disk_free_bytes)));
+    let nodes = new.clone().map(|source| &*source.image.node).collect::<Vec<_>>().join(", ");
+    tracing::info!(nodes, bytes = left.get(), "the standby fetches new images");
+    check_room(&site.mirror, site.disk_free_bytes, left.get())?;
+    let held_at = Cell::new(Instant::now());
     let Site { primary, mirror, operator, .. } = site;
     operator.report_copying(left.get());
-    for (source, files) in present.zip(&files) {
+    for (source, files) in new.zip(&files) {
         let read = |kind: Kind, sink: &mut dyn FnMut(&[u8]) -> Result<(), RestoreError>| {
             let length = *files.get(&kind).ok_or_else(unexpected)?;
-            room.set(room.get().map(|room| room.checked_sub(length).ok_or_else(no_space)).transpose()?);
-            primary.read((copy.session, &source.image.node), (kind, 0..length), sink)?;
-            left.set(left.get().saturating_sub(length));
-            operator.report_copying(left.get());
-            Ok(())
+            primary.read(source.feed(), (kind, 0..length), &mut |piece| {
+                left.set(left.get().saturating_sub(piece.len() as u64));
+                operator.report_copying(left.get());
+                if held_at.get().elapsed() > HOLD_PERIOD {
+                    primary.ask_all(present(copy).map(|source| (source.feed(), Step::Describe)));
+                    held_at.set(Instant::now());
+                }
+                sink(piece)
+            })
         };
         let mut definitions = Vec::new();
         read(Kind::Definitions, &mut |piece| {
@@ -46,7 +60,7 @@ pub(crate) fn fetch(site: &mut Site) -> Result<Copy, Trouble> {
         })?;
         mirror.add_image(source.slot, &|part: Part, sink| read(kind_of(part), sink), &definitions)?;
     }
-    Ok(copy)
+    Ok(())
 }
 
 fn described(answer: Answered) -> Result<Description, Trouble> {
@@ -56,28 +70,33 @@ fn described(answer: Answered) -> Result<Description, Trouble> {
     }
 }
 
-/// Says which node gives what, as a backup does.
-fn plan(site: &Site) -> Result<Copy, Trouble> {
+/// Says which node gives what.
+pub(crate) fn plan(site: &Site) -> Result<Copy, Trouble> {
     let last = site.standing.copy.as_ref();
-    let session = now_ms().max(last.map_or(0, |last| last.session + 1));
-    let Description { broker, nodes, groups, .. } =
-        described(site.primary.ask(session, None, Step::Describe))?;
-    if last.is_some_and(|last| last.broker != broker) {
+    let Description { broker, nodes, groups, .. } = described(site.primary.describe())?;
+    let (number, earlier) = last.map_or((0, &[][..]), |last| (last.number + 1, &last.sources));
+    let (number, mut slot) =
+        (number.max(now_ms()), earlier.iter().map(|source| source.slot).max().unwrap_or(0));
+    let earlier = |node: &str| earlier.iter().find(|source| source.image.node == node);
+    let feeds = nodes.iter().map(|node| (earlier(node).map_or(0, |source| source.session), &**node));
+    let answers = site.primary.ask_all(feeds.map(|feed| (feed, Step::Describe)));
+    let answers: Vec<_> = answers.into_iter().map(described).collect();
+    // A standalone broker may have become a node of a cluster.
+    let is_known = |id: &String| *id == broker || answers.iter().flatten().any(|node| node.store == *id);
+    if last.is_some_and(|last| !is_known(&last.broker)) {
         return Err(Trouble::Passing(format!(
-            "{} is not the broker that this standby has copied: promote the standby, or empty it with posthouse ctl \
-             reset",
+            "{} is not the broker that this standby has copied; posthouse ctl reset would delete that copy",
             site.primary.url()
         )));
     }
-    let earlier = last.map_or(&[][..], |last| &last.sources);
-    let mut slot = earlier.iter().map(|source| source.slot).max().unwrap_or(0);
-    let (mut present, mut absent) = (Vec::new(), Vec::new());
-    let answers = site.primary.ask_all(session, nodes.iter().map(|node| (&**node, Step::Describe)));
+    let (mut shares, mut absent) = (Vec::new(), Vec::new());
     for (node, answer) in nodes.iter().zip(answers) {
-        match (described(answer), earlier.iter().find(|source| source.image.node == *node)) {
-            (Ok(description), _) => {
+        match (answer, earlier(node)) {
+            (Ok(description), earlier) => {
                 slot += 1;
-                present.push((source_of(site, slot, &description)?, description.offer.replicas));
+                let new = source_of(site, (slot, number), &description)?;
+                let fed = earlier.filter(|source| description.is_feeding && !source.is_absent);
+                shares.push(Share { new, fed, replicas: description.offer.replicas });
             }
             (Err(Trouble::OfNode(_)), Some(source)) => {
                 let image = NodeImage { groups: Vec::new(), ..source.image.clone() };
@@ -86,23 +105,47 @@ fn plan(site: &Site) -> Result<Copy, Trouble> {
             (Err(trouble), _) => return Err(trouble),
         }
     }
-    for (&group, &majority) in &groups {
-        let mut replicas: Vec<_> =
-            present.iter_mut().filter(|(_, replicas)| replicas.contains(&group)).collect();
-        if replicas.len() < majority.max(1) {
-            return Err(Trouble::Passing(format!("replication group {group} has no majority")));
-        }
-        replicas[0].0.image.groups.push(group);
+    groups.iter().try_for_each(|(&group, &majority)| assign(&mut shares, group, majority))?;
+    let sources = shares.into_iter().map(Share::into_source).chain(absent).collect();
+    Ok(Copy { broker, number, groups: groups.into_keys().collect(), sources })
+}
+
+/// A node that answers.
+struct Share<'a> {
+    /// What a new image of it would be.
+    new: Source,
+    /// The source that it still feeds.
+    fed: Option<&'a Source>,
+    replicas: BTreeSet<u16>,
+}
+
+impl Share<'_> {
+    fn into_source(self) -> Source {
+        let fits = |fed: &&Source| fed.image == self.new.image && fed.has_database == self.new.has_database;
+        self.fed.filter(fits).cloned().unwrap_or(self.new)
     }
-    let sources = present.into_iter().map(|(source, _)| source).chain(absent).collect();
-    Ok(Copy { broker, session, groups: groups.into_keys().collect(), sources })
+}
+
+/// Gives a group to the node that feeds it, else to one that needs a new image anyway, else to the first.
+fn assign(shares: &mut [Share<'_>], group: u16, majority: usize) -> Result<(), Trouble> {
+    let replicas: Vec<_> = shares.iter_mut().filter(|share| share.replicas.contains(&group)).collect();
+    let cost = |share: &&mut Share<'_>| {
+        share.fed.map_or(1, |fed| if fed.image.groups.contains(&group) { 0 } else { 2 })
+    };
+    let chosen =
+        Some(replicas).filter(|all| all.len() >= majority).and_then(|all| all.into_iter().min_by_key(cost));
+    let chosen =
+        chosen.ok_or_else(|| Trouble::Passing(format!("replication group {group} has no majority")))?;
+    chosen.new.image.groups.push(group);
+    Ok(())
 }
 
 fn source_of(
     site: &Site,
-    slot: u32,
-    Description { node, offer, .. }: &Description,
+    (slot, session): (Slot, u64),
+    description: &Description,
 ) -> Result<Source, Trouble> {
+    let Description { node, offer, .. } = description;
     let refusal = match site.is_encrypted {
         false => offer.is_encrypted.then_some("is encrypted: give the standby its keys in [encryption]"),
         true => {
@@ -113,5 +156,13 @@ fn source_of(
         return Err(Trouble::Passing(format!("node {node} {refusal}")));
     }
     let image = NodeImage { node: node.clone(), homes: offer.homes.clone(), ..NodeImage::default() };
-    Ok(Source { slot, image, has_database: offer.has_database, position: 0, as_of_ms: 0, is_absent: false })
+    Ok(Source {
+        slot,
+        session,
+        image,
+        has_database: offer.has_database,
+        position: 0,
+        as_of_ms: 0,
+        is_absent: false,
+    })
 }

@@ -10,8 +10,8 @@ use posthouse_node::backup::restoring::DEFAULT_FILE;
 use posthouse_node::clock::now_ms;
 
 use crate::primary::unexpected;
-use crate::standing::{Copy, Source};
-use crate::{Site, Trouble, no_space};
+use crate::standing::{Copy, Source, present};
+use crate::{Site, Trouble, check_room};
 
 /// From the beginning of one round to that of the next. The lag is between one and two of these.
 const ROUND_PERIOD: Duration = Duration::from_millis(100);
@@ -34,8 +34,8 @@ pub(crate) struct Following {
     is_at_the_end: bool,
     /// Whether a round has succeeded since the last failure.
     has_progressed: bool,
-    /// The number of the last copy of the database, and whether it still waits to take the place of the one before.
-    database: Option<(u64, bool)>,
+    /// The numbers that the last copy of the database has at its node and here.
+    database: Option<(u64, u64)>,
     summarized_at: Option<Instant>,
     stored_at: Instant,
     looked_at: Instant,
@@ -109,12 +109,10 @@ impl Following {
             return Ok(());
         }
         self.looked_at = Instant::now();
-        let absent =
-            self.copy.sources.iter().filter(|source| source.is_absent).map(|source| &*source.image.node);
-        let answers =
-            site.primary.ask_all(self.copy.session, absent.clone().map(|node| (node, Step::Describe)));
+        let absent = self.copy.sources.iter().filter(|source| source.is_absent);
+        let answers = site.primary.ask_all(absent.clone().map(|source| (source.feed(), Step::Describe)));
         match absent.zip(answers).find(|(_, answer)| answer.is_ok()) {
-            Some((node, _)) => Err(Trouble::Gone(format!("node {node} is back"))),
+            Some((source, _)) => Err(Trouble::Gone(format!("node {} is back", source.image.node))),
             None => Ok(()),
         }
     }
@@ -122,34 +120,36 @@ impl Following {
     /// Returns whether there was a new copy. It comes between the cuts of two rounds, as in a backup.
     fn fetch_database(&mut self, site: &Site) -> Result<bool, Trouble> {
         let Some(source) = present(&self.copy).find(|source| source.has_database) else { return Ok(false) };
-        let (session, node, known) = (self.copy.session, &*source.image.node, self.database.map(|it| it.0));
-        let Answer::Copied(number, length) =
-            site.primary.ask(session, Some(node), Step::CopyDatabase(known))?.0
-        else {
+        let copying = Step::CopyDatabase(self.database.map(|(number, _)| number));
+        let Answer::Copied(number, length) = site.primary.ask(source.feed(), copying)?.0 else {
             return Ok(false);
         };
+        let here = now_ms().max(site.standing.database.map_or(0, |last| last + 1));
         self.database = None;
-        let read = |sink: &mut dyn FnMut(&[u8]) -> _| {
-            site.primary.read((session, node), (Kind::Database, 0..length), sink)
-        };
-        site.mirror.write_new_file(DEFAULT_FILE, read)?;
-        self.database = Some((number, true));
+        site.mirror.delete_copies(DEFAULT_FILE, site.standing.database)?;
+        check_room(&site.mirror, site.disk_free_bytes, length)?;
+        site.mirror.write_copy((DEFAULT_FILE, here), |sink| {
+            site.primary.read(source.feed(), (Kind::Database, 0..length), sink)
+        })?;
+        self.database = Some((number, here));
         Ok(true)
     }
 
     /// Returns whether all nodes were quiet.
     fn read_journals(&mut self, site: &mut Site, summarizes: bool) -> Result<bool, Trouble> {
-        let (session, lag_ms) = (self.copy.session, site.standing.lag_ms());
+        let lag_ms = site.standing.lag_ms();
         let cuts = present(&self.copy).zip(&self.read).map(|(source, &from)| {
             let queues = summarizes.then(|| site.mirror.ids(source.slot).map(|(there, _)| there.0).collect());
-            (&*source.image.node, Step::Cut(Cut { stored: source.position, from, lag_ms, queues }))
+            (source.feed(), Step::Cut(Cut { stored: source.position, from, lag_ms, queues }))
         });
-        let (answers, mut ends, mut are_quiet) = (site.primary.ask_all(session, cuts), Vec::new(), true);
+        let (answers, mut ends, mut are_quiet) = (site.primary.ask_all(cuts), Vec::new(), true);
+        let mut demoted_for = None;
         for ((source, read), answer) in present(&self.copy).zip(&mut self.read).zip(answers) {
             let (Answer::Cut { end, is_quiet, description }, bytes) = answer? else {
                 return Err(unexpected());
             };
             check(&self.copy, source, &description)?;
+            demoted_for = demoted_for.or(description.demoted_for);
             if !bytes.is_empty() {
                 site.mirror.receive(source.slot, &bytes)?;
                 *read += bytes.len() as u64;
@@ -158,13 +158,11 @@ impl Following {
             are_quiet &= is_quiet;
         }
         let behind = present(&self.copy).zip(&ends).map(|(source, end)| end.saturating_sub(source.position));
-        site.operator.report_bytes(behind.sum());
+        site.operator.report_cuts(behind.sum(), demoted_for);
         let Site { primary, mirror, disk_free_bytes, .. } = site;
         for ((source, read), end) in present(&self.copy).zip(&mut self.read).zip(ends) {
-            primary.read((session, &source.image.node), (Kind::Journal, *read..end), &mut |bytes| {
-                if !crate::has_space(mirror, *disk_free_bytes) {
-                    return Err(no_space().into());
-                }
+            primary.read(source.feed(), (Kind::Journal, *read..end), &mut |bytes| {
+                check_room(mirror, *disk_free_bytes, 0)?;
                 mirror.receive(source.slot, bytes).map(|()| *read += bytes.len() as u64)
             })?;
         }
@@ -173,17 +171,15 @@ impl Following {
 
     /// Applies the round before this one. With that, new images take the place of the last copy.
     fn commit(&mut self, site: &mut Site, round: Round) -> Result<(), Trouble> {
-        let mut is_idle = site.standing.copy.as_ref().is_some_and(|copy| copy.session == self.copy.session)
+        let mut is_idle = site.standing.copy.as_ref().is_some_and(|copy| copy.number == self.copy.number)
             && present(&self.copy).map(|source| source.position).eq(round.cuts.iter().copied());
         let mut next = self.copy.clone();
         if let Some(last) = &self.last {
             for (source, cut) in next.sources.iter_mut().zip(&last.cuts) {
                 (source.position, source.as_of_ms) = (*cut, last.began_ms);
             }
-            if let Some((_, is_waiting @ true)) = &mut self.database {
-                site.mirror.take_new_file(DEFAULT_FILE)?;
-                (*is_waiting, is_idle) = (false, false);
-            }
+            let database = self.database.map(|(_, here)| here).or(site.standing.database);
+            is_idle &= std::mem::replace(&mut site.standing.database, database) == database;
             site.standing.copy = Some(next.clone());
         }
         if !is_idle || self.stored_at.elapsed() >= IDLE_PERIOD {
@@ -199,10 +195,6 @@ impl Following {
         (self.copy, self.last, self.has_progressed) = (next, Some(round), true);
         Ok(())
     }
-}
-
-fn present(copy: &Copy) -> impl Iterator<Item = &Source> {
-    copy.sources.iter().filter(|source| !source.is_absent)
 }
 
 /// Checks that the images still cover the whole primary.

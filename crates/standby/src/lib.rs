@@ -34,7 +34,10 @@ use standing::Standing;
 /// The pauses after failures.
 const RETRY: std::ops::RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(5);
 
-/// How long a node of the primary may fail before the standby takes new images without it.
+/// The same after images were taken in vain, which is work for the primary.
+const RETRY_IMAGES: std::ops::RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_secs(60);
+
+/// How long a node of the primary may fail before the standby asks whether it must do without it.
 const NODE_PATIENCE: Duration = Duration::from_secs(15);
 
 /// How long a planned promotion tries to read the demoted primary to its end.
@@ -97,12 +100,16 @@ struct Site {
     disk_free_bytes: u64,
 }
 
-fn has_space(mirror: &Mirror, disk_free_bytes: u64) -> bool {
-    mirror.free_space().is_none_or(|free| free > disk_free_bytes + WORKING_BYTES)
-}
-
-fn no_space() -> Trouble {
-    Trouble::Passing("the standby's disk is nearly full".to_owned())
+/// Checks that the disk has room for so many bytes.
+fn check_room(mirror: &Mirror, disk_free_bytes: u64, bytes: u64) -> Result<(), Trouble> {
+    let needed = disk_free_bytes.saturating_add(bytes).saturating_add(WORKING_BYTES);
+    match mirror.free_space().and_then(|free| needed.checked_sub(free)) {
+        Some(lacking) => Err(Trouble::Passing(format!(
+            "the standby's disk is nearly full: it lacks {} MiB",
+            (lacking >> 20) + 1
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// A standby with its open directory.
@@ -111,6 +118,7 @@ pub struct Standby {
     following: Option<Following>,
     wishes: Receiver<Wish>,
     backoff: Backoff,
+    images_backoff: Backoff,
     /// Since when a node fails.
     failing_since: Option<Instant>,
     tidied_at: Instant,
@@ -136,6 +144,7 @@ impl Standby {
             following,
             wishes,
             backoff: Backoff::new(RETRY),
+            images_backoff: Backoff::new(RETRY_IMAGES),
             failing_since: None,
             tidied_at: Instant::now(),
         }))
@@ -163,20 +172,24 @@ impl Standby {
                 continue;
             }
             let promoted = self.promote(is_forced);
-            let _ = answer.send(promoted.as_ref().copied().map_err(ToString::to_string));
+            let _ = answer.send(promoted.as_ref().cloned().map_err(ToString::to_string));
             return promoted.map(drop);
         }
     }
 
     /// Fetches images or reads one round, and reports the result. Returns the pause before the next step.
     fn step(&mut self, is_handover: bool) -> Result<Duration, RestoreError> {
-        let began = Instant::now();
+        let (began, mut has_planned) = (Instant::now(), false);
         let stepped = self.tidy().and_then(|()| match &mut self.following {
             Some(following) => following.round(&mut self.site, is_handover),
-            None => copying::fetch(&mut self.site).map(|copy| {
+            None => {
+                let copy = copying::plan(&self.site)?;
+                has_planned = true;
+                copying::fetch(&mut self.site, &copy)?;
                 self.following = Some(Following::new(copy));
-                Duration::ZERO
-            }),
+                self.images_backoff.reset();
+                Ok(Duration::ZERO)
+            }
         });
         let trouble = match stepped {
             Ok(pause) => {
@@ -191,7 +204,7 @@ impl Standby {
         self.site.primary.try_next_url();
         self.site.operator.report_problem(&trouble.to_string(), self.site.primary.url());
         self.recover(trouble)?;
-        Ok(self.backoff.after(began.elapsed()))
+        Ok(if has_planned { &mut self.images_backoff } else { &mut self.backoff }.after(began.elapsed()))
     }
 
     fn recover(&mut self, trouble: Trouble) -> Result<(), RestoreError> {
@@ -225,12 +238,12 @@ impl Standby {
 
     fn tidy(&mut self) -> Result<(), Trouble> {
         let Site { mirror, disk_free_bytes, .. } = &mut self.site;
-        let wants_space = self.following.is_none() || !has_space(mirror, *disk_free_bytes);
+        let wants_space = self.following.is_none() || check_room(mirror, *disk_free_bytes, 0).is_err();
         if self.tidied_at.elapsed() >= TIDY_PERIOD || wants_space {
             self.tidied_at = Instant::now();
             mirror.tidy(wants_space, now_ms())?;
         }
-        if has_space(mirror, *disk_free_bytes) { Ok(()) } else { Err(no_space()) }
+        check_room(mirror, *disk_free_bytes, 0)
     }
 
     /// Demotes the primary, and reads it to its end. The inner error is for the operator.
@@ -239,7 +252,9 @@ impl Standby {
                                 run posthouse ctl cancel_demotion there";
         // So that the clients wait for as little as possible.
         self.step(false)?;
-        if let Some(obstacle) = self.site.operator.obstacle() {
+        let rival =
+            self.site.operator.rival().map(|rival| format!("the primary is demoted for the standby {rival}"));
+        if let Some(obstacle) = rival.or(self.site.operator.obstacle()) {
             return Ok(Err(obstacle));
         }
         if let Err(trouble) = self.site.primary.demote() {
@@ -258,17 +273,18 @@ impl Standby {
     }
 
     fn promote(self, is_forced: bool) -> Result<Promoted, RestoreError> {
-        let Site { primary, mirror, standing, .. } = self.site;
+        let Site { primary, mirror, standing, operator, .. } = self.site;
         let lag_ms = standing.lag_ms().filter(|_| is_forced).unwrap_or(0);
         let copy = standing.copy.ok_or("the standby has no complete copy")?;
         let sources: Vec<_> = copy.sources.iter().map(|source| (source.slot, source.image.clone())).collect();
-        mirror.discard_new_file(DEFAULT_FILE)?;
+        standing.database.map(|number| mirror.take_copy(DEFAULT_FILE, number)).transpose()?;
+        mirror.delete_copies(DEFAULT_FILE, None)?;
         let restoring::Restored { queues, messages } = restoring::promote(mirror, &sources, is_forced)?;
         if !is_forced {
             // A node that misses it keeps a feed that no longer grows.
-            primary.ask_all(copy.session, sources.iter().map(|(_, image)| (&*image.node, Step::Leave)));
+            primary.ask_all(copy.sources.iter().map(|source| (source.feed(), Step::Leave)));
         }
         info!(queues, messages, is_forced, lag_ms, "the standby is promoted");
-        Ok(Promoted { queues, messages, lag_ms })
+        Ok(Promoted { queues, messages, lag_ms, rival: operator.rival() })
     }
 }

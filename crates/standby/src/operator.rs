@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 /// The result of a promotion.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Promoted {
     /// Durable queues.
     pub queues: u64,
@@ -19,6 +19,8 @@ pub struct Promoted {
     pub messages: u64,
     /// What the primary has done in so many milliseconds before may be missing.
     pub lag_ms: u64,
+    /// Another standby for which the primary was demoted.
+    pub rival: Option<String>,
 }
 
 /// A request to promote the standby.
@@ -41,6 +43,7 @@ struct Status {
     as_of_ms: Option<u64>,
     bytes: Option<u64>,
     problem: String,
+    demoted_for: Option<String>,
 }
 
 /// The standby's side of the control socket.
@@ -54,7 +57,15 @@ pub struct Operator {
 impl Operator {
     pub(crate) fn new(name: String, url: &str, as_of_ms: Option<u64>) -> (Arc<Self>, Receiver<Wish>) {
         let (state, url, problem) = (State::Connecting, url.to_owned(), String::new());
-        let status = Mutex::new(Status { state, is_promoting: false, url, as_of_ms, bytes: None, problem });
+        let status = Mutex::new(Status {
+            state,
+            is_promoting: false,
+            url,
+            as_of_ms,
+            bytes: None,
+            problem,
+            demoted_for: None,
+        });
         let (wishes, receiver) = mpsc::channel();
         (Arc::new(Self { name, status, wishes, is_forced: watch::Sender::new(false) }), receiver)
     }
@@ -73,8 +84,26 @@ impl Operator {
             },
             lag_seconds: status.as_of_ms.map(|at| now_ms().saturating_sub(at) as f64 / 1000.0),
             lag_bytes: status.bytes,
-            problem: status.problem.clone(),
+            problem: match &status.demoted_for {
+                Some(standby) if status.problem.is_empty() && !status.is_promoting => self.demotion(standby),
+                _ => status.problem.clone(),
+            },
         }
+    }
+
+    fn demotion(&self, standby: &str) -> String {
+        match standby == self.name {
+            true => "the primary is demoted for this standby, and serves no clients: repeat promote_standby"
+                .to_owned(),
+            false => format!(
+                "the primary is demoted for the standby {standby}: reset this one, and let it follow that"
+            ),
+        }
+    }
+
+    /// Returns the other standby for which the primary is demoted, if any.
+    pub(crate) fn rival(&self) -> Option<String> {
+        self.status.lock().demoted_for.clone().filter(|standby| *standby != self.name)
     }
 
     /// Promotes the standby, and returns when its directory is a broker's.
@@ -82,6 +111,9 @@ impl Operator {
     /// # Errors
     /// It has no copy; or the promotion is not forced, and might lose something.
     pub fn promote(&self, is_forced: bool) -> Result<Promoted, String> {
+        if let Some(rival) = self.rival().filter(|_| !is_forced) {
+            return Err(self.demotion(&rival));
+        }
         let (answer, answered) = mpsc::channel();
         let obstacle = self.obstacle().filter(|_| !is_forced);
         let mut status = self.status.lock();
@@ -145,8 +177,9 @@ impl Operator {
         (status.state, status.bytes) = (State::Copying, Some(bytes_left));
     }
 
-    pub(crate) fn report_bytes(&self, behind: u64) {
-        self.status.lock().bytes = Some(behind);
+    pub(crate) fn report_cuts(&self, bytes_behind: u64, demoted_for: Option<String>) {
+        let mut status = self.status.lock();
+        (status.bytes, status.demoted_for) = (Some(bytes_behind), demoted_for);
     }
 
     pub(crate) fn report_round(&self, as_of_ms: Option<u64>, absent: &[&str]) {

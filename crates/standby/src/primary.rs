@@ -45,6 +45,17 @@ pub(crate) fn unexpected() -> Trouble {
     Trouble::Gone("the primary has answered in a form that this version cannot read".to_owned())
 }
 
+/// Adds the likely cause to what the libraries of TLS and HTTP report.
+fn with_advice(problem: &str) -> String {
+    let advice = [
+        ("certificate", "; standby.cacertfile must name its authority, and the URL one of its names"),
+        ("corrupt message", "; that port may have no TLS"),
+        ("invalid HTTP version", "; that port may need https://"),
+    ];
+    problem.to_owned()
+        + advice.iter().find(|(sign, _)| problem.contains(sign)).map_or("", |(_, advice)| advice)
+}
+
 impl Primary {
     pub(crate) fn new(
         (urls, (user, password), client): (Vec<String>, (String, Vec<u8>), HttpClient),
@@ -66,30 +77,32 @@ impl Primary {
         self.current.set((self.current.get() + 1) % self.urls.len());
     }
 
-    /// Has a node take a step; without one, the node that is reached.
-    pub(crate) fn ask(&self, session: u64, node: Option<&str>, step: Step) -> Answered {
-        self.runtime.block_on(self.send(session, node, step))
+    /// Describes the node that is reached.
+    pub(crate) fn describe(&self) -> Answered {
+        self.runtime.block_on(self.send(0, None, Step::Describe))
+    }
+
+    /// Has a node take a step for one of its feeds.
+    pub(crate) fn ask(&self, (session, node): (u64, &str), step: Step) -> Answered {
+        self.runtime.block_on(self.send(session, Some(node), step))
     }
 
     /// Has nodes take a step each, all at once.
-    pub(crate) fn ask_all<'a>(
-        &self,
-        session: u64,
-        steps: impl Iterator<Item = (&'a str, Step)>,
-    ) -> Vec<Answered> {
-        self.runtime.block_on(join_all(steps.map(|(node, step)| self.send(session, Some(node), step))))
+    pub(crate) fn ask_all<'a>(&self, steps: impl Iterator<Item = ((u64, &'a str), Step)>) -> Vec<Answered> {
+        let sent = steps.map(|((session, node), step)| self.send(session, Some(node), step));
+        self.runtime.block_on(join_all(sent))
     }
 
     /// Passes a range of a node's file to `sink`, piece by piece.
     pub(crate) fn read(
         &self,
-        (session, node): (u64, &str),
+        feed: (u64, &str),
         (kind, range): (Kind, Range<u64>),
         sink: &mut dyn FnMut(&[u8]) -> Result<(), RestoreError>,
     ) -> Result<(), RestoreError> {
         for start in range.clone().step_by(READ_BYTES as usize) {
             let piece = start..range.end.min(start + READ_BYTES);
-            let (_, bytes) = self.ask(session, Some(node), Step::Read(kind, piece.clone()))?;
+            let (_, bytes) = self.ask(feed, Step::Read(kind, piece.clone()))?;
             if bytes.len() as u64 != piece.end - piece.start {
                 return Err(unexpected().into());
             }
@@ -129,7 +142,7 @@ impl Primary {
             answer = self.client.send_repeatable(request, Limits { time, bytes: ANSWER_BYTES }) => answer,
             _ = is_forced.wait_for(|is_forced| *is_forced) => return Err(failed(&"given up for a forced promotion")),
         };
-        let (head, body) = answer.map_err(|error| failed(&error))?.into_parts();
+        let (head, body) = answer.map_err(|error| failed(&with_advice(&error.to_string())))?.into_parts();
         let reason = || serde_json::from_slice::<Value>(&body).ok()?["reason"].as_str().map(str::to_owned);
         Err(match head.status.as_u16() {
             200 | 204 => return Ok(body),

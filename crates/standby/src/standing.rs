@@ -12,14 +12,17 @@ pub(crate) struct Standing {
     pub(crate) number: u64,
     /// What a promotion would start with.
     pub(crate) copy: Option<Copy>,
+    /// The number of the file with the database `default` that belongs to it.
+    pub(crate) database: Option<u64>,
 }
 
-/// Images that were taken together, and what has followed them.
+/// An image of each node, and what has followed it.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Copy {
     /// The id of the primary. A standby never follows another, which might be the same machine with an empty disk.
     pub(crate) broker: String,
-    pub(crate) session: u64,
+    /// Rises with each copy.
+    pub(crate) number: u64,
     /// The primary's replication groups.
     pub(crate) groups: BTreeSet<u16>,
     /// One for each node. Those that are absent come last.
@@ -30,6 +33,8 @@ pub(crate) struct Copy {
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Source {
     pub(crate) slot: Slot,
+    /// The number of the copy for which its image was taken.
+    pub(crate) session: u64,
     /// It lists no files.
     pub(crate) image: NodeImage,
     pub(crate) has_database: bool,
@@ -41,12 +46,28 @@ pub(crate) struct Source {
     pub(crate) is_absent: bool,
 }
 
+/// Returns the sources that are followed.
+pub(crate) fn present(copy: &Copy) -> impl Iterator<Item = &Source> {
+    copy.sources.iter().filter(|source| !source.is_absent)
+}
+
+impl Source {
+    /// Names its feed to the primary.
+    pub(crate) fn feed(&self) -> (u64, &str) {
+        (self.session, &self.image.node)
+    }
+}
+
 impl Standing {
     /// Reads that of a directory, or makes one.
     pub(crate) fn of(mirror: &Mirror) -> Result<Self, RestoreError> {
         match mirror.committed() {
             Some(stored) => Ok(serde_json::from_slice(stored)?),
-            None => Ok(Self { number: getrandom::u64().map_err(|error| error.to_string())?, copy: None }),
+            None => Ok(Self {
+                number: getrandom::u64().map_err(|error| error.to_string())?,
+                copy: None,
+                database: None,
+            }),
         }
     }
 

@@ -285,10 +285,12 @@ pub(crate) fn run(
                     | cluster::Command::CheckIfNodeIsQuorumCritical {}
             )
     );
-    match covers_all_nodes && shared.broker.is_in_cluster() {
+    let is_probe = matches!(command.0, Subject::Checks(_) | Subject::Broker(broker::Command::Ping {}));
+    let outcome = match covers_all_nodes && shared.broker.is_in_cluster() {
         true => warnings::naming_silent_nodes(&shared.broker, || dispatch(shared, command, payload, held)),
         false => dispatch(shared, command, payload, held),
-    }
+    };
+    if is_probe || !shared.broker.is_demoted() { outcome } else { outcome.map(warnings::naming_demotion) }
 }
 
 fn dispatch(shared: &Shared, command: Command, payload: &[u8], held: &Held) -> Result<Outcome, Failure> {

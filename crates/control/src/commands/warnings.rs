@@ -2,6 +2,7 @@
 
 use posthouse_node::admin::all_nodes::{minority_without, noting_silence};
 use posthouse_node::broker::Broker;
+use posthouse_node::broker::demoted::DEMOTED;
 
 use super::{Failure, Outcome};
 
@@ -26,4 +27,15 @@ pub(super) fn naming_silent_nodes(
         }
         other => other,
     }
+}
+
+/// Adds that the broker is demoted.
+pub(super) fn naming_demotion(outcome: Outcome) -> Outcome {
+    let (value, mut warnings) = match outcome {
+        Outcome::Done(value) => (value, Vec::new()),
+        Outcome::Partial { value, warnings } => (value, warnings),
+        other => return other,
+    };
+    warnings.push(format!("{DEMOTED}: it refuses clients until cancel_demotion, and its changes stay here"));
+    Outcome::Partial { value, warnings }
 }

@@ -154,8 +154,11 @@ impl Admitted {
 
     /// Returns whether the call may change messages or definitions, which a standby that has taken over would miss.
     fn is_for_clients(&self) -> bool {
-        self.route.verb != Verb::Get
-            && !matches!(self.route.path.split('/').next(), Some("standby" | "session"))
+        match self.route.path.split('/').next() {
+            Some("standby" | "session") => false,
+            Some("aliveness-test") => true,
+            _ => self.route.verb != Verb::Get,
+        }
     }
 
     /// Returns whether the body is an unbounded sequence of lines.

@@ -272,5 +272,9 @@ impl Backups {
 
 /// What the backups of a broker or cluster have in common.
 fn identity(broker: &Broker) -> String {
-    broker.cluster_id().map_or_else(|| format!("{:016x}", broker.store().identity()), str::to_owned)
+    broker.cluster_id().map_or_else(|| store_identity(broker), str::to_owned)
+}
+
+fn store_identity(broker: &Broker) -> String {
+    format!("{:016x}", broker.store().identity())
 }

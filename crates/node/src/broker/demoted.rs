@@ -8,6 +8,7 @@ use posthouse_storage::meta::MetaError;
 use tracing::{info, warn};
 
 use crate::broker::Broker;
+use crate::database::Databases;
 use crate::definitions::records;
 use crate::session::connections::Absence;
 
@@ -28,9 +29,16 @@ impl Broker {
         self.parameters().look(PARAMETER, |_| ()).is_some()
     }
 
-    /// Whether this node is demoted and has no clients left, so that it confirms nothing any more.
+    /// The name of the standby for which it is demoted.
+    pub(crate) fn demoted_for(&self) -> Option<String> {
+        self.parameters().look(PARAMETER, |name| name.as_str().unwrap_or_default().to_owned())
+    }
+
+    /// Whether this node is demoted, and takes no message any more: neither from a client, nor from a database that the
+    /// standby shares.
     pub(crate) fn is_quiet(&self) -> bool {
-        self.follow_demotion() && self.connections().count() == 0
+        let shares_database = || self.services().databases().is_some_and(Databases::owns_external);
+        self.follow_demotion() && self.connections().count() == 0 && !shares_database()
     }
 
     /// Demotes the broker for a standby, or without one undoes that. Returns whether that is a change.
@@ -38,7 +46,7 @@ impl Broker {
     /// # Errors
     /// It cannot be stored, or the broker is demoted for another standby.
     pub fn set_demoted(&self, standby: Option<&str>) -> Result<bool, DemotionError> {
-        let known = self.parameters().look(PARAMETER, |name| name.as_str().unwrap_or_default().to_owned());
+        let known = self.demoted_for();
         match (standby, &known) {
             (Some(standby), Some(other)) if standby != other => {
                 return Err(DemotionError::Other(other.clone()));

@@ -191,6 +191,11 @@ impl Databases {
         self.all.iter().filter(|database| database.is_used())
     }
 
+    /// Whether this node owns one that has a URL.
+    pub(crate) fn owns_external(&self) -> bool {
+        self.used().any(|database| database.name != DEFAULT && database.is_owned())
+    }
+
     /// What gathers the changes of a database.
     pub(crate) fn groups_of(&self, group: GroupId) -> &Groups {
         self.get(group).map_or(&self.nowhere, |database| &database.groups)

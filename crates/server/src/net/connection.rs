@@ -68,8 +68,8 @@ fn begin_session<S: Session>(open: Open<S>, shared: &Shared) -> (Box<Io>, S, Hea
     if shared.is_stopping() {
         info.waker.close(BrokerError::Shutdown);
     }
-    // The broker's own connections, which have no permissions to check, stay.
-    if access.is_some() && broker.connections().is_drained() {
+    // The broker's own connections, which have no permissions to check, stay during maintenance.
+    if broker.connections().is_drained() && (access.is_some() || broker.is_demoted()) {
         info.waker.close(BrokerError::Drained);
     }
     let mut client = Client::new(broker.clone(), identity, vhost, access, info);
@@ -83,7 +83,11 @@ fn begin_session<S: Session>(open: Open<S>, shared: &Shared) -> (Box<Io>, S, Hea
 /// Serves an open connection until it ends.
 pub(super) async fn run<S: Session>(open: Box<Open<S>>, shared: &Shared) {
     let (mut io, mut session, heartbeat) = begin_session(*open, shared);
-    let outcome = drive(&mut io, &mut session, heartbeat).await;
+    // A login that has outlasted a demotion must end before what the client has sent with it is confirmed.
+    let outcome = match shared.broker.is_demoted().then(|| session.on_inbox(&mut Inbox::default())) {
+        Some(Err(failure)) => Err(End::Failed(failure)),
+        _ => drive(&mut io, &mut session, heartbeat).await,
+    };
     // Boxed, to keep the future of open connections small.
     Box::pin(finish(io, session, outcome, shared)).await;
 }

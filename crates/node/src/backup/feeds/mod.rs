@@ -13,13 +13,14 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use posthouse_backup::Error;
+use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 #[cfg(doc)]
 use posthouse_storage::engine::Feed;
 use serde::{Deserialize, Serialize};
 
-use super::identity;
 use super::source::{failed, offer};
+use super::{identity, store_identity};
 use crate::admin::relay::{Command, Reply};
 use crate::broker::Broker;
 use protocol::{Answer, Ask, Description, Fault, Outcome, Step};
@@ -30,9 +31,6 @@ const STANDBYS_MAX: usize = 4;
 
 /// How often the disk is checked while there are feeds.
 const WATCH_PERIOD: Duration = Duration::from_millis(100);
-
-/// A journal stops growing so many bytes before the disk's alarm would block publishers.
-const DISK_MARGIN_BYTES: u64 = 256 << 20;
 
 impl Command for Ask {
     const NAME: &str = "feed_standby";
@@ -135,7 +133,9 @@ impl Feeds {
                 .ok_or_else(|| Fault::Gone("it was restarted, or has forgotten this standby".to_owned()))
         };
         match step {
-            Step::Describe => describe(broker).map(Answer::Described),
+            Step::Describe => {
+                describe(broker, session().is_ok_and(|session| session.hear().is_ok())).map(Answer::Described)
+            }
             Step::Begin { groups, lag_ms } => {
                 self.make_room(&standby)?;
                 let session = Session::begin(broker, (standby, number), (groups, self.limit), lag_ms)?;
@@ -155,6 +155,9 @@ impl Feeds {
 
     /// Drops a standby's earlier feed, also that from before its directory was emptied.
     fn make_room(&self, standby: &protocol::StandbyId) -> Result<(), Fault> {
+        if standby.name.len() > Name::MAX_BYTES || standby.name.contains(char::is_control) {
+            return Err(Fault::Failed("expected a node name for the standby".to_owned()));
+        }
         let mut all = self.sessions.lock();
         all.retain(|known| {
             known.standby != *standby && !(known.standby.name == standby.name && known.is_silent())
@@ -172,15 +175,12 @@ impl Feeds {
         let (broker, watched) = (self.broker.clone(), Arc::downgrade(&session));
         let watch = move || {
             while let Some((broker, session)) = broker.upgrade().zip(watched.upgrade()) {
-                let (feed, limit) =
-                    (&session.feed, broker.thresholds().disk_free_bytes() + DISK_MARGIN_BYTES);
-                let is_short = || broker.store().free_space().is_some_and(|free| free < limit);
-                if (feed.grows_on_disk() && is_short()) || (feed.pins_files() && broker.alarms().disk()) {
-                    feed.fail("its disk is nearly full");
-                }
-                if let Some(problem) = session.problem() {
-                    tracing::warn!(standby = session.standby.name, problem, "standby needs new images");
-                    return feed.fail(&problem);
+                if let Some(problem) = session.watch(&broker) {
+                    return tracing::warn!(
+                        standby = session.standby.name,
+                        problem,
+                        "standby needs a new image"
+                    );
                 }
                 drop((broker, session));
                 std::thread::sleep(WATCH_PERIOD);
@@ -210,11 +210,21 @@ impl Feeds {
     }
 }
 
-fn describe(broker: &Broker) -> Result<Description, Fault> {
+fn describe(broker: &Broker, is_feeding: bool) -> Result<Description, Fault> {
     let (offer, node, id) = (offer(broker)?, broker.settings().node_name.clone(), identity(broker));
     let groups = broker.services().groups().into_iter();
     let groups =
         groups.flat_map(|groups| groups.all().iter().map(|&group| (group, groups.nodes_of(group).majority)));
     let nodes = broker.other_names().iter().map(ToString::to_string).chain([node.clone()]).collect();
-    Ok(Description { broker: id, node, nodes, groups: groups.collect(), offer })
+    let (store, demoted_for) = (store_identity(broker), broker.demoted_for());
+    Ok(Description {
+        broker: id,
+        store,
+        demoted_for,
+        node,
+        nodes,
+        groups: groups.collect(),
+        offer,
+        is_feeding,
+    })
 }

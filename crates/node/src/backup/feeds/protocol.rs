@@ -23,7 +23,7 @@ pub struct Ask {
     pub node: Option<String>,
     /// Who asks.
     pub standby: StandbyId,
-    /// The standby's number for its present images.
+    /// The standby's number for its image of that node.
     pub session: u64,
     /// What it wants.
     pub step: Step,
@@ -42,7 +42,7 @@ pub struct StandbyId {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
-    /// Describes the node.
+    /// Describes the node. It is also a sign of life.
     Describe,
     /// Takes an image with these replication groups, in the place of the standby's earlier one.
     Begin {
@@ -116,6 +116,10 @@ pub enum Answer {
 pub struct Description {
     /// The id of the cluster or of the standalone broker.
     pub broker: String,
+    /// The id that the node has, or had, as a standalone broker.
+    pub store: String,
+    /// The standby for which the broker is demoted.
+    pub demoted_for: Option<String>,
     /// The node's name.
     pub node: String,
     /// The names of all nodes.
@@ -124,6 +128,8 @@ pub struct Description {
     pub groups: BTreeMap<u16, usize>,
     /// What the node has.
     pub offer: Offer,
+    /// Whether it still feeds the image of the request.
+    pub is_feeding: bool,
 }
 
 /// Why a step has failed.

@@ -1,12 +1,13 @@
 //! The feed of one standby on one node.
 
 use std::collections::BTreeSet;
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use posthouse_audit::event::Event;
+use posthouse_backup::Error;
 use posthouse_backup::manifest::Kind;
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
@@ -24,25 +25,34 @@ use crate::database::DEFAULT_FILE;
 /// After so long without a request, a standby counts as silent.
 const SILENCE: Duration = Duration::from_secs(10);
 
+/// After so long, it no longer keeps files from being deleted.
+const PIN_PATIENCE: Duration = Duration::from_secs(300);
+
+/// A feed gives up its space so many bytes before the disk's alarm would block publishers.
+const DISK_MARGIN_BYTES: u64 = 256 << 20;
+
+const DISK_IS_SHORT: &str = "its disk is nearly full";
+
 /// More than the resolution of the times of files.
 const FILE_TIME_MARGIN: Duration = Duration::from_secs(2);
 
 pub(super) struct Session {
     pub(super) standby: StandbyId,
     pub(super) number: u64,
-    pub(super) feed: Feed,
+    feed: Feed,
     groups: BTreeSet<u16>,
     files: Vec<(Kind, u64)>,
     /// Until the first cut.
     definitions: Mutex<Vec<u8>>,
-    database: Mutex<Option<Arc<DatabaseCopy>>>,
+    database: Mutex<Option<DatabaseCopy>>,
     progress: Mutex<Progress>,
 }
 
 struct DatabaseCopy {
     number: u64,
     began_at: SystemTime,
-    file: File,
+    /// Until the standby has read it.
+    file: Option<Arc<File>>,
 }
 
 /// What the standby has last said.
@@ -56,6 +66,12 @@ struct Progress {
 
 fn lag_now(lag_ms: Option<u64>) -> Option<(Duration, Instant)> {
     lag_ms.map(|ms| (Duration::from_millis(ms), Instant::now()))
+}
+
+/// Whether so many bytes more would bring the disk near its alarm.
+fn is_short(broker: &Broker, bytes: u64) -> bool {
+    let needed = broker.thresholds().disk_free_bytes().saturating_add(DISK_MARGIN_BYTES + bytes);
+    broker.store().free_space().is_some_and(|free| free < needed)
 }
 
 impl Session {
@@ -89,15 +105,35 @@ impl Session {
     }
 
     /// Returns why the feed was given up, if it was.
-    pub(super) fn problem(&self) -> Option<String> {
+    fn problem(&self) -> Option<String> {
         self.feed.end().err().map(|error| match error {
             StorageError::Image(problem) => problem,
             other => other.to_string(),
         })
     }
 
+    /// Frees the disk space that it must not keep. Returns why it was given up, if it was.
+    pub(super) fn watch(&self, broker: &Broker) -> Option<String> {
+        let has_copy = self.database.lock().as_ref().is_some_and(|copy| copy.file.is_some());
+        let (holds_files, silence) =
+            (has_copy || self.feed.pins_files(), self.progress.lock().heard_at.elapsed());
+        let problem = self.problem().or_else(|| match holds_files {
+            true if silence > PIN_PATIENCE => Some("the standby fell silent during a copy".to_owned()),
+            _ => ((holds_files || self.feed.grows_on_disk()) && is_short(broker, 0))
+                .then(|| DISK_IS_SHORT.to_owned()),
+        })?;
+        self.feed.fail(&problem);
+        self.free_copies();
+        Some(problem)
+    }
+
+    fn free_copies(&self) {
+        *self.definitions.lock() = Vec::new();
+        self.database.lock().iter_mut().for_each(|copy| copy.file = None);
+    }
+
     /// Begins a step.
-    fn hear(&self) -> Result<(), Fault> {
+    pub(super) fn hear(&self) -> Result<(), Fault> {
         self.progress.lock().heard_at = Instant::now();
         self.problem().map_or(Ok(()), |problem| Err(Fault::Gone(problem)))
     }
@@ -106,48 +142,57 @@ impl Session {
         self.progress.lock().heard_at.elapsed() > SILENCE
     }
 
+    /// A feed that cannot be read is given up, so that the standby does not ask for it again.
     pub(super) fn read(&self, kind: Kind, range: Range<u64>, out: &mut Vec<u8>) -> Result<(), Fault> {
         self.hear()?;
-        let missing = || Fault::Gone("it has no such bytes".to_owned());
-        let is_known = kind == Kind::Journal
-            || self.files.iter().any(|&(known, length)| known == kind && range.end <= length);
-        if range.end.checked_sub(range.start).is_none_or(|length| length > READ_BYTES) {
+        self.try_read(kind, range, out).map_err(|Error(problem)| {
+            self.feed.fail(&problem);
+            Fault::Gone(problem)
+        })
+    }
+
+    fn try_read(&self, kind: Kind, range: Range<u64>, out: &mut Vec<u8>) -> Result<(), Error> {
+        let missing = || failed("it has no such bytes");
+        let has_range = |&(known, length): &(Kind, u64)| known == kind && range.end <= length;
+        let is_known = matches!(kind, Kind::Journal | Kind::Database) || self.files.iter().any(has_range);
+        if !is_known || range.end.checked_sub(range.start).is_none_or(|length| length > READ_BYTES) {
             return Err(missing());
         }
         match part_of(kind) {
-            Some(part) if is_known => {
-                self.feed.read(part, range, out).map_err(|error| Fault::Gone(error.to_string()))
-            }
-            None if is_known => {
-                let definitions = self.definitions.lock();
-                out.extend_from_slice(
-                    definitions.get(range.start as usize..range.end as usize).ok_or_else(missing)?,
-                );
-                Ok(())
-            }
+            Some(part) => self.feed.read(part, range, out).map_err(failed),
             None if kind == Kind::Database => {
-                let copy = self.database.lock().clone().ok_or_else(missing)?;
-                Ok(source::read_file(&copy.file, range, out)?)
+                let file = self.database.lock().as_ref().and_then(|copy| copy.file.clone());
+                source::read_file(&*file.ok_or_else(missing)?, range, out)
             }
-            _ => Err(missing()),
+            None => {
+                let (all, range) = (self.definitions.lock(), range.start as usize..range.end as usize);
+                all.get(range).map(|bytes| out.extend_from_slice(bytes)).ok_or_else(missing)
+            }
         }
     }
 
     pub(super) fn copy_database(&self, broker: &Broker, known: Option<u64>) -> Outcome {
         self.hear()?;
-        let (storage, last) = (storage(broker)?, self.database.lock().clone());
-        let changed_at = ["", "-wal"].map(|end| storage.path().join(format!("{DEFAULT_FILE}{end}")));
-        let changed_at = changed_at.iter().filter_map(|file| file.metadata().ok()?.modified().ok()).max();
-        let is_current = |last: &DatabaseCopy| {
-            Some(last.number) == known && changed_at.is_some_and(|at| at + FILE_TIME_MARGIN < last.began_at)
+        self.free_copies();
+        let (storage, last) =
+            (storage(broker)?, self.database.lock().as_ref().map(|it| (it.number, it.began_at)));
+        let files =
+            ["", "-wal"].map(|end| storage.path().join(format!("{DEFAULT_FILE}{end}")).metadata().ok());
+        let changed_at = files.iter().flatten().filter_map(|file| file.modified().ok()).max();
+        let is_current = |(number, began_at): (u64, SystemTime)| {
+            Some(number) == known && changed_at.is_some_and(|at| at + FILE_TIME_MARGIN < began_at)
         };
-        if last.as_deref().is_some_and(is_current) && !broker.is_demoted() {
+        if last.is_some_and(is_current) && !broker.is_demoted() {
             return Ok(Answer::Done);
         }
-        let (number, began_at) = (last.map_or(0, |last| last.number + 1), SystemTime::now());
+        if is_short(broker, files.iter().flatten().map(Metadata::len).sum()) {
+            return Err(Fault::Failed("its disk has no room for a copy of the database default".to_owned()));
+        }
+        let (number, began_at) = (last.map_or(0, |(number, _)| number + 1), SystemTime::now());
         let file = source::copy_database(storage)?;
         let length = file.metadata().map_err(failed)?.len();
-        *self.database.lock() = Some(Arc::new(DatabaseCopy { number, began_at, file }));
+        *self.database.lock() = Some(DatabaseCopy { number, began_at, file: Some(Arc::new(file)) });
+        self.hear().inspect_err(|_| self.free_copies())?;
         Ok(Answer::Copied(number, length))
     }
 
@@ -156,7 +201,7 @@ impl Session {
         let Cut { stored, from, lag_ms, queues } = cut;
         *self.progress.lock() =
             Progress { heard_at: Instant::now(), lag: lag_now(lag_ms), stored: Some(stored) };
-        *self.definitions.lock() = Vec::new();
+        self.free_copies();
         self.feed.release(stored);
         let is_quiet = broker.is_quiet();
         catch_up(broker, &self.groups)?;
@@ -171,15 +216,15 @@ impl Session {
         }
         let end = self.feed.cut().map_err(failed)?;
         self.read(Kind::Journal, from..end.min(from.saturating_add(READ_BYTES)), out)?;
-        Ok(Answer::Cut { end, is_quiet, description: describe(broker)? })
+        Ok(Answer::Cut { end, is_quiet, description: describe(broker, true)? })
     }
 
     pub(super) fn row(&self, node: &str) -> StandbyRow {
         let (problem, is_silent, progress) = (self.problem(), self.is_silent(), self.progress.lock());
         let state = match (&problem, progress.stored) {
             (Some(_), _) => "lost",
+            _ if is_silent => "silent",
             (None, None) => "copying",
-            (None, Some(_)) if is_silent => "silent",
             (None, Some(_)) => "following",
         };
         StandbyRow {

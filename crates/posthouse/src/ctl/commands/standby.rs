@@ -52,9 +52,14 @@ fn promote(request: &Request, standby: &Target) -> Result<Value, CtlError> {
         client::ask_for_long(standby, "promote_standby", json!({"force": is_forced}), &mut || true)?;
     if is_forced {
         warn(format_args!(
-            "ctl: warning: what the primary has done in the last {:.1} seconds may be missing. It is not demoted: keep \
-             its clients away from it. Links, bridges, databases and backups wait for resume_external.",
+            "ctl: warning: what the primary has done in the last {:.1} seconds may be missing. This has not stopped \
+             it: keep its clients away from it. Links, bridges, databases and backups wait for resume_external.",
             promoted["lag_ms"].as_f64().unwrap_or(0.0) / 1000.0
+        ));
+    }
+    if let Some(rival) = promoted["rival"].as_str() {
+        warn(format_args!(
+            "ctl: warning: the primary was demoted for {rival}, whose later messages are missing too"
         ));
     }
     client::wait_for_broker(standby);

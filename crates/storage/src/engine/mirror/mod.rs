@@ -159,7 +159,9 @@ impl Mirror {
         let (queues, fresh, mut stage) = (&mut self.queues, &mut self.fresh, self.store.wal.stage());
         let used = each_record(&pending, |record| queues.receive(&mut stage, slot, record, fresh));
         drop(stage);
-        self.pending.insert(slot, pending.split_off(used?.ok_or(UNREADABLE)?));
+        // One record may take many calls, and must not be copied in each.
+        let used = used?.ok_or(UNREADABLE)?;
+        self.pending.insert(slot, if used == 0 { pending } else { pending.split_off(used) });
         self.store.wal.sync()?;
         if self.store.wal.checkpoint_wanted().is_some() {
             self.checkpoint()?;

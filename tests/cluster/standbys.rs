@@ -1,6 +1,7 @@
 //! Warm standbys of three nodes.
 
-use posthouse_testkit::{Broker, Queue, free_address};
+use posthouse_testkit::process::Signal;
+use posthouse_testkit::{Broker, Method, Queue, free_address, table, text};
 
 use super::{Cluster, name, start_all};
 use crate::management::eventually;
@@ -74,11 +75,14 @@ fn only_a_restarted_node_is_copied_again() {
     await_caught_up(&standby);
     contents::fill(&cluster.nodes);
     for node in [2, 0] {
+        // So that it does not count as down, however long the restart takes.
+        standby.process().signal(Signal::STOP);
         cluster.nodes[node].restart();
+        cluster.nodes[1].ctl(&["await_online_nodes", "3"]);
+        standby.process().signal(Signal::CONT);
         await_caught_up(&standby);
     }
-    // A slow restart may make it copy the replicated queues from the second node.
-    assert!(copies(&standby)[1..].iter().all(|nodes| !nodes.contains(',')), "{:?}", copies(&standby));
+    assert_eq!(copies(&standby)[1..], [name(2), name(0)]);
     standby.promote(&[]);
     contents::check(&standby);
 }
@@ -109,4 +113,41 @@ fn standby_goes_on_when_its_primary_becomes_a_cluster() {
     await_caught_up(&standby);
     standby.promote(&[]);
     assert_eq!(standby.peer().drain(1, "q"), ["in the cluster"]);
+}
+
+#[test]
+fn messages_that_have_moved_unseen_to_a_node_that_is_down_return_to_their_queues() {
+    let (mut cluster, relay) = (Cluster::start(), Relay::start());
+    let site = Site::of(&cluster.nodes[0]);
+    cluster.nodes[0].peer().declare(1, &Queue::durable("dead"));
+    for kind in ["classic", "quorum"] {
+        let mut queue = typed(kind, kind);
+        queue.arguments.0.extend(
+            table([("x-dead-letter-exchange", text("")), ("x-dead-letter-routing-key", text("dead"))]).0,
+        );
+        cluster.nodes[1].peer().declare(1, &queue);
+        send(&cluster.nodes[1], kind, ["moves", "stays"]);
+    }
+    relay.lead_to(Some(cluster.nodes[2].http_address()));
+    let mut standby = Broker::start(site.options([relay.address]));
+    await_caught_up(&standby);
+    relay.lead_to(None);
+    let mut peer = cluster.nodes[1].peer();
+    for kind in ["classic", "quorum"] {
+        let delivery_tag = peer.get(1, kind, false).unwrap().tag;
+        peer.send(1, &Method::BasicReject { delivery_tag, requeue: false });
+    }
+    peer.await_counts(1, "dead", (2, 0));
+    ["classic", "quorum"].into_iter().for_each(|kind| send(&cluster.nodes[1], kind, ["later"]));
+    cluster.nodes[0].kill();
+    relay.lead_to(Some(cluster.nodes[2].http_address()));
+    await_problem(&standby, "only the other nodes are followed");
+    standby.kill();
+    standby.start_again();
+    standby.promote(&["--force"]);
+    for kind in ["classic", "quorum"] {
+        let mut found = standby.peer().drain(1, kind);
+        found.sort();
+        assert_eq!(found, ["later", "moves", "stays"], "{kind}");
+    }
 }

@@ -413,6 +413,7 @@ fn standby_takes_no_space_that_either_disk_lacks() {
     east.peer()
         .declare(1, &Queue { arguments: table([("x-database", text("default"))]), ..Queue::durable("r") });
     await_problem(&west, "no room for a copy of the database");
+    assert!(east.ctl(&["standby_status"]).contains("no room"));
     east.ctl(&["set_disk_free_limit", "1MiB"]);
     await_caught_up(&west);
 }

@@ -11,7 +11,7 @@ use posthouse_node::clock::now_ms;
 use posthouse_storage::engine::{Part, RestoreError, Slot};
 
 use crate::primary::{Answered, unexpected};
-use crate::standing::{Copy, Source, present};
+use crate::standing::{Copy, Frozen, Source, present};
 use crate::{Site, Trouble, check_room};
 
 /// How often nodes that are not being read get a sign of life.
@@ -75,8 +75,7 @@ pub(crate) fn plan(site: &Site) -> Result<Copy, Trouble> {
     let last = site.standing.copy.as_ref();
     let Description { broker, nodes, groups, .. } = described(site.primary.describe())?;
     let (number, earlier) = last.map_or((0, &[][..]), |last| (last.number + 1, &last.sources));
-    let (number, mut slot) =
-        (number.max(now_ms()), earlier.iter().map(|source| source.slot).max().unwrap_or(0));
+    let (number, mut slot) = (number.max(now_ms()), last.map_or(0, Copy::last_slot));
     let earlier = |node: &str| earlier.iter().find(|source| source.image.node == node);
     let feeds = nodes.iter().map(|node| (earlier(node).map_or(0, |source| source.session), &**node));
     let answers = site.primary.ask_all(feeds.map(|feed| (feed, Step::Describe)));
@@ -105,9 +104,24 @@ pub(crate) fn plan(site: &Site) -> Result<Copy, Trouble> {
             (Err(trouble), _) => return Err(trouble),
         }
     }
+    let frozen = last.map(|last| freeze(last, &absent)).unwrap_or_default();
+    for share in &mut shares {
+        share
+            .fed
+            .take_if(|fed| frozen.iter().flat_map(|it| &it.sources).any(|source| source.slot == fed.slot));
+    }
     groups.iter().try_for_each(|(&group, &majority)| assign(&mut shares, group, majority))?;
     let sources = shares.into_iter().map(Share::into_source).chain(absent).collect();
-    Ok(Copy { broker, number, groups: groups.into_keys().collect(), sources })
+    Ok(Copy { broker, number, groups: groups.into_keys().collect(), sources, frozen })
+}
+
+/// Returns what must stay as it is while these sources are absent.
+fn freeze(last: &Copy, absent: &[Source]) -> Vec<Frozen> {
+    let is_absent = |node: &String| absent.iter().any(|source| source.image.node == *node);
+    let nodes: Vec<_> = present(last).map(|source| source.image.node.clone()).filter(is_absent).collect();
+    let all =
+        [Frozen { nodes, sources: present(last).cloned().collect() }].into_iter().chain(last.frozen.clone());
+    all.filter(|frozen| frozen.nodes.iter().any(is_absent)).collect()
 }
 
 /// A node that answers.

@@ -179,6 +179,7 @@ impl Following {
                 (source.position, source.as_of_ms) = (*cut, last.began_ms);
             }
             let database = self.database.map(|(_, here)| here).or(site.standing.database);
+            let database = database.filter(|_| next.sources.iter().any(|source| source.has_database));
             is_idle &= std::mem::replace(&mut site.standing.database, database) == database;
             site.standing.copy = Some(next.clone());
         }

@@ -34,7 +34,7 @@ use standing::Standing;
 /// The pauses after failures.
 const RETRY: std::ops::RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(5);
 
-/// The same after images were taken in vain, which is work for the primary.
+/// The same before new images, which are work for the primary.
 const RETRY_IMAGES: std::ops::RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_secs(60);
 
 /// How long a node of the primary may fail before the standby asks whether it must do without it.
@@ -122,6 +122,8 @@ pub struct Standby {
     /// Since when a node fails.
     failing_since: Option<Instant>,
     tidied_at: Instant,
+    /// When it last began to fetch images.
+    planned_at: Instant,
 }
 
 impl Standby {
@@ -147,6 +149,7 @@ impl Standby {
             images_backoff: Backoff::new(RETRY_IMAGES),
             failing_since: None,
             tidied_at: Instant::now(),
+            planned_at: Instant::now(),
         }))
     }
 
@@ -184,10 +187,9 @@ impl Standby {
             Some(following) => following.round(&mut self.site, is_handover),
             None => {
                 let copy = copying::plan(&self.site)?;
-                has_planned = true;
+                (has_planned, self.planned_at) = (true, Instant::now());
                 copying::fetch(&mut self.site, &copy)?;
                 self.following = Some(Following::new(copy));
-                self.images_backoff.reset();
                 Ok(Duration::ZERO)
             }
         });
@@ -203,8 +205,11 @@ impl Standby {
         }
         self.site.primary.try_next_url();
         self.site.operator.report_problem(&trouble.to_string(), self.site.primary.url());
-        self.recover(trouble)?;
-        Ok(if has_planned { &mut self.images_backoff } else { &mut self.backoff }.after(began.elapsed()))
+        let pause = match has_planned || matches!(trouble, Trouble::Gone(_)) {
+            true => self.images_backoff.after(self.planned_at.elapsed()),
+            false => self.backoff.after(began.elapsed()),
+        };
+        self.recover(trouble).map(|()| pause)
     }
 
     fn recover(&mut self, trouble: Trouble) -> Result<(), RestoreError> {
@@ -276,10 +281,12 @@ impl Standby {
         let Site { primary, mirror, standing, operator, .. } = self.site;
         let lag_ms = standing.lag_ms().filter(|_| is_forced).unwrap_or(0);
         let copy = standing.copy.ok_or("the standby has no complete copy")?;
-        let sources: Vec<_> = copy.sources.iter().map(|source| (source.slot, source.image.clone())).collect();
+        let sources: Vec<_> = copy.sources.iter().map(|source| (source.slot, &source.image)).collect();
+        let earlier: Vec<_> = copy.earlier().map(|source| (source.slot, &source.image)).collect();
         standing.database.map(|number| mirror.take_copy(DEFAULT_FILE, number)).transpose()?;
         mirror.delete_copies(DEFAULT_FILE, None)?;
-        let restoring::Restored { queues, messages } = restoring::promote(mirror, &sources, is_forced)?;
+        let restoring::Restored { queues, messages } =
+            restoring::promote(mirror, &sources, &earlier, is_forced)?;
         if !is_forced {
             // A node that misses it keeps a feed that no longer grows.
             primary.ask_all(copy.sources.iter().map(|source| (source.feed(), Step::Leave)));

@@ -27,6 +27,29 @@ pub(crate) struct Copy {
     pub(crate) groups: BTreeSet<u16>,
     /// One for each node. Those that are absent come last.
     pub(crate) sources: Vec<Source>,
+    /// The sources as they were before nodes became absent, the latest first.
+    pub(crate) frozen: Vec<Frozen>,
+}
+
+/// Messages may have moved to a node after the standby last read it. While that node is absent, only the queues that
+/// they came from have them, in the state that they had then.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Frozen {
+    /// It is kept while one of these is absent.
+    pub(crate) nodes: Vec<String>,
+    pub(crate) sources: Vec<Source>,
+}
+
+impl Copy {
+    /// Returns the highest slot in use.
+    pub(crate) fn last_slot(&self) -> Slot {
+        self.sources.iter().chain(self.earlier()).map(|source| source.slot).max().unwrap_or(0)
+    }
+
+    /// Returns the sources that are frozen.
+    pub(crate) fn earlier(&self) -> impl Iterator<Item = &Source> {
+        self.frozen.iter().flat_map(|frozen| &frozen.sources)
+    }
 }
 
 /// The share of one node.
@@ -73,7 +96,7 @@ impl Standing {
 
     /// Commits it. Sources that are neither in its copy nor in the `next` are deleted.
     pub(crate) fn commit(&self, mirror: &mut Mirror, next: Option<&Copy>) -> Result<(), RestoreError> {
-        let sources = self.copy.iter().chain(next).flat_map(|copy| &copy.sources);
+        let sources = self.copy.iter().chain(next).flat_map(|copy| copy.sources.iter().chain(copy.earlier()));
         mirror.commit(&serde_json::to_vec(self)?, &sources.map(|source| source.slot).collect())
     }
 

@@ -48,6 +48,14 @@ impl<L: Copy> DurableQueue<L> {
         self.notes.get(key).map(Vec::as_slice)
     }
 
+    /// Whether a complete chunk has the message with this number.
+    pub fn has(&self, seq: Seq) -> bool {
+        let chunk = self.chunks.get(self.chunks.partition_point(|chunk| chunk.end() <= seq));
+        chunk.filter(|chunk| chunk.first_seq <= seq).is_some_and(|chunk| {
+            chunk.settled.as_ref().is_none_or(|settled| !settled.get((seq - chunk.first_seq) as u32))
+        })
+    }
+
     /// Returns the number below which records add no messages any more.
     pub fn entered_below(&self) -> Seq {
         self.entered_below

@@ -60,6 +60,8 @@ pub struct Appended {
     pub to: QueueId,
     /// Where they go there.
     pub backlog: BacklogChoice,
+    /// Whether they are an earlier state of that queue, so that only those count which it has removed since.
+    pub is_earlier: bool,
 }
 
 /// Chooses the backlog of a message, given the one that it has had.
@@ -251,7 +253,7 @@ pub(super) const UNREADABLE: &str = "the backup has messages in a form that this
 
 /// Opens a segment file of an image. It stays in memory: an encrypted backup may hold files from before the encryption.
 fn fetch(disk: &dyn Disk, image: &dyn StoredImage, id: SegmentId) -> Result<SegmentFile> {
-    let (path, mut bytes) = (PathBuf::from(format!("segment {id} of the backup")), Vec::new());
+    let (path, mut bytes) = (PathBuf::from(format!("segment {id} of the original")), Vec::new());
     image.read(Part::Segment(id), &mut |piece| {
         bytes.extend_from_slice(piece);
         Ok(())
@@ -306,7 +308,7 @@ fn apply(replay: &mut Replay, image: &dyn StoredImage, record: LogRecord<'_>, wh
 pub(super) fn append(
     replay: &mut Replay,
     segments: &SegmentStore,
-    Appended { from, to, backlog }: &Appended,
+    Appended { from, to, backlog, is_earlier }: &Appended,
 ) -> Result<()> {
     let mut message = ChunkBuilder::default();
     for RecoveredQueue { id, state, .. } in replay.take(*from) {
@@ -318,7 +320,12 @@ pub(super) fn append(
             let mut rest = records.bytes();
             for record in records.records() {
                 let bytes = rest.split_off(..record.len()).unwrap_or_default();
-                if chunk.settled.as_ref().is_some_and(|settled| settled.get(record.delta())) {
+                let seq = chunk.first_seq + Seq::from(record.delta());
+                let is_there =
+                    || replay.queues().get(&to.with_backlog_of(seq)).is_some_and(|it| it.state.has(seq));
+                if chunk.settled.as_ref().is_some_and(|settled| settled.get(record.delta()))
+                    || (*is_earlier && is_there())
+                {
                     continue;
                 }
                 let lowest: Seq = first_of_backlog(backlog(backlog_of(chunk.first_seq), &record));

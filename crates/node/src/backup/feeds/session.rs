@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::{File, Metadata};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use posthouse_audit::event::Event;
@@ -46,6 +47,8 @@ pub(super) struct Session {
     definitions: Mutex<Vec<u8>>,
     database: Mutex<Option<DatabaseCopy>>,
     progress: Mutex<Progress>,
+    /// See [`margin_now`].
+    margin: AtomicU64,
 }
 
 struct DatabaseCopy {
@@ -62,16 +65,23 @@ struct Progress {
     lag: Option<(Duration, Instant)>,
     /// None until its first cut.
     stored: Option<u64>,
+    /// Why it has not got to a cut since.
+    refusal: Option<&'static str>,
 }
 
 fn lag_now(lag_ms: Option<u64>) -> Option<(Duration, Instant)> {
     lag_ms.map(|ms| (Duration::from_millis(ms), Instant::now()))
 }
 
-/// Whether so many bytes more would bring the disk near its alarm.
-fn is_short(broker: &Broker, bytes: u64) -> bool {
-    let needed = broker.thresholds().disk_free_bytes().saturating_add(DISK_MARGIN_BYTES + bytes);
-    broker.store().free_space().is_some_and(|free| free < needed)
+/// Returns the bytes that the disk takes before its alarm.
+fn room(broker: &Broker) -> u64 {
+    broker.store().free_space().unwrap_or(u64::MAX).saturating_sub(broker.thresholds().disk_free_bytes())
+}
+
+/// Returns the room below which files that are held from now on are given up. A disk that is nearly full can still be
+/// copied, unless it goes on filling.
+fn margin_now(broker: &Broker) -> u64 {
+    (room(broker) / 2).clamp(1, DISK_MARGIN_BYTES)
 }
 
 impl Session {
@@ -81,7 +91,11 @@ impl Session {
         (groups, limit): (BTreeSet<u16>, u64),
         lag_ms: Option<u64>,
     ) -> Result<Self, Fault> {
-        let progress = Progress { heard_at: Instant::now(), lag: lag_now(lag_ms), stored: None };
+        let progress =
+            Progress { heard_at: Instant::now(), lag: lag_now(lag_ms), stored: None, refusal: None };
+        if broker.alarms().disk() {
+            return Err(Fault::Failed(DISK_IS_SHORT.to_owned()));
+        }
         catch_up(broker, &groups)?;
         let (storage, wanted) = (storage(broker)?, backlogs_with(broker, &groups));
         let feed = storage.begin_feed(broker, (groups.clone(), limit), &wanted).map_err(failed)?;
@@ -97,7 +111,18 @@ impl Session {
         tracing::info!(standby = standby.name, "standby copies this node");
         broker.audit().inspect(|log| log.note(Event::of_broker("standby").on("", &standby.name)));
         let (definitions, progress) = (Mutex::new(definitions), Mutex::new(progress));
-        Ok(Self { standby, number, feed, groups, files, definitions, database: Mutex::default(), progress })
+        let margin = margin_now(broker).into();
+        Ok(Self {
+            standby,
+            number,
+            feed,
+            groups,
+            files,
+            definitions,
+            database: Mutex::default(),
+            progress,
+            margin,
+        })
     }
 
     pub(super) fn files(&self) -> Vec<(Kind, u64)> {
@@ -117,10 +142,13 @@ impl Session {
         let has_copy = self.database.lock().as_ref().is_some_and(|copy| copy.file.is_some());
         let (holds_files, silence) =
             (has_copy || self.feed.pins_files(), self.progress.lock().heard_at.elapsed());
-        let problem = self.problem().or_else(|| match holds_files {
-            true if silence > PIN_PATIENCE => Some("the standby fell silent during a copy".to_owned()),
-            _ => ((holds_files || self.feed.grows_on_disk()) && is_short(broker, 0))
-                .then(|| DISK_IS_SHORT.to_owned()),
+        let margin = match self.feed.grows_on_disk() {
+            true => Some(DISK_MARGIN_BYTES),
+            false => holds_files.then(|| self.margin.load(Ordering::Relaxed)),
+        };
+        let problem = self.problem().or_else(|| match holds_files && silence > PIN_PATIENCE {
+            true => Some("the standby fell silent during a copy".to_owned()),
+            false => margin.filter(|margin| room(broker) < *margin).map(|_| DISK_IS_SHORT.to_owned()),
         })?;
         self.feed.fail(&problem);
         self.free_copies();
@@ -185,9 +213,13 @@ impl Session {
         if last.is_some_and(is_current) && !broker.is_demoted() {
             return Ok(Answer::Done);
         }
-        if is_short(broker, files.iter().flatten().map(Metadata::len).sum()) {
-            return Err(Fault::Failed("its disk has no room for a copy of the database default".to_owned()));
+        let (bytes, margin) = (files.iter().flatten().map(Metadata::len).sum::<u64>(), margin_now(broker));
+        if room(broker) < bytes + margin {
+            let refusal = "its disk has no room for a copy of the database default";
+            self.progress.lock().refusal = Some(refusal);
+            return Err(Fault::Failed(refusal.to_owned()));
         }
+        self.margin.store(margin, Ordering::Relaxed);
         let (number, began_at) = (last.map_or(0, |(number, _)| number + 1), SystemTime::now());
         let file = source::copy_database(storage)?;
         let length = file.metadata().map_err(failed)?.len();
@@ -200,7 +232,7 @@ impl Session {
         self.hear()?;
         let Cut { stored, from, lag_ms, queues } = cut;
         *self.progress.lock() =
-            Progress { heard_at: Instant::now(), lag: lag_now(lag_ms), stored: Some(stored) };
+            Progress { heard_at: Instant::now(), lag: lag_now(lag_ms), stored: Some(stored), refusal: None };
         self.free_copies();
         self.feed.release(stored);
         let is_quiet = broker.is_quiet();
@@ -235,7 +267,7 @@ impl Session {
                 .lag
                 .map(|(lag, at)| lag.saturating_add(at.elapsed()).as_millis() as f64 / 1000.0),
             lag_bytes: self.feed.end().ok().map(|end| end.saturating_sub(progress.stored.unwrap_or(0))),
-            problem: problem.unwrap_or_default(),
+            problem: problem.or(progress.refusal.map(str::to_owned)).unwrap_or_default(),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! cluster as any standalone broker does.
 
 mod plan;
+mod promoting;
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -12,7 +13,7 @@ use std::path::Path;
 use posthouse_backup::Repository;
 use posthouse_backup::manifest::{Kind, Manifest, NodeImage, Piece};
 use posthouse_model::ids::QueueId;
-use posthouse_storage::engine::{Mirror, Part, Promotion, RestoreError, Restoring, Slot, StoredImage};
+use posthouse_storage::engine::{Part, RestoreError, Restoring, StoredImage};
 use posthouse_storage::keys::{Key, Keyring};
 use posthouse_storage::meta::read_dump;
 use posthouse_storage::segment::SegmentId;
@@ -21,6 +22,7 @@ use super::source::kind_of;
 use crate::broker::restored;
 pub use crate::database::DEFAULT_FILE;
 use plan::Plan;
+pub use promoting::{Source, promote};
 
 type Result<T> = std::result::Result<T, RestoreError>;
 
@@ -72,23 +74,6 @@ pub fn restore(
     }
     restoring.finish(definitions)?;
     Ok(Restored { queues, messages })
-}
-
-/// Makes a standby's directory that of a standalone broker with these sources, of which the first has the definitions
-/// that count. If the primary `may_still_run`, the broker is paused as a restored one is.
-///
-/// # Errors
-/// The definitions cannot be read, or the directory not written.
-pub fn promote(mirror: Mirror, sources: &[(Slot, NodeImage)], may_still_run: bool) -> Result<Restored> {
-    let found = sources.iter().map(|(slot, _)| mirror.definitions(*slot).map(|it| (it.entries, it.ids)));
-    let (entries, given): (Vec<_>, Vec<_>) = found.collect::<Result<_>>()?;
-    let images: Vec<_> = sources.iter().map(|(_, image)| image.clone()).collect();
-    let Plan { mut definitions, ids, appended, queues } =
-        Plan::of(&images, &entries, Some((&given, mirror.next_queue_id())))?;
-    definitions.extend(may_still_run.then(|| restored::mark("standby")));
-    let kept =
-        ids.into_iter().flat_map(HashMap::into_values).chain(appended.iter().map(|it| it.to)).collect();
-    Ok(Restored { queues, messages: mirror.promote(Promotion { definitions, kept, appended })? })
 }
 
 struct Reader<'a> {

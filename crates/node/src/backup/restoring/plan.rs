@@ -274,6 +274,7 @@ impl Planner<'_> {
                     from,
                     to: id,
                     backlog: backlog_in(defined.as_ref().map(|(_, setup)| setup)),
+                    is_earlier: false,
                 });
             }
             self.definitions.push(match &defined {

@@ -60,6 +60,7 @@ impl Mirror {
     pub fn promote(mut self, Promotion { definitions, kept, appended }: Promotion) -> Result<u64> {
         let (store, replay) = (&self.store, &mut self.queues.replay);
         self.dir.as_ref().map(|dir| write_definitions(dir, store.disk.keys(), definitions)).transpose()?;
+        replay.write_all()?;
         appended.iter().try_for_each(|appended| append(replay, &store.segments, appended))?;
         replay.write_all()?;
         store.wal.sync()?;

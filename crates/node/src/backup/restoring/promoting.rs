@@ -1,0 +1,73 @@
+//! Makes a standby's directory that of a standalone broker, by the plan of a restore.
+
+use std::collections::HashMap;
+
+use posthouse_backup::manifest::NodeImage;
+use posthouse_model::ids::QueueId;
+use posthouse_model::queue_kind::QueueKind;
+use posthouse_storage::engine::{Appended, Mirror, Promotion, Slot, SourceDefinitions};
+use posthouse_storage::meta::MetaTable;
+
+use super::plan::Plan;
+use super::{Restored, Result};
+use crate::broker::restored;
+use crate::definitions::records;
+use crate::queue::mqtt_names;
+
+/// A source of a mirror, and what it has of the primary.
+pub type Source<'a> = (Slot, &'a NodeImage);
+
+/// Promotes a standby with these sources, of which the first has the definitions that count. Messages that the queues
+/// have removed since the `earlier` sources return to them. If the primary `may_still_run`, the broker is paused as a
+/// restored one is.
+///
+/// # Errors
+/// The definitions cannot be read, or the directory not written.
+pub fn promote(
+    mirror: Mirror,
+    sources: &[Source<'_>],
+    earlier: &[Source<'_>],
+    may_still_run: bool,
+) -> Result<Restored> {
+    let found = sources.iter().map(|(slot, _)| mirror.definitions(*slot).map(|it| (it.entries, it.ids)));
+    let (entries, given): (Vec<_>, Vec<_>) = found.collect::<Result<_>>()?;
+    let images: Vec<_> = sources.iter().map(|(_, image)| (*image).clone()).collect();
+    let Plan { mut definitions, ids, appended, queues } =
+        Plan::of(&images, &entries, Some((&given, mirror.next_queue_id())))?;
+    definitions.extend(may_still_run.then(|| restored::mark("standby")));
+    let kept =
+        ids.into_iter().flat_map(HashMap::into_values).chain(appended.iter().map(|it| it.to)).collect();
+    let mut all = Vec::new();
+    for (slot, image) in earlier {
+        all.extend(returning(image, mirror.definitions(*slot)?, (&images, &given))?);
+    }
+    all.extend(appended);
+    Ok(Restored { queues, messages: mirror.promote(Promotion { definitions, kept, appended: all })? })
+}
+
+/// Pairs the queues of an earlier source with the same queues now. Nothing moves out of streams and of the broker's own
+/// queues, whose old messages would do harm.
+fn returning(
+    earlier: &NodeImage,
+    SourceDefinitions { entries, ids }: SourceDefinitions<'_>,
+    (images, given): (&[NodeImage], &[HashMap<QueueId, QueueId>]),
+) -> Result<Vec<Appended>> {
+    let of_node = images.iter().position(|image| image.node == earlier.node);
+    let mut places: HashMap<_, _> = ids.keys().map(|id| (*id, of_node)).collect();
+    for (_, key, value) in entries.iter().filter(|(table, ..)| *table == MetaTable::Queues) {
+        let (id, definition, setup) = records::read_queue(key, value)?;
+        let place = match definition.group.map(|group| group.get()) {
+            _ if setup.kind() == QueueKind::Stream || mqtt_names::is_internal(&definition.name) => None,
+            Some(group) if earlier.groups.contains(&group) => {
+                images.iter().position(|it| it.groups.contains(&group))
+            }
+            Some(_) => None,
+            None => of_node,
+        };
+        places.insert(id, place);
+    }
+    let pairs = ids.iter().filter_map(|(id, &from)| Some((from, *given[places[id]?].get(id)?)));
+    let returning =
+        |(from, to)| Appended { from, to, backlog: Box::new(|backlog, _| backlog), is_earlier: true };
+    Ok(pairs.filter(|(from, to)| from != to).map(returning).collect())
+}

@@ -2,7 +2,8 @@
 //!
 //! They are cut into units of a fixed size. The newest are in memory, and older ones in a file of `spill/` that has no
 //! name, where they are labelled if there are keys. A backup's journal ends after a moment. A standby's *lasts*: its
-//! reader releases what it has stored, so the file is needed only while the reader is behind.
+//! reader releases what it has stored, so the file is needed only while the reader is behind. A thread of its owner
+//! writes that, so that confirms do not wait for it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
@@ -23,6 +24,9 @@ const UNIT_BYTES: usize = 1 << 20;
 
 /// Units that stay in memory.
 const RECENT_UNITS: usize = 16;
+
+/// With more than these, the threads that append to a lasting journal write its file themselves.
+const RECENT_UNITS_MAX: usize = 64;
 
 /// An id that no queue has. In a lasting journal, its notes are the definitions.
 pub(crate) const DEFINITIONS: QueueId = QueueId(0);
@@ -70,6 +74,8 @@ pub(crate) struct Journal {
     groups: BTreeSet<u16>,
     /// How many units a lasting journal may hold. Its file is a ring of so many.
     units_max: Option<u64>,
+    /// Held while a unit is written, and taken before `units`.
+    spilling: Mutex<()>,
     units: Mutex<Units>,
 }
 
@@ -80,7 +86,7 @@ struct Units {
     /// The number of the first in memory.
     first_recent: u64,
     /// All but the last are full.
-    recent: VecDeque<Vec<u8>>,
+    recent: VecDeque<Arc<Vec<u8>>>,
     /// It has those from `first` to `first_recent`, and begins with the unit of this number.
     file: Option<(Arc<dyn DiskFile>, u64)>,
     problem: Option<String>,
@@ -89,7 +95,7 @@ struct Units {
 impl Units {
     fn end(&self) -> u64 {
         let full = self.first_recent + self.recent.len().saturating_sub(1) as u64;
-        full * UNIT_BYTES as u64 + self.recent.back().map_or(0, Vec::len) as u64
+        full * UNIT_BYTES as u64 + self.recent.back().map_or(0, |last| last.len()) as u64
     }
 
     fn fail(&mut self, problem: String) {
@@ -110,7 +116,7 @@ impl Journal {
         static CREATED: AtomicU64 = AtomicU64::new(0);
         let path = dir.join(format!("spill/journal-{}", CREATED.fetch_add(1, Ordering::Relaxed)));
         let units_max = limit.map(|bytes| bytes.div_ceil(UNIT_BYTES as u64) + 1);
-        Self { path, disk, groups, units_max, units: Mutex::default() }
+        Self { path, disk, groups, units_max, spilling: Mutex::default(), units: Mutex::default() }
     }
 
     /// Adds the records that `put` stages.
@@ -128,44 +134,55 @@ impl Journal {
                 match units.recent.back_mut().filter(|last| last.len() < UNIT_BYTES) {
                     Some(last) => {
                         let (now, later) = piece.split_at(piece.len().min(UNIT_BYTES - last.len()));
-                        last.extend_from_slice(now);
+                        Arc::make_mut(last).extend_from_slice(now);
                         piece = later;
                     }
-                    None => self.begin_unit(&mut units).unwrap_or_else(|problem| units.fail(problem)),
+                    None => self.begin_unit(&mut units),
                 }
             }
         }
+        let (held, most) = (units.recent.len(), self.units_max.map_or(RECENT_UNITS, |_| RECENT_UNITS_MAX));
+        drop(units);
+        (most..held).for_each(|_| _ = self.spill());
     }
 
-    fn begin_unit(&self, units: &mut Units) -> Result<(), String> {
+    fn begin_unit(&self, units: &mut Units) {
         let held = units.first_recent + units.recent.len() as u64 - units.first;
-        if self.units_max.is_some_and(|max| held >= max) {
-            return Err("the standby has fallen behind by more than standby.log_keep".to_owned());
+        match self.units_max.is_some_and(|max| held >= max) {
+            true => units.fail("the standby has fallen behind by more than standby.log_keep".to_owned()),
+            false => units.recent.push_back(Arc::new(Vec::with_capacity(UNIT_BYTES))),
         }
-        let mut unit = units.recent.len().ge(&RECENT_UNITS).then(|| units.recent.pop_front()).flatten();
-        if let Some(oldest) = &mut unit {
-            self.write(units, oldest).map_err(|error| error.to_string())?;
-            units.first_recent += 1;
-            oldest.clear();
-        }
-        units.recent.push_back(unit.unwrap_or_else(|| Vec::with_capacity(self.stored_bytes())));
-        Ok(())
     }
 
-    fn write(&self, units: &mut Units, unit: &mut Vec<u8>) -> Result<(), StorageError> {
-        let (number, path) = (units.first_recent, &self.path);
-        let (file, begin) = match &mut units.file {
-            Some(file) => file,
-            none => {
-                let file = self.disk.create(path).map_err(io("create", path))?;
-                self.disk.remove(path).map_err(io("remove", path))?;
-                none.insert((file, number))
-            }
+    /// Moves the oldest unit from memory to the file, if there are too many. Returns whether there were.
+    pub(crate) fn spill(&self) -> bool {
+        let _spilling = self.spilling.lock();
+        self.try_spill().inspect_err(|error| self.fail(&error.to_string())).unwrap_or(false)
+    }
+
+    fn try_spill(&self) -> Result<bool, StorageError> {
+        let (mut units, path) = (self.units.lock(), &self.path);
+        let Some(mut unit) = units.recent.front().filter(|_| units.recent.len() > RECENT_UNITS).cloned()
+        else {
+            return Ok(false);
         };
+        let (number, known) = (units.first_recent, units.file.clone());
+        drop(units);
+        let create = || {
+            let file = self.disk.create(path).map_err(io("create", path))?;
+            self.disk.remove(path).map(|()| (file, number)).map_err(io("remove", path))
+        };
+        let (file, begin) = known.map_or_else(create, Ok)?;
         if let Some(keys) = self.disk.keys() {
-            keys.newest().seal_labelled(&number.to_le_bytes(), unit);
+            keys.newest().seal_labelled(&number.to_le_bytes(), Arc::make_mut(&mut unit));
         }
-        file.write_all_at(unit, self.offset(number - *begin)).map_err(io("write", path))
+        file.write_all_at(&unit, self.offset(number - begin)).map_err(io("write", path))?;
+        units = self.units.lock();
+        // Unless it was released meanwhile.
+        if units.first_recent == number && units.recent.pop_front().is_some() {
+            (units.first_recent, units.file) = (number + 1, Some((file, begin)));
+        }
+        Ok(true)
     }
 
     fn offset(&self, place: u64) -> u64 {
@@ -252,6 +269,7 @@ mod tests {
         let piece = |number: u64| vec![number as u8; PIECE as usize];
         for number in 0..150 {
             journal.append(std::iter::once(&piece(number)[..]));
+            while journal.spill() {}
             if let Some(old) = number.checked_sub(30) {
                 let mut read = Vec::new();
                 journal.read(old * PIECE..(old + 1) * PIECE, &mut read).unwrap();
@@ -268,8 +286,10 @@ mod tests {
     #[test]
     fn journal_beyond_its_limit_fails_and_holds_nothing() {
         let dir = tempfile::tempdir().unwrap();
-        let journal = journal(dir.path(), 20 << 20);
-        journal.append(std::iter::repeat_n(&[0; 4096][..], 20 << 8));
+        let journal = journal(dir.path(), 70 << 20);
+        journal.append(std::iter::repeat_n(&[0; 4096][..], 60 << 8));
+        assert!(!journal.has_file());
+        journal.append(std::iter::repeat_n(&[0; 4096][..], 10 << 8));
         assert!(journal.end().is_ok() && journal.has_file());
         journal.append(std::iter::repeat_n(&[0; 4096][..], 2 << 8));
         assert!(journal.end().unwrap_err().to_string().contains("standby.log_keep"));

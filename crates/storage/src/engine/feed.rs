@@ -143,6 +143,12 @@ impl Feed {
         self.image.read(part, range, out)
     }
 
+    /// Moves a MiB of the journal from memory to the disk, if it has too many. Returns whether it had. The log's thread
+    /// must do that itself if this is not called often enough.
+    pub fn spill(&self) -> bool {
+        self.image.journal.spill()
+    }
+
     /// Frees the journal below a position.
     pub fn release(&self, below: u64) {
         self.image.journal.release(below);

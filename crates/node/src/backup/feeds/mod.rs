@@ -30,7 +30,10 @@ use session::Session;
 const STANDBYS_MAX: usize = 4;
 
 /// How often the disk is checked while there are feeds.
-const WATCH_PERIOD: Duration = Duration::from_millis(100);
+const WATCH_PERIOD: Duration = Duration::from_millis(50);
+
+/// The same while a journal goes to the disk.
+const SPILL_PERIOD: Duration = Duration::from_millis(5);
 
 impl Command for Ask {
     const NAME: &str = "feed_standby";
@@ -170,7 +173,7 @@ impl Feeds {
         }
     }
 
-    /// Keeps a session, and gives its feed up when the disk runs short.
+    /// Keeps a session. A thread writes its journal, and gives it up when the disk runs short.
     fn add(&self, session: Arc<Session>) -> io::Result<()> {
         let (broker, watched) = (self.broker.clone(), Arc::downgrade(&session));
         let watch = move || {
@@ -182,8 +185,9 @@ impl Feeds {
                         "standby needs a new image"
                     );
                 }
+                let has_spilled = session.spill();
                 drop((broker, session));
-                std::thread::sleep(WATCH_PERIOD);
+                std::thread::sleep(if has_spilled { SPILL_PERIOD } else { WATCH_PERIOD });
             }
         };
         std::thread::Builder::new().name("standby".to_owned()).spawn(watch)?;

@@ -155,6 +155,12 @@ impl Session {
         Some(problem)
     }
 
+    /// Moves some of its journal to the disk. Returns whether there was any.
+    pub(super) fn spill(&self) -> bool {
+        const UNITS: usize = 16;
+        (0..UNITS).take_while(|_| self.feed.spill()).count() > 0
+    }
+
     fn free_copies(&self) {
         *self.definitions.lock() = Vec::new();
         self.database.lock().iter_mut().for_each(|copy| copy.file = None);

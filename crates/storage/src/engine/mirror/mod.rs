@@ -50,6 +50,9 @@ const NEW_ID: u8 = 1;
 /// So many dead segment files are worth a checkpoint.
 const DEAD_FILES_MAX: usize = 16;
 
+/// Bytes of messages in memory. They go to segments all at once, and no round is read meanwhile.
+const MEMORY_BYTES: usize = 16 << 20;
+
 /// Names a source.
 pub type Slot = u32;
 
@@ -100,7 +103,8 @@ impl Mirror {
         if let Some(damage) = recovered.damages.first() {
             return Err(format!("{damage}: empty the standby with posthouse ctl reset").into());
         }
-        let mut replay = Replay::new(&store.segments, replay_bytes, shared_bytes, Vec::new(), false);
+        let mut replay =
+            Replay::new(&store.segments, replay_bytes.min(MEMORY_BYTES), shared_bytes, Vec::new(), false);
         recovered.queues.into_iter().for_each(|queue| replay.insert(queue));
         let book = replay.queues().get(&BOOK).into_iter().flat_map(|book| book.state.notes());
         let ids: BTreeMap<_, _> = book.filter_map(read_new_id).collect();
